@@ -47,6 +47,8 @@ func (p *Part) Plugins() runcmd.Plugins {
 		document.ActionUser:       plugin{p, ensureUser},
 		document.ActionPort:       plugin{p, ensurePort},
 		document.ActionDomainJoin: plugin{p, ensureDomain},
+		"fleet:group":             plugin{p, ensureGroup},
+		"fleet:sysctl":            plugin{p, ensureSysctl},
 	}
 }
 

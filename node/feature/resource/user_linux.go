@@ -22,7 +22,7 @@ import (
 // userSpec is the wanted state of a local account. Empty fields are left as they are.
 type userSpec struct {
 	name, uid, group, shell, home, comment, hash string
-	groups, keys                                 []string
+	groups, removeGroups, keys                   []string
 	absent, system, exclusive, lock, unlock      bool
 }
 
@@ -39,13 +39,7 @@ func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 	u.absent = in.choice("state", "present") == "absent"
 	u.system, u.exclusive = in.flag("system", false), in.flag("exclusiveKeys", false)
 	u.lock, u.unlock = in.flag("locked", false), !in.flag("locked", true)
-	for _, text := range in.texts("groups") {
-		for name := range strings.SplitSeq(text, ",") {
-			if name = strings.TrimSpace(name); name != "" && !slices.Contains(u.groups, name) {
-				u.groups = append(u.groups, name)
-			}
-		}
-	}
+	u.groups, u.removeGroups = groupNames(in, "groups"), groupNames(in, "removeGroups")
 	keys, err := parseKeys(in.texts("authorizedKeys"))
 	u.keys = keys
 	hash := strings.Join(in.texts("passwordHash"), " ")
@@ -67,12 +61,21 @@ func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 		return nil, fmt.Errorf("input uid: invalid value %.40q: expected a number", u.uid)
 	case strings.Contains(u.comment+u.home+u.shell, ":"):
 		return nil, errors.New("the inputs comment, home and shell cannot contain a colon")
-	case strings.ContainsFunc(strings.Join(u.groups, ""), unicode.IsControl):
-		return nil, errors.New("input groups: a name contains a control character")
 	case validID:
 		u.uid = strconv.Itoa(uid)
 	}
 	return u, document.CheckPasswordHash(u.hash)
+}
+
+func groupNames(in *inputReader, input string) (names []string) {
+	for name := range strings.SplitSeq(strings.Join(in.texts(input), ","), ",") {
+		if name = strings.TrimSpace(name); strings.ContainsFunc(name, unicode.IsControl) {
+			in.note(fmt.Errorf("input %s: a name contains a control character", input))
+		} else if name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func ensureUser(ctx context.Context, s *step) error {
@@ -97,6 +100,9 @@ func ensureUser(ctx context.Context, s *step) error {
 	case u.absent:
 		return u.change(ctx, s, "remove", "userdel")
 	}
+	if err := u.leaveGroups(ctx, s, account); err != nil {
+		return err
+	}
 	what, args, err := u.differences(ctx, s, account)
 	switch {
 	case err != nil:
@@ -116,7 +122,7 @@ func ensureUser(ctx context.Context, s *step) error {
 	if err := u.ensurePassword(ctx, s); err != nil {
 		return err
 	}
-	return u.ensureKeys(s, account)
+	return u.ensureKeys(ctx, s, account)
 }
 
 func (u *userSpec) change(ctx context.Context, s *step, what, program string, args ...string) error {
@@ -152,11 +158,7 @@ func (u *userSpec) differences(ctx context.Context, s *step, account []string) (
 	}
 	var missing []string
 	for _, name := range u.groups {
-		field := fieldName
-		if _, numeric := parseID(name); numeric {
-			field = fieldID
-		}
-		switch group, err := localRecord("group", field, name); {
+		switch group, err := localGroup(name); {
 		case err != nil:
 			return nil, nil, err
 		case group == nil && !s.check:
@@ -172,6 +174,35 @@ func (u *userSpec) differences(ctx context.Context, s *step, account []string) (
 		}
 	}
 	return what, args, nil
+}
+
+// leaveGroups applies removeGroups to an account, which may be nil.
+func (u *userSpec) leaveGroups(ctx context.Context, s *step, account []string) error {
+	primary := u.group
+	if account != nil {
+		primary = cmp.Or(primary, account[fieldGID])
+	}
+	for _, name := range u.removeGroups {
+		group, err := localGroup(name)
+		is := func(other string) bool { return other == group[fieldName] || other == group[fieldID] }
+		switch {
+		case err != nil:
+		case group == nil:
+			fmt.Fprintf(s.Stderr, "%s: input removeGroups: there is no local group %.64q\n", s.subject, name)
+		case is(primary):
+			err = fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
+		case slices.ContainsFunc(u.groups, is):
+			err = fmt.Errorf("the group %s is in both groups and removeGroups", name)
+		case slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
+			err = s.change("remove from group "+name, func() error {
+				return s.run(ctx, process.Spec{Args: []string{"gpasswd", "-d", u.name, "--", group[fieldName]}})
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (u *userSpec) creationOptions(args []string) ([]string, error) {
@@ -205,7 +236,6 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 		if marked = u.lock || !u.unlock && (lockedHash || marked && expired); marked {
 			line = u.name + ":!" + u.hash + "\n"
 		}
-		lockedHash = marked
 		err := s.change("set the password", func() error {
 			_, err := s.feed(ctx, line, "chpasswd", "-e")
 			if e, ok := errors.AsType[*exitError](err); ok {
@@ -218,7 +248,7 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 		}
 	}
 	var args []string
-	if u.unlock && lockedHash {
+	if u.unlock && marked && hash != "" { // without a hash, the password would become empty
 		args = append(args, "-U")
 	}
 	if u.unlock && expired {

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,7 +25,7 @@ func newUserRig(t *testing.T) fileRig {
 		echo root:x:0:0::/root:/bin/sh >etc/passwd; echo toor:x:0:0::/root:/bin/sh >>etc/passwd; echo 'root:*:1::::::' >etc/shadow
 		printf 'root:x:0:\nops:x:50:\nweb:x:51:\n' >etc/group`)
 	scripts := map[string]string{}
-	for _, name := range []string{"useradd", "usermod", "userdel", "chpasswd"} {
+	for _, name := range []string{"useradd", "usermod", "userdel", "chpasswd", "gpasswd", "groupadd", "groupmod", "groupdel"} {
 		path := lookPath(name)
 		if path == "" {
 			t.Skipf("requires %s", name)
@@ -101,6 +102,51 @@ func TestUser(t *testing.T) {
 	r.wantRecord("passwd", "web", fieldID, "999")
 	r.wantRecord("shadow", "web", fieldPassword, "!")
 	r.want("home/web", "absent")
+	set(rigInputs{"name": "web", "passwordHash": "*", "locked": true, "groups": "ops"})
+	set(rigInputs{"name": "web", "locked": false, "removeGroups": "ops"})
+	r.wantRecord("shadow", "web", fieldPassword, "*")
+	r.wantRecord("group", "ops", fieldMembers, "")
+}
+
+func TestGroup(t *testing.T) {
+	r := newUserRig(t)
+	r.converges(ensureGroup, rigInputs{"name": "app", "system": true}, r.tree)
+	r.wantRecord("group", "app", fieldID, "999")
+	r.converges(ensureGroup, rigInputs{"name": "app", "gid": "070"}, r.tree)
+	r.wantRecord("group", "app", fieldID, "70")
+	r.converges(ensureGroup, rigInputs{"name": "app", "state": "absent"}, r.tree)
+	for reason, inputs := range map[string]rigInputs{
+		"superuser": {"name": "root", "gid": "5"}, "invalid group name": {"name": "-r"}, "expected a number": {"name": "app", "gid": "x"},
+	} {
+		r.refuses(ensureGroup, inputs, reason, r.tree)
+	}
+}
+
+// The lab's TestAnsibleKeys logs in with the real sshd.
+func TestUserKeyFiles(t *testing.T) {
+	r := newUserRig(t)
+	r.sh(fmt.Sprintf("echo ann:x:71:71::$PWD/home:/bin/sh >>etc/passwd; mkdir -m 777 home/.ssh; printf '%s\n%s\n' >home/.ssh/authorized_keys2", testPublicKey(1), testPublicKey(2)))
+	inputs := rigInputs{"name": "ann", "authorizedKeys": "restrict " + testPublicKey(1)}
+	r.converges(ensureUser, inputs, r.tree)
+	r.want("home/.ssh", "drwxr-xr-x 0:0 ")
+	r.want("home/.ssh/authorized_keys2", "-rw-r--r-- 0:0 "+testPublicKey(2)+"\n")
+	r.sh("chmod 775 home")
+	r.refuses(ensureUser, inputs, "sshd would refuse", r.tree)
+	r.converges(ensureUser, rigInputs{"name": "ann", "exclusiveKeys": true}, r.tree)
+	r.want("home/.ssh/authorized_keys", "-rw------- 71:71 ")
+	r.want("home/.ssh/authorized_keys2", "-rw-r--r-- 0:0 ")
+}
+
+func FuzzSSHDConfig(f *testing.F) {
+	f.Add("AuthorizedKeysFile = \"a b\" ~/c /%u # d\nMatch Group=ops Address *\nAuthorizedKeysFile none\nMatch all\nStrictModes no")
+	f.Fuzz(func(t *testing.T, text string) {
+		c := &sshdConfig{user: "ann", groups: func() []string { return []string{"ops"} }}
+		c.parse(text, matchGlobal, maxIncludeDepth)
+		primary, others, _ := c.keyFiles(strings.Split("ann:x:71:71::/home/ann", ":"))
+		if primary != "" && primary[0] != '/' || slices.Contains(others, primary) {
+			t.Errorf("primary %q, others %q", primary, others)
+		}
+	})
 }
 
 func TestUserRefusals(t *testing.T) {
@@ -113,6 +159,7 @@ func TestUserRefusals(t *testing.T) {
 		"expected a hash":   {{"name": "ann", "passwordHash": document.SecretMark("/plain", 1)}, {"name": "ann", "passwordHash": "$6$a$b\nroot:$6$a$b"}},
 		"SSH public key":    {{"name": "ann", "authorizedKeys": "~/.ssh/id_ed25519.pub"}},
 		"expected a number": {{"name": "ann", "uid": "-1"}},
+		"in both":           {{"name": "ann", "groups": "ops", "removeGroups": "50"}},
 		"colon":             {{"name": "ann", "comment": "a:b"}},
 		"absolute path":     {{"name": "ann", "shell": "bash"}},
 		"not unique":        {{"name": "ann", "uid": "0"}},

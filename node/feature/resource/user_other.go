@@ -7,4 +7,6 @@ import (
 	"errors"
 )
 
-func ensureUser(context.Context, *step) error { return errors.ErrUnsupported }
+func ensureUser(context.Context, *step) error   { return errors.ErrUnsupported }
+func ensureGroup(context.Context, *step) error  { return errors.ErrUnsupported }
+func ensureSysctl(context.Context, *step) error { return errors.ErrUnsupported }

@@ -38,6 +38,14 @@ func localRecord(database string, field int, value string) ([]string, error) {
 	return findRecord(string(content), field, value), err
 }
 
+// localGroup finds a group by name or number.
+func localGroup(name string) ([]string, error) {
+	if _, numeric := parseID(name); numeric {
+		return localRecord("group", fieldID, name)
+	}
+	return localRecord("group", fieldName, name)
+}
+
 // lookUpID returns the ID for a name or number in passwd or group; -1 for "". Accounts of a
 // directory service are found too.
 func (s *step) lookUpID(ctx context.Context, database, name string) (int, error) {

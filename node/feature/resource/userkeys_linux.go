@@ -3,6 +3,7 @@ package resource
 // A user's SSH authorized keys.
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -91,58 +92,133 @@ func openUserEntry(path string, kind uint32, uid int) (*entry, error) {
 	return e, nil
 }
 
-func (u *userSpec) ensureKeys(s *step, account []string) error {
+func (u *userSpec) ensureKeys(ctx context.Context, s *step, account []string) error {
 	if len(u.keys) == 0 && !u.exclusive {
 		return nil
 	}
 	uid, validUser := parseID(account[fieldID])
 	gid, validGroup := parseID(account[fieldGID])
-	if !validUser || !validGroup || !filepath.IsAbs(account[fieldHome]) {
+	home := filepath.Clean(account[fieldHome])
+	if !validUser || !validGroup || !filepath.IsAbs(home) {
 		return fmt.Errorf("%s has an invalid ID or home directory", s.subject)
 	}
-	path := filepath.Join(account[fieldHome], ".ssh", "authorized_keys")
-	dir, err := openUserEntry(filepath.Dir(path), unix.S_IFDIR, uid)
-	if errors.Is(err, fs.ErrNotExist) {
-		if len(u.keys) == 0 {
-			return nil
-		}
-		return s.change("add SSH keys", func() error { return fmt.Errorf("the home directory %s does not exist", account[fieldHome]) })
-	} else if err != nil {
-		return err
-	}
-	defer dir.close()
-	if dir.kind() == 0 {
-		if len(u.keys) == 0 {
-			return nil
-		}
-		if err := s.change("create "+dir.path, func() error { return dir.mkdir(permissions{uid, gid, 0o700}) }); err != nil || dir.kind() == 0 {
-			return err
-		}
-	}
-	e, err := openUserEntry(path, unix.S_IFREG, uid)
+	sshd, err := readSSHDConfig(ctx, s, u.name)
 	if err != nil {
 		return err
 	}
-	defer e.close()
-	var old []byte
-	p := permissions{uid, gid, 0o600}
-	if e.kind() != 0 {
-		if e.stat.Size > maxKeysFile {
-			return fmt.Errorf("%s exceeds %d bytes", path, maxKeysFile)
-		}
-		if old, err = e.content(maxKeysFile); err != nil {
-			return err
-		}
-		p = e.permissions()
-		p.mode &= 0o644 // sshd ignores a file that others can write to
+	primary, others, shared := sshd.keyFiles(account)
+	switch {
+	case primary != "" && len(u.keys) > 0:
+		err = u.addKeys(s, primary, home, uid, gid)
+	case primary != "":
+		err = u.removeKeys(s, primary, uid, false)
+	case len(u.keys) > 0:
+		err = fmt.Errorf("%s: sshd's AuthorizedKeysFile names no file for this user alone", s.subject)
 	}
-	content, added, removed := mergeKeys(string(old), u.keys, u.exclusive)
+	if err != nil {
+		return err
+	}
+	for i, path := range slices.Concat(others, shared) {
+		if isShared := i >= len(others); followLinks(path) != followLinks(primary) && (u.exclusive || !isShared) {
+			err = errors.Join(err, u.removeKeys(s, path, uid, isShared))
+		}
+	}
+	if err != nil || len(u.keys) == 0 || len(s.differences) > 0 { // the next pass checks the result
+		return err
+	}
+	if err := sshd.checkAccess(primary, home, uid); err != nil {
+		return fmt.Errorf("%s: sshd would refuse the keys: %w", s.subject, err)
+	}
+	return nil
+}
+
+// readKeys opens a file of keys, which need not exist.
+func readKeys(path string, uid int) (*entry, string, error) {
+	e, err := openUserEntry(path, unix.S_IFREG, uid)
+	if err != nil || e.kind() == 0 {
+		return e, "", err
+	}
+	content, err := e.content(maxKeysFile + 1)
+	if len(content) > maxKeysFile {
+		err = fmt.Errorf("%s exceeds %d bytes", path, maxKeysFile)
+	}
+	if err != nil {
+		e.close()
+	}
+	return e, string(content), err
+}
+
+// ensureKeyDir creates a directory in the user's home, or corrects its mode.
+func ensureKeyDir(s *step, path string, uid, gid int) (exists bool, err error) {
+	dir, err := openUserEntry(path, unix.S_IFDIR, uid)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, s.change("add SSH keys", func() error { return fmt.Errorf("the home directory %s does not exist", filepath.Dir(path)) })
+	} else if err != nil {
+		return false, err
+	}
+	defer dir.close()
+	if mode := dir.permissions().mode; dir.kind() == 0 {
+		err = s.change("create "+path, func() error { return dir.mkdir(permissions{uid, gid, 0o700}) })
+	} else if want := mode&^0o022 | 0o100; want != mode {
+		err = s.change("correct the mode of "+path, func() error { return permissions{-1, -1, want}.apply(dir.file) })
+	}
+	return dir.kind() != 0, err
+}
+
+func (u *userSpec) addKeys(s *step, path, home string, uid, gid int) error {
+	p := permissions{0, 0, 0o644} // keys outside the home directory are not for the user to edit
+	if rest, inHome := strings.CutPrefix(path, home+"/"); inHome || filepath.Dir(path) == "/.ssh" {
+		p = permissions{uid, gid, 0o600}
+		for i, c := range rest {
+			if c != '/' || i == 0 {
+				continue
+			}
+			if exists, err := ensureKeyDir(s, filepath.Join(home, rest[:i]), uid, gid); err != nil || !exists {
+				return err
+			}
+		}
+	}
+	e, old, err := readKeys(path, uid)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.change("add SSH keys", func() error { return fmt.Errorf("sshd reads %s; create its directory first", path) })
+	} else if err != nil {
+		return err
+	}
+	defer e.close()
+	if e.kind() != 0 {
+		p = e.permissions()
+		p.mode = p.mode&0o644 | 0o400 // sshd ignores a file that others can write to
+	}
+	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
 	what := fmt.Sprintf("SSH keys: add %d, remove %d", added, removed)
 	if added+removed == 0 {
-		if e.kind() == 0 || e.stat.Mode&0o022 == 0 {
+		if e.stat.Mode&0o422 == 0o400 {
 			return nil
 		}
 		what = "restrict the mode of " + path
 	}
 	return s.change(what, func() error { return e.write([]byte(content), p, nil) })
+}
+
+// removeKeys removes the lines that addKeys would, and adds none.
+func (u *userSpec) removeKeys(s *step, path string, uid int, shared bool) error {
+	e, old, err := readKeys(path, uid)
+	if errors.Is(err, fs.ErrNotExist) || err != nil && !u.exclusive {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer e.close()
+	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
+	if removed == 0 {
+		return nil
+	} else if shared {
+		return fmt.Errorf("%s: sshd also accepts other keys from %s, which fleet does not edit because accounts share it", s.subject, path)
+	}
+	lines := slices.Collect(strings.Lines(content))
+	what := fmt.Sprintf("SSH keys: add 0, remove %d", removed)
+	if !strings.HasSuffix(path, "/.ssh/authorized_keys") {
+		what += " in " + path
+	}
+	return s.change(what, func() error { return e.write([]byte(strings.Join(lines[:len(lines)-added], "")), e.permissions(), nil) })
 }

@@ -89,8 +89,16 @@ var All = map[string]Descriptor{
 	},
 	"fleet:user": {
 		Resource: true, Secret: "passwordHash",
-		Inputs:  []string{"name", "state", "uid", "group", "groups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"},
+		Inputs:  []string{"name", "state", "uid", "group", "groups", "removeGroups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"},
 		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}, "system": Flag, "locked": Flag, "exclusiveKeys": Flag},
+	},
+	"fleet:group": {
+		Resource: true, Inputs: []string{"name", "state", "gid", "system"},
+		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}, "system": Flag},
+	},
+	"fleet:sysctl": {
+		Resource: true, Inputs: []string{"name", "value", "state", "file"},
+		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}},
 	},
 	"fleet:port": {
 		Resource: true, Inputs: []string{"port", "protocol", "state", "source", "backend"},
