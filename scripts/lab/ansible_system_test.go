@@ -24,9 +24,6 @@ func TestAnsibleSysctl(t *testing.T) {
 	const leftover = "Ansible leaves the line in the file"
 	ansibleSuite{
 		action: "fleet:sysctl", module: "ansible.posix.sysctl", collections: []string{"ansible/posix"}, probe: probe(key),
-		prepare: func(h *lab.Host) { // the rest of /proc/sys stays read-only
-			h.Sh("mount --bind /proc/sys/net /proc/sys/net && mount -o remount,bind,rw /proc/sys/net").OK()
-		},
 		reset: "cd /etc/sysctl.d; rm -f *.conf /usr/lib/sysctl.d/*; : >../sysctl.conf; ln -s ../sysctl.conf 99-sysctl.conf; sysctl -q " + key + "=60 " + list + "='4096 5000 6000'",
 		cases: []ansibleCase{
 			{name: "only running", setup: "sysctl " + key + "=31", fleet: set, want: "31 31"},

@@ -112,6 +112,9 @@ kernel() {
 		mount -t "$type" ${options:+-o "$options"} cgroup "$new$at"
 	done <"$DIR/hierarchies"
 	mount -o remount,bind,ro "$new/sys"
+	# Network settings belong to the host's own namespace.
+	mount --bind "$new/proc/sys/net" "$new/proc/sys/net"
+	mount -o remount,bind,rw "$new/proc/sys/net"
 	# Programs use these values to detect a reboot.
 	cat /proc/sys/kernel/random/uuid >"$disk/boot"
 	mount --bind "$disk/boot" "$new/proc/sys/kernel/random/boot_id"

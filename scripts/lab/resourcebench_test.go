@@ -25,7 +25,7 @@ func (h *resourceHost) cpu() time.Duration {
 	return time.Duration(n)
 }
 
-// BenchmarkUnchangedResources compares the CPU time of a run that changes none of 20 resources
+// BenchmarkUnchangedResources compares the CPU time of a run that changes none of 40 resources
 // with that of Ansible. It counts the whole host: for fleet also the CLI and the voter.
 //
 //	go test -tags lab -run '^$' -bench UnchangedResources -benchtime 7x ./scripts/lab
@@ -35,23 +35,29 @@ func BenchmarkUnchangedResources(b *testing.B) {
 	document, playbook := "schemaVersion: '2.2'\nmainSteps:\n", "- hosts: all\n  gather_facts: false\n  tasks:\n"
 	for i, name := range []string{"lab-secure", "lab-plain", "lab-held", "lab-script", "lab-asks"} {
 		h.WriteFile("/etc/systemd/system/"+name+".service", "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
-		for _, r := range [][3]string{
+		h.Sh(strings.ReplaceAll("cd /root; echo '{{ .Name }}' >NAME.tmpl; echo '{{ inventory_hostname }}' >NAME.j2; mkdir NAME.d; echo a >NAME.d/a", "NAME", name)).OK()
+		forAnsible := strings.NewReplacer("path:", "dest:", "source:", "src:", ".tmpl, template: true, reload: "+name, ".j2")
+		for j, r := range [][3]string{
 			{"package", "apt", "name: NAME, state: present"},
 			{"service", "systemd", "name: NAME, state: started, enabled: true"},
 			{"file", "copy", "path: /etc/NAME.txt, content: NAME, owner: root, mode: '0640'"},
 			{"user", "user", "name: NAME, shell: /bin/sh"},
+			{"group", "group", "name: NAME"},
+			{"line", "lineinfile", "path: /etc/NAME.lines, line: NAME, create: true"},
+			{"file", "template", "path: /etc/NAME.conf, source: NAME.tmpl, template: true, reload: NAME"},
+			{"tree", "copy", "path: /etc/NAME.d, source: NAME.d/"},
 		} {
 			inputs := strings.ReplaceAll(r[2], "NAME", name)
-			document += fmt.Sprintf("- {action: 'fleet:%s', name: %[1]s%d, inputs: {%s}}\n", r[0], i, inputs)
-			playbook += fmt.Sprintf("  - %s: {%s}\n", r[1], strings.Replace(inputs, "path:", "dest:", 1))
+			document += fmt.Sprintf("- {action: 'fleet:%s', name: %[1]s%d, inputs: {%s}}\n", r[0], 10*i+j, inputs)
+			playbook += fmt.Sprintf("  - %s: {%s}\n", r[1], forAnsible.Replace(inputs))
 		}
 	}
-	h.WriteFile("/root/twenty.yaml", document)
+	h.WriteFile("/root/forty.yaml", document)
 	h.WriteFile("/root/playbook.yaml", playbook)
-	h.Fleet("document", "put", "/root/twenty.yaml").OK()
-	runFleet := func() lab.Result { return h.slowly("fleet", "run", h.Name(), "--document", "twenty").OK() }
+	h.Fleet("document", "put", "/root/forty.yaml").OK()
+	runFleet := func() lab.Result { return h.slowly("fleet", "run", h.Name(), "--document", "forty").OK() }
 	runAnsible := func() lab.Result {
-		return h.slowly("env", "LC_ALL=C.UTF-8", "ansible-playbook", "-c", "local", "-i", "localhost,", "-e", "ansible_python_interpreter=/usr/bin/python3", "/root/playbook.yaml").OK()
+		return h.slowly("env", "LC_ALL=C.UTF-8", "ansible-playbook", "-c", "local", "-i", h.Name()+",", "-e", "ansible_python_interpreter=/usr/bin/python3", "/root/playbook.yaml").OK()
 	}
 	runFleet()
 	runAnsible() // fills caches
@@ -63,8 +69,8 @@ func BenchmarkUnchangedResources(b *testing.B) {
 		samples[unit] = append(samples[unit], h.cpu()-before)
 	}
 	for b.Loop() {
-		measure("fleet-cpu-ms", func() { runFleet().Has(`(?s)(unchanged: .*){20}`) })
-		measure("ansible-cpu-ms", func() { runAnsible().Has(`ok=20 +changed=0`) })
+		measure("fleet-cpu-ms", func() { runFleet().Has(`(?s)(unchanged: .*){40}`) })
+		measure("ansible-cpu-ms", func() { runAnsible().Has(`ok=40 +changed=0`) })
 		measure("idle-cpu-ms/s", func() { time.Sleep(time.Second) })
 	}
 	for unit, all := range samples {

@@ -43,8 +43,7 @@ func newWebSite(t *testing.T) webSite {
 	w.ctl.Fleet("activation", "create", "--limit", "2", "--token-file", lab.Token).OK()
 	for _, h := range l.Hosts()[1:] {
 		h.RunIn(lab.Input{Stdin: debs}, "sh", "-ec", `mkdir -p /srv/debs; cd /srv/debs; tar x; apt-ftparchive packages . >Packages
-			rm -f /etc/apt/sources.list.d/* /usr/sbin/policy-rc.d; echo 'deb [trusted=yes] file:/srv/debs ./' >/etc/apt/sources.list
-			mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net`).OK()
+			rm -f /etc/apt/sources.list.d/* /usr/sbin/policy-rc.d; echo 'deb [trusted=yes] file:/srv/debs ./' >/etc/apt/sources.list`).OK()
 		w.ctl.CopyTo(h, lab.Token)
 		h.Fleet("join", "--token-file", lab.Token).OK()
 	}
@@ -140,7 +139,6 @@ mainSteps:
 	w.Wait("the verification", time.Minute, func() bool { return w.web1.HasFile("/etc/once") })
 	w.web1.PowerOff()
 	w.web1.Boot()
-	w.web1.Sh("mount --bind /proc/sys/net /proc/sys/net && mount -o remount,bind,rw /proc/sys/net").OK()
 	restored("a power cut")
 	w.next("again")
 }

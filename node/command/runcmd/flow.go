@@ -23,6 +23,7 @@ type Outcome struct {
 	Skipped bool   // the step did not run; State is Success
 	Code    int32  // exit code; -1 when nothing ran
 	Reason  string // human-readable; may be empty
+	Steps   string // names the steps that share this outcome, if there are several
 	exits   bool   // no step after it is run, except a final one
 	restart bool   // reboot the host, then run the step again
 
@@ -130,7 +131,9 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 			if o.State != state {
 				continue
 			}
-			if len(steps) > 1 {
+			if o.Steps != "" {
+				o.Reason, o.Steps = fmt.Sprintf("steps %s: %s", o.Steps, o.Reason)+others(steps, outcomes, i), ""
+			} else if len(steps) > 1 {
 				o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
 			}
 			return noteOutputCut(o, outcomes)

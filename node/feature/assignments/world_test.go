@@ -92,6 +92,14 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		}
 		return &rpc.AssignmentsResponse{List: w.lists[id].Encode(), Applied: 100}, nil
 	}))
+	rpc.MethodOwnRecord.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.OwnRecord, error) {
+		w.guard.Lock()
+		defer w.guard.Unlock()
+		if w.lists[id] == nil {
+			return nil, fleet.Errorf(fleet.NoQuorum, "no leader")
+		}
+		return &rpc.OwnRecord{Epoch: 1, Index: w.lists[id].Labels, Name: fmt.Sprint("web", w.lists[id].Labels)}, nil
+	}))
 	rpc.MethodJobs.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -97,7 +98,7 @@ var (
 
 	// ignoredSetting matches systemd's messages about a line that has no effect.
 	ignoredSetting = lazyregexp.New(`(?i)failed to|invalid|unknown|missing|outside of section|not absolute`)
-	missingProgram = lazyregexp.New(`Command (\S+) is not executable`)
+	startProgram   = lazyregexp.New(`(?m)^\s*ExecStart\w*\s*=\s*[+!@:]*(/[\w./+-]+)(?:\s|$)`)
 )
 
 // isUnitPath reports whether a running systemd reads units from a path.
@@ -123,9 +124,8 @@ func (tx *transaction) loadUnitFiles(ctx context.Context) error {
 	return runDetached(ctx, daemonReload)
 }
 
-// checkUnitFile rejects a drop-in with a setting that systemd would ignore, and a missing program
-// that would fail the restart. For a whole unit, ignored settings are only printed, because
-// vendors write one unit for many versions of systemd.
+// checkUnitFile rejects a drop-in with a setting that systemd would ignore. For a whole unit,
+// such settings are only printed, because vendors write one unit for many versions of systemd.
 func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
 	m, s := unitDir.FindStringSubmatch(file), tx.steps[0]
 	if info, err := os.Lstat(file); m == nil || err != nil || !info.Mode().IsRegular() || lookPath("systemd-analyze") == "" {
@@ -135,20 +135,35 @@ func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
 	if dropIn && path.Ext(file) != ".conf" {
 		fmt.Fprintf(s.Stderr, "%s: systemd ignores this file, because its name does not end in .conf\n", file)
 	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return err
-	}
 	// The exit code also reflects other units, so only the messages count.
 	output, _ := s.read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
 	for line := range strings.Lines(output) {
-		program, problem := missingProgram.FindStringSubmatch(line), tx.mask(strings.TrimSpace(line))
-		switch message, own := strings.CutPrefix(line, file+":"); {
-		case own && dropIn && ignoredSetting.MatchString(message),
-			program != nil && dropIn && s.file.service.unit == unit && strings.Contains(string(text), "="+program[1]):
-			return errors.New(problem)
-		case own:
-			fmt.Fprintln(s.Stderr, problem)
+		if message, own := strings.CutPrefix(line, file+":"); own && dropIn && ignoredSetting.MatchString(message) {
+			return errors.New(tx.mask(strings.TrimSpace(line)))
+		} else if own {
+			fmt.Fprint(s.Stderr, tx.mask(line))
+		}
+	}
+	return nil
+}
+
+// checkPrograms fails if a changed unit file of s's service names a missing program, so that a
+// restart does not stop the service. systemd-analyze checks only the first command of each list.
+func (tx *transaction) checkPrograms(ctx context.Context, s *step) error {
+	for _, file := range tx.changed {
+		if m := unitDir.FindStringSubmatch(file); m == nil || strings.TrimSuffix(m[1], ".d") != s.file.service.unit {
+			continue
+		}
+		text, _ := os.ReadFile(file) // it may be a directory, or removed
+		for _, m := range startProgram.FindAllStringSubmatch(string(text), -1) {
+			if info, err := os.Stat(m[1]); err == nil && info.Mode()&0o111 != 0 {
+				continue
+			}
+			u, err := s.manager().Show(ctx, "RootDirectory,RootImage,BindPaths,BindReadOnlyPaths", s.file.service.unit)
+			if err != nil || strings.Join(slices.Collect(maps.Values(u)), "") != "" { // the service sees other files
+				return err
+			}
+			return fmt.Errorf("%s: %s is missing or not executable", file, m[1])
 		}
 	}
 	return nil

@@ -7,10 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path"
 	"slices"
 	"strings"
-
-	"path"
 
 	"fleet/node/document"
 	"fleet/node/lib/hosttemplate"

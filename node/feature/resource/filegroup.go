@@ -40,6 +40,9 @@ func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome 
 		tx.steps = append(tx.steps, &step{Task: &task, guard: p.guard, file: f})
 	}
 	o := runLimited(ctx, t, group, tx.run)
+	if len(group) > 1 {
+		o.Steps = t.Step.Name + " to " + group[len(group)-1].Name
+	}
 	for i, s := range tx.steps {
 		result := runcmd.Result{Outcome: o}
 		if o.State == fleet.Success || !tx.protected {

@@ -68,7 +68,7 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 
 // blame names the step that caused an error, unless the runner does.
 func (tx *transaction) blame(s *step, err error) error {
-	if s == tx.steps[0] {
+	if len(tx.steps) == 1 {
 		return err
 	}
 	return fmt.Errorf("step %s failed: %w", s.Step.Name, err)
@@ -211,6 +211,8 @@ func (tx *transaction) prepare(ctx context.Context) (s *step, running bool, err 
 	if err == nil && !due {
 		fmt.Fprintf(s.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", s.file.service)
 		s = nil
+	} else if err == nil && running {
+		err = tx.checkPrograms(ctx, s)
 	}
 	return s, running, err
 }

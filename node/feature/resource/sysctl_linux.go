@@ -62,7 +62,7 @@ func ensureSysctl(ctx context.Context, s *step) error {
 		return err
 	}
 	s.subject = "sysctl " + c.name
-	release, err := lockResource(ctx, "sysctl")
+	release, err := s.guard.hold(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,18 @@ func ensureSysctl(ctx context.Context, s *step) error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", s.subject, err)
 	case !sameFields(was, c.value):
-		return s.change(strings.Join(slices.Insert(what, 0, fmt.Sprintf("set to %q", c.value)), ", "), func() error { return c.set(was, save) })
+		return s.change(strings.Join(slices.Insert(what, 0, fmt.Sprintf("set to %q", c.value)), ", "), func() error {
+			// The value is saved only once it is verified, so a reboot undoes it too.
+			reset := undo{Commands: [][]string{{"sh", "-c", `[ "$(cat "$2")" = "$1" ] || printf '%s\n' "$1" >"$2"`, "sh", was, c.kernelFile()}}}
+			change := guarded{ID: s.subject + "=" + c.value, Undo: reset, Local: !strings.HasPrefix(c.name, "net")}
+			err := s.guard.protect(ctx, s, change, c.set)
+			if err != nil {
+				return err
+			} else if err = save(); err != nil {
+				return errors.Join(err, reset.run(context.WithoutCancel(ctx)))
+			}
+			return nil
+		})
 	case len(what) > 0:
 		return s.change(what[0], save)
 	}
@@ -122,25 +133,14 @@ func (c sysctl) running() (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// set changes the running value and calls save. If either fails it restores the value, because
-// the kernel can accept part of a list before it rejects the rest.
-func (c sysctl) set(was string, save func() error) error {
-	write := func(value string) error { return os.WriteFile(c.kernelFile(), []byte(value+"\n"), 0o600) }
-	rejected := write(c.value)
-	now, err := c.running()
-	switch {
-	case rejected != nil:
-		err = fmt.Errorf("the kernel rejected %q: %w", c.value, rejected)
-	case err != nil:
-	case !sameFields(now, c.value):
-		err = fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, c.value)
-	default:
-		err = save()
+// set changes the running value. The kernel can accept part of a list before it rejects the rest.
+func (c sysctl) set() error {
+	if err := os.WriteFile(c.kernelFile(), []byte(c.value+"\n"), 0o600); err != nil {
+		return fmt.Errorf("the kernel rejected %q: %w", c.value, err)
 	}
-	if err != nil && now != was {
-		if failed := write(was); failed != nil {
-			return fmt.Errorf("%w; cannot restore the previous value: %w", err, failed)
-		}
+	now, err := c.running()
+	if err == nil && !sameFields(now, c.value) {
+		return fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, c.value)
 	}
 	return err
 }

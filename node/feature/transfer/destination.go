@@ -1,16 +1,15 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"sync/atomic"
-
-	"cmp"
-	"path"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"

@@ -3,9 +3,11 @@ package transfer
 // The actions fleet:copy and fleet:copyV2.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,9 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"cmp"
-	"io/fs"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net"
 	"slices"
-
 	"strings"
 
 	"fleet/node/feature/transfer"

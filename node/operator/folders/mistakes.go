@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/runbooks"
 	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
@@ -32,6 +33,7 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 			r.Mistakes = append(r.Mistakes, l.Labels("window "+item.Name, w, files[item.Key()])...)
 		}
 	}
+	r.warnOfOpenRuns(ctx, api)
 	drafts := map[string]*associations.Draft{}
 	for _, item := range converted[fleet.AssociationType] {
 		if a, err := association.Parse(item.Content); err == nil {
@@ -73,6 +75,21 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 			r.Mistakes = append(r.Mistakes, w)
 		} else { // --strict must not block a change that might be the fix
 			r.warnings = append(r.warnings, w)
+		}
+	}
+}
+
+// warnOfOpenRuns names the runs that pruning their runbook would end.
+func (r *Plan) warnOfOpenRuns(ctx context.Context, api *client.Client) {
+	for _, f := range r.Changes {
+		if f.Type != fleet.RunbookType || f.Change != Remove {
+			continue
+		}
+		if runs, _ := runbooks.Unfinished(ctx, api, f.Name); len(runs) > 0 { // the caller may not be able to read them
+			r.Mistakes = append(r.Mistakes, fleet.Warning{
+				Message: fmt.Sprintf("pruning runbook %s ends its unfinished run %.8s without onCancel", f.Name, runs[0].ExecutionId),
+				Remedy:  "remove it first with: fleet runbook rm --stop " + f.Name,
+			})
 		}
 	}
 }

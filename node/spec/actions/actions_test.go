@@ -49,6 +49,8 @@ func TestDescriptorsMatchBuiltins(t *testing.T) {
 		for _, s := range doc.Steps {
 			d := actions.All[s.Action]
 			got, want := slices.Sorted(maps.Keys(s.Inputs)), append([]string{"check"}, d.Inputs...)
+			stepOnly := map[string][]string{"Fleet-File": {"source", "template", "verify", "health", "diff"}, "Fleet-User": {"removeGroups"}}[name]
+			want = slices.DeleteFunc(want, func(input string) bool { return slices.Contains(stepOnly, input) })
 			if slices.Sort(want); d.Resource && !slices.Equal(got, want) {
 				t.Errorf("%s sets the inputs %q, want %q", name, got, want)
 			}
