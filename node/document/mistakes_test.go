@@ -39,7 +39,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:file {path: /f, src: f}":                                           "use the input source",
 		"fleet:file {path: /f, source: f}":                                        "f was not found",
 		"fleet:file {path: /f, content: '{{ .Name }}'}":                           "looks like a template",
-		"fleet:file {path: /f, content: '{{ .Nmae }}', template: true}":           "unknown value",
+		"fleet:file {path: /f, content: '{{ .Host }}', template: true}":           "unknown value",
 		"fleet:file {path: /f, content: '{% if a %}', template: true}":            "Jinja",
 		"fleet:file {path: /f, content: '{{ Value }}{{ssm:/a}}', template: true}": "",
 		"fleet:line {path: /f, line: a, regexp: '('}":                             "input regexp",

@@ -57,7 +57,7 @@ func ensureTree(ctx context.Context, s *step) error {
 }
 
 // treeSpecs renders all files first, so that a bad template changes nothing.
-func treeSpecs(ctx context.Context, s *step, in *inputReader) (specs []fileSpec, _ error) {
+func treeSpecs(ctx context.Context, s *step, in *inputReader) (specs []fileSpec, err error) {
 	dirMode, err1 := document.ParseMode(in.line("directoryMode"))
 	base, err2 := newFileSpec(ctx, s, unix.S_IFREG)
 	sources, err3 := s.sources()
@@ -67,7 +67,7 @@ func treeSpecs(ctx context.Context, s *step, in *inputReader) (specs []fileSpec,
 		return nil, errors.New("input source is not a directory; use the action fleet:file")
 	}
 	for _, source := range sources {
-		f, err := base, error(nil)
+		f := base
 		if f.path = path.Join(base.path, source.Path); source.Type == document.SourceDirectory {
 			f.kind, f.want.mode = unix.S_IFDIR, dirMode
 		} else if f.content, err = s.sourceContent(ctx, source); err != nil {

@@ -30,7 +30,7 @@ func FuzzRender(f *testing.F) {
 		`{{ label "none" }}`:                                                                    "!no label",
 		`{{ .Facts.Vendor }}`:                                                                   "!no entry",
 		`{{ printf "%d" .Name }}`:                                                               "!does not fit",
-		`{{ if false }}{{ .Nmae }}{{ end }}`:                                                    "!unknown value .Nmae",
+		`{{ if false }}{{ .Host }}{{ end }}`:                                                    "!unknown value .Host",
 		`{{ inventory_hostname }}`:                                                              "!not defined",
 		`{{ div 1 0 }}`:                                                                         "!divide by zero",
 		`{{ range 999999999999 }}{{ continue }}{{ end }}`:                                       "!limit",
