@@ -14,6 +14,8 @@ import (
 
 var (
 	templateUse = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`)
+	editorFile  = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
+	sudoIgnores = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`)
 	jinjaTag    = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
 )
 
@@ -43,6 +45,12 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 		if strings.Contains(text, "PRIVATE KEY-----") {
 			warn(at, "%s has a private key, which is stored unencrypted; put it in a secret parameter instead", name)
 		}
+		if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && strings.HasSuffix(first, "\r") {
+			warn(at, "%s is a script with Windows line endings, which Linux cannot run", name)
+		}
+		if strings.HasPrefix(text, "\ufeff") && strings.HasPrefix(s.inputLine("path"), "/etc/") {
+			warn(at, "%s starts with a byte order mark, which most Linux services reject; save it without one", name)
+		}
 		switch use := templateUse.FindString(text); {
 		case s.Inputs["template"] == nil && use != "" && (input == "source" || !strings.Contains(use, "ssm")):
 			warn(at, "%s looks like a template, but is written as it is; set template to true or false", name)
@@ -58,12 +66,22 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	if text, ok := s.Inputs[own].(string); ok {
 		lintText(own, own, text)
 	}
+	paths := []string{s.inputLine("path")}
 	for _, f := range sources {
+		if paths = append(paths, path.Join(paths[0], f.Path)); editorFile.MatchString(f.Path) {
+			warn(inputs.key("source"), "%s looks like an editor's temporary file, and is copied too", f.Path)
+		}
 		if f.IsText() {
 			lintText("source", path.Join(s.SourcePath(), f.Path), f.Content)
 		}
 	}
-	if file := s.inputLine("path"); strings.Contains(file, "/systemd/system/") && strings.Contains(file, ".service.d/") && s.inputLine("restart") == "" {
+	if i := slices.IndexFunc(paths, sudoIgnores.MatchString); i >= 0 && s.inputWord("state") != "absent" {
+		warn(inputs.key("path"), "sudo ignores %s, because its name has a dot", paths[i])
+	}
+	if paths[0] == "/etc/ssh/sshd_config" && s.Action == ActionLine && s.inputLine("insertBefore")+s.inputLine("insertAfter") == "" && s.inputWord("state") != "absent" {
+		advise(inputs.key("path"), "sshd uses the first value, and a new last line joins any Match block; set insertBefore: BOF, or use a file in sshd_config.d")
+	}
+	if file := paths[0]; strings.Contains(file, "/systemd/system/") && strings.Contains(file, ".service.d/") && s.inputLine("restart") == "" {
 		advise(inputs.key("path"), "a running service gets most settings of a drop-in only when it restarts; set the input restart")
 	}
 	d.lintOverwrite(i, warn)

@@ -23,6 +23,7 @@ type Finding struct {
 type Inspection struct {
 	Mistakes []Finding // in the inputs of resources
 	Claims   []Claim
+	Recent   []string // names of the steps that need release 0.4.0
 
 	// These are set only if the caller sets the parameter Check to true.
 	Unchecked []Finding // steps that can change any host
@@ -62,6 +63,9 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 		s.lintInputs(func(at spot, format string, args ...any) {
 			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
 		})
+		if s.isRecent() {
+			x.Recent = append(x.Recent, s.Name)
+		}
 		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.
 		aware := checks && d.Steps[i].usesCheck() || !declared && passed && isTemplate(fmt.Sprint(d.Steps[i].Inputs))
 		if in, err := s.Document(find); s.runsDocument() && err == nil && !in.Local {
@@ -73,7 +77,7 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 		}
 		switch {
 		case d.Steps[i].Inputs["check"] == nil && s.Inputs["check"] != nil:
-			x.Implied = append(x.Implied, Finding{s.spot.problem(true, `step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name), name})
+			x.Implied = append(x.Implied, Finding{s.lacksCheck(), name})
 		case s.readOnly(), aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads():
 		default:
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
@@ -116,14 +120,32 @@ func (s *Step) ignoresCheck(received bool) Problem {
 	return s.spot.problem(true, "step %s can change the host during a check; %s", s.Name, advice)
 }
 
+func (s *Step) lacksCheck() Problem {
+	return s.spot.problem(true, `step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name)
+}
+
 // lintCheck finds the steps that ignore the parameter Check whatever the other parameters are.
 func (d *Document) lintCheck() (all []Problem) {
 	_, declared := d.Parameters["Check"]
+	explicit := slices.ContainsFunc(d.Steps, func(s Step) bool { return isTemplate(s.Inputs["check"]) })
 	for _, s := range d.Steps {
+		// If no step has the input, the author relies on current hosts, and one note is enough.
+		if declared && s.hasCheckMode() && s.Inputs["check"] == nil && !s.usesCheck() && !s.isRecent() && (explicit || len(all) == 0) {
+			all = append(all, s.lacksCheck())
+			all[len(all)-1].Advice = !explicit
+		}
 		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
 		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "") {
 			all = append(all, s.ignoresCheck(true))
 		}
 	}
 	return all
+}
+
+// isRecent reports whether a step uses a resource or input that release 0.3.0 lacks.
+func (s *Step) isRecent() bool {
+	inputs, released := map[string][]string{
+		ActionFile: {"source", "template", "verify", "health", "diff"}, ActionUser: {"removeGroups"}, ActionPackage: nil, ActionService: nil, ActionPort: nil,
+	}[s.Action]
+	return actions.All[s.Action].Resource && !released || slices.ContainsFunc(inputs, func(name string) bool { return s.Inputs[name] != nil })
 }

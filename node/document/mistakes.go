@@ -131,6 +131,13 @@ func (s *Step) valueMistake(name string) string {
 		return "expected true or false"
 	case name == "restart" && s.inputLine("reload") != "" && !isTemplate(s.inputLine("reload")):
 		return "set only one of reload and restart"
+	case name == "authorizedKeys" && !strings.Contains(value, "AAAA") && value[0] != '#':
+		return "expected the text of a public key, not a file name"
+	case name == "keep":
+		texts, _ := Strings(v)
+		if _, err := KeepPatterns(texts); err != nil {
+			return err.Error()
+		}
 	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":
 		return "expected a number"
 	case file && name == "target" && state != "link" && state != "absent", file && name == "state" && state == "link" && s.inputLine("target") == "":

@@ -44,6 +44,10 @@ func TestMistakes(t *testing.T) {
 		"fleet:file {path: /f, content: '{{ Value }}{{ssm:/a}}', template: true}": "",
 		"fleet:line {path: /f, line: a, regexp: '('}":                             "input regexp",
 		"fleet:line {path: /f, line: a, insertafter: b}":                          "did you mean insertAfter?",
+		"fleet:file {path: /etc/sudoers.d/a.conf}":                                "sudo ignores",
+		`fleet:file {path: /f, content: "#!/bin/sh\r\n"}`:                         "Windows line endings",
+		"fleet:tree {path: /a/b, keep: [/a/b/c]}":                                 "input keep",
+		"fleet:user {name: a, authorizedKeys: a.pub}":                             "not a file name",
 		"fleet:usr {}":                            "did you mean fleet:user?",
 		"ansible:apt {}":                          "did you mean fleet:package?",
 		"aws:runShelScript {}":                    "did you mean aws:runShellScript?",
@@ -130,6 +134,19 @@ func TestClaims(t *testing.T) {
 			if slices.ContainsFunc(a, func(c Claim) bool { return slices.ContainsFunc(b, c.Conflicts) }) != want {
 				t.Errorf("%q: want conflict %t", steps, want)
 			}
+		}
+	}
+}
+
+func TestMistakesBetweenSteps(t *testing.T) {
+	const first = "fleet:block {path: /f, block: a, onFailure: exit, check: '{{ Check }}'}"
+	for second, want := range map[string]string{
+		"'fleet:file', inputs: {path: /g}":            "ignores Check",
+		"'fleet:block', inputs: {path: /f, block: b}": "overwrite each other",
+	} {
+		_, problems := Read(fmt.Appendf(lintDocument(first), "- {name: t, action: %s}", second))
+		if len(problems) != 1 || problems[0].Advice || problems[0].Line != 5 || !strings.Contains(problems[0].Text, want) {
+			t.Errorf("%s: %v", second, problems)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -119,4 +120,19 @@ func CheckPasswordHash(hash string) error {
 		return errors.New("input passwordHash: expected a hash such as the output of openssl passwd -6, or * for no password")
 	}
 	return nil
+}
+
+// KeepPatterns checks the input keep of a tree. A text with commas or spaces could be one name or
+// several, so it keeps both.
+func KeepPatterns(texts []string) (patterns []string, _ error) {
+	for _, text := range texts {
+		for _, pattern := range slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text)) {
+			pattern = strings.TrimSpace(pattern)
+			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || strings.Contains(pattern, "**") || strings.Contains(pattern, "{") {
+				return nil, fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
+			}
+			patterns = append(patterns, path.Clean(pattern))
+		}
+	}
+	return patterns, nil
 }

@@ -119,7 +119,9 @@ func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]b
 	case len(files) == 0 || maps.Equal(files, d.sources):
 		return content, nil
 	case d.sources != nil:
-		return nil, fmt.Errorf("the section %s differs from the source files beside the document: remove either that section or the files", sourcesKey)
+		names := slices.Concat(slices.Sorted(maps.Keys(files)), slices.Sorted(maps.Keys(d.sources)))
+		name := names[slices.IndexFunc(names, func(name string) bool { return files[name] != d.sources[name] })]
+		return nil, fmt.Errorf("the section %s differs from %s: remove the section to use the files beside the document, or the files to use the exported version", sourcesKey, name)
 	}
 	joined, err := appendSources(content, files)
 	if errors.Is(err, errAltered) { // the YAML is indented or ends with "...", or the parser misreads a value

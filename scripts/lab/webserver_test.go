@@ -77,6 +77,7 @@ func TestWebServer(t *testing.T) {
 	for _, c := range []struct{ part, breaks, reason string }{
 		{"new file", "echo 'server_tokens of;' >site/files/conf.d/b.conf; echo >>$conf; echo Nice=1 >>$unit", `rolled back: .*invalid value "of"`},
 		{"no verify", "sed -i /verify:/d site/nginx.yaml; echo 'oops;' >>$conf", `rolled back: reload nginx`},
+		{"busy port", "sed -i 's/listen 443 ssl;/& listen 7790;/' $conf", "rolled back: .*kept its old configuration"},
 		{"template", "sed -i s/Labels.env/Labels.evn/ $conf", `no entry for key "evn"`},
 		{"certificate", "fleet param put /www/tls --secret --file cert.pem", "rolled back: .*cannot load certificate key"},
 		{"drop-in", "sed -i s/4000/lots/ $unit", "rolled back: .*limits.conf:2"},

@@ -106,7 +106,7 @@ func TestTree(t *testing.T) {
 touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outside etc/d; ln -s ../outside etc/l`)
 	const tree = "tree path: @, source: src/, template: true, reload: app"
 	r.fails("is a symbolic link, not a directory", tree)
-	r.succeeds(tree+", purge: true, keep: '*.log'", "file path: @/other")
+	r.succeeds(tree+", purge: true, keep: 'none, *.log'", "file path: @/other")
 	for name, want := range map[string]string{
 		"etc/d/t": "-rw-r--r-- 0:0 web1", "etc/.bin": "-rw-r--r-- 0:0 {{\x00", "etc/f": "-rwxr-xr-x 0:0 x", "etc/empty": "drwxr-xr-x 0:0 ",
 		"etc/extra": "absent", "etc/l": "absent", "etc/logs/b": "absent", "etc/logs/a.log": "-rw-r--r-- 0:0 ", "outside/t": "-rw-r--r-- 0:0 ",
@@ -116,6 +116,8 @@ touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outsid
 	r.fails("was not stored", "tree path: @, source: scr, purge: true")
 	r.fails("overlaps fleet's data", "tree source: src, purge: true, path: "+r.data)
 	r.fails("system directory", "tree path: /etc, source: src, purge: true, check: true")
+	r.sh("mkdir -p etc/systemd/system; touch etc/systemd/system/fleet.service")
+	r.fails("fleet or sshd needs", tree+", purge: true")
 	r.sh("cd etc; seq 1001 | xargs touch")
 	r.fails("more than 1000", tree+", purge: true")
 }

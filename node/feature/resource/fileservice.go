@@ -122,7 +122,7 @@ func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err 
 	if err := unit.load(ctx, v.unit); err != nil {
 		return false, fmt.Errorf("%s: %w", v, err)
 	}
-	before := unit.unit
+	before, reloaded := unit.unit, watchNginx(ctx, s, v.unit)
 	if before["NeedDaemonReload"] == "yes" {
 		err = runDetached(ctx, daemonReload)
 	}
@@ -141,6 +141,8 @@ func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err 
 	interrupted = !unit.unit.Running() || unit.unit["InvocationID"] != before["InvocationID"]
 	if err == nil && interrupted && !isJob(before) {
 		err = unit.staysUp(ctx)
+	} else if err == nil && !interrupted {
+		err = reloaded()
 	}
 	if err != nil {
 		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(s.file.tx.journalCause(ctx, s, began), err.Error()))

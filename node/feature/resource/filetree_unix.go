@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet/node/document"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/actions"
 )
 
@@ -28,7 +29,9 @@ const maxPurged = 1000 // paths in one run
 func ensureTree(ctx context.Context, s *step) error {
 	defer func() { s.subject = "tree " + s.file.path }()
 	in := &inputReader{s: s}
-	purge, keep := in.flag("purge", false), in.texts("keep")
+	purge := in.flag("purge", false)
+	keep, err := document.KeepPatterns(in.texts("keep"))
+	in.note(err)
 	specs, err := treeSpecs(ctx, s, in)
 	if err != nil {
 		return err
@@ -102,12 +105,6 @@ func (p *purger) plan(specs []fileSpec) error {
 			p.others = append(p.others, path.Clean(strings.TrimSpace(file)))
 		}
 	}
-	for i, pattern := range p.keep {
-		if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || strings.Contains(pattern, "**") {
-			return fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
-		}
-		p.keep[i] = path.Clean(pattern)
-	}
 	root, err := filepath.EvalSymlinks(p.file.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -123,6 +120,9 @@ func (p *purger) plan(specs []fileSpec) error {
 	_, err = p.visit(p.file.path, &p.extra)
 	return err
 }
+
+// vital matches the files without which you could lose access to the host.
+var vital = lazyregexp.New(`/systemd/system/(.*/)?fleet\.service|^/etc/fleet/fleet\.yaml$|^/etc/ssh/ssh_host_`)
 
 var mountEscapes = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
 
@@ -156,7 +156,9 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 			}
 		}
 	}
-	if !stays {
+	if self, _ := os.Executable(); !stays && (vital.MatchString(e.path) || e.path == self) {
+		return false, fmt.Errorf("fleet or sshd needs %s; add it to the input keep", file)
+	} else if !stays {
 		*list = append(*list, file)
 	}
 	if len(p.obstacles)+len(p.extra) > maxPurged {
@@ -167,7 +169,7 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 
 func (p *purger) isKept(file string) bool {
 	return slices.ContainsFunc(p.keep, func(pattern string) bool {
-		byName, _ := path.Match(pattern, path.Base(file)) // plan has checked the pattern
+		byName, _ := path.Match(pattern, path.Base(file)) // the pattern is valid
 		byPath, _ := path.Match(pattern, strings.TrimPrefix(file, p.file.path+"/"))
 		return byName || byPath
 	})

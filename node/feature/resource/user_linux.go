@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"unicode"
 
 	"fleet/node/document"
+	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
 
@@ -99,6 +101,11 @@ func ensureUser(ctx context.Context, s *step) error {
 		return nil
 	case u.absent:
 		return u.change(ctx, s, "remove", "userdel")
+	}
+	if len(u.keys) > 0 && u.shell != "" && !s.check && !s.mayInstallLater() {
+		if _, err := os.Stat(u.shell); err != nil {
+			return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.subject, u.shell)
+		}
 	}
 	if err := u.leaveGroups(ctx, s, account); err != nil {
 		return err
@@ -261,4 +268,11 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
 	}
 	return nil
+}
+
+// mayInstallLater reports whether a later step of the document could install the shell.
+func (s *step) mayInstallLater() bool {
+	return slices.ContainsFunc(s.Siblings.Steps[slices.Index(s.Siblings.Steps, s.Step)+1:], func(later *document.Step) bool {
+		return later.Action == document.ActionPackage || !actions.All[later.Action].Resource || later.Inputs["path"] == any(fmt.Sprint(s.Step.Inputs["shell"]))
+	})
 }

@@ -159,6 +159,7 @@ func TestUserRefusals(t *testing.T) {
 		"expected a hash":   {{"name": "ann", "passwordHash": document.SecretMark("/plain", 1)}, {"name": "ann", "passwordHash": "$6$a$b\nroot:$6$a$b"}},
 		"SSH public key":    {{"name": "ann", "authorizedKeys": "~/.ssh/id_ed25519.pub"}},
 		"expected a number": {{"name": "ann", "uid": "-1"}},
+		"the shell":         {{"name": "ann", "shell": "/bin/bsh", "authorizedKeys": testPublicKey(1)}},
 		"in both":           {{"name": "ann", "groups": "ops", "removeGroups": "50"}},
 		"colon":             {{"name": "ann", "comment": "a:b"}},
 		"absolute path":     {{"name": "ann", "shell": "bash"}},
