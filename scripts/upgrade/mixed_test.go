@@ -67,6 +67,14 @@ func TestMixedVersions(t *testing.T) {
 	w.exchange(r, w.hosts[2:3], "this")
 	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
 	w.mustFleet("this", "cp", w.path("old.yaml"), "h4:"+w.path("copy"))
+	look := fmt.Sprintf("schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: %q}}]", w.path("refused"))
+	if err := os.WriteFile(w.path("look.yaml"), []byte(look), 0o600); err != nil {
+		t.Fatal(err)
+	} else if out, err := w.fleet("this", "document", "put", w.path("look.yaml")); err != nil {
+		t.Fatalf("%s%v", out, err)
+	} else if out, err := w.fleet("this", "run", "h4", "--document", "look", "Check=True"); !strings.Contains(fmt.Sprintf("%s%v", out, err), "would change h4") {
+		t.Errorf("a check that the last release ignores was not refused: %s%v", out, err)
+	}
 	for _, flag := range []string{"--delete", "--dry-run"} {
 		out, err := w.fleet("this", "cp", flag, w.path("old.yaml"), "h4:"+w.path("refused"))
 		if _, absent := os.Stat(w.path("refused")); err == nil || absent == nil || !strings.Contains(fmt.Sprintf("%s%v", out, err), "fleet:copyV2") {

@@ -83,7 +83,8 @@ func (e *CLI) cp(c *cli.Context) error {
 	}
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if fleet.KindOf(err) == fleet.Denied && (job.Delete || job.DryRun) {
-		e.Notes([]string{"a role for Fleet-Copy needs --parameter dryRun to allow --dry-run, and --parameter delete --parameter exclude to allow --delete"})
+		return fleet.Errorf(fleet.Denied, "%v", err).
+			WithHint("a role must allow these options by name: fleet role put ROLE --refresh --parameter dryRun --parameter delete --parameter exclude")
 	}
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ package commandcmd
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -78,6 +79,13 @@ func checkCopyRules(o *copying.Options) error {
 			WithHint("to collect only some files, use a pattern such as 'web1:/var/log/*.log'")
 	} else if err := transfer.CheckExclude(o.Exclude); err != nil {
 		return kit.Usagef("%s", err)
+	}
+	for _, pattern := range o.Exclude { // rsync accepts these mistakes, and deletes the files
+		if rest, absolute := strings.CutPrefix(pattern, path.Clean(o.Destination)+"/"); o.Delete && absolute {
+			return kit.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).WithHint("use /%s", rest)
+		} else if o.Delete && strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",") {
+			return kit.Usagef("%.200q is one pattern, not a list", pattern).WithHint("repeat --exclude-files for each pattern, or write a comma as [,]")
+		}
 	}
 	return nil
 }

@@ -109,6 +109,13 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 		} else if err != nil {
 			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: kit.HintOf(err)})
 		}
+		switch {
+		case !diff && opt.Wait.Get(c): // it reports or retries those rollouts
+		case len(found.Changes) == 0:
+			found.Mistakes = append(found.Mistakes, found.Failed...)
+		default: // --strict must not block a change that might be the fix
+			e.WarningLines(found.Failed)
+		}
 		if err := stored.On(e.Env).ReportMistakes(found.Mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}

@@ -160,7 +160,9 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 }
 
 func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
-	if opt.Stop.Get(c) {
+	if opt.Stop.Get(c) && kit.Opt.DryRun.Get(c) {
+		return kit.Usagef("--stop cannot be used with --dry-run").WithHint("list the runs that it would stop with: fleet runbook history NAME")
+	} else if opt.Stop.Get(c) {
 		if err := runbooks.StopAll(c.Context, api, c.Args().Slice(), e.reportStop); err != nil {
 			return err
 		}

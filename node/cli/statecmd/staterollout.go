@@ -237,7 +237,7 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 			continue
 		}
 		fmt.Fprintf(e.Out, "association %s:\n", name)
-		if put := (definitions.PutResult{Name: name, Version: v.Version}); settled && v.ActiveVersion != v.Version {
+		if put := (definitions.PutResult{Name: name, Version: v.Version}); settled {
 			e.Say("the last rollout did not pass; trying again")
 			err = e.startRollout(c, api, put)
 		} else {

@@ -39,6 +39,12 @@ func TestCleanupSteps(t *testing.T) {
 			w.succeed()
 			w.want("Cancelled: deploy[a] Cancelled, undo[a] Success, start[a] Success")
 		},
+		"a failed rollback is named": func(w *world) {
+			w.runbook("ada", steps...)
+			w.report(fleet.Failed, "a")
+			w.report(fleet.Failed, "a")
+			w.want("Failed: deploy[a] Failed, undo[a] Failed", "cleanup step undo failed, after step deploy")
+		},
 		"force skips onCancel": func(w *world) {
 			w.runbook("ada", steps...)
 			w.forceStop()

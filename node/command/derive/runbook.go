@@ -192,6 +192,8 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 		if progress.Spreads {
 			r.e.Reason = step.Reason
 		}
+	} else if s.Cleanup && progress.Failure != "" {
+		r.e.Reason = short("cleanup step " + s.Name + " failed, after " + r.e.Reason)
 	}
 	if s.Continue {
 		r.proceed(s)

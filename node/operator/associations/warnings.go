@@ -19,6 +19,12 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	if d.a.ScheduleTimezone == "" && strings.HasPrefix(strings.ToLower(d.a.Schedule), "cron") {
 		warnings = append(warnings, d.warning("cron", "set one with --timezone, or ScheduleTimezone in a file", "the schedule has no time zone, so it is in UTC"))
 	}
+	if len(d.steps.Recent) > 0 {
+		if old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before040(n) }); len(old) > 0 {
+			warnings = append(warnings, d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
+				"step %s needs release 0.4.0, and will fail on %s", d.steps.Recent[0], fleet.FewOf(targets.Names(old))))
+		}
+	}
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
 		warnings = append(warnings, d.warning("FollowDocuments", "remove --follow-documents, or FollowDocuments in a file",
 			"this check also runs later versions of its document, whose steps may ignore Check"))

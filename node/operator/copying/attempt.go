@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
@@ -202,6 +203,9 @@ func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
 // failure returns why a host's step failed, and whether another attempt may resume it.
 func (h *Host) failure(result *fleet.InvocationEvent) (reason string, retry bool) {
 	reason = cmp.Or(strings.TrimSpace(run.Text(result.Stderr)), result.Reason, result.StatusDetails)
+	if strings.HasPrefix(reason, document.ActionCopyV2+" is ") {
+		reason += "; --delete and --dry-run need release 0.4.0"
+	}
 	if result.ResponseCode == transfer.CodeRetry && h.dialErr != nil {
 		reason += " (" + h.dialErr.Error() + ")"
 	}

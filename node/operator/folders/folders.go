@@ -86,6 +86,7 @@ type Plan struct {
 	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
+	Failed       []fleet.Warning         `json:"-"` // about unchanged associations whose last rollout failed
 	Associations []string                `json:"-"` // those in the folder
 	States       []fleet.AssociationView `json:"-"` // of the stored associations, before Apply
 

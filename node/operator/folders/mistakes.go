@@ -71,11 +71,7 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 				files[fleet.AssociationType+" "+v.Name].Path, v.Name, v.Version, associations.RolloutEnding(v.Rollout)),
 			Remedy: fmt.Sprintf("see why with: fleet state show %s; try again with: fleet state run %[1]s", v.Name),
 		}
-		if len(r.Changes) == 0 {
-			r.Mistakes = append(r.Mistakes, w)
-		} else { // --strict must not block a change that might be the fix
-			r.warnings = append(r.warnings, w)
-		}
+		r.Failed = append(r.Failed, w)
 	}
 }
 

@@ -1,12 +1,16 @@
 package run
 
 import (
+	"context"
 	"maps"
 	"slices"
 
+	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/feature/patch"
+	"fleet/node/fleet"
 	"fleet/node/operator/platforms"
+	"fleet/node/operator/targets"
 	"fleet/node/ssm"
 )
 
@@ -53,4 +57,23 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 		return document.IsCarried(name) || cmd.DocumentName == patch.Document && (name == "Baselines" || name == "FirstSeen")
 	})
 	return own
+}
+
+// refuseUnsafeCheck fails if a host could make changes, because its release ignores Check in a
+// step without the input check.
+func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) error {
+	if c.parsed == nil || !document.AsksForCheck(c.request.Parameters) {
+		return nil
+	}
+	implied := document.Inspect(c.parsed, c.request.Parameters).Implied
+	if len(implied) == 0 {
+		return nil
+	}
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) // a selection has no versions
+	for _, n := range nodes {
+		if targets.Before040(n) && slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }) {
+			return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, implied[0].Text)
+		}
+	}
+	return err
 }

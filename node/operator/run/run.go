@@ -130,6 +130,9 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		return notes, err
 	}
 	c.Nodes = hosts.Nodes
+	if err := c.refuseUnsafeCheck(ctx, api); err != nil {
+		return notes, err
+	}
 	if req.DocumentName == patch.Document {
 		more, err := c.bindPatches(ctx, api)
 		if notes = append(notes, more...); err != nil {

@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/executions"
 	"fleet/node/operator/targets"
@@ -179,37 +181,56 @@ func withoutChildren(runs []fleet.ExecutionView) []fleet.ExecutionView {
 }
 
 // StopAll stops the runs of some runbooks, including those that start meanwhile, and waits until
-// they have ended. report receives each run before and after the wait for it.
-func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) error {
+// they have ended. It fails if their cleanup does. report receives each run when it is stopped
+// and when it has ended.
+func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) (failure error) {
+	var stopped []string
 	for {
-		var open []fleet.ExecutionView
-		for _, name := range names {
-			if err := window.CheckName(name); err != nil { // an empty name would match all
-				return err
-			}
-			runs, err := Unfinished(ctx, api, name)
-			if err != nil && fleet.KindOf(err) != fleet.NotFound {
-				return err
-			}
-			open = append(open, runs...)
-		}
-		if open = withoutChildren(open); len(open) == 0 {
-			return nil
+		open, err := unfinishedOf(ctx, api, names)
+		if err != nil && (len(stopped) == 0 || !executions.Transient(err)) {
+			return err
+		} else if err == nil && len(open) == 0 {
+			break
 		}
 		for i := range open {
-			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
+			if slices.Contains(stopped, open[i].ExecutionId) {
+				continue
+			} else if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
 				return err
 			}
-		}
-		for i := range open {
+			stopped = append(stopped, open[i].ExecutionId)
 			report(&open[i])
-			ended, err := executions.Wait(ctx, api, open[i].ExecutionId, func(*fleet.ExecutionView, error) {})
-			if err != nil {
-				return err
-			}
-			report(ended)
+		}
+		if !sleep.For(ctx, time.Second/4) {
+			return context.Cause(ctx)
 		}
 	}
+	for _, id := range stopped {
+		ended, err := Find(ctx, api, id)
+		if err != nil {
+			return err
+		}
+		report(ended)
+		if n := len(ended.Steps) - 1; n >= 0 && ended.Steps[n].Cleanup && ended.Steps[n].Status != fleet.ExecutionSuccess && ended.Steps[n].Status != fleet.ExecutionCancelled {
+			failure = fleet.Errorf(fleet.Conflict, "step %s of run %.8s failed to clean up, so nothing was deleted", ended.Steps[n].Task, id).
+				WithHint("check its hosts, and then repeat the command")
+		}
+	}
+	return failure
+}
+
+func unfinishedOf(ctx context.Context, api *client.Client, names []string) (open []fleet.ExecutionView, _ error) {
+	for _, name := range names {
+		if err := window.CheckName(name); err != nil { // an empty name would match all
+			return nil, err
+		}
+		runs, err := Unfinished(ctx, api, name)
+		if err != nil && fleet.KindOf(err) != fleet.NotFound {
+			return nil, err
+		}
+		open = append(open, runs...)
+	}
+	return withoutChildren(open), nil
 }
 
 // HostTargets returns the rate control targets for the hosts that a selector matches now.

@@ -12,7 +12,8 @@ import (
 
 // strictOptions has no line break, so that the shell's errors keep their line numbers. Every voter
 // must derive the same command, so a release that changes it needs a new feature level.
-const strictOptions = "set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; "
+const strictOptions = `set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; ` +
+	`elif [ -f "$0" ] && [ -x /bin/bash ]; then exec /bin/bash --posix "$0" "$@"; fi; `
 
 var shellShebang = lazyregexp.New(`^#!\s*\S*/(env\s+(-S\s+)?)?(a|ba|da|k|z)?sh(\s|$)`)
 
