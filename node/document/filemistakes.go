@@ -22,49 +22,26 @@ var (
 func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	s := &d.Steps[i]
 	inputs, own := s.spot.key("inputs"), actions.All[s.Action].Secret
-	fails := func(input string, problem any) { warn(inputs.key(input), "the step will fail: %v", problem) }
+	fails := func(problem string) { warn(inputs.key("source"), "the step will fail: %v", problem) }
 	sources := d.sourcesOf(s)
 	switch source := s.SourcePath(); {
 	case s.inputWord("state") == "absent" && s.Action == ActionFile, source == "" && s.Action != ActionTree:
 	case source == "":
-		fails("source", "fleet:tree requires the input source")
+		fails("fleet:tree requires the input source")
 	case sources == nil:
-		fails("source", shorten(source, maxText)+" was not found; use a fixed path relative to the document's directory")
+		fails(shorten(source, maxText) + " was not found; use a fixed path relative to the document's directory")
 	case (sources[0].Type == SourceDirectory) != (s.Action == ActionTree):
-		fails("source", "use fleet:tree for a directory, and fleet:file for a file")
+		fails("use fleet:tree for a directory, and fleet:file for a file")
 	case s.Inputs[own] != nil:
-		fails("source", "set only one of source and "+own)
+		fails("set only one of source and " + own)
 	}
 	if s.Action == ActionLine || s.Action == ActionBlock {
 		if _, err := s.Edit(); err != nil && !isTemplate(s.inputLine("state")+s.inputLine("marker")) {
 			warn(inputs, "the step will fail: %v", err)
 		}
 	}
-	lintText := func(input, name, text string) {
-		at := inputs.key(input)
-		if strings.Contains(text, "PRIVATE KEY-----") {
-			warn(at, "%s has a private key, which is stored unencrypted; put it in a secret parameter instead", name)
-		}
-		if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && strings.HasSuffix(first, "\r") {
-			warn(at, "%s is a script with Windows line endings, which Linux cannot run", name)
-		}
-		if strings.HasPrefix(text, "\ufeff") && strings.HasPrefix(s.inputLine("path"), "/etc/") {
-			warn(at, "%s starts with a byte order mark, which most Linux services reject; save it without one", name)
-		}
-		switch use := templateUse.FindString(text); {
-		case s.Inputs["template"] == nil && use != "" && (input == "source" || !strings.Contains(use, "ssm")):
-			warn(at, "%s looks like a template, but is written as it is; set template to true or false", name)
-		case !isTrue(s.inputLine("template")):
-		case jinjaTag.MatchString(text):
-			warn(at, "%s has Jinja tags, which are written as they are; use Go's syntax, such as {{ if ... }}", name)
-		default:
-			if err := hosttemplate.Check(name, d.withoutReferences(text)); err != nil {
-				fails(input, err)
-			}
-		}
-	}
 	if text, ok := s.Inputs[own].(string); ok {
-		lintText(own, own, text)
+		d.lintText(s, own, own, text, warn)
 	}
 	paths := []string{s.inputLine("path")}
 	for _, f := range sources {
@@ -72,9 +49,16 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 			warn(inputs.key("source"), "%s looks like an editor's temporary file, and is copied too", f.Path)
 		}
 		if f.IsText() {
-			lintText("source", path.Join(s.SourcePath(), f.Path), f.Content)
+			d.lintText(s, "source", path.Join(s.SourcePath(), f.Path), f.Content, warn)
 		}
 	}
+	d.lintEffect(s, paths, warn, advise)
+	d.lintOverwrite(i, warn)
+}
+
+// lintEffect finds changes of paths that succeed but do not have the intended effect.
+func (d *Document) lintEffect(s *Step, paths []string, warn, advise warnFunc) {
+	inputs := s.spot.key("inputs")
 	if i := slices.IndexFunc(paths, sudoIgnores.MatchString); i >= 0 && s.inputWord("state") != "absent" {
 		warn(inputs.key("path"), "sudo ignores %s, because its name has a dot", paths[i])
 	}
@@ -84,7 +68,42 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	if file := paths[0]; strings.Contains(file, "/systemd/system/") && strings.Contains(file, ".service.d/") && s.inputLine("restart") == "" {
 		advise(inputs.key("path"), "a running service gets most settings of a drop-in only when it restarts; set the input restart")
 	}
-	d.lintOverwrite(i, warn)
+	if line := s.inputLine("line"); strings.Contains(line, "{{ssm") && s.Inputs["regexp"] == nil {
+		warn(inputs.key("line"), "when the value changes, the old line stays; set regexp to replace it")
+	} else if strings.Contains(line, `\1`) && s.Inputs["regexp"] != nil {
+		advise(inputs.key("line"), `\1 is written as it is; backreferences are not supported`)
+	}
+	service := func(s *Step) string { return s.inputLine("reload") + s.inputLine("restart") }
+	for _, link := range d.Steps {
+		if service(s) == "" && service(&link) != "" && link.inputLine("target") != "" && slices.Contains(paths, link.inputLine("target")) {
+			warn(inputs, "a change of this file is neither verified nor loaded: only the link in step %s names %s; name it here too", link.Name, service(&link))
+		}
+	}
+}
+
+// lintText checks the text that an input gives a file.
+func (d *Document) lintText(s *Step, input, name, text string, warn warnFunc) {
+	at := s.spot.key("inputs").key(input)
+	if strings.Contains(text, "PRIVATE KEY-----") {
+		warn(at, "%s has a private key, which is stored unencrypted; put it in a secret parameter instead", name)
+	}
+	if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && strings.HasSuffix(first, "\r") {
+		warn(at, "%s is a script with Windows line endings, which Linux cannot run", name)
+	}
+	if strings.HasPrefix(text, "\ufeff") && strings.HasPrefix(s.inputLine("path"), "/etc/") {
+		warn(at, "%s starts with a byte order mark, which most Linux services reject; save it without one", name)
+	}
+	switch use := templateUse.FindString(text); {
+	case s.Inputs["template"] == nil && use != "" && (input == "source" || !strings.Contains(use, "ssm")):
+		warn(at, "%s looks like a template, but is written as it is; set template to true or false", name)
+	case !isTrue(s.inputLine("template")):
+	case jinjaTag.MatchString(text):
+		warn(at, "%s has Jinja tags, which are written as they are; use Go's syntax, such as {{ if ... }}", name)
+	default:
+		if err := hosttemplate.Check(name, d.withoutReferences(text)); err != nil {
+			warn(at, "the step will fail: %v", err)
+		}
+	}
 }
 
 // withoutReferences makes a template valid on its own, and keeps its positions.

@@ -133,6 +133,8 @@ func (s *Step) valueMistake(name string) string {
 		return "set only one of reload and restart"
 	case name == "authorizedKeys" && !strings.Contains(value, "AAAA") && value[0] != '#':
 		return "expected the text of a public key, not a file name"
+	case name == "verify" && strings.HasSuffix(value, " %s"):
+		return "only validate replaces %s; verify runs with the files in place"
 	case name == "keep":
 		texts, _ := Strings(v)
 		if _, err := KeepPatterns(texts); err != nil {

@@ -48,6 +48,7 @@ func TestMistakes(t *testing.T) {
 		`fleet:file {path: /f, content: "#!/bin/sh\r\n"}`:                         "Windows line endings",
 		"fleet:tree {path: /a/b, keep: [/a/b/c]}":                                 "input keep",
 		"fleet:user {name: a, authorizedKeys: a.pub}":                             "not a file name",
+		"fleet:line {path: /f, line: 'a={{ssm:/a}}'}":                             "old line stays",
 		"fleet:usr {}":                            "did you mean fleet:user?",
 		"ansible:apt {}":                          "did you mean fleet:package?",
 		"aws:runShelScript {}":                    "did you mean aws:runShellScript?",

@@ -148,7 +148,7 @@ func (r *resolver) step(s Step) (Step, error) {
 	}
 	out.warnings, r.warnings = r.warnings, nil
 	if r.impliesCheck(&s) {
-		out.Inputs["check"] = "true"
+		out.Inputs["check"] = r.values["Check"]
 	}
 	if s.Precondition != nil {
 		out.Precondition = Precondition{}

@@ -103,10 +103,11 @@ func Spelled(v any) any {
 	return v
 }
 
-// impliesCheck reports whether a resource step without the input check must only check. That is
-// so if the parameter Check is true, unless the document uses it only for another purpose.
+// impliesCheck reports whether a resource step without the input check follows the parameter
+// Check. It does unless that is false, or the document uses it only for another purpose.
 func (r *resolver) impliesCheck(s *Step) bool {
-	if s.Inputs["check"] != nil || !s.hasCheckMode() || !isTrue(asText(r.values["Check"])) {
+	value, declared := r.values["Check"]
+	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() || slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {
 		return false
 	}
 	return !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) ||

@@ -120,6 +120,18 @@ func TestWebServerInterrupted(t *testing.T) {
 	w.sh("sed -i s/443/444/ $conf; fleet apply site --wait").Want(2).Has("rolled back: the health command")
 	restored("a failed health check")
 
+	// The first start of a stopped service is part of the transaction.
+	w.sh("fleet apply site --wait").OK()
+	w.web1.Sh("systemctl stop nginx").OK()
+	w.sh("echo User=www-data >>$unit; fleet apply site --wait").Want(2).Has("rolled back: .*failed to start")
+	restored("a failed start")
+	w.sh("fleet apply site --wait").OK()
+	w.web1.Sh("systemctl stop nginx").OK()
+	w.sh("echo >>$conf; fleet document put site/nginx.yaml; fleet run web1 --document nginx").OK().Has("changed: service nginx: start")
+	w.sh("fleet run web1 --document nginx Check=Ture").Has("invalid value")
+	w.sh("fleet state run web").OK()
+	restored("a start")
+
 	// Without the voter, a scheduled run still renders the labels, and keeps its report when it resumes.
 	w.ctl.WriteFile("/root/slow.yaml", `schemaVersion: "2.2"
 mainSteps:

@@ -134,6 +134,8 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
 	case f.secret && f.want.uid == -1 && !trusted(e.stat.Uid) && e.exposed() && e.stat.Uid != e.dirStat.Uid:
 		return c, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.stat.Uid)
+	case f.secret && f.edit != nil && f.want.mode < 0 && e.stat.Mode&0o007 != 0: // either default could do harm
+		return c, fmt.Errorf("every user can read %s; to add a secret, set mode, and a group if a service must still read it", f.path)
 	case e.target != f.target:
 		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.target)}
 	case f.bytes != nil:

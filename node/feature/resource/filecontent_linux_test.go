@@ -30,7 +30,7 @@ func TestDiffs(t *testing.T) {
 		{"echo hunter >etc/f; chmod 750 etc", `line line: c`, " (hidden)\n+c\n"},
 		{"echo db_password=hunter >etc/f", `line line: c`, " (hidden)\n+c\n"},
 		{"echo k=hunter1 >etc/f", `file content: "k={{ssm-secure:/key}}z\n"`, "-(hidden)\n+k=(secret /key)\n+(secret /key)\n+z\n"},
-		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}'`, " (hidden)\n+(hidden)\n+(secret /key)\n+(hidden)\n"},
+		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}', mode: '644'`, " (hidden)\n+(hidden)\n+(secret /key)\n+(hidden)\n"},
 		{"echo a >etc/f", `file content: b, diff: false`, ""},
 	} {
 		got := newSiteRig(t, c.before).succeeds(c.step + ", path: @/f")
@@ -68,6 +68,7 @@ func TestEdits(t *testing.T) {
 	}
 	r := newSiteRig(t, "printf 'BEGIN\nmine\n' >etc/f; ln -s f etc/l")
 	r.fails("repair the markers", block+"path: @/f, block: x")
+	r.fails("every user can read", "block path: @/f, block: '{{ssm-secure:/key}}'")
 	r.fails("symbolic link", "line path: @/l, line: x")
 	r.fails("does not exist", "line path: @/new, line: x")
 	r.fails("line is required", "line path: @/f, regexp: x")

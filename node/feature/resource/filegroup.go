@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
+	"fleet/node/system/process"
 )
 
 // fileStep is the state of a step in a transaction.
@@ -28,10 +30,6 @@ type fileStep struct {
 
 // runFileSteps runs a file step and those that change together with it.
 func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
-	if early, ok := t.Siblings.Results[t.Step]; ok {
-		fmt.Fprint(t.Stdout, early.Stdout)
-		return early.Outcome
-	}
 	group, tx, plugins := groupOf(t), &transaction{part: p}, p.Plugins()
 	for _, member := range group {
 		task, f := *t, &fileStep{tx: tx, rendered: map[string]content{}}
@@ -39,7 +37,16 @@ func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome 
 		task.Step, task.Stdout = member, &f.report
 		tx.steps = append(tx.steps, &step{Task: &task, guard: p.guard, file: f})
 	}
+	var started strings.Builder
+	if next := starterOf(t, group); next != nil {
+		task := *t
+		task.Step, task.Stdout, task.Start = next, &started, process.Run // as for a reload, no process outlives the agent
+		tx.starter = &step{Task: &task, guard: p.guard}
+	}
 	o := runLimited(ctx, t, group, tx.run)
+	if o.State == fleet.Success && started.Len() > 0 {
+		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: o, Stdout: started.String()}
+	}
 	if len(group) > 1 {
 		o.Steps = t.Step.Name + " to " + group[len(group)-1].Name
 	}
@@ -61,7 +68,7 @@ func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome 
 // steps without a service between them. Errors in inputs are reported later.
 func groupOf(t *runcmd.Task) []*document.Step {
 	key := func(d *document.Step) (unit string, check bool) {
-		in := &inputReader{s: &step{Task: &runcmd.Task{Step: d}}}
+		in := inputsOf(d)
 		unit, _ = serviceName(cmp.Or(in.line("reload"), in.line("restart")))
 		return unit, in.flag("check", false)
 	}
@@ -81,4 +88,24 @@ func groupOf(t *runcmd.Task) []*document.Step {
 		}
 	}
 	return steps[:size]
+}
+
+func inputsOf(d *document.Step) *inputReader {
+	return &inputReader{s: &step{Task: &runcmd.Task{Step: d}}}
+}
+
+// starterOf returns the step directly after a group if it starts the group's service, or nil.
+func starterOf(t *runcmd.Task, group []*document.Step) *document.Step {
+	last := group[len(group)-1]
+	rest := t.Siblings.Steps[slices.Index(t.Siblings.Steps, last)+1:]
+	if runtime.GOOS != "linux" || len(rest) == 0 || rest[0].Action != document.ActionService || last.OnSuccess == document.SuccessExit {
+		return nil
+	}
+	files, in := inputsOf(last), inputsOf(rest[0])
+	own, _ := serviceName(cmp.Or(files.line("reload"), files.line("restart")))
+	unit, err := serviceName(in.line("name"))
+	if state := in.choice("state", ""); err != nil || unit != own || in.flag("check", false) || state == "stopped" || state == "" && in.line("enabled") != "" {
+		return nil
+	}
+	return rest[0]
 }

@@ -64,7 +64,7 @@ func (e *entry) save(sameContent bool) (savedFile, error) {
 	if err != nil {
 		return f, err
 	}
-	f.Mode = info.Mode()
+	f.Mode, f.Modified = info.Mode(), info.ModTime().UnixNano()
 	if f.Attributes, err = attributes(e.file); err == nil && withContent {
 		f.Content, err = e.content(maxSavedFile)
 	}
@@ -130,12 +130,15 @@ func (f savedFile) restore() error {
 	err = spec.apply(e, c, func(_ string, commit func() error) error { return commit() })
 	if f.Absent && errors.Is(err, unix.ENOTEMPTY) { // the service has put its own files there
 		return nil
-	} else if err != nil || len(f.Attributes) == 0 {
+	} else if err != nil || len(f.Attributes) == 0 && f.Modified == 0 {
 		return err
 	}
 	_ = e.file.Close() // read-only, or nil
 	if err := errors.Join(e.load(), e.checkLinks()); err != nil || e.permissions() != spec.want {
 		return err // another user may have replaced the file
+	}
+	if at := unix.NsecToTimeval(f.Modified); c.replace {
+		_ = unix.Futimes(fd(e.file), []unix.Timeval{at, at}) // not worth a failed rollback
 	}
 	for name, value := range f.Attributes {
 		if err := unix.Fsetxattr(fd(e.file), name, value, 0); err != nil && !errors.Is(err, unix.ENOTSUP) {

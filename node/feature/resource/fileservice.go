@@ -160,6 +160,11 @@ func (v fileService) addUndo(u *undo) {
 	u.Commands = append(u.Commands, reset, []string{"systemctl", v.command(), "--", v.unit})
 }
 
+// stopCommand returns the service to the stopped state, even if the rollback removed its unit.
+func (v fileService) stopCommand() []string {
+	return []string{"sh", "-c", `systemctl stop -- "$1"; systemctl reset-failed -- "$1"; ! systemctl is-active -- "$1"`, "sh", v.unit}
+}
+
 // undoAfterCrash covers a crash before the reload: after a reboot, the service has started, or
 // failed, with only some of the new files.
 func (v fileService) undoAfterCrash() undo {

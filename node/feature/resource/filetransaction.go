@@ -20,8 +20,9 @@ import (
 // transaction is one or more file steps. They have the same check mode, and the first one names
 // their service, if they have one.
 type transaction struct {
-	part  *Part
-	steps []*step
+	part    *Part
+	steps   []*step
+	starter *step // the next step, if it starts the service
 
 	network   bool // a changed file can cut the host off
 	protected bool // the guard rolls the changes back if they fail
@@ -185,8 +186,15 @@ func (tx *transaction) commit(ctx context.Context) error {
 			return disruptionIf(running && restarted && ctx.Err() == nil, err)
 		}
 	}
-	if s == nil && tx.trigger() != nil { // the service is stopped
-		return nil
+	if stopped := tx.trigger(); s == nil && stopped != nil {
+		if tx.starter == nil {
+			fmt.Fprintf(stopped.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", stopped.file.service)
+			return nil
+		}
+		u.Commands = append(u.Commands, stopped.file.service.stopCommand())
+		if err := (plugin{tx.part, ensureService}).converge(ctx, tx.starter); err != nil {
+			return err
+		}
 	}
 	err = tx.checkHealth(ctx)
 	return disruptionIf(running && ctx.Err() == nil, err)
@@ -209,7 +217,6 @@ func (tx *transaction) prepare(ctx context.Context) (s *step, running bool, err 
 	}
 	due, running, err := s.file.service.due(ctx, s)
 	if err == nil && !due {
-		fmt.Fprintf(s.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", s.file.service)
 		s = nil
 	} else if err == nil && running {
 		err = tx.checkPrograms(ctx, s)

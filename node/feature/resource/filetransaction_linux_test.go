@@ -153,7 +153,7 @@ func TestFilesChangeTogether(t *testing.T) {
 	r.wantCalls("restart")
 }
 
-const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone
+const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
 chown -h 71:72 . dir f link; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
 
 var everyChange = []string{
@@ -170,6 +170,9 @@ func TestRollbackRestoresEverything(t *testing.T) {
 	r.fails("rolled back: reload", slices.Concat(everyChange, []string{"file mode: '600', reload: app, path: " + large, "file path: @/last, content: bad, reload: app"})...)
 	if n, err := unix.Getxattr(r.path("etc/gone"), "user.note", nil); supported && n != 4 {
 		t.Errorf("the attribute was lost: %v", err)
+	}
+	if info, err := os.Stat(r.path("etc/gone")); err != nil || info.ModTime().Year() != 2020 {
+		t.Errorf("the modification time was lost: %v", err)
 	}
 	if info, err := os.Stat(large); err != nil || info.Size() != 17<<20 || info.Mode() != 0o644 {
 		t.Errorf("the large file: %v, %v", info, err)

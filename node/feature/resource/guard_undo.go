@@ -39,6 +39,7 @@ type savedFile struct {
 	SDDL    string      `json:"sddl,omitempty"` // owner and ACL on Windows
 
 	// Only Entries use these, and a Mode with a file type.
+	Modified    int64             `json:"modified,omitempty"`    // Unix nanoseconds
 	Target      string            `json:"target,omitempty"`      // of a symbolic link
 	SameContent bool              `json:"sameContent,omitempty"` // only the permissions change
 	Attributes  map[string][]byte `json:"attributes,omitempty"`

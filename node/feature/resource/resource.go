@@ -80,6 +80,10 @@ const exitReboot = 3010
 
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	if early, ok := t.Siblings.Results[t.Step]; ok {
+		fmt.Fprint(t.Stdout, early.Stdout)
+		return early.Outcome
+	}
 	if actions.All[t.Step.Action].ChangesFiles() {
 		return p.part.runFileSteps(ctx, t)
 	}
