@@ -144,6 +144,9 @@ func (s *step) stopExecution(id, action string, e *entry.Signal, by *fleet.Opera
 	if action == fleet.SignalForceStop && row.Type != fleet.RunbookType {
 		return fleet.Errorf(fleet.Invalid, "%s applies only to the runs of runbooks", action)
 	}
+	if action == fleet.SignalForceStop && by.Name != row.StartedBy && by.Name != row.Owner && !may.Unlimited(policy.CancelCommand) {
+		return policy.Denied("operator %q may not skip the cleanup of another operator's run: that requires %s on all hosts", by.Name, policy.CancelCommand)
+	}
 	if row.Open() && s.Signal(id, action) == nil {
 		s.storeRequest(entry.KindSignal, state.SignalObject(id, action), &e.Authority)
 		stopped := *row

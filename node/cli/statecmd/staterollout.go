@@ -232,6 +232,9 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 		})
 		if v.Paused {
 			e.Notes([]string{name + " is paused, so nothing is rolled out"})
+		} else if settled && v.Problem != "" {
+			e.WarningLines(associations.ProblemWarnings(v))
+			failure = cmp.Or(failure, error(kit.ExitError(kit.ExitFailed)))
 		}
 		if v.Paused || settled && associations.Passed(v) {
 			continue

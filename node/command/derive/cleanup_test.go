@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
 
@@ -44,6 +45,17 @@ func TestCleanupSteps(t *testing.T) {
 			w.report(fleet.Failed, "a")
 			w.report(fleet.Failed, "a")
 			w.want("Failed: deploy[a] Failed, undo[a] Failed", "cleanup step undo failed, after step deploy")
+		},
+		"a narrow role cannot force another operator's run": func(w *world) {
+			w.role("signal", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{"Read", policy.SignalExecution}}}})
+			w.operator("bob", "signal")
+			w.runbook("ada", steps...)
+			for action, allowed := range map[string]bool{fleet.SignalStop: true, fleet.SignalForceStop: false} {
+				err := w.fsm.Try(&entry.Signal{Authority: w.signed("bob", policy.SignalExecution, entry.SignalV1{Action: action, ExecutionId: w.run})}).Err
+				if (err == nil) != allowed {
+					w.t.Errorf("%s: %v", action, err)
+				}
+			}
 		},
 		"force skips onCancel": func(w *world) {
 			w.runbook("ada", steps...)

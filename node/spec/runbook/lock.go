@@ -3,6 +3,8 @@ package runbook
 // The inputs of ActionLock.
 
 import (
+	"cmp"
+
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -39,4 +41,15 @@ func (r *reader) checkLock(at document.Spot, s *Step) {
 	}
 	r.try(s, func(s *Step) error { _, err := s.LockName(beforeRun); return err })
 	r.try(s, func(s *Step) error { _, err := s.Hosts(beforeRun); return err })
+}
+
+// checkCleanup warns of a rollback that runs without its lock, or that a stop skips.
+func (r *reader) checkCleanup(at document.Spot, s *Step) {
+	switch handler := cmp.Or(s.OnFailure, s.OnCancel); {
+	case handler == nil:
+	case s.Action == ActionLock && handler.Action == ActionCommand:
+		r.Warn(at, "step %s would run while another run holds the lock", handler.Name)
+	case s.Action == ActionCommand && handler.Cleanup && !s.Cleanup && s.OnCancel == nil:
+		r.Warn(at, "a stop during this step skips %s: add onCancel: step:%[1]s", handler.Name)
+	}
 }

@@ -164,6 +164,7 @@ func (r *reader) link() {
 		} else if s.OnCancel != nil && slices.Contains([]string{ActionApprove, ActionPause, ActionSleep, ActionLoop}, s.OnCancel.Action) {
 			r.Fail(at.Key("onCancel"), "cannot lead to an %s step, because a cancelled run must end promptly", s.OnCancel.Action)
 		}
+		r.checkCleanup(at, s)
 		source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
 		if s.Action != ActionBranch || s.Inputs["Default"] == nil || s.Continue {
 			source.successors = append(source.successors, s.Next)
