@@ -150,6 +150,10 @@ func (tx *transaction) apply(ctx context.Context) error {
 			change.ID += s.file.rendered[name].masked
 		}
 	}
+	if v := lead.file.service; v.unit != "" && !tx.network { // a service that is down cannot be interrupted
+		_, running, _ := v.due(ctx, lead) // prepare reports any error
+		change.Retry = !running
+	}
 	tx.protected = true
 	err := tx.part.guard.protect(ctx, lead, change, func() error { return tx.commit(ctx) })
 	failedUndo := errors.Is(err, errRollbackFailed)

@@ -35,7 +35,7 @@ func newSiteRig(t *testing.T, before string) *siteRig {
 case "$*" in
 show*ngnix*) printf 'Id=ngnix.service\nLoadState=not-found\nActiveState=inactive\n' ;;
 show*job*) printf 'Id=job.service\nLoadState=loaded\nActiveState=inactive\nType=oneshot\n' ;;
-show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=active\n' ;;
+show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=%s\n' $(cat ` + r.File("state") + ` || echo active) ;;
 *restart*) echo "$*" | grep -Eo '[a-z-]*restart' >>` + r.File("calls") + `; ! grep -rqs bad ` + r.path("etc") + ` ;;
 esac`})
 	r.sh("chmod 755 . ..; mkdir etc src; " + before)
@@ -144,6 +144,11 @@ func TestFilesChangeTogether(t *testing.T) {
 	r.fails("the health command", a+"three, health: 'false'")
 	r.fails("rolled back earlier", a+"three, health: 'false'") // a schedule must not repeat the outage
 	r.wantCalls("reload reload")
+	r.must(os.WriteFile(r.File("state"), []byte("inactive"), 0o600))
+	if got := r.apply(a + "three, health: 'false'"); got.State != fleet.Success {
+		t.Errorf("the delay also applied to a stopped service: %+v", got)
+	}
+	r.must(os.Remove(r.File("state")))
 
 	r.succeeds(a+"four", "file path: @/c, restart: app", b+"four")
 	r.wantCalls("restart")

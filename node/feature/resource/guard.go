@@ -60,6 +60,7 @@ type guarded struct {
 	// MustVerify rejects the change if its effect on connectivity cannot be tested.
 	MustVerify bool
 
+	Retry bool // an earlier rollback does not delay the change
 	Local bool // the change cannot affect connectivity, so that is not tested
 }
 
@@ -235,7 +236,7 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 		st.Rollbacks = append(st.Rollbacks, last)
 	}
 	scheduled := len(s.Ticket) == 0
-	if since := time.Since(last.At); scheduled && since >= 0 && since < last.backoff() {
+	if since := time.Since(last.At); scheduled && !c.Retry && since >= 0 && since < last.backoff() {
 		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", last.At.Add(last.backoff()).UTC().Format(time.RFC3339), last.Reason)
 	}
 
