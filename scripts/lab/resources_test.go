@@ -66,6 +66,19 @@ func TestResources(t *testing.T) {
 	run(append(unit, "Content=[Service]\nExecStart=/bin/sleep 1d\n")...).OK().Has("restart app")
 	h.Sh("systemctl is-active app").OK()
 
+	// A drop-in can have the keys of a later systemd, but no typo.
+	h.Sh("mkdir /etc/systemd/system/app.service.d").OK()
+	dropIn := []string{"Fleet-File", "Path=/etc/systemd/system/app.service.d/a.conf"}
+	run(append(dropIn, "Content=[Service]\nLimitNOFLE=777\n")...).Want(2).Has("rolled back: .*LimitNOFLE")
+	run(append(dropIn, "Content=[Service]\nLimitNOFILE=777\nPrivatePIDs=no\n")...).OK()
+	h.Sh("systemctl show -P LimitNOFILE app").Has("^777")
+
+	// A restart runs a job once it exists.
+	job := []string{"Fleet-File", "Path=/etc/systemd/system/job.service", "Restart=job"}
+	run(append(job, "Content=[Service]\nType=oneshot\nExecStart=/opt/later\n")...).OK().Has("did not restart job")
+	run(append(job, "Content=[Service]\nType=oneshot\nExecStart=/bin/touch /run/ran\n")...).OK()
+	h.Sh("test -e /run/ran").OK()
+
 	run("Fleet-User", "Name=labapp", "State=absent").OK()
 	h.Sh("! getent passwd labapp && ! grep -rqF labsecret /var/lib/fleet && ! journalctl | grep -F labsecret").OK()
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
 )
@@ -98,6 +99,7 @@ var (
 
 	// ignoredSetting matches systemd's messages about a line that has no effect.
 	ignoredSetting = lazyregexp.New(`(?i)failed to|invalid|unknown|missing|outside of section|not absolute`)
+	unknownKey     = lazyregexp.New(`Unknown (?:key|key name|lvalue) '(\w+)'`)
 	startProgram   = lazyregexp.New(`(?m)^\s*ExecStart\w*\s*=\s*[+!@:]*(/[\w./+-]+)(?:\s|$)`)
 )
 
@@ -138,13 +140,27 @@ func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
 	// The exit code also reflects other units, so only the messages count.
 	output, _ := s.read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
 	for line := range strings.Lines(output) {
-		if message, own := strings.CutPrefix(line, file+":"); own && dropIn && ignoredSetting.MatchString(message) {
+		if message, own := strings.CutPrefix(line, file+":"); own && dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
 			return errors.New(tx.mask(strings.TrimSpace(line)))
 		} else if own {
 			fmt.Fprint(s.Stderr, tx.mask(line))
 		}
 	}
 	return nil
+}
+
+// isNewerKey reports whether a message is about a key that a later systemd may know, rather
+// than a known one that is misspelled or in the wrong section.
+func isNewerKey(ctx context.Context, s *step, message string) bool {
+	m := unknownKey.FindStringSubmatch(message)
+	if m == nil {
+		return false
+	}
+	known, err := s.read(ctx, "sh", "-c", "PATH=/usr/lib/systemd:/lib/systemd; systemd --dump-configuration-items")
+	return err == nil && !slices.ContainsFunc(strings.Split(strings.ToLower(known), "\n"), func(line string) bool {
+		key, _, _ := strings.Cut(line, "=")
+		return fleet.Slips(key, strings.ToLower(m[1])) <= 2
+	})
 }
 
 // checkPrograms fails if a changed unit file of s's service names a missing program, so that a

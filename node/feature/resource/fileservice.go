@@ -82,13 +82,14 @@ func (v fileService) isPending(s *step, path string) (bool, error) {
 
 // due reports whether the service needs a reload or restart. A stopped service stays stopped,
 // and reads the file when it starts. A failed one is started, since the previous content may
-// have caused the failure. A restart runs a oneshot unit that never stays active.
+// have caused the failure. A restart runs an existing oneshot unit that never stays active.
 func (v fileService) due(ctx context.Context, s *step) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
 		return v.daemonDue(ctx, s, systemDaemon(s, v.unit))
 	}
 	u, err := showUnit(ctx, s, v.unit)
-	due = u["ActiveState"] != "inactive" || v.verb == "restart" && isJob(u)
+	s.file.tx.job = isJob(u)
+	due = u["ActiveState"] != "inactive" || v.verb == "restart" && isJob(u) && !s.file.tx.newUnit
 	switch missing := u["LoadState"] == "not-found"; {
 	case err != nil:
 	case s.check: // an earlier step may install the unit

@@ -26,6 +26,8 @@ type transaction struct {
 
 	network   bool // a changed file can cut the host off
 	protected bool // the guard rolls the changes back if they fail
+	newUnit   bool // the service did not exist before
+	job       bool // the service is a oneshot unit that never stays active
 	saved     int  // bytes in the undo record
 	changed   []string
 
@@ -150,9 +152,10 @@ func (tx *transaction) apply(ctx context.Context) error {
 			change.ID += s.file.rendered[name].masked
 		}
 	}
-	if v := lead.file.service; v.unit != "" && !tx.network { // a service that is down cannot be interrupted
-		_, running, _ := v.due(ctx, lead) // prepare reports any error
-		change.Retry = !running
+	if v := lead.file.service; v.unit != "" {
+		_, running, err := v.due(ctx, lead) // prepare reports an error that persists
+		tx.newUnit = err != nil
+		change.Retry = !running && !tx.network // a service that is down cannot be interrupted
 	}
 	tx.protected = true
 	err := tx.part.guard.protect(ctx, lead, change, func() error { return tx.commit(ctx) })
@@ -179,7 +182,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 		return err
 	}
 	if s != nil {
-		if len(tx.changed) > 0 {
+		if len(tx.changed) > 0 && (!tx.job || tx.network) { // a job could be a migration, so it does not run twice
 			s.file.service.addUndo(u)
 		}
 		if err := guard.storeUndo(); err != nil {

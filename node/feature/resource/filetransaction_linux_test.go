@@ -156,6 +156,8 @@ func TestFilesChangeTogether(t *testing.T) {
 	r.wantCalls("reload")
 	r.succeeds("file path: @/job, restart: job")
 	r.wantCalls("restart")
+	r.fails("rolled back", "file path: @/job, content: bad, restart: job")
+	r.wantCalls("restart")
 }
 
 const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
