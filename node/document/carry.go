@@ -62,6 +62,10 @@ const (
 	// the user to upgrade.
 	NeedsUpgrade = "FleetNeedsUpgrade"
 
+	// CheckNeedsUpgrade is the same for a check that release 0.3.0 would run for real, because a
+	// step lacks the input check. Only voters add it, from feature level 6.
+	CheckNeedsUpgrade = "FleetCheckNeedsUpgrade"
+
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
 
@@ -73,7 +77,7 @@ const (
 
 // IsCarried reports whether a parameter name is reserved, so that callers cannot set it.
 func IsCarried(parameter string) bool {
-	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, Association, fromStep}, parameter)
+	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, Association, fromStep}, parameter)
 }
 
 // Find looks up a reference in a document. kind is Documents, Stored or StoredTypes. A name

@@ -25,6 +25,7 @@ const (
 
 	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
 	CoverageLevel uint32 = 6 // executions list the hosts that they left out; heartbeats
+	CheckLevel    uint32 = 6 // older hosts reject a check that they would run for real
 	RunbookLevel  uint32 = 6 // locks, cleanup steps, forced stops, strict scripts, PlatformType and script timeouts in runbooks
 	RecoveryLevel uint32 = 6 // changes of the root key; paused automation; the epoch in audit lines; audit trails in scheduled backups
 )

@@ -76,6 +76,9 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 	if err != nil || !by.Limited() {
 		return err
 	}
+	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set { // a voter on 0.3.0 would deny what this one applies
+		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
+	}
 	r := req.Permission()
 	r.Partial = true
 	return policy.Of(by).Check(r)

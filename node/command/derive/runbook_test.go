@@ -478,3 +478,11 @@ func TestRunbookLevel(t *testing.T) {
 	w.runbook("ada", read("b")) // it has no inventory
 	w.want("Failed: os[] Failed")
 }
+
+func TestOlderHostsRejectAnImpliedCheck(t *testing.T) {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.CheckLevel})
+	w.define("ada", "Document", "look", "schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: /f}}]")
+	w.runbook("ada", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: look, InstanceIds: [a], Parameters: {Check: 'True'}}}")
+	w.wantParameters("FleetCheckNeedsUpgrade")
+}

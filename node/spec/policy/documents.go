@@ -21,7 +21,7 @@ const (
 const SecretMark = "{{fleet-secret:"
 
 func isCarried(parameter string) bool {
-	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetAssociation"}, parameter)
+	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation"}, parameter)
 }
 
 // IsSession reports whether a command runs the built-in session document with only the
