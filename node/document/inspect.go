@@ -51,7 +51,7 @@ func isTrue(text string) bool {
 // walk inspects one document on some platforms. passed is set if the step that runs it uses Check.
 func (x *Inspection) walk(d *Document, name string, parameters map[string][]string, find Find, on []string, passed bool) {
 	steps, _, _ := Resolve(d, parameters, find) // Bind has reported any error
-	values, _ := d.values(parameters, find)
+	values, _ := d.values(parameters, find)     // the same
 	value, declared := values["Check"]
 	checks := declared && isTrue(asText(value))
 	for i := range steps {
@@ -131,8 +131,12 @@ func (d *Document) lintCheck() (all []Problem) {
 	for _, s := range d.Steps {
 		// If no step has the input, the author relies on current hosts, and one note is enough.
 		if declared && s.hasCheckMode() && s.Inputs["check"] == nil && !s.usesCheck() && !s.isRecent() && (explicit || len(all) == 0) {
-			all = append(all, s.lacksCheck())
-			all[len(all)-1].Advice = !explicit
+			p := s.ignoresCheck(true)
+			if (&resolver{doc: d, values: map[string]any{"Check": true}}).impliesCheck(&s) {
+				p = s.lacksCheck()
+				p.Advice = !explicit
+			}
+			all = append(all, p)
 		}
 		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
 		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "") {

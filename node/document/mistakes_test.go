@@ -139,6 +139,19 @@ func TestClaims(t *testing.T) {
 	}
 }
 
+// A script that handles Check must not make the resources beside it apply for real.
+func TestCheckBesideAScript(t *testing.T) {
+	for _, c := range [][2]string{{"test {{ Check }}", "fleet:line"}, {"echo would change: x", "fleet:file"}} {
+		d, err := Parse(fmt.Appendf(lintDocument("aws:runShellScript {runCommand: ['"+c[0]+"']}"), "- {name: t, action: '%s', inputs: {path: /f}}", c[1]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if steps, _, err := Resolve(d, map[string][]string{"Check": {"True"}}, nil); err != nil || !steps[1].readOnly() {
+			t.Errorf("%s beside %q is not a check: %v", c[1], c[0], err)
+		}
+	}
+}
+
 func TestMistakesBetweenSteps(t *testing.T) {
 	const first = "fleet:block {path: /f, block: a, onFailure: exit, check: '{{ Check }}'}"
 	for second, want := range map[string]string{

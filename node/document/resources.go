@@ -104,14 +104,17 @@ func Spelled(v any) any {
 }
 
 // impliesCheck reports whether a resource step without the input check follows the parameter
-// Check. It does unless that is false, or the document uses it only for another purpose.
+// Check. It does unless that is false, or the document could have used it for another purpose in
+// release 0.3.0.
 func (r *resolver) impliesCheck(s *Step) bool {
 	value, declared := r.values["Check"]
 	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() || slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {
 		return false
 	}
 	return !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) ||
-		slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return checkReference.MatchString(asText(other.Inputs["check"])) })
+		slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
+			return checkReference.MatchString(asText(other.Inputs["check"])) || other.isRecent() || strings.Contains(asText(other.Inputs), fleet.WouldChangePrefix)
+		})
 }
 
 // fileStep sets the Sources and Parameters of a resolved step.

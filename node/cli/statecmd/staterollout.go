@@ -239,6 +239,13 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 		if v.Paused || settled && associations.Passed(v) {
 			continue
 		}
+		if settled && v.ActiveVersion == v.Version { // as in afterPut, a retry must not run it outside its schedule
+			a, err := associations.Active(c.Context, api, v)
+			if err != nil {
+				return err
+			}
+			settled = !a.ApplyOnlyAtCronInterval
+		}
 		fmt.Fprintf(e.Out, "association %s:\n", name)
 		if put := (definitions.PutResult{Name: name, Version: v.Version}); settled {
 			e.Say("the last rollout did not pass; trying again")

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
 )
 
@@ -121,4 +122,14 @@ touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outsid
 	r.fails("fleet or sshd needs", tree+", purge: true")
 	r.sh("cd etc; seq 1001 | xargs touch")
 	r.fails("more than 1000", tree+", purge: true")
+}
+
+// Planning removes nothing, so this can use a mount that every Linux host has.
+func TestPurgeRefusesMounts(t *testing.T) {
+	r := newSiteRig(t, "")
+	p := &purger{step: &step{Task: &runcmd.Task{}, guard: newGuard(r), file: &fileStep{fileInputs: fileInputs{path: r.path("etc")}}}}
+	r.must(p.plan(nil))
+	if _, err := p.visit("/dev", &p.extra); err == nil || !strings.Contains(err.Error(), "is a mount point") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -22,6 +22,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/actions"
+	"fleet/node/system/sysfile"
 )
 
 const maxPurged = 1000 // paths in one run
@@ -90,7 +91,7 @@ type purger struct {
 	keep   []string          // patterns
 	wanted map[string]uint32 // the kind of each path in the source
 	others []string          // paths that other steps manage
-	mounts string
+	mounts []string
 
 	// What to remove, with children before their parents. Obstacles are in the way of the source.
 	obstacles, extra []string
@@ -111,7 +112,12 @@ func (p *purger) plan(specs []fileSpec) error {
 	}
 	data, err2 := filepath.EvalSymlinks(p.guard.host.File("."))
 	mounts, err3 := os.ReadFile("/proc/self/mountinfo")
-	switch p.mounts = string(mounts); {
+	for line := range strings.Lines(string(mounts)) {
+		if m, ok := sysfile.ParseMount(line); ok {
+			p.mounts = append(p.mounts, m.Path)
+		}
+	}
+	switch {
 	case cmp.Or(err, err2, err3) != nil:
 		return cmp.Or(err, err2, err3)
 	case path.Dir(root) == "/" || path.Dir(root) == "/usr" || isWithin(data, root) || isWithin(root, data):
@@ -124,8 +130,6 @@ func (p *purger) plan(specs []fileSpec) error {
 // vital matches the files without which you could lose access to the host.
 var vital = lazyregexp.New(`/systemd/system/(.*/)?fleet\.service|^/etc/fleet/fleet\.yaml$|^/etc/ssh/ssh_host_`)
 
-var mountEscapes = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
-
 // visit adds what must be removed at or below a path to list, and reports whether the path stays.
 func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 	kind, wanted := p.wanted[file]
@@ -137,7 +141,7 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 		return false, err
 	}
 	defer e.close()
-	if file != p.file.path && strings.Contains(p.mounts, " "+mountEscapes.Replace(e.path)+" ") {
+	if file != p.file.path && slices.Contains(p.mounts, e.path) {
 		return false, fmt.Errorf("%s is a mount point; add it to the input keep", file)
 	}
 	if stays = kind == e.kind() || file == p.file.path; wanted && !stays {

@@ -71,7 +71,12 @@ func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) err
 	}
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) // a selection has no versions
 	for _, n := range nodes {
-		if targets.Before040(n) && slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }) {
+		switch unknown := n.AgentVersion == ""; {
+		case !unknown && !targets.Before040(n):
+		case !slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }):
+		case unknown:
+			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, implied[0].Text).WithHint("or leave it out with --exclude")
+		default:
 			return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, implied[0].Text)
 		}
 	}
