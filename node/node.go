@@ -212,6 +212,7 @@ func (n *Node) Start(context.Context) error {
 			return errors.Join(err, n.Stop(context.Background()))
 		}
 	}
+	n.detectMove(n.life.Context())
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()
 	n.life.Run("disk", n.runDisk)

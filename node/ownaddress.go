@@ -30,6 +30,18 @@ const (
 	addressRetryDelay   = 10 * time.Second // retry delay after the quorum failed to commit an address
 )
 
+// detectMove switches to a new address if the host moved while its agent was stopped. It runs
+// before the host is ready, or credentials and tokens created just then would keep the old one.
+func (w *addressWatch) detectMove(ctx context.Context) {
+	if w.cfg.Advertise != "" {
+		return
+	}
+	at := w.addressBook.findAddress(ctx)
+	if at != "" && at != w.addressBook.Address() && sleep.For(ctx, addressPollInterval) && at == w.addressBook.findAddress(ctx) {
+		w.move(at)
+	}
+}
+
 // runAddress polls this host's address and publishes changes.
 func (w *addressWatch) runAddress(ctx context.Context) error {
 	var last string

@@ -79,6 +79,21 @@ func TestHostsMove(t *testing.T) {
 	}
 }
 
+// TestMovedVoterStartsAtItsNewAddress checks what a credential gets just after a restore elsewhere.
+func TestMovedVoterStartsAtItsNewAddress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newSimulationWith(t, 1, 0, simulationOptions{follow: true})
+		defer b.stopAll()
+		b.crash("n1")
+		b.hosts["n1"].Move("10.0.1.1")
+		b.start("n1")
+		if got, want := b.nodes["n1"].LocalStatus().Address, b.addr("n1"); got != want {
+			t.Errorf("the voter started at %s, want %s", got, want)
+		}
+	})
+}
+
 // TestFalseAddresses checks that a false address costs peers only a failed dial.
 func TestFalseAddresses(t *testing.T) {
 	testcheck.Long(t)
