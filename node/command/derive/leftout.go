@@ -22,7 +22,7 @@ const (
 	Unmatched Standing = iota
 	Covered
 	LeftOut // the host matches, but is outside the owner's roles
-	Dropped // as LeftOut, but the roles covered it when the work was stored
+	Dropped // as LeftOut, but an owner's roles covered it when a version was stored
 )
 
 // A Reach gives the standing of each host. It is safe for concurrent use.
@@ -35,15 +35,27 @@ func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need poli
 		permitted = policy.Of(r.owner).Hosts(need)
 	}
 	// Earlier versions count too, because "fleet apply" can narrow a role and store a window together.
-	earlier := sync.OnceValue(func() (tests []func(policy.Host) bool) {
+	// Earlier owners count only for explicit targets, because "all hosts" depends on the owner.
+	earlier := sync.OnceValues(func() (sameOwner, anyOwner []func(policy.Host) bool) {
 		anyContent := policy.Request{Operation: need.Operation, Account: need.Account, Document: need.Document, Partial: true}
-		for i := range d.Versions {
-			if o := r.OriginalOwner(&d.Versions[i]); o != nil && o.Name == r.owner.Name && !d.Versions[i].Removed {
-				tests = append(tests, policy.Of(o).Hosts(anyContent))
+		for i := len(d.Versions) - 1; i >= 0 && !d.Versions[i].Removed; i-- {
+			had := func(policy.Host) bool { return true } // the roles of a removed owner are unknown
+			if o := r.OriginalOwner(&d.Versions[i]); o != nil {
+				if had = policy.Of(o).Hosts(anyContent); o.Name == r.owner.Name {
+					sameOwner = append(sameOwner, had)
+				}
 			}
+			anyOwner = append(anyOwner, had)
 		}
-		return tests
+		return sameOwner, anyOwner
 	})
+	wasCovered := func(host policy.Host, explicit bool) bool {
+		tests, anyOwner := earlier()
+		if explicit {
+			tests = anyOwner
+		}
+		return slices.ContainsFunc(tests, func(had func(policy.Host) bool) bool { return had(host) })
+	}
 	matches := make([]func(*fleet.Node) bool, len(targets))
 	for i := range targets {
 		matches[i] = matcher(r.View, &targets[i])
@@ -52,13 +64,13 @@ func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need poli
 	return func(n *fleet.Node) (s Standing) {
 		host := policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)}
 		for i := range targets {
-			switch t := &targets[i]; {
+			switch explicit := len(targets[i].Labels)+len(targets[i].InstanceIds) > 0; {
 			case !matches[i](n):
 			case permitted(host):
 				return Covered
-			case slices.ContainsFunc(earlier(), func(had func(policy.Host) bool) bool { return had(host) }):
+			case wasCovered(host, explicit):
 				return Dropped
-			case len(t.Labels)+len(t.InstanceIds) > 0, permitted(policy.Host{Labels: n.Labels}):
+			case explicit, permitted(policy.Host{Labels: n.Labels}):
 				s = LeftOut // "all hosts" means those with the labels of the owner's roles, including voters
 			}
 		}

@@ -122,7 +122,7 @@ func (c *comparison) compareHosts() bool {
 		was, now := c.old.Parts.Reach(n), c.after.store.Node(n.ID)
 		switch handover := c.changed.Owner != c.old.Owner && now != nil; {
 		case handover && was == derive.Dropped && c.changed.Parts.Reach(now) != derive.Covered:
-			outside = append(outside, n) // HostsDropped ends with the old owner
+			outside = append(outside, n) // the new owner does not restore it
 		case was != derive.Covered:
 			if handover && was != derive.Dropped && c.changed.Parts.Reach(now) == derive.Covered {
 				gained = append(gained, n)
