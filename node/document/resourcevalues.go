@@ -128,10 +128,12 @@ func KeepPatterns(texts []string) (patterns []string, _ error) {
 	for _, text := range texts {
 		for _, pattern := range slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text)) {
 			pattern = strings.TrimSpace(pattern)
-			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || strings.Contains(pattern, "**") || strings.Contains(pattern, "{") {
+			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") || strings.Contains(pattern, "[:")
+			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || unsupported {
 				return nil, fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
 			}
-			patterns = append(patterns, path.Clean(pattern))
+			// A shell negates a class with "!", but path.Match only with "^".
+			patterns = append(patterns, strings.NewReplacer(`\\`, `\\`, `\[`, `\[`, "[!", "[^").Replace(path.Clean(pattern)))
 		}
 	}
 	return patterns, nil

@@ -111,6 +111,15 @@ func TestAnsibleKeys(t *testing.T) {
 	for i := range cases {
 		cases[i].fleet, cases[i].ansible = "name: NAME, exclusiveKeys: true, authorizedKeys: "+key, "user: NAME, exclusive: true, key: "+key
 	}
+	withOptions := func(c ansibleCase, options string) ansibleCase {
+		c.fleet, c.ansible = "name: NAME, authorizedKeys: '"+options+" "+key+"'", "user: NAME, key_options: '"+options+"', key: "+key
+		return c
+	}
+	cases = append(cases,
+		withOptions(ansibleCase{name: "options", want: "new"}, `restrict,No-X11-Forwarding,permitopen="a:1"`),
+		withOptions(ansibleCase{name: "misspelled option", fails: "sshd would refuse key 1", differs: refused}, "no-port-fowarding"),
+		withOptions(ansibleCase{name: "option without quotes", fails: "sshd would refuse key 1", differs: refused}, "permitopen=a:1"),
+	)
 	ansibleSuite{
 		action: "fleet:user", module: "ansible.posix.authorized_key", collections: []string{"ansible/posix"}, cases: cases,
 		prepare: func(h *lab.Host) {

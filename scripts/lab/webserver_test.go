@@ -75,7 +75,7 @@ func TestWebServer(t *testing.T) {
 	w.web1.Sh("grep 'open files *4000' /proc/$(cat /run/nginx.pid)/limits && id publisher && sysctl net.core.somaxconn").OK().Has(`(?s)webops.*8192`)
 	probe := w.ctl.Start("/usr/bin/python3", "-c", webProbe)
 	for _, c := range []struct{ part, breaks, reason string }{
-		{"new file", "echo 'server_tokens of;' >site/files/conf.d/b.conf; echo >>$conf; echo Nice=1 >>$unit", `rolled back: .*invalid value "of"`},
+		{"new file", "echo 'server_tokens of;' >site/files/conf.d/b.conf; echo >>$conf; echo Nice=1 >>$unit", `steps certificate to sites: rolled back: .*invalid value "of"`},
 		{"no verify", "sed -i /verify:/d site/nginx.yaml; echo 'oops;' >>$conf", `rolled back: reload nginx`},
 		{"busy port", "sed -i 's/listen 443 ssl;/& listen 7790;/' $conf", "rolled back: .*kept its old configuration"},
 		{"template", "sed -i s/Labels.env/Labels.evn/ $conf", `no entry for key "evn"`},

@@ -2,6 +2,7 @@ package runcmd
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet/node/document"
@@ -23,9 +24,10 @@ type Outcome struct {
 	Skipped bool   // the step did not run; State is Success
 	Code    int32  // exit code; -1 when nothing ran
 	Reason  string // human-readable; may be empty
-	Steps   string // names the steps that share this outcome, if there are several
-	exits   bool   // no step after it is run, except a final one
-	restart bool   // reboot the host, then run the step again
+
+	LastStep string // if the steps after this one share its outcome, the last of them
+	exits    bool   // no step after it is run, except a final one
+	restart  bool   // reboot the host, then run the step again
 
 	windowsScript bool // Code is that of a script on Windows, where 194 is an ordinary failure
 }
@@ -131,8 +133,9 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 			if o.State != state {
 				continue
 			}
-			if o.Steps != "" {
-				o.Reason, o.Steps = fmt.Sprintf("steps %s: %s", o.Steps, o.Reason)+others(steps, outcomes, i), ""
+			if last := slices.IndexFunc(steps, func(s document.Step) bool { return s.Name == o.LastStep }); last > i {
+				rest := others(slices.Concat(steps[:i+1], steps[last+1:]), slices.Concat(outcomes[:i+1], outcomes[last+1:]), i)
+				o.Reason, o.LastStep = fmt.Sprintf("steps %s to %s: %s", steps[i].Name, o.LastStep, o.Reason)+rest, ""
 			} else if len(steps) > 1 {
 				o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
 			}

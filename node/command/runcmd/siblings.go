@@ -7,6 +7,7 @@ import "fleet/node/document"
 type Siblings struct {
 	Steps   []*document.Step // the steps of the document whose preconditions hold
 	Results map[*document.Step]Result
+	Secrets map[*document.Step][]string // the values that each step has used, for others to mask
 }
 
 // Result is the result of a step that ran early.
@@ -17,7 +18,7 @@ type Result struct {
 
 // NewSiblings returns the Siblings for one run of a document's steps.
 func NewSiblings(steps []document.Step) Siblings {
-	s := Siblings{Results: map[*document.Step]Result{}}
+	s := Siblings{Results: map[*document.Step]Result{}, Secrets: map[*document.Step][]string{}}
 	for i := range steps {
 		if before(steps[i:], nil, pluginAvailable, platform()) == nil {
 			s.Steps = append(s.Steps, &steps[i])

@@ -237,5 +237,5 @@ func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) erro
 	case f.secret:
 		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.code)
 	}
-	return fmt.Errorf("not changed: %w", s.rejection("validate", e.code, strings.ReplaceAll(stdout+e.stderr, path, f.path)))
+	return fmt.Errorf("not changed: %w", s.rejection(ctx, "validate", e.code, strings.ReplaceAll(stdout+e.stderr, path, f.path)))
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
@@ -44,7 +45,7 @@ func (tx *transaction) runChecks(ctx context.Context, input string, commandOf fu
 		done[command] = true
 		stdout, err := s.read(ctx, "sh", "-ec", command)
 		if e, ok := errors.AsType[*exitError](err); ok {
-			return s.rejection(input, e.code, stdout+e.stderr)
+			return s.rejection(ctx, input, e.code, stdout+e.stderr)
 		} else if err != nil {
 			return fmt.Errorf("the %s command did not finish: %w", input, err)
 		}
@@ -59,8 +60,8 @@ var (
 
 // rejection prints the output of a check that failed, and returns an error with its most
 // informative line.
-func (s *step) rejection(input string, code int, output string) error {
-	output = s.file.tx.mask(strings.TrimSpace(output))
+func (s *step) rejection(ctx context.Context, input string, code int, output string) error {
+	output = s.file.tx.mask(ctx, strings.TrimSpace(output))
 	if output != "" {
 		fmt.Fprintln(s.Stderr, output)
 	}
@@ -76,9 +77,19 @@ func (s *step) rejection(input string, code int, output string) error {
 	return &exitError{"the " + input + " command", code, summary}
 }
 
-// mask hides the transaction's secrets in a program's output, which can also quote a part of one.
-func (tx *transaction) mask(output string) string {
-	secrets := strings.Join(tx.secrets, "\n")
+// mask hides the document's secrets in a program's output, which can also quote a part of one.
+// The program can read the files of any step, including those that a later step wrote in an earlier run.
+func (tx *transaction) mask(ctx context.Context, output string) string {
+	lead, all := tx.steps[0], slices.Clone(tx.secrets)
+	for _, other := range lead.Siblings.Steps {
+		all = append(all, lead.Siblings.Secrets[other]...)
+		_, _, _ = document.OpenSecrets([]string{fmt.Sprint(other.Inputs, other.Sources)}, func(name string, version uint32) (string, error) {
+			value, _, err := lead.OpenSecrets(ctx, document.SecretMark(name, version))
+			all = append(all, value)
+			return "", err // that step reports it
+		})
+	}
+	secrets := strings.Join(all, "\n")
 	for line := range strings.Lines(secrets) {
 		if line = strings.TrimSpace(line); line != "" {
 			output = strings.ReplaceAll(output, line, "***")
@@ -141,9 +152,9 @@ func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
 	output, _ := s.read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
 	for line := range strings.Lines(output) {
 		if message, own := strings.CutPrefix(line, file+":"); own && dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
-			return errors.New(tx.mask(strings.TrimSpace(line)))
+			return errors.New(tx.mask(ctx, strings.TrimSpace(line)))
 		} else if own {
-			fmt.Fprint(s.Stderr, tx.mask(line))
+			fmt.Fprint(s.Stderr, tx.mask(ctx, line))
 		}
 	}
 	return nil
@@ -190,7 +201,7 @@ func (tx *transaction) journalCause(ctx context.Context, s *step, since time.Tim
 	output, _ := s.read(ctx, "journalctl", "--quiet", "--output=cat", "--lines=50", fmt.Sprint("--since=@", since.Unix()), "--unit", s.file.service.unit) // optional
 	for line := range strings.Lines(output) {
 		if complaint.MatchString(line) && slices.ContainsFunc(tx.changed, func(file string) bool { return strings.Contains(line, path.Base(file)) }) {
-			return tx.mask(strings.TrimSpace(line))
+			return tx.mask(ctx, strings.TrimSpace(line))
 		}
 	}
 	return ""

@@ -32,6 +32,7 @@ func TestDiffs(t *testing.T) {
 		{"echo db_password=hunter >etc/f", `line line: c`, " (hidden)\n+c\n"},
 		{"echo k=hunter1 >etc/f", `file content: "k={{ssm-secure:/key}}z\n"`, "-(hidden)\n+k=(secret /key)\n+(secret /key)\n+z\n"},
 		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}', mode: '644'`, " (hidden)\n+(hidden)\n+(secret /key)\n+(hidden)\n"},
+		{"", `file content: "a\n-----BEGIN EC PRIVATE KEY-----\nhunter\n-----END EC PRIVATE KEY-----\nb\n"`, "+a\n+(hidden)\n+b\n"},
 		{"echo a >etc/f", `file content: b, diff: false`, ""},
 	} {
 		got := newSiteRig(t, c.before).succeeds(c.step + ", path: @/f")
@@ -115,6 +116,11 @@ touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outsid
 	} {
 		r.want(name, want)
 	}
+	r.sh("touch etc/upload etc/x")
+	r.calls()
+	r.succeeds(tree + ", purge: true, keep: '[!x]*'")
+	r.want("etc/upload", "-rw-r--r-- 0:0 ")
+	r.want("etc/x", "absent")
 	r.fails("was not stored", "tree path: @, source: scr, purge: true")
 	r.fails("overlaps fleet's data", "tree source: src, purge: true, path: "+r.data)
 	r.fails("system directory", "tree path: /etc, source: src, purge: true, check: true")

@@ -49,6 +49,8 @@ func (s *step) markSecret(e *entry) error {
 // credential matches a line that seems to contain a password, token or key.
 var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)["']?[\s:=,>]|bearer |://[^/\s]*:[^/\s]*@|\$\w+\$|[a-z0-9+=]{24}`)
 
+var privateKey = lazyregexp.New(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [A-Z ]*-----|$)`)
+
 // printDiff prints on stderr how an entry differs from next, which contains the step's own
 // content. It does so for checks and unattended runs.
 func (s *step) printDiff(e *entry, next []byte, own content) {
@@ -77,7 +79,8 @@ func (s *step) printDiff(e *entry, next []byte, own content) {
 // maskDiff hides secrets, and lines of the old file unless it is public. It merges the runs of
 // equal lines that result.
 func maskDiff(diff []string, own content, public bool) (lines []string) {
-	known, masked := map[string]string{}, strings.Split(own.masked, "\n")
+	text := privateKey.ReplaceAllStringFunc(own.masked, func(key string) string { return anyLine.ReplaceAllString(key, "(hidden)") })
+	known, masked := map[string]string{}, strings.Split(text, "\n")
 	for i, line := range strings.Split(string(own.bytes), "\n") {
 		if key := strings.TrimSuffix(line, "\r"); known[key] == "" || masked[i] != line {
 			known[key] = strings.TrimSuffix(masked[i], "\r")

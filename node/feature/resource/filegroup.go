@@ -26,6 +26,7 @@ type fileStep struct {
 	report   strings.Builder // printed only if the changes are kept
 	rendered map[string]content
 	pending  bool // an earlier run changed the file without a successful reload
+	unloaded bool // an earlier run changed the file before the step named a service
 }
 
 // runFileSteps runs a file step and those that change together with it.
@@ -48,7 +49,10 @@ func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome 
 		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: o, Stdout: started.String()}
 	}
 	if len(group) > 1 {
-		o.Steps = t.Step.Name + " to " + group[len(group)-1].Name
+		o.LastStep = group[len(group)-1].Name
+	}
+	if tx.secrets != nil && t.Siblings.Secrets != nil {
+		t.Siblings.Secrets[t.Step] = tx.secrets
 	}
 	for i, s := range tx.steps {
 		result := runcmd.Result{Outcome: o}

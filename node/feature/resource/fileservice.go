@@ -94,7 +94,7 @@ func (v fileService) due(ctx context.Context, s *step) (due, running bool, err e
 	case err != nil:
 	case s.check: // an earlier step may install the unit
 	case missing && slices.ContainsFunc(s.file.tx.changed, func(path string) bool { return isUnitPath(path) && filepath.Base(path) == v.unit }):
-		due = false // the transaction removed it
+		due, s.file.tx.orphaned = false, u.Running() // the transaction removed it
 	case due || u["LoadState"] != "masked":
 		err = u.Usable()
 	}

@@ -28,6 +28,7 @@ type transaction struct {
 	protected bool // the guard rolls the changes back if they fail
 	newUnit   bool // the service did not exist before
 	job       bool // the service is a oneshot unit that never stays active
+	orphaned  bool // the service is running, but the transaction removed its unit
 	saved     int  // bytes in the undo record
 	changed   []string
 
@@ -47,6 +48,11 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 		f := s.file
 		undoable = undoable || f.service.unit+f.verify+f.health != "" || f.guarded() || isUnitPath(f.path)
 	}
+	defer func() {
+		if err == nil && !lead.check {
+			tx.trackUnloaded()
+		}
+	}()
 	if !undoable {
 		return tx.write(ctx)
 	}
@@ -88,7 +94,7 @@ func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 		if s.file.pending, err = s.file.service.isPending(s, s.file.key()); err != nil {
 			return false, err
 		}
-		if failure != nil || len(s.differences) > 0 || s.file.pending {
+		if s.file.unloaded = s.isUnloaded(); failure != nil || len(s.differences) > 0 || s.file.pending || s.file.unloaded {
 			differs, tx.network = true, tx.network || s.file.guarded()
 		}
 	}
@@ -108,7 +114,7 @@ func (tx *transaction) write(ctx context.Context) error {
 func (tx *transaction) trigger() (found *step) {
 	for _, s := range tx.steps {
 		v := s.file.service
-		if v.unit != "" && (len(s.reported) > 0 || s.file.pending) && (found == nil || v.verb == "restart" || found.file.service.verb == v.verb) {
+		if v.unit != "" && (len(s.reported) > 0 || s.file.pending || s.file.unloaded) && (found == nil || v.verb == "restart" || found.file.service.verb == v.verb) {
 			found = s
 		}
 	}
@@ -194,7 +200,10 @@ func (tx *transaction) commit(ctx context.Context) error {
 		}
 	}
 	if stopped := tx.trigger(); s == nil && stopped != nil {
-		if tx.starter == nil {
+		if tx.orphaned {
+			fmt.Fprintf(stopped.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", stopped.file.service.unit)
+			return nil
+		} else if tx.starter == nil {
 			fmt.Fprintf(stopped.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", stopped.file.service)
 			return nil
 		}

@@ -160,6 +160,29 @@ func TestFilesChangeTogether(t *testing.T) {
 	r.wantCalls("restart")
 }
 
+func TestServiceNamedLater(t *testing.T) {
+	r := newSiteRig(t, "")
+	r.succeeds("file path: @/a, content: x", "line path: @/b, line: x, create: true")
+	r.succeeds("file path: @/b, restart: app") // another step changed that file
+	r.wantCalls("")
+	r.fails("the health command", "file path: @/a, content: x, reload: app, health: 'false'")
+	r.wantCalls("reload")
+	r.succeeds("file path: @/a, content: x, reload: app")
+	r.wantCalls("reload")
+}
+
+// apply reports any secret in the output.
+func TestSecretsOfOtherStepsAreMasked(t *testing.T) {
+	const verify = "file path: @/b, verify: 'head -1 @/key; false'"
+	const reference, lookup = "file path: @/key, content: '{{ssm-secure:/key}}'", `file path: @/key, content: '{{ param "/key" }}', template: true`
+	r := newSiteRig(t, "")
+	for _, steps := range [][]string{{reference, verify}, {lookup, verify}, {verify, reference}} {
+		if got := r.apply(steps...); !strings.Contains(got.Reason, "code 1: ***") {
+			t.Errorf("%q: %+v", steps, got)
+		}
+	}
+}
+
 const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
 chown -h 71:72 . dir f link; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
 

@@ -42,7 +42,7 @@ func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 	u.system, u.exclusive = in.flag("system", false), in.flag("exclusiveKeys", false)
 	u.lock, u.unlock = in.flag("locked", false), !in.flag("locked", true)
 	u.groups, u.removeGroups = groupNames(in, "groups"), groupNames(in, "removeGroups")
-	keys, err := parseKeys(in.texts("authorizedKeys"))
+	keys, err := document.AuthorizedKeys(in.texts("authorizedKeys"))
 	u.keys = keys
 	hash := strings.Join(in.texts("passwordHash"), " ")
 	if err := cmp.Or(in.err, err); err != nil {

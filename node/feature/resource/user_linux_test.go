@@ -187,7 +187,7 @@ func FuzzMergeKeys(f *testing.F) {
 	f.Add("# mine\n"+testPublicKey(1)+" old\r\njunk\n"+testPublicKey(2), testPublicKey(1)+" new\n"+testPublicKey(3), false)
 	f.Add(testPublicKey(2), `from="10.0.0.1" `+testPublicKey(1), true)
 	f.Fuzz(func(t *testing.T, old, given string, exclusive bool) {
-		keys, err := parseKeys([]string{given})
+		keys, err := document.AuthorizedKeys([]string{given})
 		if err != nil {
 			return
 		}

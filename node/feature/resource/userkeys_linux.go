@@ -31,20 +31,6 @@ func isComment(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// parseKeys returns one line per key. A value can have several lines.
-func parseKeys(values []string) (keys []string, err error) {
-	for _, line := range strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' }) {
-		switch line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")); {
-		case isComment(line), slices.Contains(keys, line):
-		case keyOf(line) == "": // keep the line out of the error: it may be a private key
-			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)
-		default:
-			keys = append(keys, line)
-		}
-	}
-	return keys, nil
-}
-
 // mergeKeys returns the new content of authorized_keys. A line that has a wanted key with other
 // options is replaced.
 func mergeKeys(old string, keys []string, exclusive bool) (content string, added, removed int) {

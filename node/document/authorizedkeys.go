@@ -1,0 +1,35 @@
+package document
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+// keyOption matches the options of authorized_keys. sshd ignores a key that has any other.
+var keyOption = lazyregexp.New(`(?i)^(restrict|cert-authority|(no-)?((agent|port|x11)-forwarding|(touch|verify)-required|pty|user-rc)|` +
+	`(command|environment|expiry-time|from|permitlisten|permitopen|principals|tunnel)=".*")$`)
+
+// AuthorizedKeys returns one line for each key in the input authorizedKeys. A value can have
+// several lines. Errors quote nothing, because a line may be a private key.
+func AuthorizedKeys(values []string) (keys []string, _ error) {
+	for _, line := range strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' }) {
+		line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
+		if line == "" || line[0] == '#' || slices.Contains(keys, line) {
+			continue
+		}
+		_, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		if err != nil {
+			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)
+		}
+		if i := slices.IndexFunc(options, func(o string) bool { return !keyOption.MatchString(o) }); i >= 0 {
+			return nil, fmt.Errorf("input authorizedKeys: sshd would refuse key %d: its option %d is misspelled, or its value lacks double quotes", len(keys)+1, i+1)
+		}
+		keys = append(keys, line)
+	}
+	return keys, nil
+}
