@@ -28,6 +28,11 @@ func (c Claim) Conflicts(other Claim) bool {
 		slices.ContainsFunc(c.platforms, func(p string) bool { return slices.Contains(other.platforms, p) })
 }
 
+func (s *Step) setsOnlyMetadata() bool {
+	return s.Action == ActionFile && s.Inputs["content"] == nil && s.inputLine("source") == "" &&
+		slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
+}
+
 // claims returns the resources of a resolved step, with one spelling for each.
 func (s *Step) claims(on []string) (all []Claim) {
 	c, input := Claim{platforms: on}, s.identityInput()
@@ -35,8 +40,7 @@ func (s *Step) claims(on []string) (all []Claim) {
 	id := s.inputLine(input)
 	switch {
 	case s.Action == ActionPackage:
-		texts, _ := Strings(s.Inputs[input])
-		for word := range strings.FieldsSeq(strings.ReplaceAll(strings.Join(texts, " "), ",", " ")) {
+		for _, word := range s.inputNames(input) {
 			c.Resource, _, _ = strings.Cut("package "+word, "=")
 			all = append(all, c)
 		}
@@ -55,8 +59,7 @@ func (s *Step) claims(on []string) (all []Claim) {
 				all = append(all, Claim{Resource: "path " + path.Join(id, f.Path), platforms: on})
 			}
 		}
-		c.metadata = s.Action == ActionFile && s.Inputs["content"] == nil && s.inputLine("source") == "" &&
-			slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
+		c.metadata = s.setsOnlyMetadata()
 		kind, id = "path", path.Clean(id)
 	case s.Action == ActionService:
 		id = strings.TrimSuffix(id, ".service")

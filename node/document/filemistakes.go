@@ -52,12 +52,13 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 			d.lintText(s, "source", path.Join(s.SourcePath(), f.Path), f.Content, warn)
 		}
 	}
-	d.lintEffect(s, paths, warn, advise)
+	lintEffect(s, paths, warn, advise)
+	d.lintService(s, paths, warn)
 	d.lintOverwrite(i, warn)
 }
 
 // lintEffect finds changes of paths that succeed but do not have the intended effect.
-func (d *Document) lintEffect(s *Step, paths []string, warn, advise warnFunc) {
+func lintEffect(s *Step, paths []string, warn, advise warnFunc) {
 	inputs := s.spot.key("inputs")
 	if i := slices.IndexFunc(paths, sudoIgnores.MatchString); i >= 0 && s.inputWord("state") != "absent" {
 		warn(inputs.key("path"), "sudo ignores %s, because its name has a dot", paths[i])
@@ -73,10 +74,35 @@ func (d *Document) lintEffect(s *Step, paths []string, warn, advise warnFunc) {
 	} else if strings.Contains(line, `\1`) && s.Inputs["regexp"] != nil {
 		advise(inputs.key("line"), `\1 is written as it is; backreferences are not supported`)
 	}
-	service := func(s *Step) string { return s.inputLine("reload") + s.inputLine("restart") }
-	for _, link := range d.Steps {
-		if service(s) == "" && service(&link) != "" && link.inputLine("target") != "" && slices.Contains(paths, link.inputLine("target")) {
-			warn(inputs, "a change of this file is neither verified nor loaded: only the link in step %s names %s; name it here too", link.Name, service(&link))
+}
+
+// configurationTests are the commands with which well-known services test their files, which are in /etc/NAME.
+var configurationTests = map[string]string{
+	"nginx": "nginx -t", "apache2": "apache2ctl -t", "httpd": "httpd -t", "haproxy": "haproxy -c -f /etc/haproxy/haproxy.cfg",
+}
+
+func (s *Step) serviceName() string {
+	return strings.TrimSuffix(s.inputLine("reload")+s.inputLine("restart"), ".service")
+}
+
+// lintService finds a change of paths that can leave a service with files that it rejects.
+func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
+	inputs, own := s.spot.key("inputs"), s.serviceName()
+	if own != "" {
+		tested := slices.ContainsFunc(d.Steps, func(o Step) bool {
+			return o.serviceName() == own && o.inputLine("verify")+o.inputLine("validate") != ""
+		})
+		if test := configurationTests[own]; test != "" && !tested {
+			warn(inputs, "a bad file goes unnoticed if %s is stopped; set verify: %s", own, test)
+		}
+		return
+	}
+	for _, other := range d.Steps {
+		service := other.serviceName()
+		reads := strings.HasPrefix(paths[0], "/etc/"+service+"/") && s.inputWord("state") != "directory" && !s.setsOnlyMetadata()
+		if service != "" && (reads || other.inputLine("target") != "" && slices.Contains(paths, other.inputLine("target"))) {
+			warn(inputs, "a change of this file is neither verified nor loaded: only step %s names %s; name it here too", other.Name, service)
+			return
 		}
 	}
 }

@@ -139,8 +139,8 @@ func (d *Document) lintCheck() (all []Problem) {
 			all = append(all, p)
 		}
 		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
-		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "") {
-			all = append(all, s.ignoresCheck(true))
+		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "" || s.runsDocument() || s.downloads()) {
+			all = append(all, s.ignoresCheck(!s.runsDocument()))
 		}
 	}
 	return all

@@ -133,11 +133,22 @@ func (s *Step) valueMistake(name string) string {
 		return "set only one of reload and restart"
 	case name == "authorizedKeys" && !strings.Contains(value, "AAAA") && value[0] != '#':
 		return "expected the text of a public key, not a file name"
+	case name == "authorizedKeys":
+		if _, err := AuthorizedKeys(s.inputTexts(name)); err != nil {
+			return strings.TrimPrefix(err.Error(), "input "+name+": ")
+		}
+	case name == "removeGroups":
+		for _, group := range s.inputNames(name) {
+			if slices.Contains(s.inputNames("groups"), group) {
+				return fmt.Sprintf("the group %s is also in groups", clip(group))
+			}
+		}
+	case name == "purge" && isTrue(value) && systemDirectory.MatchString(s.inputLine("path")):
+		return "fleet does not purge a system directory"
 	case name == "verify" && strings.HasSuffix(value, " %s"):
 		return "only validate replaces %s; verify runs with the files in place"
 	case name == "keep":
-		texts, _ := Strings(v)
-		if _, err := KeepPatterns(texts); err != nil {
+		if _, err := KeepPatterns(s.inputTexts(name)); err != nil {
 			return err.Error()
 		}
 	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":
@@ -157,13 +168,37 @@ func (s *Step) valueMistake(name string) string {
 	return ""
 }
 
-var ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
+func (s *Step) inputTexts(name string) []string {
+	texts, _ := Strings(s.Inputs[name]) // a host reports a value of another type
+	return texts
+}
+
+// inputNames returns the names in a list, which commas or spaces can also separate.
+func (s *Step) inputNames(name string) []string {
+	return strings.Fields(strings.ReplaceAll(strings.Join(s.inputTexts(name), " "), ",", " "))
+}
+
+var (
+	systemDirectory = lazyregexp.New(`^(/usr)?/[^/{]+/?$`)
+	ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
+	storeLookalike  = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*|secret|secure)\s*:[^{}\n]*\}?\}?`)
+)
+
+// lintStoreReferences warns about text that was meant to refer to a parameter or secret, but does not.
+func lintStoreReferences(at spot, text string, warn warnFunc) {
+	for _, found := range storeLookalike.FindAllString(text, -1) {
+		if !reference.MatchString(found) {
+			warn(at, "%s is not a valid reference; write {{ssm:NAME}} or {{ssm-secure:NAME}}", clip(found))
+		}
+	}
+}
 
 // lintReferences warns about references in a resource's inputs that will not be replaced. The
 // text of a file can contain another tool's templates, so there it reports only likely mistakes.
 func (d *Document) lintReferences(s *Step, warn warnFunc) {
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
 		at, text := s.spot.key("inputs").key(name), s.inputLine(name)
+		lintStoreReferences(at, text, warn)
 		if m := ansibleVariable.FindStringSubmatch(text); m != nil {
 			warn(at, "the Ansible variable %s is not replaced; use a parameter, or template: true with fleet's variables", clip(m[1]))
 			continue

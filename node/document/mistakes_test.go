@@ -49,6 +49,15 @@ func TestMistakes(t *testing.T) {
 		"fleet:tree {path: /a/b, keep: [/a/b/c]}":                                 "input keep",
 		"fleet:user {name: a, authorizedKeys: a.pub}":                             "not a file name",
 		"fleet:line {path: /f, line: 'a={{ssm:/a}}'}":                             "old line stays",
+		"fleet:tree {path: /a/b, keep: '[[:digit:]]'}":                            "input keep",
+		"fleet:tree {path: /etc/, purge: true}":                                   "system directory",
+		"fleet:user {name: a, authorizedKeys: ssh-ed25519 AAAAC3}":                "not an SSH public key",
+		"fleet:user {name: a, groups: 'b, c', removeGroups: [c]}":                 "also in groups",
+		"fleet:file {path: /f, content: '{{ssm-secret:/a}}'}":                     "not a valid reference",
+		"fleet:file {path: /f, content: '{{ssm-secure: /a}}'}":                    "not a valid reference",
+		"fleet:file {path: /f, reload: nginx.service}":                            "set verify: nginx -t",
+		"fleet:file {path: /f, reload: nginx, verify: 'true'}":                    "",
+		"aws:runDocument {documentType: SSMDocument, documentPath: a}":            "in documentParameters",
 		"fleet:usr {}":                            "did you mean fleet:user?",
 		"ansible:apt {}":                          "did you mean fleet:package?",
 		"aws:runShelScript {}":                    "did you mean aws:runShellScript?",
@@ -152,11 +161,24 @@ func TestCheckBesideAScript(t *testing.T) {
 	}
 }
 
+func TestKeyOptions(t *testing.T) {
+	const key = " ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me"
+	for options, valid := range map[string]bool{
+		"": true, "restrict,pty": true, `No-X11-Forwarding,command="echo \"a, b\"",from="10.0.0.1"`: true,
+		"no-port-fowarding": false, "from=10.0.0.1": false, `pty="yes"`: false,
+	} {
+		if _, err := AuthorizedKeys([]string{options + key}); (err == nil) != valid {
+			t.Errorf("%s: %v", options, err)
+		}
+	}
+}
+
 func TestMistakesBetweenSteps(t *testing.T) {
-	const first = "fleet:block {path: /f, block: a, onFailure: exit, check: '{{ Check }}'}"
+	const first = "fleet:block {path: /f, block: a, reload: app, onFailure: exit, check: '{{ Check }}'}"
 	for second, want := range map[string]string{
-		"'fleet:file', inputs: {path: /g}":            "ignores Check",
-		"'fleet:block', inputs: {path: /f, block: b}": "overwrite each other",
+		"'fleet:file', inputs: {path: /g}":                  "ignores Check",
+		"'fleet:line', inputs: {path: /etc/app/f, line: b}": "neither verified nor loaded",
+		"'fleet:block', inputs: {path: /f, block: b}":       "overwrite each other",
 	} {
 		_, problems := Read(fmt.Appendf(lintDocument(first), "- {name: t, action: %s}", second))
 		if len(problems) != 1 || problems[0].Advice || problems[0].Line != 5 || !strings.Contains(problems[0].Text, want) {

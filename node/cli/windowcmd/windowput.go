@@ -14,6 +14,7 @@ import (
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
@@ -305,6 +306,7 @@ func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput
 	if e.Notes(notes); err != nil {
 		return none, err
 	}
+	e.WarningLines(associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).UnsafeTasks(in.Content))
 	if opt.Paused.Get(c) || in.Paused {
 		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, e.Now())
 	}

@@ -173,6 +173,17 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 		"this check can change hosts unless it is paused; each new version is stored paused"))
 }
 
+// UnsafeTasks warns about the tasks of a resolved window that can change hosts despite Check=True.
+func (l *Linter) UnsafeTasks(w *fleet.Window) (warnings []fleet.Warning) {
+	for _, t := range w.Tasks {
+		d := &Draft{linter: l, a: &fleet.Association{Document: t.Document, Parameters: t.Parameters, Pinned: t.Pinned}}
+		if t.Document != "" && document.AsksForCheck(t.Parameters) && d.inspect() == nil { // storing the window reports an error
+			warnings = append(warnings, d.report(d.steps.Unchecked)...)
+		}
+	}
+	return warnings
+}
+
 // Labels warns about the targets of a window or rollout whose labels match no host.
 func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (warnings []fleet.Warning) {
 	nodes, err := l.nodes()

@@ -30,7 +30,7 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	}
 	for _, item := range converted[fleet.WindowType] {
 		if w, err := window.Parse(item.Content); err == nil {
-			r.Mistakes = append(r.Mistakes, l.Labels("window "+item.Name, w, files[item.Key()])...)
+			r.Mistakes = slices.Concat(r.Mistakes, l.Labels("window "+item.Name, w, files[item.Key()]), l.UnsafeTasks(w))
 		}
 	}
 	r.warnOfOpenRuns(ctx, api)
