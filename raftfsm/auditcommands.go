@@ -204,6 +204,9 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		}
 		a := about(fleet.ActionExecution, status, e.Reason, e.Hosts.Counts)
 		a.Detail["Due"], a.Detail["Started"] = auditTime(e.Due), auditTime(e.Started)
+		if e.LeftOut != nil && e.LeftOut.Dropped {
+			a.Detail["HostsDropped"] = "true"
+		}
 		unsuccessful := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
 		a.Hosts = AuditHosts(s.View, unsuccessful[:min(len(unsuccessful), entry.MaxLineHosts)]...)
 		s.record(a)

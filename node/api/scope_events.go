@@ -171,7 +171,7 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 // unreadablePresets returns a note for each preset whose events are all hidden from the caller.
 func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
-		if needs := s.missingPermission(preset); needs != "" && preset == "warning" {
+		if needs := notification.MissingForPreset(s.may, preset); needs != "" && preset == "warning" {
 			notes = append(notes, fmt.Sprintf("the preset warning sends only outages and the warnings about the owner's work: for all, %s needs %s", s.by.Name, needs))
 		} else if needs != "" {
 			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
@@ -180,37 +180,11 @@ func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	return notes
 }
 
-// missingPermission returns the permission that the caller needs to read any event of a
-// preset, or "" if they have it.
-func (s *scope) missingPermission(preset string) string {
-	switch {
-	case s.all:
-	case slices.Contains([]string{"audit", "denial", "warning"}, preset):
-		return "Read without limits"
-	case slices.Contains([]string{"host", "compliance", "findings"}, preset) && !s.may.Has(policy.ReadHosts):
-		return policy.ReadHosts
-	case preset == "parameter" && !s.may.Has(policy.ReadParameters):
-		return policy.ReadParameters
-	case slices.Contains([]string{"command", "invocation", "session"}, preset) &&
-		!slices.ContainsFunc([]string{policy.ReadCommands, policy.SendCommand, entry.StartSession}, s.may.Has):
-		return policy.ReadCommands
-	}
-	return ""
-}
-
 // unreadableTriggers returns a note for each trigger whose events are all hidden from the caller.
 func (s *scope) unreadableTriggers(triggers []runbook.Trigger) (notes []string) {
 	for i, trigger := range triggers {
-		var needs []string
-		for _, presets := range notification.PresetsByType(trigger.Pattern) {
-			lacks := ""
-			for _, preset := range presets {
-				lacks = cmp.Or(lacks, s.missingPermission(preset))
-			}
-			needs = append(needs, lacks)
-		}
-		if len(needs) > 0 && !slices.Contains(needs, "") {
-			notes = append(notes, fmt.Sprintf("trigger %d starts nothing: the owner %s needs %s", i+1, s.by.Name, needs[0]))
+		if needs := notification.MissingForPattern(s.may, trigger.Pattern); needs != "" {
+			notes = append(notes, fmt.Sprintf("trigger %d starts nothing: the owner %s needs %s", i+1, s.by.Name, needs))
 		}
 	}
 	return notes

@@ -81,8 +81,10 @@ func associationExecutionOf(id string, r *fleet.ExecutionView) model.Association
 		AssociationId: id, ExecutionId: r.ExecutionId, CreatedTime: timeOf(r.Due), Status: string(r.Status), DetailedStatus: cmp.Or(r.Reason, string(r.Status)),
 	}
 	switch r.Status {
-	case fleet.ExecutionIncomplete: // offline hosts apply it later
-		e.Status = associationPending
+	case fleet.ExecutionIncomplete:
+		if e.Status = associationPending; r.HostsDropped { // offline hosts apply it later, but these never do
+			e.Status = associationFailed
+		}
 	case fleet.ExecutionCancelled, fleet.ExecutionMissed:
 		e.Status = associationFailed
 	}

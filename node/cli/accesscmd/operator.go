@@ -385,12 +385,10 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 	}
 	defer api.Close()
 	if kit.Opt.DryRun.Get(c) {
-		if err = e.printDependents(c, api, names); err == nil {
-			e.WarningLines(standing.IndirectEffects(c.Context, api, names))
-		}
-		return err
+		return e.printDependents(c, api, names)
 	}
 	c.Context = client.WithReviewer(c.Context, nil) // the dependents include the standing work, and more
+	var dependents []access.Dependent
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
 		switch kind := fleet.KindOf(err); {
@@ -400,8 +398,9 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
 		}
 		e.WarningLines(operator.Map(found, access.Dependent.Warning))
+		dependents = append(dependents, found...)
 	}
-	e.WarningLines(standing.IndirectEffects(c.Context, api, names))
+	e.warnOfIndirectEffects(c, api, names, dependents)
 	if slices.Contains(names, api.Operator()) {
 		if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
 			return err
@@ -410,6 +409,11 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 	return access.Remove(c.Context, api, names, e.Say, func(name fleet.OperatorName) {
 		e.WarningLines(access.OpenCommands(c.Context, api, name))
 	})
+}
+
+func (e *CLI) warnOfIndirectEffects(c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) {
+	listed := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
+	e.WarningLines(standing.IndirectEffects(c.Context, api, names, listed))
 }
 
 // printDependents lists what would stop working if the operators were removed.
@@ -422,6 +426,7 @@ func (e *CLI) printDependents(c *cli.Context, api *client.Client, names []fleet.
 		}
 		all = append(all, found...)
 	}
+	defer e.warnOfIndirectEffects(c, api, names, all)
 	t := kit.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)

@@ -111,7 +111,7 @@ func (r *run) addLeftOut(more *fleet.LeftOut) {
 }
 
 // withLeftOut qualifies the result of a run. A child run keeps its status, because its parent
-// would otherwise stop. So does a rollout, whose hosts are reported as unknown instead.
+// would otherwise stop.
 func (r *run) withLeftOut(status fleet.ExecutionStatus, reason string) (fleet.ExecutionStatus, string) {
 	for i := range r.e.Steps {
 		for child := range childrenOf(r.View, &r.e, i) {
@@ -122,7 +122,7 @@ func (r *run) withLeftOut(status fleet.ExecutionStatus, reason string) (fleet.Ex
 	if left == nil {
 		return status, reason
 	}
-	if left.Dropped && status == fleet.ExecutionSuccess && r.e.Parent() == "" && r.association == nil {
+	if left.Dropped && status == fleet.ExecutionSuccess && r.e.Parent() == "" {
 		status = fleet.ExecutionIncomplete
 	}
 	return status, strings.TrimPrefix(fmt.Sprintf("%s; the roles of its owner %s do not cover %d of the matching hosts", reason, r.e.Owner, left.Count), "; ")

@@ -133,8 +133,8 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 			return err == nil
 		}
 		part, need := Part{Name: "step " + s.Name + suffix}, anyCommand
-		switch approvers := book.DefaultApprovers(s); {
-		case approvers != nil && start == nil:
+		switch approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(book, start, name) }); {
+		case approvers != nil:
 			check(ApproversProblem(r.View, approvers, r.in.Stamp))
 			continue
 		case s.SendsCommand():

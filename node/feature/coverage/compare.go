@@ -92,6 +92,7 @@ func (c *comparison) compare() {
 func (c *comparison) compareRunning() {
 	old, w := c.old, c.changed
 	reported := []string{warning.Expiring.Code} // codes that would repeat a consequence, or the change itself
+	c.comparePermissions()
 	if c.compareEdits(); c.compareHosts() || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
 		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
 	}
@@ -181,6 +182,26 @@ func (c *comparison) compareEdits() {
 	}
 	if c.changed.start > c.old.start {
 		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", c.changed.start)
+	} else if next := c.changed.next; !c.old.next.IsZero() && next.Sub(c.old.next) > lead {
+		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", timeText(next.UnixNano()))
+	}
+	if next := c.changed.next; c.old.recurs && !c.changed.recurs && !next.IsZero() {
+		c.report(fleet.EffectEnds, "", "stops %s after %s", timeText(next.UnixNano()))
+	}
+}
+
+// comparePermissions reports what a lease loses, and the events that a new owner cannot read.
+func (c *comparison) comparePermissions() {
+	switch old, w := c.old, c.changed; {
+	case old.may == nil || w.may == nil:
+	case w.Lease != nil:
+		if what, lacks := w.may.Lacks(old.may); lacks {
+			c.report(fleet.EffectNarrows, "", "narrows %s: it loses %s", what)
+		}
+	case w.Owner != old.Owner:
+		if what, lacks := w.may.LacksRead(old.may, w.reads); lacks {
+			c.report(fleet.EffectNarrows, "", "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
+		}
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -49,6 +50,10 @@ type Work struct {
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
 	start     string                   // the start date of a window, if it is in the future
+	next      time.Time                // the next run of a window
+	recurs    bool                     // the window has a recurring schedule
+	may       *policy.Permissions      // of a lease, or of the owner of work that reads events
+	reads     []string                 // the permissions that those events need
 	end       string                   // the end date of a window
 	remedy    string                   // how to make it work again, or for longer
 	missing   bool                     // it stopped because something that it uses is gone

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
@@ -64,10 +65,11 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 	w.stop(problem)
 	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
-		s.checkOwner(w, calendar.Next(s.now()))
+		w.next = calendar.Next(s.now())
+		s.checkOwner(w, w.next)
 		s.findFreezes(w, calendar)
 		if content.Schedule != "" {
-			w.elements = []string{"the schedule"}
+			w.elements, w.recurs = []string{"the schedule"}, !isOneTime(content.Schedule)
 		}
 		if day, _, _ := strings.Cut(content.StartDate, "T"); day > s.now().UTC().Format(time.DateOnly) {
 			w.start = day
@@ -82,9 +84,22 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 				addPins(pins, entry.DocumentType, task.Pinned)
 			}
 		}
+		s.addCalledSteps(w, called)
 		s.checkPins(w, pins, called...)
 	}
 	s.setParts(w, parts...)
+}
+
+// addCalledSteps lets a preview name the steps that work loses through the runbooks that it starts.
+func (s *Survey) addCalledSteps(w *Work, called []derive.Called) {
+	for _, c := range called {
+		book, err := derive.Runbook(s.store.View, c.Version)
+		for i := 0; err == nil && i < len(book.Steps); i++ {
+			if step := "step " + book.Steps[i].Name + " of runbook " + c.Name; !slices.Contains(w.elements, step) {
+				w.elements = append(w.elements, step)
+			}
+		}
+	}
 }
 
 // findFreezes lists the periods in which a window will skip runs.
@@ -131,6 +146,9 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 		if strings.Contains(a.Schedule, "(") {
 			w.elements = []string{"the recurring schedule"}
 		}
+		if !document.AsksForCheck(a.Parameters) {
+			w.elements = append(w.elements, "the correction of drift")
+		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
 	}
@@ -148,28 +166,44 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 	w, owner := s.addOwned(d, version)
 	parts, called, problem := derive.Outlook(s.store.View, d, version, s.in)
 	if w.stop(problem); triggered {
-		var reads []string
-		for _, t := range book.Triggers {
+		sources := make([]eventSource, len(book.Triggers))
+		for i, t := range book.Triggers {
 			w.elements = append(w.elements, "the trigger "+t.Pattern)
-			reads = append(reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
+			w.reads = append(w.reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
+			sources[i] = eventSource{fmt.Sprint("trigger ", i+1), t.Pattern, notification.MissingForPattern}
 		}
-		s.checkEvents(w, owner, version, reads)
+		s.checkEvents(w, owner, version, sources)
 	}
 	for i := 0; err == nil && i < len(book.Steps); i++ {
 		w.elements = append(w.elements, "step "+book.Steps[i].Name)
 	}
+	s.addCalledSteps(w, called)
 	s.checkPins(w, pinsOf(version), called...)
 	s.checkOwner(w, time.Time{})
 	s.setParts(w, parts...)
 }
 
-// checkEvents warns if an owner may read fewer events than when a version was stored.
-func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion, reads []string) {
+// eventSource is a preset or a pattern.
+type eventSource struct {
+	name, text string
+	missing    func(may *policy.Permissions, text string) string
+}
+
+// checkEvents warns if an owner may read fewer events than when a version was stored, or none of a source.
+func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion, sources []eventSource) {
 	if w.Stopped != "" {
 		return
 	}
-	if what, lacks := policy.Of(owner).LacksRead(policy.Of(s.store.OriginalOwner(version)), reads); lacks {
+	w.may = policy.Of(owner)
+	if what, lacks := w.may.LacksRead(policy.Of(s.store.OriginalOwner(version)), w.reads); lacks {
 		w.warn(warning.EventsHidden.With(w.Noun, w.Name, w.Owner, what))
+		return
+	}
+	for _, source := range sources {
+		if what := source.missing(w.may, source.text); what != "" {
+			w.warn(warning.EventsUnreadable.With(w.Noun, w.Name, source.name, w.Owner, what))
+			return
+		}
 	}
 }
 
@@ -180,17 +214,21 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 		return
 	}
 	s.checkOwner(w, time.Time{})
+	var sources []eventSource
 	for _, preset := range n.On {
-		w.elements = append(w.elements, "the preset "+preset)
+		if w.elements = append(w.elements, "the preset "+preset); preset != "warning" { // any owner gets the warnings about their own work
+			sources = append(sources, eventSource{"the preset " + preset, preset, notification.MissingForPreset})
+		}
 	}
 	if n.Pattern != "" {
+		sources = append(sources, eventSource{"its pattern", n.Pattern, notification.MissingForPattern})
 		w.elements = append(w.elements, "the pattern "+strings.Join(strings.Fields(n.Pattern), " "))
 	}
 	if s.checkCA(w, n.CA); slices.Contains(n.On, notification.Heartbeat) {
 		return
 	}
-	needs := notification.Reads(n.Notification)
-	if s.checkEvents(w, owner, d.Newest(), needs); !slices.Contains(needs, policy.ReadHosts) {
+	w.reads = notification.Reads(n.Notification)
+	if s.checkEvents(w, owner, d.Newest(), sources); !slices.Contains(w.reads, policy.ReadHosts) {
 		return
 	}
 	read, trust := policy.Request{Operation: policy.ReadHosts}, s.store.Trust()

@@ -50,11 +50,15 @@ func (s *Survey) checkOwner(w *Work, next time.Time) {
 	}
 }
 
+func isOneTime(schedule string) bool {
+	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(schedule)), "at")
+}
+
 // checkSchedule warns about a recurring schedule whose last run is near or past.
 func (s *Survey) checkSchedule(w *Work, schedule string, calendar *window.Calendar) {
 	after := func(seconds int) time.Time { return calendar.Next(s.now().Add(time.Duration(seconds) * time.Second)) }
-	switch schedule = strings.ToLower(strings.TrimSpace(schedule)); {
-	case schedule == "" || strings.HasPrefix(schedule, "at") || w.Stopped != "" || !after(int(lead.Seconds())).IsZero():
+	switch {
+	case strings.TrimSpace(schedule) == "" || isOneTime(schedule) || w.Stopped != "" || !after(int(lead.Seconds())).IsZero():
 	case after(0).IsZero():
 		w.Stopped = "its schedule has ended"
 		w.warn(warning.ScheduleEnded.With(w.Noun, w.Name, w.Command))

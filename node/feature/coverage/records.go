@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
@@ -64,6 +65,7 @@ func (s *Survey) addLease(l *state.Lease) {
 		w.stop(errors.New(view.Reason))
 	} else if holder, err := s.store.Principal(l.Name, l.Key.ID()); err == nil && typ == Lease {
 		w.Until = holder.Until // its issuer may expire first
+		w.may = policy.Of(holder)
 		s.checkExpiry(w, l.Stamp)
 	}
 }

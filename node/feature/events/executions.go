@@ -100,8 +100,12 @@ func (l Line) associationRollout() Event {
 	r := l.Record
 	status, failure := "Failed", false
 	switch l.status() {
-	case fleet.ExecutionInProgress, fleet.ExecutionIncomplete: // offline hosts apply it later
+	case fleet.ExecutionInProgress:
 		status = "Pending"
+	case fleet.ExecutionIncomplete:
+		if failure = r.Detail["HostsDropped"] != ""; !failure { // offline hosts apply it later
+			status = "Pending"
+		}
 	case fleet.ExecutionSuccess, fleet.ExecutionSkipped:
 		status = r.Outcome
 	default:

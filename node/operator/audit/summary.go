@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 )
 
 // Ranges formats ranges of audit lines as a list.
@@ -77,6 +78,14 @@ func Summary(r *fleet.AuditRecord) string {
 		add("roles %s", r.Detail["Roles"])
 		add("until %s", Date(r.Detail["Until"]))
 		add("subject %s", r.Detail["Subject"])
+	}
+	if r.Action == ops.SilenceWarning.Name {
+		add("for %s", r.Detail["Subject"])
+		if until := r.Detail["Until"]; until == "ended" {
+			add("%s", until)
+		} else {
+			add("until %s", Date(until))
+		}
 	}
 	add("(%s)", strings.ToLower(r.Detail["Operation"]))
 	switch total := r.Detail["HostCount"]; {

@@ -83,9 +83,9 @@ func ParseCode(text string) (string, error) {
 	return kind.Code, nil
 }
 
-// IndirectEffects returns the warnings that removing operators causes in work that they do not
-// own, such as a window that needs their grant.
-func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName) []fleet.Warning {
+// IndirectEffects returns what removing operators does to work other than their dependents, such
+// as a window that needs their grant or approval.
+func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName, dependents []fleet.Dependent) []fleet.Warning {
 	var changes []fleet.ProposedChange
 	for _, name := range names {
 		body, _ := json.Marshal(fleet.DeleteOperatorRequest{Name: string(name)}) // a string always encodes
@@ -95,5 +95,7 @@ func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.Oper
 	if err != nil && !fleet.UnknownOperation.In(err) {
 		return []fleet.Warning{{Message: "cannot check what else this change stops: " + err.Error()}}
 	}
-	return SideEffects(slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool { return c.Effect != fleet.EffectWarns }))
+	return SideEffects(slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool {
+		return c.Effect != fleet.EffectWarns && slices.ContainsFunc(dependents, func(d fleet.Dependent) bool { return d.Type == c.Type && d.Name == c.Name })
+	}))
 }

@@ -67,6 +67,9 @@ var (
 	EventsHidden      = define("EventsHidden", Problem, "A notification or trigger misses events",
 		"{type} {name} misses events, because its owner {owner} lost {permission}",
 		"restore the permission or change the owner; to accept it, store {type} {name} with any change")
+	EventsUnreadable = define("EventsUnreadable", Problem, "A notification or trigger cannot get its events",
+		"{type} {name} gets no events for {part}, because its owner {owner} lacks {permission}",
+		"add the permission, change the owner, or remove {part}")
 	Expiring = define("Expiring", Notice, "An operator, key or token expires soon",
 		"{type} {name} expires at {time}", "if {type} {name} is needed for longer, {steps}")
 	Expired = Expiring.variant("{type} {name} expired at {time}", Expiring.Remedy)
