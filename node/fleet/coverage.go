@@ -33,6 +33,7 @@ type Coverage struct {
 	LeftOut []HostGroup `json:"LeftOut,omitempty"` // hosts that match, but are not covered
 
 	Stopped  string    `json:"Stopped,omitempty"` // why it does nothing now
+	InStep   bool      `json:"InStep,omitempty"`  // the cause is in a step of a runbook
 	Frozen   []string  `json:"Frozen,omitempty"`  // the periods in which freezes skip its runs
 	Until    Instant   `json:"Until,omitzero"`    // when it, or its owner, expires
 	Warnings []Warning `json:"Warnings,omitempty"`

@@ -35,27 +35,16 @@ func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need poli
 		permitted = policy.Of(r.owner).Hosts(need)
 	}
 	// Earlier versions count too, because "fleet apply" can narrow a role and store a window together.
-	// Earlier owners count only for explicit targets, because "all hosts" depends on the owner.
-	earlier := sync.OnceValues(func() (sameOwner, anyOwner []func(policy.Host) bool) {
-		anyContent := policy.Request{Operation: need.Operation, Account: need.Account, Document: need.Document, Partial: true}
+	anyContent := policy.Request{Operation: need.Operation, Account: need.Account, Document: need.Document, Partial: true}
+	earlier := sync.OnceValue(func() (tests []func(policy.Host) bool) {
 		for i := len(d.Versions) - 1; i >= 0 && !d.Versions[i].Removed; i-- {
-			had := func(policy.Host) bool { return true } // the roles of a removed owner are unknown
-			if o := r.OriginalOwner(&d.Versions[i]); o != nil {
-				if had = policy.Of(o).Hosts(anyContent); o.Name == r.owner.Name {
-					sameOwner = append(sameOwner, had)
-				}
+			if o := r.OriginalOwner(&d.Versions[i]); o != nil && o.Name == r.owner.Name {
+				tests = append(tests, policy.Of(o).Hosts(anyContent))
 			}
-			anyOwner = append(anyOwner, had)
 		}
-		return sameOwner, anyOwner
+		return tests
 	})
-	wasCovered := func(host policy.Host, explicit bool) bool {
-		tests, anyOwner := earlier()
-		if explicit {
-			tests = anyOwner
-		}
-		return slices.ContainsFunc(tests, func(had func(policy.Host) bool) bool { return had(host) })
-	}
+	handovers := sync.OnceValue(func() []handover { return r.handovers(d, anyContent) })
 	matches := make([]func(*fleet.Node) bool, len(targets))
 	for i := range targets {
 		matches[i] = matcher(r.View, &targets[i])
@@ -68,7 +57,8 @@ func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need poli
 			case !matches[i](n):
 			case permitted(host):
 				return Covered
-			case wasCovered(host, explicit):
+			case slices.ContainsFunc(earlier(), func(had func(policy.Host) bool) bool { return had(host) }),
+				explicit && slices.ContainsFunc(handovers(), func(h handover) bool { return n.Index < h.index && h.had(host) }):
 				return Dropped
 			case explicit, permitted(policy.Host{Labels: n.Labels}):
 				s = LeftOut // "all hosts" means those with the labels of the owner's roles, including voters
@@ -76,6 +66,25 @@ func (r *run) reach(d *fleet.Definition, targets []fleet.WindowTarget, need poli
 		}
 		return s
 	}
+}
+
+// handover is a version that kept the content of the one before it. It tells what was covered
+// until then only for hosts that have not changed since, because labels have no history.
+type handover struct {
+	index uint64
+	had   func(policy.Host) bool // by the roles of the earlier owner
+}
+
+// handovers returns those since the last edit of a definition.
+func (r *run) handovers(d *fleet.Definition, need policy.Request) (all []handover) {
+	for i := len(d.Versions) - 1; i > 0 && d.Versions[i].Content == d.Versions[i-1].Content; i-- {
+		h := handover{d.Versions[i].Index, func(policy.Host) bool { return true }} // the roles of a removed owner are unknown
+		if o := r.OriginalOwner(&d.Versions[i-1]); o != nil {
+			h.had = policy.Of(o).Hosts(need)
+		}
+		all = append(all, h)
+	}
+	return all
 }
 
 // noteLeftOut records the hosts that a step leaves out. A person's own run selects among their

@@ -42,6 +42,11 @@ type Called struct {
 	Version *fleet.DefinitionVersion
 }
 
+// StepError is why a step of a runbook would fail. Only an outlook finds it before the run.
+type StepError struct{ error }
+
+func (e StepError) Unwrap() error { return e.error }
+
 // maxOutlookRunbooks limits how many nested runbooks one outlook examines.
 const maxOutlookRunbooks = 100
 
@@ -51,6 +56,7 @@ type outlook struct {
 	parts   Parts
 	problem error
 	called  []Called
+	author  fleet.OperatorName         // who cannot approve scheduled or triggered runs
 	callers []*fleet.DefinitionVersion // the runbooks that are being examined
 }
 
@@ -62,7 +68,9 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 	switch d.Type { // each problem includes the error of parsing
 	case fleet.WindowType:
 		o.problem = Problem(v, version, in.Stamp)
-		r.window, _ = window.Parse(content)
+		if r.window, _ = window.Parse(content); r.window != nil && r.window.Schedule != "" {
+			o.author = authorOf(v, version)
+		}
 	case fleet.AssociationType:
 		o.problem = AssociationProblem(v, version, in.Stamp)
 		if r.association, _ = association.Parse(content); r.association != nil {
@@ -76,6 +84,10 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 		o.addTask(r, &task)
 	}
 	return o.parts, o.called, o.problem
+}
+
+func authorOf(v state.View, version *fleet.DefinitionVersion) fleet.OperatorName {
+	return v.PersonOf(v.DefineRequest(version.Index).Proof)
 }
 
 func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
@@ -112,11 +124,16 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 	}
 	if start != nil {
 		o.called = append(o.called, Called{name, version})
+	} else if len(book.Triggers) > 0 {
+		o.author = authorOf(parent.View, version)
 	}
 	o.callers = append(o.callers, version)
 	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
 	r := &run{View: parent.View, in: parent.in, owner: parent.owner, book: book, source: version, e: fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}}
 	for _, s := range book.Steps {
+		if s.Unreachable {
+			continue
+		}
 		// constant: the inputs have no references. given: they refer only to values that the window supplies.
 		constant, given := true, true
 		scope := func(name string) (runbook.Value, error) {
@@ -127,7 +144,7 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 		// An error may be due to a value that the run gets later, unless the inputs are constant.
 		check := func(err error) bool {
 			if err != nil && (constant || given && fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Denied) {
-				o.problem = cmp.Or(o.problem, fmt.Errorf("step %s of runbook %s: %w", s.Name, name, err))
+				o.problem = cmp.Or(o.problem, error(StepError{fmt.Errorf("step %s of runbook %s: %w", s.Name, name, err)}))
 			}
 			constant, given = true, true
 			return err == nil
@@ -135,7 +152,7 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 		part, need := Part{Name: "step " + s.Name + suffix}, anyCommand
 		switch approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(book, start, name) }); {
 		case approvers != nil:
-			check(ApproversProblem(r.View, approvers, r.in.Stamp))
+			check(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
 			continue
 		case s.SendsCommand():
 			check(policy.Of(r.owner).Check(anyCommand))
@@ -180,9 +197,12 @@ func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (ru
 	return runbook.Value{}, errLater
 }
 
-// ApproversProblem returns an error if fewer approvers exist than a request requires.
-func ApproversProblem(v state.View, approvers *fleet.Approvers, stamp int64) error {
-	able := slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool { return o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o) })
+// ApproversProblem returns an error if fewer approvers exist than a request requires. The
+// requester, if known, does not count.
+func ApproversProblem(v state.View, approvers *fleet.Approvers, requester fleet.OperatorName, stamp int64) error {
+	able := slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool {
+		return o.Name == requester || o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o)
+	})
 	if len(able) < approvers.Required && !v.MayLogInAs(approvers) {
 		return fleet.Errorf(fleet.Invalid, "it needs %d of the approvers %s, but only %d can answer", approvers.Required, fleet.FewOf(approvers.From), len(able))
 	}

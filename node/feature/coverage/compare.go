@@ -198,7 +198,7 @@ func (c *comparison) comparePermissions() {
 		if what, lacks := w.may.Lacks(old.may); lacks {
 			c.report(fleet.EffectNarrows, "", "narrows %s: it loses %s", what)
 		}
-	case w.Owner != old.Owner:
+	case w.Owner != old.Owner && !w.named: // EventsUnreadable is exact for named parameters
 		if what, lacks := w.may.LacksRead(old.may, w.reads); lacks {
 			c.report(fleet.EffectNarrows, "", "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
 		}

@@ -8,6 +8,7 @@ package coverage
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -50,13 +51,15 @@ type Work struct {
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
 	start     string                   // the start date of a window, if it is in the future
-	next      time.Time                // the next run of a window
+	next      time.Time                // the next scheduled run
 	recurs    bool                     // the window has a recurring schedule
 	may       *policy.Permissions      // of a lease, or of the owner of work that reads events
+	named     bool                     // its triggers name the parameters that they watch
 	reads     []string                 // the permissions that those events need
 	end       string                   // the end date of a window
 	remedy    string                   // how to make it work again, or for longer
 	missing   bool                     // it stopped because something that it uses is gone
+	inStep    bool                     // it stopped because of a step of a runbook
 	warnings  []fleet.Warning
 }
 
@@ -103,7 +106,8 @@ func (w *Work) stop(err error) {
 	if err == nil || w.Stopped != "" {
 		return
 	}
-	w.Stopped, w.missing = err.Error(), fleet.KindOf(err) == fleet.NotFound
+	w.inStep = errors.As(err, &derive.StepError{})
+	w.Stopped, w.missing = err.Error(), fleet.KindOf(err) == fleet.NotFound || w.inStep && fleet.KindOf(err) != fleet.Denied
 	switch w.Type.Name {
 	case fleet.WindowType:
 		w.warn(warning.WindowCannotRun.With(w.Name, err))
@@ -214,7 +218,7 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 
 // View returns work as the API shows it. unable returns why the agent of a covered host cannot do it, or "".
 func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) fleet.Coverage {
-	view := fleet.Coverage{Type: w.Noun, Name: w.Name, Owner: w.Owner, Stopped: w.Stopped, Frozen: w.Frozen, Until: fleet.InstantOf(w.Until), Warnings: s.Warnings(w, sees)}
+	view := fleet.Coverage{Type: w.Noun, Name: w.Name, Owner: w.Owner, Stopped: w.Stopped, InStep: w.inStep, Frozen: w.Frozen, Until: fleet.InstantOf(w.Until), Warnings: s.Warnings(w, sees)}
 	if w.Parts == nil {
 		return view
 	}

@@ -65,7 +65,6 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 	w.stop(problem)
 	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
-		w.next = calendar.Next(s.now())
 		s.checkOwner(w, w.next)
 		s.findFreezes(w, calendar)
 		if content.Schedule != "" {
@@ -95,7 +94,7 @@ func (s *Survey) addCalledSteps(w *Work, called []derive.Called) {
 	for _, c := range called {
 		book, err := derive.Runbook(s.store.View, c.Version)
 		for i := 0; err == nil && i < len(book.Steps); i++ {
-			if step := "step " + book.Steps[i].Name + " of runbook " + c.Name; !slices.Contains(w.elements, step) {
+			if step := "step " + book.Steps[i].Name + " of runbook " + c.Name; !book.Steps[i].Unreachable && !slices.Contains(w.elements, step) {
 				w.elements = append(w.elements, step)
 			}
 		}
@@ -172,10 +171,13 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 			w.reads = append(w.reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
 			sources[i] = eventSource{fmt.Sprint("trigger ", i+1), t.Pattern, notification.MissingForPattern}
 		}
+		w.named = !slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return notification.NamedParameters(t.Pattern) == nil })
 		s.checkEvents(w, owner, version, sources)
 	}
 	for i := 0; err == nil && i < len(book.Steps); i++ {
-		w.elements = append(w.elements, "step "+book.Steps[i].Name)
+		if !book.Steps[i].Unreachable {
+			w.elements = append(w.elements, "step "+book.Steps[i].Name)
+		}
 	}
 	s.addCalledSteps(w, called)
 	s.checkPins(w, pinsOf(version), called...)
@@ -316,6 +318,6 @@ func (s *Survey) addRole(d *fleet.Definition) {
 	if approvers := s.store.ApproversAt(d.Name, state.Present); approvers != nil {
 		w := s.add(d.Type, d.Name)
 		w.remedy = fmt.Sprintf("name other approvers: fleet role put %s --from %[1]s --approver NAMES", d.Name)
-		w.stop(derive.ApproversProblem(s.store.View, approvers, s.in.Stamp))
+		w.stop(derive.ApproversProblem(s.store.View, approvers, "", s.in.Stamp))
 	}
 }

@@ -57,9 +57,9 @@ func isOneTime(schedule string) bool {
 // checkSchedule warns about a recurring schedule whose last run is near or past.
 func (s *Survey) checkSchedule(w *Work, schedule string, calendar *window.Calendar) {
 	after := func(seconds int) time.Time { return calendar.Next(s.now().Add(time.Duration(seconds) * time.Second)) }
-	switch {
+	switch w.next = after(0); {
 	case strings.TrimSpace(schedule) == "" || isOneTime(schedule) || w.Stopped != "" || !after(int(lead.Seconds())).IsZero():
-	case after(0).IsZero():
+	case w.next.IsZero():
 		w.Stopped = "its schedule has ended"
 		w.warn(warning.ScheduleEnded.With(w.Noun, w.Name, w.Command))
 	default:

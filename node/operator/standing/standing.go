@@ -34,7 +34,7 @@ func Remarks(ctx context.Context, api *client.Client, typ, name string) (warning
 		named := slices.ContainsFunc(c.Warnings, func(w fleet.Warning) bool {
 			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code || w.Code == warning.SecretNotGranted.Code
 		})
-		if c.Stopped == "" {
+		if c.Stopped == "" || c.InStep { // a listing does not examine steps
 			warnings = append(warnings, slices.DeleteFunc(c.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoHosts.Code && name != "" })...)
 		}
 		for _, g := range c.LeftOut {

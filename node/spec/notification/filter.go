@@ -120,7 +120,6 @@ func (f *Filter) Matches(e *fleet.Event) bool {
 
 // Reads returns the read permissions that can decide which events a notification receives.
 func Reads(n *fleet.Notification) (permissions []string) {
-	const parameterChange = "Parameter Store Change"
 	f, err := NewFilter(n)
 	if err != nil || len(f.patterns) == 0 { // commands can still name it
 		return []string{policy.ReadHosts, policy.ReadCommands}

@@ -179,6 +179,7 @@ func (r *reader) link() {
 	reached := r.after(r.rb.Steps[0], nil)
 	for _, s := range r.rb.Steps[1:] {
 		if !reached[s] && (s.Loop == nil || reached[s.Loop]) {
+			s.Unreachable = true
 			r.Warn(r.sources[s].at, "unreachable: no step leads to it")
 		}
 	}

@@ -94,6 +94,7 @@ type Step struct {
 	Critical    bool          // its failure fails the run, even if other steps follow
 	Continue    bool          // on failure, continue with Next
 	Ends        bool          // isEnd, outside a loop; inside one it ends only the iteration
+	Unreachable bool          // no step leads to it
 	Cleanup     bool          // isCleanup, on the step or a loop around it: a stop lets it finish
 
 	Next      *Step // nil at the end of the runbook or of a loop's steps
