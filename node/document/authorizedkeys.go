@@ -2,6 +2,7 @@ package document
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -12,7 +13,19 @@ import (
 
 // keyOption matches the options of authorized_keys. sshd ignores a key that has any other.
 var keyOption = lazyregexp.New(`(?i)^(restrict|cert-authority|(no-)?((agent|port|x11)-forwarding|(touch|verify)-required|pty|user-rc)|` +
-	`(command|environment|expiry-time|from|permitlisten|permitopen|principals|tunnel)=".*")$`)
+	`(command|permitlisten|principals)=".*"|environment="\w+=.*"|expiry-time="\d{8}(\d{4}|\d{6})?(Z|UTC)?"|` +
+	`from="\S+"|permitopen=".+[:/][\w*-]+"|tunnel="(\d+|any)")$`)
+
+func isInvalidKeyOption(option string) bool {
+	if name, value, _ := strings.Cut(option, "="); strings.EqualFold(name, "from") {
+		for pattern := range strings.SplitSeq(strings.Trim(value, `"`), ",") {
+			if network, err := netip.ParsePrefix(strings.TrimPrefix(pattern, "!")); err == nil && network != network.Masked() {
+				return true
+			}
+		}
+	}
+	return !keyOption.MatchString(option)
+}
 
 // AuthorizedKeys returns one line for each key in the input authorizedKeys. A value can have
 // several lines. Errors quote nothing, because a line may be a private key.
@@ -26,8 +39,8 @@ func AuthorizedKeys(values []string) (keys []string, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)
 		}
-		if i := slices.IndexFunc(options, func(o string) bool { return !keyOption.MatchString(o) }); i >= 0 {
-			return nil, fmt.Errorf("input authorizedKeys: sshd would refuse key %d: its option %d is misspelled, or its value lacks double quotes", len(keys)+1, i+1)
+		if i := slices.IndexFunc(options, isInvalidKeyOption); i >= 0 {
+			return nil, fmt.Errorf("input authorizedKeys: sshd would refuse key %d: its option %d is misspelled, or its value is invalid or lacks double quotes", len(keys)+1, i+1)
 		}
 		keys = append(keys, line)
 	}

@@ -13,10 +13,11 @@ import (
 )
 
 var (
-	templateUse = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`)
-	editorFile  = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
-	sudoIgnores = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`)
-	jinjaTag    = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
+	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`)
+	editorFile        = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
+	sudoIgnores       = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`)
+	configurationFile = lazyregexp.New(`\.(conf|cfg)$|/sites-\w+/|/sshd_config`)
+	jinjaTag          = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
 )
 
 func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
@@ -50,6 +51,9 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 		}
 		if f.IsText() {
 			d.lintText(s, "source", path.Join(s.SourcePath(), f.Path), f.Content, warn)
+			if s.Inputs["template"] == nil { // a template would not parse
+				lintStoreReferences(inputs.key("source"), f.Content, warn)
+			}
 		}
 	}
 	lintEffect(s, paths, warn, advise)
@@ -99,9 +103,10 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 	}
 	for _, other := range d.Steps {
 		service := other.serviceName()
-		reads := strings.HasPrefix(paths[0], "/etc/"+service+"/") && s.inputWord("state") != "directory" && !s.setsOnlyMetadata()
+		reads := strings.HasPrefix(paths[0], "/etc/"+service+"/") && slices.ContainsFunc(paths, configurationFile.MatchString) &&
+			!strings.HasPrefix(paths[0], "/etc/ssh/ssh_") && s.inputWord("state") != "directory" && !s.setsOnlyMetadata()
 		if service != "" && (reads || other.inputLine("target") != "" && slices.Contains(paths, other.inputLine("target"))) {
-			warn(inputs, "a change of this file is neither verified nor loaded: only step %s names %s; name it here too", other.Name, service)
+			warn(inputs, "a change of this file does not reload %s: only step %s names that service; name it here too", service, other.Name)
 			return
 		}
 	}

@@ -181,7 +181,7 @@ func (s *Step) inputNames(name string) []string {
 var (
 	systemDirectory = lazyregexp.New(`^(/usr)?/[^/{]+/?$`)
 	ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
-	storeLookalike  = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*|secret|secure)\s*:[^{}\n]*\}?\}?`)
+	storeLookalike  = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*\s*[:/]|secret:|secure:)[^{}\n]*\}?\}?`)
 )
 
 // lintStoreReferences warns about text that was meant to refer to a parameter or secret, but does not.

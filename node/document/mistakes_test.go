@@ -53,6 +53,8 @@ func TestMistakes(t *testing.T) {
 		"fleet:tree {path: /etc/, purge: true}":                                   "system directory",
 		"fleet:user {name: a, authorizedKeys: ssh-ed25519 AAAAC3}":                "not an SSH public key",
 		"fleet:user {name: a, groups: 'b, c', removeGroups: [c]}":                 "also in groups",
+		"fleet:tree {path: /a/b, keep: '!x'}":                                     "input keep",
+		"fleet:file {path: /f, content: '{{ssm-secure /a}}'}":                     "not a valid reference",
 		"fleet:file {path: /f, content: '{{ssm-secret:/a}}'}":                     "not a valid reference",
 		"fleet:file {path: /f, content: '{{ssm-secure: /a}}'}":                    "not a valid reference",
 		"fleet:file {path: /f, reload: nginx.service}":                            "set verify: nginx -t",
@@ -166,6 +168,8 @@ func TestKeyOptions(t *testing.T) {
 	for options, valid := range map[string]bool{
 		"": true, "restrict,pty": true, `No-X11-Forwarding,command="echo \"a, b\"",from="10.0.0.1"`: true,
 		"no-port-fowarding": false, "from=10.0.0.1": false, `pty="yes"`: false,
+		`expiry-time="203001011200Z",environment="A_1=b c",permitopen="[::1]:*",from="!10.0.0.0/8,*.example.org"`: true,
+		`expiry-time="2030-01-01"`: false, `from="127.0.0.1/8"`: false, `from="a, b"`: false, `permitopen="host"`: false, `environment="A"`: false,
 	} {
 		if _, err := AuthorizedKeys([]string{options + key}); (err == nil) != valid {
 			t.Errorf("%s: %v", options, err)
@@ -176,9 +180,9 @@ func TestKeyOptions(t *testing.T) {
 func TestMistakesBetweenSteps(t *testing.T) {
 	const first = "fleet:block {path: /f, block: a, reload: app, onFailure: exit, check: '{{ Check }}'}"
 	for second, want := range map[string]string{
-		"'fleet:file', inputs: {path: /g}":                  "ignores Check",
-		"'fleet:line', inputs: {path: /etc/app/f, line: b}": "neither verified nor loaded",
-		"'fleet:block', inputs: {path: /f, block: b}":       "overwrite each other",
+		"'fleet:file', inputs: {path: /g}":                       "ignores Check",
+		"'fleet:line', inputs: {path: /etc/app/f.conf, line: b}": "does not reload",
+		"'fleet:block', inputs: {path: /f, block: b}":            "overwrite each other",
 	} {
 		_, problems := Read(fmt.Appendf(lintDocument(first), "- {name: t, action: %s}", second))
 		if len(problems) != 1 || problems[0].Advice || problems[0].Line != 5 || !strings.Contains(problems[0].Text, want) {

@@ -128,7 +128,7 @@ func KeepPatterns(texts []string) (patterns []string, _ error) {
 	for _, text := range texts {
 		for _, pattern := range slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text)) {
 			pattern = strings.TrimSpace(pattern)
-			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") || strings.Contains(pattern, "[:")
+			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") || strings.Contains(pattern, "[:") || strings.HasPrefix(pattern, "!")
 			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || unsupported {
 				return nil, fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
 			}

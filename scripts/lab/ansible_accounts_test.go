@@ -116,7 +116,8 @@ func TestAnsibleKeys(t *testing.T) {
 		return c
 	}
 	cases = append(cases,
-		withOptions(ansibleCase{name: "options", want: "new"}, `restrict,No-X11-Forwarding,permitopen="a:1"`),
+		withOptions(ansibleCase{name: "options", want: "new"}, `restrict,No-X11-Forwarding,permitopen="a:1",expiry-time="209901011200Z"`),
+		withOptions(ansibleCase{name: "invalid option value", fails: "sshd would refuse key 1", differs: refused}, `expiry-time="2099-01-01"`),
 		withOptions(ansibleCase{name: "misspelled option", fails: "sshd would refuse key 1", differs: refused}, "no-port-fowarding"),
 		withOptions(ansibleCase{name: "option without quotes", fails: "sshd would refuse key 1", differs: refused}, "permitopen=a:1"),
 	)

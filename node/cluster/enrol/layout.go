@@ -35,7 +35,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`blob/` + blobName,
 	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
 	`once-runs/mi-[0-9a-f]{17}`,
-	`(partials|reloads|secret-files|unloaded-files)/` + digestName,
+	`(partials|reloads|secret-files|loaded-files)/` + digestName,
 	`patch/((state|finish|published)\.json|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
 	`session-index/\d{4}-\d\d-\d\d\..+`,
@@ -45,7 +45,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|secret-files|unloaded-files|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|secret-files|loaded-files|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)

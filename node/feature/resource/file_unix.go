@@ -92,7 +92,7 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 	}
 	c, err := f.compare(e)
 	if err == nil && f.secret {
-		err = s.markSecret(e)
+		err = s.markSecret(e.path)
 	}
 	if err != nil || len(c.what) == 0 {
 		return err

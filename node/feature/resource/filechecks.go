@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
@@ -75,32 +74,6 @@ func (s *step) rejection(ctx context.Context, input string, code int, output str
 		}
 	}
 	return &exitError{"the " + input + " command", code, summary}
-}
-
-// mask hides the document's secrets in a program's output, which can also quote a part of one.
-// The program can read the files of any step, including those that a later step wrote in an earlier run.
-func (tx *transaction) mask(ctx context.Context, output string) string {
-	lead, all := tx.steps[0], slices.Clone(tx.secrets)
-	for _, other := range lead.Siblings.Steps {
-		all = append(all, lead.Siblings.Secrets[other]...)
-		_, _, _ = document.OpenSecrets([]string{fmt.Sprint(other.Inputs, other.Sources)}, func(name string, version uint32) (string, error) {
-			value, _, err := lead.OpenSecrets(ctx, document.SecretMark(name, version))
-			all = append(all, value)
-			return "", err // that step reports it
-		})
-	}
-	secrets := strings.Join(all, "\n")
-	for line := range strings.Lines(secrets) {
-		if line = strings.TrimSpace(line); line != "" {
-			output = strings.ReplaceAll(output, line, "***")
-		}
-	}
-	return word.ReplaceAllStringFunc(output, func(w string) string {
-		if strings.Contains(secrets, w) {
-			return "***"
-		}
-		return w
-	})
 }
 
 var (

@@ -12,39 +12,19 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/lib/private"
 	"fleet/node/lib/textdiff"
 )
 
 const (
 	maxDiffFile  = 1 << 20 // bytes
 	maxDiffLines = 200
-
-	// secretsDir has an empty file for each path that has ever had a secret.
-	secretsDir = "secret-files"
 )
-
-func (s *step) secretMarker(e *entry) string {
-	return filepath.Join(s.guard.host.File(secretsDir), fleet.Sum([]byte(e.path)).String())
-}
-
-func (s *step) markSecret(e *entry) error {
-	marker := s.secretMarker(e)
-	if _, err := os.Stat(marker); err == nil {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
-		return err
-	}
-	return private.Replace(marker, nil, 0o600)
-}
 
 // credential matches a line that seems to contain a password, token or key.
 var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)["']?[\s:=,>]|bearer |://[^/\s]*:[^/\s]*@|\$\w+\$|[a-z0-9+=]{24}`)
@@ -65,7 +45,7 @@ func (s *step) printDiff(e *entry, next []byte, own content) {
 	if err != nil || max(len(old), len(next)) > maxDiffFile || bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(next, 0) >= 0 {
 		return
 	}
-	_, err = os.Stat(s.secretMarker(e))
+	_, err = os.Stat(s.secretMarker(e.path))
 	public := errors.Is(err, fs.ErrNotExist) && !e.hidden && e.stat.Mode&0o004 != 0 && !bytes.Contains(old, []byte("PRIVATE KEY"))
 	lines := maskDiff(textdiff.Unified(string(old), string(next)), own, public)
 	if n := len(lines) - maxDiffLines; n > 0 {

@@ -26,7 +26,7 @@ type fileStep struct {
 	report   strings.Builder // printed only if the changes are kept
 	rendered map[string]content
 	pending  bool // an earlier run changed the file without a successful reload
-	unloaded bool // an earlier run changed the file before the step named a service
+	unloaded bool // an earlier run changed the file before the step named this service
 }
 
 // runFileSteps runs a file step and those that change together with it.

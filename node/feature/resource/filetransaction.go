@@ -50,7 +50,7 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 	}
 	defer func() {
 		if err == nil && !lead.check {
-			tx.trackUnloaded()
+			tx.recordLoaded()
 		}
 	}()
 	if !undoable {

@@ -167,8 +167,12 @@ func TestServiceNamedLater(t *testing.T) {
 	r.wantCalls("")
 	r.fails("the health command", "file path: @/a, content: x, reload: app, health: 'false'")
 	r.wantCalls("reload")
-	r.succeeds("file path: @/a, content: x, reload: app")
-	r.wantCalls("reload")
+	for _, c := range [][2]string{{"reload: app", "reload"}, {"restart: app", "restart"}, {"reload: app", ""}, {"reload: other", "reload"}, {"restart: app", ""}} {
+		r.succeeds("file path: @/a, content: x, " + c[0])
+		r.wantCalls(c[1])
+	}
+	r.succeeds("file path: @/c, content: x, restart: app", "file path: @/c, mode: '640'")
+	r.wantCalls("restart")
 }
 
 // apply reports any secret in the output.
@@ -181,6 +185,7 @@ func TestSecretsOfOtherStepsAreMasked(t *testing.T) {
 			t.Errorf("%q: %+v", steps, got)
 		}
 	}
+	r.fails("/key:***", "file path: @/b, verify: 'grep -H . @/key; false'") // another document wrote it
 }
 
 const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone

@@ -1,0 +1,67 @@
+package resource
+
+// If a new version of a step only adds or corrects its service, the file is already in place. So
+// each change leaves a record of the services that have loaded it since, one on each line.
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+)
+
+const (
+	loadedDir = "loaded-files"
+	maxLoaded = 4096 // records; beyond that, each new one replaces another
+)
+
+// loadedRecord identifies a step by what it does to its file, because steps can share a path.
+func (s *step) loadedRecord() string {
+	id := fmt.Sprintln(s.Step.Action, s.file.key(), s.Step.Sources)
+	for _, name := range []string{"state", "content", "target", "line", "block", "owner", "group", "mode"} {
+		id += fmt.Sprintln(s.Step.Inputs[name])
+	}
+	return filepath.Join(s.guard.host.File(loadedDir), fleet.Sum([]byte(id)).String())
+}
+
+// isUnloaded reports whether the step's service has missed its last change.
+func (s *step) isUnloaded() bool {
+	v := s.file.service
+	record, err := os.ReadFile(s.loadedRecord())
+	return err == nil && v.unit != "" && !slices.ContainsFunc(strings.Split(string(record), "\n"), func(line string) bool {
+		return line == v.String() || line == fileService{v.unit, "restart"}.String()
+	})
+}
+
+// recordLoaded updates the records after a transaction has succeeded.
+func (tx *transaction) recordLoaded() {
+	for _, s := range tx.steps {
+		if len(s.reported) == 0 && !s.file.unloaded {
+			continue
+		}
+		if err := s.recordLoaded(); err != nil { // the change itself stands
+			fmt.Fprintf(s.Stderr, "%s: cannot record which services have loaded it: %v\n", s.subject, err)
+		}
+	}
+}
+
+func (s *step) recordLoaded() error {
+	path := s.loadedRecord()
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	var services []byte
+	records, err := os.ReadDir(filepath.Dir(path))
+	if len(s.reported) == 0 {
+		services, err = os.ReadFile(path)
+	} else if len(records) >= maxLoaded {
+		err = os.Remove(filepath.Join(filepath.Dir(path), records[0].Name()))
+	}
+	// A truncated record would restart the service, so it is replaced atomically.
+	return cmp.Or(err, private.Replace(path, fmt.Appendln(services, s.file.service), 0o600))
+}

@@ -1,0 +1,77 @@
+package resource
+
+// Keeping the secrets in files out of a step's output.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/private"
+)
+
+// secretsDir has an empty file for each path that has ever had a secret.
+const secretsDir = "secret-files"
+
+func (s *step) secretMarker(path string) string {
+	return filepath.Join(s.guard.host.File(secretsDir), fleet.Sum([]byte(path)).String())
+}
+
+func (s *step) markSecret(path string) error {
+	marker := s.secretMarker(path)
+	if _, err := os.Stat(marker); err == nil {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+		return err
+	}
+	return private.Replace(marker, nil, 0o600)
+}
+
+// mask hides the document's secrets in a program's output, which can also quote a part of one.
+// The program can read the files of any step, including those that a later step wrote in an earlier run.
+func (tx *transaction) mask(ctx context.Context, output string) string {
+	lead, all := tx.steps[0], slices.Clone(tx.secrets)
+	for _, other := range lead.Siblings.Steps {
+		all = append(all, lead.Siblings.Secrets[other]...)
+		_, _, _ = document.OpenSecrets([]string{fmt.Sprint(other.Inputs, other.Sources)}, func(name string, version uint32) (string, error) {
+			value, _, err := lead.OpenSecrets(ctx, document.SecretMark(name, version))
+			all = append(all, value)
+			return "", err // that step reports it
+		})
+	}
+	secrets := strings.Join(append(all, tx.otherSecretFiles(output)...), "\n")
+	for line := range strings.Lines(secrets) {
+		if line = strings.TrimSpace(line); line != "" {
+			output = strings.ReplaceAll(output, line, "***")
+		}
+	}
+	return word.ReplaceAllStringFunc(output, func(w string) string {
+		if strings.Contains(secrets, w) {
+			return "***"
+		}
+		return w
+	})
+}
+
+var absolutePath = lazyregexp.New(`/[^\s"':,;()]+`)
+
+// otherSecretFiles returns the content of each file that output names, if it has had a secret and
+// the transaction did not write it. Which part is the secret is unknown.
+func (tx *transaction) otherSecretFiles(output string) (contents []string) {
+	for _, path := range slices.Compact(slices.Sorted(slices.Values(absolutePath.FindAllString(output, -1)))) {
+		resolved, _ := filepath.EvalSymlinks(path) // "" has no marker
+		if _, err := os.Stat(tx.steps[0].secretMarker(resolved)); err == nil && !slices.Contains(tx.changed, path) {
+			content, _ := bounded.ReadFile(resolved, maxSavedFile) // fleet writes no larger file
+			contents = append(contents, string(content))
+		}
+	}
+	return contents
+}
