@@ -14,17 +14,28 @@ import (
 // keyOption matches the options of authorized_keys. sshd ignores a key that has any other.
 var keyOption = lazyregexp.New(`(?i)^(restrict|cert-authority|(no-)?((agent|port|x11)-forwarding|(touch|verify)-required|pty|user-rc)|` +
 	`(command|permitlisten|principals)=".*"|environment="\w+=.*"|expiry-time="\d{8}(\d{4}|\d{6})?(Z|UTC)?"|` +
-	`from="\S+"|permitopen=".+[:/][\w*-]+"|tunnel="(\d+|any)")$`)
+	`from=".+"|permitopen="(\[.+]|[^:/]+)[:/](\*|0*[1-9]\d*|[a-z][\w-]*)"|tunnel="(\d+|any)")$`)
 
-func isInvalidKeyOption(option string) bool {
-	if name, value, _ := strings.Cut(option, "="); strings.EqualFold(name, "from") {
-		for pattern := range strings.SplitSeq(strings.Trim(value, `"`), ",") {
-			if network, err := netip.ParsePrefix(strings.TrimPrefix(pattern, "!")); err == nil && network != network.Masked() {
-				return true
-			}
-		}
+// invalidKeyOption returns the index of an option for which sshd refuses a key, or -1.
+func invalidKeyOption(options []string) int {
+	seen := map[string]bool{}
+	return slices.IndexFunc(options, func(option string) bool {
+		name, value, _ := strings.Cut(strings.ToLower(option), "=")
+		repeated := seen[name] && slices.Contains([]string{"command", "from", "principals"}, name)
+		seen[name] = true
+		return repeated || !keyOption.MatchString(option) || name == "from" && slices.ContainsFunc(strings.Split(strings.Trim(value, `"`), ","), isInvalidSource)
+	})
+}
+
+// isInvalidSource checks one pattern of the option from.
+func isInvalidSource(pattern string) bool {
+	pattern = strings.TrimPrefix(pattern, "!")
+	address, _, isNetwork := strings.Cut(pattern, "/")
+	if _, err := netip.ParseAddr(address); err != nil || !isNetwork {
+		return pattern == ""
 	}
-	return !keyOption.MatchString(option)
+	network, err := netip.ParsePrefix(pattern)
+	return err != nil || network != network.Masked()
 }
 
 // AuthorizedKeys returns one line for each key in the input authorizedKeys. A value can have
@@ -39,8 +50,8 @@ func AuthorizedKeys(values []string) (keys []string, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)
 		}
-		if i := slices.IndexFunc(options, isInvalidKeyOption); i >= 0 {
-			return nil, fmt.Errorf("input authorizedKeys: sshd would refuse key %d: its option %d is misspelled, or its value is invalid or lacks double quotes", len(keys)+1, i+1)
+		if i := invalidKeyOption(options); i >= 0 {
+			return nil, fmt.Errorf("input authorizedKeys: sshd would refuse key %d: its option %d is misspelled or repeated, or its value is invalid or lacks double quotes", len(keys)+1, i+1)
 		}
 		keys = append(keys, line)
 	}

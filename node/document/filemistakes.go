@@ -16,7 +16,7 @@ var (
 	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`)
 	editorFile        = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
 	sudoIgnores       = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`)
-	configurationFile = lazyregexp.New(`\.(conf|cfg)$|/sites-\w+/|/sshd_config`)
+	configurationFile = lazyregexp.New(`\.(conf|cfg|pem|crt|key)$|/sites-\w+/|/sshd_config`)
 	jinjaTag          = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
 )
 
@@ -103,7 +103,7 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 	}
 	for _, other := range d.Steps {
 		service := other.serviceName()
-		reads := strings.HasPrefix(paths[0], "/etc/"+service+"/") && slices.ContainsFunc(paths, configurationFile.MatchString) &&
+		reads := strings.HasPrefix(paths[0], "/etc/"+strings.Replace(service, "sshd", "ssh", 1)+"/") && slices.ContainsFunc(paths, configurationFile.MatchString) &&
 			!strings.HasPrefix(paths[0], "/etc/ssh/ssh_") && s.inputWord("state") != "directory" && !s.setsOnlyMetadata()
 		if service != "" && (reads || other.inputLine("target") != "" && slices.Contains(paths, other.inputLine("target"))) {
 			warn(inputs, "a change of this file does not reload %s: only step %s names that service; name it here too", service, other.Name)

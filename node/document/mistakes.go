@@ -102,6 +102,8 @@ func (s *Step) lintInputs(warn warnFunc) {
 		if slices.Contains(action.Inputs, name) || name == "check" {
 			if text := s.valueMistake(name); text != "" {
 				warn(inputs.key(name), "the step will fail: %s", text)
+			} else if name == "authorizedKeys" && spacedSources.MatchString(s.inputLine(name)) {
+				warn(inputs.key(name), "sshd does not match an address after a space in from; remove the spaces")
 			}
 		} else if advice := s.ansibleAdvice(name); advice != "" {
 			warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
@@ -179,6 +181,7 @@ func (s *Step) inputNames(name string) []string {
 }
 
 var (
+	spacedSources   = lazyregexp.New(`(?i)\bfrom="[^"]*\s`)
 	systemDirectory = lazyregexp.New(`^(/usr)?/[^/{]+/?$`)
 	ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
 	storeLookalike  = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*\s*[:/]|secret:|secure:)[^{}\n]*\}?\}?`)

@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+const publicKey = " ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me"
+
 // lintDocument returns a document whose only step is on line 4. step is "ACTION {INPUTS}, OTHER KEYS".
 func lintDocument(step string) []byte {
 	action, rest, _ := strings.Cut(step, " ")
@@ -53,6 +55,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:tree {path: /etc/, purge: true}":                                   "system directory",
 		"fleet:user {name: a, authorizedKeys: ssh-ed25519 AAAAC3}":                "not an SSH public key",
 		"fleet:user {name: a, groups: 'b, c', removeGroups: [c]}":                 "also in groups",
+		`fleet:user {name: a, authorizedKeys: 'from="a, b"` + publicKey + "'}":    "remove the spaces",
 		"fleet:tree {path: /a/b, keep: '!x'}":                                     "input keep",
 		"fleet:file {path: /f, content: '{{ssm-secure /a}}'}":                     "not a valid reference",
 		"fleet:file {path: /f, content: '{{ssm-secret:/a}}'}":                     "not a valid reference",
@@ -164,14 +167,14 @@ func TestCheckBesideAScript(t *testing.T) {
 }
 
 func TestKeyOptions(t *testing.T) {
-	const key = " ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me"
 	for options, valid := range map[string]bool{
 		"": true, "restrict,pty": true, `No-X11-Forwarding,command="echo \"a, b\"",from="10.0.0.1"`: true,
 		"no-port-fowarding": false, "from=10.0.0.1": false, `pty="yes"`: false,
 		`expiry-time="203001011200Z",environment="A_1=b c",permitopen="[::1]:*",from="!10.0.0.0/8,*.example.org"`: true,
-		`expiry-time="2030-01-01"`: false, `from="127.0.0.1/8"`: false, `from="a, b"`: false, `permitopen="host"`: false, `environment="A"`: false,
+		`expiry-time="2030-01-01"`: false, `from="127.0.0.1/8"`: false, `from="a, b"`: true, `permitopen="host"`: false, `environment="A"`: false,
+		`from="a,"`: false, `from="10.0.0.0/33"`: false, `from="a",from="b"`: false, `permitopen="::1:22"`: false, `permitopen="a:0"`: false,
 	} {
-		if _, err := AuthorizedKeys([]string{options + key}); (err == nil) != valid {
+		if _, err := AuthorizedKeys([]string{options + publicKey}); (err == nil) != valid {
 			t.Errorf("%s: %v", options, err)
 		}
 	}
@@ -182,6 +185,7 @@ func TestMistakesBetweenSteps(t *testing.T) {
 	for second, want := range map[string]string{
 		"'fleet:file', inputs: {path: /g}":                       "ignores Check",
 		"'fleet:line', inputs: {path: /etc/app/f.conf, line: b}": "does not reload",
+		"'fleet:line', inputs: {path: /etc/app/f.pem, line: b}":  "does not reload",
 		"'fleet:block', inputs: {path: /f, block: b}":            "overwrite each other",
 	} {
 		_, problems := Read(fmt.Appendf(lintDocument(first), "- {name: t, action: %s}", second))

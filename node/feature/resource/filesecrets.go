@@ -53,8 +53,9 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 			output = strings.ReplaceAll(output, line, "***")
 		}
 	}
+	secrets = strings.ToLower(secrets) // nginx, for one, prints some values in lowercase
 	return word.ReplaceAllStringFunc(output, func(w string) string {
-		if strings.Contains(secrets, w) {
+		if strings.Contains(secrets, strings.ToLower(w)) {
 			return "***"
 		}
 		return w

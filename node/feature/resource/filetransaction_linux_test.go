@@ -185,6 +185,7 @@ func TestSecretsOfOtherStepsAreMasked(t *testing.T) {
 			t.Errorf("%q: %+v", steps, got)
 		}
 	}
+	r.fails("code 1: ***", reference+", mode: '400', verify: 'head -1 @/key | tr a-z A-Z; false'")
 	r.fails("/key:***", "file path: @/b, verify: 'grep -H . @/key; false'") // another document wrote it
 }
 
