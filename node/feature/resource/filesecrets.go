@@ -41,10 +41,11 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 	lead, all := tx.steps[0], slices.Clone(tx.secrets)
 	for _, other := range lead.Siblings.Steps {
 		all = append(all, lead.Siblings.Secrets[other]...)
+		// A step reports its own secret if that cannot be opened.
 		_, _, _ = document.OpenSecrets([]string{fmt.Sprint(other.Inputs, other.Sources)}, func(name string, version uint32) (string, error) {
 			value, _, err := lead.OpenSecrets(ctx, document.SecretMark(name, version))
 			all = append(all, value)
-			return "", err // that step reports it
+			return "", err
 		})
 	}
 	secrets := strings.Join(append(all, tx.otherSecretFiles(output)...), "\n")
@@ -53,16 +54,20 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 			output = strings.ReplaceAll(output, line, "***")
 		}
 	}
-	secrets = strings.ToLower(secrets) // nginx, for one, prints some values in lowercase
+	// nginx, for one, prints some values in lowercase. Short words would match a key by chance.
+	folded := strings.ToLower(pemLabel.ReplaceAllString(secrets, ""))
 	return word.ReplaceAllStringFunc(output, func(w string) string {
-		if strings.Contains(secrets, strings.ToLower(w)) {
+		if strings.Contains(secrets, w) || len(w) >= 6 && strings.Contains(folded, strings.ToLower(w)) {
 			return "***"
 		}
 		return w
 	})
 }
 
-var absolutePath = lazyregexp.New(`/[^\s"':,;()]+`)
+var (
+	absolutePath = lazyregexp.New(`/[^\s"':,;()]+`)
+	pemLabel     = lazyregexp.New(`-----[A-Z ]+-----`)
+)
 
 // otherSecretFiles returns the content of each file that output names, if it has had a secret and
 // the transaction did not write it. Which part is the secret is unknown.
