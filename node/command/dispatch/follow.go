@@ -226,7 +226,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	if !again.IsZero() {
 		wait = min(wait, again.Sub(now))
 	}
-	soon, err := f.releaseNext(ctx, c, rows, now)
+	soon, err := f.releaseNext(ctx, store, c, rows, now)
 	if err != nil {
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}

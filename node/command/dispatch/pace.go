@@ -84,9 +84,13 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled 
 
 // releaseNext proposes the next release if one is due, and returns how long to wait before
 // checking again.
-func (f *follower) releaseNext(ctx context.Context, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
+func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
+	}
+	// The removal of a window and the halt of its run are separate entries. No host may start in between.
+	if e := store.Execution(c.Execution); e != nil && e.Type == fleet.WindowType && store.SourceOf(&e.Execution) == nil {
+		return maxRetry, nil
 	}
 	apart := f.apart(c)
 	next := nextTurns(c, rows, now.UnixNano(), func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) })
