@@ -30,14 +30,19 @@ func (r *run) checkQuorum(approvers *fleet.Approvers) error {
 	if r.starter != nil {
 		requester = r.starter.Person()
 	}
-	able := slices.DeleteFunc(r.Operators(), func(o *fleet.Operator) bool {
-		return o.Name == requester || o.Service() || o.Over(r.in.Stamp) || !policy.IsApprover(approvers, o)
-	})
+	able := ableApprovers(r.View, approvers, requester, r.in.Stamp)
 	if len(able) < approvers.Required && !r.MayLogInAs(approvers) {
 		return fleet.Errorf(fleet.Invalid, "it needs %d of the approvers %s, but only %d can answer: %s cannot approve their own request",
 			approvers.Required, strings.Join(approvers.From, ", "), len(able), cmp.Or(requester, "a requester"))
 	}
 	return nil
+}
+
+// ableApprovers returns the operators who can answer a request. Its requester cannot.
+func ableApprovers(v state.View, approvers *fleet.Approvers, requester fleet.OperatorName, stamp int64) []*fleet.Operator {
+	return slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool {
+		return o.Name == requester || o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o)
+	})
 }
 
 // signer returns the principal that signed a stored signal, as of the signal's time.

@@ -200,9 +200,7 @@ func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (ru
 // ApproversProblem returns an error if fewer approvers exist than a request requires. The
 // requester, if known, does not count.
 func ApproversProblem(v state.View, approvers *fleet.Approvers, requester fleet.OperatorName, stamp int64) error {
-	able := slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool {
-		return o.Name == requester || o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o)
-	})
+	able := ableApprovers(v, approvers, requester, stamp)
 	if len(able) < approvers.Required && !v.MayLogInAs(approvers) {
 		return fleet.Errorf(fleet.Invalid, "it needs %d of the approvers %s, but only %d can answer", approvers.Required, fleet.FewOf(approvers.From), len(able))
 	}

@@ -22,6 +22,6 @@ func (s *Step) Approvers(scope Scope) *fleet.Approvers {
 	if required, set := s.Inputs["MinRequiredApprovals"]; set {
 		alone.Inputs["MinRequiredApprovals"] = required
 	}
-	approvers, _, _ := alone.Approval(scope)
+	approvers, _, _ := alone.Approval(scope) // nil on error, which the run reports
 	return approvers
 }
