@@ -96,8 +96,7 @@ func LabelNew(paths ...string) error {
 	for _, path := range paths {
 		dir := filepath.Dir(path)
 		if _, known := standard[dir]; !known {
-			change, err := run(restorecon, "-nvF", "--", dir+"/.") // without -F, it accepts types such as httpd_sys_content_t anywhere
-			standard[dir] = err == nil && keepsType(change)
+			standard[dir] = hasStandardType(dir)
 		}
 		if standard[path] = standard[dir]; standard[path] {
 			list = append(list, path)
@@ -111,10 +110,22 @@ func LabelNew(paths ...string) error {
 	return nil
 }
 
-// keepsType reports whether restorecon's report of a change has the same type before and after.
-func keepsType(report string) bool {
-	types := regexp.MustCompile(`:object_r:\w+`).FindAllString(report, -1)
-	return report == "" || len(types) == 2 && types[0] == types[1]
+// hasStandardType reports whether a directory has the type that the policy gives its path. A dry
+// run of restorecon cannot tell: it accepts types such as httpd_sys_content_t anywhere.
+func hasStandardType(dir string) bool {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return false
+	}
+	actual, _ := run("/usr/bin/stat", "-c", "%C", "--", dir)    // empty after an error
+	policy, _ := run("/usr/sbin/matchpathcon", "-n", "--", dir) // likewise
+	return sameType(actual, policy)
+}
+
+// sameType reports whether two contexts of the form USER:ROLE:TYPE[:LEVEL] have one type.
+func sameType(a, b string) bool {
+	x, y := strings.Split(strings.TrimSpace(a), ":"), strings.Split(strings.TrimSpace(b), ":")
+	return len(x) > 2 && len(y) > 2 && x[2] == y[2]
 }
 
 // run returns the output of a program that succeeds.

@@ -36,16 +36,20 @@ func TestMayConfine(t *testing.T) {
 	}
 }
 
-func TestKeepsType(t *testing.T) {
-	for report, want := range map[string]bool{
-		"": true,
-		"Would relabel /srv/a from unconfined_u:object_r:var_t:s0 to system_u:object_r:var_t:s0\n":               true,
-		"Would relabel /srv/a from unconfined_u:object_r:httpd_sys_content_t:s0 to system_u:object_r:var_t:s0\n": false,
-		"something else\n": false,
+func TestSameType(t *testing.T) {
+	for actual, want := range map[string]bool{
+		"system_u:object_r:var_t:s0\n":               true,
+		"unconfined_u:object_r:var_t\n":              true,
+		"system_u:object_r:httpd_sys_content_t:s0\n": false,
+		"?\n": false,
+		"":    false,
 	} {
-		if got := keepsType(report); got != want {
-			t.Errorf("%q: got %v, want %v", report, got, want)
+		if got := sameType(actual, "system_u:object_r:var_t:s0\n"); got != want {
+			t.Errorf("%q: got %v, want %v", actual, got, want)
 		}
+	}
+	if sameType("", "") {
+		t.Error("two unknown contexts have the same type")
 	}
 }
 
