@@ -25,10 +25,7 @@ import (
 type tools struct {
 	log  io.Writer // receives the output of programs that make changes
 	env  []string
-	root string // file system root; empty except in tests and exports
-
-	foreign  bool      // root imitates another host, and the programs are this machine's
-	snapshot *Snapshot // replaces the repositories; may be nil
+	root string // file system root; empty except in tests
 
 	options   map[string][]string // first arguments, by program
 	workdir   string
@@ -40,8 +37,6 @@ type tools struct {
 // path locates a file of the host.
 func (t *tools) path(name string) string { return filepath.Join(t.root, name) }
 
-func (t *tools) toolbox() *tools { return t }
-
 // programs is the search path for system programs.
 var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 
@@ -50,12 +45,8 @@ func (t *tools) find(name string) string {
 		return ""
 	}
 	for _, dir := range programs {
-		path := filepath.Join(dir, name)
-		if !t.foreign {
-			path = t.path(path)
-		}
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
-			return path
+		if info, err := os.Stat(t.path(filepath.Join(dir, name))); err == nil && info.Mode().IsRegular() {
+			return t.path(filepath.Join(dir, name))
 		}
 	}
 	return ""

@@ -17,7 +17,6 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
 )
@@ -27,9 +26,8 @@ type action func(ctx context.Context, s *step) error
 
 // Part provides the resource actions as command plugins. They share one rollback guard.
 type Part struct {
-	guard     *guard
-	values    Values
-	snapshots *patch.Part // may be nil
+	guard  *guard
+	values Values
 }
 
 // New returns the Part for host.
@@ -90,7 +88,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		return p.part.runFileSteps(ctx, t)
 	}
 	return runLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
-		return p.converge(ctx, &step{Task: t, guard: p.part.guard, snapshots: p.part.snapshots})
+		return p.converge(ctx, &step{Task: t, guard: p.part.guard})
 	})
 }
 
