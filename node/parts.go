@@ -14,10 +14,12 @@ import (
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/events"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
+	"fleet/node/feature/snapshots"
 	"fleet/node/feature/transfer"
 	"fleet/node/feature/triggers"
 	"fleet/node/feature/webhook"
@@ -37,13 +39,15 @@ func (h *hostServices) hostParts() []namedPart {
 	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
 	h.assignments = assignments.New(h, h.inventory)
 	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
-	h.patches = patch.New(h, h.inventory, h.cfg.Restart)
+	h.files = filestore.New(h)
+	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart)
 	parts := []namedPart{
 		{"upgrade", h.program},
 		{"inventory", h.inventory},
 		{"apps", h.apps},
+		{"stored files", h.files},
 		{"patches", h.patches},
-		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter})},
+		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}).WithSnapshots(h.patches)},
 		{"associations", h.assignments},
 		{"sessions", sessions},
 		{"file copies", transfer.New(h, sessions.Admit)},
@@ -80,6 +84,8 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"facts", h.facts},
 		{"host inventories", h.puller},
 		{"patch gate", h.patchGate},
+		{"stores", h.stores},
+		{"snapshots", &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
 		{"notifier", h.notifier},
 		{"triggers", triggers},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())

@@ -25,6 +25,7 @@ import (
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/facts"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/keyring"
 	"fleet/node/feature/notifier"
@@ -91,6 +92,7 @@ type system struct {
 	orders      *orders.Orders
 	program     *program.Program
 	patches     *patch.Part
+	files       *filestore.Store
 	rebooting   atomic.Bool // see rebootGuard
 	inventory   *inventory.Inventory
 	apps        *apps.Apps
@@ -130,6 +132,7 @@ type member struct {
 	gossipKeys    *gossipkeys.Rotation
 	reach         *reach.Prober
 	patchGate     *patchgate.Gate
+	stores        *filestore.Registry
 	facts         *facts.Facts
 	puller        *inventory.Puller
 	assigner      *assignments.Assigner

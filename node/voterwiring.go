@@ -12,6 +12,7 @@ import (
 	"fleet/node/command/cosign"
 	"fleet/node/command/derive"
 	"fleet/node/feature/facts"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/notifier"
 	"fleet/node/feature/patchgate"
@@ -87,6 +88,7 @@ func (m quorumHalf) buildFeatures() {
 		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(m, cfg) },
 	})
 	m.facts, m.patchGate = facts.New(m), patchgate.New(m)
+	m.stores = filestore.NewRegistry(m, 2*m.heartbeatInterval())
 	m.disk.Part("inventories", m.facts.Used)
 }
 
@@ -96,6 +98,7 @@ func (m quorumHalf) buildServers() {
 	m.api = api.NewServer(api.Config{
 		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List, Address: m.addressBook.Address,
 		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.VoterStatuses, Facts: m.facts,
+		Files: m.files, Stores: m.stores,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},

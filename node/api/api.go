@@ -37,6 +37,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/coverage"
 	"fleet/node/feature/facts"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/listeners"
@@ -147,6 +148,9 @@ type Config struct {
 	Sessions func(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 
 	Facts *facts.Facts // host inventory; nil if this host stores none
+
+	Files  *filestore.Store // reads stored files
+	Stores *filestore.Registry
 
 	// Collect makes a host refresh its inventory, and returns the new report once Facts has stored it.
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)

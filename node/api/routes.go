@@ -39,6 +39,7 @@ var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificatio
 	read(ops.DescribeHostAccess, describeHostAccess),
 	read(ops.DescribeTargets, describeTargets),
 	read(ops.DescribeDefinitions, describeDefinitions),
+	read(ops.DescribeStores, describeStores),
 	read(ops.DescribeWindows, describeWindows),
 	read(ops.DescribeCoverage, describeCoverage),
 	read(ops.PreviewChanges, previewChanges),
@@ -71,6 +72,7 @@ var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificatio
 
 	streamed(ops.WatchCommand, watchCommand),
 	streamed(ops.GetCommandOutput, getCommandOutput),
+	streamed(ops.GetManifest, getManifest),
 	streamed(ops.CreateBackup, createBackup),
 	{ops.StartSession.Name, stream, startSession},
 	streamed(ops.ReplaySession, replaySession),

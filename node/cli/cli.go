@@ -25,6 +25,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/bundlecmd"
 	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/documentcmd"
 	"fleet/node/cli/eventcmd"
@@ -145,6 +146,7 @@ func (e *env) commands() []*cli.Command {
 		kit.Interruptible(windowcmd.On(e.Env).FreezeCommand()),
 		querycmd.On(e.Env).InventoryCommand(), kit.Interruptible(querycmd.On(e.Env).RuleCommand()),
 		kit.Interruptible(patchcmd.On(e.Env).BaselineCommand()), patchcmd.On(e.Env).PatchCommand(),
+		kit.Interruptible(bundlecmd.On(e.Env).SnapshotCommand()), kit.Interruptible(bundlecmd.On(e.Env).BundleCommand()),
 		windowcmd.On(e.Env).WindowCommand(), statecmd.On(e.Env).StateCommand(), runbookcmd.On(e.Env).RunbookCommand(),
 		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(), eventcmd.On(e.Env).WarningCommand(),
 		quorumcmd.On(e.Env).BackupCommand(),

@@ -22,9 +22,22 @@ const (
 	ActionCollect = "fleet:collect"
 )
 
+// The documents and actions for stored files and package snapshots.
+const (
+	StoreFiles       = "Fleet-StoreFiles"
+	KeepFiles        = "Fleet-KeepFiles"
+	DescribePackages = "Fleet-DescribePackages"
+	CreateSnapshot   = "Fleet-CreateSnapshot"
+
+	ActionStoreFiles       = "fleet:storeFiles"
+	ActionKeepFiles        = "fleet:keepFiles"
+	ActionDescribePackages = "fleet:describePackages"
+	ActionCreateSnapshot   = "fleet:createSnapshot"
+)
+
 // NeedsClient reports whether a built-in document works only through its own CLI command.
 func NeedsClient(name string) bool {
-	return name == "Fleet-Session" || name == "Fleet-Upgrade" || name == Copy || name == Collect
+	return slices.Contains([]string{"Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot}, name)
 }
 
 //go:embed builtin/*.json

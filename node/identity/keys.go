@@ -44,6 +44,7 @@ const (
 	UseSession    Use = "fleet session v1"    // session key: binds a connection to its session
 	UseEmergency  Use = "fleet emergency v1"  // root key: opens one session without a quorum
 	UseAudit      Use = "fleet audit v1"      // quorum key: the checkpoint of an audit export
+	UseBundle     Use = "fleet bundle v1"     // a key of its own: the manifest of a bundle or of evidence
 	UseRootChange Use = "fleet rootchange v1" // root key, or every quorum key: approves the next root key
 )
 

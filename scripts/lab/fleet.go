@@ -23,16 +23,22 @@ const (
 // credential. TestFirstHour covers the interactive setup.
 func (l *Lab) Found(voters int) {
 	l.t.Helper()
-	first := l.hosts[0]
+	l.FoundOf(l.hosts, voters)
+}
+
+// FoundOf is Found for some of the hosts.
+func (l *Lab) FoundOf(hosts []*Host, voters int) {
+	l.t.Helper()
+	first := hosts[0]
 	first.Fleet("init", "--name", "acme", "--root-key", RootKey, "--enroll-only").OK()
 	first.StartAgent()
 	first.WaitReady()
-	if len(l.hosts) == 1 {
+	if len(hosts) == 1 {
 		return
 	}
-	first.Fleet("activation", "create", "--limit", fmt.Sprint(len(l.hosts)-1), "--token-file", Token).OK()
+	first.Fleet("activation", "create", "--limit", fmt.Sprint(len(hosts)-1), "--token-file", Token).OK()
 	l.each(func(h *Host) {
-		if h != first {
+		if h != first && slices.Contains(hosts, h) {
 			first.CopyTo(h, Token)
 			h.Fleet("join", "--token-file", Token, "--enroll-only").OK()
 			h.StartAgent()
@@ -41,7 +47,7 @@ func (l *Lab) Found(voters int) {
 	})
 	if voters > 1 {
 		args := []string{"quorum", "add", "--root-key", RootKey, "--yes"}
-		for _, h := range l.hosts[1:voters] {
+		for _, h := range hosts[1:voters] {
 			args = append(args, h.name)
 		}
 		first.Fleet(args...).OK()

@@ -6,7 +6,6 @@ import (
 	_ "embed"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,10 +23,14 @@ type peerPackages struct {
 	mirror *lab.Proc
 }
 
-func newPeerPackages(t *testing.T, hosts int) *peerPackages {
+func newPeerPackages(t *testing.T, hosts int, changes ...func(*lab.Options)) *peerPackages {
 	t.Helper()
 	lab.Require(t, "dpkg-deb", "apt-ftparchive", "gpg", "xz", "/usr/bin/python3")
-	l := lab.New(t, lab.Options{Hosts: hosts})
+	options := lab.Options{Hosts: hosts}
+	for _, change := range changes {
+		change(&options)
+	}
+	l := lab.New(t, options)
 	p := &peerPackages{patches: &patches{t: t, lab: l, desk: l.Hosts()[0], hosts: l.Hosts()}}
 	p.desk.WriteFile("/root/signedrepo.sh", signedRepoScript)
 	p.desk.Sh("sh /root/signedrepo.sh 1; cp /srv/repo/pool/* /root; sh /root/signedrepo.sh 2").OK()
@@ -146,19 +149,9 @@ func TestLikeOnReleasedHost(t *testing.T) {
 // The agents are systemd services here, and the installation continues after a reboot.
 func TestDnfViaPeer(t *testing.T) {
 	lab.Require(t, "dnf", "rpmbuild", "rpmsign", "createrepo_c", "gpg")
-	plugins := os.Getenv("DNF_PLUGINS_ROOT")
-	if plugins == "" {
-		t.Skip("set DNF_PLUGINS_ROOT to an unpacked dnf-plugins-core; on Debian, installing it removes zypper")
-	}
 	p := &peerPackages{patches: newPatches(t, 2, 1)}
 	peer, h := p.hosts[0], p.hosts[1]
-	for _, name := range []string{"dnf-plugins/download.py", "dnfpluginscore/__init__.py"} {
-		path := "/usr/lib/python3/dist-packages/" + name
-		content, err := os.ReadFile(plugins + path)
-		check(t, err)
-		peer.Run("mkdir", "-p", filepath.Dir(path)).OK()
-		peer.WriteFile(path, string(content))
-	}
+	installDnfDownload(t, peer)
 	p.each(p.hosts, func(h *lab.Host) {
 		h.WriteFile("/root/rpms.sh", rpmsScript)
 		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "-ec", "sh rpms.sh base; echo gpgkey=file:///etc/lab.asc >>/etc/yum.repos.d/lab.repo").OK()

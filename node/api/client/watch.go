@@ -218,6 +218,19 @@ func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) 
 	return out, nil
 }
 
+// Manifest streams the list of a definition's stored files, as JSON. The caller must close it.
+func (c *Client) Manifest(ctx context.Context, req fleet.GetManifestRequest) (io.ReadCloser, error) {
+	body, err := encode(req)
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.post(ctx, request{operation: ops.GetManifest.Name, body: body, stale: c.opts.Stale})
+	if err != nil {
+		return nil, err
+	}
+	return res.Body, nil
+}
+
 // Recording streams a session's encrypted recording. The caller must close it.
 func (c *Client) Recording(ctx context.Context, id fleet.CommandID) (io.ReadCloser, error) {
 	body, err := encode(fleet.ReplaySessionRequest{CommandId: string(id)})

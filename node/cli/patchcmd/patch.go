@@ -29,8 +29,14 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 func patchSourceFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
+		SnapshotFlag(),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION`, 1m to 48h (default 30m)"),
 	}
+}
+
+// SnapshotFlag defines --snapshot.
+func SnapshotFlag() cli.Flag {
+	return opt.Snapshot.Define("get indexes and packages from `SNAPSHOT`, a snapshot or its label; none selects the repositories (default: the host's label patch-snapshot)")
 }
 
 func HealthFlag() cli.Flag {
@@ -213,7 +219,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 
 // PatchOptions reads the flags that scans and installations share.
 func PatchOptions(c *cli.Context) (o patching.Options, err error) {
-	o = patching.Options{Only: opt.Only.Get(c), AllowRemove: opt.AllowRemove.Get(c), Baseline: opt.Baseline.Get(c)}
+	o = patching.Options{Only: opt.Only.Get(c), AllowRemove: opt.AllowRemove.Get(c), Baseline: opt.Baseline.Get(c), Snapshot: strings.TrimSpace(opt.Snapshot.Get(c))}
 	o.Reboot = patching.RebootOptions[opt.Reboot.Get(c)]
 	for flag, sets := range map[string]*[]string{opt.Like.Name: &o.Like, opt.Via.Name: &o.Via} {
 		if !c.IsSet(flag) {
@@ -232,6 +238,10 @@ func PatchOptions(c *cli.Context) (o patching.Options, err error) {
 		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
 	case opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
 		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
+	case opt.Snapshot.IsSet(c) && o.Snapshot == "":
+		err = kit.Usagef("--snapshot is empty")
+	case opt.Snapshot.IsSet(c) && opt.Via.IsSet(c):
+		err = kit.Usagef("--snapshot cannot be used with --via")
 	case opt.Only.IsSet(c) && opt.Like.IsSet(c):
 		err = kit.Usagef("--like cannot be used with --only")
 	case opt.Reboot.IsSet(c) && o.Reboot == "":
@@ -330,7 +340,7 @@ func (e *CLI) patchStatus(c *cli.Context) error {
 func (p *patchView) writeCSV() error {
 	header := []string{
 		"as_of", "host", "host_id", "status", "reason", "patch_group", "system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical",
-		"patches", "pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved",
+		"patches", "pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved", "snapshot", "snapshot_created",
 	}
 	rows, asOf := [][]string{header}, p.AsOf()
 	for _, h := range p.Sorted() {
@@ -352,6 +362,9 @@ func (p *patchView) writeCSV() error {
 			numbers(max(0, int(asOf.Sub(r.Ended).Hours())), r.Counts[patch.Missing], r.Counts[patch.Failed], critical)
 			if row = append(row, strings.Join(names, " ")); !r.Legacy() {
 				numbers(r.Pending, r.Security.Waiting, r.Security.Rejected, r.Security.Pinned, r.Security.Unapproved)
+			}
+			if r.Snapshot != nil && !r.Legacy() {
+				row = append(row, r.Snapshot.Name, r.Snapshot.Created.Format(time.RFC3339))
 			}
 		}
 		rows = append(rows, append(row, make([]string, len(header)-len(row))...))

@@ -104,6 +104,9 @@ func (p *patchView) hostNotes(h *patching.Host) []string {
 	if h.CommandId == "" { // the report is from an earlier scan, so show its age
 		all = append(all, "scanned "+p.age(h.Report))
 	}
+	if h.Report.Snapshot != nil {
+		all = append(all, h.Report.Snapshot.Describe(p.AsOf()))
+	}
 	for _, one := range h.Report.Of(patch.Missing, patch.Failed) {
 		if len(one.Reason) > reasonWidth {
 			all = append(all, one.Name+": "+one.Reason)

@@ -18,5 +18,5 @@ var opt = kit.Bind[struct {
 	Like, Via kit.List
 
 	After, AllowRemove, At, Baseline, Before, Health, MaxAge, Only, Reboot kit.String
-	Since, Watch, Window                                                   kit.String
+	Since, Snapshot, Watch, Window                                         kit.String
 }]()

@@ -16,6 +16,7 @@ var opt = kit.Bind[struct {
 	Limit, Offset kit.Int
 
 	Like, Via, Window kit.List
+	Snapshot          kit.String
 
 	After, AllowRemove, Baseline, Before, Calendar, Cutoff, Description, Duration, EndDate kit.String
 	File, From, Health, Horizon, Only, Reboot, StartDate, Timezone, User                   kit.String

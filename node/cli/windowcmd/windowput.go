@@ -76,6 +76,7 @@ func windowFlags() []cli.Flag {
 		opt.Reboot.Define("reboot patched hosts `WHEN`: if-needed or never (default if-needed)"),
 		opt.Only.Define("install only packages, advisories or CVEs that match `PATTERN`; comma-separated"),
 		opt.Like.Define("install the package versions that the hosts in `SET` have when the task starts"),
+		patchcmd.SnapshotFlag(),
 		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
 		opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
 		opt.Before.Define("run the script `FILE` on each host before installing patches"),
@@ -175,7 +176,7 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 		stored.Require("--schedule", stored.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
 		stored.Require("--patch", install,
 			opt.Reboot, opt.Only, opt.AllowRemove, opt.Before, opt.After, opt.Health, opt.Watch, opt.Like),
-		stored.Require("--patch or --scan", install || scan, opt.Baseline, opt.Via),
+		stored.Require("--patch or --scan", install || scan, opt.Baseline, opt.Via, opt.Snapshot),
 		stored.Require("--document or --runbook", document || runbook,
 			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, opt.FollowDocuments),
 		stored.Require("--runbook", runbook, stored.Opt.Each),
@@ -244,7 +245,7 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 			t.Parameters[name] = run.Seconds(d)
 		}
 	}
-	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot} {
+	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot, "Snapshot": o.Snapshot} {
 		if value != "" {
 			t.Parameters[name] = []string{value}
 		}

@@ -59,6 +59,10 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = cmp.Or(checkRole(item.Name, b), c.requireAccessLevel(ctx, b))
 			case fleet.ProviderType:
 				err = checkProvider(c.cfg.FSM.Store().View, b, c.cfg.Now().UnixNano())
+			case fleet.SnapshotType:
+				err = checkSnapshot(c.cfg.FSM.Store().View, item.Name, b)
+			case fleet.SnapshotLabelType:
+				err = checkSnapshotLabel(c.cfg.FSM.Store().View, item.Name, b)
 			case fleet.RunbookType:
 				err = window.In(item.Name, c.checkRunbook(ctx, b))
 			case fleet.WindowType:
@@ -76,6 +80,14 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			if err := c.checkRunbookRemoval(item, proof); err != nil {
 				return nil, err
 			}
+		}
+		if item.Remove && t.Name == fleet.SnapshotType {
+			err = checkSnapshotRemoval(c.cfg.FSM.Store().View, item.Name)
+		} else if item.Remove && t.Name == fleet.SnapshotLabelType {
+			err = checkUnused(c.cfg.FSM.Store().View, t.Noun, item.Name)
+		}
+		if err != nil {
+			return nil, err
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
 	}

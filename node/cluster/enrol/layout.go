@@ -36,8 +36,9 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
 	`once-runs/mi-[0-9a-f]{17}`,
 	`(partials|reloads|secret-files|loaded-files)/` + digestName,
-	`patch/((state|finish|published)\.json|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
+	`patch/((state|finish|published)\.json|has-snapshot|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
+	`stored/((set-)?` + digestName + `(\.partial)?|\.fleet-partial-[0-9a-f]{24}~)`,
 	`session-index/\d{4}-\d\d-\d\d\..+`,
 	`work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`,
 	storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`,
@@ -45,7 +46,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|secret-files|loaded-files|patch|recordings|session-spool|session-index|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|secret-files|loaded-files|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)

@@ -78,7 +78,9 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 		switch t := fields(stanza); t["Created-By"] {
 		case "":
 		case "Packages":
-			lists = append(lists, t)
+			if !s.snapshot.skips("", withoutUser(t["Repo-URI"])) {
+				lists = append(lists, t)
+			}
 		default:
 			config += fmt.Sprintf("Acquire::IndexTargets::%s::%s::DefaultEnabled false;\n", t["Target-Of"], t["Created-By"])
 		}
@@ -128,6 +130,16 @@ func localSources(text, dir string) string {
 	return aptInsecure.ReplaceAllString(aptScheme.ReplaceAllString(text, "${1}copy:"+dir+"/"), "ignored-$0")
 }
 
+// withoutSkipped returns the entries of a sources file, except those that the snapshot leaves out.
+func (s *aptSharer) withoutSkipped(file string) string {
+	separator := entrySeparator(file)
+	return strings.Join(slices.DeleteFunc(strings.Split(string(readSmall(file)), separator), func(entry string) bool {
+		return slices.ContainsFunc(strings.Fields(commentLine.ReplaceAllString(entry+"\n", "")), func(word string) bool {
+			return s.snapshot.skips("", strings.Replace(withoutUser(word), "file:///", "file:/", 1))
+		})
+	}), separator)
+}
+
 // verifier returns an apt whose sources are local copies of those of some targets.
 func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	t := *s.tools
@@ -138,7 +150,7 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	for _, target := range targets {
 		file, _, _ := strings.Cut(target["Sourcesentry"], ":")
 		name := v.dir + "/sources/" + fleet.Sum([]byte(file)).String() + filepath.Ext(file)
-		err = errors.Join(err, os.WriteFile(name, []byte(localSources(string(readSmall(file)), v.dir+"/mirror")), 0o600))
+		err = errors.Join(err, os.WriteFile(name, []byte(localSources(s.withoutSkipped(file), v.dir+"/mirror")), 0o600))
 	}
 	return v, err
 }
@@ -171,11 +183,13 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 		if found, err := placeList(get, t, copies[i], paths); err != nil {
 			return err
 		} else if !found && !old {
-			return notOnPeer("at " + t["Sourcesentry"])
+			return s.notOnPeer("at " + t["Sourcesentry"])
 		}
 	}
 	if old {
 		v.addOptions("-o", "Acquire::Check-Valid-Until=false")
+	} else if s.snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
+		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", 20*365*24*60*60))
 	}
 	if err = v.update(ctx); err != nil {
 		err = fmt.Errorf("its indexes failed verification: %s", strings.ReplaceAll(err.Error(), "copy:"+v.dir+"/mirror/", ""))

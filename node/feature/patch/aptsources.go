@@ -40,12 +40,16 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 	// classified as non-security. Assume that the largest list is the distribution's.
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
 	secure, checked := slices.ContainsFunc(all, distribution.securedBy), map[string]bool{}
+	at := time.Now()
+	if a.snapshot != nil {
+		at = a.snapshot.Created
+	}
 	for _, l := range all {
 		l.classifies = secure
 		f.sources = append(f.sources, &l.source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
-			l.checkAge(f, check != "false", l.security || !secure)
+			l.checkAge(f, at, check != "false", l.security || !secure)
 		}
 	}
 	return nil
@@ -70,16 +74,16 @@ const oldSource = 30 * 24 * time.Hour
 
 // checkAge reports an expired Release. apt checks that only when the file has changed,
 // which on an abandoned mirror it never does.
-func (l *aptList) checkAge(f *found, expires, hasFixes bool) {
+func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
 	release := fields(cmp.Or(string(readSmall(l.prefix+"InRelease")), string(readSmall(l.prefix+"Release"))))
-	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && time.Now().After(until) {
+	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
 		text := fmt.Sprintf("the Release file of %s expired on %s", l.names[0], until.UTC().Format(time.DateOnly))
 		if expires && !l.snapshot() {
 			f.problems = append(f.problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
 		} else {
 			f.notes = append(f.notes, text+"; the host is configured to accept that")
 		}
-	} else if date, err := mail.ParseDate(release["Date"]); err == nil && hasFixes && time.Since(date) > oldSource {
+	} else if date, err := mail.ParseDate(release["Date"]); err == nil && hasFixes && at.Sub(date) > oldSource {
 		f.notes = append(f.notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.names[0], date.UTC().Format(time.DateOnly)))
 	}
 }
@@ -89,14 +93,17 @@ var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|
 // snapshot reports whether the list's entry overrides the expiry of its Release.
 func (l *aptList) snapshot() bool {
 	file, _, _ := strings.Cut(l.entry, ":")
-	separator := "\n"
-	if strings.HasSuffix(file, ".sources") {
-		separator = "\n\n"
-	}
 	_, location, _ := strings.Cut(l.names[len(l.names)-1], ":")
-	return slices.ContainsFunc(strings.Split(string(readSmall(file)), separator), func(entry string) bool {
+	return slices.ContainsFunc(strings.Split(string(readSmall(file)), entrySeparator(file)), func(entry string) bool {
 		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
 	})
+}
+
+func entrySeparator(sourcesFile string) string {
+	if strings.HasSuffix(sourcesFile, ".sources") {
+		return "\n\n"
+	}
+	return "\n"
 }
 
 // fields reads the "Key: value" lines of a text.

@@ -161,6 +161,9 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string,
 	if d.five {
 		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
 	}
+	if d.foreign { // its database is empty
+		queries = nil
+	}
 	newest := map[string][]target{}
 	for _, args := range queries {
 		out, err := d.query(ctx, args...)
@@ -179,7 +182,7 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string,
 		case !included(b):
 		case c.outranked(b, included) && !slices.Contains(newest[b.name], b.target):
 			return pinnedReason
-		case slices.ContainsFunc(newest[b.name], func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }):
+		case d.foreign, slices.ContainsFunc(newest[b.name], func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }):
 			return ""
 		}
 		return heldReason

@@ -31,6 +31,12 @@ const (
 func (s *dnfSharer) view() manager {
 	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
 	var options []string
+	for key := range config {
+		repo := RPMRepository{Settings: section(config, key[0], rpmURLKeys)}
+		if option := "--setopt=" + key[0] + ".enabled=0"; s.snapshot.skips(key[0], withoutUser(repo.url())) && !slices.Contains(options, option) {
+			options = append(options, option)
+		}
+	}
 	for _, dir := range matchingFiles(s.dir + "/repos/*") {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
@@ -62,7 +68,7 @@ func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 	config, names := readSections(s.path("/etc/yum.repos.d/*.repo")), map[string]string{}
 	for _, id := range s.ids {
 		url := cmp.Or(config[[2]string{id, "baseurl"}], config[[2]string{id, "metalink"}], config[[2]string{id, "mirrorlist"}])
-		names[id] = fmt.Sprintf("%s %s %s ", PlatformOf(s.product, snapshot(packages)), id, urlUser.ReplaceAllString(url, "://"))
+		names[id] = fmt.Sprintf("%s %s %s ", PlatformOf(s.product, packageLines(packages)), id, withoutUser(url))
 	}
 	return names, nil
 }
@@ -142,7 +148,7 @@ func (s *dnfSharer) importCurrent(ctx context.Context, get indexGetter) (map[str
 	for id, name := range names {
 		var found bool
 		if dates[name], found, err = placeRepo(ctx, get, name, s.dir+"/repos/"+id); err != nil || !found {
-			return nil, cmp.Or(err, notOnPeer(id))
+			return nil, cmp.Or(err, s.notOnPeer(id))
 		}
 	}
 	return dates, s.verify(ctx)

@@ -10,9 +10,11 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"fleet/node/feature/pkgshare"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
@@ -37,6 +39,8 @@ type Desired struct {
 	Check         bool // only report the changes
 
 	Dir, Command string // for the patch lock
+
+	Snapshot *Snapshot // replaces the repositories; may be nil
 }
 
 // Named is a package as a user names it. Name may include an architecture.
@@ -87,6 +91,8 @@ type ensurer struct {
 	m      manager
 	apt    *apt   // the same manager as m, or nil on an rpm host
 	native string // dpkg's architecture, once known
+
+	via *viaPeers // nil without a snapshot
 }
 
 func newEnsurer(t *tools, d Desired) (*ensurer, error) {
@@ -226,7 +232,7 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	var result Ensured
-	if result.Changes, err = ensure(ctx, &tools{log: stderr}, d); err != nil {
+	if result.Changes, err = ensure(ctx, &tools{log: stderr, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile))}, d); err != nil {
 		result.Error = err.Error()
 	}
 	return json.NewEncoder(stdout).Encode(result)
@@ -262,11 +268,26 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 	if len(unmet) == 0 && e.State != Latest {
 		return nil, nil
 	}
+	if e.Snapshot != nil && e.State == Latest && e.Snapshot.expired(now()) != "" {
+		return nil, errors.New(e.Snapshot.expired(now()))
+	}
 	if e.State == Absent {
 		return e.change(ctx, Remove, unmet)
 	}
-	// One failing source need not prevent an installation from another.
-	if stale := (&worker{tools: e.tools, m: e.m}).refresh(ctx); stale != nil {
+	w := &worker{tools: e.tools, m: e.m, o: Order{Snapshot: e.Snapshot}, r: new(Report)}
+	cleanup, err := w.usePeers()
+	if err != nil {
+		return nil, err
+	}
+	defer cleanup()
+	if e.via, _ = w.m.(*viaPeers); e.via != nil {
+		if err := w.refresh(ctx); err != nil {
+			return nil, fmt.Errorf("cannot read the snapshot: %w", err)
+		}
+		e.tools, e.m = e.via.sharer.toolbox(), e.via.manager
+		e.apt, _ = e.m.(*apt)
+		fmt.Fprintln(e.log, "source:", e.Snapshot.Describe(now()))
+	} else if stale := w.refresh(ctx); stale != nil { // one failing source need not prevent an installation from another
 		if stale = fmt.Errorf("cannot refresh the package sources: %w", stale); e.State == Latest {
 			return nil, stale
 		}

@@ -135,7 +135,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		if err != nil {
 			return err
 		}
-		open.Before = snapshot(packages)
+		open.Before = packageLines(packages)
 	}
 	open.Ready = true
 	if err := w.saved.save(w.o.Dir); err != nil {

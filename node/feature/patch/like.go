@@ -20,7 +20,7 @@ func (w *worker) loadReference(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	like, err := parseReference(w.o.Like, PlatformOf(w.product, snapshot(packages)))
+	like, err := parseReference(w.o.Like, PlatformOf(w.product, packageLines(packages)))
 	if err == nil {
 		w.like, w.r.Like = like, like.hosts
 	}

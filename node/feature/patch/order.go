@@ -32,6 +32,8 @@ type Order struct {
 	Like []string        `json:"Like,omitempty"` // see CarryVersions
 	Via  []pkgshare.Peer `json:"Via,omitempty"`  // peers to use instead of the host's repositories
 
+	Snapshot *Snapshot `json:"Snapshot,omitempty"` // likewise
+
 	Self     fleet.NodeID `json:"Self"`
 	Dir      string       `json:"Dir"`      // directory of state.json
 	Restarts bool         `json:"Restarts"` // the agent may reboot this host
@@ -117,6 +119,9 @@ func parseOrder(s *document.Step) (o Order, err error) {
 			return o, fleet.Errorf(fleet.Invalid, "Via: %w", err)
 		}
 		o.Via = append(o.Via, peer)
+	}
+	if name := text("snapshot"); len(o.Via) > 0 && name != "" {
+		return o, fleet.Errorf(fleet.Invalid, "Via cannot be used with Snapshot")
 	}
 	if len(o.Like) > 0 && len(o.Only) > 0 {
 		return o, fleet.Errorf(fleet.Invalid, "Like cannot be used with InstallOverrideList")

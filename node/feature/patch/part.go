@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
@@ -36,11 +38,12 @@ type Part struct {
 	restarts  bool
 	inventory *inventory.Inventory
 	share     *pkgshare.Agent
+	files     *filestore.Store
 }
 
 // New returns the Part for h. restarts allows a step to reboot the host.
-func New(h Host, i *inventory.Inventory, restarts bool) *Part {
-	p := &Part{host: h, restarts: restarts, inventory: i, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
+func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool) *Part {
+	p := &Part{host: h, restarts: restarts, inventory: i, files: files, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
 	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
@@ -54,7 +57,10 @@ func (p *Part) dir() string { return p.host.File(DirName) }
 
 // Plugins returns the plugins for the patch actions.
 func (p *Part) Plugins() runcmd.Plugins {
-	return runcmd.Plugins{Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p}}
+	return runcmd.Plugins{
+		Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p},
+		document.ActionDescribePackages: runcmd.RootAction(describeStep), document.ActionCreateSnapshot: runcmd.RootAction(p.createSnapshot),
+	}
 }
 
 // Answer serves packages to other hosts, and this host's state to the leader.

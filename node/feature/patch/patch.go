@@ -12,8 +12,8 @@
 //   - The remaining steps are saved in state.json before any change. After a crash or
 //     reboot, the command or Part.Run still runs the script that returns the host to
 //     service. Until that succeeds, the host is shown as drained.
-//   - Reference hosts can select the versions (like.go), and peers can replace the
-//     mirrors (via.go).
+//   - Reference hosts can select the versions (like.go), and peers (via.go) or
+//     snapshots (snapshot.go) can replace the mirrors. export.go downloads a snapshot.
 //   - The leader permits each installation (permit.go), and polls its status (status.go).
 //   - A timeout or cancel takes effect between transactions, never during one.
 //   - Package managers run non-interactively, and keep existing configuration files.
@@ -125,6 +125,8 @@ type Report struct {
 	Canary       bool     `json:"Canary,omitempty"`   // this host was the first in its run to install one of the versions
 	Held         []string `json:"Held,omitempty"`     // versions that an undo puts on hold
 	Released     []string `json:"Released,omitempty"` // versions whose hold has ended
+
+	Snapshot *SnapshotUsed `json:"Snapshot,omitempty"`
 }
 
 const scanFormat = 2
@@ -204,6 +206,9 @@ func (r *Report) Write(w io.Writer) {
 		line("unknown: %s", r.Unknown)
 	}
 	line("%s: %s, baseline %s", r.Product, r.Summary(), r.Baseline)
+	if r.Snapshot != nil {
+		line("source: %s", r.Snapshot.Describe(r.Ended))
+	}
 	for _, p := range r.Patches {
 		if p.State != InstalledOther && p.State != NotApplicable || p.Offered != "" {
 			line("  %s", p.String())

@@ -36,6 +36,12 @@ type sharer interface {
 
 	// check inspects a package whose digest matches the index.
 	check(ctx context.Context, l location) error
+
+	// describe adds the host's sources and packages to its part of a request.
+	describe(ctx context.Context, d *Description) error
+
+	// toolbox returns the tools whose options select the view.
+	toolbox() *tools
 }
 
 // indexGetter stores a peer's index file at path. It reports false if the peer has none.
@@ -65,7 +71,7 @@ func sharerOf(host *tools, dir string) (sharer, error) {
 			return &dnfSharer{d, m, t.path(dir), product}, nil
 		}
 	}
-	return nil, errors.New("--via supports only apt and dnf")
+	return nil, errors.New("--via, snapshots and bundles support only apt and dnf")
 }
 
 // peerSource is this host's package manager, when the host is a peer.
@@ -92,6 +98,9 @@ func (p peerSource) Download(ctx context.Context, pkg, dir string) error {
 	return s.Download(ctx, pkg, dir)
 }
 
-func notOnPeer(repository string) error {
+func (t *tools) notOnPeer(repository string) error {
+	if t.snapshot != nil {
+		return fmt.Errorf("it does not have the repository %s; include this host in the next bundle or snapshot", repository)
+	}
 	return fmt.Errorf("it does not have the repository %s; configure it there as on this host", repository)
 }

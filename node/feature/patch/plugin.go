@@ -64,6 +64,13 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if other := p.installing(); other != "" && other != t.Command { // the runner cannot detect patch steps in downloaded documents
 		return fail(fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other))
 	}
+	if name, _ := t.Step.Inputs["snapshot"].(string); len(o.Via) == 0 && (runtime.GOOS != "windows" || name != "") {
+		var stop func() error
+		if o.Snapshot, stop, err = p.UseSnapshot(ctx, t, name); err != nil {
+			return fail(err)
+		}
+		defer stop() //nolint:errcheck // the directory is removed with the socket
+	}
 	b, err := json.Marshal(o)
 	if err != nil {
 		return fail(err)

@@ -11,8 +11,8 @@ import (
 
 func (t target) line() string { return t.id() + " " + t.version }
 
-// snapshot lists packages as sorted lines of "name.arch version".
-func snapshot(packages []pkg) []string {
+// packageLines lists packages as sorted lines of "name.arch version".
+func packageLines(packages []pkg) []string {
 	lines := make([]string, len(packages))
 	for i, p := range packages {
 		lines[i] = p.line()
@@ -22,10 +22,10 @@ func snapshot(packages []pkg) []string {
 }
 
 func digest(packages []pkg) string {
-	return fleet.Sum([]byte(strings.Join(snapshot(packages), "\n"))).String()
+	return fleet.Sum([]byte(strings.Join(packageLines(packages), "\n"))).String()
 }
 
-// without returns the packages of one snapshot that another lacks.
+// without returns the packages of one result of packageLines that another lacks.
 func without(lines, other []string) (all []target) {
 	for _, line := range lines {
 		if _, both := slices.BinarySearch(other, line); !both {
@@ -50,7 +50,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 		return
 	}
 	w.saved.markUnfinished(packages)
-	after, at := snapshot(packages), now()
+	after, at := packageLines(packages), now()
 	gone, added := without(open.Before, after), without(after, open.Before)
 	open.Before = nil
 	if w.wu != nil {

@@ -68,6 +68,9 @@ func (row Row) Report() *Report {
 		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
 		Security: Withheld{row.number("SecurityWaitingCount"), row.number("SecurityRejectedCount"), row.number("SecurityPinnedCount"), row.number("SecurityUnapprovedCount")},
 	}
+	if row["Snapshot"] != "" {
+		r.Snapshot = &SnapshotUsed{Name: row["Snapshot"], Created: row.time("SnapshotTime")}
+	}
 	for _, s := range []State{Installed, InstalledOther, PendingReboot, InstalledRejects, NotApplicable, Missing, Failed} {
 		r.Counts[s] = row.number(string(s) + "Count")
 	}
@@ -120,6 +123,9 @@ func (s *Saved) summary() inventory.PatchSummary {
 		row.ScanFormat, row.PendingCount = inventory.N(r.Format), inventory.N(r.Pending)
 		row.SecurityWaitingCount, row.SecurityRejectedCount = inventory.N(r.Security.Waiting), inventory.N(r.Security.Rejected)
 		row.SecurityPinnedCount, row.SecurityUnapprovedCount = inventory.N(r.Security.Pinned), inventory.N(r.Security.Unapproved)
+	}
+	if r.Snapshot != nil {
+		row.Snapshot, row.SnapshotTime = r.Snapshot.Name, r.Snapshot.Created
 	}
 	critical, secure, other := 0, 0, 0
 	for _, p := range r.Patches {

@@ -34,6 +34,8 @@ type rpm struct {
 	*tools
 	frontend
 	resolved map[string]request // what the frontend was given for the request that was resolved last
+
+	described string // replaces the database, in an export
 }
 
 func rpmManager(t *tools, r release) manager {
@@ -97,6 +99,9 @@ func (m *rpm) installed(ctx context.Context) ([]pkg, error) {
 
 // database lists the installed packages and their vendors.
 func (m *rpm) database(ctx context.Context) ([]pkg, map[target]string, error) {
+	if m.foreign {
+		return parseRPM(m.described)
+	}
 	out, stderr, err := m.readBoth(ctx, "rpm", "-qa", "--qf", rpmFormat)
 	if strings.Contains("\n"+stderr, "\nerror:") { // rpm skips what it cannot read and exits with 0
 		err = fmt.Errorf("cannot read the rpm database; repair it with rpm --rebuilddb: %s", errorSummary(stderr))
@@ -129,6 +134,9 @@ func parseRPM(out string) (all []pkg, vendors map[target]string, err error) {
 // markThirdParty compares vendors with those of the packages that only a distribution
 // ships. It compares first words, because distributions vary the rest.
 func (m *rpm) markThirdParty(ctx context.Context, packages []pkg, vendors map[target]string) error {
+	if m.foreign {
+		return nil
+	}
 	out, err := m.read(ctx, "rpm", "-q", "--qf", `vendor %|VENDOR?{%{VENDOR}}|\n`, "--whatprovides", "system-release", "distribution-release", "glibc")
 	if err != nil && !exitedWith(err, 1, 2, 3) { // the exit code is the number of names that no package provides
 		return err

@@ -25,6 +25,8 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 	switch {
 	case s.Last.Product == "" || s.Last.Legacy():
 		return ""
+	case s.Last.Snapshot.expired(now) != "":
+		return s.Last.Snapshot.expired(now)
 	case len(s.Last.Reboot)+len(s.Last.Restart) > 0 && p.booted().After(s.Last.Ended):
 		return "the host has rebooted since the scan" + remedy
 	case p.windows != nil && p.windows.build != s.Packages:

@@ -25,7 +25,10 @@ import (
 type tools struct {
 	log  io.Writer // receives the output of programs that make changes
 	env  []string
-	root string // file system root; empty except in tests
+	root string // file system root; empty except in tests and exports
+
+	foreign  bool      // root imitates another host, and the programs are this machine's
+	snapshot *Snapshot // replaces the repositories; may be nil
 
 	options   map[string][]string // first arguments, by program
 	workdir   string
@@ -37,6 +40,8 @@ type tools struct {
 // path locates a file of the host.
 func (t *tools) path(name string) string { return filepath.Join(t.root, name) }
 
+func (t *tools) toolbox() *tools { return t }
+
 // programs is the search path for system programs.
 var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 
@@ -45,8 +50,12 @@ func (t *tools) find(name string) string {
 		return ""
 	}
 	for _, dir := range programs {
-		if info, err := os.Stat(t.path(filepath.Join(dir, name))); err == nil && info.Mode().IsRegular() {
-			return t.path(filepath.Join(dir, name))
+		path := filepath.Join(dir, name)
+		if !t.foreign {
+			path = t.path(path)
+		}
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+			return path
 		}
 	}
 	return ""

@@ -50,6 +50,11 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 	if err := tx.allows(steps); err != nil {
 		return nil, err
 	}
+	if tx.via != nil {
+		if err := tx.via.checkCarried(ctx, steps, false); err != nil {
+			return nil, err
+		}
+	}
 	// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
 	// which a later query would not find.
 	for _, n := range tx.named {
@@ -258,6 +263,14 @@ func (tx *transaction) repairs(plan []Step) bool {
 // a killed package manager can leave a host that does not boot.
 func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	tx.removes = tx.removes && slices.ContainsFunc(plan, func(s Step) bool { return s.Action == Remove })
+	m := tx.m
+	if tx.via != nil {
+		if m = tx.via; len(plan) > 0 {
+			if err := tx.via.obtain(ctx, plan, false); err != nil {
+				return err
+			}
+		}
+	}
 	if tx.action != Remove && len(plan) > 0 {
 		if err := tx.run(ctx, downloadOnly); err != nil {
 			return err
@@ -268,7 +281,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.repairs(plan) {
-		if err := tx.m.repairDatabase(ctx, tx.allows); err != nil {
+		if err := m.repairDatabase(ctx, tx.allows); err != nil {
 			return err
 		}
 	}

@@ -23,12 +23,14 @@ import (
 // Its view is on disk, so an installation can continue after a reboot.
 type viaPeers struct {
 	manager
-	sharer sharer
-	w      *worker
-	down   map[pkgshare.Peer]error
-	used   map[string]bool     // digests of the index files in the view
-	stored map[target][]string // paths of the packages that were received
-	failed map[target]error    // peers are not asked twice: a failing download can take minutes
+	sharer  sharer
+	w       *worker
+	peers   []pkgshare.Peer
+	down    map[pkgshare.Peer]error
+	used    map[string]bool     // digests of the index files in the view
+	stored  map[target][]string // paths of the packages that were received
+	failed  map[target]error    // peers are not asked twice: a failing download can take minutes
+	carried map[target]bool     // whether a snapshot has a version
 }
 
 const (
@@ -37,16 +39,20 @@ const (
 	maxOldIndexes = 32
 )
 
-// usePeers replaces the worker's manager if the order names peers.
+// usePeers replaces the worker's manager if the order names peers or a snapshot.
 func (w *worker) usePeers() (cleanup func(), err error) {
-	if len(w.o.Via) == 0 {
+	peers := w.o.Via
+	if w.snapshot = w.o.Snapshot; w.snapshot != nil {
+		peers = []pkgshare.Peer{snapshotPeer(w.snapshot)}
+	}
+	if len(peers) == 0 {
 		return func() {}, nil
 	}
 	s, err := sharerOf(w.tools, peerView)
 	if err != nil {
 		return nil, err
 	}
-	v := &viaPeers{s.view(), s, w, map[pkgshare.Peer]error{}, map[string]bool{}, map[target][]string{}, map[target]error{}}
+	v := &viaPeers{s.view(), s, w, peers, map[pkgshare.Peer]error{}, map[string]bool{}, map[target][]string{}, map[target]error{}, map[target]bool{}}
 	w.m = v
 	return func() {
 		for _, path := range slices.Concat(slices.Collect(maps.Values(v.stored))...) {
@@ -58,7 +64,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 // anyPeer tries the peers in order. Each failure is reported with the peer's name.
 func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
 	var failures []string
-	for _, peer := range v.w.o.Via {
+	for _, peer := range v.peers {
 		err := v.down[peer]
 		if err == nil {
 			err = try(peer)
@@ -86,19 +92,24 @@ var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 func (v *viaPeers) refresh(ctx context.Context) error {
 	reset := func() error { return rmtree.All(v.w.path(peerView)) }
+	if s := v.w.snapshot; s != nil && s.Problem != "" {
+		return errors.Join(errors.New(s.Problem), reset())
+	}
 	err := v.anyPeer(func(peer pkgshare.Peer) error {
 		index, err := v.index(ctx, peer, "")
 		if err := errors.Join(err, reset()); err != nil {
 			return err
 		}
 		dates, err := v.sharer.importCurrent(ctx, v.getter(ctx, peer, index))
-		if err == nil {
+		if err == nil && v.w.snapshot == nil { // an operator has chosen the snapshot, however old
 			err = v.checkDates(dates)
 		}
 		if err != nil {
 			return errors.Join(err, reset())
 		}
-		v.w.r.Via = peer.String()
+		if v.w.snapshot == nil {
+			v.w.r.Via = peer.String()
+		}
 		return nil
 	})
 	if err == nil && (v.w.like != nil || len(v.w.o.Undo) > 0) {
@@ -232,15 +243,42 @@ func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, 
 // fetch puts the packages of a request where the package manager finds them.
 func (v *viaPeers) fetch(ctx context.Context, req request) error {
 	steps, err := v.resolve(ctx, req)
+	if err == nil {
+		err = v.obtain(ctx, steps, req.downgrade)
+	}
 	if err != nil {
 		return err
 	}
+	if err := v.manager.fetch(ctx, req); err != nil { // dnf checks the signatures here
+		return fmt.Errorf("via %s: %w", cmp.Or(v.w.r.Via, v.peers[0].String()), err)
+	}
+	return nil
+}
+
+// repairDatabase gets the packages that the repair installs.
+func (v *viaPeers) repairDatabase(ctx context.Context, allow func([]Step) error) error {
+	return v.manager.repairDatabase(ctx, func(steps []Step) error {
+		packages, err := v.installed(ctx)
+		if err := cmp.Or(err, allow(steps)); err != nil {
+			return err
+		}
+		for _, p := range packages {
+			if p.broken == cutOff { // reinstalling is not a step
+				_ = v.obtain(ctx, []Step{{Name: p.id(), To: p.version}}, false) //nolint:errcheck // the repair may use another version
+			}
+		}
+		return v.obtain(ctx, steps, false)
+	})
+}
+
+// obtain receives the packages of some steps.
+func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) error {
 	wanted := map[target]bool{}
 	for _, s := range steps {
 		if err := v.failed[s.target()]; err != nil {
 			return err
 		}
-		if s.To != "" && v.stored[s.target()] == nil && (!req.downgrade || v.w.cachedFile(s.target()) == "") {
+		if s.To != "" && v.stored[s.target()] == nil && (!downgrade || v.w.cachedFile(s.target()) == "") {
 			wanted[s.target()] = true
 		}
 	}
@@ -270,11 +308,5 @@ func (v *viaPeers) fetch(ctx context.Context, req request) error {
 			fmt.Fprintln(v.w.log, err)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	if err := v.manager.fetch(ctx, req); err != nil { // dnf checks the signatures here
-		return fmt.Errorf("via %s: %w", v.w.r.Via, err)
-	}
-	return nil
+	return err
 }

@@ -39,6 +39,8 @@ func openWindowsUpdate(h *windowsHost, o *Order) (*windowsUpdate, error) {
 	switch {
 	case len(o.Like) > 0:
 		return nil, fleet.Errorf(fleet.Invalid, "--like is not supported on Windows; name the updates with --only, or use ApproveUntilDate")
+	case o.Snapshot != nil:
+		return nil, errors.New("snapshots are not supported on Windows")
 	case len(o.Via) > 0:
 		return nil, fleet.Errorf(fleet.Invalid, "--via is not supported on Windows; use a WSUS server or an offline catalogue")
 	}

@@ -227,7 +227,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		defer w.wu.com.Close()
 	}
 	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
-		w.o.Baselines, w.o.Via = open.Order.Baselines, open.Order.Via
+		w.o.Baselines, w.o.Via, w.o.Snapshot = open.Order.Baselines, open.Order.Via, open.Order.Snapshot
 	}
 	cleanup, err := w.usePeers()
 	if err != nil {
@@ -309,7 +309,15 @@ func (w *worker) scan(ctx context.Context) error {
 		return w.scanWindows(ctx)
 	}
 	var doubts []string
-	if w.saved.Refresh != "" {
+	if s := w.snapshot; s != nil && s.Problem == "" {
+		w.r.Snapshot = &s.SnapshotUsed
+		for _, repository := range s.Skip {
+			w.note("the snapshot leaves out %s, so updates from there are not assessed", repository)
+		}
+	}
+	if w.saved.Refresh != "" && w.snapshot != nil {
+		doubts = append(doubts, "cannot read the snapshot: "+w.saved.Refresh)
+	} else if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
 	f, err := w.m.inspect(ctx)
@@ -326,6 +334,9 @@ func (w *worker) scan(ctx context.Context) error {
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)
+	}
+	if why := w.r.Snapshot.expired(now()); why != "" {
+		doubts = append(doubts, why)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")
 	w.r.Reboot, w.r.Restart = rebootReasons(w.path("/"), f)

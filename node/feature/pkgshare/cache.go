@@ -95,7 +95,7 @@ func (c cache) evict(size int64) error {
 	return nil
 }
 
-func indexName(pkg string) string { return key(pkg) + ".json" }
+func indexName(pkg string) string { return Key(pkg) + ".json" }
 
 func (c cache) setIndex(pkg string, index []byte) error {
 	if err := c.evict(int64(len(index))); err != nil {

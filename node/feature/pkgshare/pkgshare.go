@@ -60,12 +60,18 @@ const (
 	maxCommands = 1024
 )
 
-func key(name string) string { return fleet.Sum([]byte(name)).String() }
+// Key returns the key of an index file in Index.Files.
+func Key(name string) string { return fleet.Sum([]byte(name)).String() }
 
 // Find looks up an index file by its name.
 func (x *Index) Find(name string) (File, bool) {
-	f, ok := x.Files[key(name)]
+	f, ok := x.Files[Key(name)]
 	return f, ok
+}
+
+// WriteIndex encodes an Index.
+func WriteIndex(w io.Writer, files map[string]File) error {
+	return json.NewEncoder(w).Encode(Index{indexVersion, files})
 }
 
 // ReadIndex decodes an Index.
@@ -179,7 +185,7 @@ func (s *Server) readSource(ctx context.Context) ([]byte, error) {
 	}
 	x := Index{Version: indexVersion, Files: map[string]File{}}
 	for name, path := range paths {
-		if x.Files[key(name)], err = s.cache.add(path); err != nil {
+		if x.Files[Key(name)], err = s.cache.add(path); err != nil {
 			return nil, err
 		}
 	}

@@ -38,6 +38,13 @@ const (
 // Listen forwards the requests of one command's patch process, until stop is called.
 // The socket's directory must be private.
 func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err error) {
+	return Listen(socket, func(ctx context.Context, peer Peer, req Request, w io.Writer) error {
+		return a.fetch(ctx, peer.ID(), rpc.PackageHead{Ticket: ticket, Package: req.Package, Digest: req.Digest}, w)
+	})
+}
+
+// Listen is like Agent.Listen, with a function that writes the answers.
+func Listen(socket string, serve func(context.Context, Peer, Request, io.Writer) error) (stop func() error, err error) {
 	if err := rmtree.All(socket); err != nil {
 		return nil, err
 	}
@@ -50,7 +57,7 @@ func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err err
 		answer := &startedWriter{w: w}
 		err := json.NewDecoder(bounded.Reader(r.Body, maxMessage)).Decode(&req)
 		if err == nil {
-			err = a.fetch(r.Context(), req.Peer.ID(), rpc.PackageHead{Ticket: ticket, Package: req.Request.Package, Digest: req.Request.Digest}, answer)
+			err = serve(r.Context(), req.Peer, req.Request, answer)
 		}
 		switch {
 		case err == nil:

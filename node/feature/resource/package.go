@@ -16,6 +16,12 @@ import (
 	"fleet/node/system/process"
 )
 
+// WithSnapshots lets the action use package snapshots, and returns p.
+func (p *Part) WithSnapshots(snapshots *patch.Part) *Part {
+	p.snapshots = snapshots
+	return p
+}
+
 func ensurePackage(ctx context.Context, s *step) error {
 	if len(s.reported) > 0 { // the worker has verified its changes
 		return nil
@@ -35,6 +41,17 @@ func ensurePackage(ctx context.Context, s *step) error {
 		if len(differences) == 0 || s.check {
 			return reportPackages(s, differences)
 		}
+	}
+	if s.snapshots != nil && d.State != patch.Absent {
+		name, err := s.text("snapshot")
+		var stop func() error
+		if err == nil {
+			d.Snapshot, stop, err = s.snapshots.UseSnapshot(ctx, s.Task, name)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", s.subject, err)
+		}
+		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
 	result, err := runPackageWorker(ctx, s, d, order)
 	if err == nil && result.Error != "" {

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
 )
@@ -26,8 +27,9 @@ type action func(ctx context.Context, s *step) error
 
 // Part provides the resource actions as command plugins. They share one rollback guard.
 type Part struct {
-	guard  *guard
-	values Values
+	guard     *guard
+	values    Values
+	snapshots *patch.Part // may be nil
 }
 
 // New returns the Part for host.
@@ -88,7 +90,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		return p.part.runFileSteps(ctx, t)
 	}
 	return runLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
-		return p.converge(ctx, &step{Task: t, guard: p.part.guard})
+		return p.converge(ctx, &step{Task: t, guard: p.part.guard, snapshots: p.part.snapshots})
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
 	"fleet/node/system/process"
@@ -29,7 +30,8 @@ type step struct {
 	guard   *guard
 	subject string // set by the action, such as "service nginx"
 
-	file *fileStep // set if the action changes files
+	snapshots *patch.Part // may be nil
+	file      *fileStep   // set if the action changes files
 
 	check       bool     // only report differences
 	verifying   bool     // this is the last pass, which changes nothing

@@ -88,6 +88,9 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	if err := f.Truncate(e.Size); err != nil {
 		return err
 	}
+	if d.store { // it keeps mode 0600, and its time of arrival
+		return checkName(name, f)
+	}
 	if err := d.verify(ctx, e, f); errors.Is(err, errMismatch) {
 		return errDamaged
 	} else if err != nil {

@@ -30,6 +30,7 @@ type destination struct {
 	base    string
 	rename  string // the new name of a single file
 	writer  string // distinguishes the partial files of hosts that share a file system
+	store   bool   // see Order.Store
 	want    permissions
 	omitted *omissions // set for a collection; if nil, all files are required
 
@@ -185,7 +186,11 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 		return ctx.Err()
 	}
 	if s, err := disk.Free(dir.Name()); err == nil && s.Total > 0 { // if free space is unknown, a write will report a full disk
-		if free := max(0, s.Free-min(disk.Floor, s.Total/100)); d.needed[device] > free {
+		free := max(0, s.Free-min(disk.Floor, s.Total/100))
+		if d.store {
+			free = s.Spare()
+		}
+		if d.needed[device] > free {
 			return fmt.Errorf("not enough disk space: at least %.1f MiB are needed, and %.1f MiB are available", float64(d.needed[device])/(1<<20), float64(free)/(1<<20))
 		}
 	}

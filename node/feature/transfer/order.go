@@ -23,6 +23,8 @@ type Order struct {
 
 	Sources []string // to collect; paths or patterns
 
+	Store bool // the files are named by their SHA-256, and go to the hosts' stores (package filestore)
+
 	Destination, Owner, Mode string
 	Manifest                 fleet.Digest
 	Route                    Route
@@ -46,6 +48,9 @@ func (o *Order) Command() (name string, parameters map[string][]string) {
 		name, parameters = document.Copy, map[string][]string{
 			"destination": {o.Destination}, "owner": {o.Owner}, "mode": {o.Mode}, "manifest": {o.Manifest.String()}, "route": o.Route.encode(),
 		}
+	}
+	if o.Store {
+		name = document.StoreFiles
 	}
 	if o.Delete { // otherwise only the client needs the patterns
 		parameters["delete"], parameters["exclude"] = []string{"true"}, o.Exclude
@@ -93,6 +98,9 @@ func parseOrder(step *document.Step) (*Order, error) {
 		if o.Manifest.IsZero() {
 			return nil, errors.New("the input manifest must be a digest")
 		}
+	}
+	if o.Store = step.Action == document.ActionStoreFiles; o.Store {
+		paths = nil
 	}
 	for _, path := range paths {
 		if !filepath.IsAbs(path) {

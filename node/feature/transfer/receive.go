@@ -93,6 +93,9 @@ func (r *receiver) run(ctx context.Context) (err error) {
 	}); err != nil {
 		return err
 	}
+	if r.Store && !m.isStorable() {
+		return errors.New("a store accepts only files that are named by their SHA-256")
+	}
 	r.offer.update(func() { r.offer.m = m })
 	d, err := r.openDestination(m, want)
 	if d == nil {
@@ -177,7 +180,7 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 		return nil, err
 	}
 	d := newDestination(m, base, want, func(n int64) { r.offer.update(func() { r.present.Add(n) }) })
-	d.rename, d.writer = name, string(r.host.ID())
+	d.rename, d.writer, d.store = name, string(r.host.ID()), r.Store
 	return d, nil
 }
 

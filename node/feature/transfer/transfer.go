@@ -160,7 +160,10 @@ func (p *Part) publish(id fleet.CommandID, o routedOffer) (finish func()) {
 
 // Plugins returns the actions.
 func (p *Part) Plugins() runcmd.Plugins {
-	return runcmd.Plugins{document.ActionCopy: action(p.receive), document.ActionCopyV2: action(p.receive), document.ActionCollect: action(p.collect)}
+	return runcmd.Plugins{
+		document.ActionCopy: action(p.receive), document.ActionCopyV2: action(p.receive), document.ActionCollect: action(p.collect),
+		document.ActionStoreFiles: action(p.store),
+	}
 }
 
 type action func(ctx context.Context, t *runcmd.Task, o *Order) error

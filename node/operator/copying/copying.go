@@ -32,6 +32,9 @@ type Options struct {
 	Sources     []string
 	Destination string
 
+	// Store says that Sources are named by their SHA-256, and go to the hosts' stores.
+	Store bool
+
 	transfer.Rules // not for Collect
 
 	Owner, Mode string        // not for Collect
@@ -118,7 +121,7 @@ func (o *Options) order() *transfer.Order {
 	if o.Collect {
 		return &transfer.Order{Sources: o.Sources, Rate: o.Rate, Timeout: o.Timeout}
 	}
-	return &transfer.Order{Destination: o.Destination, Owner: o.Owner, Mode: o.Mode, Rules: o.Rules, Rate: o.Rate, Timeout: o.Timeout}
+	return &transfer.Order{Store: o.Store, Destination: o.Destination, Owner: o.Owner, Mode: o.Mode, Rules: o.Rules, Rate: o.Rate, Timeout: o.Timeout}
 }
 
 // Permission returns what the copy needs on each host.

@@ -44,6 +44,9 @@ var forms = map[string]form{
 	fleet.RoleType:            {check: checkRole, export: exportRole}, // pinRoles converts them together
 	fleet.FreezeType:          {checkFreeze, convertFreeze, exportFreeze, freezeFile, nil},
 	fleet.RecordingPolicyType: plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
+	fleet.SnapshotType:        plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
+	fleet.SnapshotLabelType:   plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
+	fleet.BundleSignerType:    plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
 	fleet.ProviderType:        {checkProvider, convertProvider, exportProvider, providerText, nil},
 	fleet.RunbookType: {nil, convertRunbook, exportRunbook, nil,
 		listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name })},

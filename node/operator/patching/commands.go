@@ -36,6 +36,8 @@ type Options struct {
 	Like []string // node sets whose package versions are installed, instead of the baseline's choice
 	Via  []string // node sets that supply indexes and packages, instead of each host's repositories
 
+	Snapshot string // a snapshot or snapshot label that replaces each host's repositories or default snapshot
+
 	extra map[string][]string // parameters of the document, which the fields above override
 }
 
@@ -48,12 +50,15 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 	if o.Timeout != 0 {
 		params["executionTimeout"] = run.Seconds(o.Timeout)
 	}
-	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot} {
+	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot, "Snapshot": o.Snapshot} {
 		if value != "" {
 			params[name] = []string{value}
 		}
 	}
-	var err error
+	err := p.checkSnapshot(ctx, api, operation, o)
+	if err != nil {
+		return nil, err
+	}
 	if len(o.Like) > 0 {
 		if params["Like"], err = p.like(ctx, api, o.Like); err != nil {
 			return nil, fmt.Errorf("--like: %w", err)
@@ -90,7 +95,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	}
 	reported := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
-		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via", "Health": "--health"} {
+		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via", "Snapshot": "--snapshot", "Health": "--health"} {
 			if policy.DeniesParameter(err, name) {
 				return fmt.Errorf("%s: %w", flag, err)
 			}
@@ -134,7 +139,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 			options.DeliverWithin = run.PatchDelivery
 		}
 		err := p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
-		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.extra) == 0 {
+		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.Snapshot)+len(o.extra) == 0 {
 			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 			delete(params, "Preview")
 			err = p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)

@@ -100,7 +100,7 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
 			continue
 		}
-		for _, name := range []string{"Before", "After", "Health", "Via", "RebootOption", "executionTimeout"} {
+		for _, name := range []string{"Before", "After", "Health", "Via", "Snapshot", "RebootOption", "executionTimeout"} {
 			if i > 0 && !slices.Equal(u.Inherited[name], c.Parameters[name]) {
 				return fleet.Errorf(fleet.Conflict, "the tasks of run %.8s differ in %s", u.Run.RunId, name).WithHint("undo the hosts of one task at a time")
 			}
@@ -115,8 +115,18 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 // Options returns the options of the undo's installation.
 func (u *Undo) Options(o Options) Options {
 	o.extra = maps.Clone(u.Inherited)
+	u.inheritSource(&o)
 	o.extra["Undo"] = operator.Map(u.Run.Commands, func(id fleet.CommandID) string { return string(id) })
 	return o
+}
+
+// inheritSource uses the run's peers or snapshot, unless o names others.
+func (u *Undo) inheritSource(o *Options) {
+	for _, name := range []string{"Via", "Snapshot"} {
+		if delete(o.extra, name); u.Inherited[name] != nil && len(o.Via) == 0 && o.Snapshot == "" {
+			o.extra[name] = u.Inherited[name]
+		}
+	}
 }
 
 // Plan asks the hosts what they would do. Their reports are in the returned set.
@@ -148,9 +158,8 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 		}
 	}
 	slices.Sort(versions)
-	if o.extra = map[string][]string{"Hold": slices.Compact(versions)}; u.Inherited["Via"] != nil {
-		o.extra["Via"] = u.Inherited["Via"]
-	}
+	o.extra = map[string][]string{"Hold": slices.Compact(versions)}
+	u.inheritSource(&o)
 	others := NewSet(u.Others, planned.Now)
 	return others, others.Scan(ctx, api, o, false, func(int) {})
 }

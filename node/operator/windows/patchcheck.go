@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
@@ -23,8 +24,16 @@ import (
 // warnings.
 func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.WindowTask) error {
 	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
-	if t.Patch == "" || t.Like == nil && t.Via == nil && len(only) == 0 && t.Parameters["Health"] == nil {
+	snapshot := strings.Join(t.Parameters["Snapshot"], "")
+	if t.Patch == "" || t.Like == nil && t.Via == nil && len(only) == 0 && t.Parameters["Health"] == nil && snapshot == "" {
 		return nil
+	}
+	if snapshot != "" && t.Via != nil {
+		return fleet.Errorf(fleet.Invalid, "Via cannot be used with the parameter Snapshot")
+	} else if snapshot != "" {
+		if err := definitions.CheckSnapshot(ctx, r.api, snapshot); err != nil {
+			r.notef("warning: task %s fails until this is fixed: %v", t.Name, err)
+		}
 	}
 	nodes, err := targets.Describe(ctx, r.api, fleet.DescribeNodesRequest{})
 	if err != nil {
@@ -38,6 +47,8 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 		switch {
 		case n.Platform != "" && (t.Like != nil || t.Via != nil):
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
+		case snapshot != "" && (n.Platform != "" || targets.Before040(n)):
+			return fleet.Errorf(fleet.Conflict, "%s cannot use a snapshot: that requires Linux and release 0.4.0", n.Name)
 		case t.Parameters["Health"] != nil && targets.Before040(n):
 			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
 		}

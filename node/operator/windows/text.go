@@ -149,6 +149,9 @@ func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string 
 	if t.Via != nil {
 		text += ", via " + TargetText(*t.Via)
 	}
+	if name := strings.Join(t.Parameters["Snapshot"], ""); t.Patch != "" && name != "" {
+		text += ", snapshot " + name
+	}
 	if t.Patch != "" && t.Parameters["Health"] != nil {
 		text += ", health check"
 	}

@@ -93,6 +93,15 @@ var (
 	MethodFetchPackage = streaming[PackageHead]("FetchPackage", fromAgents, 0, MaxPackage, 2, time.Hour)
 	MethodPatchTarget  = unary[PatchTargetRequest, PatchTargetResponse]("PatchTarget", fromAgents, 1<<10, 2<<10, 64, 10*time.Second)
 
+	// Stored files. A store asks voters which to keep, a host fetches them from stores, and
+	// voters and former stores ask a store what it has.
+	MethodStoredSets  = unary[Empty, StoredSetsResponse]("StoredSets", fromAgents, 1<<10, 1<<20, 2, 5*time.Second)
+	MethodFetchStored = streaming[BlobHead]("FetchStored", fromAgents, 0, MaxStoredFile, 8, 6*time.Hour)
+	MethodStoreState  = unary[StoreStateRequest, StoreStateResponse]("StoreState", fromHosts, 64<<10, 16<<10, 8, 5*time.Second)
+
+	// A host asks voters which package snapshot it uses.
+	MethodSnapshot = unary[SnapshotRequest, SnapshotResponse]("Snapshot", fromAgents, 1<<10, 256<<10, 4, 5*time.Second)
+
 	// A host asks the leader for permission to install patches, and the leader queries the host
 	// for the installation's status.
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, 512<<10, 4<<10, 2, 10*time.Second)

@@ -18,6 +18,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/spec/recording"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/snapshot"
 	"fleet/node/spec/sso"
 	"fleet/node/spec/window"
 )
@@ -38,6 +39,7 @@ type Type struct {
 	Owned        bool // definitions of this type use their owner's permissions
 	GrantsAccess bool
 	AdminOnly    bool // changing it requires all permissions
+	HasFiles     bool // its content includes the fields of fleet.FileSet
 
 	Kind  string // value of "kind:" in a file that holds one definition, which takes the file's name
 	Dir   string // subdirectory of a definitions folder in which new files are created
@@ -66,6 +68,12 @@ var Types = []Type{
 	{Name: fleet.GrantType, Noun: "grant", Command: "param grant", Check: checkGrant, Labels: AnyLabels, GrantsAccess: true, Dir: "grants", Stage: 2},
 	{Name: "Baseline", Noun: "baseline", Command: "baseline", Check: checkBaseline, Labels: AnyLabels, Dir: "baselines", Stage: 2},
 	{Name: RuleType, Noun: "rule", Command: "rule", Check: checkRule, Labels: AnyLabels, Dir: "rules", Stage: 2},
+	{Name: fleet.BundleSignerType, Noun: "bundle signer", Command: "bundle signer", Check: parsedBy(snapshot.ParseSigner, snapshot.CheckName),
+		Level: 6, Max: snapshot.Max, Kind: "bundle-signer", Dir: "bundle-signers", Stage: 1},
+	{Name: fleet.SnapshotType, Noun: "snapshot", Command: "snapshot", Check: parsedBy(snapshot.Parse, snapshot.CheckName),
+		Level: 6, Max: snapshot.Max, HasFiles: true, Kind: "snapshot", Dir: "snapshots", Stage: 1},
+	{Name: fleet.SnapshotLabelType, Noun: "snapshot label", Command: "snapshot label", Check: parsedBy(snapshot.ParseLabel, snapshot.CheckName),
+		Level: 6, Max: snapshot.Max, Kind: "snapshot-label", Dir: "snapshot-labels", Stage: 2},
 	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
 		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
 	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),

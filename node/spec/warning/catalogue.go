@@ -191,8 +191,22 @@ var (
 		"recording policies have no effect on {hosts}: the agent needs an upgrade", "upgrade the agent: fleet upgrade --help")
 	RecordingPoliciesStale = SessionsNotRecorded.variant("recording policies may be outdated on {hosts}",
 		"check which policies are in effect: fleet session recording status")
+	SnapshotExpired = define("SnapshotExpired", Problem, "A package snapshot is too old",
+		"snapshot {name} is more than {days} days old, so the hosts that use it are unknown",
+		"import a newer bundle and move the label, or raise the limit: fleet snapshot set {name} --max-age DURATION")
+	SnapshotExpiring = define("SnapshotExpiring", Notice, "A package snapshot is nearly too old",
+		"the hosts that use snapshot {name} become unknown on {date}", "import a newer bundle, and move the label: fleet snapshot label --help")
+	SnapshotIgnored = define("SnapshotIgnored", Problem, "Hosts ignore their package snapshot",
+		"the label patch-snapshot has no effect on {hosts}: the agent needs an upgrade, and uses its own repositories", "upgrade the agent: fleet upgrade --help")
+	SnapshotMissing = define("SnapshotMissing", Problem, "Hosts name a package snapshot that does not exist",
+		"{hosts} cannot be patched: there is no snapshot or snapshot label {name}", "correct the hosts' label patch-snapshot; see: fleet snapshot ls")
 	Stopped = define("Stopped", Problem, "A lease, role or identity provider does not work",
 		"{type} {name} does not work: {cause}", "fix the cause, or remove it: fleet {command} rm {name}")
+	StoredFilesMissing = define("StoredFilesMissing", Problem, "A store host lacks its copy of stored files",
+		"{host} has no complete copy of {definitions}: {cause}",
+		"repair the host, or choose other stores: fleet snapshot set NAME --store SET; if no store has a file, import its bundle again")
+	StoredOnce = define("StoredOnce", Notice, "Stored files have only one copy",
+		"only one host stores {definitions}", "name two or more: fleet snapshot set NAME --store SET")
 	TimeAhead = define(fleet.WarnTimeAhead, Notice, "Fleet time is ahead of the clocks",
 		"fleet time is {duration} ahead of the clock of {host}: a voter's clock was once ahead, and fleet time never moves backward",
 		"if that host's clock is wrong, set it (chronyc makestep); "+

@@ -41,6 +41,9 @@ type Space struct {
 	Files       uint64
 }
 
+// Spare returns how many bytes can be written before free space is low.
+func (s Space) Spare() int64 { return max(0, s.Free-max(lowBytes, s.Total/100*lowShare)) }
+
 // Budget tracks one host's disk usage. It is safe for concurrent use.
 type Budget struct {
 	dir   string

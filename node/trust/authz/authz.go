@@ -96,7 +96,7 @@ func mayAttempt(may *policy.Permissions, op ops.Operation) bool {
 // MayCopy reports whether permissions allow copying files to or from a host, or some host if it
 // is nil. Voters then relay a connection to it, as they do for a session.
 func MayCopy(may *policy.Permissions, host *policy.Host) bool {
-	return slices.ContainsFunc([]string{"Fleet-Copy", "Fleet-Collect"}, func(document string) bool {
+	return slices.ContainsFunc([]string{"Fleet-Copy", "Fleet-Collect", "Fleet-StoreFiles"}, func(document string) bool {
 		return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root", Document: document, Partial: true})
 	})
 }

@@ -43,6 +43,8 @@ var (
 	DescribeHostAccess          = Op[fleet.DescribeHostAccessRequest, fleet.DescribeHostAccessResult]{add("DescribeHostAccess", Read, "DescribeOperators")}
 	DescribeTargets             = Op[fleet.DescribeTargetsRequest, fleet.DescribeTargetsResult]{add("DescribeTargets", Read, "DescribeNodes")}
 	DescribeDefinitions         = Op[fleet.DescribeDefinitionsRequest, fleet.DescribeDefinitionsResult]{add("DescribeDefinitions", Read, "DescribeDefinitions")}
+	DescribeStores              = Op[fleet.DescribeStoresRequest, fleet.DescribeStoresResult]{add("DescribeStores", Read, "DescribeDefinitions")}
+	GetManifest                 = Stream[fleet.GetManifestRequest]{add("GetManifest", Read, "DescribeDefinitions")}
 	DescribeWindows             = Op[fleet.DescribeWindowsRequest, fleet.DescribeWindowsResult]{add("DescribeWindows", Read, "DescribeDefinitions")}
 	DescribeCoverage            = Op[fleet.DescribeCoverageRequest, fleet.DescribeCoverageResult]{add("DescribeCoverage", Read, "DescribeDefinitions")}
 	PreviewChanges              = Op[fleet.PreviewChangesRequest, fleet.PreviewChangesResult]{add("PreviewChanges", Read, "DescribeDefinitions")}

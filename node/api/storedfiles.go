@@ -1,0 +1,58 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/snapshot"
+	"fleet/raftfsm/state"
+)
+
+func describeStores(ctx context.Context, c *call, store *state.Store, req *fleet.DescribeStoresRequest) (*fleet.DescribeStoresResult, error) {
+	if !definition.Of(req.Type).HasFiles || len(req.Hosts) > snapshot.MaxStores {
+		return nil, fleet.Errorf(fleet.Invalid, "expected a definition type with stored files, and at most %d hosts", snapshot.MaxStores)
+	}
+	if _, err := c.scope.definition(req.Type, ""); err != nil {
+		return nil, err
+	}
+	for _, id := range req.Hosts {
+		if n := store.Node(id); n == nil || !c.scope.sees(id) {
+			return nil, c.scope.noHost(string(id))
+		}
+	}
+	views := c.cfg.Stores.Describe(ctx, store, req.Type, req.Hosts)
+	for i := range views {
+		v := &views[i]
+		maps.DeleteFunc(v.Missing, func(name string, _ int) bool { return !c.scope.seesDefinition(req.Type, name) })
+		if n := store.Node(v.InstanceId); n != nil && !c.scope.sees(n.ID) {
+			v.Name = string(v.InstanceId)
+		}
+	}
+	return &fleet.DescribeStoresResult{Stores: views}, nil
+}
+
+func getManifest(ctx context.Context, c *call, req *fleet.GetManifestRequest) error {
+	if err := c.readScope(ctx); err != nil {
+		return err
+	}
+	if _, err := c.scope.definition(req.Type, req.Name); err != nil {
+		return err
+	}
+	sets := filestore.Sets(c.scope.store)
+	i := slices.IndexFunc(sets, func(set rpc.StoredSet) bool { return set.Type == req.Type && set.Name == req.Name })
+	if i < 0 {
+		return fleet.Errorf(fleet.NotFound, "%s %.140q has no stored files", definition.Of(req.Type).Noun, req.Name)
+	}
+	b, err := c.cfg.Files.From(sets[i].Stores, sets[i].Former).Bytes(ctx, sets[i].Manifest, filestore.MaxManifest)
+	if err != nil { // another voter would fail too, so the client must not retry
+		return fleet.Errorf(fleet.Conflict, "cannot get the list of files of %s %s: %v", definition.Of(req.Type).Noun, req.Name, err)
+	}
+	c.w.Header().Set("Content-Type", "application/json")
+	return c.copy(bytes.NewReader(b))
+}

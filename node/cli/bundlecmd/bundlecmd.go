@@ -1,0 +1,158 @@
+// Package bundlecmd has the commands for bundles and package snapshots.
+package bundlecmd
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/feature/patch"
+	"fleet/node/operator/snapshots"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/snapshot"
+)
+
+// CLI adds this package's methods to kit.Env, the environment of the running command.
+type CLI struct{ *kit.Env }
+
+// On wraps e so that this package's methods can be called on it.
+func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Full, Packages, Remove, Strict, WithUndo kit.Bool
+
+	Add, Store                          kit.List
+	After, Binary, Mirror, Signer, Skip kit.Raw
+
+	Folder, From, Key, MaxAge, Name, Request, Since kit.String
+}]()
+
+const someExits = `
+
+Exit codes: 0 success, 1 request failed, 2 some hosts were left out, 3 no quorum,
+4 permission denied, 64 usage error`
+
+func exportFlags() []cli.Flag {
+	return []cli.Flag{
+		opt.Add.Define("also get the package `PACKAGE` with its dependencies; comma-separated"),
+		opt.Mirror.Define("download from another address: `URL=OTHER_URL`, or a dnf repository's ID=URL; can be repeated"),
+		opt.Skip.Define("leave out the repository with the ID or `URL`; can be repeated"),
+		opt.WithUndo.Define("also get the installed versions that updates replace, for fleet patch undo"),
+	}
+}
+
+func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
+	o = patch.ExportOptions{Add: opt.Add.Get(c), Skip: opt.Skip.Get(c), Undo: opt.WithUndo.Get(c), Mirrors: map[string]string{}}
+	for _, pair := range opt.Mirror.Get(c) {
+		from, to, _ := strings.Cut(pair, "=")
+		if from == "" || !strings.Contains(to, ":/") || strings.ContainsAny(to, "@ \t\r\n\"") {
+			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").WithHint("put credentials into this machine's configuration of apt or dnf")
+		}
+		o.Mirrors[from] = to
+	}
+	if len(o.Add) > 0 {
+		_, err = patch.ParseNames(patch.Present, o.Add)
+	}
+	if err == nil {
+		err = snapshot.CheckSkip(o.Skip)
+	}
+	if err != nil {
+		return o, kit.Usagef("%v", err)
+	}
+	return o, nil
+}
+
+func storeFlags(defaults string) []cli.Flag {
+	return []cli.Flag{
+		opt.Store.Define("keep the files on the hosts in `SET`, or on the voters with the word voters" + fmt.Sprintf(defaults, "the voters")),
+		opt.MaxAge.Define("hosts are unknown once the snapshot is older than `DURATION`, in whole days" + fmt.Sprintf(defaults, "35d")),
+	}
+}
+
+const inherited = " (default: as the newest snapshot, or %s)"
+
+// storeOptions also returns a function that ends the progress display.
+func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), err error) {
+	o = snapshots.Options{Dial: e.Dial, Now: e.Now}
+	o.Progress, done = e.progress()
+	const day = 24 * time.Hour
+	age, err := opt.MaxAge.Duration(c)
+	if o.MaxAgeDays = int(age / day); err == nil && opt.MaxAge.IsSet(c) && (age%day != 0 || o.MaxAgeDays < 1 || o.MaxAgeDays > snapshot.MaxMaxAgeDays) {
+		err = kit.Usagef("invalid --max-age %s: expected whole days, from 1d to %dd", opt.MaxAge.Get(c), snapshot.MaxMaxAgeDays)
+	}
+	if err == nil && opt.Store.IsSet(c) {
+		if o.Stores, err = kit.HostSets(opt.Store.Get(c)); err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
+			err = kit.Usagef("--store is empty")
+		}
+	}
+	return o, done, err
+}
+
+// progress shows one changing line on a terminal, until done is called.
+func (e *CLI) progress() (show func(string), done func()) {
+	const clearLine = "\r\x1b[K"
+	var mu sync.Mutex
+	show = func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if e.ErrTTY {
+			fmt.Fprint(e.Err, clearLine+kit.Cut(kit.EscapeCell(text), 79))
+		}
+	}
+	return show, func() { show("") }
+}
+
+func (e *CLI) warn(texts []string) {
+	for _, text := range texts {
+		e.Say("warning: " + text)
+	}
+}
+
+// collect describes the selected hosts, or all.
+func (e *CLI) collect(c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
+	if !kit.SelectsHosts(c) {
+		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
+			return nil, err
+		}
+	}
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return nil, err
+	}
+	if selector.For, err = snapshots.Permission(); err != nil {
+		return nil, err
+	}
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err == nil {
+		e.Notes(hosts.Notes)
+		err = hosts.Require()
+	}
+	if err != nil {
+		return nil, err
+	}
+	finished := e.WhileWaiting("waiting for the hosts to describe their packages")
+	request, err := snapshots.Collect(c.Context, api, hosts.Nodes, e.Now())
+	if finished(); err != nil {
+		return nil, err
+	}
+	e.warn(request.Warnings)
+	for _, text := range request.LeftOut {
+		e.Say("warning: left out " + text)
+	}
+	return request, nil
+}
+
+func exitFor(request *snapshots.Collected) error {
+	if len(request.LeftOut) > 0 {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
+}
+
+func size(bytes int64) string { return kit.Size(uint64(bytes)) }

@@ -1,0 +1,204 @@
+package bundlecmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/audit"
+	"fleet/node/operator/bundles"
+	"fleet/node/operator/patching"
+)
+
+func (e *CLI) evidenceCommands() []*cli.Command {
+	signer := func() cli.Flag { return opt.Signer.Define("trust what `PUBLIC_KEY` has signed; can be repeated") }
+	return []*cli.Command{
+		kit.Leaf(&cli.Command{
+			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed compliance, patch and audit records",
+			Description: `Writes a new folder in DIR, and prints its path. Unlike a request, it names hosts
+and people. It requires the permission Read without limits.
+
+Example:
+  fleet bundle evidence /media/disk --key room.key --since 30d` + kit.RequestExits,
+			Flags: kit.Flags([]cli.Flag{
+				keyFlag(), opt.Since.Define("include audit lines and package changes since `WHEN`: 2026-11-30 or 30d (default: all)"),
+				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
+			}, kit.ClientFlags()),
+		}, 1, 1, e.Connected(e.bundleEvidence)),
+		kit.Leaf(&cli.Command{
+			Name: "verify", ArgsUsage: "DIR", Usage: "verify a bundle or evidence, without a fleet",
+			Description: "Checks the signature and every file of all that DIR holds.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
+			Flags:       []cli.Flag{signer()},
+		}, 1, 1, e.bundleVerify),
+		kit.Leaf(&cli.Command{
+			Name: "report", ArgsUsage: "DIR...", Usage: "verify the evidence of several rooms, and combine it",
+			Description: `Uses the newest evidence of each room. A host is compliant if its patches and all rules
+are. The table lists the other hosts; CSV and JSON list all.
+
+Example:
+  fleet bundle report east west --signer "$(cat east.pub)" --signer "$(cat west.pub)" -o csv
+
+Exit codes: 0 success, 1 evidence failed verification, 2 with --strict, some hosts are
+not compliant or unknown, 64 usage error`,
+			Flags: []cli.Flag{
+				signer(), opt.Strict.Define("exit with 2 unless all hosts are compliant"),
+				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
+			},
+		}, 1, -1, kit.FormChecked(e.bundleReport)),
+	}
+}
+
+func (e *CLI) bundleEvidence(c *cli.Context, api *client.Client) (err error) {
+	o := bundles.EvidenceOptions{Now: e.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
+	var errs [3]error
+	o.Period, errs[0] = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
+	o.MaxAge.Duration, errs[1] = opt.MaxAge.Duration(c)
+	o.Key, errs[2] = signingKey(c)
+	if err := cmp.Or(errs[:]...); err != nil {
+		return err
+	}
+	f, notes, err := bundles.WriteEvidence(c.Context, api, c.Args().First(), o)
+	if err != nil {
+		return err
+	}
+	e.warn(notes)
+	_, err = fmt.Fprintln(e.Out, kit.EscapeCell(f.Dir))
+	return err
+}
+
+func signers(c *cli.Context) (keys []string, _ error) {
+	for _, text := range opt.Signer.Get(c) {
+		key, err := publicKey(text)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+func (e *CLI) bundleVerify(c *cli.Context) error {
+	keys, err := signers(c)
+	if err != nil {
+		return err
+	}
+	evidence := bundles.FindEvidence(c.Args().First())
+	if f, err := bundles.Open(c.Args().First(), bundles.KindBundle); err == nil {
+		show, done := e.progress()
+		if err = f.CheckSigner(keys, bundles.SignerHint); err == nil {
+			err = f.Verify(c.Context, show)
+		}
+		if done(); err != nil {
+			return err
+		}
+		fmt.Fprintf(e.Out, "%s: intact bundle of %s\n", kit.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
+	} else if fleet.KindOf(err) != fleet.NotFound || len(evidence) == 0 {
+		return err
+	}
+	for _, dir := range evidence {
+		room, err := bundles.ReadEvidence(c.Context, dir, keys)
+		if err != nil {
+			return err
+		}
+		e.warn(room.Notes)
+		fmt.Fprintln(e.Out, kit.EscapeCell(fmt.Sprintf("%s: intact evidence of %s, %s", dir, room.Name, room.Collected.Format(time.RFC3339))))
+	}
+	return nil
+}
+
+func (e *CLI) bundleReport(c *cli.Context) error {
+	keys, err := signers(c)
+	if err != nil {
+		return err
+	}
+	var rooms []*bundles.Room
+	for _, arg := range c.Args().Slice() {
+		dirs := bundles.FindEvidence(arg)
+		if len(dirs) == 0 {
+			return fleet.Errorf(fleet.NotFound, "%s has no evidence", arg).WithHint("write it in the room with: fleet bundle evidence DIR --key FILE")
+		}
+		for _, dir := range dirs {
+			room, err := bundles.ReadEvidence(c.Context, dir, keys)
+			if err != nil {
+				return err
+			}
+			rooms = append(rooms, room)
+		}
+	}
+	rooms = bundles.Newest(rooms)
+	for _, room := range rooms {
+		e.warn(operator.Map(room.Notes, func(text string) string { return room.Name + ": " + text }))
+	}
+	if kit.Opt.Output.Get(c) == kit.FormCSV {
+		err = kit.WriteRows(e.Out, reportRows(rooms))
+	} else {
+		names := operator.Map(rooms, func(r *bundles.Room) string { return r.Name })
+		err = e.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: func(w io.Writer) { reportTables(w, rooms) }})
+	}
+	if err == nil && opt.Strict.Get(c) && slices.ContainsFunc(rooms, func(r *bundles.Room) bool { return r.Count(patching.Compliant) < len(r.Hosts) }) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func reportRows(rooms []*bundles.Room) [][]string {
+	rows := [][]string{{"room", "fleet_id", "collected", "host", "host_id", "status", "patches", "missing", "snapshot", "snapshot_created", "rules_broken", "rules_unknown", "reason"}}
+	for _, r := range rooms {
+		for _, h := range r.Hosts {
+			missing, name, created := "", "", ""
+			if h.Patches != patching.Unknown {
+				missing = strconv.Itoa(h.Missing)
+			}
+			if h.Snapshot != nil {
+				name, created = h.Snapshot.Name, h.Snapshot.Created.Format(time.RFC3339)
+			}
+			rows = append(rows, []string{
+				r.Name, string(r.Fleet), r.Collected.Format(time.RFC3339), h.Name, string(h.InstanceId), h.Status, h.Patches, missing, name, created,
+				strings.Join(h.Broken, " "), strings.Join(h.Unknown, " "), h.Reason,
+			})
+		}
+	}
+	return rows
+}
+
+func reportTables(w io.Writer, rooms []*bundles.Room) {
+	sums := kit.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT", "UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
+	hosts := kit.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
+	for _, r := range rooms {
+		oldest := ""
+		for _, h := range r.Hosts {
+			if h.Snapshot != nil {
+				date := h.Snapshot.Created.Format(time.DateOnly)
+				oldest = min(cmp.Or(oldest, date), date)
+			}
+			if h.Status == patching.Compliant {
+				continue
+			}
+			var findings []string
+			if h.Patches != patching.Compliant {
+				findings = append(findings, "patches: "+kit.JoinSet("; ", map[bool]string{true: fmt.Sprint(h.Missing, " missing")}[h.Missing > 0], h.Reason))
+			}
+			for _, rule := range h.Broken {
+				findings = append(findings, "violates "+rule)
+			}
+			for _, rule := range h.Unknown {
+				findings = append(findings, "no result for "+rule)
+			}
+			hosts.Add(r.Name, h.Name, h.Status, strings.Join(findings, "; "))
+		}
+		numbers := operator.Map([]int{len(r.Hosts), r.Count(patching.Compliant), r.Count(patching.NonCompliant), r.Count(patching.Unknown)}, strconv.Itoa)
+		sums.Add(slices.Concat([]string{r.Name, r.Collected.Format(time.DateOnly)}, numbers, []string{oldest, strconv.Itoa(r.Changes), strconv.Itoa(r.AuditLines)})...)
+	}
+	sums.Write(w)
+	kit.WriteTables(w, hosts)
+}

@@ -1,0 +1,134 @@
+package filestore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/peer/rpc"
+)
+
+// stallTime is how long a store may send nothing before the next one is tried.
+const stallTime = 20 * time.Second
+
+// Fetcher reads stored files. It prefers the host that answered last, so a host that is off
+// delays only one file. It is not safe for concurrent use.
+type Fetcher struct {
+	store *Store
+	from  []fleet.NodeID
+}
+
+// From returns a Fetcher that asks this host, and then the hosts of each list in random order.
+func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
+	f := &Fetcher{s, []fleet.NodeID{s.host.ID()}}
+	for _, list := range lists {
+		for _, i := range rand.Perm(len(list)) {
+			if !slices.Contains(f.from, list[i]) {
+				f.from = append(f.from, list[i])
+			}
+		}
+	}
+	return f
+}
+
+// Fetch passes the file of each host to read, until it returns nil. read must verify the content.
+// The error is of kind Unavailable if a host that may have the file did not answer.
+func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.Reader) error) error {
+	var failures []string
+	for i, id := range f.from {
+		remote, local := f.try(ctx, id, digest, read)
+		switch {
+		case remote == nil && local == nil:
+			if i > 0 {
+				copy(f.from[2:], f.from[1:i])
+				f.from[1] = id
+			}
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case remote == nil && !errors.Is(local, pkgshare.ErrAltered):
+			return fleet.Errorf(fleet.Conflict, "%v", local)
+		case remote != nil && fleet.KindOf(remote) != fleet.NotFound:
+			failures = append(failures, fmt.Sprintf("%s: %v", id, remote))
+		}
+	}
+	if len(failures) > 0 {
+		return fleet.Errorf(fleet.Unavailable, "no store host has sent the file: %s", strings.Join(failures, "; "))
+	}
+	return fleet.Errorf(fleet.NotFound, "the file is missing or damaged on every store host; see fleet status")
+}
+
+// try returns the errors of the sender and of read separately.
+func (f *Fetcher) try(ctx context.Context, id fleet.NodeID, digest fleet.Digest, read func(io.Reader) error) (remote, local error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w := &watched{stall: time.AfterFunc(stallTime, cancel)}
+	defer w.stall.Stop()
+	if id == f.store.host.ID() {
+		r, out := io.Pipe()
+		go func() { out.CloseWithError(f.store.serve(digest, out)) }()
+		w.ReadCloser = r
+	} else if w.ReadCloser, remote = rpc.MethodFetchStored.Call(ctx, f.store.host.RPC(), rpc.Agent(id), rpc.BlobHead{Digest: digest}, nil); remote != nil {
+		return remote, nil
+	}
+	defer w.Close() //nolint:errcheck // only read
+	local = read(w)
+	return w.err, local
+}
+
+// watched postpones a timer with each read, and remembers a read error.
+type watched struct {
+	io.ReadCloser
+	stall *time.Timer
+	err   error
+}
+
+func (w *watched) Read(b []byte) (int, error) {
+	w.stall.Reset(stallTime)
+	n, err := w.ReadCloser.Read(b)
+	if w.stall.Stop(); err != nil && err != io.EOF {
+		w.err = err
+	}
+	return n, err
+}
+
+// Bytes returns a small file.
+func (f *Fetcher) Bytes(ctx context.Context, digest fleet.Digest, limit int64) (b []byte, err error) {
+	err = f.Fetch(ctx, digest, func(r io.Reader) error {
+		if b, err = bounded.Read(r, limit); err != nil || fleet.Sum(b) != digest {
+			return pkgshare.ErrAltered
+		}
+		return nil
+	})
+	return b, err
+}
+
+// Manifest returns a list of files.
+func (f *Fetcher) Manifest(ctx context.Context, digest fleet.Digest) (*Manifest, error) {
+	b, err := f.Bytes(ctx, digest, MaxManifest)
+	if err != nil {
+		return nil, fmt.Errorf("cannot get the list of files: %w", err)
+	}
+	return ParseManifest(b)
+}
+
+// Download stores a file at path.
+func (f *Fetcher) Download(ctx context.Context, file File, path string) error {
+	return f.file(ctx, file, func(r io.Reader) error { return file.Save(r, path) })
+}
+
+func (f *Fetcher) file(ctx context.Context, file File, read func(io.Reader) error) error {
+	digest, err := fleet.ParseDigest(file.SHA256)
+	if err != nil {
+		return err
+	}
+	return f.Fetch(ctx, digest, read)
+}

@@ -1,0 +1,159 @@
+// Package filestore keeps large files outside the log, on several store hosts.
+//
+//   - A definition names a manifest and the stores (fleet.FileSet). The manifest lists the
+//     files. All are named by their SHA-256, so sets share equal files.
+//   - A client uploads with a copy (package transfer), has each store complete and verify
+//     the set (keep.go), and only then writes the definition.
+//   - A host that knows a digest can fetch the file. It trusts no store (fetch.go).
+//   - Each store repairs its sets from the others, and removes files that no definition
+//     names (reconcile.go). It accepts the list of sets only from k voters.
+//   - Voters poll the stores, and warn about missing copies (registry.go).
+package filestore
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/disk"
+)
+
+// DirName is the store's folder in the data directory.
+const DirName = "stored"
+
+// Host is the interface to the node that a Store runs on.
+type Host interface {
+	ID() fleet.NodeID
+	Voters() []fleet.NodeID
+	RPC() *rpc.Client
+	Trust() *identity.Trust
+	File(name string) string
+	CheckPeer(peer identity.Peer) error
+	Log(component string) *slog.Logger
+}
+
+// Store is a host's stored files, and its access to those of other hosts.
+type Store struct {
+	host Host
+	wake chan struct{}
+	turn chan struct{} // held while a set is completed or files are removed
+
+	mu      sync.Mutex           // guards:
+	missing map[fleet.Digest]int // by manifest, as of the last check
+	problem string
+	loose   int64 // bytes of uploads that no definition names yet
+}
+
+// New returns the Store of h. It creates its folder when it first stores a file.
+func New(h Host) *Store {
+	return &Store{host: h, wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), missing: map[fleet.Digest]int{}}
+}
+
+func (s *Store) path(name string) string { return filepath.Join(s.host.File(DirName), name) }
+
+// Has reports whether the store has a file, intact.
+func (s *Store) Has(f File) bool {
+	found, err := pkgshare.Identify(s.path(f.SHA256))
+	return err == nil && found == f
+}
+
+// Save stores the content of r if it matches f.
+func (s *Store) Save(f File, r io.Reader) error {
+	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
+		return err
+	}
+	if spare := s.spare(); f.Size > spare {
+		return fleet.Errorf(fleet.TooLarge, "not enough disk space in %s: %d more bytes are needed", s.path(""), f.Size-spare)
+	}
+	return f.Save(r, s.path(f.SHA256))
+}
+
+// spare returns how much the store can grow.
+func (s *Store) spare() int64 {
+	space, err := disk.Free(s.path(""))
+	if err != nil { // there is no folder yet
+		space, _ = disk.Free(s.host.File("")) //nolint:errcheck // unknown space counts as none
+	}
+	return space.Spare()
+}
+
+// Answer serves files and the store's state.
+func (s *Store) Answer(server *rpc.Server) {
+	rpc.MethodStoreState.Handle(server, s.state)
+	rpc.MethodFetchStored.Handle(server, func(_ context.Context, peer identity.Peer, b []byte, _ io.Reader, w io.Writer) error {
+		var head rpc.BlobHead
+		if err := wire.Unmarshal(b, &head); err != nil {
+			return fleet.Errorf(fleet.Invalid, "%w", err)
+		}
+		if err := s.host.CheckPeer(peer); err != nil {
+			return err
+		}
+		return s.serve(head.Digest, w)
+	})
+}
+
+var errAbsent = fleet.Errorf(fleet.NotFound, "the file is missing or damaged")
+
+// serve writes a file. It removes one that turns out to be damaged, so that it is repaired.
+func (s *Store) serve(digest fleet.Digest, w io.Writer) error {
+	f, err := os.Open(s.path(digest.String()))
+	if errors.Is(err, fs.ErrNotExist) {
+		return errAbsent
+	} else if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	_, err = io.Copy(io.MultiWriter(sum, w), f)
+	if err = errors.Join(err, f.Close()); err != nil || fleet.Digest(sum.Sum(nil)) == digest {
+		return err
+	}
+	s.host.Log("files").Warn("removing a damaged stored file", "digest", digest, "err", os.Remove(f.Name()))
+	s.awaken()
+	return errAbsent
+}
+
+func (s *Store) awaken() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Store) state(_ context.Context, peer identity.Peer, req *rpc.StoreStateRequest) (*rpc.StoreStateResponse, error) {
+	resp := &rpc.StoreStateResponse{Spare: s.spare()}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	resp.Problem, resp.Spare = s.problem, resp.Spare+s.loose // an upload that resumes needs no space for those
+	for _, manifest := range req.Manifests {
+		n, known := s.missing[manifest]
+		if !known {
+			if n = fleet.UnknownFiles; peer.Role == fleet.RoleQuorum { // this host may have become a store
+				s.awaken()
+			}
+		}
+		resp.Missing = append(resp.Missing, n)
+	}
+	return resp, nil
+}
+
+// exclusive runs f while no other call changes which files are needed.
+func (s *Store) exclusive(ctx context.Context, f func() error) error {
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+		return f()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

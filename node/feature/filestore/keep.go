@@ -1,0 +1,115 @@
+package filestore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+)
+
+// Plugins returns the action that completes and verifies a set before a definition names it.
+func (s *Store) Plugins() runcmd.Plugins {
+	return runcmd.Plugins{document.ActionKeepFiles: runcmd.RootAction(s.keepStep)}
+}
+
+func (s *Store) keepStep(ctx context.Context, t *runcmd.Task) error {
+	text, _ := t.Step.Inputs["manifest"].(string) //nolint:errcheck // absent is invalid
+	digest, err := fleet.ParseDigest(text)
+	if err != nil {
+		return err
+	}
+	var from []fleet.NodeID
+	ids, _ := document.Strings(t.Step.Inputs["from"])
+	for _, id := range ids {
+		from = append(from, fleet.NodeID(id))
+	}
+	return s.exclusive(ctx, func() error {
+		if err := s.mark(digest, pending); err != nil {
+			return err
+		}
+		return s.complete(ctx, digest, s.From(from), s.Has)
+	})
+}
+
+// Keep stores a manifest whose files were saved on this host, and keeps them for the time that
+// a client needs to write a definition.
+func (s *Store) Keep(m *Manifest) (fleet.Digest, error) {
+	b := m.Encode()
+	if _, err := ParseManifest(b); err != nil {
+		return fleet.Digest{}, err
+	}
+	return fleet.Sum(b), cmp.Or(s.saveBytes(b), s.mark(fleet.Sum(b), pending))
+}
+
+func (s *Store) saveBytes(b []byte) error {
+	if f := (File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}); !s.Has(f) {
+		return s.Save(f, bytes.NewReader(b))
+	}
+	return nil
+}
+
+// A marker is a file that keeps the files of a set. It holds the epoch in which a definition last
+// named the set, or pending.
+const markerPrefix, pending = "set-", "pending"
+
+func (s *Store) mark(manifest fleet.Digest, content string) error {
+	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
+		return err
+	}
+	return private.Replace(s.path(markerPrefix+manifest.String()), []byte(content), 0o600)
+}
+
+// complete fetches the files of a set for which has is false, and records how many remain missing.
+func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher, has func(File) bool) error {
+	record := func(missing int) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.missing[digest] = missing
+	}
+	b, err := from.Bytes(ctx, digest, MaxManifest)
+	var m *Manifest
+	if err == nil {
+		m, err = ParseManifest(b)
+	}
+	if err == nil {
+		err = s.saveBytes(b)
+	}
+	if err != nil {
+		record(fleet.UnknownFiles)
+		return fmt.Errorf("the list of files: %w", err)
+	}
+	var absent []Entry
+	seen := map[File]bool{}
+	for _, e := range m.Files {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if !seen[e.File] && !has(e.File) {
+			absent = append(absent, e)
+		}
+		seen[e.File] = true
+	}
+	missing, failure := len(absent), error(nil)
+	record(missing)
+	for _, e := range absent {
+		if err := from.file(ctx, e.File, func(r io.Reader) error { return s.Save(e.File, r) }); err == nil {
+			missing--
+			record(missing)
+		} else if failure = cmp.Or(failure, fmt.Errorf("%s: %w", e.Name, err)); fleet.KindOf(err) != fleet.NotFound {
+			break // the next file would fail as slowly
+		}
+	}
+	if len(absent) > missing {
+		s.host.Log("files").Info("copied stored files from other hosts", "manifest", digest, "files", len(absent)-missing)
+	}
+	if failure != nil {
+		return fmt.Errorf("%d of %d files are missing; %w", missing, len(seen), failure)
+	}
+	return private.SyncDir(s.path(""))
+}

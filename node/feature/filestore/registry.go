@@ -1,0 +1,193 @@
+package filestore
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+// Sets lists the stored files that definitions name.
+func Sets(store *state.Store) (all []rpc.StoredSet) {
+	for _, t := range definition.Types {
+		if !t.HasFiles {
+			continue
+		}
+		for _, d := range store.Definitions(t.Name, "", "", 0) {
+			if !d.Newest().Removed {
+				all = append(all, setOf(store, d))
+			}
+		}
+	}
+	return all
+}
+
+func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
+	set := rpc.StoredSet{Type: d.Type, Name: d.Name}
+	for _, v := range d.Versions {
+		var files fleet.FileSet
+		_ = json.Unmarshal(store.DefinedContent(v.Content), &files) //nolint:errcheck // the leader has validated it
+		set.Manifest, _ = fleet.ParseDigest(files.Manifest)         //nolint:errcheck // likewise
+		set.Former, set.Stores = append(set.Former, set.Stores...), files.Stores
+		if len(set.Stores) == 0 {
+			set.Stores = slices.Sorted(slices.Values(store.Trust().VoterIDs()))
+		}
+	}
+	set.Former = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(set.Former))), func(id fleet.NodeID) bool {
+		return slices.Contains(set.Stores, id) || store.Node(id) == nil
+	})
+	set.Former = set.Former[:min(len(set.Former), 16)]
+	return set
+}
+
+// Voter is the interface to the quorum member that a Registry runs on.
+type Voter interface {
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	RPC() *rpc.Client
+}
+
+// Registry tells stores which files to keep, and watches their copies.
+type Registry struct {
+	voter Voter
+	every time.Duration
+
+	mu       sync.Mutex // guards:
+	warnings []fleet.Warning
+}
+
+// NewRegistry returns a Registry that polls the stores at an interval.
+func NewRegistry(v Voter, every time.Duration) *Registry { return &Registry{voter: v, every: every} }
+
+// Answer serves the list of sets.
+func (r *Registry) Answer(s *rpc.Server) {
+	rpc.MethodStoredSets.Handle(s, func(ctx context.Context, _ identity.Peer, _ *rpc.Empty) (*rpc.StoredSetsResponse, error) {
+		store, err := r.voter.Read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return &rpc.StoredSetsResponse{Epoch: store.Trust().Epoch, Sets: Sets(store)}, nil
+	})
+}
+
+// Run polls the stores. It warns about a copy that is incomplete twice in a row.
+func (r *Registry) Run(ctx context.Context) error {
+	for suspect := map[string]bool{}; sleep.For(ctx, r.every); {
+		var warnings []fleet.Warning
+		store, next := r.voter.Store(), map[string]bool{}
+		sets := Sets(store)
+		views, problems := r.poll(ctx, store, sets, nil)
+		for _, v := range views {
+			var names []string
+			for _, set := range sets {
+				if key := set.Type + " " + set.Name; v.Missing[key] != 0 {
+					if next[key+string(v.InstanceId)] = true; suspect[key+string(v.InstanceId)] {
+						names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
+					}
+				}
+			}
+			if len(names) > 0 {
+				warnings = append(warnings, warning.StoredFilesMissing.With(v.Name, fleet.FewOf(names), cmp.Or(v.Error, problems[v.InstanceId], "it is copying them")))
+			}
+		}
+		r.mu.Lock()
+		r.warnings, suspect = warnings, next
+		r.mu.Unlock()
+	}
+	return nil
+}
+
+// FleetWarnings returns the missing copies.
+func (r *Registry) FleetWarnings() []fleet.Warning {
+	r.mu.Lock()
+	all := slices.Clone(r.warnings)
+	r.mu.Unlock()
+	store := r.voter.Store()
+	var single []string
+	for _, set := range Sets(store) {
+		if len(set.Stores) == 1 {
+			single = append(single, definition.Of(set.Type).Noun+" "+set.Name)
+		}
+	}
+	if len(single) > 0 && len(store.Nodes()) > 1 {
+		all = append(all, warning.StoredOnce.With(fleet.FewOf(single)))
+	}
+	return all
+}
+
+// Describe asks the voters, the stores of one definition type and some more hosts for their state.
+func (r *Registry) Describe(ctx context.Context, store *state.Store, typ string, more []fleet.NodeID) []fleet.StoreView {
+	sets := slices.DeleteFunc(Sets(store), func(set rpc.StoredSet) bool { return set.Type != typ })
+	views, _ := r.poll(ctx, store, sets, slices.Concat(more, store.Trust().VoterIDs()))
+	for i := range views {
+		byName := map[string]int{}
+		for key, n := range views[i].Missing {
+			byName[key[len(typ)+1:]] = n
+		}
+		views[i].Missing = byName
+	}
+	return views
+}
+
+// poll asks each host once. The keys of StoreView.Missing are "TYPE NAME".
+func (r *Registry) poll(ctx context.Context, store *state.Store, sets []rpc.StoredSet, more []fleet.NodeID) (views []fleet.StoreView, problems map[fleet.NodeID]string) {
+	own := map[fleet.NodeID][]rpc.StoredSet{}
+	for _, id := range more {
+		own[id] = nil
+	}
+	for _, set := range sets {
+		for _, id := range set.Stores {
+			own[id] = append(own[id], set)
+		}
+	}
+	ids := slices.Sorted(maps.Keys(own))
+	views, texts := make([]fleet.StoreView, len(ids)), make([]string, len(ids))
+	var asking sync.WaitGroup
+	for i, id := range ids {
+		asking.Go(func() { views[i], texts[i] = r.ask(ctx, store, id, own[id]) })
+	}
+	asking.Wait()
+	problems = map[fleet.NodeID]string{}
+	for i, id := range ids {
+		problems[id] = texts[i]
+	}
+	return views, problems
+}
+
+func (r *Registry) ask(ctx context.Context, store *state.Store, id fleet.NodeID, sets []rpc.StoredSet) (v fleet.StoreView, problem string) {
+	v = fleet.StoreView{InstanceId: id, Name: store.NodeName(id), Voter: store.Trust().HasVoter(id), Missing: map[string]int{}}
+	var req rpc.StoreStateRequest
+	for _, set := range sets {
+		req.Manifests, v.Missing[set.Type+" "+set.Name] = append(req.Manifests, set.Manifest), fleet.UnknownFiles
+	}
+	if store.Node(id) == nil {
+		v.Error = "it is not in the fleet"
+		return v, ""
+	}
+	switch resp, err := rpc.MethodStoreState.Call(ctx, r.voter.RPC(), rpc.Agent(id), &req); {
+	case fleet.UnknownMethod.In(err):
+		v.Error = "its agent needs an upgrade"
+	case err != nil:
+		v.Error = "it does not answer"
+	case len(resp.Missing) != len(sets):
+		v.Error = fmt.Sprintf("it reports %d sets instead of %d", len(resp.Missing), len(sets))
+	default:
+		for i, set := range sets {
+			v.Missing[set.Type+" "+set.Name] = resp.Missing[i]
+		}
+		v.Spare, problem = resp.Spare, resp.Problem
+	}
+	return v, problem
+}

@@ -1,0 +1,68 @@
+package patch
+
+// The action fleet:createSnapshot runs an export on a peer, into its store.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+)
+
+// SnapshotOrder is the stored file that the action reads.
+type SnapshotOrder struct {
+	ExportOptions
+	Request json.RawMessage `json:"Request"`
+}
+
+// SnapshotCreated is what the action prints.
+type SnapshotCreated struct {
+	Manifest string   `json:"Manifest"`
+	Size     int64    `json:"Size"`
+	Notes    []string `json:"Notes,omitempty"`
+}
+
+func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
+	text, _ := t.Step.Inputs["order"].(string) //nolint:errcheck // absent is invalid
+	digest, err := fleet.ParseDigest(text)
+	if err != nil {
+		return err
+	}
+	b, err := p.files.From().Bytes(ctx, digest, MaxRequest)
+	var order SnapshotOrder
+	if err == nil {
+		err = json.Unmarshal(b, &order)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot read the order: %w", err)
+	}
+	x := &Export{ExportOptions: order.ExportOptions, Progress: func(text string) { fmt.Fprintln(t.Stderr, text) }}
+	if x.Request, err = ParseRequest(order.Request); err != nil {
+		return err
+	}
+	held := x.Request.Held()
+	x.Has = func(f filestore.File) bool { return held[f] != "" || p.files.Has(f) }
+	x.Save = func(f filestore.File, path string) error {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		return errors.Join(p.files.Save(f, file), file.Close())
+	}
+	files, err := x.Run(ctx)
+	if hint := fleet.HintOf(err); hint != "" {
+		return fmt.Errorf("%w; %s", err, hint)
+	} else if err != nil {
+		return err
+	}
+	m := filestore.NewManifest(files)
+	if digest, err = p.files.Keep(m); err != nil {
+		return err
+	}
+	return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{digest.String(), m.Size(), x.Notes})
+}

@@ -1,0 +1,302 @@
+package patch
+
+// An export downloads what the hosts of a request need. This machine's apt or dnf works in a
+// temporary root that has their sources and package database, and the code of a scan chooses
+// the versions.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/snapshot"
+)
+
+// ExportOptions change what an export downloads.
+type ExportOptions struct {
+	Add     []string          `json:"Add,omitempty"`     // packages to install, as NAME or NAME=VERSION
+	Skip    []string          `json:"Skip,omitempty"`    // see snapshot.Skips
+	Mirrors map[string]string `json:"Mirrors,omitempty"` // where to download instead, by the start of a URL
+	Undo    bool              `json:"Undo,omitempty"`    // also get the installed versions that updates replace
+}
+
+// Export is one run of an export.
+type Export struct {
+	ExportOptions
+	Request *Request
+
+	// Has reports whether a file need not be saved. Save takes a file from a temporary path.
+	Has  func(filestore.File) bool
+	Save func(f filestore.File, path string) error
+
+	Progress func(text string)
+	Notes    []string // warnings for the user
+
+	dir     string
+	entries map[filestore.File][]filestore.Entry
+	indexes map[string]filestore.File // the content of each index, by name
+	added   map[Named]error           // nil once some host can install the package
+}
+
+// imitation is this machine's package manager, set up as that of a HostSystem.
+type imitation interface {
+	// become takes on the installed packages of one host.
+	become(packages []string) (manager, error)
+
+	// closure returns what installing some versions and some named packages would install.
+	closure(ctx context.Context, installed []pkg, versions []target, names []Named) ([]Step, error)
+
+	locate(ctx context.Context, wanted map[target]bool) ([]location, error)
+	download(ctx context.Context, versions []target, dir string) error
+}
+
+// Run returns the files of the snapshot.
+func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
+	x.entries, x.indexes, x.added = map[filestore.File][]filestore.Entry{}, map[string]filestore.File{}, map[Named]error{}
+	if err := x.readOptions(); err != nil {
+		return nil, err
+	}
+	if x.dir, err = os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "fleet-export-"); err != nil {
+		return nil, err
+	}
+	defer rmtree.All(x.dir) //nolint:errcheck // it is temporary
+	if err := x.updateAptLists(ctx); err != nil {
+		return nil, err
+	}
+	chosen := make([]*choice, len(x.Request.Systems))
+	for i, s := range x.Request.Systems {
+		if chosen[i], err = x.chooseFor(ctx, s, filepath.Join(x.dir, fmt.Sprint(i))); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Product(), err)
+		}
+	}
+	for n, err := range x.added {
+		if err != nil {
+			return nil, fleet.Errorf(fleet.NotFound, "cannot add %s for any host: %v", n, err)
+		}
+	}
+	for _, c := range chosen {
+		if err := x.fetch(ctx, c.imitation, c.product, c.wanted, c.optional); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.product, err)
+		}
+	}
+	return slices.Concat(slices.Collect(maps.Values(x.entries))...), nil
+}
+
+// readOptions rejects options that would have no effect.
+func (x *Export) readOptions() error {
+	var urls, ids []string
+	for _, s := range x.Request.Systems {
+		urls = append(urls, s.URLs()...)
+		for _, repo := range s.Repositories {
+			ids = append(ids, repo.ID)
+		}
+	}
+	for _, entry := range slices.Concat(x.Skip, slices.Collect(maps.Keys(x.Mirrors))) {
+		if !slices.Contains(ids, entry) && !slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) }) {
+			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", withoutUser(entry)).
+				WithHint("they have: %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(slices.Concat(urls, ids)))), ", "))
+		}
+	}
+	if len(x.Add) == 0 {
+		return nil
+	}
+	names, err := ParseNames(Present, x.Add)
+	for _, n := range names {
+		x.added[n] = errors.New("no system has it")
+	}
+	return err
+}
+
+// mirrored returns where to download a repository, and whether the user chose that.
+func (x *Export) mirrored(id, url string) (string, bool) {
+	if to := x.Mirrors[id]; to != "" {
+		return to, true
+	}
+	for _, from := range slices.Backward(slices.Sorted(maps.Keys(x.Mirrors))) { // longer prefixes first
+		if snapshot.HasURLPrefix(url, from) {
+			return strings.TrimRight(x.Mirrors[from], "/") + url[len(strings.TrimRight(from, "/")):], true
+		}
+	}
+	return url, false
+}
+
+func (x *Export) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(x.Notes, text) {
+		x.Notes = append(x.Notes, text)
+	}
+}
+
+// unreachable adds the remedies to an error about a repository.
+func unreachable(err error) error {
+	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", withoutUser(err.Error())).
+		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
+}
+
+// imitate returns tools whose root has the release of a system, and some more files.
+func imitate(s *Sources, root string, files map[string]string) (*tools, error) {
+	t := &tools{log: io.Discard, root: root, foreign: true}
+	for _, name := range []string{"http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE"} {
+		if value, ok := os.LookupEnv(name); ok {
+			t.env = append(t.env, name+"="+value)
+		}
+	}
+	for _, key := range releaseKeys {
+		files["/etc/os-release"] += fmt.Sprintf("%s=%q\n", key, s.Release[key])
+	}
+	for name, content := range files {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(t.path(name)), 0o755), os.WriteFile(t.path(name), []byte(content), 0o600)); err != nil {
+			return nil, err
+		}
+	}
+	return t, nil
+}
+
+// choice is the versions to download for a system.
+type choice struct {
+	imitation
+	product          string
+	wanted, optional map[target]bool
+}
+
+func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *choice, err error) {
+	var im imitation
+	if len(s.Lists) > 0 {
+		im, err = x.imitateApt(ctx, &s.Sources, root)
+	} else {
+		im, err = x.imitateDnf(ctx, &s.Sources, root)
+	}
+	if err != nil {
+		return nil, err
+	}
+	baselines, err := x.baselines(&s.Sources)
+	if err != nil {
+		return nil, err
+	}
+	wanted, optional := map[target]bool{}, map[target]bool{}
+	for i, bitmap := range s.Hosts {
+		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
+		m, err := im.become(s.packagesOf(bitmap))
+		if err != nil {
+			return nil, err
+		}
+		f, err := m.inspect(ctx)
+		if err != nil {
+			return nil, err
+		}
+		f.product = s.Product()
+		if err := x.choose(ctx, im, f, baselines, wanted); err != nil {
+			return nil, err
+		}
+		for _, p := range f.packages {
+			if x.Undo && len(f.updates[p.id()]) > 0 {
+				optional[p.target] = true
+			}
+		}
+	}
+	return &choice{im, s.Product(), wanted, optional}, nil
+}
+
+// baselines returns those that the hosts of a system may use.
+func (x *Export) baselines(s *Sources) (all []*definition.Baseline, _ error) {
+	system, _ := release(s.Release).system()
+	contents := slices.Clone(x.Request.Baselines)
+	for _, name := range definition.PredefinedBaselines() {
+		content, _ := definition.PredefinedBaseline(name)
+		contents = append(contents, content)
+	}
+	for _, content := range contents {
+		b, err := definition.ParseBaseline(content)
+		if err != nil {
+			return nil, fmt.Errorf("a baseline of the request: %w", err)
+		}
+		if b.OperatingSystem == system {
+			all = append(all, b)
+		}
+	}
+	return all, nil
+}
+
+// lookAhead is for how many days an export predicts the choices of a baseline with a delay.
+const lookAhead = 100
+
+// choices returns the sets of versions that a host may install: the newest, and those that each
+// baseline approves today and on later days.
+func (f *found) choices(baselines []*definition.Baseline, today time.Time) (all [][]target) {
+	add := func(b *definition.Baseline, only []string, seen times, day int) {
+		var r Report
+		var versions []target
+		f.decide(&r, b, only, seen, today.AddDate(0, 0, day))
+		for _, p := range r.Patches {
+			if p.wanted {
+				versions = append(versions, p.target())
+			}
+		}
+		if len(versions) > 0 && !slices.ContainsFunc(all, func(other []target) bool { return slices.Equal(other, versions) }) {
+			all = append(all, versions)
+		}
+	}
+	add(new(definition.Baseline), []string{"*"}, times{}, 0)
+	for _, b := range baselines {
+		delay, seen := 0, times{}
+		for _, r := range b.Rules {
+			delay = max(delay, r.AfterDays)
+		}
+		for day := range min(delay, lookAhead) + 1 {
+			add(b, nil, seen, day)
+		}
+	}
+	return all
+}
+
+// choose adds to wanted what one host may install.
+func (x *Export) choose(ctx context.Context, im imitation, f *found, baselines []*definition.Baseline, wanted map[target]bool) error {
+	try := func(versions []target, names ...Named) error {
+		steps, err := im.closure(ctx, f.packages, versions, names)
+		for _, s := range steps {
+			if s.To != "" {
+				wanted[s.target()] = true
+			}
+		}
+		return err
+	}
+	var resolve func(versions []target)
+	resolve = func(versions []target) {
+		switch err := try(versions); {
+		case err == nil || ctx.Err() != nil:
+		case len(versions) == 1:
+			x.note("%s: some hosts cannot install %s: %v", f.product, versions[0].line(), err)
+		default:
+			resolve(versions[:len(versions)/2])
+			resolve(versions[len(versions)/2:])
+		}
+	}
+	resolved := map[target]bool{}
+	for _, versions := range f.choices(baselines, now()) {
+		if slices.ContainsFunc(versions, func(t target) bool { return !resolved[t] }) {
+			resolve(versions)
+		}
+		for _, t := range versions {
+			wanted[t], resolved[t] = true, true
+		}
+	}
+	for n, failure := range x.added {
+		if err := try(nil, n); err == nil || failure != nil {
+			x.added[n] = err
+		} else {
+			x.note("%s: some hosts cannot install %s: %v", f.product, n, err)
+		}
+	}
+	return context.Cause(ctx)
+}

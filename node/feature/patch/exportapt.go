@@ -1,0 +1,205 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/snapshot"
+)
+
+// aptImitation reads the lists that all systems of an export share. This machine's proxies and
+// credentials apply.
+type aptImitation struct{ *aptSharer }
+
+const dpkgStatus = "/var/lib/dpkg/status"
+
+var downloadable = lazyregexp.New(`^(https?://|ftp://|file:/)\S+$`)
+
+// aptURL returns where to download a list.
+func (x *Export) aptURL(l AptList) string {
+	url, chosen := x.mirrored("", l.URL)
+	if !chosen {
+		url = cmp.Or(l.Mirror, url)
+	}
+	return strings.TrimRight(url, "/") + "/"
+}
+
+func (x *Export) aptLists(s *Sources) []AptList {
+	return slices.DeleteFunc(slices.Clone(s.Lists), func(l AptList) bool { return snapshot.Skips(x.Skip, "", l.URL) })
+}
+
+func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error) {
+	var entries []string
+	for _, l := range x.aptLists(s) {
+		if !downloadable.MatchString(x.aptURL(l)) {
+			return nil, unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", x.aptURL(l)))
+		}
+		option := "[arch=" + l.Architecture + " target=Packages]"
+		if l.Architecture == "" {
+			option = "[target=Packages]"
+		}
+		entries = append(entries, fmt.Sprintln("deb", option, x.aptURL(l), l.Suite, l.Component))
+	}
+	config := fmt.Sprintf(`#clear APT::Architectures; #clear APT::Update; #clear APT::Default-Release;
+APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
+Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Check-Valid-Until "true"; };
+Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
+APT::Sandbox::User "root"; Debug::NoLocking "true";
+`, s.Architectures[0], strings.Join(s.Architectures, `"; "`))
+	config = strings.ReplaceAll(config, " #clear", "\n#clear")
+	for key, path := range map[string]string{
+		"Etc::sourcelist": "/sources.list", "Etc::sourceparts": "/empty", "Etc::preferences": "/preferences", "Etc::preferencesparts": "/empty",
+		"Etc::trusted": "/absent.gpg", "Etc::trustedparts": "/keys", "State::status": dpkgStatus, "State::extended_states": "/extended_states",
+		"Cache": "/cache", "Cache::archives": "/cache", "Cache::pkgcache": "/cache/pkgcache.bin", "Cache::srcpkgcache": "/cache/srcpkgcache.bin", "Log": "/cache",
+	} {
+		config += fmt.Sprintf("Dir::%s %q;\n", key, root+path)
+	}
+	config += fmt.Sprintf("Dir::State::lists %q;\n", x.dir+"/lists")
+	for key, value := range pick(s.Settings, aptSettings) {
+		config += fmt.Sprintf("%s %q;\n", key, value)
+	}
+	files := map[string]string{
+		"/apt.conf": config, "/preferences": s.Preferences, dpkgStatus: "", "/empty/.keep": "", "/keys/.keep": "", "/cache/partial/.keep": "",
+		"/sources.list": strings.Join(slices.Compact(slices.Sorted(slices.Values(entries))), ""),
+	}
+	for i, key := range s.Keys {
+		extension := ".gpg"
+		if armoredKey.MatchString(string(key)) {
+			extension = ".asc"
+		}
+		files[fmt.Sprint("/keys/", i, extension)] = string(key)
+	}
+	t, err := imitate(s, root, files)
+	if err != nil {
+		return nil, err
+	}
+	m, _, _ := managerOf(t) //nolint:errcheck // then it is nil
+	a, ok := m.(*apt)
+	if !ok {
+		return nil, errors.New("this machine needs apt to download for " + s.Product())
+	}
+	options := []string{"-c", root + "/apt.conf"}
+	t.options = map[string][]string{"apt-get": options, "apt-cache": options, "apt-config": options, "dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)}}
+	return &aptImitation{&aptSharer{a, x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
+}
+
+// updateAptLists downloads the lists of all systems at once, so that they agree on each.
+func (x *Export) updateAptLists(ctx context.Context) error {
+	all := Sources{Settings: map[string]string{}}
+	for _, s := range x.Request.Systems {
+		if len(s.Lists) > 0 {
+			all.Release, all.Lists, all.Architectures = s.Release, append(all.Lists, s.Lists...), append(all.Architectures, s.Architectures...)
+			all.Settings[aptValidity] = cmp.Or(all.Settings[aptValidity], s.Settings[aptValidity])
+			for _, key := range s.Keys {
+				all.addKeys(key)
+			}
+		}
+	}
+	if len(all.Lists) == 0 {
+		return nil
+	}
+	all.Architectures = slices.Compact(slices.Sorted(slices.Values(all.Architectures)))
+	im, err := x.newAptImitation(&all, x.dir+"/apt")
+	if err != nil {
+		return err
+	}
+	x.Progress("downloading apt's indexes")
+	if err := im.refresh(ctx); err != nil {
+		return unreachable(err)
+	}
+	return nil
+}
+
+// imitateApt also saves the system's lists, under the names that they have on its hosts.
+func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imitation, error) {
+	im, err := x.newAptImitation(s, root)
+	if err != nil {
+		return nil, err
+	}
+	out, err := im.read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	if err != nil {
+		return nil, err
+	}
+	x.Progress(s.Product() + ": compressing the indexes")
+	stanzas := strings.Split(out, "\n\n")
+	for _, l := range x.aptLists(s) {
+		i := slices.IndexFunc(stanzas, func(stanza string) bool {
+			t := fields(stanza)
+			return strings.Trim(withoutUser(t["Repo-URI"]), "/") == strings.Trim(withoutUser(x.aptURL(l)), "/") && t["Component"] == l.Component &&
+				strings.Trim(t["Release"], "/") == strings.Trim(l.Suite, "/") && (l.Component == "" || t["Architecture"] == l.Architecture)
+		})
+		if i < 0 {
+			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", x.aptURL(l), l.Suite))
+		}
+		local := aptTarget(fields(stanzas[i]))
+		paths := map[string]string{l.Name: local["Filename"]}
+		for _, release := range aptReleaseFiles {
+			paths[aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}.prefix()+release] = local.prefix() + release
+		}
+		for name, path := range paths {
+			if _, absent := os.Stat(path); absent == nil {
+				err = cmp.Or(err, x.addIndex(name, path, name == l.Name))
+			}
+		}
+	}
+	return im, err
+}
+
+func (im *aptImitation) become(packages []string) (manager, error) {
+	if err := os.WriteFile(im.path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
+		return nil, err
+	}
+	return im.apt, removeIfExists(im.path("/cache/pkgcache.bin")) // apt notices a change only by size and second
+}
+
+func removeIfExists(path string) error {
+	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (im *aptImitation) closure(ctx context.Context, _ []pkg, versions []target, names []Named) ([]Step, error) {
+	if len(names) == 0 {
+		return im.resolve(ctx, request{install: versions, remove: true})
+	}
+	e := &ensurer{tools: im.tools, m: im.apt, apt: im.apt}
+	tx := &transaction{ensurer: e, action: Add, removes: true}
+	for _, n := range names {
+		specs, err := tx.aptVersion(ctx, Named{strings.ToLower(n.Name), n.Version}, nil)
+		if err != nil {
+			return nil, err
+		}
+		tx.specs = append(tx.specs, specs...)
+	}
+	return tx.simulate(ctx)
+}
+
+// locate reads only the lists of this system.
+func (im *aptImitation) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
+	out, err := im.read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
+	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {
+		err = cmp.Or(err, readPackages(strings.TrimSpace(path), wanted, func(l location, _ string) { all = append(all, l) }))
+	}
+	return all, err
+}
+
+func (im *aptImitation) download(ctx context.Context, versions []target, dir string) error {
+	if _, err := im.become(nil); err != nil { // an installed build of a version would hide the repository's
+		return err
+	}
+	args := []string{"apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--"}
+	for _, t := range versions {
+		args = append(args, aptName(t)+"="+t.version)
+	}
+	t := *im.tools
+	t.workdir = dir
+	return t.do(ctx, args...)
+}

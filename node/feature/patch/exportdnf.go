@@ -1,0 +1,201 @@
+package patch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+	"fleet/node/spec/snapshot"
+)
+
+// dnfImitation resolves in an empty root, because a request has no rpm database: it installs the
+// host's packages again, together with the new versions. That can find a few dependencies too
+// many, such as weak ones that the host has removed.
+type dnfImitation struct {
+	*dnf
+	manager *rpm
+}
+
+// accessSettings are taken from this machine's configuration. They never leave it.
+var accessSettings = []string{"proxy", "proxy_username", "proxy_password", "sslcacert", "sslclientcert", "sslclientkey", "username", "password"}
+
+func iniSection(name string, values map[string]string) string {
+	text := "[" + name + "]\n"
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		text += key + "=" + values[key] + "\n"
+	}
+	return text
+}
+
+func sameServer(a, b string) bool {
+	x, errX := url.Parse(a)
+	y, errY := url.Parse(b)
+	return errX == nil && errY == nil && x.Scheme == y.Scheme && x.Host == y.Host
+}
+
+// repoFile returns the definitions of a system's repositories. keys are the URLs of its key files.
+func (x *Export) repoFile(s *Sources, keys []string) (text string) {
+	own := readSections("/etc/yum.repos.d/*.repo")
+	for _, repo := range s.Repositories {
+		if snapshot.Skips(x.Skip, repo.ID, repo.url()) {
+			continue
+		}
+		settings := maps.Clone(repo.Settings)
+		if to, chosen := x.mirrored(repo.ID, repo.url()); chosen {
+			settings["baseurl"], settings["metalink"], settings["mirrorlist"] = to, "", ""
+		}
+		chosen, local := RPMRepository{Settings: settings}, RPMRepository{Settings: section(own, repo.ID, rpmURLKeys)}
+		if sameServer(chosen.url(), local.url()) && !strings.ContainsAny(chosen.url(), " ,") && len(pick(settings, rpmURLKeys)) == 1 {
+			maps.Copy(settings, section(own, repo.ID, accessSettings))
+		}
+		remote := slices.DeleteFunc(strings.Fields(strings.ReplaceAll(settings["gpgkey"], ",", " ")), func(key string) bool { return strings.HasPrefix(key, "file:") })
+		settings["name"], settings["gpgkey"] = repo.ID, strings.Join(slices.Concat(keys, remote), " ")
+		text += iniSection(repo.ID, pick(settings, slices.Collect(maps.Keys(settings))))
+	}
+	return text
+}
+
+// imitateDnf also downloads and saves the system's metadata.
+func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imitation, error) {
+	main := pick(s.Settings, dnfSettings)
+	maps.Copy(main, section(readSections("/etc/dnf/dnf.conf"), "main", accessSettings[:4]))
+	main["module_platform_id"] = cmp.Or(main["module_platform_id"], s.Release["PLATFORM_ID"])
+	main["reposdir"], main["varsdir"], main["optional_metadata_types"] = root+"/etc/yum.repos.d", root+"/etc/dnf/vars", "comps,filelists,presto,updateinfo"
+	files, keys := map[string]string{"/etc/dnf/dnf.conf": iniSection("main", pick(main, slices.Collect(maps.Keys(main))))}, []string(nil)
+	for i, key := range s.Keys {
+		files[fmt.Sprint("/keys/", i)], keys = string(key), append(keys, fmt.Sprint("file://", root, "/keys/", i))
+	}
+	for name, value := range s.Variables {
+		if name != "releasever" {
+			files["/etc/dnf/vars/"+name] = value + "\n"
+		}
+	}
+	for name, content := range s.Modules {
+		files["/etc/dnf/modules.d/"+name] = content
+	}
+	files["/etc/yum.repos.d/fleet.repo"] = x.repoFile(s, keys)
+	t, err := imitate(s, root, files)
+	if err == nil { // dnf 4 puts the root before some paths that already have it
+		err = errors.Join(os.MkdirAll(filepath.Dir(root+root), 0o755), os.Symlink(root, root+root))
+	}
+	if err != nil {
+		return nil, err
+	}
+	m, _, _ := managerOf(t) //nolint:errcheck // then it is nil
+	im := new(dnfImitation)
+	if im.manager, _ = m.(*rpm); im.manager != nil {
+		im.dnf, _ = im.manager.frontend.(*dnf)
+	}
+	if im.dnf == nil {
+		return nil, errors.New("this machine needs dnf to download for it")
+	}
+	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + s.Variables["releasever"]}
+	if arch, err := t.read(ctx, "rpm", "--eval", "%_target_cpu"); err != nil {
+		return nil, err
+	} else if strings.TrimSpace(arch) != s.Architectures[0] {
+		options = append(options, "--forcearch="+s.Architectures[0])
+	}
+	t.options, im.amazon = map[string][]string{"dnf": options, "dnf5": options}, im.amazon && s.Variables["releasever"] == s.Release["VERSION_ID"]
+	x.Progress(s.Product() + ": downloading dnf's indexes")
+	if err := im.refresh(ctx); err != nil {
+		return nil, unreachable(err)
+	}
+	for _, repo := range s.Repositories {
+		for _, repomd := range im.cached(repo.ID) {
+			for _, path := range matchingFiles(filepath.Dir(repomd) + "/*") {
+				err = cmp.Or(err, x.addIndex(repo.Name+filepath.Base(path), path, false))
+			}
+		}
+	}
+	return im, err
+}
+
+func (im *dnfImitation) become(packages []string) (manager, error) {
+	im.manager.described = strings.Join(packages, "")
+	return im.manager, nil
+}
+
+func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions []target, names []Named) ([]Step, error) {
+	builds, err := im.repoquery(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	asked, newest := nevras("", versions), map[string]string{}
+	for _, n := range names {
+		if !slices.ContainsFunc(builds, func(b build) bool { return new(ensurer).satisfies(n, b.target) }) {
+			return nil, fmt.Errorf("no repository has a package %s", n)
+		}
+		asked = append(asked, strings.Replace(n.String(), "=", "-", 1))
+	}
+	available := map[string]bool{}
+	for _, b := range builds {
+		available[b.id()] = true
+	}
+	var others []string
+	for _, p := range installed {
+		if pkgversion.RPM(p.version, newest[p.id()]) > 0 {
+			newest[p.id()] = p.version
+		}
+		if available[p.id()] && !slices.ContainsFunc(versions, p.samePackage) {
+			others = append(others, p.id())
+		}
+	}
+	// The host's other packages steer the choice between providers. They may conflict with older
+	// versions, so the versions are also resolved alone.
+	steps, err := im.install(ctx, slices.Concat(asked, others), "--skip-broken")
+	if err != nil || len(names) > 0 && !installsAll(steps, names) || slices.ContainsFunc(versions, func(t target) bool {
+		return !slices.ContainsFunc(steps, func(s Step) bool { return s.target().is(t) })
+	}) {
+		steps, err = im.install(ctx, asked)
+	}
+	return slices.DeleteFunc(steps, func(s Step) bool {
+		return newest[s.Name] != "" && pkgversion.RPM(s.To, newest[s.Name]) <= 0
+	}), err
+}
+
+func installsAll(steps []Step, names []Named) bool {
+	return !slices.ContainsFunc(names, func(n Named) bool {
+		return !slices.ContainsFunc(steps, func(s Step) bool { return new(ensurer).satisfies(n, s.target()) })
+	})
+}
+
+func (im *dnfImitation) install(ctx context.Context, specs []string, options ...string) ([]Step, error) {
+	args := []string{"-C", "--assumeno", "--setopt=best=False"}
+	if !im.five {
+		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
+	}
+	out, stderr, err := im.readBoth(ctx, im.command(slices.Concat(args, []string{"install"}, options, specs)...)...)
+	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {
+		return nil, err
+	}
+	return parseTransaction(out, nil)
+}
+
+func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
+	for _, id := range im.ids {
+		for _, repomd := range im.cached(id) {
+			some, err := locateRPMs(ctx, im.root, repomd, wanted)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, some...)
+		}
+	}
+	return all, nil
+}
+
+func (im *dnfImitation) download(ctx context.Context, versions []target, dir string) error {
+	err := im.do(ctx, im.command(append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)...)...)
+	if failedWith(err, "No such command") {
+		return errors.New("dnf has no download command; install dnf-plugins-core")
+	}
+	return err
+}

@@ -1,0 +1,243 @@
+package patch
+
+// A snapshot takes the place of a peer (via.go): the agent answers the worker's requests from
+// stored files, and the worker verifies them as it does a peer's.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/snapshot"
+)
+
+// Prefixes of the names in a snapshot's manifest.
+const (
+	IndexPrefix   = "index/"   // followed by pkgshare.Key of the index's name
+	PackagePrefix = "package/" // followed by "name.arch version"
+)
+
+// SnapshotUsed is the snapshot that a report is based on.
+type SnapshotUsed struct {
+	Name    string    `json:"Name"`
+	Created time.Time `json:"Created"`
+	Expires time.Time `json:"Expires,omitzero"`
+}
+
+// Describe returns the snapshot's name and age.
+func (s *SnapshotUsed) Describe(now time.Time) string {
+	days := max(0, int(now.Sub(s.Created).Hours()/24))
+	return fmt.Sprintf("snapshot %s of %s, %s old", s.Name, s.Created.UTC().Format(time.DateOnly), map[bool]string{true: "1 day", false: fmt.Sprint(days, " days")}[days == 1])
+}
+
+// expired returns why the snapshot no longer establishes compliance, or "".
+func (s *SnapshotUsed) expired(now time.Time) string {
+	if s == nil || s.Expires.IsZero() || !now.After(s.Expires) {
+		return ""
+	}
+	return fmt.Sprintf("snapshot %s passed its age limit on %s, so later fixes are not known: use a newer snapshot, or raise its --max-age and scan again",
+		s.Name, s.Expires.UTC().Format(time.DateOnly))
+}
+
+// Snapshot is the snapshot that a step uses.
+type Snapshot struct {
+	SnapshotUsed
+	Skip    []string        `json:"Skip,omitempty"`
+	Sets    []rpc.StoredSet `json:"Sets,omitempty"`    // see rpc.SnapshotResponse
+	Problem string          `json:"Problem,omitempty"` // why the step has no snapshot, although it must use one
+}
+
+func (s *Snapshot) skips(id, url string) bool { return s != nil && snapshot.Skips(s.Skip, id, url) }
+
+// UseSnapshot returns the snapshot that a step names, or else the host's default. It is nil if
+// the step uses the host's repositories. Until stop is called, a worker in the step's directory
+// can read it.
+func (p *Part) UseSnapshot(ctx context.Context, t *runcmd.Task, name string) (s *Snapshot, stop func() error, err error) {
+	file := fmt.Sprintf("snapshot-%d.json", t.Number) // after a reboot, the step continues with the same one
+	if b, err := t.Dir.ReadFile(file); err != nil || json.Unmarshal(b, &s) != nil {
+		s = p.chooseSnapshot(ctx, t.Command, name)
+		if b, err = json.Marshal(s); err == nil {
+			err = t.Dir.WriteFile(file, b, 0o600)
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	if s == nil || s.Problem != "" {
+		return s, func() error { return nil }, nil
+	}
+	server := &snapshotServer{files: p.files, sets: s.Sets, temporary: filepath.Join(t.DirPath, "stored-file")}
+	stop, err = pkgshare.Listen(filepath.Join(t.DirPath, socketFile), server.serve)
+	return s, stop, err
+}
+
+// hasSnapshotFile exists if the host had a default snapshot when it last asked.
+const hasSnapshotFile = "has-snapshot"
+
+// chooseSnapshot asks the voters. Without an answer, only a host that has no sign of a snapshot
+// uses its repositories.
+func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name string) *Snapshot {
+	if name == snapshot.None {
+		return nil
+	}
+	selects := func(r *rpc.SnapshotResponse) bool { return r.Problem != "" || len(r.Sets) > 0 }
+	marker := filepath.Join(p.dir(), hasSnapshotFile)
+	_, unmarked := os.Stat(marker)
+	for attempt, expected := 1, name != "" || unmarked == nil; ; attempt++ {
+		resp, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, &rpc.SnapshotRequest{Command: command, Name: name})
+		if err == nil && name == "" && selects(resp) {
+			err = errors.Join(os.MkdirAll(p.dir(), 0o700), os.WriteFile(marker, nil, 0o600))
+		} else if err == nil && name == "" {
+			err = rmtree.All(marker)
+		}
+		switch expected = expected || resp != nil && selects(resp) || slices.ContainsFunc(others, selects); {
+		case err == nil:
+			return snapshotOf(resp)
+		case !expected && (attempt > 1 || len(others) > 0 || fleet.UnknownMethod.In(err)):
+			return nil
+		case attempt == 10 || !sleep.For(ctx, 2*time.Second): // outlasts a leader election
+			return &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + err.Error()}
+		}
+	}
+}
+
+func snapshotOf(resp *rpc.SnapshotResponse) *Snapshot {
+	if resp.Problem != "" {
+		return &Snapshot{Problem: resp.Problem}
+	} else if len(resp.Sets) == 0 {
+		return nil
+	}
+	s, err := snapshot.Parse(resp.Content)
+	if err != nil {
+		return &Snapshot{Problem: "cannot read the snapshot's definition; upgrade this agent: " + err.Error()}
+	}
+	return &Snapshot{SnapshotUsed: SnapshotUsed{resp.Sets[0].Name, s.Time(), s.Expires()}, Skip: s.Skip, Sets: resp.Sets}
+}
+
+// snapshotServer answers a worker from the first of sets. The others supply earlier versions.
+type snapshotServer struct {
+	files     *filestore.Store
+	sets      []rpc.StoredSet
+	temporary string
+
+	mu     sync.Mutex // held for each request
+	loaded []*loadedSet
+}
+
+type loadedSet struct {
+	from     *filestore.Fetcher
+	index    map[string]pkgshare.File
+	packages map[string]bool
+	entries  map[string]filestore.Entry // by the digest of their content
+}
+
+// find returns the first set that matches, or nil. It skips other sets that cannot be read.
+func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) (*loadedSet, error) {
+	for i, set := range s.sets {
+		if i == len(s.loaded) {
+			l := &loadedSet{s.files.From(set.Stores, set.Former), map[string]pkgshare.File{}, map[string]bool{}, map[string]filestore.Entry{}}
+			m, err := l.from.Manifest(ctx, set.Manifest)
+			if err != nil && (i == 0 || ctx.Err() != nil) {
+				return nil, err
+			} else if err == nil {
+				l.add(m.Files)
+			}
+			s.loaded = append(s.loaded, l)
+		}
+		if match(s.loaded[i]) {
+			return s.loaded[i], nil
+		}
+	}
+	return nil, nil
+}
+
+func (l *loadedSet) add(entries []filestore.Entry) {
+	for _, e := range entries {
+		content := e.File
+		if e.Plain != nil {
+			content = *e.Plain
+		}
+		l.entries[content.SHA256] = e
+		if key, ok := strings.CutPrefix(e.Name, IndexPrefix); ok {
+			l.index[key] = content
+		} else if line, ok := strings.CutPrefix(e.Name, PackagePrefix); ok {
+			l.packages[line] = true
+		}
+	}
+}
+
+func (s *snapshotServer) serve(ctx context.Context, _ pkgshare.Peer, req pkgshare.Request, w io.Writer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	digest := req.Digest.String()
+	l, err := s.find(ctx, func(l *loadedSet) bool {
+		if req.Digest.IsZero() {
+			return req.Package == "" || l.packages[req.Package]
+		}
+		return l.entries[digest].Name != ""
+	})
+	switch {
+	case err != nil:
+		return err
+	case req.Digest.IsZero() && l == nil:
+		return pkgshare.WriteIndex(w, nil)
+	case req.Digest.IsZero():
+		return pkgshare.WriteIndex(w, l.index)
+	case l == nil:
+		return fleet.Errorf(fleet.NotFound, "the snapshot does not have the file that the index lists")
+	}
+	e := l.entries[digest]
+	if err := l.from.Download(ctx, e.File, s.temporary); err != nil { // a store can fail halfway, so send nothing before the end
+		return err
+	}
+	f, err := os.Open(s.temporary)
+	if err != nil {
+		return err
+	}
+	return errors.Join(e.Unpack(w, f), f.Close(), os.Remove(s.temporary))
+}
+
+// snapshotPeer stands for the snapshot among peers.
+func snapshotPeer(s *Snapshot) pkgshare.Peer { return pkgshare.Peer("snapshot " + s.Name + "=") }
+
+// resolve also rejects a transaction that needs a package that no snapshot has, so that the
+// plan shows it.
+func (v *viaPeers) resolve(ctx context.Context, req request) ([]Step, error) {
+	steps, err := v.manager.resolve(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return steps, v.checkCarried(ctx, steps, req.downgrade)
+}
+
+func (v *viaPeers) checkCarried(ctx context.Context, steps []Step, downgrade bool) error {
+	for _, s := range steps {
+		t := s.target()
+		if v.w.snapshot == nil || s.To == "" || v.carried[t] || downgrade && v.w.cachedFile(t) != "" {
+			continue
+		}
+		index, err := v.index(ctx, v.peers[0], t.line())
+		if err != nil {
+			return fmt.Errorf("via %s: %w", v.peers[0], err)
+		}
+		if v.carried[t] = len(index.Files) > 0; !v.carried[t] {
+			return absentError{t, fmt.Errorf("%s does not have %s; include this host or --add the package in the next bundle or snapshot", v.peers[0], t.line())}
+		}
+	}
+	return nil
+}

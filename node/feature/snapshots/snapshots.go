@@ -1,0 +1,176 @@
+// Package snapshots decides on the voters which package snapshot a host uses, and warns about
+// snapshots that cannot do their job. Hosts ask when a step starts, so a host's label applies to
+// every way of patching. node/feature/patch reads the snapshot.
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/snapshot"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+// Voter is the interface to the quorum member that a Part runs on.
+type Voter interface {
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	Stamp() time.Time
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
+}
+
+// Part answers hosts, and provides warnings.
+type Part struct {
+	Voter Voter
+	Every time.Duration // how often to check the releases of hosts
+
+	ignoring atomic.Value // []string; the hosts whose agent ignores their label
+}
+
+func defaultOf(n *fleet.Node) string {
+	if name := n.Labels[snapshot.HostLabel]; name != snapshot.None {
+		return name
+	}
+	return ""
+}
+
+// Run finds the hosts that are too old for their label.
+func (p *Part) Run(ctx context.Context) error {
+	for sleep.For(ctx, p.Every) {
+		var old []string
+		seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return p.Voter.Presence(ctx) })
+		for _, n := range p.Voter.Store().Nodes() {
+			if defaultOf(n) != "" && snapshot.Ignores(seen()[n.ID].Version) {
+				old = append(old, n.Name)
+			}
+		}
+		p.ignoring.Store(old)
+	}
+	return nil
+}
+
+// Answer registers the method of this package.
+func (p *Part) Answer(s *rpc.Server) {
+	rpc.MethodSnapshot.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SnapshotRequest) (*rpc.SnapshotResponse, error) {
+		store, err := p.Voter.Read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		n := store.Node(peer.Node)
+		if n == nil {
+			return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
+		}
+		return choose(store, cmp.Or(req.Name, n.Labels[snapshot.HostLabel]), runStart(store, req.Command)), nil
+	})
+}
+
+// runStart returns when the run that a command belongs to began, so that all its hosts get the
+// snapshot that its canaries tested.
+func runStart(store *state.Store, id fleet.CommandID) int64 {
+	c := store.Command(id)
+	if c == nil {
+		return state.Present
+	}
+	if e := store.Execution(c.Execution); e != nil && e.Started != 0 {
+		return e.Started
+	}
+	return patchrun.First(store.View, c).Created
+}
+
+// resolve returns the name of the snapshot that a label named at a time. Other names are unchanged.
+func resolve(store *state.Store, name string, at int64) string {
+	d := store.Definition(fleet.SnapshotLabelType, name)
+	if d == nil || d.Newest().Removed {
+		return name
+	}
+	v := d.Versions[0]
+	for _, later := range d.Versions {
+		if later.Stamp <= at {
+			v = later
+		}
+	}
+	if l, err := snapshot.ParseLabel(store.DefinedContent(v.Content)); err == nil {
+		return l.Snapshot
+	}
+	return name
+}
+
+// find returns a snapshot, or nil.
+func find(store *state.Store, name string) *snapshot.Snapshot {
+	v, err := store.FindVersion(fleet.SnapshotType, name, "")
+	if err != nil {
+		return nil
+	}
+	s, _ := snapshot.Parse(store.DefinedContent(v.Content)) //nolint:errcheck // then it is nil
+	return s
+}
+
+func choose(store *state.Store, asked string, at int64) *rpc.SnapshotResponse {
+	if asked == "" || asked == snapshot.None {
+		return &rpc.SnapshotResponse{}
+	}
+	name := resolve(store, asked, at)
+	s := find(store, name)
+	if s == nil {
+		return &rpc.SnapshotResponse{Problem: fmt.Sprintf("there is no snapshot or snapshot label %.80q; see fleet snapshot ls", name)}
+	}
+	resp, created := &rpc.SnapshotResponse{Content: snapshot.Encode(s)}, map[string]time.Time{}
+	for _, set := range filestore.Sets(store) {
+		if other := find(store, set.Name); set.Type == fleet.SnapshotType && other != nil {
+			resp.Sets, created[set.Name] = append(resp.Sets, set), other.Time()
+		}
+	}
+	created[name] = time.Unix(1<<40, 0) // first
+	slices.SortStableFunc(resp.Sets, func(a, b rpc.StoredSet) int { return created[b.Name].Compare(created[a.Name]) })
+	return resp
+}
+
+// noticeDays is how long before a snapshot expires the warning starts.
+const noticeDays = 3
+
+// FleetWarnings reports on the snapshots that hosts use by default, and on those with a label.
+func (p *Part) FleetWarnings() (all []fleet.Warning) {
+	store, users := p.Voter.Store(), map[string][]string{}
+	for _, n := range store.Nodes() {
+		if name := defaultOf(n); name != "" {
+			users[name] = append(users[name], n.Name)
+		}
+	}
+	if old, _ := p.ignoring.Load().([]string); len(old) > 0 {
+		all = append(all, warning.SnapshotIgnored.With(fleet.FewOf(old)))
+	}
+	for _, d := range store.Definitions(fleet.SnapshotLabelType, "", "", 0) {
+		if !d.Newest().Removed && users[d.Name] == nil {
+			users[d.Name] = nil
+		}
+	}
+	warned := map[string]bool{}
+	for _, asked := range slices.Sorted(maps.Keys(users)) {
+		name := resolve(store, asked, state.Present)
+		switch s, now := find(store, name), p.Voter.Stamp(); {
+		case s == nil && users[asked] != nil:
+			all = append(all, warning.SnapshotMissing.With(fleet.FewOf(users[asked]), asked))
+		case s == nil || warned[name]:
+		case now.After(s.Expires()):
+			all = append(all, warning.SnapshotExpired.With(name, s.MaxAgeDays))
+		case now.AddDate(0, 0, noticeDays).After(s.Expires()):
+			all = append(all, warning.SnapshotExpiring.With(name, s.Expires().Format(time.DateOnly)))
+		}
+		warned[name] = true
+	}
+	return all
+}

@@ -1,0 +1,41 @@
+package transfer
+
+// The action fleet:storeFiles is a copy that can write only to the host's store.
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"math"
+	"os"
+	"slices"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+)
+
+func (p *Part) store(ctx context.Context, t *runcmd.Task, o *Order) error {
+	o.Destination, o.Owner, o.Mode = p.host.File(filestore.DirName), "", "600"
+	if err := os.MkdirAll(o.Destination, 0o700); err != nil {
+		return err
+	}
+	return p.receive(ctx, t, o)
+}
+
+func (m *Manifest) isStorable() bool {
+	return !slices.ContainsFunc(m.entries, func(e entry) bool { return e.Kind != kindFile || !filestore.IsDigest(e.Path) })
+}
+
+// checkName keeps a sender from replacing a stored file with other content.
+func checkName(name string, f *os.File) error {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, io.NewSectionReader(f, 0, math.MaxInt64)); err != nil {
+		return err
+	}
+	if fleet.Digest(sum.Sum(nil)).String() != name {
+		return errors.New("its content does not match its name")
+	}
+	return nil
+}

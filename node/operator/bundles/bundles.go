@@ -1,0 +1,245 @@
+// Package bundles carries files across an air gap, as plain folders with one signed manifest.
+//
+// A bundle of packages has its files in fleet-files/, named by their SHA-256. Its manifest lists
+// the whole snapshot, also the files that the room already has. Evidence has a few files with
+// readable names. The manifest is written last, so an interrupted folder is never mistaken for
+// a complete one.
+package bundles
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/private"
+	"fleet/node/lib/savedtext"
+	"fleet/node/spec/snapshot"
+)
+
+// Kinds of folders. The manifest is in fleet-KIND.json.
+const (
+	KindBundle   = "bundle"
+	KindEvidence = "evidence"
+)
+
+const (
+	manifestVersion = 1
+	maxManifest     = 2 * filestore.MaxManifest
+	filesDir        = "fleet-files"
+
+	// Prefixes of the files that are not part of the snapshot.
+	folderPrefix, binaryPrefix = "definitions/", "binaries/"
+)
+
+// Manifest is the signed list of a folder's files.
+type Manifest struct {
+	Version int       `json:"Version"`
+	Kind    string    `json:"Kind"`
+	Created time.Time `json:"Created"`
+	Skip    []string  `json:"Skip,omitempty"` // see snapshot.Snapshot
+
+	Room  string   `json:"Room,omitempty"` // the fleet that evidence is from
+	Fleet fleet.ID `json:"Fleet,omitempty"`
+
+	Files []Item `json:"Files"`
+}
+
+// Item is a file of a manifest.
+type Item struct {
+	filestore.Entry
+	In string `json:"In,omitempty"` // if set, the folder omits the file, because the room has it from there
+}
+
+func (i *Item) isExtra() bool {
+	return strings.HasPrefix(i.Name, folderPrefix) || strings.HasPrefix(i.Name, binaryPrefix)
+}
+
+type signedManifest struct {
+	Signer    string          `json:"Signer"`
+	Signature []byte          `json:"Signature"`
+	Manifest  json.RawMessage `json:"Manifest"` // signed without white space
+}
+
+// Folder is a manifest whose signature is valid. Its signer and its files are not checked yet.
+type Folder struct {
+	Manifest
+	Dir    string
+	Signer fleet.PublicKey
+}
+
+func manifestPath(dir, kind string) string { return filepath.Join(dir, "fleet-"+kind+".json") }
+
+func (f *Folder) path(e *filestore.Entry) string {
+	if f.Kind == KindEvidence {
+		return filepath.Join(f.Dir, e.Name)
+	}
+	return filepath.Join(f.Dir, filesDir, e.SHA256[:2], e.SHA256) // FAT32 limits the files in a folder
+}
+
+// sign completes the folder.
+func (f *Folder) sign(key identity.PrivateKey) error {
+	f.Version, f.Signer, f.Created = manifestVersion, key.Public(), f.Created.UTC().Truncate(time.Second)
+	payload, err := json.Marshal(&f.Manifest)
+	if err != nil {
+		return err
+	}
+	b, err := json.MarshalIndent(signedManifest{f.Signer.Text(), key.Sign(identity.UseBundle, payload), payload}, "", " ")
+	if err == nil {
+		_, err = parse(b)
+	}
+	if err != nil {
+		return err
+	}
+	return saveFile(manifestPath(f.Dir, f.Kind), b)
+}
+
+// saveFile writes atomically, without the change of mode that FAT32 can refuse.
+func saveFile(path string, b []byte) error {
+	if err := (filestore.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}).Save(bytes.NewReader(b), path); err != nil {
+		return err
+	}
+	return private.SyncDir(filepath.Dir(path))
+}
+
+func parse(b []byte) (*Folder, error) {
+	var signed signedManifest
+	var payload bytes.Buffer
+	f := new(Folder)
+	text, err := savedtext.UTF8(b)
+	if err == nil && len(b) <= maxManifest && json.Unmarshal(text, &signed) == nil && json.Compact(&payload, signed.Manifest) == nil {
+		f.Signer, _ = fleet.ParsePublicKey(signed.Signer) //nolint:errcheck // the zero key verifies nothing
+	}
+	if !identity.Verify(f.Signer, identity.UseBundle, payload.Bytes(), signed.Signature) {
+		return nil, fleet.Errorf(fleet.Corrupt, "the manifest is damaged, or was changed after it was signed")
+	}
+	if err := json.Unmarshal(payload.Bytes(), &f.Manifest); err != nil || f.Version != manifestVersion {
+		return nil, fleet.Errorf(fleet.Invalid, "the manifest has the unknown version %d", f.Version).WithHint("use the release of fleet that wrote it")
+	}
+	entries := make([]filestore.Entry, len(f.Files))
+	for i, item := range f.Files {
+		if entries[i] = item.Entry; (item.isExtra() || f.Kind != KindBundle) && (!fs.ValidPath(item.Name) || !filepath.IsLocal(item.Name) || item.In != "") {
+			return nil, fleet.Errorf(fleet.Invalid, "the manifest has the invalid file name %.100q", item.Name)
+		}
+	}
+	return f, errors.Join(filestore.CheckEntries(entries), snapshot.CheckSkip(f.Skip))
+}
+
+// Open reads the manifest of a folder. path can also be the manifest itself.
+func Open(path, kind string) (*Folder, error) {
+	file := manifestPath(path, kind)
+	if info, err := os.Stat(path); err != nil {
+		return nil, err
+	} else if !info.IsDir() {
+		path, file = filepath.Dir(path), path
+	}
+	b, err := bounded.ReadFile(file, maxManifest)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fleet.Errorf(fleet.NotFound, "%s has no %s", path, filepath.Base(file)).
+			WithHint("check that the disk is mounted, and that the command that wrote it has finished")
+	} else if err != nil {
+		return nil, err
+	}
+	f, err := parse(b)
+	if err == nil && f.Kind != kind {
+		err = fleet.Errorf(fleet.Invalid, "it is of the kind %.20q, not %s", f.Kind, kind)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	f.Dir = path
+	return f, nil
+}
+
+// CheckSigner fails unless one of the keys has signed the folder.
+func (f *Folder) CheckSigner(keys []string, hint string) error {
+	if slices.Contains(keys, f.Signer.Text()) {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "%s is signed by %s, which is not a trusted key", f.Dir, f.Signer.Text()).WithHint("%s", hint)
+}
+
+// carried returns the files that are in the folder, each content once.
+func (f *Folder) carried() (entries []filestore.Entry, size int64) {
+	seen := map[string]bool{}
+	for i := range f.Files {
+		if e := &f.Files[i].Entry; f.Files[i].In == "" && !seen[f.path(e)] {
+			seen[f.path(e)], entries, size = true, append(entries, *e), size+e.Size
+		}
+	}
+	return entries, size
+}
+
+// Verify reads every file in the folder, and names those that differ from the manifest.
+func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
+	entries, total := f.carried()
+	var bad []string
+	read := int64(0)
+	for i := range entries {
+		e := &entries[i]
+		progress(fmt.Sprintf("verifying: %d of %d MiB", read>>20, total>>20))
+		name, _ := filepath.Rel(f.Dir, f.path(e)) //nolint:errcheck // it is below the folder
+		if name != e.Name {
+			name += " (" + e.Name + ")"
+		}
+		switch found, err := pkgshare.Identify(f.path(e)); {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, fs.ErrNotExist):
+			bad = append(bad, name+" is missing")
+		case err != nil:
+			bad = append(bad, err.Error())
+		case found != e.File:
+			bad = append(bad, name+" has changed")
+		}
+		read += e.Size
+	}
+	if len(bad) == 0 {
+		return nil
+	}
+	err := fleet.Errorf(fleet.Corrupt, "%s does not match its manifest in %d of %d files: %s", f.Dir, len(bad), len(entries), strings.Join(bad[:min(len(bad), 5)], "; "))
+	if f.Kind == KindBundle {
+		return err.WithHint("copy it again, or repeat fleet bundle create, which replaces damaged files; a virus scanner can also remove them")
+	}
+	return err
+}
+
+// copyFile stores a file at a new path, if it has the expected content.
+func copyFile(file filestore.File, from, to string) error {
+	r, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer r.Close() //nolint:errcheck // only read
+	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+		return err
+	}
+	return errors.Join(file.Save(r, to), private.SyncDir(filepath.Dir(to)))
+}
+
+// Key returns the key in a file. It first creates the file if create is set and it does not exist.
+func Key(path string, create bool) (key identity.PrivateKey, created bool, err error) {
+	key, err = identity.LoadKey(path)
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		return key, false, err
+	case !create:
+		return key, false, fleet.Errorf(fleet.NotFound, "there is no key file %s", path).WithHint("create one with: fleet bundle key %s", path)
+	}
+	if key, err = identity.GenerateKey(); err != nil {
+		return key, false, err
+	}
+	return key, true, identity.SaveKey(path, key)
+}

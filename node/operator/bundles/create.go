@@ -1,0 +1,235 @@
+package bundles
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/patch"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/bounded"
+	"fleet/node/operator/folders"
+)
+
+// CreateOptions describe a new bundle.
+type CreateOptions struct {
+	patch.ExportOptions
+	Request  string   // path; may be empty if there is a folder or binary
+	After    []string // bundles that the room imports before this one
+	Full     bool     // also carry the files that the room has
+	Folder   string   // of definitions
+	Binaries []string
+
+	Key      identity.PrivateKey
+	Now      time.Time
+	Progress func(text string)
+}
+
+// Summary is the content of a bundle.
+type Summary struct {
+	Created  time.Time `json:"Created"`
+	Signer   string    `json:"Signer"`
+	Packages int       `json:"Packages"` // in the snapshot
+	Carried  int       `json:"Carried"`  // the packages that are in the folder
+	Size     int64     `json:"Size"`     // bytes in the folder
+	Needs    []string  `json:"Needs"`    // where the room has the other files
+	Extras   []string  `json:"Extras"`   // definitions and binaries
+}
+
+// Summary describes a bundle.
+func (f *Folder) Summary() Summary {
+	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}}
+	_, s.Size = f.carried()
+	for _, item := range f.Files {
+		if strings.HasPrefix(item.Name, patch.PackagePrefix) {
+			if s.Packages++; item.In == "" {
+				s.Carried++
+			}
+		}
+		if item.In != "" && !slices.Contains(s.Needs, item.In) {
+			s.Needs = append(s.Needs, item.In)
+		}
+		if item.isExtra() {
+			s.Extras = append(s.Extras, item.Name)
+		}
+	}
+	return s
+}
+
+// Create writes a bundle to dir. It keeps the intact files of an earlier attempt or bundle
+// there, and at the end removes those that it does not need.
+func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes []string, err error) {
+	f = &Folder{Dir: dir, Manifest: Manifest{Kind: KindBundle, Created: o.Now, Skip: o.Skip, Files: []Item{}}}
+	extras, err := o.extras()
+	if err != nil {
+		return nil, nil, err
+	}
+	request, err := o.readRequest(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, path := range []string{dir, filepath.Join(dir, filesDir)} { // a missing parent is a disk that is not mounted
+		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+			return nil, nil, err
+		}
+	}
+	if request != nil {
+		if notes, err = f.addPackages(ctx, request, &o); err != nil {
+			return nil, notes, err
+		}
+	}
+	for name, source := range extras {
+		file, err := pkgshare.Identify(source)
+		if err == nil && !f.has(file) {
+			err = f.save(file, source)
+		}
+		if err != nil {
+			return nil, notes, fmt.Errorf("%s: %w", source, err)
+		}
+		f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
+	}
+	slices.SortFunc(f.Files, func(a, b Item) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.SHA256, b.SHA256))
+	})
+	if err := f.sign(o.Key); err != nil {
+		return nil, notes, err
+	}
+	return f, notes, f.prune()
+}
+
+func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
+	if o.Request == "" {
+		return nil, nil
+	}
+	b, err := bounded.ReadFile(o.Request, patch.MaxRequest)
+	if err != nil {
+		return nil, err
+	}
+	r, err := patch.ParseRequest(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", o.Request, err)
+	}
+	if key := o.Key.Public().Text(); len(r.Signers) > 0 && !slices.Contains(r.Signers, key) {
+		return nil, fleet.Errorf(fleet.Conflict, "the room would reject the bundle: it trusts %s, and this key is %s", strings.Join(r.Signers, ", "), key).
+			WithHint("use the right --key, or add this one in the room (fleet bundle signer put) and make a new request")
+	}
+	for _, path := range o.After {
+		earlier, err := Open(path, KindBundle)
+		if err != nil {
+			return nil, err
+		}
+		if a, err := os.Stat(earlier.Dir); err == nil {
+			if b, err := os.Stat(dir); err == nil && os.SameFile(a, b) {
+				return nil, fleet.Errorf(fleet.Invalid, "the new bundle would replace the one that --after names").WithHint("write it to another folder")
+			}
+		}
+		held := patch.Held{In: "the bundle of " + earlier.Created.Format("2006-01-02 15:04 MST")}
+		for _, item := range earlier.Files {
+			if item.In == "" && !item.isExtra() {
+				held.Files = append(held.Files, item.Entry)
+			}
+		}
+		r.Have = append(r.Have, held)
+	}
+	if o.Full {
+		r.Have = nil
+	}
+	return r, nil
+}
+
+// extras returns the paths of the definitions and binaries, by their names in the bundle.
+func (o *CreateOptions) extras() (map[string]string, error) {
+	paths := map[string]string{}
+	for _, binary := range o.Binaries {
+		name := binaryPrefix + filepath.Base(binary)
+		if _, err := upgrade.Inspect(binary); err != nil {
+			return nil, err
+		} else if paths[name] != "" {
+			return nil, fleet.Errorf(fleet.Invalid, "two binaries are named %s", filepath.Base(binary))
+		}
+		paths[name] = binary
+	}
+	if o.Folder == "" {
+		return paths, nil
+	}
+	if _, err := folders.Read(o.Folder); err != nil {
+		return nil, err
+	}
+	return paths, listFolder(o.Folder, folderPrefix, paths)
+}
+
+// listFolder adds the files below dir, except hidden ones. It follows links, as "fleet apply" does.
+func listFolder(dir, prefix string, paths map[string]string) error {
+	entries, err := os.ReadDir(dir)
+	if err == nil && (strings.Count(prefix, "/") > 32 || len(paths) > filestore.MaxFiles) {
+		err = fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
+	}
+	for _, entry := range entries {
+		source := filepath.Join(dir, entry.Name())
+		if err != nil || strings.HasPrefix(entry.Name(), ".") {
+			continue
+		}
+		var info fs.FileInfo
+		switch info, err = os.Stat(source); {
+		case err != nil:
+		case info.IsDir():
+			err = listFolder(source, prefix+entry.Name()+"/", paths)
+		case info.Mode().IsRegular():
+			paths[path.Join(prefix, entry.Name())] = source
+		}
+	}
+	return err
+}
+
+func (f *Folder) has(file filestore.File) bool {
+	if !filestore.IsDigest(file.SHA256) {
+		return false
+	}
+	found, err := pkgshare.Identify(f.path(&filestore.Entry{File: file}))
+	return err == nil && found == file
+}
+
+func (f *Folder) save(file filestore.File, from string) error {
+	return copyFile(file, from, f.path(&filestore.Entry{File: file}))
+}
+
+func (f *Folder) addPackages(ctx context.Context, r *patch.Request, o *CreateOptions) (notes []string, _ error) {
+	held := r.Held()
+	x := &patch.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
+	x.Has = func(file filestore.File) bool { return held[file] != "" || f.has(file) }
+	entries, err := x.Run(ctx)
+	for _, e := range entries {
+		f.Files = append(f.Files, Item{e, held[e.File]})
+	}
+	if len(r.Signers) == 0 {
+		x.Notes = append(x.Notes, "before the import, the room must trust this key: fleet bundle signer put NAME "+o.Key.Public().Text())
+	}
+	return x.Notes, err
+}
+
+// prune removes the files of earlier bundles and attempts.
+func (f *Folder) prune() error {
+	entries, _ := f.carried()
+	needed := map[string]bool{}
+	for i := range entries {
+		needed[f.path(&entries[i])] = true
+	}
+	return filepath.WalkDir(filepath.Join(f.Dir, filesDir), func(path string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && !needed[path] && filestore.IsDigest(strings.TrimSuffix(d.Name(), ".partial")) {
+			return os.Remove(path)
+		}
+		return err
+	})
+}

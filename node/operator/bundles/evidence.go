@@ -1,0 +1,107 @@
+package bundles
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/rmtree"
+	"fleet/node/operator/audit"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
+)
+
+// The files of evidence.
+const (
+	complianceFile = "compliance.json" // compliance.Evidence
+	patchesFile    = "patches.json"    // []*patching.Host
+	changesFile    = "patch-changes.json"
+	auditFile      = "audit.jsonl"
+)
+
+// EvidenceOptions describe new evidence.
+type EvidenceOptions struct {
+	Period fleet.AuditPeriod // of the audit trail and the package changes
+	MaxAge patching.MaxAge
+	Key    identity.PrivateKey
+	Now    time.Time
+}
+
+// WriteEvidence writes the fleet's records to a new folder in dir.
+func WriteEvidence(ctx context.Context, api *client.Client, dir string, o EvidenceOptions) (f *Folder, notes []string, err error) {
+	name := fmt.Sprintf("evidence-%s-%s", filepath.Base(api.FleetName()), o.Now.UTC().Format("20060102T150405Z"))
+	f = &Folder{Dir: filepath.Join(dir, name), Manifest: Manifest{Kind: KindEvidence, Created: o.Now, Room: api.FleetName(), Fleet: api.Fleet()}}
+	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+		return nil, nil, err
+	}
+	for n := 2; ; n++ {
+		if err := os.Mkdir(f.Dir, 0o700); err == nil {
+			break
+		} else if !errors.Is(err, os.ErrExist) {
+			return nil, nil, err
+		}
+		f.Dir = filepath.Join(dir, fmt.Sprint(name, "-", n))
+	}
+	if notes, err = f.addRecords(ctx, api, &o); err == nil {
+		err = f.sign(o.Key)
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, rmtree.All(f.Dir))
+	}
+	return f, notes, nil
+}
+
+func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *EvidenceOptions) (notes []string, _ error) {
+	trail, err := audit.ExportFile(ctx, api, o.Period, filepath.Join(f.Dir, auditFile)) // first, because it needs the widest role
+	if err != nil {
+		return nil, fmt.Errorf("the audit trail: %w", err)
+	}
+	if len(trail.Gaps) > 0 {
+		notes = append(notes, "the audit trail lacks Seq "+audit.Ranges(trail.Gaps))
+	}
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	hosts := patching.NewSet(nodes, o.Now)
+	if err := hosts.Load(ctx, api, o.MaxAge); err != nil {
+		return nil, err
+	}
+	for _, h := range hosts.Hosts {
+		h.Compliance = h.Verdict()
+	}
+	rules, err := compliance.Evaluate(ctx, api, "")
+	if err != nil {
+		return nil, err
+	}
+	changes, err := patching.Changes(ctx, api, nil, o.Period.Since, 0)
+	if err != nil {
+		return nil, err
+	}
+	for name, value := range map[string]any{patchesFile: hosts.Sorted(), complianceFile: compliance.NewReport(rules).Evidence("", o.Now), changesFile: changes} {
+		b, err := json.MarshalIndent(value, "", " ")
+		if err := cmp.Or(err, saveFile(filepath.Join(f.Dir, name), append(b, '\n'))); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range []string{auditFile, complianceFile, changesFile, patchesFile} {
+		file, err := pkgshare.Identify(filepath.Join(f.Dir, name))
+		if err != nil {
+			return nil, err
+		}
+		f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
+	}
+	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
+}

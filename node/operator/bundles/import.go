@@ -1,0 +1,162 @@
+package bundles
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/patch"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/operator/snapshots"
+	"fleet/node/spec/snapshot"
+)
+
+// OpenTrusted reads the manifest of a bundle, and checks that the fleet trusts its signer.
+func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, error) {
+	f, err := Open(dir, KindBundle)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := snapshots.Stored(ctx, api, fleet.BundleSignerType)
+	if err != nil {
+		return nil, err
+	}
+	var keys []string
+	for i := range stored {
+		if s, err := snapshot.ParseSigner(stored[i].Bytes()); err == nil {
+			keys = append(keys, s.Key)
+		}
+	}
+	return f, f.CheckSigner(keys, `compare it with the output of "fleet bundle key FILE" on the connected machine; if they match: fleet bundle signer put NAME KEY`)
+}
+
+// Import is a verified bundle that can be stored.
+type Import struct {
+	*snapshots.Storing
+	Bundle *Folder
+	New    []string // the packages that no earlier snapshot has, as "name.arch version"
+
+	manifest *filestore.Manifest
+}
+
+// maxClockError is how far ahead of the room's clock a bundle's date can be.
+const maxClockError = 24 * time.Hour
+
+// PlanImport makes all checks, and changes nothing. An empty name is the bundle's date.
+func PlanImport(ctx context.Context, api *client.Client, dir, name string, o snapshots.Options) (*Import, error) {
+	f, err := OpenTrusted(ctx, api, dir)
+	if err != nil {
+		return nil, err
+	}
+	var entries []filestore.Entry
+	for _, item := range f.Files {
+		if !item.isExtra() {
+			entries = append(entries, item.Entry)
+		}
+	}
+	if len(entries) == 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no packages", f.Dir).WithHint("get its definitions and binaries with: fleet bundle extract %s DIR", f.Dir)
+	}
+	if f.Created.After(o.Now().Add(maxClockError)) {
+		return nil, fleet.Errorf(fleet.Conflict, "the bundle is dated %s, which is in the future", f.Created.Format(time.DateOnly)).
+			WithHint("correct the clocks of the room or of the connected machine; apt rejects indexes from the future")
+	}
+	im := &Import{Bundle: f, manifest: filestore.NewManifest(entries), New: []string{}}
+	if im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o); err != nil {
+		return nil, err
+	}
+	if err := im.Describe(fleet.Sum(im.manifest.Encode()).String(), im.manifest.Size(), f.Created, f.Skip, "bundle signed by "+f.Signer.Text()); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(im.compare((&patch.Request{Have: im.Held(ctx)}).Held()), im.CheckSpace(im.manifest)); err != nil {
+		return im, err
+	}
+	if o.Now().After(im.Expires()) {
+		im.Notes = append(im.Notes, "the bundle is older than --max-age, so the hosts that use it are unknown")
+	}
+	return im, f.Verify(ctx, o.Progress)
+}
+
+// compare finds the new packages, and fails if the bundle omits files that the fleet lacks.
+func (im *Import) compare(held map[filestore.File]string) error {
+	lacking, count := map[string]bool{}, 0
+	for _, item := range im.Bundle.Files {
+		if held[item.File] != "" {
+			continue
+		}
+		if line, ok := strings.CutPrefix(item.Name, patch.PackagePrefix); item.In != "" {
+			lacking[item.In], count = true, count+1
+		} else if ok {
+			im.New = append(im.New, line)
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "this bundle continues %s, which the fleet does not have (files needed from there: %d)", strings.Join(slices.Sorted(maps.Keys(lacking)), " and "), count).
+		WithHint("import that first, or create this bundle again with --full")
+}
+
+// Run stores the snapshot, and reports whether its definition has changed. It also replaces
+// damaged files of a snapshot that exists.
+func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
+	var paths []string
+	for i := range im.Bundle.Files {
+		if item := &im.Bundle.Files[i]; item.In == "" && !item.isExtra() {
+			paths = append(paths, im.Bundle.path(&item.Entry))
+		}
+	}
+	if err := im.Upload(ctx, im.manifest, slices.Compact(slices.Sorted(slices.Values(paths)))); err != nil {
+		return false, err
+	}
+	return im.Finish(ctx)
+}
+
+// Extract writes the definitions and binaries of a bundle to a folder that has no other files.
+func (f *Folder) Extract(dir string) (paths []string, _ error) {
+	wanted := map[string]*filestore.Entry{}
+	for i := range f.Files {
+		if e := &f.Files[i].Entry; f.Files[i].isExtra() {
+			if !f.has(e.File) {
+				return nil, fleet.Errorf(fleet.Corrupt, "%s (%s) is missing or has changed", f.path(e), e.Name)
+			}
+			wanted[filepath.Join(dir, e.Name)] = e
+		}
+	}
+	if len(wanted) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "%s has no definitions or binaries", f.Dir)
+	}
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || wanted[strings.TrimSuffix(path, ".partial")] != nil && wanted[path] == nil && d.Type().IsRegular() {
+			return err
+		}
+		if found, err := pkgshare.Identify(path); err != nil || wanted[path] == nil || found != wanted[path].File {
+			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	paths = slices.Sorted(maps.Keys(wanted))
+	for _, path := range paths {
+		err := copyFile(wanted[path].File, f.path(wanted[path]), path)
+		if err == nil && strings.HasPrefix(wanted[path].Name, binaryPrefix) {
+			err = os.Chmod(path, 0o755)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return paths, nil
+}

@@ -1,0 +1,164 @@
+package bundles
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/audit"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/patching"
+)
+
+// Room is the verified evidence of one fleet.
+type Room struct {
+	Name       string     `json:"Name"`
+	Fleet      fleet.ID   `json:"Fleet"`
+	Collected  time.Time  `json:"Collected"`
+	Signer     string     `json:"Signer"`
+	Folder     string     `json:"Folder"`
+	AuditLines int        `json:"AuditLines"`
+	Changes    int        `json:"Changes"` // of packages
+	Hosts      []RoomHost `json:"Hosts"`
+	Notes      []string   `json:"Notes,omitempty"`
+}
+
+// RoomHost is the state of one host when the evidence was collected.
+type RoomHost struct {
+	InstanceId fleet.NodeID        `json:"InstanceId"`
+	Name       string              `json:"Name"`
+	Status     string              `json:"Status"`  // of its patches and all rules together
+	Patches    string              `json:"Patches"` // see patching.Host.Verdict
+	Missing    int                 `json:"Missing"` // patches that make it non-compliant
+	Snapshot   *patch.SnapshotUsed `json:"Snapshot,omitempty"`
+	Broken     []string            `json:"Broken,omitempty"`  // rules
+	Unknown    []string            `json:"Unknown,omitempty"` // rules
+	Reason     string              `json:"Reason,omitempty"`
+}
+
+// Count returns the number of hosts with a status.
+func (r *Room) Count(status string) (n int) {
+	for _, h := range r.Hosts {
+		if h.Status == status {
+			n++
+		}
+	}
+	return n
+}
+
+// FindEvidence returns dir if it is evidence, and otherwise the evidence directly in it.
+func FindEvidence(dir string) (found []string) {
+	if _, err := os.Stat(manifestPath(dir, KindEvidence)); err == nil {
+		return []string{dir}
+	}
+	entries, _ := os.ReadDir(dir) //nolint:errcheck // then there is none
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		if _, err := os.Stat(manifestPath(path, KindEvidence)); err == nil || entry.IsDir() && strings.HasPrefix(entry.Name(), "evidence-") {
+			found = append(found, path)
+		}
+	}
+	return found
+}
+
+// SignerHint is the remedy for a signer that the user has not named.
+const SignerHint = `compare it with the output of "fleet bundle key FILE" where it was signed; if they match, add --signer KEY`
+
+// ReadEvidence verifies a folder of evidence, and the fleet's own signature on its audit trail.
+func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, error) {
+	f, err := Open(dir, KindEvidence)
+	if err == nil {
+		err = f.CheckSigner(signers, SignerHint)
+	}
+	if err == nil {
+		err = f.Verify(ctx, func(string) {})
+	}
+	if err != nil {
+		return nil, err
+	}
+	room := &Room{Name: f.Room, Fleet: f.Fleet, Collected: f.Created, Signer: f.Signer.Text(), Folder: f.Dir, Hosts: []RoomHost{}}
+	var hosts []patching.Host
+	var rules compliance.Evidence
+	var changes patching.History
+	decoder := func(to any) func(*os.File) error {
+		return func(file *os.File) error { return json.NewDecoder(file).Decode(to) }
+	}
+	for name, read := range map[string]func(*os.File) error{patchesFile: decoder(&hosts), complianceFile: decoder(&rules), changesFile: decoder(&changes), auditFile: room.readAudit} {
+		if !slices.ContainsFunc(f.Files, func(i Item) bool { return i.Name == name }) {
+			return nil, fleet.Errorf(fleet.Corrupt, "the manifest of %s does not list %s", f.Dir, name)
+		}
+		file, err := os.Open(filepath.Join(f.Dir, name))
+		if err == nil {
+			err = errors.Join(read(file), file.Close())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, name), err)
+		}
+	}
+	room.Changes = len(changes.Changes)
+	room.addHosts(hosts, rules.Rules)
+	return room, nil
+}
+
+func (r *Room) readAudit(file *os.File) error {
+	report, err := audit.Verify(file, r.Fleet)
+	if err != nil {
+		return err
+	}
+	if len(report.Problems) > 0 {
+		return fleet.Errorf(fleet.Corrupt, "%s", report.Problems[0].Message)
+	}
+	if r.AuditLines = report.Lines; len(report.Gaps) > 0 {
+		r.Notes = append(r.Notes, "the audit trail lacks Seq "+audit.Ranges(report.Gaps))
+	}
+	return nil
+}
+
+func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) {
+	broken, unknown := map[fleet.NodeID][]string{}, map[fleet.NodeID][]string{}
+	var failed []string // rules without a result for any host
+	for _, rule := range rules {
+		if rule.Problem != "" {
+			failed, r.Notes = append(failed, rule.Rule), append(r.Notes, "rule "+rule.Rule+": "+rule.Problem)
+		}
+		for _, v := range rule.Hosts {
+			if v.Status == patching.NonCompliant {
+				broken[v.ID] = append(broken[v.ID], rule.Rule)
+			} else if v.Status != patching.Compliant {
+				unknown[v.ID] = append(unknown[v.ID], rule.Rule)
+			}
+		}
+	}
+	for i := range hosts {
+		p := &hosts[i]
+		h := RoomHost{InstanceId: p.InstanceId, Name: p.Name, Patches: p.Compliance, Reason: p.Explain()}
+		h.Broken, h.Unknown = broken[p.InstanceId], slices.Concat(unknown[p.InstanceId], failed)
+		if p.Report != nil {
+			h.Missing, h.Snapshot = len(patching.Offending(p.Report)), p.Report.Snapshot
+		}
+		switch h.Status = patching.Compliant; {
+		case h.Patches == patching.NonCompliant || len(h.Broken) > 0:
+			h.Status = patching.NonCompliant
+		case h.Patches != patching.Compliant || len(h.Unknown) > 0:
+			h.Status = patching.Unknown
+		}
+		r.Hosts = append(r.Hosts, h)
+	}
+}
+
+// Newest keeps the newest evidence of each fleet and signer, and sorts it by name.
+func Newest(rooms []*Room) []*Room {
+	slices.SortStableFunc(rooms, func(a, b *Room) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Fleet, b.Fleet), cmp.Compare(a.Signer, b.Signer), b.Collected.Compare(a.Collected), cmp.Compare(b.Folder, a.Folder))
+	})
+	return slices.CompactFunc(rooms, func(a, b *Room) bool { return a.Fleet == b.Fleet && a.Signer == b.Signer })
+}

@@ -1,0 +1,30 @@
+package patching
+
+import (
+	"context"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/snapshot"
+)
+
+// checkSnapshot rejects a mistyped name, which would make the hosts unknown. It also keeps an
+// agent that ignores its label from installing versions that its snapshot does not have.
+func (p *Set) checkSnapshot(ctx context.Context, api *client.Client, operation string, o Options) error {
+	if o.Snapshot != "" {
+		return definitions.CheckSnapshot(ctx, api, o.Snapshot)
+	}
+	var old []string
+	for _, n := range p.nodes {
+		if name := n.Labels[snapshot.HostLabel]; name != "" && name != snapshot.None && snapshot.Ignores(n.AgentVersion) {
+			old = append(old, n.Name)
+		}
+	}
+	if len(old) == 0 || len(o.Via) > 0 || operation != patch.Install {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "%s would ignore the label %s, and install from the repositories", fleet.FewOf(old), snapshot.HostLabel).
+		WithHint("upgrade the agent (fleet upgrade --help), or leave those hosts out with --exclude")
+}

@@ -1,0 +1,156 @@
+package snapshots
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/snapshot"
+)
+
+// Collected is a request, and how complete it is.
+type Collected struct {
+	*patch.Request
+	Hosts    int      // how many it describes
+	LeftOut  []string // hosts, with the reason
+	Warnings []string
+}
+
+// Permission is what Collect needs on each host.
+func Permission() (policy.Request, error) {
+	command, err := run.BuiltIn(document.DescribePackages, nil, run.Options{})
+	if err != nil {
+		return policy.Request{}, err
+	}
+	return command.Permission(), nil
+}
+
+// Collect asks hosts for their sources and packages, and adds the fleet's baselines, signers and
+// stored files.
+func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, now time.Time) (*Collected, error) {
+	c := &Collected{Request: patch.NewRequest(now)}
+	if err := c.addDefinitions(ctx, api); err != nil {
+		return nil, err
+	}
+	offline, err := targets.Offline(ctx, api, targets.NamesByID(nodes), false)
+	if err != nil {
+		return nil, err
+	}
+	skipped := map[string][]string{}
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
+		_, isOffline := offline[n.InstanceId]
+		why := ""
+		switch {
+		case n.Platform != "":
+			why = "snapshots are not supported on " + n.Platform
+		case targets.Before040(n):
+			why = "the agent needs an upgrade"
+		case isOffline:
+			why = "the host is offline"
+		}
+		skipped[why] = append(skipped[why], n.Name)
+		return why != ""
+	})
+	if len(nodes) > 0 {
+		c.LeftOut, err = runOn(ctx, api, nodes, document.DescribePackages, nil, "describe packages", func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+			text, err := stdout(ctx, api, id, i)
+			if err != nil {
+				return err
+			}
+			d, err := patch.ReadDescription(text)
+			if err == nil {
+				c.Add(d)
+				c.Hosts++
+			}
+			return err
+		})
+	}
+	for why, names := range skipped {
+		if why != "" {
+			c.LeftOut = append(c.LeftOut, fleet.FewOf(names)+": "+why)
+		}
+	}
+	if slices.Sort(c.LeftOut); err == nil && c.Hosts == 0 {
+		err = fleet.Errorf(fleet.Conflict, "no host described its packages; %s", strings.Join(c.LeftOut, "; "))
+	}
+	return c, err
+}
+
+func stdout(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) (*bytes.Buffer, error) {
+	if !i.Stdout.Truncated {
+		return bytes.NewBufferString(run.Text(i.Stdout)), nil
+	}
+	var b bytes.Buffer
+	_, _, err := run.Copy(ctx, api, fleet.GetCommandOutputRequest{CommandId: id, InstanceId: i.InstanceId}, &b)
+	return &b, err
+}
+
+func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) error {
+	signers, err := Stored(ctx, api, fleet.BundleSignerType)
+	if err != nil {
+		return err
+	}
+	for i := range signers {
+		if s, err := snapshot.ParseSigner(signers[i].Bytes()); err == nil {
+			c.Signers = append(c.Signers, s.Key)
+		}
+	}
+	baselines, err := Stored(ctx, api, "Baseline")
+	if err != nil {
+		return err
+	}
+	for i := range baselines {
+		if b, err := definition.ParseBaseline(baselines[i].Bytes()); err == nil {
+			b.Description, b.PatchGroups = "", nil
+			c.Baselines = append(c.Baselines, b.JSON())
+		}
+	}
+	all, _, err := WithCopies(ctx, api)
+	all = slices.DeleteFunc(all, func(v *View) bool {
+		if len(v.Complete()) == 0 {
+			c.Warnings = append(c.Warnings, "no host is known to have a complete copy of snapshot "+v.Name+", so its files are requested again")
+		}
+		return len(v.Complete()) == 0
+	})
+	c.Have, _, c.Warnings = heldBy(ctx, api, all, c.Warnings)
+	return err
+}
+
+// Create has a peer download what a request needs, and stores that as the snapshot.
+func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patch.Request, o patch.ExportOptions) error {
+	order, err := json.Marshal(patch.SnapshotOrder{ExportOptions: o, Request: request.Encode()})
+	if err != nil {
+		return err
+	}
+	peers, began := []fleet.NodeView{peer}, s.Now()
+	if err := s.upload(ctx, peers, order, nil); err != nil {
+		return err
+	}
+	s.Progress("downloading on " + peer.Name + "; to watch it, run: fleet command attach last")
+	var created patch.SnapshotCreated
+	err = s.runOn(ctx, peers, document.CreateSnapshot, map[string][]string{"order": {fleet.Sum(order).String()}}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+		text, err := stdout(ctx, s.api, id, i)
+		if err != nil {
+			return err
+		}
+		return json.NewDecoder(text).Decode(&created)
+	})
+	if s.Notes = append(s.Notes, created.Notes...); err == nil {
+		err = s.Describe(created.Manifest, created.Size, began, o.Skip, "host "+peer.Name)
+	}
+	if err == nil {
+		_, err = s.Finish(ctx, peer.InstanceId)
+	}
+	return err
+}

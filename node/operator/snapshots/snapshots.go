@@ -1,0 +1,191 @@
+// Package snapshots lists, creates and changes package snapshots and their labels.
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/snapshot"
+	"fleet/node/trust/ops"
+)
+
+// View is a snapshot with its labels and copies.
+type View struct {
+	Name string `json:"Name"`
+	snapshot.Snapshot
+	Labels  []string           `json:"Labels"`
+	Copies  []Copy             `json:"Copies,omitempty"` // set by WithCopies
+	By      fleet.OperatorName `json:"By"`
+	version uint32
+}
+
+// Copy is the state of a snapshot on one store host.
+type Copy struct {
+	InstanceId fleet.NodeID `json:"InstanceId"`
+	Name       string       `json:"Name"`
+	Problem    string       `json:"Problem,omitempty"` // empty if the copy is complete
+}
+
+// Complete returns the hosts that have a complete copy.
+func (v *View) Complete() (ids []fleet.NodeID) {
+	for _, c := range v.Copies {
+		if c.Problem == "" {
+			ids = append(ids, c.InstanceId)
+		}
+	}
+	return ids
+}
+
+// Stored returns the definitions of a type, with their contents.
+func Stored(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Contents: true})
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, definitions.ErrNoSnapshots
+	} else if err != nil {
+		return nil, err
+	}
+	return all.Definitions, nil
+}
+
+// List returns all snapshots, newest first.
+func List(ctx context.Context, api *client.Client) ([]*View, error) {
+	stored, err := Stored(ctx, api, fleet.SnapshotType)
+	if err != nil {
+		return nil, err
+	}
+	labels, err := Stored(ctx, api, fleet.SnapshotLabelType)
+	if err != nil {
+		return nil, err
+	}
+	all := []*View{}
+	for i := range stored {
+		s, err := snapshot.Parse(stored[i].Bytes())
+		if err != nil {
+			return nil, fmt.Errorf("snapshot %s: %w", stored[i].Name, err)
+		}
+		v := &View{Name: stored[i].Name, Snapshot: *s, Labels: []string{}, By: stored[i].Operator, version: stored[i].Version}
+		for j := range labels {
+			if l, err := snapshot.ParseLabel(labels[j].Bytes()); err == nil && l.Snapshot == v.Name {
+				v.Labels = append(v.Labels, labels[j].Name)
+			}
+		}
+		all = append(all, v)
+	}
+	slices.SortStableFunc(all, func(a, b *View) int { return b.Time().Compare(a.Time()) })
+	return all, nil
+}
+
+// WithCopies is List, and also asks the store hosts. It returns their states, and those of the
+// voters and of more hosts.
+func WithCopies(ctx context.Context, api *client.Client, more ...fleet.NodeID) ([]*View, []fleet.StoreView, error) {
+	all, err := List(ctx, api)
+	var found fleet.DescribeStoresResult
+	if err == nil {
+		err = ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: fleet.SnapshotType, Hosts: more}, &found)
+	}
+	slices.SortFunc(found.Stores, func(a, b fleet.StoreView) int { return nodeset.Compare(a.Name, b.Name) })
+	for _, v := range all {
+		for _, store := range found.Stores {
+			c := Copy{store.InstanceId, store.Name, store.Error}
+			switch missing, stores := store.Missing[v.Name]; {
+			case !stores:
+				continue
+			case missing == fleet.UnknownFiles:
+				c.Problem = cmp.Or(c.Problem, "not checked yet")
+			case missing > 0:
+				c.Problem = fmt.Sprintf("files missing: %d", missing)
+			}
+			v.Copies = append(v.Copies, c)
+		}
+	}
+	return all, found.Stores, err
+}
+
+// Find returns the snapshot with a name or label.
+func Find(all []*View, name string) (*View, error) {
+	var names []string
+	for _, v := range all {
+		if v.Name == name || slices.Contains(v.Labels, name) {
+			return v, nil
+		}
+		names = append(append(names, v.Name), v.Labels...)
+	}
+	return nil, definitions.NoSnapshot(name, names)
+}
+
+// ReadManifest returns the files of a snapshot.
+func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*filestore.Manifest, error) {
+	r, err := api.Manifest(ctx, fleet.GetManifestRequest{Type: fleet.SnapshotType, Name: v.Name})
+	if err != nil {
+		return nil, err
+	}
+	b, err := bounded.Read(r, filestore.MaxManifest)
+	if err = errors.Join(err, r.Close()); err != nil {
+		return nil, err
+	}
+	if fleet.Sum(b).String() != v.Manifest {
+		return nil, fleet.Errorf(fleet.Corrupt, "the list of files of snapshot %s does not match its definition", v.Name)
+	}
+	return filestore.ParseManifest(b)
+}
+
+// Label moves labels to a snapshot, or removes them from it. It returns a line for each change.
+func Label(ctx context.Context, api *client.Client, name string, labels []string, remove bool, now time.Time) (lines, warnings []string, err error) {
+	all, _, err := WithCopies(ctx, api)
+	if err != nil {
+		return nil, nil, err
+	}
+	to, err := Find(all, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	var changed []string
+	var items []client.Change
+	for _, label := range slices.Compact(slices.Sorted(slices.Values(labels))) {
+		from, _ := Find(all, label) //nolint:errcheck // nil for a new label
+		switch err := snapshot.CheckName(label); {
+		case err != nil:
+			return nil, nil, err
+		case from != nil && from.Name == label:
+			return nil, nil, fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", label).WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
+		case remove && from != nil && from != to:
+			return nil, nil, fleet.Errorf(fleet.Conflict, "the label %s is on snapshot %s, not %s", label, from.Name, to.Name)
+		case remove != (from == to):
+			continue
+		case remove:
+			lines = append(lines, label+": removed from "+to.Name)
+		case from == nil:
+			lines = append(lines, label+": "+to.Name)
+		default:
+			lines = append(lines, label+": "+from.Name+" -> "+to.Name)
+			if to.Time().Before(from.Time()) {
+				warnings = append(warnings, to.Name+" is older than "+from.Name+"; installed packages are not downgraded (see fleet patch undo)")
+			}
+		}
+		changed, items = append(changed, label), append(items, definitions.NewVersion(label, snapshot.Encode(&snapshot.Label{Snapshot: to.Name}), nil))
+	}
+	switch {
+	case len(changed) == 0:
+	case remove:
+		_, err = definitions.Remove(ctx, api, fleet.SnapshotLabelType, changed)
+	default:
+		if now.After(to.Expires()) {
+			warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown", to.Name, to.MaxAgeDays))
+		}
+		if len(to.Complete()) == 0 {
+			warnings = append(warnings, "no host is known to have a complete copy; see: fleet snapshot show "+to.Name)
+		}
+		_, err = definitions.Put(ctx, api, fleet.SnapshotLabelType, items, nil)
+	}
+	return lines, warnings, err
+}

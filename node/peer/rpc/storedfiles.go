@@ -1,0 +1,46 @@
+package rpc
+
+import "fleet/node/fleet"
+
+// MaxStoredFile is the size of the largest stored file. It is also the limit of FAT32.
+const MaxStoredFile = 4<<30 - 1
+
+// StoredSet is the stored files of one definition.
+type StoredSet struct {
+	Type     string         `msgpack:"t"`
+	Name     string         `msgpack:"n"`
+	Manifest fleet.Digest   `msgpack:"m"`
+	Stores   []fleet.NodeID `msgpack:"s"`
+	Former   []fleet.NodeID `msgpack:"f,omitempty"` // hosts that were its stores, and may still have the files
+}
+
+// StoredSetsResponse lists all stored files that definitions name.
+type StoredSetsResponse struct {
+	Epoch uint32      `msgpack:"e"`
+	Sets  []StoredSet `msgpack:"s,omitempty"`
+}
+
+// StoreStateRequest asks a store host about some sets.
+type StoreStateRequest struct {
+	Manifests []fleet.Digest `msgpack:"m,omitempty"`
+}
+
+// StoreStateResponse is the result of the host's last check.
+type StoreStateResponse struct {
+	Missing []int  `msgpack:"m,omitempty"` // for each manifest, the number of files, or fleet.UnknownFiles
+	Spare   int64  `msgpack:"s"`           // bytes that the host can still store
+	Problem string `msgpack:"p,omitempty"` // why the last repair failed
+}
+
+// SnapshotRequest asks which snapshot the caller uses for a command.
+type SnapshotRequest struct {
+	Command fleet.CommandID `msgpack:"c"`
+	Name    string          `msgpack:"n,omitempty"` // a snapshot or label; empty for the host's default
+}
+
+// SnapshotResponse is empty if the host uses its own repositories.
+type SnapshotResponse struct {
+	Problem string      `msgpack:"p,omitempty"` // why the name selects no snapshot
+	Content []byte      `msgpack:"c,omitempty"` // of the selected snapshot's definition
+	Sets    []StoredSet `msgpack:"s,omitempty"` // the selected snapshot, then the others, newest first
+}

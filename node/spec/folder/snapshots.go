@@ -1,0 +1,78 @@
+package folder
+
+import (
+	"strconv"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/snapshot"
+)
+
+// Snapshots, their labels and the signers of bundles have the keys of their types in package snapshot.
+//
+//	kind: snapshot-label
+//	Snapshot: dec
+const kindSnapshot, kindSnapshotLabel, kindBundleSigner = "snapshot", "snapshot-label", "bundle-signer"
+
+// ParseSnapshot reads a snapshot file, and returns its stored form.
+func ParseSnapshot(content []byte) ([]byte, error) {
+	var s snapshot.Snapshot
+	var stores []string
+	err := parseKind(content, kindSnapshot, fieldTable{
+		{"Manifest", into(&s.Manifest, stringOf)}, {"Stores", into(&stores, namesOf)}, {"Created", into(&s.Created, stringOf)},
+		{"Size", into(&s.Size, sizeOf)}, {"MaxAgeDays", into(&s.MaxAgeDays, countOf)}, {"Skip", into(&s.Skip, namesOf)},
+		{"Origin", into(&s.Origin, stringOf)}, {"kind", ignored}, {"Name", ignored},
+	}.read)
+	for _, id := range stores {
+		s.Stores = append(s.Stores, fleet.NodeID(id))
+	}
+	return snapshot.Encode(&s), err
+}
+
+func sizeOf(key string, v *value) (int64, error) {
+	n, err := strconv.ParseInt(textOf(v), 10, 64)
+	if err != nil {
+		return 0, v.Errorf("invalid %s %.40q: expected a number of bytes", key, textOf(v))
+	}
+	return n, nil
+}
+
+// FormatSnapshot returns the stored form of a snapshot as a file.
+func FormatSnapshot(stored []byte) ([]byte, error) {
+	s, err := snapshot.Parse(stored)
+	return toYAML(struct {
+		Kind string `json:"kind"`
+		*snapshot.Snapshot
+	}{kindSnapshot, s}), err
+}
+
+// ParseSnapshotLabel reads the file of a snapshot label, and returns its stored form.
+func ParseSnapshotLabel(content []byte) ([]byte, error) {
+	var l snapshot.Label
+	err := parseKind(content, kindSnapshotLabel, fieldTable{{"Snapshot", into(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}.read)
+	return snapshot.Encode(&l), err
+}
+
+// FormatSnapshotLabel returns the stored form of a snapshot label as a file.
+func FormatSnapshotLabel(stored []byte) ([]byte, error) {
+	l, err := snapshot.ParseLabel(stored)
+	return toYAML(struct {
+		Kind string `json:"kind"`
+		*snapshot.Label
+	}{kindSnapshotLabel, l}), err
+}
+
+// ParseBundleSigner reads the file of a bundle signer, and returns its stored form.
+func ParseBundleSigner(content []byte) ([]byte, error) {
+	var s snapshot.Signer
+	err := parseKind(content, kindBundleSigner, fieldTable{{"Key", into(&s.Key, stringOf)}, {"kind", ignored}, {"Name", ignored}}.read)
+	return snapshot.Encode(&s), err
+}
+
+// FormatBundleSigner returns the stored form of a bundle signer as a file.
+func FormatBundleSigner(stored []byte) ([]byte, error) {
+	s, err := snapshot.ParseSigner(stored)
+	return toYAML(struct {
+		Kind string `json:"kind"`
+		*snapshot.Signer
+	}{kindBundleSigner, s}), err
+}
