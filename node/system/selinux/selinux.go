@@ -96,7 +96,10 @@ func LabelNew(paths ...string) error {
 	for _, path := range paths {
 		dir := filepath.Dir(path)
 		if _, known := standard[dir]; !known {
-			standard[dir] = hasStandardType(dir)
+			var err error
+			if standard[dir], err = hasStandardType(dir); err != nil {
+				return fmt.Errorf("read the SELinux label: %w", err)
+			}
 		}
 		if standard[path] = standard[dir]; standard[path] {
 			list = append(list, path)
@@ -112,14 +115,17 @@ func LabelNew(paths ...string) error {
 
 // hasStandardType reports whether a directory has the type that the policy gives its path. A dry
 // run of restorecon cannot tell: it accepts types such as httpd_sys_content_t anywhere.
-func hasStandardType(dir string) bool {
+func hasStandardType(dir string) (bool, error) {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
-		return false
+		return false, err
 	}
-	actual, _ := run("/usr/bin/stat", "-c", "%C", "--", dir)    // empty after an error
-	policy, _ := run("/usr/sbin/matchpathcon", "-n", "--", dir) // likewise
-	return sameType(actual, policy)
+	actual, err := run("/usr/bin/stat", "-c", "%C", "--", dir)
+	if err != nil {
+		return false, err
+	}
+	policy, err := run("/usr/sbin/matchpathcon", "-n", "--", dir)
+	return sameType(actual, policy), err
 }
 
 // sameType reports whether two contexts of the form USER:ROLE:TYPE[:LEVEL] have one type.
