@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -29,6 +30,7 @@ type Host interface {
 	Now() time.Time   // the wall clock
 	Stamp() time.Time // fleet time
 	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	Log(component string) *slog.Logger
 
 	// AbsentVoter returns another voter that does not answer or is about to reboot, or "".
@@ -53,6 +55,10 @@ type Gate struct {
 
 	parsing sync.Mutex // guards:
 	parsed  map[fleet.CommandID]bool
+
+	asking    sync.Mutex // guards:
+	asked     time.Time
+	oldAgents map[fleet.NodeID]bool // those without snapshots
 }
 
 // target is one host of a command.

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/snapshot"
 	"fleet/raftfsm/state"
 )
 
@@ -201,7 +202,9 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	if d.free <= 0 || votes && (d.openOthers > 0 || id == d.host.ID() && d.openVoters > 1) {
 		return true, ""
 	}
-	blocker = d.judge(ctx, id).wait
+	if blocker = d.judge(ctx, id).wait; d.ignoresSnapshot(ctx, id) {
+		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
+	}
 	blocked := blocker != ""
 	if !blocked && votes {
 		if absent := d.host.AbsentVoter(ctx); absent != "" {

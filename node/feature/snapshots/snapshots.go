@@ -41,20 +41,13 @@ type Part struct {
 	ignoring atomic.Value // []string; the hosts whose agent ignores their label
 }
 
-func defaultOf(n *fleet.Node) string {
-	if name := n.Labels[snapshot.HostLabel]; name != snapshot.None {
-		return name
-	}
-	return ""
-}
-
 // Run finds the hosts that are too old for their label.
 func (p *Part) Run(ctx context.Context) error {
 	for sleep.For(ctx, p.Every) {
 		var old []string
 		seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return p.Voter.Presence(ctx) })
 		for _, n := range p.Voter.Store().Nodes() {
-			if defaultOf(n) != "" && snapshot.Ignores(seen()[n.ID].Version) {
+			if snapshot.DefaultOf(n.Labels) != "" && snapshot.Ignores(seen()[n.ID].Version) {
 				old = append(old, n.Name)
 			}
 		}
@@ -146,7 +139,7 @@ const noticeDays = 3
 func (p *Part) FleetWarnings() (all []fleet.Warning) {
 	store, users := p.Voter.Store(), map[string][]string{}
 	for _, n := range store.Nodes() {
-		if name := defaultOf(n); name != "" {
+		if name := snapshot.DefaultOf(n.Labels); name != "" {
 			users[name] = append(users[name], n.Name)
 		}
 	}

@@ -18,7 +18,7 @@ func (p *Set) checkSnapshot(ctx context.Context, api *client.Client, operation s
 	}
 	var old []string
 	for _, n := range p.nodes {
-		if name := n.Labels[snapshot.HostLabel]; name != "" && name != snapshot.None && snapshot.Ignores(n.AgentVersion) {
+		if snapshot.DefaultOf(n.Labels) != "" && snapshot.Ignores(n.AgentVersion) {
 			old = append(old, n.Name)
 		}
 	}

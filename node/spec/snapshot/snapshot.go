@@ -19,6 +19,14 @@ const HostLabel = "patch-snapshot"
 // None is the name that selects the host's own repositories, despite its HostLabel.
 const None = "none"
 
+// DefaultOf returns the snapshot or snapshot label that a host uses by default, or "".
+func DefaultOf(hostLabels map[string]string) string {
+	if name := hostLabels[HostLabel]; name != None {
+		return name
+	}
+	return ""
+}
+
 var beforeSnapshots = lazyregexp.New(`^v?0\.[0-3]\.`)
 
 // Ignores reports whether a release of the agent ignores HostLabel.
