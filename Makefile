@@ -275,6 +275,10 @@ bench-console: $(WEB_MODULES) build ## measure the web console with a large flee
 bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent memory (root; 10 GB of memory, about five minutes)
 	LAB=1 $(GO) test -vet=off -tags lab -run '^$$' -bench '^BenchmarkCopy' -benchtime 1x ./scripts/lab
 
+.PHONY: bench-bundle
+bench-bundle: ## import and install a bundle of 10 GB, and measure memory (root; 50 GB of disk, about 15 minutes)
+	BUNDLE_MIB=10240 LAB=1 $(GO) test -v -count=1 -vet=off -tags lab -run '^TestBundleInterrupted$$' -timeout 60m ./scripts/lab
+
 .PHONY: bench-idle
 bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven minutes)
 	FLEET=$(BIN)/fleet $(GO) test -v -count=1 -tags idle -run '^TestIdle$$' -timeout 30m ./node/devfleet

@@ -156,7 +156,8 @@ func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
 				a.Detail["SHA256"] = item.SHA256
 			}
 			switch e.Type {
-			case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType:
+			case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType,
+				fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType:
 				a.Detail["Content"] = string(s.DefinedContent(item.Digest()))
 			case fleet.NotificationType:
 				a.Detail["Content"] = describeNotification(s.DefinedContent(item.Digest()), s.Features())

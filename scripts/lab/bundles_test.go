@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +18,7 @@ import (
 //go:embed testdata/vendor.sh
 var vendorScript string
 
-// room is a fleet of three voters that cannot reach the vendor. Only outside can, on its own
+// room is a fleet of three hosts that cannot reach the vendor. Only outside can, on its own
 // loopback, and it is in no fleet.
 type room struct {
 	*peerPackages
@@ -26,7 +27,7 @@ type room struct {
 	signer  string
 }
 
-func newRoom(t *testing.T, kind string, setUp func(r *room, h *lab.Host)) *room {
+func newRoom(t *testing.T, kind string, voters int, setUp func(r *room, h *lab.Host)) *room {
 	t.Helper()
 	lab.Require(t, "gpg", "/usr/bin/python3")
 	l := lab.New(t, lab.Options{Hosts: 4, Names: []string{"host1", "host2", "host3", "outside"}, Disk: 400 << 20})
@@ -41,7 +42,7 @@ func newRoom(t *testing.T, kind string, setUp func(r *room, h *lab.Host)) *room 
 		setUp(r, h)
 		h.Sh("rm -r /srv/vendor").OK()
 	})
-	l.FoundOf(r.hosts, 3)
+	l.FoundOf(r.hosts, voters)
 	r.mirror.WaitLog("Serving HTTP")
 	r.signer = strings.TrimSpace(r.out(0, "key carrier.key").Stdout)
 	return r
@@ -114,7 +115,7 @@ const storeDir = "/var/lib/fleet/stored"
 func TestBundleApt(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "dpkg-deb", "apt-ftparchive")
-	r := newRoom(t, "deb", aptHost)
+	r := newRoom(t, "deb", 1, aptHost)
 	const configuration = "cd /etc/apt && find . /var/lib/apt/lists -type f | sort | xargs cat | sha256sum"
 	before := r.hosts[1].Sh(configuration).OK().Stdout
 	r.fleet(2, "patch scan host2").Has("unknown: cannot refresh")
@@ -132,7 +133,7 @@ func TestBundleApt(t *testing.T) {
 		t.Errorf("%d downloads for 5 packages: the second attempt did not resume", n)
 	}
 	r.rejectedImports()
-	r.fleet(0, "bundle import /media/a --name dec").Has("new packages: 5").Has(`imported: .* on host\[1-3\]`)
+	r.fleet(0, "bundle import /media/a --name dec --store host[1-3]").Has("new packages: 5").Has(`imported: .* on host\[1-3\]`)
 	r.fleet(0, "bundle import /media/a --name dec").Has("dec unchanged")
 	r.fleet(0, "snapshot label dec staging production")
 	r.fleet(1, "patch scan --snapshot stagin").Has("did you mean staging")
@@ -160,7 +161,7 @@ func (r *room) rejectedImports() {
 	r.desk.Sh("sed -i 's/lab-app.all 2/lab-app.all 3/' /media/bad/fleet-bundle.json").OK()
 	r.fleet(1, "bundle import /media/bad").Has("changed after it was signed")
 	r.hosts[2].Sh("fallocate -l 200M /var/lib/fleet/filler").OK()
-	r.fleet(1, "bundle import /media/a").Has("not enough disk space on host3")
+	r.fleet(1, "bundle import /media/a --store host[1-3]").Has("not enough disk space on host3")
 	r.hosts[2].Sh("rm /var/lib/fleet/filler").OK()
 	r.fleet(0, "bundle import /media/a --dry-run").Has("lab-kernel-2.all 1\n")
 	r.fleet(0, "snapshot ls -o name").Has("^$")
@@ -184,10 +185,10 @@ func (r *room) secondDisk() {
 	r.fleet(0, "snapshot label staging production")
 	r.hosts[2].PowerOff()
 	r.fleet(0, "window put night --node host2 --duration 1h --patch --reboot never --watch 1s")
-	r.fleet(0, "window run night")
+	_, started, _ := strings.Cut(r.fleet(0, "window run night").Stderr, "started run ")
 	r.hosts[1].Sh("cat /lab-app.data | sha256sum").OK().Has(r.desk.Sh("cat /lab-app.data | sha256sum").Stdout)
 	r.waitOutput("fleet status", "host3 has no complete copy of snapshot dec, snapshot jan: it does not answer")
-	r.fleet(0, "patch undo last host2 --yes --watch 1s").Has(`lab-app.all +downgrade +3 +2`)
+	r.fleet(2, "patch undo "+started[:8]+" host2 --yes --watch 1s").Has(`lab-app.all +downgrade +3 +2 +Success`) // the new kernel stays
 	r.hosts[2].Boot()
 	r.hosts[2].StartAgent()
 	r.hosts[2].WaitReady()
@@ -196,13 +197,13 @@ func (r *room) secondDisk() {
 // repair covers damaged, moved and removed copies.
 func (r *room) repair() {
 	r.release(3, 0)
-	const largest = "$(ls -S " + storeDir + "/* | head -n 20)"
-	sums := r.desk.Sh("sha256sum " + largest + " | sort").OK().Stdout
-	r.desk.Sh("for f in $(find " + storeDir + " -size +100k); do printf x | dd status=none conv=notrunc seek=1000 bs=1 of=$f; done").OK()
+	const packages = "$(find " + storeDir + " -size +100k)"
+	sums := r.desk.Sh("sha256sum " + packages + " | sort").OK().Stdout
+	r.desk.Sh("for f in " + packages + "; do printf x | dd status=none conv=notrunc seek=1000 bs=1 of=$f; done").OK()
 	r.fleet(0, "run host1 --document Fleet-Package Name=lab-extra") // its own store is asked first
 	r.fleet(0, "bundle import /media/a --name dec")
 	r.fleet(0, "snapshot set jan --store host1,host2")
-	r.desk.Sh("sha256sum " + largest + " | sort").OK().Has(sums)
+	r.desk.Sh("sha256sum " + packages + " | sort").OK().Has(sums)
 
 	const count = "find " + storeDir + " -size +100k | wc -l"
 	r.waitOutput("fleet exec host3 -- sh -c 'echo files=$("+count+")'", "files=5")
@@ -224,6 +225,7 @@ func (r *room) oldSnapshots() {
 		r.desk.Sh(fmt.Sprintf(`fleet export defs && cd defs/snapshots && sed "s/^Created:.*/Created: $(date -u -d '%d days ago' +%%FT%%TZ)/" expired%[1]d.yaml >days%[1]d.yaml &&
 fleet apply .. --yes`, days)).OK()
 	}
+	r.desk.Sh("rm defs/snapshots/expired10.yaml && fleet apply defs --prune --yes").OK() // never removes a snapshot
 	r.fleet(2, "patch scan host1 --snapshot expired10").Has("unknown: the Release file of .* expired")
 	r.fleet(0, "patch scan host1 --snapshot days10").Has("1 compliant").Has("10 days old")
 	r.fleet(2, "patch scan host1 --snapshot days40").Has("1 unknown").Has("passed its age limit")
@@ -232,6 +234,7 @@ fleet apply .. --yes`, days)).OK()
 }
 
 func (r *room) evidence() {
+	r.fleet(0, "audit ls -o json").Has(`Snapshot\\":\\"jan`).Has(regexp.QuoteMeta(r.signer))
 	key := strings.TrimSpace(r.fleet(0, "bundle key room.key").Stdout)
 	r.fleet(0, "bundle evidence /media/out --key room.key")
 	r.carry(r.desk, r.outside, "/media/out")
@@ -265,7 +268,7 @@ func installDnfDownload(t *testing.T, h *lab.Host) {
 func TestBundleDnf(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "dnf", "rpmbuild", "rpmsign", "createrepo_c")
-	r := newRoom(t, "rpm", dnfHost)
+	r := newRoom(t, "rpm", 3, dnfHost)
 	installDnfDownload(t, r.outside)
 	r.fleet(0, "bundle signer put carrier "+r.signer)
 	r.release(2, 0)

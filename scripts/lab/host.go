@@ -84,7 +84,7 @@ func (h *Host) script(stage string) []string {
 	}
 	return []string{
 		"/bin/sh", h.lab.path("host.sh"), stage, h.lab.dir, h.name, strconv.Itoa(h.number), string(h.lab.opts.Families),
-		strconv.FormatInt(h.lab.opts.Disk, 10), first, h.lab.opts.Roots[h.name] + "/",
+		strconv.FormatInt(h.lab.opts.Disk, 10), first, h.lab.opts.Roots[h.name] + "/", h.lab.opts.Images,
 	}
 }
 

@@ -2,13 +2,13 @@
 # Boots one lab host, from its network link to its init process. Host.Boot starts it in a
 # new network namespace inside those of world.sh:
 #
-#   host.sh wire DIR NAME NUMBER FAMILIES DISK INIT BASE    set up the link, then run "root" in new namespaces
+#   host.sh wire DIR NAME NUMBER FAMILIES DISK INIT BASE IMAGES    set up the link, then run "root" in new namespaces
 #   host.sh root ...                                   mount the root file system and start init
 #
 # FAMILIES is 4, 6 or 46, DISK the bytes of /var/lib/fleet, INIT systemd or none. BASE is the
-# root that the host starts from, with a trailing slash.
+# root that the host starts from, with a trailing slash. IMAGES is Options.Images.
 set -eu
-stage=$1 DIR=$2 NAME=$3 NUMBER=$4 FAMILIES=$5 DISK=$6 INIT=$7 BASE=$8
+stage=$1 DIR=$2 NAME=$3 NUMBER=$4 FAMILIES=$5 DISK=$6 INIT=$7 BASE=$8 IMAGES=$9
 shift
 disk=$DIR/disks/$NAME
 new=$DIR/disks/$NAME/root
@@ -39,9 +39,17 @@ wire() {
 # directory created over a whiteout later also hides everything below it.
 install() {
 	mkdir -p "$disk"
-	mount -t tmpfs -o mode=755,size=1g fleetlab "$disk"
-	mkdir "$disk/upper" "$disk/work" "$disk/root" "$disk/data"
-	mount -t tmpfs -o "mode=700,size=$DISK" fleetlab "$disk/data"
+	if [ -z "$IMAGES" ]; then
+		mount -t tmpfs -o mode=755,size=1g fleetlab "$disk"
+	else
+		truncate -s "$DISK" "$IMAGES/$NAME"
+		mkfs.ext4 -q "$IMAGES/$NAME"
+		mount -o loop,discard "$IMAGES/$NAME" "$disk"
+		rm "$IMAGES/$NAME" # the space is freed when the lab ends
+	fi
+	mkdir "$disk/upper" "$disk/work" "$disk/root"
+	mkdir -m 700 "$disk/data"
+	[ -n "$IMAGES" ] || mount -t tmpfs -o "mode=700,size=$DISK" fleetlab "$disk/data"
 
 	[ "$BASE" = / ] || return 0 # a test bed has nothing private
 	for d in /* /.[!.]*; do

@@ -64,6 +64,10 @@ type Options struct {
 
 	// Disk is the size of each host's /var/lib/fleet in bytes; default 64 MiB.
 	Disk int64
+
+	// Images is a directory for the hosts' disks, which are otherwise in memory. Disk is then the
+	// size of a host's only file system.
+	Images string
 }
 
 // waitLimit is a generous timeout for quick operations. It only affects how soon a broken lab

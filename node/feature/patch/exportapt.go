@@ -37,7 +37,13 @@ func (x *Export) aptLists(s *Sources) []AptList {
 
 func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error) {
 	var entries []string
-	for _, l := range x.aptLists(s) {
+	lists := x.aptLists(s)
+	for _, l := range lists {
+		if l.Architecture == "all" && slices.ContainsFunc(lists, func(o AptList) bool {
+			return o.Architecture != "all" && o.URL == l.URL && o.Suite == l.Suite && o.Component == l.Component
+		}) {
+			continue // apt adds it if the repository has it, and fails if it is named but absent
+		}
 		if !downloadable.MatchString(x.aptURL(l)) {
 			return nil, unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", x.aptURL(l)))
 		}
@@ -47,9 +53,10 @@ func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error)
 		}
 		entries = append(entries, fmt.Sprintln("deb", option, x.aptURL(l), l.Suite, l.Component))
 	}
+	// With delayed retries, apt 2.6 can hang if one of two ports of a server refuses connections.
 	config := fmt.Sprintf(`#clear APT::Architectures; #clear APT::Update; #clear APT::Default-Release;
 APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
-Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Check-Valid-Until "true"; };
+Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };
 Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
 APT::Sandbox::User "root"; Debug::NoLocking "true";
 `, s.Architectures[0], strings.Join(s.Architectures, `"; "`))

@@ -143,7 +143,7 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		}
 		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
 			switch v, covered := have.newest[name], prune.covers(name); {
-			case definitions.IsSecret(v.Attributes): // never prune secrets, because a folder cannot contain them
+			case definitions.IsSecret(v.Attributes), t.HasFiles: // never pruned, because a folder cannot bring them back
 			case covered && managed:
 				r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
 			case covered:
