@@ -289,7 +289,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 	w := newWorld(t)
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
-	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER"} // the local agent cannot complete these placeholders
+	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER", "SNAPSHOT"} // the local agent cannot complete these placeholders
 	check := func(path []*cli.Command, where, kind string, r kit.Completion) {
 		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(needsFleet, kind) {
 			return
@@ -319,7 +319,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 var notCompleted = []string{
 	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION", "PORT",
-	"GROUP=ROLE", "SCOPE", "CLAIM", "DN", "ATTRIBUTE", "FILTER", "OWNER", "OCTAL", "RATE", "RUN", "SUBJECT", "HOST:PORT",
+	"GROUP=ROLE", "SCOPE", "CLAIM", "DN", "ATTRIBUTE", "FILTER", "OWNER", "OCTAL", "RATE", "RUN", "SUBJECT", "HOST:PORT", "PACKAGE", "URL=OTHER_URL",
 }
 
 func TestFlagNameIsNotTheNoun(t *testing.T) {

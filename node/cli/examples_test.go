@@ -75,7 +75,7 @@ func TestExamples(t *testing.T) {
 		}
 	}
 	publicKey := identity.KeyFromSeed([32]byte{}).Public().Text()
-	short := strings.NewReplacer("ed25519:zH0...", publicKey, "ed25519:zH...", publicKey, "ed25519:pQ...", publicKey,
+	short := strings.NewReplacer("ed25519:zH0...", publicKey, "ed25519:zH...", publicKey, "ed25519:pQ...", publicKey, "$(cat carrier.pub)", publicKey,
 		"age1qyqszq...", backupPublic, "age1...", backupPublic,
 		"$(fleet backup keygen /media/usb/backup.key)", backupPublic)
 	for _, line := range help {

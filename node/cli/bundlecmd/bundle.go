@@ -22,54 +22,67 @@ const localExits = "\n\nExit codes: 0 success, 1 failure, 64 usage error"
 // BundleCommand returns "fleet bundle".
 func (e *CLI) BundleCommand() *cli.Command {
 	return &cli.Command{
-		Name: "bundle", Aliases: []string{"bundles"}, Category: kit.CategoryNouns, Usage: "carry updates into an air-gapped room, and evidence out",
+		Name: "bundle", Aliases: []string{"bundles"}, Category: kit.CategoryNouns, Usage: "move updates and evidence across an air gap",
 		Subcommands: append([]*cli.Command{
 			kit.Leaf(&cli.Command{
 				Name: "request", Usage: "describe what the hosts need, for \"fleet bundle create\"",
-				Description: `Prints the hosts' repositories, public keys and installed packages, the baselines, and
-the files that the fleet has. It has no host names or passwords; review it if your
-repositories' addresses are secret. Without a selection, it describes all hosts.
+				Description: `Run this in the air-gapped fleet. The request lists the hosts' repositories, repository
+keys and installed packages, and the fleet's baselines and stored files. It contains no
+host names or passwords, but review it if your repository URLs are confidential. By
+default, it covers all hosts.
 
 Example:
   fleet bundle request --all > room.req` + someExits,
 				Flags: kit.Flags(kit.SelectFlags(), kit.ClientFlags()),
 			}, 0, 0, e.Connected(e.bundleRequest)),
 			kit.Leaf(&cli.Command{
-				Name: "create", ArgsUsage: "DIR", Usage: "download what a room needs, on a connected machine",
-				Description: `Uses this machine's apt or dnf, with its proxies and credentials, to get the indexes
-and updates that the request needs. The machine need not be in a fleet. dnf requires
-root. To resume, repeat the command. It replaces an earlier bundle in DIR.
+				Name: "create", ArgsUsage: "DIR", Usage: "create a signed bundle on a connected machine",
+				Description: `Downloads the indexes and updates for a request from "fleet bundle request". It uses this
+machine's apt or dnf, with its proxies and credentials; dnf requires root. The machine
+does not have to be in a fleet.
+
+By default, the bundle omits files that the air-gapped fleet already has. It replaces any
+earlier bundle in DIR. To resume an interrupted download, repeat the command.
 
 Examples:
   fleet bundle create /media/disk --request room.req --key carrier.key --add nginx
   fleet bundle create /media/disk --key carrier.key --folder config --binary ./fleet` + localExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Request.Define("get what the request in `FILE` needs"), keyFlag(),
-					opt.After.Define("leave out the files of the bundle in `DIR`, which the room imports first; can be repeated"),
-					opt.Full.Define("also carry the files that the room has"),
-					opt.Folder.Define("carry the definitions in `DIR`"),
-					opt.Binary.Define("carry the fleet binary `FILE`; can be repeated"),
+					opt.Request.Define("download the updates for the request in `FILE`"), keyFlag(),
+					opt.After.Define("omit the files of the bundle in `DIR`, which must be imported first; repeatable"),
+					opt.Full.Define("include the files that the fleet already has"),
+					opt.Folder.Define("include the definitions in `DIR`"),
+					opt.Binary.Define("include the fleet binary `FILE`; repeatable"),
 				}, exportFlags(), kit.OutputFlag()),
 			}, 1, 1, kit.FormChecked(e.bundleCreate)),
 			kit.Leaf(&cli.Command{
 				Name: "import", ArgsUsage: "DIR", Usage: "verify a bundle, and store it as a snapshot",
-				Description: `Checks the signer, every file and the free space, and then stores the snapshot on its
-store hosts. No host is patched, and DIR is not changed. To resume, or to replace lost
-files, repeat the command.
+				Description: `Checks the signer, every file and the free disk space, and then copies the files to the
+store hosts. It patches no hosts, and does not change DIR. To resume an import, or to
+replace lost files, repeat the command.
+
+The fleet must trust the bundle's key: see "fleet bundle signer put". By default, --store
+and --max-age are those of the newest snapshot, or else the voters and 35d.
 
 Example:
   fleet bundle import /media/disk --name dec` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Name.Define("call the snapshot `NAME` (default: the bundle's date)"), kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
-				}, storeFlags(inherited), kit.OutputFlag(), kit.ClientFlags()),
+					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"), kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
+				}, storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.bundleImport)),
 			kit.Leaf(&cli.Command{
-				Name: "extract", ArgsUsage: "DIR DIRECTORY", Usage: "verify a bundle's definitions and binaries, and copy them to a new folder",
-				Description: "Example:\n  fleet bundle extract /media/disk dec\n  fleet diff dec/definitions" + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Name: "extract", ArgsUsage: "DIR DIRECTORY", Usage: "verify and extract a bundle's definitions and binaries",
+				Description: `Copies them from the bundle in DIR to DIRECTORY, which must not contain other files. The
+fleet must trust the bundle's key. Nothing is applied or installed.
+
+Example:
+  fleet bundle extract /media/disk dec
+  fleet diff dec/definitions` + kit.RequestExits,
+				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 2, 2, e.Connected(e.bundleExtract)),
 			kit.Leaf(&cli.Command{
 				Name: "key", ArgsUsage: "FILE", Usage: "create a signing key if needed, and print its public key",
-				Description: "Keep the file off the disks that you carry.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
+				Description: "FILE contains the private key. Do not store it on the same disk as a bundle.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
 			}, 1, 1, func(c *cli.Context) error {
 				key, created, err := bundles.Key(c.Args().First(), true)
 				if err != nil {
@@ -127,7 +140,7 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	case err != nil:
 		return err
 	case o.Request == "" && (o.Folder == "" && len(o.Binaries) == 0 || kit.AnySet(c, opt.Add, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
-		return kit.Usagef("--request is required").WithHint("in the room, run: fleet bundle request --all > room.req")
+		return kit.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
 	case o.Full && len(o.After) > 0:
 		return kit.Usagef("--full cannot be used with --after")
 	}
@@ -166,10 +179,11 @@ const maxNew = 20
 
 func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 	o, done, err := e.storeOptions(c)
+	if err == nil && opt.Name.IsSet(c) {
+		err = checkNames(opt.Name.Get(c))
+	}
 	if err != nil {
 		return err
-	} else if opt.Name.IsSet(c) && opt.Name.Get(c) == "" {
-		return kit.Usagef("--name is empty")
 	}
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	changed, dryRun := false, kit.Opt.DryRun.Get(c)

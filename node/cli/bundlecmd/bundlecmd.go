@@ -35,15 +35,15 @@ var opt = kit.Bind[struct {
 
 const someExits = `
 
-Exit codes: 0 success, 1 request failed, 2 some hosts were left out, 3 no quorum,
+Exit codes: 0 success, 1 request failed, 2 some hosts were skipped, 3 no quorum,
 4 permission denied, 64 usage error`
 
 func exportFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Add.Define("also get the package `PACKAGE` with its dependencies; comma-separated"),
-		opt.Mirror.Define("download from another address: `URL=OTHER_URL`, or a dnf repository's ID=URL; can be repeated"),
-		opt.Skip.Define("leave out the repository with the ID or `URL`; can be repeated"),
-		opt.WithUndo.Define("also get the installed versions that updates replace, for fleet patch undo"),
+		opt.Add.Define("also download `PACKAGE` and its dependencies; comma-separated"),
+		opt.Mirror.Define("download a repository from a mirror: `URL=OTHER_URL`, or ID=URL for dnf; repeatable"),
+		opt.Skip.Define("omit the repository with this `URL` or dnf ID; repeatable"),
+		opt.WithUndo.Define("also download the installed versions that updates replace, for fleet patch undo"),
 	}
 }
 
@@ -52,7 +52,7 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	for _, pair := range opt.Mirror.Get(c) {
 		from, to, _ := strings.Cut(pair, "=")
 		if from == "" || !strings.Contains(to, ":/") || strings.ContainsAny(to, "@ \t\r\n\"") {
-			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").WithHint("put credentials into this machine's configuration of apt or dnf")
+			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").WithHint("configure credentials in apt or dnf on the machine that downloads")
 		}
 		o.Mirrors[from] = to
 	}
@@ -68,14 +68,12 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	return o, nil
 }
 
-func storeFlags(defaults string) []cli.Flag {
+func storeFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Store.Define("keep the files on the hosts in `SET`, or on the voters with the word voters" + fmt.Sprintf(defaults, "the voters")),
-		opt.MaxAge.Define("hosts are unknown once the snapshot is older than `DURATION`, in whole days" + fmt.Sprintf(defaults, "35d")),
+		opt.Store.Define("store the files on the hosts in `SET`; \"voters\" selects the voters"),
+		opt.MaxAge.Define("report patch compliance as unknown once the snapshot is older than `DURATION`, in whole days"),
 	}
 }
-
-const inherited = " (default: as the newest snapshot, or %s)"
 
 // storeOptions also returns a function that ends the progress display.
 func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), err error) {
@@ -83,8 +81,8 @@ func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), er
 	o.Progress, done = e.progress()
 	const day = 24 * time.Hour
 	age, err := opt.MaxAge.Duration(c)
-	if o.MaxAgeDays = int(age / day); err == nil && opt.MaxAge.IsSet(c) && (age%day != 0 || o.MaxAgeDays < 1 || o.MaxAgeDays > snapshot.MaxMaxAgeDays) {
-		err = kit.Usagef("invalid --max-age %s: expected whole days, from 1d to %dd", opt.MaxAge.Get(c), snapshot.MaxMaxAgeDays)
+	if o.MaxAgeDays = int(age / day); opt.MaxAge.IsSet(c) && (err != nil || age%day != 0 || o.MaxAgeDays < 1 || o.MaxAgeDays > snapshot.MaxMaxAgeDays) {
+		err = kit.Usagef("invalid --max-age %.40q: expected whole days, from 1d to %dd", opt.MaxAge.Get(c), snapshot.MaxMaxAgeDays)
 	}
 	if err == nil && opt.Store.IsSet(c) {
 		if o.Stores, err = kit.HostSets(opt.Store.Get(c)); err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
@@ -92,6 +90,16 @@ func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), er
 		}
 	}
 	return o, done, err
+}
+
+// checkNames reports an invalid name of a snapshot, label or signer as a usage error.
+func checkNames(names ...string) error {
+	for _, name := range names {
+		if err := snapshot.CheckName(name); err != nil {
+			return kit.Usagef("%v", err)
+		}
+	}
+	return nil
 }
 
 // progress shows one changing line on a terminal, until done is called.

@@ -21,12 +21,13 @@ import (
 )
 
 func (e *CLI) evidenceCommands() []*cli.Command {
-	signer := func() cli.Flag { return opt.Signer.Define("trust what `PUBLIC_KEY` has signed; can be repeated") }
+	signer := func() cli.Flag { return opt.Signer.Define("trust signatures by `PUBLICKEY`; repeatable") }
 	return []*cli.Command{
 		kit.Leaf(&cli.Command{
 			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed compliance, patch and audit records",
-			Description: `Writes a new folder in DIR, and prints its path. Unlike a request, it names hosts
-and people. It requires the permission Read without limits.
+			Description: `Writes the records to a new folder in DIR, and prints its path. Unlike a request, evidence
+contains the names of hosts and operators. It requires the Read permission for the whole
+fleet. To read it, use "fleet bundle report".
 
 Example:
   fleet bundle evidence /media/disk --key room.key --since 30d` + kit.RequestExits,
@@ -37,13 +38,14 @@ Example:
 		}, 1, 1, e.Connected(e.bundleEvidence)),
 		kit.Leaf(&cli.Command{
 			Name: "verify", ArgsUsage: "DIR", Usage: "verify a bundle or evidence, without a fleet",
-			Description: "Checks the signature and every file of all that DIR holds.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
+			Description: "Checks the signature and every file of the bundle and of any evidence in DIR.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
 			Flags:       []cli.Flag{signer()},
 		}, 1, 1, e.bundleVerify),
 		kit.Leaf(&cli.Command{
-			Name: "report", ArgsUsage: "DIR...", Usage: "verify the evidence of several rooms, and combine it",
-			Description: `Uses the newest evidence of each room. A host is compliant if its patches and all rules
-are. The table lists the other hosts; CSV and JSON list all.
+			Name: "report", ArgsUsage: "DIR...", Usage: "verify and summarize the evidence of one or more fleets",
+			Description: `Uses the newest evidence of each air-gapped fleet, or "room". A host is compliant if it is
+patch compliant and passes all rules. The table lists only hosts that are non-compliant
+or unknown; CSV, JSON and YAML include all hosts.
 
 Example:
   fleet bundle report east west --signer "$(cat east.pub)" --signer "$(cat west.pub)" -o csv
@@ -125,7 +127,7 @@ func (e *CLI) bundleReport(c *cli.Context) error {
 	for _, arg := range c.Args().Slice() {
 		dirs := bundles.FindEvidence(arg)
 		if len(dirs) == 0 {
-			return fleet.Errorf(fleet.NotFound, "%s has no evidence", arg).WithHint("write it in the room with: fleet bundle evidence DIR --key FILE")
+			return fleet.Errorf(fleet.NotFound, "%s has no evidence", arg).WithHint("in the air-gapped fleet, run: fleet bundle evidence DIR --key FILE")
 		}
 		for _, dir := range dirs {
 			room, err := bundles.ReadEvidence(c.Context, dir, keys)

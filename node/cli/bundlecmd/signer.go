@@ -1,6 +1,7 @@
 package bundlecmd
 
 import (
+	"cmp"
 	"io"
 	"strings"
 
@@ -17,12 +18,12 @@ import (
 
 func (e *CLI) signerCommand() *cli.Command {
 	return &cli.Command{
-		Name: "signer", Aliases: []string{"signers"}, Usage: "manage the keys whose bundles the fleet imports",
+		Name: "signer", Aliases: []string{"signers"}, Usage: "manage the keys that are trusted to sign bundles",
 		Subcommands: []*cli.Command{
 			kit.Leaf(&cli.Command{
-				Name: "put", ArgsUsage: "NAME PUBLIC_KEY", Usage: "trust the bundles that a key signs",
-				Description: `PUBLIC_KEY is what "fleet bundle key" prints on the connected machine. Bring it into the
-room separately from the disk.
+				Name: "put", ArgsUsage: "NAME PUBLICKEY", Usage: "trust the bundles that a key signs",
+				Description: `PUBLICKEY is the output of "fleet bundle key" on the connected machine. Transfer it
+separately from the bundle, so that someone who alters the disk cannot also replace it.
 
 Example:
   fleet bundle signer put carrier "$(cat carrier.pub)"` + kit.RequestExits,
@@ -34,7 +35,7 @@ Example:
 			}, 0, 0, e.Connected(e.signerLs)),
 			kit.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "stop trusting keys",
-				Description: "Snapshots that were imported remain.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
 				return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.BundleSignerType})
 			})),
@@ -53,10 +54,8 @@ func publicKey(text string) (string, error) {
 
 func (e *CLI) signerPut(c *cli.Context) error {
 	key, err := publicKey(c.Args().Get(1))
-	if err != nil {
+	if err := cmp.Or(err, checkNames(c.Args().First())); err != nil {
 		return err
-	} else if err := snapshot.CheckName(c.Args().First()); err != nil {
-		return kit.Usagef("%v", err)
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		if _, err := snapshots.Stored(c.Context, api, fleet.BundleSignerType); err != nil {

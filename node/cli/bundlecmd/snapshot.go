@@ -2,6 +2,7 @@ package bundlecmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -24,8 +25,16 @@ import (
 
 // SnapshotCommand returns "fleet snapshot".
 func (e *CLI) SnapshotCommand() *cli.Command {
+	e.Offer(namesAndLabels.Complete, "SNAPSHOT")
+	e.Offer(kit.StoredNames(fleet.SnapshotLabelType), "snapshot label LABEL")
+	e.Offer(kit.OneOf(), "snapshot create NAME")
+	e.Offer(func(c *kit.Completer, typed string) kit.Completion {
+		r := namesAndLabels.Complete(c, typed)
+		r.Values = append(r.Values, kit.Choices(snapshot.None).Values...)
+		return r
+	}, "--snapshot")
 	return &cli.Command{
-		Name: "snapshot", Aliases: []string{"snapshots"}, Category: kit.CategoryNouns, Usage: "manage package snapshots, which replace repositories",
+		Name: "snapshot", Aliases: []string{"snapshots"}, Category: kit.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
 		Subcommands: []*cli.Command{
 			kit.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list snapshots with their labels, age and copies",
@@ -37,20 +46,22 @@ func (e *CLI) SnapshotCommand() *cli.Command {
 				Flags:       kit.Flags([]cli.Flag{opt.Packages.Define("list the packages")}, kit.ReadFlags()),
 			}, 1, 1, e.Connected(e.snapshotShow)),
 			kit.Leaf(&cli.Command{
-				Name: "create", ArgsUsage: "NAME", Usage: "create a snapshot through a host that reaches the repositories",
-				Description: `The host that --from names downloads the indexes of the selected hosts' repositories,
-and the updates that they need. Without a selection, the snapshot is for all hosts.
-In a room without a connection, use "fleet bundle" instead.
+				Name: "create", ArgsUsage: "NAME", Usage: "create a snapshot on a host that can reach the repositories",
+				Description: `The --from host downloads the repository indexes and updates for the selected hosts, or
+by default for all hosts. In an air-gapped fleet, use "fleet bundle" instead.
+
+By default, --store and --max-age are those of the newest snapshot, or else the voters
+and 35d.
 
 Example:
   fleet snapshot create dec --from gateway1 --add nginx` + someExits,
-				Flags: kit.Flags([]cli.Flag{opt.From.Define("download on `HOST`")}, kit.SelectFlags(), exportFlags(), storeFlags(inherited), kit.OutputFlag(), kit.ClientFlags()),
+				Flags: kit.Flags([]cli.Flag{opt.From.Define("download on `HOST`")}, kit.SelectFlags(), exportFlags(), storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.snapshotCreate)),
 			kit.Leaf(&cli.Command{
-				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "move labels to a snapshot",
-				Description: `A label that is on another snapshot is moved. Runs that have started keep theirs.
-Hosts use a label with --snapshot LABEL, or by default if they have the host label
-patch-snapshot=LABEL.
+				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
+				Description: `SNAPSHOT is a name or a label. A label that is on another snapshot is moved, which does
+not affect runs in progress. To patch from a label, pass --snapshot LABEL, or give the
+hosts the label patch-snapshot=LABEL.
 
 Examples:
   fleet snapshot label dec staging
@@ -59,19 +70,19 @@ Examples:
 			}, 2, -1, e.Connected(e.snapshotLabel)),
 			kit.Leaf(&cli.Command{
 				Name: "set", ArgsUsage: "SNAPSHOT", Usage: "change the store hosts or the age limit of a snapshot",
-				Description: `New stores get their copy before the old ones remove theirs. A new age limit applies
-from each host's next scan.
+				Description: `The files are copied to the new store hosts before they are removed from the old ones.
+A new age limit takes effect at each host's next scan.
 
 Examples:
   fleet snapshot set dec --store 'files[1-2]'
   fleet snapshot set dec --max-age 60d` + kit.RequestExits,
-				Flags: kit.Flags(storeFlags("%.0s"), kit.OutputFlag(), kit.ClientFlags()),
+				Flags: kit.Flags(storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.snapshotSet)),
 			kit.Leaf(&cli.Command{
-				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "SNAPSHOT...", Usage: "delete snapshots",
-				Description: `Stores remove the files that no other snapshot has within a few minutes. A snapshot
-that has a label, or that hosts name in their label patch-snapshot, cannot be deleted.
-An undo needs the snapshot that the earlier versions came from.
+				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete snapshots",
+				Description: `Within a few minutes, the store hosts delete the files that no other snapshot uses. You
+cannot delete a snapshot that has a label, or that a host's patch-snapshot label names.
+Keep a snapshot for as long as "fleet patch undo" may need its package versions.
 
 Example:
   fleet snapshot rm oct` + kit.RequestExits,
@@ -82,6 +93,18 @@ Example:
 		},
 	}
 }
+
+// namesAndLabels completes a reference to a snapshot.
+var namesAndLabels = kit.Source{Key: "snapshots", Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) (values []string, _ error) {
+	all, err := snapshots.List(ctx, api)
+	for _, v := range all {
+		values = append(values, kit.Described(v.Name, v.Time().Format(time.DateOnly)))
+		for _, label := range v.Labels {
+			values = append(values, kit.Described(label, "label of "+v.Name))
+		}
+	}
+	return values, err
+}}
 
 func (e *CLI) age(v *snapshots.View) string {
 	text := kit.Count(max(0, int(e.Now().Sub(v.Time()).Hours()/24)), "day")
@@ -154,11 +177,11 @@ func (e *CLI) printPackages(c *cli.Context, api *client.Client, v *snapshots.Vie
 func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 	export, err1 := exportOptions(c)
 	o, done, err2 := e.storeOptions(c)
-	if err := cmp.Or(err1, err2); err != nil {
+	if err := cmp.Or(checkNames(c.Args().First()), err1, err2); err != nil {
 		return err
 	}
 	if opt.From.Get(c) == "" {
-		return kit.Usagef("--from is required").WithHint("name a host that reaches the repositories")
+		return kit.Usagef("--from is required").WithHint("specify a host that can reach the repositories")
 	}
 	peer, err := targets.One(c.Context, api, opt.From.Get(c), true)
 	if err != nil {
@@ -193,6 +216,11 @@ func (e *CLI) printStored(c *cli.Context, s *snapshots.Storing, what string) err
 
 func (e *CLI) snapshotLabel(c *cli.Context, api *client.Client) error {
 	labels := slices.DeleteFunc(operator.SplitCommas(c.Args().Tail()), func(label string) bool { return label == "" })
+	if len(labels) == 0 {
+		return kit.Usagef("specify at least one label")
+	} else if err := checkNames(labels...); err != nil {
+		return err
+	}
 	lines, warnings, err := snapshots.Label(c.Context, api, c.Args().First(), labels, opt.Remove.Get(c), e.Now())
 	if err != nil {
 		return err

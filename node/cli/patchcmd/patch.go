@@ -36,7 +36,7 @@ func patchSourceFlags() []cli.Flag {
 
 // SnapshotFlag defines --snapshot.
 func SnapshotFlag() cli.Flag {
-	return opt.Snapshot.Define("get indexes and packages from `SNAPSHOT`, a snapshot or its label; none selects the repositories (default: the host's label patch-snapshot)")
+	return opt.Snapshot.Define("get packages from `SNAPSHOT`, a name or label; \"none\" selects the repositories (default: the host label patch-snapshot)")
 }
 
 func HealthFlag() cli.Flag {
