@@ -53,7 +53,7 @@ func TestPatchStatus(t *testing.T) {
 		}
 	}
 	run(kit.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
-	run(kit.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,\n`, "patch", "status", "-o", "csv")
+	run(kit.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,,,\n`, "patch", "status", "-o", "csv")
 	run(kit.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
 	run(kit.ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
 	run(kit.ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
