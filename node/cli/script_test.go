@@ -30,7 +30,10 @@ import (
 // (TestEveryCommandHasAScript). Unless they start their own, scripts share one fleet of three
 // hosts, so a script may label, add and remove only objects that it created. They run
 // concurrently as one operator, so "last" may be another script's command. The scripts sso-*
-// and login-sso share a second fleet of one host, which has their providers.
+// and login-sso share a second fleet of one host, which has their providers. The scripts
+// bundle-* and snapshot-* share a third fleet of two hosts. Those that use "fleet bundle signer"
+// run one at a time, because an import depends on the earlier snapshots, and must remove their
+// snapshots and signers.
 //
 // In addition to testscript's own commands, scripts can use:
 //
@@ -41,6 +44,7 @@ import (
 //	capture NAME                   sets NAME to the trimmed stdout of the last program
 //	idp                            starts an OIDC provider: see scriptProvider
 //	browser [-paste] USER GROUP... logs in at the next link: see scriptBrowser
+//	bundle DIR PACKAGE...          writes a bundle without apt or dnf: see scriptBundle
 //
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
 // and FLEET_* for that fleet. The condition [console] holds if the web console was built.
@@ -65,6 +69,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 		t.Fatal(err)
 	}
 	signOnEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1) })
+	snapshotEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 2) })
 	docs, err := filepath.Abs("../../docs")
 	if err != nil {
 		t.Fatal(err)
@@ -72,6 +77,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	// Serializes the operator scripts: some add administrators, and others assume that "dev" is
 	// the only one.
 	var administrators sync.Mutex
+	var snapshots sync.Mutex
 	var providers sync.Map // *oidctest.Server by issuer
 	testscript.Run(t, testscript.Params{
 		Dir: dir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
@@ -90,6 +96,15 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 			switch name := filepath.Base(e.WorkDir); {
 			case strings.HasPrefix(name, "script-sso-") || name == "script-login-sso":
 				env, err = signOnEnv()
+			case strings.HasPrefix(name, "script-bundle-") || strings.HasPrefix(name, "script-snapshot-"):
+				var text []byte
+				if text, err = os.ReadFile(filepath.Join(dir, strings.TrimPrefix(name, "script-")+".txtar")); err != nil {
+					return err
+				} else if strings.Contains(string(text), "fleet bundle signer") {
+					snapshots.Lock()
+					e.Defer(snapshots.Unlock)
+				}
+				env, err = snapshotEnv()
 			case name == "script-command-grep", name == "script-window-next": // they list the most recent commands, or the next runs of all windows
 				env, err = startScriptFleet(t, 3)
 			}
@@ -125,7 +140,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits": scriptExits, "until": scriptUntil, "await": scriptAwait, "source": scriptSource, "capture": scriptCapture,
-			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers),
+			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle,
 		},
 	})
 }
