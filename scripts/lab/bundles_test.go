@@ -223,9 +223,9 @@ func (r *room) oldSnapshots() {
 		r.disk("/media/old", "--full")
 		r.fleet(0, fmt.Sprint("bundle import /media/old --name expired", days))
 		r.desk.Sh(fmt.Sprintf(`fleet export defs && cd defs/snapshots && sed "s/^Created:.*/Created: $(date -u -d '%d days ago' +%%FT%%TZ)/" expired%[1]d.yaml >days%[1]d.yaml &&
-fleet apply .. --yes`, days)).OK()
+fleet apply ..`, days)).OK()
 	}
-	r.desk.Sh("rm defs/snapshots/expired10.yaml && fleet apply defs --prune --yes").OK() // never removes a snapshot
+	r.desk.Sh("rm defs/snapshots/expired10.yaml && fleet apply defs --prune").OK() // never removes a snapshot
 	r.fleet(2, "patch scan host1 --snapshot expired10").Has("unknown: the Release file of .* expired")
 	r.fleet(0, "patch scan host1 --snapshot days10").Has("1 compliant").Has("10 days old")
 	r.fleet(2, "patch scan host1 --snapshot days40").Has("1 unknown").Has("passed its age limit")

@@ -215,12 +215,16 @@ func (p *pinning) run() error {
 	return nil
 }
 
+// byNameOnly lists the parameters that later versions of built-in documents have added. A role
+// allows them only by name, so that its file means the same in every release.
+var byNameOnly = map[string][]string{document.Copy: {"delete", "exclude", "dryRun"}, "Fleet-Package": {"Snapshot"}}
+
 // dropUnusedVersions restricts a rule for the patch document to the versions that the built-in
 // patcher role pins, unless the rule allows a parameter that only a later version has. With
 // the extra versions, the holder of an older role could not delegate the new role. The same
-// applies to version 1 of the copy document.
+// applies to version 1 of the documents in byNameOnly.
 func dropUnusedVersions(d *fleet.DocumentRule) {
-	if _, version, _ := document.BuiltinFor(d.Name, d.Parameters); d.Name == document.Copy && version == "1" {
+	if _, version, _ := document.BuiltinFor(d.Name, d.Parameters); byNameOnly[d.Name] != nil && version == "1" {
 		d.SHA256 = d.SHA256[:1]
 	}
 	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
@@ -235,8 +239,8 @@ func (p *pinning) setParameters(pinned bool) error {
 		d.Parameters = map[string][]string{}
 		patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
 		for name := range p.declared {
-			if d.Name == document.Copy && slices.Contains([]string{"delete", "exclude", "dryRun"}, name) {
-				continue // a role allows these only by name
+			if slices.Contains(byNameOnly[d.Name], name) {
+				continue
 			}
 			if _, safe := patcher.Parameters[name]; !pinned && !p.refresh && (safe || d.Name != patcher.Name) {
 				d.Parameters[name] = []string{}

@@ -17,6 +17,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
 	"fleet/node/spec/snapshot"
 )
@@ -28,6 +29,9 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 		return nil, err
 	}
 	stored, err := snapshots.Stored(ctx, api, fleet.BundleSignerType)
+	if err == nil && len(stored) == 0 && api.Limited() { // a list omits what the caller may not read
+		_, err = definitions.Newest(ctx, api, fleet.BundleSignerType, false, "any")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -73,6 +77,9 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 	im := &Import{Bundle: f, manifest: filestore.NewManifest(entries), New: []string{}}
 	if im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o); err != nil {
+		return nil, err
+	}
+	if err := im.MayUpload(); err != nil {
 		return nil, err
 	}
 	if err := im.Describe(fleet.Sum(im.manifest.Encode()).String(), im.manifest.Size(), f.Created, f.Skip, "bundle signed by "+f.Signer.Text()); err != nil {

@@ -255,7 +255,9 @@ func (r *Plan) Warnings() []fleet.Warning {
 			remain += " and still grant access"
 		}
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
-		if len(names) > 10 {
+		if typ == fleet.SnapshotLabelType {
+			remedy = "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
+		} else if len(names) > 10 {
 			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
 		}
 		warnings = append(warnings, fleet.Warning{

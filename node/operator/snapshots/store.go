@@ -51,6 +51,7 @@ type Storing struct {
 	Earlier []*View // all snapshots, newest first
 
 	api       *client.Client
+	may       *policy.Permissions
 	existing  *View
 	stores    []fleet.StoreView // those that answer
 	manifests map[*View]*filestore.Manifest
@@ -80,17 +81,25 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 	if len(o.Stores) > 0 {
 		s.View.Stores = named
 	}
-	return s, cmp.Or(mayDefine(ctx, api), s.chooseStores(states))
+	return s, cmp.Or(s.mayDefine(ctx), s.chooseStores(states))
 }
 
 // mayDefine predicts the denial of the last step, which can come after a long upload.
-func mayDefine(ctx context.Context, api *client.Client) error {
+func (s *Storing) mayDefine(ctx context.Context) error {
 	var who fleet.GetCallerIdentityResult
-	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+	if err := ops.GetCallerIdentity.Call(ctx, s.api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return err
 	}
-	may := policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
-	return may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()})
+	s.may = policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
+	return s.may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()})
+}
+
+// MayUpload fails if the caller cannot store files on any host.
+func (s *Storing) MayUpload() (err error) {
+	for _, name := range []string{document.StoreFiles, document.KeepFiles} {
+		err = cmp.Or(err, s.may.Check(policy.Request{Operation: policy.SendCommand, Account: "root", Document: name, Partial: true}))
+	}
+	return err
 }
 
 func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {

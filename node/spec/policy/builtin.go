@@ -20,7 +20,7 @@ var (
 	}
 	onlySessions = []fleet.DocumentRule{sessionDocument}
 
-	// patchDocument omits the parameters that run scripts, read a location or remove packages.
+	// patchDocument omits the parameters that run scripts, choose a source or remove packages.
 	// It omits version 4, which adds only such parameters.
 	patchDocument = fleet.DocumentRule{
 		Name: "AWS-RunPatchBaseline",
