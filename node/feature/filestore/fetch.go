@@ -13,11 +13,15 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 )
 
 // stallTime is how long a store may send nothing before the next one is tried.
 const stallTime = 20 * time.Second
+
+// maxWaits is how often one file waits for a store's rate limit before the next store is tried.
+const maxWaits = 20
 
 // Fetcher reads stored files. It prefers the host that answered last, so a host that is off
 // delays only one file. It is not safe for concurrent use.
@@ -45,6 +49,9 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 	var failures []string
 	for i, id := range f.from {
 		remote, local := f.try(ctx, id, digest, read)
+		for waits := 0; waits < maxWaits && fleet.RetryAfterOf(remote) > 0 && sleep.For(ctx, min(fleet.RetryAfterOf(remote), time.Second)); waits++ {
+			remote, local = f.try(ctx, id, digest, read)
+		}
 		switch {
 		case remote == nil && local == nil:
 			if i > 0 {
