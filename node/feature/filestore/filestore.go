@@ -120,7 +120,7 @@ func (s *Store) serve(digest fleet.Digest, w io.Writer) error {
 	}
 	s.host.Log("files").Warn("removing a damaged stored file", "digest", digest, "err", os.Remove(f.Name()))
 	s.awaken()
-	return errAbsent
+	return nil // the reader detects the damage; an aborted stream would look like an outage
 }
 
 func (s *Store) awaken() {
