@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/peer/rpc"
 )
 
@@ -138,7 +139,7 @@ func (e *Entry) Unpack(w io.Writer, stored io.Reader) error {
 			return err
 		}
 		defer z.Close()
-		stored = io.LimitReader(z, e.Plain.Size+1) // the reader verifies the content
+		stored = bounded.Reader(z, e.Plain.Size) // the reader verifies the content
 	}
 	if _, err := io.Copy(w, stored); err != nil {
 		return fmt.Errorf("%s: %w", e.Name, err)
