@@ -211,7 +211,7 @@ func (s *dnfSharer) describe(ctx context.Context, d *Description) error {
 		settings := section(config, id, repoSettings)
 		for key, value := range settings {
 			settings[key] = withoutUser(value)
-			used += " " + value
+			used += " " + settings[key] // a variable before the @ is a credential
 		}
 		for _, url := range strings.FieldsFunc(settings["gpgkey"], func(r rune) bool { return r == ' ' || r == ',' }) {
 			for _, path := range matchingFiles(dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")) {
