@@ -1,0 +1,177 @@
+package patch
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+)
+
+func debianDescription(packages ...string) *Description {
+	return &Description{Packages: packages, Sources: Sources{
+		Release: map[string]string{"ID": "debian", "VERSION_ID": "12"}, Architectures: []string{"amd64"}, Settings: map[string]string{aptValidity: "false"},
+		Lists: []AptList{{Name: "list", URL: "https://repo.example/debian", Suite: "bookworm", Component: "main"}}, Preferences: "Pin: origin é\n",
+	}}
+}
+
+func sampleRequest() *Request {
+	r := NewRequest(time.Date(2026, 12, 1, 9, 0, 0, 1, time.UTC))
+	for _, packages := range []string{"a b c d e f g h i", "b j", "j b"} {
+		r.Add(debianDescription(strings.Fields(packages)...))
+	}
+	r.Add(&Description{Packages: []string{"a"}, Sources: Sources{
+		Release: map[string]string{"ID": "rocky", "VERSION_ID": "9.4"}, Architectures: []string{"x86_64"}, Variables: map[string]string{"releasever": "9"},
+		Repositories: []RPMRepository{{"base", "name", map[string]string{"baseurl": "https://repo.example/9"}}}, Modules: map[string]string{"php.module": "[php]\n"},
+	}})
+	r.Have = []Held{{"snapshot nov", []filestore.Entry{{Name: "package/a", File: filestore.File{SHA256: fleet.Sum(nil).String(), Size: 7}}}}}
+	return r
+}
+
+func TestRequestRoundTrip(t *testing.T) {
+	r := sampleRequest()
+	testcheck.Golden(t, "request.json", r.Encode())
+	if s := r.Systems[0]; len(r.Systems) != 2 || len(s.Hosts) != 2 || len(s.packagesOf(s.Hosts[0])) != 9 || !slices.Equal(s.packagesOf(s.Hosts[1]), []string{"b", "j"}) {
+		t.Errorf("got %d systems, the first with the hosts %08b", len(r.Systems), s.Hosts)
+	}
+	saved := "\ufeff" + strings.ReplaceAll(string(r.Encode()), "\n", "\r\n")
+	wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(saved)))
+	for name, b := range map[string][]byte{"unchanged": r.Encode(), "BOM and CRLF": []byte(saved), "PowerShell's UTF-16": wide} {
+		if got, err := ParseRequest(b); err != nil || !reflect.DeepEqual(got, r) {
+			t.Errorf("%s: got %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestInvalidRequest(t *testing.T) {
+	for name, tt := range map[string]struct{ old, text, want string }{
+		"truncated":          {"\n}\n", "", "not a complete bundle request"},
+		"unknown version":    {"request 1", "request 2", "unknown format"},
+		"no systems":         {`"Systems"`, `"Other"`, "describes no host"},
+		"null system":        {`"Systems": [`, `"Systems": [null,`, "describes no host"},
+		"no architecture":    {`"amd64"`, "", "invalid system"},
+		"long name":          {"amd64", strings.Repeat("a", 201), "invalid name"},
+		"other apt setting":  {aptValidity, "APT::Update::Pre-Invoke", "invalid setting"},
+		"quote in a setting": {`"false"`, `"a\";"`, "invalid setting"},
+		"option in a source": {"https://repo.example/debian", "[trusted=yes]", "invalid source"},
+		"other dnf setting":  {"baseurl", "sslclientkey", "invalid setting"},
+		"line in a URL":      {"example/9", `example/9\ngpgcheck=0`, "invalid setting"},
+		"main section":       {`"base"`, `"main"`, "invalid repository"},
+		"path as a module":   {"php.module", "../php.module", "invalid name"},
+		"path as a variable": {"releasever", "../releasever", "invalid name"},
+		"large held file":    {`"Size": 7`, `"Size": 4294967296`, "exceeds 4 GiB"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := ParseRequest(bytes.Replace(sampleRequest().Encode(), []byte(tt.old), []byte(tt.text), 1))
+			testcheck.Error(t, err, fleet.Invalid, tt.want)
+		})
+	}
+}
+
+// A request leaves the room, so it must not have credentials, comments or the host's name.
+func TestRequestHasNoSecrets(t *testing.T) {
+	check := func(t *testing.T, h *testHost, want ...string) {
+		d, err := describe(t.Context(), h.tools)
+		testcheck.NoError(t, err)
+		r := NewRequest(time.Now())
+		r.Add(d)
+		text := string(r.Encode()) + string(bytes.Join(d.Keys, nil))
+		name, _ := os.Hostname()
+		if strings.Contains(text, "hush") || strings.Contains(text, `"`+name+`"`) || slices.ContainsFunc(want, func(s string) bool { return !strings.Contains(text, s) }) {
+			t.Errorf("want %q and no secret, got %s", want, text)
+		}
+	}
+	const keys = "-----BEGIN PGP PUBLIC KEY BLOCK-----\nvendor\n-----END PGP PUBLIC KEY BLOCK-----\n-----BEGIN PGP PRIVATE KEY BLOCK-----\nhush\n-----END PGP PRIVATE KEY BLOCK-----\n"
+	t.Run("apt", func(t *testing.T) {
+		t.Parallel()
+		h := newAptHost(t, "a 1; Homepage: hush") // describing a host contacts no source
+		h.write("/etc/hostname", "hush-host")
+		h.write("/etc/vendor.asc", keys)
+		h.write("/etc/apt/sources.list.d/paid.list", "# hush\ndeb [signed-by="+h.path("/etc/vendor.asc")+"] https://hush-user:hush-password@repo.invalid/paid stable main\n")
+		h.write("/etc/apt/auth.conf", "machine repo.invalid login hush password hush\n")
+		h.write("/etc/apt/apt.conf.d/proxy", `Acquire::https::Proxy "http://hush.invalid";`)
+		h.write("/etc/apt/preferences.d/a.pref", "# hush\nExplanation: hush\nPackage: a\nPin: version 1\nPin-Priority: 900\n")
+		check(t, h.testHost, "https://repo.invalid/paid", "\nvendor\n", "Pin-Priority: 900", `Package: a\nStatus`)
+	})
+	t.Run("dnf", func(t *testing.T) {
+		t.Parallel()
+		h := newRPMHost(t, rockyLinux, "host,updates a 1-1")
+		h.write("/etc/vendor.asc", keys)
+		h.write("/etc/dnf/vars/token", "hush")
+		h.write("/etc/yum.repos.d/paid.repo", "[paid]\nname=hush\nbaseurl="+strings.Replace(h.mirror.URL, "://", "://hush:$token@", 1)+"/updates\nusername=hush\npassword=hush\ngpgkey=file://"+h.path("/etc/vendor.asc")+"\n")
+		check(t, h.testHost, `"paid"`, "\nvendor\n", `a\tnoarch`)
+	})
+}
+
+func FuzzParseRequest(f *testing.F) {
+	f.Add(sampleRequest().Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, err := ParseRequest(b)
+		if err != nil {
+			return
+		}
+		for _, s := range r.Systems {
+			for _, host := range s.Hosts {
+				s.packagesOf(host)
+			}
+		}
+		if again, err := ParseRequest(r.Encode()); err != nil || !bytes.Equal(again.Encode(), r.Encode()) {
+			t.Errorf("%s does not round-trip: %v", r.Encode(), err)
+		}
+	})
+}
+
+// packDescription returns JSON as fleet:describePackages prints it.
+func packDescription(text []byte) string {
+	var b bytes.Buffer
+	z, _ := gzip.NewWriterLevel(&b, gzip.BestSpeed)
+	z.Write(text)
+	z.Close()
+	return base64.StdEncoding.EncodeToString(b.Bytes())
+}
+
+func TestReadDescription(t *testing.T) {
+	want := debianDescription("a")
+	text, _ := json.Marshal(want)
+	good := packDescription(text)
+	if got, err := ReadDescription(strings.NewReader(good)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	for name, output := range map[string]string{
+		"empty": "", "truncated": good[:len(good)/2],
+		"other setting": packDescription(bytes.Replace(text, []byte(aptValidity), []byte("Dir"), 1)),
+		"too large":     packDescription(append(bytes.Repeat([]byte(" "), maxRead), text...)),
+	} {
+		if _, err := ReadDescription(strings.NewReader(output)); err == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+}
+
+// One host's description must not invalidate the request of the whole room.
+func FuzzReadDescription(f *testing.F) {
+	text, _ := json.Marshal(debianDescription("a", "b"))
+	f.Add(text)
+	f.Add([]byte(packDescription(text)))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		for _, output := range []string{string(b), packDescription(b)} {
+			if d, err := ReadDescription(strings.NewReader(output)); err == nil {
+				r := sampleRequest()
+				r.Add(d)
+				_, err := ParseRequest(r.Encode())
+				testcheck.NoError(t, err)
+			}
+		}
+	})
+}
