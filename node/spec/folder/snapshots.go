@@ -19,7 +19,7 @@ func ParseSnapshot(content []byte) ([]byte, error) {
 	var stores []string
 	err := parseKind(content, kindSnapshot, fieldTable{
 		{"Manifest", into(&s.Manifest, stringOf)}, {"Stores", into(&stores, namesOf)}, {"Created", into(&s.Created, stringOf)},
-		{"Size", into(&s.Size, sizeOf)}, {"MaxAgeDays", into(&s.MaxAgeDays, countOf)}, {"Skip", into(&s.Skip, namesOf)},
+		{"Size", into(&s.Size, sizeOf)}, {"MaxAgeDays", into(&s.MaxAgeDays, countOf)}, {"Skip", into(&s.Skip, textsOf)},
 		{"Origin", into(&s.Origin, stringOf)}, {"kind", ignored}, {"Name", ignored},
 	}.read)
 	for _, id := range stores {
