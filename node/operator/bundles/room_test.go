@@ -1,0 +1,136 @@
+package bundles
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/devfleet"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/snapshots"
+	"fleet/node/spec/snapshot"
+)
+
+func startRoom(t *testing.T, name string, hosts int) *client.Client {
+	f, err := devfleet.Start(t.Context(), devfleet.Options{Dir: filepath.Join(t.TempDir(), "fleet"), Name: name, Nodes: hosts, Quorum: 1, Logger: slog.New(slog.DiscardHandler)})
+	testcheck.NoError(t, err)
+	t.Cleanup(func() { testcheck.NoError(t, f.Stop(context.Background())) })
+	api, err := client.Open(t.Context(), f.Credential(), client.Options{KeepTrust: func(fleet.PublicKey, *identity.Trust) {}})
+	testcheck.NoError(t, err)
+	t.Cleanup(api.Close)
+	return api
+}
+
+func TestImport(t *testing.T) {
+	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
+		t.Skip("a store requires root on Linux")
+	}
+	t.Parallel()
+	ctx, api := t.Context(), startRoom(t, "east", 1)
+	put := func(typ, name string, content []byte) {
+		_, err := definitions.Put(ctx, api, typ, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
+		testcheck.NoError(t, err)
+	}
+	load := func(f *Folder, name string) error {
+		im, err := PlanImport(ctx, api, f.Dir, name, snapshots.Options{Now: time.Now, Progress: func(string) {}})
+		if err == nil {
+			_, err = im.Run(ctx)
+		}
+		return err
+	}
+	first := writeBundle(t, itemOf("package/b.all 1"))
+	increment, _ := sampleBundle(t)
+	testcheck.Error(t, load(first, "nov"), fleet.Conflict, "not a trusted key")
+	put(fleet.BundleSignerType, "office", snapshot.Encode(&snapshot.Signer{Key: testKey.Public().Text()}))
+	testcheck.Error(t, load(increment, "dec"), fleet.Conflict, "continues snapshot nov")
+	testcheck.NoError(t, load(first, "nov"))
+	testcheck.Error(t, load(increment, "nov"), fleet.Conflict, "exists with other files")
+	testcheck.NoError(t, load(increment, "dec"))
+
+	put(fleet.SnapshotLabelType, "prod", snapshot.Encode(&snapshot.Label{Snapshot: "dec"}))
+	_, err := definitions.Remove(ctx, api, fleet.SnapshotType, []string{"dec"})
+	testcheck.Error(t, err, fleet.Conflict, "has the label prod")
+}
+
+func TestEvidence(t *testing.T) {
+	t.Parallel()
+	east, west, dir, now := startRoom(t, "east", 2), startRoom(t, "west", 1), t.TempDir(), time.Now()
+	var f *Folder
+	var err error
+	for i, api := range []*client.Client{west, east, east} {
+		f, _, err = WriteEvidence(t.Context(), api, dir, EvidenceOptions{Key: testKey, Now: now.Add(time.Duration(i) * time.Second)})
+		testcheck.NoError(t, err)
+	}
+	var rooms []*Room
+	signers := []string{testKey.Public().Text()}
+	for _, path := range FindEvidence(dir) {
+		room, err := ReadEvidence(t.Context(), path, signers)
+		testcheck.NoError(t, err)
+		rooms = append(rooms, room)
+	}
+	rooms = Newest(rooms)
+	got := operator.Map(rooms, func(r *Room) string { return fmt.Sprint(r.Name, " ", r.Count(patching.Unknown), r.AuditLines > 0) })
+	if !slices.Equal(got, []string{"east 2 true", "west 1 true"}) || rooms[0].Folder != f.Dir {
+		t.Errorf("got %q; want the newest evidence of each room, with hosts that were never scanned", got)
+	}
+
+	read := func() error { _, err := ReadEvidence(t.Context(), f.Dir, signers); return err }
+	for _, name := range []string{complianceFile, patchesFile, changesFile, auditFile} {
+		path := filepath.Join(f.Dir, name)
+		b, _ := os.ReadFile(path)
+		testcheck.NoError(t, os.WriteFile(path, bytes.Replace(b, []byte("\n"), []byte(" "), 1), 0o600))
+		testcheck.Error(t, read(), fleet.Corrupt, name+" has changed")
+		testcheck.NoError(t, os.WriteFile(path, b, 0o600))
+	}
+	testcheck.NoError(t, f.sign(otherKey))
+	testcheck.Error(t, read(), fleet.Conflict, "not a trusted key")
+
+	// The signer of evidence cannot replace the audit trail with another fleet's.
+	trail := filepath.Join(f.Dir, auditFile)
+	testcheck.NoError(t, os.Rename(filepath.Join(rooms[1].Folder, auditFile), trail))
+	f.Files[0].File, _ = pkgshare.Identify(trail)
+	testcheck.NoError(t, f.sign(testKey))
+	testcheck.Error(t, read(), fleet.Corrupt, "wrong fleet")
+}
+
+func TestHostStatus(t *testing.T) {
+	const ok, bad, unknown = patching.Compliant, patching.NonCompliant, patching.Unknown
+	for _, tt := range []struct{ patches, rule, problem, want string }{
+		{ok, ok, "", ok}, {ok, bad, "", bad}, {bad, ok, "", bad}, {unknown, bad, "", bad}, {bad, unknown, "", bad},
+		{ok, unknown, "", unknown}, {"", ok, "", unknown}, {ok, ok, "the query failed", unknown},
+	} {
+		var r Room
+		rule := compliance.RuleEvidence{Standing: compliance.Standing{Rule: "ssh", Problem: tt.problem}, Hosts: []compliance.Verdict{{ID: "a", Status: tt.rule}, {ID: "b", Status: bad}}}
+		if r.addHosts([]patching.Host{{InstanceId: "a", Compliance: tt.patches}}, []compliance.RuleEvidence{rule}); r.Count(tt.want) != 1 {
+			t.Errorf("%+v: got %+v", tt, r.Hosts)
+		}
+	}
+}
+
+// A host controls its Reason, which the report prints as CSV.
+func TestFormulasStayText(t *testing.T) {
+	for _, reason := range []string{"=1+1", "+a", "-a", "@a"} {
+		var r Room
+		var csv strings.Builder
+		r.addHosts([]patching.Host{{Reason: reason}}, nil)
+		if err := operator.WriteCSV(&csv, [][]string{{r.Hosts[0].Reason}}); err != nil || csv.String() != "'"+reason+"\n" {
+			t.Errorf("%s: got %q, %v", reason, csv.String(), err)
+		}
+	}
+}
