@@ -247,12 +247,23 @@ func byAgent() map[string][]attack {
 			return err
 		}}},
 		rpc.MethodListed.Name: {{"its own", harmless, unary(rpc.MethodListed, always(rpc.ListedRequest{}))}},
+
+		rpc.MethodStoredSets.Name: {{"plain", harmless, unary(rpc.MethodStoredSets, always(rpc.Empty{}))}},
+		rpc.MethodSnapshot.Name:   {{"its own", harmless, unary(rpc.MethodSnapshot, always(rpc.SnapshotRequest{}))}},
+		rpc.MethodFetchStored.Name: {{"of a file that is not stored", refused, func(ctx context.Context, r *raid, at endpoint) error {
+			answer, err := rpc.MethodFetchStored.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: fleet.Sum([]byte("{}"))}, nil)
+			if err != nil {
+				return err
+			}
+			return answer.Close()
+		}}},
 	}
 	for method, attacks := range ofQuorum() {
 		all[method] = with(byRole, attacks)
 	}
 	all[rpc.MethodCarry.Name] = orders(carry) // authorized by the ticket, not by the caller
 	all[rpc.MethodTrust.Name] = trusts()
+	all[rpc.MethodStoreState.Name] = ofQuorum()[rpc.MethodStoreState.Name]
 	all[rpc.MethodDialBack.Name] = ofQuorum()[rpc.MethodDialBack.Name] // the request cannot name an address
 	return all
 }
@@ -310,6 +321,7 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodCandidate.Name:     {{"plain", harmless, unary(rpc.MethodCandidate, always(rpc.CandidateRequest{}))}},
 		rpc.MethodInstallQuorum.Name: installs(),
 		rpc.MethodPatchState.Name:    {{"plain", harmless, unary(rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
+		rpc.MethodStoreState.Name:    {{"plain", harmless, unary(rpc.MethodStoreState, always(rpc.StoreStateRequest{Manifests: []fleet.Digest{{1}}}))}},
 		rpc.MethodReassign.Name:      {{"plain", harmless, unary(rpc.MethodReassign, always(rpc.Empty{}))}},
 		rpc.MethodHeld.Name:          {{"plain", harmless, unary(rpc.MethodHeld, always(rpc.Empty{}))}},
 		rpc.MethodNextRoot.Name:      {{"plain", harmless, unary(rpc.MethodNextRoot, always(rpc.Empty{}))}},

@@ -169,6 +169,11 @@ func samples() []any {
 		&ForwardRequest{Claimed: "192.0.2.8"},
 		&SessionsRequest{Query: fleet.ListSessionSummariesRequest{Operator: "kim", OrPerson: true}},
 		&SessionsResponse{Sessions: []fleet.SessionSummary{{CommandId: command, Person: "kim", ClaimedAddress: "192.0.2.8"}}},
+		&StoredSetsResponse{Epoch: 2, Sets: []StoredSet{{Type: "Snapshot", Name: "dec", Manifest: sum, Stores: []fleet.NodeID{nodeA}, Former: []fleet.NodeID{nodeB}}}},
+		&StoreStateRequest{Manifests: []fleet.Digest{sum}},
+		&StoreStateResponse{Missing: []int{2, fleet.UnknownFiles}, Spare: 1 << 40, Problem: "disk full"},
+		&SnapshotRequest{Command: command, Name: "prod"},
+		&SnapshotResponse{Problem: "no snapshot", Content: []byte("{}"), Sets: []StoredSet{{Name: "dec", Manifest: sum}}},
 	}
 }
 
