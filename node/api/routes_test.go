@@ -30,6 +30,9 @@ type object = map[string]any
 // publicRoutes are open to every operator, and return only the caller's own data.
 var publicRoutes = []string{"GetCallerIdentity"}
 
+// sharedRoutes return the same data to everyone who may read hosts. Each has its own test.
+var sharedRoutes = []string{"GetManifest"}
+
 // readProbes returns, for each route that is not signed, requests that show an
 // administrator something that the web team must not see.
 func readProbes() map[string][]object {
@@ -47,7 +50,7 @@ func readProbes() map[string][]object {
 	for _, t := range definition.Types {
 		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
 			"Notification": "hush-notification", "RecordingPolicy": "hush-recording", "Runbook": "hush-runbook", fleet.ProviderType: "hush-provider"}[t.Name]
-		if !ok && (t.Name == "Baseline" || t.Name == definition.RuleType || t.Name == fleet.FreezeType) {
+		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType}, t.Name) {
 			continue // readable by anyone who may send commands
 		}
 		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
@@ -73,6 +76,8 @@ func readProbes() map[string][]object {
 		"DescribeTargets":          {{}, {"Names": []string{"hush-names"}}},
 		"DescribeDefinitions":      append(definitions, object{"Type": "Parameter", "Path": "/hush-path/"}, object{"Type": "Parameter", "Path": "/web"}),
 		"DescribeCoverage":         {{}, {"Type": "window"}, {"Name": "web-window"}},
+		"DescribeStores":           {{"Type": fleet.SnapshotType}, {"Type": fleet.SnapshotType, "Hosts": []string{host(hushDB)}}},
+		"GetManifest":              {{"Type": fleet.SnapshotType, "Name": "dec"}, {"Type": fleet.WindowType, "Name": "hush-window"}},
 		"PreviewChanges":           {{}},
 		"DescribeRunbooks":         {{}, {"Name": "hush-runbook"}},
 		"DescribeWindows":          {{}, {"Name": "hush-window"}, {"Name": "web-window"}},
@@ -149,6 +154,7 @@ func newAuditedTeams(t *testing.T) *teams {
 	w.line(parameterChange("/hush-path/hush-name"))
 	w.line(fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostLost}, Voter: nodeID(hushVoter)}, hushDB)
 	w.define(fleet.NotificationType, "hush-notification", []byte(`{"Webhook":{"URL":"https://hush-hook.example/"}}`))
+	w.define(fleet.SnapshotType, "dec", []byte(`{"Manifest":"`+fleet.Sum(emptyManifest).String()+`"}`))
 	w.define(fleet.RecordingPolicyType, "hush-recording", []byte(`{"Description":"hush-text"}`))
 	w.define(fleet.ProviderType, "hush-provider", []byte(`{"OIDC":{},"Groups":[{"Group":"hush-group","Roles":["hush-role"]}]}`))
 	w.write(func(txn *state.Txn) {
@@ -180,7 +186,7 @@ func TestEveryReadIsScoped(t *testing.T) {
 					t.Errorf("%s %v shows %s %q: %s", r.name, req, who.cred.Operator, leaked, answer)
 				case status >= http.StatusInternalServerError:
 					t.Errorf("%s %v fails for %s: %s", r.name, req, who.cred.Operator, answer)
-				case len(adminSees) == 0 && !denied && !slices.Contains(publicRoutes, r.name):
+				case len(adminSees) == 0 && !denied && !slices.Contains(slices.Concat(publicRoutes, sharedRoutes), r.name):
 					t.Errorf("%s %v proves nothing: an administrator gets %s", r.name, req, adminAnswer)
 				}
 			}
@@ -291,6 +297,9 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineNotification":     define("db-alerts", []byte("{}")),
 		"DefineRecordingPolicy":  define("web-recording", []byte("{}")),
 		"DefineIdentityProvider": define("web-provider", []byte("{}")),
+		"DefineSnapshot":         define("web-snapshot", []byte("{}")),
+		"DefineSnapshotLabel":    define("web-label", []byte("{}")),
+		"DefineBundleSigner":     define("web-signer", []byte("{}")),
 		"SignalExecution":        object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
 		"DefineRole":             define("wide", policy.Encode(policy.BuiltIn("viewer"))),
 	}

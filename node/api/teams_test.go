@@ -104,6 +104,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	w.fixture = newFixture(t, append([]func(*Config){func(cfg *Config) {
 		cfg.Facts, cfg.Sessions, cfg.OperatorRate = inventories, w.listSessions, quota.Rate{PerSecond: 1e6, Burst: 1e6}
 		cfg.Catalog, cfg.Runs = w.catalog, w.runs
+		addStoredFiles(t, cfg)
 		cfg.Warnings = func() []fleet.Warning { return []fleet.Warning{{Code: "Own", Message: "hush-warning"}} }
 		cfg.Backups = func(context.Context) map[fleet.NodeID]*rpc.BackupsResponse { return nil }
 		cfg.Reach = func(_ context.Context, id fleet.NodeID, _ string) (net.Conn, error) {

@@ -1,0 +1,49 @@
+package api
+
+import (
+	"net/http"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/peer/rpc"
+)
+
+var emptyManifest = filestore.NewManifest(nil).Encode()
+
+// storeHost implements the methods that the API's calls use.
+type storeHost struct {
+	filestore.Host
+	filestore.Voter
+	cfg *Config
+	dir string
+}
+
+func (h storeHost) ID() fleet.NodeID        { return h.cfg.Self }
+func (h storeHost) RPC() *rpc.Client        { return h.cfg.RPC }
+func (h storeHost) File(name string) string { return filepath.Join(h.dir, name) }
+
+// addStoredFiles makes the voter a store of emptyManifest.
+func addStoredFiles(t testing.TB, cfg *Config) {
+	h := storeHost{cfg: cfg, dir: t.TempDir()}
+	cfg.Files, cfg.Stores = filestore.New(h), filestore.NewRegistry(h, time.Hour)
+	_, err := cfg.Files.Keep(filestore.NewManifest(nil))
+	testcheck.NoError(t, err)
+}
+
+func TestStoredFilesRequireReadHosts(t *testing.T) {
+	w, req := newAuditedTeams(t), object{"Type": fleet.SnapshotType, "Name": "dec"}
+	if _, answer, _ := w.web.probe("GetManifest", req); answer != string(emptyManifest) {
+		t.Errorf("the web team gets %s", answer)
+	}
+	w.putRole("parameters", fleet.AccessRule{Paths: []string{"/web"}, Operations: []string{"DefineParameter"}})
+	outsider := w.addOperator("pat", "parameters")
+	for operation, req := range map[string]object{"GetManifest": req, "DescribeStores": {"Type": fleet.SnapshotType}} {
+		if status, answer, _ := outsider.probe(operation, req); status != http.StatusForbidden {
+			t.Errorf("%s without ReadHosts: %d %s", operation, status, answer)
+		}
+	}
+}
