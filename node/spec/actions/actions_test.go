@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
@@ -22,7 +23,7 @@ func TestDescriptorsMatchPlugins(t *testing.T) {
 	plugins := runcmd.StandardPlugins()
 	for _, more := range []runcmd.Plugins{
 		new(rendezvous.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
-		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), webhook.Plugins(),
+		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(),
 	} {
 		maps.Copy(plugins, more)
 	}

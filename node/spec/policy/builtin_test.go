@@ -19,7 +19,7 @@ func TestBuiltInRulesMatchDocuments(t *testing.T) {
 		later   int // versions that the rule omits
 	}{
 		{sessionDocument, nil, 0},
-		{patchDocument, []string{"After", "AllowRemove", "BaselineOverride", "Before", "InstallOverrideList", "Like", "Via", "Health", "Undo", "Hold", "Release"}, 1},
+		{patchDocument, []string{"After", "AllowRemove", "BaselineOverride", "Before", "InstallOverrideList", "Like", "Via", "Health", "Undo", "Hold", "Release", "Snapshot"}, 1},
 	} {
 		var digests []string
 		declared := map[string]bool{}
