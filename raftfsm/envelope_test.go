@@ -62,6 +62,27 @@ func TestEnvelopeView(t *testing.T) {
 	}
 }
 
+// Released clients do not parse definitions of unknown types, so these need no rowLevel. They
+// must not reduce the view either.
+func TestEnvelopeWithLevelSixDefinitions(t *testing.T) {
+	t.Parallel()
+	w, types := fullWorld(t), []string{fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType}
+	w.level()
+	w.must(w.holder("importer", "admin"))
+	for _, typ := range types {
+		w.must(w.defineAs(typ, "dec", []byte("opaque"), nil))
+		w.must(w.as("importer", w.defineAs(typ, "dec", []byte(typ), nil)))
+	}
+	for _, level := range []uint32{EnvelopeLevel, entry.RoleLevel} {
+		view := checkEnvelope(t, w.fsm, level).Store()
+		for _, typ := range types {
+			if included := view.Definition(typ, "dec") != nil; included != (level == entry.RoleLevel) || len(view.Nodes()) == 0 {
+				t.Errorf("level %d: the view has %d hosts, and includes the %s: %v", level, len(view.Nodes()), typ, included)
+			}
+		}
+	}
+}
+
 // A host that replaced another is invalid without the removal, and the reverse.
 func TestEnvelopeWithInconsistentView(t *testing.T) {
 	t.Parallel()
