@@ -158,7 +158,9 @@ func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) 
 // Newest keeps the newest evidence of each fleet and signer, and sorts it by name.
 func Newest(rooms []*Room) []*Room {
 	slices.SortStableFunc(rooms, func(a, b *Room) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Fleet, b.Fleet), cmp.Compare(a.Signer, b.Signer), b.Collected.Compare(a.Collected), cmp.Compare(b.Folder, a.Folder))
+		return cmp.Or(cmp.Compare(a.Fleet, b.Fleet), cmp.Compare(a.Signer, b.Signer), b.Collected.Compare(a.Collected), cmp.Compare(b.Folder, a.Folder))
 	})
-	return slices.CompactFunc(rooms, func(a, b *Room) bool { return a.Fleet == b.Fleet && a.Signer == b.Signer })
+	rooms = slices.CompactFunc(rooms, func(a, b *Room) bool { return a.Fleet == b.Fleet && a.Signer == b.Signer })
+	slices.SortStableFunc(rooms, func(a, b *Room) int { return cmp.Compare(a.Name, b.Name) })
+	return rooms
 }

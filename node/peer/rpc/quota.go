@@ -43,7 +43,7 @@ func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
 	switch m.Name {
 	case MethodReport.Name, MethodPutBlob.Name:
 		return q.result, resultRate
-	case MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name: // separate quota, so that a backlog of these calls cannot delay heartbeats or results
+	case MethodReportSession.Name, MethodFetchPackage.Name, MethodFetchStored.Name, MethodPatchTarget.Name, MethodPatchBegin.Name: // separate quota, so that a backlog of these calls cannot delay heartbeats or results
 		return q.session, resultRate
 	case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
 		return q.commit, commitRate

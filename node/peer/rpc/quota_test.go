@@ -83,7 +83,7 @@ func TestQuotasOfMethods(t *testing.T) {
 		_, rate := q.of(m)
 		want := defaultRate
 		switch m.Name {
-		case MethodReport.Name, MethodPutBlob.Name, MethodReportSession.Name, MethodFetchPackage.Name, MethodPatchTarget.Name, MethodPatchBegin.Name:
+		case MethodReport.Name, MethodPutBlob.Name, MethodReportSession.Name, MethodFetchPackage.Name, MethodFetchStored.Name, MethodPatchTarget.Name, MethodPatchBegin.Name:
 			want = resultRate
 		case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
 			want = commitRate
