@@ -260,7 +260,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 	if err != nil {
 		return err
 	}
-	preview := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove)
+	preview := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove) || plan && opt.Snapshot.IsSet(c)
 	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
 		if e.ErrTTY {
 			fmt.Fprintf(e.Err, "scanning %s ...\n", kit.Count(hosts, "host"))

@@ -39,12 +39,19 @@ type knownFix struct {
 // recall adds the security fixes of earlier scans, and returns those to remember. A fix
 // without an advisory is known only by its source, and point releases move it elsewhere.
 // The installed fix is remembered too, in case the package is downgraded.
-func (f *found) recall(known map[string][]knownFix) map[string][]knownFix {
+//
+// With a snapshot, a fix that it does not offer is only remembered: it is from a later date.
+func (f *found) recall(known map[string][]knownFix, snapshot bool) map[string][]knownFix {
 	next := map[string][]knownFix{}
 	for _, p := range f.newest() {
 		id := p.id()
 		for _, k := range known[id] {
-			if !slices.ContainsFunc(f.fixes[id], func(x fix) bool { return x.version == k.Version }) {
+			offered := slices.ContainsFunc(f.updates[id], func(u update) bool { return f.compare(u.version, k.Version) >= 0 })
+			switch {
+			case slices.ContainsFunc(f.fixes[id], func(x fix) bool { return x.version == k.Version }):
+			case snapshot && !offered && f.compare(k.Version, p.version) > 0:
+				next[id] = append(next[id], k)
+			default:
 				f.fixes[id] = append(f.fixes[id], fix{name: p.name, version: k.Version, origin: k.Origin, classification: security})
 			}
 		}

@@ -312,7 +312,7 @@ func (w *worker) scan(ctx context.Context) error {
 	if s := w.snapshot; s != nil && s.Problem == "" {
 		w.r.Snapshot = &s.SnapshotUsed
 		for _, repository := range s.Skip {
-			w.note("the snapshot leaves out %s, so updates from there are not assessed", repository)
+			w.note("the snapshot leaves out %s, so any updates from there are not assessed", repository)
 		}
 	}
 	if w.saved.Refresh != "" && w.snapshot != nil {
@@ -330,7 +330,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.saved.markUnfinished(f.packages)
 	w.markHolds(f)
 	w.saved.Seen.learn(w.o.FirstSeen)
-	w.saved.Fixes = f.recall(w.saved.Fixes)
+	w.saved.Fixes = f.recall(w.saved.Fixes, w.snapshot != nil)
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)
