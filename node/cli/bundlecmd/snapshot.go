@@ -81,7 +81,7 @@ Examples:
 			kit.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete snapshots",
 				Description: `Within a few minutes, the store hosts delete the files that no other snapshot uses. You
-cannot delete a snapshot that has a label, or that a host's patch-snapshot label names.
+cannot delete a snapshot that has a label, or that a host, window or association uses.
 Keep a snapshot for as long as "fleet patch undo" may need its package versions.
 
 Example:

@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 	"fleet/node/spec/snapshot"
+	"fleet/node/spec/window"
 	"fleet/raftfsm/state"
 )
 
@@ -44,7 +46,7 @@ func checkSnapshotLabel(v state.View, name string, content []byte) error {
 	return nil
 }
 
-// checkSnapshotRemoval protects a snapshot that has a label, or that is the default of a host.
+// checkSnapshotRemoval protects a snapshot that has a label, or that a host, window or association uses.
 func checkSnapshotRemoval(v state.View, name string) error {
 	for _, d := range v.Definitions(fleet.SnapshotLabelType, "", "", 0) {
 		if l, err := snapshot.ParseLabel(currentContent(v, d.Type, d.Name)); err == nil && l.Snapshot == name {
@@ -60,5 +62,26 @@ func checkUnused(v state.View, noun, name string) error {
 		return fleet.Errorf(fleet.Conflict, "hosts use the %s %s by default", noun, name).
 			WithHint("change their label first; list them with: fleet node ls --label %s=%s", snapshot.HostLabel, name)
 	}
+	for _, typ := range []string{fleet.WindowType, fleet.AssociationType} {
+		for _, d := range v.Definitions(typ, "", "", 0) {
+			if slices.Contains(snapshotsOf(typ, currentContent(v, typ, d.Name)), name) {
+				return fleet.Errorf(fleet.Conflict, "%s %s uses the %s %s", state.DefinitionNoun(typ), d.Name, noun, name).WithHint("change or remove it first")
+			}
+		}
+	}
 	return nil
+}
+
+// snapshotsOf returns the values of the parameter Snapshot in a window or association.
+func snapshotsOf(typ string, content []byte) (names []string) {
+	if typ == fleet.AssociationType {
+		if a, err := association.Parse(content); err == nil {
+			names = a.Parameters["Snapshot"]
+		}
+	} else if w, err := window.Parse(content); err == nil {
+		for _, t := range w.Tasks {
+			names = append(names, t.Parameters["Snapshot"]...)
+		}
+	}
+	return names
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/spec/recording"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/snapshot"
 	"fleet/node/spec/warning"
 	"fleet/node/spec/window"
 	"fleet/node/trust/ops"
@@ -29,6 +30,7 @@ var describers = map[string]func(*Survey, *fleet.Definition){
 	fleet.WindowType: (*Survey).addWindow, fleet.AssociationType: (*Survey).addAssociation, fleet.RunbookType: (*Survey).addRunbook,
 	fleet.GrantType: (*Survey).addGrant, fleet.NotificationType: (*Survey).addNotification, fleet.RecordingPolicyType: (*Survey).addRecording,
 	fleet.FreezeType: (*Survey).addFreeze, fleet.ProviderType: (*Survey).addProvider, fleet.RoleType: (*Survey).addRole,
+	fleet.SnapshotType: (*Survey).addSnapshot,
 }
 
 const (
@@ -282,6 +284,18 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 	p, err := recording.Parse(s.store.DefinedContent(d.Newest().Content))
 	if w.stop(err); err == nil {
 		s.setParts(w, derive.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
+	}
+}
+
+// addSnapshot adds a snapshot that names its stores. Voters replace their own copies.
+func (s *Survey) addSnapshot(d *fleet.Definition) {
+	if content, err := snapshot.Parse(s.store.DefinedContent(d.Newest().Content)); err == nil && len(content.Stores) > 0 {
+		s.add(d.Type, d.Name).Parts = derive.Parts{{Reach: func(n *fleet.Node) derive.Standing {
+			if slices.Contains(content.Stores, n.ID) {
+				return derive.Covered
+			}
+			return derive.Unmatched
+		}}}
 	}
 }
 
