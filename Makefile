@@ -233,7 +233,7 @@ test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
 	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 90m -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' ./scripts/lab/...
 
 .PHONY: test-systems
-test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual machine and a slow link (root; SYSTEM=SELinux selects one)
+test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual machine, an air gap and a slow link (root; SYSTEM=SELinux selects one)
 	LAB=1 $(GO) test -v -vet=off -count=1 -tags lab -timeout 3h -parallel 2 -run '^TestSystem$(SYSTEM)' ./scripts/lab
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
@@ -276,7 +276,7 @@ bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent
 	LAB=1 $(GO) test -vet=off -tags lab -run '^$$' -bench '^BenchmarkCopy' -benchtime 1x ./scripts/lab
 
 .PHONY: bench-bundle
-bench-bundle: ## import and install a bundle of 10 GB, and measure memory (root; 50 GB of disk, about 15 minutes)
+bench-bundle: ## import and install a bundle of 10 GB, and measure memory (root; 50 GB of disk, about 30 minutes)
 	BUNDLE_MIB=10240 LAB=1 $(GO) test -v -count=1 -vet=off -tags lab -run '^TestBundleInterrupted$$' -timeout 60m ./scripts/lab
 
 .PHONY: bench-idle

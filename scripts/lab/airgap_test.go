@@ -18,7 +18,9 @@ func TestSystemAirGap(t *testing.T) {
 	l := lab.New(t, lab.Options{Hosts: 4, Names: []string{"desk", "store", "deb13", "outside"}, Roots: map[string]string{"deb13": bed, "outside": bed}, Disk: 1 << 30})
 	r := &room{peerPackages: &peerPackages{patches: &patches{t: t, lab: l, desk: l.Host("desk")}}, outside: l.Host("outside")}
 	host := l.Host("deb13")
-	sh := func(h *lab.Host, line string) string { return strings.TrimSpace(h.RunIn(slow, "sh", "-ec", line).OK().Stdout) }
+	sh := func(h *lab.Host, line string) string {
+		return strings.TrimSpace(h.RunIn(slow, "sh", "-ec", line).OK().Stdout)
+	}
 	number := func(h *lab.Host, line string) float64 {
 		n, err := strconv.ParseFloat(sh(h, line), 64)
 		check(t, err)

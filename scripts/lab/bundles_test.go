@@ -179,7 +179,9 @@ func (r *room) secondDisk() {
 	r.fleet(0, "bundle import /media/b --name jan --store host1,host3").Has("new packages: 3")
 	r.fleet(0, "snapshot label jan staging").Has("dec -> jan")
 	r.patch(0, "host1 --snapshot staging").Has(`lab-app.all +upgrade +2 +3`)
-	r.fleet(0, "patch scan host2").Has("1 compliant").Has("snapshot dec")
+	r.fleet(0, "patch plan host2 --snapshot staging").Has(`lab-app.all +2 +3`)
+	r.fleet(0, "patch status host2").Has("1 compliant")
+	r.fleet(0, "patch scan host2").Has("1 compliant").Has("snapshot dec") // staging's fixes do not count yet
 
 	r.release(4, 0) // production must get what staging has tested
 	r.fleet(0, "snapshot label staging production")
@@ -234,7 +236,7 @@ fleet apply ..`, days)).OK()
 }
 
 func (r *room) evidence() {
-	r.fleet(0, "audit ls -o json").Has(`Snapshot\\":\\"jan`).Has(regexp.QuoteMeta(r.signer))
+	r.desk.Sh("fleet audit ls --limit 5000 -o json | grep Define").OK().Has(`Snapshot\\":\\"jan`).Has(regexp.QuoteMeta(r.signer))
 	key := strings.TrimSpace(r.fleet(0, "bundle key room.key").Stdout)
 	r.fleet(0, "bundle evidence /media/out --key room.key")
 	r.carry(r.desk, r.outside, "/media/out")

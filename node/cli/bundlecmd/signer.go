@@ -45,7 +45,7 @@ Example:
 
 // publicKey never repeats its argument, which could be a private key.
 func publicKey(text string) (string, error) {
-	key, err := fleet.ParsePublicKey(strings.TrimSpace(text))
+	key, err := fleet.ParsePublicKey(strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")))
 	if err != nil {
 		return "", kit.Usagef("invalid public key: expected ed25519: and 43 characters").WithHint("print it with: fleet bundle key FILE")
 	}

@@ -70,7 +70,7 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 	if len(failures) > 0 {
 		return fleet.Errorf(fleet.Unavailable, "no store host has sent the file: %s", strings.Join(failures, "; "))
 	}
-	return fleet.Errorf(fleet.NotFound, "the file is missing or damaged on every store host; see fleet status")
+	return fleet.Errorf(fleet.NotFound, "the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
 }
 
 // try returns the errors of the sender and of read separately.

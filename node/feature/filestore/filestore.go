@@ -73,8 +73,8 @@ func (s *Store) Save(f File, r io.Reader) error {
 	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
 		return err
 	}
-	if spare := s.spare(); f.Size > spare {
-		return fleet.Errorf(fleet.TooLarge, "not enough disk space in %s: %d more bytes are needed", s.path(""), f.Size-spare)
+	if f.Size > s.spare() {
+		return fleet.Errorf(fleet.TooLarge, "not enough disk space in %s; a store leaves 5%% of its disk and at least 256 MiB free", s.path(""))
 	}
 	return f.Save(r, s.path(f.SHA256))
 }

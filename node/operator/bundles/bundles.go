@@ -53,6 +53,7 @@ type Manifest struct {
 
 	Room  string   `json:"Room,omitempty"` // the fleet that evidence is from
 	Fleet fleet.ID `json:"Fleet,omitempty"`
+	Notes []string `json:"Notes,omitempty"` // what the evidence may lack
 
 	Files []Item `json:"Files"`
 }
@@ -146,7 +147,10 @@ func Open(path, kind string) (*Folder, error) {
 		path, file = filepath.Dir(path), path
 	}
 	b, err := bounded.ReadFile(file, maxManifest)
-	if errors.Is(err, fs.ErrNotExist) {
+	if _, noFiles := os.Stat(filepath.Join(path, filesDir)); errors.Is(err, fs.ErrNotExist) && kind == KindBundle && noFiles == nil {
+		return nil, fleet.Errorf(fleet.Corrupt, "the bundle in %s is incomplete: it has no %s", path, filepath.Base(file)).
+			WithHint("copy it again, or repeat fleet bundle create")
+	} else if errors.Is(err, fs.ErrNotExist) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no %s", path, filepath.Base(file)).
 			WithHint("check that the disk is mounted, and that the command that wrote it has finished")
 	} else if err != nil {

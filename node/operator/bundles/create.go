@@ -80,6 +80,11 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	if err != nil {
 		return nil, nil, err
 	}
+	earlier, _ := Open(dir, KindBundle) //nolint:errcheck // then there is nothing to lose
+	if earlier != nil && request == nil && earlier.Summary().Packages > 0 {
+		return nil, nil, fleet.Errorf(fleet.Conflict, "%s has a bundle with packages, which this one would replace", dir).
+			WithHint("add --request to carry both, or write to another folder")
+	}
 	for _, path := range []string{dir, filepath.Join(dir, filesDir)} { // a missing parent is a disk that is not mounted
 		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 			return nil, nil, err
@@ -105,6 +110,9 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	})
 	if err := f.sign(o.Key); err != nil {
 		return nil, notes, err
+	}
+	if earlier != nil {
+		notes = append(notes, "this replaces the bundle of "+earlier.Created.Format(time.RFC3339))
 	}
 	return f, notes, f.prune()
 }

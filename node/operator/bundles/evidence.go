@@ -54,13 +54,13 @@ func WriteEvidence(ctx context.Context, api *client.Client, dir string, o Eviden
 		}
 		f.Dir = filepath.Join(dir, fmt.Sprint(name, "-", n))
 	}
-	if notes, err = f.addRecords(ctx, api, &o); err == nil {
+	if f.Notes, err = f.addRecords(ctx, api, &o); err == nil {
 		err = f.sign(o.Key)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, rmtree.All(f.Dir))
 	}
-	return f, notes, nil
+	return f, f.Notes, nil
 }
 
 func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *EvidenceOptions) (notes []string, _ error) {

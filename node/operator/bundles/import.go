@@ -88,6 +88,11 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	if err := cmp.Or(im.compare((&patch.Request{Have: im.Held(ctx)}).Held()), im.CheckSpace(im.manifest)); err != nil {
 		return im, err
 	}
+	for _, v := range im.Earlier {
+		if len(v.Complete()) == 0 && len(f.Summary().Needs) > 0 {
+			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+"; the import fails if this bundle omits a lost file")
+		}
+	}
 	if o.Now().After(im.Expires()) {
 		im.Notes = append(im.Notes, "the bundle is older than --max-age, so the hosts that use it are unknown")
 	}

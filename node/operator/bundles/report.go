@@ -85,7 +85,7 @@ func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, err
 	if err != nil {
 		return nil, err
 	}
-	room := &Room{Name: f.Room, Fleet: f.Fleet, Collected: f.Created, Signer: f.Signer.Text(), Folder: f.Dir, Hosts: []RoomHost{}}
+	room := &Room{Name: f.Room, Fleet: f.Fleet, Collected: f.Created, Signer: f.Signer.Text(), Folder: f.Dir, Hosts: []RoomHost{}, Notes: f.Notes}
 	var hosts []patching.Host
 	var rules compliance.Evidence
 	var changes patching.History
@@ -117,9 +117,7 @@ func (r *Room) readAudit(file *os.File) error {
 	if len(report.Problems) > 0 {
 		return fleet.Errorf(fleet.Corrupt, "%s", report.Problems[0].Message)
 	}
-	if r.AuditLines = report.Lines; len(report.Gaps) > 0 {
-		r.Notes = append(r.Notes, "the audit trail lacks Seq "+audit.Ranges(report.Gaps))
-	}
+	r.AuditLines = report.Lines // the manifest's notes have its gaps
 	return nil
 }
 

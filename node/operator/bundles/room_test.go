@@ -98,6 +98,11 @@ func TestEvidence(t *testing.T) {
 		testcheck.Error(t, read(), fleet.Corrupt, name+" has changed")
 		testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 	}
+	f.Notes = []string{"changes may be missing"}
+	testcheck.NoError(t, f.sign(testKey))
+	if room, err := ReadEvidence(t.Context(), f.Dir, signers); err != nil || !slices.Equal(room.Notes, f.Notes) {
+		t.Errorf("the report has %+v, %v; want the evidence's notes", room, err)
+	}
 	testcheck.NoError(t, f.sign(otherKey))
 	testcheck.Error(t, read(), fleet.Conflict, "not a trusted key")
 
