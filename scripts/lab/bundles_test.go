@@ -180,7 +180,7 @@ func (r *room) secondDisk() {
 	r.fleet(0, "snapshot label jan staging").Has("dec -> jan")
 	r.patch(0, "host1 --snapshot staging").Has(`lab-app.all +upgrade +2 +3`)
 	r.fleet(0, "patch plan host2 --snapshot staging").Has(`lab-app.all +2 +3`)
-	r.fleet(0, "patch status host2").Has("1 compliant")
+	r.fleet(0, "patch status host2").Has("snapshot dec")
 	r.fleet(0, "patch scan host2").Has("1 compliant").Has("snapshot dec") // staging's fixes do not count yet
 
 	r.release(4, 0) // production must get what staging has tested

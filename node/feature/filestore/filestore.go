@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"fleet/node/feature/pkgshare"
@@ -52,7 +53,8 @@ type Store struct {
 	mu      sync.Mutex           // guards:
 	missing map[fleet.Digest]int // by manifest, as of the last check
 	problem string
-	loose   int64 // bytes of uploads that no definition names yet
+	loose   int64          // bytes of uploads that no definition names yet
+	former  []fleet.NodeID // hosts that have asked whether they can remove their copy, newest first
 }
 
 // New returns the Store of h. It creates its folder when it first stores a file.
@@ -144,7 +146,20 @@ func (s *Store) state(_ context.Context, peer identity.Peer, req *rpc.StoreState
 		}
 		resp.Missing = append(resp.Missing, n)
 	}
+	if peer.Role == fleet.RoleAgent && !slices.Contains(s.former, peer.Node) { // the log does not list former voters
+		s.former = append([]fleet.NodeID{peer.Node}, s.former[:min(len(s.former), maxFormer-1)]...)
+		s.awaken()
+	}
 	return resp, nil
+}
+
+// maxFormer is how many former stores are tried as sources.
+const maxFormer = 16
+
+func (s *Store) formerStores() []fleet.NodeID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.former
 }
 
 // exclusive runs f while no other call changes which files are needed.

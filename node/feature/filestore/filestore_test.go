@@ -145,6 +145,20 @@ func TestRepair(t *testing.T) {
 	}
 }
 
+// After all voters were replaced, no definition names a host that has the files.
+func TestHandoverFromFormerVoter(t *testing.T) {
+	t.Parallel()
+	var net rpctest.Net
+	former, h := newHost(t, &net, 1), newHost(t, &net, 2)
+	set := former.upload("a", "b")
+	all := &rpc.StoredSetsResponse{Sets: []rpc.StoredSet{{Manifest: set, Stores: []fleet.NodeID{nodeID(3), h.id}}}} // 3 is offline
+	serveVoters(t, &net, all, all)
+	for _, host := range []*testHost{former, h} {
+		testcheck.NoError(t, (&reconciler{Store: host.Store, verified: time.Now()}).reconcile(t.Context()))
+		host.expect("ab")
+	}
+}
+
 // simulate runs a subtest in virtual time, in which RPC servers stop without a delay.
 func simulate(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })

@@ -114,7 +114,7 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 	}
 	for _, set := range all.Sets {
 		if slices.Contains(set.Stores, r.host.ID()) {
-			err := cmp.Or(r.mark(set.Manifest, fmt.Sprint(all.Epoch)), r.complete(ctx, set.Manifest, r.From(set.Stores, set.Former), has))
+			err := cmp.Or(r.mark(set.Manifest, fmt.Sprint(all.Epoch)), r.complete(ctx, set.Manifest, r.From(set.Stores, set.Former, r.formerStores()), has))
 			if err != nil && failure == nil {
 				failure = fmt.Errorf("%s: %w", set.Name, err)
 			}
@@ -132,17 +132,19 @@ func (r *reconciler) needs(ctx context.Context, all *rpc.StoredSetsResponse, man
 		stores = append(stores, set.Stores...)
 	}
 	content, err := os.ReadFile(r.path(markerPrefix + manifest.String()))
+	importing := string(content) == pending && time.Since(marked) < keepPending
 	switch {
-	case err != nil, slices.Contains(stores, r.host.ID()), string(content) == pending && time.Since(marked) < keepPending:
+	case err != nil, slices.Contains(stores, r.host.ID()), importing && len(sets) == 0:
 		return true, false
 	case len(sets) == 0:
 		return string(content) != pending && string(content) != fmt.Sprint(all.Epoch) && time.Since(marked) < keepAfterRestore, false
 	}
-	lacking := slices.ContainsFunc(stores, func(id fleet.NodeID) bool {
+	lacking := false
+	for _, id := range stores { // each learns from the call that this host has a copy
 		state, err := rpc.MethodStoreState.Call(ctx, r.host.RPC(), rpc.Agent(id), &rpc.StoreStateRequest{Manifests: []fleet.Digest{manifest}})
-		return err != nil || !slices.Equal(state.Missing, []int{0})
-	})
-	return lacking, lacking
+		lacking = lacking || err != nil || !slices.Equal(state.Missing, []int{0})
+	}
+	return lacking || importing, lacking
 }
 
 // sweep removes the files of sets that are no longer needed, and those that never belonged to one.

@@ -48,7 +48,7 @@ func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
 	set.Former = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(set.Former))), func(id fleet.NodeID) bool {
 		return slices.Contains(set.Stores, id) || store.Node(id) == nil
 	})
-	set.Former = set.Former[:min(len(set.Former), 16)]
+	set.Former = set.Former[:min(len(set.Former), maxFormer)]
 	return set
 }
 
