@@ -289,14 +289,21 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 
 // addSnapshot adds a snapshot that names its stores. Voters replace their own copies.
 func (s *Survey) addSnapshot(d *fleet.Definition) {
-	if content, err := snapshot.Parse(s.store.DefinedContent(d.Newest().Content)); err == nil && len(content.Stores) > 0 {
-		s.add(d.Type, d.Name).Parts = derive.Parts{{Reach: func(n *fleet.Node) derive.Standing {
-			if slices.Contains(content.Stores, n.ID) {
-				return derive.Covered
-			}
-			return derive.Unmatched
-		}}}
+	content, err := snapshot.Parse(s.store.DefinedContent(d.Newest().Content))
+	if err != nil || len(content.Stores) == 0 {
+		return
 	}
+	w := s.add(d.Type, d.Name)
+	w.remedy = "first move it with: fleet snapshot set " + d.Name + " --store SET"
+	if !slices.ContainsFunc(content.Stores, func(id fleet.NodeID) bool { return s.store.Node(id) != nil }) {
+		w.stop(fleet.Errorf(fleet.Conflict, "none of its store hosts is in the fleet, so its files are lost"))
+	}
+	w.Parts = derive.Parts{{Reach: func(n *fleet.Node) derive.Standing {
+		if slices.Contains(content.Stores, n.ID) {
+			return derive.Covered
+		}
+		return derive.Unmatched
+	}}}
 }
 
 // addFreeze adds a calendar. A freeze with one period is meant to end.

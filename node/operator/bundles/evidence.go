@@ -21,6 +21,7 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
 // The files of evidence.
@@ -75,6 +76,11 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	if err != nil {
 		return nil, err
 	}
+	if gone, err := formerHosts(filepath.Join(f.Dir, auditFile), nodes); err != nil {
+		return nil, err
+	} else if len(gone) > 0 { // a new voter inherits only the history of earlier days
+		notes = append(notes, "package changes may be missing for hosts that have left the fleet: "+nodeset.Fold(gone))
+	}
 	hosts := patching.NewSet(nodes, o.Now)
 	if err := hosts.Load(ctx, api, o.MaxAge); err != nil {
 		return nil, err
@@ -104,4 +110,28 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 		f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
 	}
 	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
+}
+
+// formerHosts names the hosts in an exported audit trail that are not among nodes.
+func formerHosts(path string, nodes []fleet.NodeView) (names []string, _ error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // only read
+	known := targets.NamesByID(nodes)
+	for lines := json.NewDecoder(file); lines.More(); {
+		var line struct {
+			Hosts []fleet.AuditHost `json:"Hosts"`
+		}
+		if err := lines.Decode(&line); err != nil {
+			return nil, err
+		}
+		for _, h := range line.Hosts {
+			if known[h.ID] == "" && h.Name != "" {
+				known[h.ID], names = h.Name, append(names, h.Name)
+			}
+		}
+	}
+	return names, nil
 }

@@ -90,7 +90,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 	for _, v := range im.Earlier {
 		if len(v.Complete()) == 0 && len(f.Summary().Needs) > 0 {
-			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+"; the import fails if this bundle omits a lost file")
+			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+"; if this bundle omits a lost file, first import the earlier bundles again")
 		}
 	}
 	if o.Now().After(im.Expires()) {

@@ -114,6 +114,17 @@ func TestEvidence(t *testing.T) {
 	testcheck.Error(t, read(), fleet.Corrupt, "wrong fleet")
 }
 
+func TestFormerHosts(t *testing.T) {
+	path := filepath.Join(t.TempDir(), auditFile)
+	line := `{"Hosts":[{"InstanceId":"mi-00000000000000001","Name":"web1"},{"InstanceId":"mi-00000000000000002","Name":"web2"}]}` + "\n"
+	testcheck.NoError(t, os.WriteFile(path, []byte("{}\n"+line+line), 0o600))
+	var web1 fleet.NodeView
+	web1.InstanceId, web1.Name = "mi-00000000000000001", "web1"
+	if got, err := formerHosts(path, []fleet.NodeView{web1}); err != nil || !slices.Equal(got, []string{"web2"}) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
 func TestHostStatus(t *testing.T) {
 	const ok, bad, unknown = patching.Compliant, patching.NonCompliant, patching.Unknown
 	for _, tt := range []struct{ patches, rule, problem, want string }{
