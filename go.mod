@@ -30,6 +30,7 @@ require (
 	github.com/knqyf263/go-deb-version v0.0.0-20241115132648-6f4aee6ccd23
 	github.com/knqyf263/go-rpm-version v0.0.0-20260811110310-1815e1f1b790
 	github.com/ncruces/go-sqlite3 v0.38.1
+	github.com/pandatix/go-cvss v0.6.4
 	github.com/pkg/sftp v1.13.13
 	github.com/prometheus/common v0.71.0
 	github.com/rogpeppe/go-internal v1.16.0

@@ -45,3 +45,11 @@ type GetManifestRequest struct {
 	Type string `json:"Type"`
 	Name string `json:"Name"`
 }
+
+// CheckOnVoters validates a set of a type that only the voters store.
+func (s FileSet) CheckOnVoters() error {
+	if digest, err := ParseDigest(s.Manifest); err != nil || digest.IsZero() || len(s.Stores) > 0 {
+		return Errorf(Invalid, "invalid Manifest %.80q: expected a SHA-256, and no Stores", s.Manifest)
+	}
+	return nil
+}

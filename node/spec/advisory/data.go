@@ -1,0 +1,177 @@
+package advisory
+
+import (
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+)
+
+// A release's file is gzip-compressed JSON: a header, and then one Record on each line.
+const (
+	fileVersion = 1
+
+	// MaxFile and maxPlain limit a file's bytes with and without compression.
+	MaxFile, maxPlain = 64 << 20, 512 << 20
+
+	// FileSuffix follows the release in the name of its file.
+	FileSuffix = ".fleet-advisories"
+)
+
+type header struct {
+	Version int     `json:"Version"`
+	Release Release `json:"Release"`
+}
+
+// Record is an advisory, reduced to one release.
+type Record struct {
+	ID        string     `json:"ID"`
+	Published int64      `json:"Published"` // Unix time
+	Modified  int64      `json:"Modified,omitempty"`
+	Withdrawn bool       `json:"Withdrawn,omitempty"`
+	CVEs      []string   `json:"CVEs"` // ID, if the advisory names none
+	Summary   string     `json:"Summary,omitempty"`
+	Severity  string     `json:"Severity,omitempty"`
+	Streams   []string   `json:"Streams,omitempty"` // the module streams that the summary names
+	Affected  []Affected `json:"Affected,omitempty"`
+}
+
+// Affected is a range of versions of some packages.
+type Affected struct {
+	Names []string `json:"Names"`
+	Span
+	CVEs []string `json:"CVEs,omitempty"` // if fewer than the record's
+
+	record  *Record
+	tracker bool // the record describes one CVE, and not one update
+}
+
+// Span is a range of versions. An empty bound is open.
+type Span struct {
+	Introduced string `json:"Introduced,omitempty"`
+	Fixed      string `json:"Fixed,omitempty"`
+	Last       string `json:"Last,omitempty"` // the last affected version
+	Channel    string `json:"Channel,omitempty"`
+	Unreadable bool   `json:"Unreadable,omitempty"` // the vendor's versions are malformed
+}
+
+// Writer writes the file of a release. Equal records give equal bytes.
+type Writer struct {
+	zip *gzip.Writer
+	out *json.Encoder
+}
+
+// NewWriter starts a file.
+func NewWriter(w io.Writer, release Release) (*Writer, error) {
+	zip := gzip.NewWriter(w)
+	out := json.NewEncoder(zip)
+	return &Writer{zip, out}, out.Encode(header{fileVersion, release})
+}
+
+// Add appends a record.
+func (w *Writer) Add(r *Record) error { return w.out.Encode(r) }
+
+// Close completes the file.
+func (w *Writer) Close() error { return w.zip.Close() }
+
+// ReadReduced passes on the records of a decompressed file from a Writer.
+func ReadReduced(r io.Reader, take func(Release, *Record) error) error {
+	in := json.NewDecoder(bounded.Reader(r, maxPlain))
+	var h header
+	if err := in.Decode(&h); err != nil || h.Version != fileVersion || !h.Release.Valid() {
+		return fleet.Errorf(fleet.Invalid, "the advisory file is damaged, or from a newer release of fleet (version %d)", h.Version)
+	}
+	for {
+		record := new(Record)
+		if err := in.Decode(record); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("invalid advisory file: %w", err)
+		}
+		if err := take(h.Release, record); err != nil {
+			return err
+		}
+	}
+}
+
+// Data is the index of a release's records. It is read-only.
+type Data struct {
+	Release Release
+	Newest  time.Time // as in Set; the caller of Load sets it
+
+	byName map[string][]*Affected
+	byCVE  map[string]*Record // the record with the fewest other CVEs
+	kernel map[string]bool    // the CVEs of kernel packages
+}
+
+// Load reads a file from a Writer. Of several versions of a record, the newest counts.
+func Load(r io.Reader) (*Data, error) {
+	d := &Data{byName: map[string][]*Affected{}, byCVE: map[string]*Record{}, kernel: map[string]bool{}}
+	var records []*Record
+	newest, names := map[string]int64{}, map[string]string{}
+	zip, err := gzip.NewReader(r)
+	if err != nil {
+		return nil, fmt.Errorf("invalid advisory file: %w", err)
+	}
+	err = ReadReduced(zip, func(release Release, record *Record) error {
+		d.Release, records, newest[record.ID] = release, append(records, record), max(newest[record.ID], record.Modified)
+		for _, a := range record.Affected {
+			for i, name := range a.Names { // Ubuntu repeats the names of its kernels in thousands of records
+				if _, seen := names[name]; !seen {
+					names[name] = name
+				}
+				a.Names[i] = names[name]
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, record := range records {
+		if !record.Withdrawn && record.Modified == newest[record.ID] {
+			d.index(record)
+		}
+	}
+	return d, nil
+}
+
+func (d *Data) index(r *Record) {
+	tracker, kernel := trackerID.MatchString(r.ID), false
+	for i := range r.Affected {
+		a := &r.Affected[i]
+		if a.record, a.tracker = r, tracker; a.CVEs == nil {
+			a.CVEs = r.CVEs
+		}
+		for _, name := range a.Names {
+			d.byName[name] = append(d.byName[name], a)
+		}
+		kernel = kernel || slices.ContainsFunc(a.Names, d.Release.namesKernel)
+		a.Names = nil
+	}
+	for _, cve := range r.CVEs {
+		if known := d.byCVE[cve]; known == nil || tracker || len(r.CVEs) < len(known.CVEs) {
+			d.byCVE[cve] = r
+		}
+		if kernel {
+			d.kernel[cve] = true
+		}
+	}
+}
+
+// Describe returns the most specific record about a CVE, or nil. d can be nil.
+func (d *Data) Describe(cve string) *Record {
+	if d == nil {
+		return nil
+	}
+	return d.byCVE[cve]
+}
+
+// InKernel reports whether a CVE affects a kernel.
+func (d *Data) InKernel(cve string) bool { return d.kernel[cve] }

@@ -1,0 +1,99 @@
+package advisory
+
+// A host can have several kernels, and only the running one exposes it. The other packages that
+// are built with a kernel, such as its headers, do not contain the vulnerable code.
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
+)
+
+var (
+	debKernelSource = lazyregexp.New(`^linux($|-)`)
+	debOtherSource  = lazyregexp.New(`^linux-(firmware|base$|atm|ftpd|show)`)
+	debImage        = lazyregexp.New(`^linux-image-(?:unsigned-)?([0-9].*?)(?:-unsigned)?$`)
+	debianBuild     = lazyregexp.New(` Debian (\S+) \(`)
+
+	// rpm keeps several versions of these packages. It has only one of kernel-headers and the like,
+	// which vendors list and update like any package.
+	rpmKernel = lazyregexp.New(`^kernel(-(rt|64k|debug|default|azure|kvmsmall|preempt|zfcpdump|uki-virt|core|modules|extra|base|optional|internal|devel|source|syms))*$`)
+	rpmImage  = lazyregexp.New(`^kernel(-(rt|64k|debug|default|azure|kvmsmall|preempt|core|base))*$`)
+)
+
+// IsDebKernel reports whether a source package of Debian or Ubuntu is a kernel.
+func IsDebKernel(source string) bool {
+	return debKernelSource.MatchString(source) && !debOtherSource.MatchString(source)
+}
+
+// namesKernel reports whether a name in a record is that of a kernel.
+func (r Release) namesKernel(name string) bool {
+	if r.distribution().deb {
+		return IsDebKernel(name)
+	}
+	return rpmKernel.MatchString(name)
+}
+
+// IsKernel reports whether a package counts only through RunningKernel.
+func (r Release) IsKernel(p Package) bool {
+	if source, _ := p.Upstream(); r.distribution().deb {
+		return r.namesKernel(source)
+	}
+	return r.namesKernel(p.Name)
+}
+
+// IsImage reports whether a package is a kernel that can boot.
+func IsImage(name string) bool {
+	return debImage.MatchString(name) && !strings.HasSuffix(name, "-dbg") || rpmImage.MatchString(name)
+}
+
+// RunningKernel finds the package of the kernel with the given uname -r and uname -v among a host's
+// images. newest is the newest installed version of that package, or else running. If the kernel
+// cannot be assessed, problem says why.
+func (r Release) RunningKernel(uname, build string, images []Package) (running, newest Package, problem string) {
+	images = slices.SortedFunc(slices.Values(images), func(a, b Package) int { return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name)) })
+	if i := slices.IndexFunc(images, func(p Package) bool { return boots(p, uname) }); i >= 0 {
+		running = images[i]
+	}
+	source, version := running.Upstream()
+	if m := debianBuild.FindStringSubmatch(build); m != nil && m[1] != version { // the package was replaced or removed
+		source, version = cmp.Or(source, "linux"), m[1]
+		running = Package{Name: "linux-image-" + uname, Version: version, Source: source, SourceVersion: version}
+	}
+	switch {
+	case running.Name == "":
+		return running, running, "the running kernel " + uname + " is not from an installed package of the distribution"
+	case strings.Contains(version, "bpo"):
+		return running, running, "the running kernel " + uname + " is from backports, which has no advisory data"
+	}
+	newest = running
+	flavour, _ := pkgversion.Kernel(uname)
+	for _, p := range images {
+		same := p.Name == running.Name
+		if m := debImage.FindStringSubmatch(p.Name); m != nil {
+			other, _ := pkgversion.Kernel(m[1])
+			same = other == flavour
+		}
+		if same && r.compare(p.Version, newest.Version) > 0 {
+			newest = p
+		}
+	}
+	return running, newest, ""
+}
+
+// boots reports whether an image has a kernel with this uname -r.
+func boots(p Package, uname string) bool {
+	if m := debImage.FindStringSubmatch(p.Name); m != nil {
+		return m[1] == uname
+	}
+	version := withoutEpoch(p.Version)
+	if architecture, ok := strings.CutPrefix(uname, version+"."); ok { // 5.14.0-427.13.1.el9_4.x86_64+rt
+		_, flavour, _ := strings.Cut(architecture, "+")
+		return strings.Contains(p.Name, flavour)
+	}
+	i := strings.LastIndexByte(uname, '-') // 5.14.21-150500.55.7-default, from the release 150500.55.7.1
+	return i > 0 && strings.HasPrefix(p.Name, "kernel"+uname[i:]) && strings.HasPrefix(version, uname[:i]+".")
+}

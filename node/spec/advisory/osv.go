@@ -1,0 +1,298 @@
+package advisory
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	cvss30 "github.com/pandatix/go-cvss/30"
+	cvss31 "github.com/pandatix/go-cvss/31"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+)
+
+// maxRecord limits one OSV record or catalog, in bytes of JSON.
+const maxRecord = 32 << 20
+
+// document has the fields of an OSV record and of CISA's catalog.
+type document struct {
+	ID, Summary, Details           string
+	Published, Modified, Withdrawn string
+	Upstream, Aliases, Related     []string
+	Severity                       []osvSeverity
+	Affected                       []osvAffected
+	References                     []struct{ URL string }
+
+	DateReleased    string
+	Vulnerabilities []struct{ CVEID, VulnerabilityName string }
+}
+
+type osvSeverity struct{ Type, Score string }
+
+type osvAffected struct {
+	Package struct{ Ecosystem, Name string }
+	Ranges  []struct {
+		Type   string
+		Events []map[string]string
+	}
+	Versions  json.RawMessage          // long, and needed only without ranges
+	Ecosystem struct{ Urgency string } `json:"ecosystem_specific"`
+	Database  struct {
+		CVEs struct{ CVEs []struct{ ID string } } `json:"cves_map"` // those of an Ubuntu notice that concern this package
+	} `json:"database_specific"`
+}
+
+// ErrNoAdvisories is the error for JSON that is neither OSV nor CISA's catalog.
+var ErrNoAdvisories = errors.New("expected OSV records or CISA's catalog of known exploited vulnerabilities, as JSON")
+
+// ReadJSON passes on the records of each release. The input is CISA's catalog, or OSV records one
+// after another or in an array. It holds only one record in memory.
+func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) error {
+	limited := &io.LimitedReader{R: r, N: maxRecord}
+	in := json.NewDecoder(limited)
+	if isArray {
+		if _, err := in.Token(); err != nil {
+			return err
+		}
+	}
+	for in.More() {
+		var d document
+		if err := in.Decode(&d); limited.N == 0 {
+			return fleet.Errorf(fleet.TooLarge, "a record exceeds %d MiB", maxRecord>>20)
+		} else if _, otherShape := errors.AsType[*json.UnmarshalTypeError](err); otherShape && d.Modified == "" {
+			return ErrNoAdvisories
+		} else if err != nil {
+			return fmt.Errorf("invalid JSON after byte %d: %w", in.InputOffset(), err)
+		}
+		if err := d.reduce(take); err != nil {
+			return err
+		}
+		limited.N = maxRecord
+	}
+	end, err := in.Token()
+	if isArray && end == json.Delim(']') {
+		isArray = false
+		_, err = in.Token()
+	}
+	if isArray || !errors.Is(err, io.EOF) {
+		return fmt.Errorf("invalid or incomplete JSON after byte %d", in.InputOffset())
+	}
+	return nil
+}
+
+var (
+	cveID     = lazyregexp.New(`^CVE-[0-9]{4}-[0-9]{4,12}$`)
+	trackerID = lazyregexp.New(`^(?:[A-Z]+-)?(CVE-[0-9]{4}-[0-9]{4,12})$`)
+	recordID  = lazyregexp.New(`^[A-Za-z][A-Za-z0-9_.:-]{2,63}$`)
+
+	// securityNotice matches the advisories that count even without a CVE.
+	securityNotice = lazyregexp.New(`SA-|-SU-|^(USN|DLA)-`)
+	stream         = lazyregexp.New(`\b[0-9]*[a-zA-Z][\w.+-]*:\w[\w.]*`)
+	vendorRating   = lazyregexp.New(`(?i)^(critical|important|moderate|low):|classification/#(\w+)$`)
+)
+
+// IsCVE reports whether id has the form CVE-2024-6387.
+func IsCVE(id string) bool { return cveID.MatchString(id) }
+
+func onlyCVEs(ids []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(ids, func(id string) bool { return !IsCVE(id) }))))
+}
+
+func parseTime(text string) int64 {
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return max(t.Unix(), 0)
+		}
+	}
+	return 0
+}
+
+func (d *document) reduce(take func(Release, *Record) error) error {
+	for _, v := range d.Vulnerabilities {
+		if !IsCVE(v.CVEID) {
+			return ErrNoAdvisories
+		} else if err := take(KEV, &Record{ID: v.CVEID, CVEs: []string{v.CVEID}, Summary: summary(v.VulnerabilityName), Published: parseTime(d.DateReleased)}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(d.Vulnerabilities) > 0, strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
+		return nil
+	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
+		return ErrNoAdvisories
+	}
+	common := Record{
+		ID: d.ID, Published: cmp.Or(parseTime(d.Published), parseTime(d.Modified)), Modified: parseTime(d.Modified), Withdrawn: d.Withdrawn != "",
+		CVEs: d.cves(), Summary: summary(cmp.Or(d.Summary, d.Details)), Severity: d.severity(), Streams: stream.FindAllString(d.Summary, 8),
+	}
+	var releases []Release
+	records := map[Release]*Record{}
+	for i := range d.Affected {
+		a := &d.Affected[i]
+		release, channel := parseEcosystem(a.Package.Ecosystem, a.Package.Name)
+		if release == "" || len(common.CVEs) == 0 {
+			continue
+		}
+		if records[release] == nil {
+			records[release], releases = new(common), append(releases, release)
+		}
+		records[release].add(release, channel, a)
+	}
+	for _, release := range releases {
+		if err := take(release, records[release]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cves returns the vulnerabilities that a record is about. A tracker's record can list others as related.
+func (d *document) cves() []string {
+	if m := trackerID.FindStringSubmatch(d.ID); m != nil {
+		return m[1:]
+	}
+	for _, ids := range [][]string{d.Upstream, d.Aliases, d.Related} {
+		if ids = onlyCVEs(ids); len(ids) > 0 {
+			return ids
+		}
+	}
+	if securityNotice.MatchString(d.ID) {
+		return []string{d.ID}
+	}
+	return nil
+}
+
+func summary(text string) string {
+	const limit = 160
+	runes := []rune(strings.Join(strings.Fields(text[:min(len(text), 8*limit)]), " "))
+	if len(runes) > limit {
+		return string(runes[:limit-3]) + "..."
+	}
+	return string(runes)
+}
+
+// Severities lists the ratings in descending order.
+var Severities = []string{"critical", "high", "medium", "low", "", "negligible"}
+
+// rating converts a vendor's word to one of Severities.
+func rating(word string) string {
+	word = strings.ToLower(word)
+	if word = cmp.Or(map[string]string{"important": "high", "moderate": "medium", "unimportant": "negligible"}[word], word); slices.Contains(Severities, word) {
+		return word
+	}
+	return ""
+}
+
+// severity prefers the vendor's rating to the CVSS score.
+func (d *document) severity() string {
+	var vendor, scored string
+	for _, s := range d.Severity {
+		var score float64
+		if v, err := cvss31.ParseVector(s.Score); err == nil {
+			score = v.BaseScore()
+		} else if v, err := cvss30.ParseVector(s.Score); err == nil {
+			score = v.BaseScore()
+		}
+		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
+		vendor, scored = cmp.Or(vendor, rating(s.Score)), cmp.Or(scored, rating(word))
+	}
+	texts := []string{d.Summary}
+	for _, r := range d.References {
+		texts = append(texts, r.URL)
+	}
+	for _, text := range texts {
+		if m := vendorRating.FindStringSubmatch(text); m != nil {
+			vendor = cmp.Or(vendor, rating(m[1]+m[2]))
+		}
+	}
+	return cmp.Or(vendor, scored)
+}
+
+var (
+	validVersion = lazyregexp.New(`^([0-9]+:[0-9A-Za-z.+~^_:-]+|[0-9A-Za-z][0-9A-Za-z.+~^_-]*)$`)
+	rpmFileName  = lazyregexp.New(`^(.+?)(-[0-9]+:|-)[^-]+-[^-]+\.rpm$`)
+)
+
+// add adds a package to a record. Packages with equal versions share an entry.
+func (r *Record) add(release Release, channel string, a *osvAffected) {
+	name := a.Package.Name
+	r.Severity = cmp.Or(rating(a.Ecosystem.Urgency), r.Severity)
+	var cves []string
+	for _, cve := range a.Database.CVEs.CVEs {
+		cves = append(cves, cve.ID)
+	}
+	if cves = onlyCVEs(cves); slices.Equal(cves, r.CVEs) {
+		cves = nil
+	}
+	spans := a.spans(release)
+	if m := rpmFileName.FindStringSubmatch(name); m != nil { // some of Red Hat's records have the fields shifted
+		name, spans = m[1], []Span{{Unreadable: true}}
+	}
+	for _, span := range spans {
+		span.Channel = channel
+		i := slices.IndexFunc(r.Affected, func(e Affected) bool { return e.Span == span && slices.Equal(e.CVEs, cves) })
+		if i < 0 {
+			i, r.Affected = len(r.Affected), append(r.Affected, Affected{Span: span, CVEs: cves})
+		}
+		if e := &r.Affected[i]; !slices.Contains(e.Names, name) {
+			e.Names = append(e.Names, name)
+		}
+	}
+}
+
+// spans converts the events of each range, which can be in any order.
+func (a *osvAffected) spans(release Release) (all []Span) {
+	type event struct{ kind, version string }
+	for _, r := range a.Ranges {
+		var events []event
+		for _, e := range r.Events {
+			for _, kind := range []string{"introduced", "fixed", "last_affected"} {
+				switch version := e[kind]; {
+				case r.Type != "ECOSYSTEM", version == "", version == "<unfixed>", version == "<end-of-life>":
+				case len(version) > 200 || !validVersion.MatchString(version):
+					return []Span{{Unreadable: true}}
+				case kind == "introduced" && version == "0": // lower than any version, even 0~1
+					events = append(events, event{kind, ""})
+				default:
+					events = append(events, event{kind, version})
+				}
+			}
+		}
+		slices.SortStableFunc(events, func(a, b event) int {
+			if a.version == "" || b.version == "" {
+				return len(a.version) - len(b.version)
+			}
+			return release.compare(a.version, b.version)
+		})
+		open := false
+		for i, e := range events {
+			if !open && (i == 0 || e.kind == "introduced") {
+				all, open = append(all, Span{}), true
+				if e.kind == "introduced" {
+					all[len(all)-1].Introduced = e.version
+				}
+			}
+			if open && e.kind == "fixed" {
+				all[len(all)-1].Fixed, open = e.version, false
+			} else if open && e.kind == "last_affected" {
+				all[len(all)-1].Last, open = e.version, false
+			}
+		}
+	}
+	var versions []string
+	if len(all) == 0 && json.Unmarshal(a.Versions, &versions) == nil {
+		for _, version := range versions[:min(len(versions), 1000)] {
+			all = append(all, Span{Introduced: version, Last: version})
+		}
+	}
+	if len(all) == 0 {
+		return []Span{{Unreadable: true}}
+	}
+	return all
+}

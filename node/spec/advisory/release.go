@@ -1,0 +1,161 @@
+// Package advisory matches installed packages against the distributions' vulnerability data.
+//
+//   - osv.go reduces OSV records and CISA's catalog to a Record for each release.
+//   - data.go stores and loads the records of one release.
+//   - match.go and kernel.go decide whether a package is affected.
+//   - definitions.go validates what the log holds: imported sets and accepted risks.
+package advisory
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
+)
+
+// Release names a distribution and its version, such as debian-12 or sles-15.6.
+type Release string
+
+// KEV is the name of CISA's catalog of known exploited vulnerabilities, which is stored like a release.
+const KEV Release = "kev"
+
+// distribution is how one vendor's records relate to its packages.
+type distribution struct {
+	deb      bool // otherwise rpm
+	byBinary bool // records name binary packages, not source packages
+	minor    bool // each minor version has its own records
+}
+
+// distributions is indexed by the ID in os-release.
+var distributions = map[string]distribution{
+	"debian": {deb: true}, "ubuntu": {deb: true, minor: true},
+	"almalinux": {byBinary: true}, "rhel": {byBinary: true}, "rocky": {},
+	"sles": {minor: true}, "opensuse-leap": {minor: true},
+}
+
+var versionNumber = lazyregexp.New(`^([0-9]{1,3})(\.[0-9]{1,3})?`)
+
+// ReleaseOf returns the release for the ID and VERSION_ID of os-release, or "" if it is not supported.
+func ReleaseOf(id, version string) Release {
+	id = strings.TrimSuffix(id, "_sap")
+	d, ok := distributions[id]
+	m := versionNumber.FindStringSubmatch(version)
+	switch {
+	case !ok || m == nil:
+		return ""
+	case d.minor:
+		return Release(id + "-" + m[1] + cmp.Or(m[2], ".0"))
+	}
+	return Release(id + "-" + m[1])
+}
+
+func (r Release) cut() (id, version string) {
+	i := strings.LastIndexByte(string(r), '-')
+	return string(r[:max(i, 0)]), string(r[i+1:])
+}
+
+func (r Release) distribution() distribution {
+	id, _ := r.cut()
+	return distributions[id]
+}
+
+// Valid reports whether r is KEV or a release of a supported distribution.
+func (r Release) Valid() bool { return r == KEV || r != "" && ReleaseOf(r.cut()) == r }
+
+// Manager returns the package manager of the release, as the inventory names it.
+func (r Release) Manager() string {
+	if r.distribution().deb {
+		return "dpkg"
+	}
+	return "rpm"
+}
+
+// ListsUnfixed reports whether the vendor publishes records before it has a fix.
+func (r Release) ListsUnfixed() bool { return r.distribution().deb }
+
+func (r Release) compare(a, b string) int {
+	if r.distribution().deb {
+		return pkgversion.Deb(a, b)
+	}
+	return pkgversion.RPM(a, b)
+}
+
+// A channel is a set of repositories whose fixes differ from the release's. Hosts that have a
+// channel follow its records. Other hosts ignore them, except those of subscription.
+const (
+	subscription = "subscription" // Ubuntu Pro, Red Hat's ELS and SUSE's LTSS
+	sap          = "sap"
+	eusPrefix    = "eus-" // Red Hat's update services for one minor version, which follows
+
+	// FIPS is the channel of Ubuntu's certified packages, whose records are not imported.
+	FIPS = "fips"
+)
+
+var (
+	ubuntuEcosystem = lazyregexp.New(`^Ubuntu:(Pro:)?([^:]+:)?([0-9]{2}\.[0-9]{2})(?::LTS)?(:.+)?$`)
+	redHatEcosystem = lazyregexp.New(`^Red Hat:(enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)):([0-9.]+)(:|$)`)
+	suseEcosystem   = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for [^0-9]+|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
+
+	plainEcosystems = map[string]string{"Debian:": "debian", "AlmaLinux:": "almalinux", "Rocky Linux:": "rocky", "openSUSE:Leap ": "opensuse-leap"}
+)
+
+// parseEcosystem returns the release and channel of an OSV package. The release is "" for other products.
+func parseEcosystem(ecosystem, name string) (_ Release, channel string) {
+	for prefix, id := range plainEcosystems {
+		if version, ok := strings.CutPrefix(ecosystem, prefix); ok {
+			return ReleaseOf(id, version), ""
+		}
+	}
+	if m := ubuntuEcosystem.FindStringSubmatch(ecosystem); m != nil {
+		if m[2]+m[4] != "" && !strings.HasPrefix(name, "linux-") { // a variant's kernel has its own name, unlike its other packages
+			return "", ""
+		} else if m[1] != "" {
+			channel = subscription
+		}
+		return ReleaseOf("ubuntu", m[3]), channel
+	}
+	if m := redHatEcosystem.FindStringSubmatch(ecosystem); m != nil {
+		if m[1] == "rhel_els" {
+			channel = subscription
+		} else if m[1] != "enterprise_linux" {
+			channel = eusPrefix + m[2]
+		}
+		return ReleaseOf("rhel", m[2]), channel
+	}
+	if m := suseEcosystem.FindStringSubmatch(ecosystem); m != nil {
+		if strings.Contains(ecosystem, "LTSS") {
+			channel = subscription
+		} else if strings.HasPrefix(m[1], "Server for SAP") {
+			channel = sap
+		}
+		return ReleaseOf("sles", m[2]+"."+cmp.Or(m[3], "0")), channel
+	}
+	return "", ""
+}
+
+var (
+	subscriptionRepository = lazyregexp.New(`-(infra|apps)-(legacy-)?security$|-els-|LTSS`)
+	eusRepository          = lazyregexp.New(`-(eus|e4s|aus|tus)-`)
+)
+
+// Channels returns the channels of a host, given the ID and VERSION_ID of its os-release. Each
+// repository is the name and file of an enabled one.
+func Channels(id, version string, repositories [][2]string) (channels []string) {
+	if id == "sles_sap" {
+		channels = append(channels, sap)
+	}
+	for _, r := range repositories {
+		switch name, file := r[0], r[1]; {
+		case id == "ubuntu" && strings.Contains(file, "ubuntu-fips"):
+			channels = append(channels, FIPS)
+		case subscriptionRepository.MatchString(name):
+			channels = append(channels, subscription)
+		case id == "rhel" && eusRepository.MatchString(name):
+			channels = append(channels, eusPrefix+version)
+		}
+	}
+	slices.Sort(channels)
+	return slices.Compact(channels)
+}

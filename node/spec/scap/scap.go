@@ -1,0 +1,168 @@
+// Package scap reads SCAP content and OpenSCAP's results, and validates the definitions of stored content.
+package scap
+
+import (
+	"bufio"
+	"encoding/json"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/wire"
+)
+
+// Limits.
+const (
+	MaxContents = 50        // stored files in a fleet
+	MaxFile     = 256 << 20 // bytes of content or results
+	MaxRules    = 2000      // selected by one profile
+	maxProfiles = 200
+)
+
+// Content is the definition of a stored source data stream.
+type Content struct {
+	fleet.FileSet `json:",inline"`
+
+	SHA256   string   `json:"SHA256"`   // of the file
+	Profiles []string `json:"Profiles"` // see ShortID
+}
+
+// Encode returns the stored form.
+func (c *Content) Encode() []byte {
+	b, _ := json.Marshal(c) //nolint:errcheck // it has only strings
+	return b
+}
+
+// ParseContent reads the stored form.
+func ParseContent(content []byte) (*Content, error) {
+	c := new(Content)
+	err := wire.StrictJSON(content, c)
+	if err == nil {
+		_, err = fleet.ParseDigest(c.SHA256)
+	}
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%v", err)
+	}
+	return c, c.CheckOnVoters()
+}
+
+var namePattern = lazyregexp.New(`^[A-Za-z0-9][\w.-]{0,99}$`)
+
+// CheckName validates the name of stored content or of a profile.
+func CheckName(name string) error {
+	if !namePattern.MatchString(name) {
+		return fleet.Errorf(fleet.Invalid, "invalid name %.120q: expected 1 to 100 letters, digits and _.-, starting with a letter or digit", name)
+	}
+	return nil
+}
+
+var idPrefix = lazyregexp.New(`^xccdf_[^_]+_(profile|rule)_`)
+
+// ShortID removes the publisher's prefix from the ID of a profile or rule.
+func ShortID(id string) string { return idPrefix.ReplaceAllString(id, "") }
+
+// FindProfile returns the item of ids that has the same ShortID as name.
+func FindProfile(ids []string, name string) (string, error) {
+	var names []string
+	for _, id := range ids {
+		if names = append(names, ShortID(id)); strings.EqualFold(ShortID(id), ShortID(name)) {
+			return id, nil
+		}
+	}
+	return "", fleet.Errorf(fleet.NotFound, "the content has no profile %.120q; it has %s", name, strings.Join(names, ", "))
+}
+
+// walk calls visit for each element that visit has not consumed.
+func walk(r io.Reader, visit func(*xml.Decoder, *xml.StartElement) error) error {
+	in := xml.NewDecoder(bufio.NewReader(bounded.Reader(r, MaxFile)))
+	for {
+		token, err := in.Token()
+		if start, ok := token.(xml.StartElement); ok {
+			err = visit(in, &start)
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// Profiles returns the full IDs of the profiles in a source data stream.
+func Profiles(r io.Reader) (ids []string, _ error) {
+	root := ""
+	err := walk(r, func(_ *xml.Decoder, e *xml.StartElement) error {
+		if root == "" {
+			if root = e.Name.Local; root != "data-stream-collection" {
+				return fmt.Errorf("its root element is %.40q", root)
+			}
+		}
+		for _, a := range e.Attr {
+			if e.Name.Local == "Profile" && a.Name.Local == "id" && CheckName(ShortID(a.Value)) == nil && len(ids) < maxProfiles && !slices.Contains(ids, a.Value) {
+				ids = append(ids, a.Value)
+			}
+		}
+		return nil
+	})
+	if err == nil && len(ids) == 0 {
+		err = errors.New("it has no profiles")
+	}
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "expected a SCAP source data stream, such as ssg-debian12-ds.xml: %v", err)
+	}
+	return ids, nil
+}
+
+// Results of a rule, besides those that XCCDF defines.
+const (
+	Pass, Fail, NotApplicable = "pass", "fail", "notapplicable"
+
+	Manual = "manual" // XCCDF's notchecked
+)
+
+// Result is the outcome of one rule.
+type Result struct{ Rule, Result, Severity, Title string }
+
+// ParseResults reads the file of "oscap xccdf eval --results". It omits the rules that the profile does not select.
+func ParseResults(r io.Reader) (version string, results []Result, _ error) {
+	titles, tests := map[string]string{}, 0
+	err := walk(r, func(in *xml.Decoder, e *xml.StartElement) (err error) {
+		var element struct {
+			ID       string   `xml:"id,attr"`
+			IDRef    string   `xml:"idref,attr"`
+			Severity string   `xml:"severity,attr"`
+			Titles   []string `xml:"title"`
+			Result   string   `xml:"result"`
+		}
+		switch e.Name.Local {
+		case "TestResult": // the content can have earlier ones
+			tests, results = tests+1, nil
+			if i := slices.IndexFunc(e.Attr, func(a xml.Attr) bool { return a.Name.Local == "version" }); i >= 0 {
+				version = e.Attr[i].Value
+			}
+		case "Rule":
+			if err = in.DecodeElement(&element, e); len(element.Titles) > 0 {
+				titles[element.ID] = strings.Join(strings.Fields(element.Titles[0]), " ")
+			}
+		case "rule-result":
+			err = in.DecodeElement(&element, e)
+			if result := strings.Replace(strings.TrimSpace(element.Result), "notchecked", Manual, 1); result != "notselected" {
+				results = append(results, Result{ShortID(element.IDRef), result, element.Severity, titles[element.IDRef]})
+			}
+			if len(results) > MaxRules {
+				return fmt.Errorf("the profile has more than %d rules", MaxRules)
+			}
+		}
+		return err
+	})
+	if err == nil && tests == 0 {
+		err = errors.New("there is no TestResult")
+	}
+	return version, results, err
+}
