@@ -38,6 +38,7 @@ func (i *Inventory) collectors(h host) []*collector {
 		return c
 	}
 	stamp, started := "", time.Time{}
+	i.replaced = &replacedWatch{host: h, previous: i.previousPackages}
 	all := []*collector{
 		{typ: "AWS:InstanceInformation", collect: of(func(ctx context.Context) ([]Instance, error) {
 			row := h.instance()
@@ -68,6 +69,8 @@ func (i *Inventory) collectors(h host) []*collector {
 			}
 			return list, err
 		})}),
+		linux(&collector{typ: ReplacedType, packages: true, collect: sorted(i.replaced.collect)}), // after the packages: see replaced.go
+		linux(&collector{typ: RepositoryType, collect: sorted(func(context.Context) ([]Repository, error) { return h.repositories() })}),
 		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(func(context.Context) ([]System, error) { return h.system() })}),
 		linux(&collector{typ: "AWS:Service", collect: of(h.services)}),
 		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: of(func(context.Context) ([]Kernel, error) { return h.kernels() })}),

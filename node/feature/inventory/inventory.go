@@ -65,6 +65,8 @@ type Inventory struct {
 	own    []*collector
 	kick   chan struct{}
 
+	replaced *replacedWatch
+
 	storing sync.Mutex // held while a command changes the files in folder
 
 	mu     sync.Mutex // guards what follows
@@ -92,6 +94,9 @@ func New(h Host, folder string) *Inventory {
 	i.own = i.collectors(host{"/"})
 	return i
 }
+
+// KeepStateIn names the file for what collectors remember. Call it before Run.
+func (i *Inventory) KeepStateIn(file string) { i.replaced.file = file }
 
 // Add registers a collector from another package. Call it before Run.
 func (i *Inventory) Add(c Collector) {
@@ -222,6 +227,7 @@ func (i *Inventory) collect(ctx context.Context) {
 	i.wanted, i.waits = map[string]bool{}, nil
 	i.mu.Unlock()
 	all := wanted[everything]
+	wanted[ReplacedType] = wanted[ReplacedType] || wanted["AWS:Application"]
 	var results []found
 	for _, c := range i.own {
 		if all || wanted[c.typ] {

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/system/process"
 )
 
@@ -81,6 +82,9 @@ func (h host) database(dbPath string, parse func(io.Reader) ([]Application, erro
 	return list, nil
 }
 
+// Debs lists the packages that dpkg has installed below root.
+func Debs(root string) ([]Application, error) { return host{root}.database(dpkgStatus, parseDpkg) }
+
 func (h host) dpkg(context.Context) ([]Application, error) {
 	list, err := h.database(dpkgStatus, parseDpkg)
 	// dpkg rewrites a package's file list on unpacking, so its mtime is the installation time.
@@ -121,13 +125,18 @@ func parseDpkg(r io.Reader) ([]Application, error) {
 		case "Description":
 			a.Summary = text(value)
 		case "Source":
-			source, _, _ := strings.Cut(text(value), " ")
-			a.Source = source
+			source, version, _ := strings.Cut(text(value), " ")
+			a.Source, a.SourceVersion = source, strings.Trim(version, "() ")
+		case "Built-Using":
+			a.BuiltUsing = text(value)
 		}
 	}, func() {
 		if installed && a.Name != "" && len(list) <= MaxRows {
 			a.Manager = "dpkg"
-			a.Source = cmp.Or(a.Source, a.Name)
+			a.Source, a.SourceVersion = cmp.Or(a.Source, a.Name), cmp.Or(a.SourceVersion, a.FullVersion)
+			if !strings.Contains(a.Source, "-signed") { // others list hundreds of libraries
+				a.BuiltUsing = ""
+			}
 			a.split("-")
 			list = append(list, a)
 		}
@@ -215,19 +224,22 @@ func parseApk(r io.Reader) ([]Application, error) {
 // reliable reader, and every host with a database has the binary. It runs only when the
 // database has changed.
 func (h host) rpm(ctx context.Context) ([]Application, error) {
+	out, err := h.queryRPM(ctx, "-qa", "--queryformat", rpmFormat)
+	if err != nil && strings.Contains(err.Error(), "unknown tag") { // rpm 4.11 has no modules
+		out, err = h.queryRPM(ctx, "-qa", "--queryformat", strings.Replace(rpmFormat, "%{MODULARITYLABEL}", "", 1))
+	}
+	return parseRpm(out), err
+}
+
+func (h host) queryRPM(ctx context.Context, args ...string) ([]byte, error) {
 	at := slices.IndexFunc(rpmPaths, h.has)
 	if at < 0 {
 		return nil, fs.ErrNotExist
 	}
 	for _, program := range []string{"/usr/bin/rpm", "/bin/rpm"} {
-		if _, err := os.Stat(program); err != nil {
-			continue
+		if _, err := os.Stat(program); err == nil {
+			return run(ctx, append([]string{program, "--dbpath", h.path(path.Dir(rpmPaths[at]))}, args...))
 		}
-		out, err := run(ctx, []string{program, "-qa", "--dbpath", h.path(path.Dir(rpmPaths[at])), "--queryformat", rpmFormat})
-		if err != nil {
-			return nil, err
-		}
-		return parseRpm(out), nil
 	}
 	return nil, errors.New("found an RPM database, but the rpm binary is not installed")
 }
@@ -237,14 +249,20 @@ const (
 	fieldEnd, rowEnd = "\x1f", "\x1e"
 
 	rpmFormat = "%{NAME}" + fieldEnd + "%{EPOCH}" + fieldEnd + "%{VERSION}" + fieldEnd + "%{RELEASE}" + fieldEnd + "%{ARCH}" + fieldEnd +
-		"%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd + "%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + rowEnd
+		"%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd + "%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + fieldEnd +
+		"%{MODULARITYLABEL}" + rowEnd
+)
+
+var (
+	sourceRPM   = lazyregexp.New(`^(.+)-([^-]+-[^-]+)\.(?:no)?src\.rpm$`)
+	moduleLabel = lazyregexp.New(`^[^:]+:[^:]+`)
 )
 
 // parseRpm parses output in rpmFormat. rpm prints "(none)" for a missing field.
 func parseRpm(out []byte) []Application {
 	var list []Application
 	for row := range bytes.SplitSeq(out, []byte(rowEnd)) {
-		var f [11]string
+		var f [12]string
 		fields := bytes.Split(row, []byte(fieldEnd))
 		if len(fields) != len(f) || len(list) > MaxRows {
 			continue // for example, the empty text after the last row
@@ -265,7 +283,12 @@ func parseRpm(out []byte) []Application {
 		if a.Epoch != "" {
 			a.FullVersion = a.Epoch + ":" + a.FullVersion
 		}
-		a.Source = strings.TrimSuffix(f[9], "-"+a.Version+"-"+a.Release+".src.rpm")
+		a.Source, a.SourceVersion, a.Module = f[9], a.FullVersion, moduleLabel.FindString(f[11])
+		if m := sourceRPM.FindStringSubmatch(f[9]); m != nil {
+			if a.Source = m[1]; m[2] != a.Version+"-"+a.Release {
+				a.SourceVersion = m[2] // its epoch is not recorded
+			}
+		}
 		list = append(list, a)
 	}
 	return list

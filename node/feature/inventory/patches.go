@@ -43,8 +43,8 @@ type PatchSummary struct {
 	SecurityPinnedCount              Number    `help:"security fixes that the host pins, holds or excludes"`
 	SecurityUnapprovedCount          Number    `help:"security fixes that no rule approves"`
 	NeedsRestart                     string    `help:"running programs whose executable was replaced"`
-	Snapshot                         string    `help:"the package snapshot that replaced the repositories"`
-	SnapshotTime                     time.Time `help:"when the snapshot's indexes were downloaded"`
+	Snapshot                         string    `help:"the package snapshot that replaced the repositories" trailing:"true"`
+	SnapshotTime                     time.Time `help:"when the snapshot's indexes were downloaded" trailing:"true"`
 }
 
 // Patch is a row of the inventory type AWS:PatchCompliance.

@@ -25,6 +25,9 @@ type Attribute struct {
 	Name string
 	Kind Kind
 	Help string // one line
+
+	// Trailing puts the column after node_id and labels, which keep their positions in a released table.
+	Trailing bool `json:"-"`
 }
 
 // Type is the schema of one inventory type.
@@ -68,7 +71,7 @@ func TypeNamed(name string) (Type, bool) {
 func typeOf[T any](name, table, help string) Type {
 	t := Type{Name: name, Table: table, Help: help}
 	for f := range reflect.TypeFor[T]().Fields() {
-		a := Attribute{Name: f.Name, Help: f.Tag.Get("help")}
+		a := Attribute{Name: f.Name, Help: f.Tag.Get("help"), Trailing: f.Tag.Get("trailing") != ""}
 		switch f.Type {
 		case reflect.TypeFor[string]():
 			a.Kind = Text

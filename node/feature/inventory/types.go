@@ -25,6 +25,10 @@ var Types = []Type{
 	typeOf[Association](AssociationType, "association", "the result of each association that the host keeps"),
 	typeOf[SessionPolicy](SessionPolicyType, "session_policy", "the session policy of the running agent; one row"),
 	typeOf[WindowsUpdate](WindowsUpdateType, "windows_update", "installed Windows updates"),
+	typeOf[Repository](RepositoryType, "repository", "enabled package repositories"),
+	typeOf[Replaced](ReplacedType, "replaced", "replaced packages that processes still run"),
+	typeOf[ScapSummary](ScapSummaryType, "scap_summary", "the last hardening scan of each profile"),
+	typeOf[ScapResult](ScapResultType, "scap_result", "the result of each rule in those scans"),
 }
 
 // WindowsUpdateType is reported by Windows hosts only.
@@ -78,6 +82,9 @@ type Application struct {
 	FullVersion     string    `help:"epoch:version-release, as the package manager writes and compares it"`
 	Source          string    `help:"source package that it was built from"`
 	Manager         string    `help:"dpkg, rpm or apk; windows; app or pkg on macOS"`
+	SourceVersion   string    `help:"version of the source package" trailing:"true"`
+	BuiltUsing      string    `help:"for a signed kernel or boot loader, the source of its code" trailing:"true"`
+	Module          string    `help:"module stream: nodejs:20" trailing:"true"`
 }
 
 // Network is a row of the inventory type AWS:Network.

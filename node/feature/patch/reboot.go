@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"fleet/node/feature/inventory"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 )
@@ -51,13 +51,13 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 		}
 	}
 	var programs []string
-	for _, c := range runningCode(root) {
+	for _, c := range inventory.RunningCode(root) {
 		switch {
-		case !c.deleted:
-		case systemLibrary(c.path):
-			programs = append(programs, c.program)
+		case !c.Deleted:
+		case systemLibrary(c.Path):
+			programs = append(programs, c.Program)
 		default:
-			restart = append(restart, cmp.Or(c.service, c.program))
+			restart = append(restart, cmp.Or(c.Service, c.Program))
 		}
 	}
 	if len(programs) > 0 {
@@ -104,9 +104,9 @@ func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, 
 			libraries[strings.TrimPrefix(path, "/usr")] = true // /lib may be a link to /usr/lib
 		}
 	}
-	for _, c := range runningCode(w.path("/")) {
-		if libraries[strings.TrimPrefix(c.path, "/usr")] {
-			programs = append(programs, c.program)
+	for _, c := range inventory.RunningCode(w.path("/")) {
+		if libraries[strings.TrimPrefix(c.Path, "/usr")] {
+			programs = append(programs, c.Program)
 		}
 	}
 	if len(programs) > 0 {
@@ -134,43 +134,4 @@ func bootTime(root string) time.Time {
 		}
 	}
 	return time.Time{}
-}
-
-// code is an executable or library that a process has mapped.
-type code struct {
-	path             string
-	deleted          bool
-	program, service string
-}
-
-var (
-	mappedCode   = lazyregexp.New(`^/(usr|lib[^/]*|s?bin|opt)/`)
-	serviceGroup = regexp.MustCompile(`/system\.slice/(?:[^/\n]+/)*?([^/\n]+\.service)`)
-)
-
-// runningCode lists the installed code that the host's processes run. It leaves out
-// containers, and fleet itself, whose old version finishes its commands after an upgrade.
-func runningCode(root string) (all []code) {
-	own, err := os.Readlink(filepath.Join(root, "proc/self/ns/pid"))
-	if err != nil {
-		return nil
-	}
-	self, _ := ownBinary() //nolint:errcheck // then it is listed like any other program
-	for _, dir := range matchingFiles(filepath.Join(root, "proc/[0-9]*")) {
-		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
-			continue
-		}
-		c := code{program: readLine(filepath.Join(dir, "comm"))}
-		if m := serviceGroup.FindSubmatch(readSmall(filepath.Join(dir, "cgroup"))); m != nil {
-			c.service = string(m[1])
-		}
-		for line := range strings.Lines(string(readSmall(filepath.Join(dir, "maps")))) {
-			if i := strings.IndexByte(line, '/'); i >= 0 && strings.Contains(line[:i], " r-xp ") && mappedCode.MatchString(line[i:]) {
-				if c.path, c.deleted = strings.CutSuffix(strings.TrimSpace(line[i:]), " (deleted)"); c.path != self {
-					all = append(all, c)
-				}
-			}
-		}
-	}
-	return all
 }

@@ -1,0 +1,231 @@
+package inventory
+
+// A process keeps running a file that an update has replaced. When the collector first sees such
+// a file, its version is that of the previous package list, because each collection of packages
+// is followed by this one. It remembers the version until no process uses the file.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/private"
+	"fleet/node/spec/advisory"
+)
+
+// ReplacedType is the type of Replaced.
+const ReplacedType = "Fleet:ReplacedPackage"
+
+// ReplacedFile is the file in the data directory that keeps the versions across restarts of the agent.
+const ReplacedFile = "replaced.json"
+
+// Replaced is a row of the inventory type Fleet:ReplacedPackage.
+type Replaced struct {
+	Name          string `help:"package name; the file, if no package has it any longer"`
+	FullVersion   string `help:"the version that still runs; empty if it was replaced while the agent was not running"`
+	Source        string `help:"source package"`
+	SourceVersion string `help:"version of the source package"`
+	Module        string `help:"module stream"`
+	Programs      string `help:"services and programs to restart, comma-separated"`
+}
+
+// Package returns what advisories are matched against.
+func (a *Application) Package() advisory.Package {
+	return advisory.Package{Name: a.Name, Version: a.FullVersion, Source: a.Source, SourceVersion: a.SourceVersion, Module: a.Module, BuiltUsing: a.BuiltUsing}
+}
+
+// Code is an executable or library that a process has mapped.
+type Code struct {
+	Path, Inode      string
+	Deleted          bool
+	Program, Service string
+}
+
+var (
+	mappedCode   = lazyregexp.New(`^/(usr|lib[^/]*|s?bin|opt)/`)
+	serviceGroup = lazyregexp.New(`/system\.slice/(?:[^/\n]+/)*?([^/\n]+\.service)`)
+)
+
+// RunningCode lists the installed code that the host's processes run. It leaves out
+// containers, and fleet itself, whose old version finishes its commands after an upgrade.
+func RunningCode(root string) (all []Code) {
+	own, err := os.Readlink(filepath.Join(root, "proc/self/ns/pid"))
+	if err != nil {
+		return nil
+	}
+	self, _ := os.Executable()                                   //nolint:errcheck // then it is listed like any other program
+	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is valid
+	for _, dir := range dirs {
+		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
+			continue
+		}
+		read := func(name string) string {
+			b, _ := os.ReadFile(filepath.Join(dir, name)) //nolint:errcheck // the process has exited
+			return string(b)
+		}
+		c := Code{Program: strings.TrimSpace(read("comm"))}
+		if m := serviceGroup.FindStringSubmatch(read("cgroup")); m != nil {
+			c.Service = m[1]
+		}
+		for line := range strings.Lines(read("maps")) {
+			if i := strings.IndexByte(line, '/'); i > 0 && strings.Contains(line[:i], " r-xp ") && mappedCode.MatchString(line[i:]) {
+				words := strings.Fields(line[:i])
+				c.Inode = words[len(words)-1]
+				if c.Path, c.Deleted = strings.CutSuffix(strings.TrimSpace(line[i:]), " (deleted)"); c.Path != strings.TrimSuffix(self, " (deleted)") {
+					all = append(all, c)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// replacedWatch is the state of the collector.
+type replacedWatch struct {
+	host
+	file     string              // "" keeps the state only in memory
+	previous func() []Replaced   // the packages of the last report; nil before the first
+	known    map[string]Replaced // by inode and path; zero for a file that is not the system's
+}
+
+func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) {
+	if b, err := os.ReadFile(w.file); w.known == nil && err == nil {
+		_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
+	}
+	next, programs, unseen := map[string]Replaced{}, map[string][]string{}, map[string]string{}
+	for _, c := range RunningCode(w.root) {
+		if key := c.Inode + " " + c.Path; c.Deleted {
+			programs[key] = append(programs[key], cmp.Or(c.Service, c.Program))
+			if p, ok := w.known[key]; ok {
+				next[key] = p
+			} else {
+				unseen[key] = temporarySuffix.ReplaceAllString(c.Path, "")
+			}
+		}
+	}
+	if err := w.identify(ctx, unseen, next); err != nil {
+		return nil, err
+	}
+	if w.file != "" && (len(unseen) > 0 || len(next) != len(w.known)) {
+		b, _ := json.Marshal(next)            //nolint:errcheck // it has only strings
+		_ = private.Replace(w.file, b, 0o600) //nolint:errcheck // then the versions are unknown after a restart
+	}
+	w.known = next
+	users := map[Replaced][]string{}
+	for key, p := range next {
+		if p.Name != "" {
+			users[p] = append(users[p], programs[key]...)
+		}
+	}
+	for p, names := range users {
+		p.Programs = strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), ", ")
+		rows = append(rows, p)
+	}
+	return rows, nil
+}
+
+var (
+	temporarySuffix = lazyregexp.New(`(\.dpkg-(new|tmp)|;[0-9a-f]{8})$`)
+	libraryVersion  = lazyregexp.New(`(-[0-9.]+)?\.so(\.[0-9][^/]*)?$`)
+)
+
+// stem is what the paths of a file have in common in all versions of its package.
+func stem(file string) string {
+	return libraryVersion.ReplaceAllString(strings.TrimPrefix(file, "/usr"), ".so")
+}
+
+// identify adds the packages of some files to known.
+func (w *replacedWatch) identify(ctx context.Context, files map[string]string, known map[string]Replaced) error {
+	if len(files) == 0 {
+		return nil
+	}
+	owners, err := w.owners(ctx, slices.Collect(maps.Values(files)))
+	packages := w.previous()
+	if err == nil && packages == nil {
+		var installed []Application
+		installed, err = w.applications(ctx)
+		for _, a := range installed {
+			packages = append(packages, Replaced{Name: a.Name, Source: a.Source})
+		}
+	}
+	if err != nil && !errors.Is(err, ErrUnsupported) {
+		return err
+	}
+	for key, file := range files {
+		var p Replaced
+		for _, name := range []string{owners["="+strings.TrimPrefix(file, "/usr")], owners[stem(file)]} {
+			if i := slices.IndexFunc(packages, func(p Replaced) bool { return p.Name == name }); i >= 0 && p.Name == "" {
+				p = packages[i]
+			}
+		}
+		if p.Name == "" && !strings.HasPrefix(file, "/usr/local/") && !strings.HasPrefix(file, "/opt/") {
+			p.Name = file
+		}
+		known[key] = p
+	}
+	return nil
+}
+
+// owners returns the package of each file, by its stem, and by "=" and its path without /usr.
+func (h host) owners(ctx context.Context, files []string) (map[string]string, error) {
+	owners, wanted, dirs := map[string]string{}, map[string]bool{}, map[string]bool{}
+	for _, file := range files {
+		wanted[stem(file)], dirs[strings.TrimPrefix(path.Dir(file), "/usr")] = true, true
+	}
+	add := func(file, name string) {
+		if !strings.HasSuffix(file, ".so") || owners[stem(file)] == "" { // prefer the library to the link in its development package
+			owners[stem(file)] = name
+		}
+		owners["="+strings.TrimPrefix(file, "/usr")] = name
+	}
+	lists, err := h.list("/var/lib/dpkg/info")
+	for _, list := range lists {
+		if name, ok := strings.CutSuffix(list.Name(), ".list"); ok {
+			name, _, _ = strings.Cut(name, ":")
+			b, _ := os.ReadFile(h.path("/var/lib/dpkg/info/" + list.Name())) //nolint:errcheck // the package was just removed
+			for line := range bytes.Lines(b) {
+				line = bytes.TrimPrefix(bytes.TrimSpace(line), []byte("/usr"))
+				if dirs[string(line[:max(bytes.LastIndexByte(line, '/'), 0)])] && wanted[stem(string(line))] {
+					add(string(line), name)
+				}
+			}
+		}
+	}
+	if len(lists) > 0 || err != nil || !slices.ContainsFunc(rpmPaths, h.has) {
+		return owners, err
+	}
+	for dir := range dirs {
+		entries, _ := h.list("/usr" + dir) //nolint:errcheck // then its files have no package
+		for _, e := range entries {
+			if file := "/usr" + dir + "/" + e.Name(); e.Type().IsRegular() && wanted[stem(file)] {
+				if name, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n"); err == nil {
+					first, _, _ := strings.Cut(string(name), "\n")
+					add(file, first)
+				}
+			}
+		}
+	}
+	return owners, nil
+}
+
+// previousPackages returns the packages of the last report.
+func (i *Inventory) previousPackages() (all []Replaced) {
+	i.mu.Lock()
+	packed := i.parts["AWS:Application"].packed
+	i.mu.Unlock()
+	c, _ := Unpack(packed) //nolint:errcheck // there is no report yet
+	for _, row := range c.Rows {
+		cell := func(name string) string { return row[slices.Index(c.Attributes, name)] }
+		all = append(all, Replaced{Name: cell("Name"), FullVersion: cell("FullVersion"), Source: cell("Source"), SourceVersion: cell("SourceVersion"), Module: cell("Module")})
+	}
+	return all
+}
