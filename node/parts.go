@@ -15,6 +15,7 @@ import (
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/events"
 	"fleet/node/feature/filestore"
+	"fleet/node/feature/hardening"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/rendezvous"
@@ -36,6 +37,7 @@ var _ resource.Member = (*hostServices)(nil)
 // hostParts returns the parts that run on every host.
 func (h *hostServices) hostParts() []namedPart {
 	h.inventory = inventory.New(h, h.cfg.Inventory)
+	h.inventory.KeepStateIn(h.File(inventory.ReplacedFile))
 	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
 	h.assignments = assignments.New(h, h.inventory)
 	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
@@ -47,6 +49,7 @@ func (h *hostServices) hostParts() []namedPart {
 		{"apps", h.apps},
 		{"stored files", h.files},
 		{"patches", h.patches},
+		{"hardening", hardening.New(h, h.inventory, h.files)},
 		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}).WithSnapshots(h.patches)},
 		{"associations", h.assignments},
 		{"sessions", sessions},
@@ -85,6 +88,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"host inventories", h.puller},
 		{"patch gate", h.patchGate},
 		{"stores", h.stores},
+		{"advisories", h.advisories},
 		{"snapshots", &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
 		{"notifier", h.notifier},
 		{"triggers", triggers},

@@ -22,6 +22,7 @@ import (
 	"fleet/node/command/cosign"
 	"fleet/node/command/dispatch"
 	"fleet/node/command/orders"
+	"fleet/node/feature/advisories"
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/facts"
@@ -134,6 +135,7 @@ type member struct {
 	patchGate     *patchgate.Gate
 	stores        *filestore.Registry
 	facts         *facts.Facts
+	advisories    *advisories.Library
 	puller        *inventory.Puller
 	assigner      *assignments.Assigner
 	histories     *blob.Store // archived invocations of finished commands

@@ -11,6 +11,7 @@ import (
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
 	"fleet/node/command/derive"
+	"fleet/node/feature/advisories"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
@@ -89,6 +90,7 @@ func (m quorumHalf) buildFeatures() {
 	})
 	m.facts, m.patchGate = facts.New(m), patchgate.New(m)
 	m.stores = filestore.NewRegistry(m, 2*m.heartbeatInterval())
+	m.advisories = advisories.New(m, m.files)
 	m.disk.Part("inventories", m.facts.Used)
 }
 
@@ -98,7 +100,7 @@ func (m quorumHalf) buildServers() {
 	m.api = api.NewServer(api.Config{
 		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List, Address: m.addressBook.Address,
 		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.VoterStatuses, Facts: m.facts,
-		Files: m.files, Stores: m.stores,
+		Files: m.files, Stores: m.stores, Advisories: m.advisories,
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},

@@ -157,7 +157,7 @@ func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
 			}
 			switch e.Type {
 			case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType,
-				fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType:
+				fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType, fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType:
 				a.Detail["Content"] = string(s.DefinedContent(item.Digest()))
 			case fleet.NotificationType:
 				a.Detail["Content"] = describeNotification(s.DefinedContent(item.Digest()), s.Features())

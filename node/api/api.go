@@ -35,6 +35,7 @@ import (
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/advisories"
 	"fleet/node/feature/coverage"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
@@ -151,6 +152,8 @@ type Config struct {
 
 	Files  *filestore.Store // reads stored files
 	Stores *filestore.Registry
+
+	Advisories *advisories.Library
 
 	// Collect makes a host refresh its inventory, and returns the new report once Facts has stored it.
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)

@@ -8,18 +8,28 @@ import (
 
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
+	"fleet/node/spec/advisory"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
 // queryInventory runs a query against this host's inventory index.
 func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
-	scope, err := c.scope.inventory(req.Query)
+	q, err := c.question(ctx, store, req)
 	if err != nil {
 		return nil, err
 	}
+	return c.cfg.Facts.Query(ctx, q)
+}
+
+// question adds to a query what the index does not have.
+func (c *call) question(ctx context.Context, store *state.Store, req *fleet.QueryInventoryRequest) (none facts.Question, _ error) {
+	scope, err := c.scope.inventory(req.Query)
+	if err != nil {
+		return none, err
+	}
 	if c.cfg.Facts == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
+		return none, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 	var liveness *clusterView
 	if len(req.Only) > 0 {
@@ -28,13 +38,14 @@ func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet
 		liveness, err = c.fetchClusterView(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	return c.cfg.Facts.Query(ctx, facts.Question{
+	return facts.Question{
 		QueryInventoryRequest: *req, Store: store, Scope: scope,
 		Online:       func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
 		Associations: func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
-	})
+		Advisories:   func(r advisory.Release) (*advisory.Data, string) { return c.cfg.Advisories.Data(ctx, store, r) },
+	}, nil
 }
 
 // inventory returns the scope of the caller's query, or nil if it is unrestricted. A query can

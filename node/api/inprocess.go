@@ -22,6 +22,7 @@ var inProcessReads = map[string]func(context.Context, *call) (any, error){
 	ops.DescribeAssociationHosts.Name: inProcessRead(describeAssociationHosts),
 	ops.DescribePatchRuns.Name:        inProcessRead(describePatchRuns),
 	ops.QueryInventory.Name:           inProcessRead(queryInventory),
+	ops.DescribeExposure.Name:         inProcessRead(exposure),
 }
 
 func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) (any, error) {

@@ -73,6 +73,7 @@ var routes = slices.Concat(signedRoutes(), auditRoutes, eventRoutes, notificatio
 	streamed(ops.WatchCommand, watchCommand),
 	streamed(ops.GetCommandOutput, getCommandOutput),
 	streamed(ops.GetManifest, getManifest),
+	streamed(ops.DescribeExposure, describeExposure),
 	streamed(ops.CreateBackup, createBackup),
 	{ops.StartSession.Name, stream, startSession},
 	streamed(ops.ReplaySession, replaySession),

@@ -35,7 +35,8 @@ func (s *scope) seesDefinition(typ, name string) bool {
 		return s.may.Has(policy.ReadFleet) || s.isConsoleOf(name)
 	case fleet.FreezeType:
 		return raftfsm.ReadsFreeze(s.by, name)
-	case "Baseline", definition.RuleType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType: // patching and compliance reports need them
+	case "Baseline", definition.RuleType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType: // patching and compliance reports need them
 		if s.may.Has(policy.ReadHosts) {
 			return true
 		}

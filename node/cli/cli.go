@@ -37,6 +37,7 @@ import (
 	"fleet/node/cli/querycmd"
 	"fleet/node/cli/quorumcmd"
 	"fleet/node/cli/runbookcmd"
+	"fleet/node/cli/securitycmd"
 	"fleet/node/cli/servecmd"
 	"fleet/node/cli/sessioncmd"
 	"fleet/node/cli/statecmd"
@@ -147,6 +148,7 @@ func (e *env) commands() []*cli.Command {
 		querycmd.On(e.Env).InventoryCommand(), kit.Interruptible(querycmd.On(e.Env).RuleCommand()),
 		kit.Interruptible(patchcmd.On(e.Env).BaselineCommand()), patchcmd.On(e.Env).PatchCommand(),
 		kit.Interruptible(bundlecmd.On(e.Env).SnapshotCommand()), kit.Interruptible(bundlecmd.On(e.Env).BundleCommand()),
+		securitycmd.On(e.Env).CVECommand(), securitycmd.On(e.Env).HardeningCommand(),
 		windowcmd.On(e.Env).WindowCommand(), statecmd.On(e.Env).StateCommand(), runbookcmd.On(e.Env).RunbookCommand(),
 		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(), eventcmd.On(e.Env).WarningCommand(),
 		quorumcmd.On(e.Env).BackupCommand(),

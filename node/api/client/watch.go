@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/trust/ops"
 )
@@ -230,6 +231,22 @@ func (c *Client) Manifest(ctx context.Context, req fleet.GetManifestRequest) (io
 	}
 	return res.Body, nil
 }
+
+// Exposure returns the vulnerabilities of the hosts.
+func (c *Client) Exposure(ctx context.Context, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+	body, err := encode(req)
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.post(ctx, request{operation: ops.DescribeExposure.Name, body: body, stale: c.opts.Stale})
+	if err != nil {
+		return nil, err
+	}
+	result := new(fleet.DescribeExposureResult)
+	return result, errors.Join(json.NewDecoder(bounded.Reader(res.Body, maxExposure)).Decode(result), res.Body.Close())
+}
+
+const maxExposure = 256 << 20
 
 // Recording streams a session's encrypted recording. The caller must close it.
 func (c *Client) Recording(ctx context.Context, id fleet.CommandID) (io.ReadCloser, error) {

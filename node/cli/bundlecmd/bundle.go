@@ -2,6 +2,7 @@ package bundlecmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
+	"fleet/node/operator/cves"
 	"fleet/node/operator/snapshots"
 )
 
@@ -53,13 +55,14 @@ Examples:
 					opt.Full.Define("include the files that the fleet already has"),
 					opt.Folder.Define("include the definitions in `DIR`"),
 					opt.Binary.Define("include the fleet binary `FILE`; repeatable"),
+					opt.Advisories.Define("include the vulnerability data in `FILE`, a folder or a URL, as for fleet cve import; repeatable"),
 				}, exportFlags(), kit.OutputFlag()),
 			}, 1, 1, kit.FormChecked(e.bundleCreate)),
 			kit.Leaf(&cli.Command{
 				Name: "import", ArgsUsage: "DIR", Usage: "verify a bundle, and store it as a snapshot",
 				Description: `Checks the signer, every file and the free disk space, and then copies the files to the
 store hosts. It patches no hosts, and does not change DIR. To resume an import, or to
-replace lost files, repeat the command.
+replace lost files, repeat the command. It also imports the bundle's vulnerability data.
 
 The fleet must trust the bundle's key: see "fleet bundle signer put". By default, --store
 and --max-age are those of the newest snapshot, or else the voters and 35d.
@@ -135,11 +138,12 @@ func (e *CLI) bundleRequest(c *cli.Context, api *client.Client) error {
 func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	o := bundles.CreateOptions{
 		Request: opt.Request.Get(c), After: opt.After.Get(c), Full: opt.Full.Get(c), Folder: opt.Folder.Get(c), Binaries: opt.Binary.Get(c), Now: e.Now(),
+		Advisories: opt.Advisories.Get(c),
 	}
 	switch o.ExportOptions, err = exportOptions(c); {
 	case err != nil:
 		return err
-	case o.Request == "" && (o.Folder == "" && len(o.Binaries) == 0 || kit.AnySet(c, opt.Add, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
+	case o.Request == "" && (o.Folder == "" && len(o.Binaries)+len(o.Advisories) == 0 || kit.AnySet(c, opt.Add, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
 		return kit.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
 	case o.Full && len(o.After) > 0:
 		return kit.Usagef("--full cannot be used with --after")
@@ -148,7 +152,7 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 		return err
 	}
 	var done func()
-	o.Progress, done = e.progress()
+	o.Progress, done = e.Progress()
 	f, notes, err := bundles.Create(c.Context, c.Args().First(), o)
 	done()
 	if e.warn(notes); err != nil {
@@ -168,6 +172,9 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 		pairs[len(pairs)-1] += fmt.Sprintf(", of which %d are on this disk", s.Carried)
 		pairs = append(pairs, "continues", strings.Join(s.Needs, ", "))
 	}
+	if len(s.Advisories) > 0 {
+		pairs = append(pairs, "advisories", strings.Join(s.Advisories, " "))
+	}
 	if len(s.Extras) > 0 {
 		pairs = append(pairs, "other files", fmt.Sprintf("%d; get them with: fleet bundle extract", len(s.Extras)))
 	}
@@ -185,10 +192,24 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if f, err := bundles.OpenTrusted(c.Context, api, c.Args().First()); err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0 {
+		releases, err := e.importAdvisories(c, api, f, o)
+		if done(); err != nil {
+			return err
+		}
+		value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
+		return e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) { writeSummary(w, f.Dir, f.Summary()); writeAdvisories(w, releases) }})
+	}
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	changed, dryRun := false, kit.Opt.DryRun.Get(c)
 	if err == nil && !dryRun {
 		changed, err = im.Run(c.Context)
+	}
+	releases, notImported := []*cves.Data{}, error(nil)
+	if err == nil && len(im.Bundle.Summary().Advisories) > 0 {
+		if releases, notImported = e.importAdvisories(c, api, im.Bundle, o); errors.Is(notImported, cves.ErrOlder) { // an earlier disk can repair a snapshot
+			im.Notes, notImported = append(im.Notes, notImported.Error()), nil
+		}
 	}
 	if done(); im != nil {
 		e.warn(im.Notes)
@@ -201,8 +222,10 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 		Bundle   bundles.Summary `json:"Bundle"`
 		New      []string        `json:"New"`
 		Changed  bool            `json:"Changed"`
-	}{im.View, im.Bundle.Summary(), im.New, changed}
-	return e.Print(c, kit.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
+
+		Advisories []*cves.Data `json:"Advisories"`
+	}{im.View, im.Bundle.Summary(), im.New, changed, releases}
+	err = e.Print(c, kit.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
 		writeSummary(w, im.Bundle.Dir, value.Bundle)
 		fmt.Fprintf(w, "\nnew packages: %d\n", len(im.New))
 		for i, line := range im.New {
@@ -217,7 +240,29 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 		} else {
 			fmt.Fprintln(w, "\n"+storedText(im.Storing, cmp.Or(map[bool]string{true: "imported"}[changed], "unchanged")))
 		}
+		writeAdvisories(w, releases)
 	}})
+	return cmp.Or(err, notImported)
+}
+
+func (e *CLI) importAdvisories(c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
+	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: kit.Opt.DryRun.Get(c)}
+	paths, err := f.Advisories()
+	if err == nil {
+		releases, err = im.Run(c.Context, api, paths)
+	}
+	if err != nil {
+		return []*cves.Data{}, fmt.Errorf("the advisories were not imported: %w", err)
+	}
+	o.Progress("")
+	e.warn(im.Notes)
+	return releases, nil
+}
+
+func writeAdvisories(w io.Writer, releases []*cves.Data) {
+	for _, d := range releases {
+		fmt.Fprintf(w, "advisories for %s %s: %s until %s\n", d.Release, d.Result, kit.Count(d.Records, "record"), d.Newest.UTC().Format(time.DateOnly))
+	}
 }
 
 func (e *CLI) bundleExtract(c *cli.Context, api *client.Client) error {

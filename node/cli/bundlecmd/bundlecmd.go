@@ -2,10 +2,7 @@
 package bundlecmd
 
 import (
-	"fmt"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -13,6 +10,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/operator/snapshots"
+	"fleet/node/operator/stores"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/snapshot"
 )
@@ -27,8 +25,8 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 var opt = kit.Bind[struct {
 	Full, Packages, Remove, Strict, WithUndo kit.Bool
 
-	Add, Store                          kit.List
-	After, Binary, Mirror, Signer, Skip kit.Raw
+	Add, Store                                      kit.List
+	Advisories, After, Binary, Mirror, Signer, Skip kit.Raw
 
 	Folder, From, Key, MaxAge, Name, Request, Since kit.String
 }]()
@@ -77,13 +75,9 @@ func storeFlags() []cli.Flag {
 
 // storeOptions also returns a function that ends the progress display.
 func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), err error) {
-	o = snapshots.Options{Dial: e.Dial, Now: e.Now}
-	o.Progress, done = e.progress()
-	const day = 24 * time.Hour
-	age, err := opt.MaxAge.Duration(c)
-	if o.MaxAgeDays = int(age / day); opt.MaxAge.IsSet(c) && (err != nil || age%day != 0 || o.MaxAgeDays < 1 || o.MaxAgeDays > snapshot.MaxMaxAgeDays) {
-		err = kit.Usagef("invalid --max-age %.40q: expected whole days, from 1d to %dd", opt.MaxAge.Get(c), snapshot.MaxMaxAgeDays)
-	}
+	o = snapshots.Options{Transfer: stores.Transfer{Dial: e.Dial, Now: e.Now}}
+	o.Progress, done = e.Progress()
+	o.MaxAgeDays, err = opt.MaxAge.Days(c, snapshot.MaxMaxAgeDays)
 	if err == nil && opt.Store.IsSet(c) {
 		if o.Stores, err = kit.HostSets(opt.Store.Get(c)); err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
 			err = kit.Usagef("--store is empty")
@@ -100,20 +94,6 @@ func checkNames(names ...string) error {
 		}
 	}
 	return nil
-}
-
-// progress shows one changing line on a terminal, until done is called.
-func (e *CLI) progress() (show func(string), done func()) {
-	const clearLine = "\r\x1b[K"
-	var mu sync.Mutex
-	show = func(text string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if e.ErrTTY {
-			fmt.Fprint(e.Err, clearLine+kit.Cut(kit.EscapeCell(text), 79))
-		}
-	}
-	return show, func() { show("") }
 }
 
 func (e *CLI) warn(texts []string) {

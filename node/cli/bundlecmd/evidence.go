@@ -96,7 +96,7 @@ func (e *CLI) bundleVerify(c *cli.Context) error {
 	}
 	evidence := bundles.FindEvidence(c.Args().First())
 	if f, err := bundles.Open(c.Args().First(), bundles.KindBundle); err == nil {
-		show, done := e.progress()
+		show, done := e.Progress()
 		if err = f.CheckSigner(keys, bundles.SignerHint); err == nil {
 			err = f.Verify(c.Context, show)
 		}

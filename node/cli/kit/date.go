@@ -63,3 +63,13 @@ func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
 	}
 	return end.Unix(), nil
 }
+
+// Days reads a duration of whole days, up to a limit. It is 0 if the flag is not set.
+func (f String) Days(c *cli.Context, limit int) (int, error) {
+	const day = 24 * time.Hour
+	age, err := f.Duration(c)
+	if f.IsSet(c) && (err != nil || age%day != 0 || age < day || int(age/day) > limit) {
+		return 0, Usagef("invalid --%s %.40q: expected whole days, from 1d to %dd", f.Name, f.Get(c), limit)
+	}
+	return int(age / day), nil
+}

@@ -29,11 +29,12 @@ const (
 // is a directory whose contents all belong to fleet.
 var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`FORMAT|genesis|unconfirmed|gossip\.keys|parameters\.sealed|ports\.nft|journal(\.new)?|reserve(\.probe)?|fleet\.sock(\.apps)?`,
-	`(fleet|trust|peers|gone|retired|guard|machine|next-root)\.json|upgrade\.json(\.tmp|\.lock)?`,
+	`(fleet|trust|peers|gone|retired|guard|machine|next-root|replaced)\.json|upgrade\.json(\.tmp|\.lock)?`,
 	`keys/((agent|quorum|issuer|issuer-next)\.(key|crt)|node\.record)`,
 	`associations/(list|record|(job|runs)-[0-9a-f]{32,64})`,
 	`blob/` + blobName,
 	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
+	`hardening/([\w.-]+\.(json|xml|running)|` + digestName + `(\.partial)?)`,
 	`once-runs/mi-[0-9a-f]{17}`,
 	`(partials|reloads|secret-files|loaded-files)/` + digestName,
 	`patch/((state|finish|published)\.json|has-snapshot|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
@@ -46,7 +47,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|once-runs|partials|reloads|secret-files|loaded-files|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|partials|reloads|secret-files|loaded-files|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)

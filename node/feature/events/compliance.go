@@ -45,6 +45,9 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 	if f.Archived {
 		a.Outcome = outcomeArchived
 	}
+	if f.CVEs != "" {
+		a.Detail["CVEs"] = cutAt(f.CVEs, 1024)
+	}
 	if f.Version != 0 {
 		a.Detail["Version"] = strconv.FormatUint(uint64(f.Version), 10)
 	}
@@ -61,7 +64,7 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 func (l Line) finding() (f Finding, previous Status) {
 	r := l.Record
 	previous = Status(r.Detail["Previous"])
-	f = Finding{Rule: r.Target, Title: r.Detail["Title"], Severity: r.Detail["Severity"], Document: r.Detail["Document"], Status: Status(r.Outcome)}
+	f = Finding{Rule: r.Target, Title: r.Detail["Title"], Severity: r.Detail["Severity"], Document: r.Detail["Document"], Status: Status(r.Outcome), CVEs: r.Detail["CVEs"]}
 	if r.Action == fleet.ActionAssociation {
 		f.Rule = AssociationPrefix + r.Target
 	}
@@ -106,6 +109,9 @@ func complianceDetail(f *Finding, h fleet.AuditHost, at time.Time) detail {
 	}
 	if f.Status == Compliant {
 		d["compliance-status"] = "compliant"
+	}
+	if f.CVEs != "" {
+		d["cves"] = strings.Split(f.CVEs, ",")
 	}
 	if f.Patches != nil {
 		d["patch-baseline-id"] = f.Patches.Baseline

@@ -61,6 +61,7 @@ type Finding struct {
 	Status   Status
 	Archived bool // the rule no longer applies to the host; Status is the last one
 	Patches  *PatchSummary
+	CVEs     string // comma-separated, for the rule about exploited vulnerabilities
 }
 
 // PatchSummary counts the patches of a scan by state.
@@ -104,6 +105,8 @@ func (f *Finding) Summary(host string) string {
 		return fmt.Sprintf("Host %s has drifted from %s.", host, subject)
 	case f.Status != NonCompliant:
 		return fmt.Sprintf("It is unknown whether host %s complies with %s.", host, subject)
+	case f.CVEs != "":
+		return fmt.Sprintf("Host %s has known exploited vulnerabilities: %s.", host, strings.ReplaceAll(f.CVEs, ",", ", "))
 	case f.Patches != nil:
 		p := f.Patches
 		return fmt.Sprintf("Host %s does not comply with %s: %d missing, %d failed, %d rejected, %d pending a reboot.",

@@ -26,6 +26,9 @@ const seenSchema = `
 CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 
+// recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record its types as missing.
+const recordsNewTypes = "0.4.0"
+
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {
 	Captured int64  `json:"c,omitempty"`
@@ -58,6 +61,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	if err != nil {
 		return err
 	}
+	gaps[recordsNewTypes] = partState{}
 	text, err := json.Marshal(gaps)
 	if err != nil {
 		return err
@@ -82,6 +86,10 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 	r.Hosts, r.Unknown = len(nodes), []fleet.UnknownFacts{}
 	if a.asked[patchType] {
 		a.asked[summaryType] = true
+	}
+	a.assessExposure(r)
+	if err := a.assessHardening(nodes); err != nil {
+		return err
 	}
 	types := slices.Sorted(maps.Keys(a.asked))
 	readsReport := a.reads["part.host"] > 0
@@ -128,6 +136,9 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 			}
 		}
 		if why := a.unassessed[n.ID]; why != "" && a.asked[inventory.AssociationType] && h.current && u.Problem == "" {
+			u.Problem, u.Current = why, true
+		}
+		if why := a.doubts[n.ID]; why != "" && h.current && (u.Problem == "" || strings.HasPrefix(u.Problem, inventory.ErrUnsupported.Error())) {
 			u.Problem, u.Current = why, true
 		}
 		if needsReports && (!h.current || u.Problem != "") {
@@ -219,6 +230,11 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 		}
 		if err := json.Unmarshal([]byte(text), &gaps); err != nil {
 			return err
+		}
+		if _, ok := gaps[recordsNewTypes]; !ok {
+			for _, typ := range []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType} {
+				gaps[typ] = partState{}
+			}
 		}
 		for _, typ := range types {
 			custom := strings.HasPrefix(typ, customPrefix)

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/advisory"
 	"fleet/raftfsm/state"
 )
 
@@ -48,6 +49,11 @@ type Question struct {
 	// Associations lists the present rows of the table "association" that the caller may read.
 	// If it is nil, the table has what the hosts reported.
 	Associations func(each func(*AssociationState)) error
+
+	// Advisories returns the data of a release or nil, and why it is missing or too old.
+	Advisories func(advisory.Release) (*advisory.Data, string)
+
+	before func(*queryRun) error // if set, it runs once the hosts are known
 }
 
 // Query runs a read-only SQL query against the index.
@@ -125,7 +131,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
-	a := &queryRun{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}}
+	a := &queryRun{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}, doubts: map[fleet.NodeID]string{}}
 	db.Begin() // all reads below see one snapshot; closing db ends the transaction
 	if q.Scope != nil {
 		if tables, err = a.confine(tables); err != nil {
@@ -140,6 +146,14 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	}
 	if err := a.createViews(tables); err != nil {
 		return nil, err
+	}
+	if err := a.createCVEView(f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	if q.before != nil {
+		if err := q.before(a); err != nil {
+			return nil, err
+		}
 	}
 	if q.Scope != nil {
 		if err := a.describeViews(tables); err != nil {
@@ -194,6 +208,8 @@ type queryRun struct {
 	hostsOfDay int    // the number of hosts on a past day, regardless of Only
 
 	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
+	doubts     map[fleet.NodeID]string // why a host's exposure or hardening is unknown
+	exposure   *exposure               // set if the query names the table "cve"
 }
 
 // createViews creates the tables and views that users query.
@@ -276,13 +292,16 @@ func (a *queryRun) when() string {
 
 // view returns the statement that creates the user's view of a table.
 func (a *queryRun) view(t *table) string {
-	var columns strings.Builder
+	var leading, trailing strings.Builder
 	for _, attribute := range t.Attributes {
-		name := sqlite3.QuoteIdentifier(attribute.Name)
+		name, columns := sqlite3.QuoteIdentifier(attribute.Name), &leading
+		if attribute.Trailing {
+			columns = &trailing
+		}
 		if attribute.Kind == inventory.Moment {
-			fmt.Fprintf(&columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
+			fmt.Fprintf(columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
 		} else {
-			fmt.Fprintf(&columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), sqlite3.QuoteIdentifier(inventory.ColumnName(attribute.Name)))
+			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), sqlite3.QuoteIdentifier(inventory.ColumnName(attribute.Name)))
 		}
 	}
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
@@ -291,9 +310,9 @@ func (a *queryRun) view(t *table) string {
 	} else if a.q.Rewind != 0 {
 		has = rewound(t, time.Unix(0, a.q.Rewind.Nanos()))
 	}
-	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels
-FROM %s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
-`, t.Table, columns.String(), has, hosts, a.when())
+	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels%[6]s
+FROM %[3]s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
+`, t.Table, leading.String(), has, hosts, a.when(), trailing.String())
 }
 
 // nodes returns the fleet's hosts on the queried day.

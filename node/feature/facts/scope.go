@@ -189,6 +189,9 @@ func (a *queryRun) describeViews(tables []*table) error {
 			views = append(views, t.Table)
 		}
 	}
+	if a.exposure != nil {
+		views = append(views, cveTable)
+	}
 	var schema strings.Builder
 	for _, view := range views {
 		s, _, err := a.db.Prepare(`SELECT * FROM temp."` + view + `"`)

@@ -127,6 +127,21 @@ func (f *Fetcher) Manifest(ctx context.Context, digest fleet.Digest) (*Manifest,
 	return ParseManifest(b)
 }
 
+// Single returns the file of a set that has only one.
+func (f *Fetcher) Single(ctx context.Context, manifest string) (File, error) {
+	digest, err := fleet.ParseDigest(manifest)
+	if err != nil {
+		return File{}, err
+	}
+	m, err := f.Manifest(ctx, digest)
+	if err != nil {
+		return File{}, err
+	} else if len(m.Files) != 1 {
+		return File{}, fleet.Errorf(fleet.Invalid, "expected one file, not %d", len(m.Files))
+	}
+	return m.Files[0].File, nil
+}
+
 // Download stores a file at path.
 func (f *Fetcher) Download(ctx context.Context, file File, path string) error {
 	return f.file(ctx, file, func(r io.Reader) error { return file.Save(r, path) })

@@ -10,6 +10,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 )
 
@@ -33,6 +34,8 @@ type Order struct {
 	Via  []pkgshare.Peer `json:"Via,omitempty"`  // peers to use instead of the host's repositories
 
 	Snapshot *Snapshot `json:"Snapshot,omitempty"` // likewise
+
+	Fixes *rpc.FixesResponse `json:"Fixes,omitempty"` // for the CVEs in Only, on a host with apt
 
 	Self     fleet.NodeID `json:"Self"`
 	Dir      string       `json:"Dir"`      // directory of state.json

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -92,9 +93,12 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	}
 	w.r.Unmatched = w.found.unmatched(w.o.Only)
 	for _, name := range w.r.Unmatched {
-		if definition.NamesAdvisory(name) && (definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.sources, classifies)) {
-			return nil, fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package", name)
+		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
+			return nil, err
 		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) { // it also affects other packages, which can be fixed
+		w.note("%s", w.unfixable[id])
 	}
 	w.recordRepairs()
 	choose := w.planPatches

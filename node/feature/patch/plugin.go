@@ -71,6 +71,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
+	if o.Fixes, err = p.askFixes(ctx, t, o.Only); err != nil {
+		return fail(err)
+	}
 	b, err := json.Marshal(o)
 	if err != nil {
 		return fail(err)

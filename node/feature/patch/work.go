@@ -56,6 +56,8 @@ type worker struct {
 
 	like   *reference // nil without Order.Like
 	unlike error      // why Order.Like does not apply to this host
+
+	unfixable map[string]string // by CVE of Order.Fixes, why a package stays affected
 }
 
 // Work executes the order in the file at path, and returns the exit code.
@@ -331,6 +333,9 @@ func (w *worker) scan(ctx context.Context) error {
 	w.markHolds(f)
 	w.saved.Seen.learn(w.o.FirstSeen)
 	w.saved.Fixes = f.recall(w.saved.Fixes, w.snapshot != nil)
+	if err := w.addCVEFixes(f); err != nil {
+		return err
+	}
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)

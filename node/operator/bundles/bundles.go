@@ -41,7 +41,7 @@ const (
 	filesDir        = "fleet-files"
 
 	// Prefixes of the files that are not part of the snapshot.
-	folderPrefix, binaryPrefix = "definitions/", "binaries/"
+	folderPrefix, binaryPrefix, advisoryPrefix = "definitions/", "binaries/", "advisories/"
 )
 
 // Manifest is the signed list of a folder's files.
@@ -65,7 +65,7 @@ type Item struct {
 }
 
 func (i *Item) isExtra() bool {
-	return strings.HasPrefix(i.Name, folderPrefix) || strings.HasPrefix(i.Name, binaryPrefix)
+	return strings.HasPrefix(i.Name, folderPrefix) || strings.HasPrefix(i.Name, binaryPrefix) || strings.HasPrefix(i.Name, advisoryPrefix)
 }
 
 type signedManifest struct {

@@ -20,17 +20,21 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
+	"fleet/node/operator/cves"
 	"fleet/node/operator/folders"
+	"fleet/node/spec/advisory"
 )
 
 // CreateOptions describe a new bundle.
 type CreateOptions struct {
 	patch.ExportOptions
-	Request  string   // path; may be empty if there is a folder or binary
+	Request  string   // path; may be empty if there are other files
 	After    []string // bundles that the room imports before this one
 	Full     bool     // also carry the files that the room has
 	Folder   string   // of definitions
 	Binaries []string
+
+	Advisories []string // sources, as for cves.Reducer
 
 	Key      identity.PrivateKey
 	Now      time.Time
@@ -46,11 +50,18 @@ type Summary struct {
 	Size     int64     `json:"Size"`     // bytes in the folder
 	Needs    []string  `json:"Needs"`    // where the room has the other files
 	Extras   []string  `json:"Extras"`   // definitions and binaries
+
+	Advisories []string `json:"Advisories"` // releases
+}
+
+// HasSnapshot reports whether a bundle has package indexes.
+func (f *Folder) HasSnapshot() bool {
+	return slices.ContainsFunc(f.Files, func(i Item) bool { return !i.isExtra() })
 }
 
 // Summary describes a bundle.
 func (f *Folder) Summary() Summary {
-	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}}
+	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}, Advisories: []string{}}
 	_, s.Size = f.carried()
 	for _, item := range f.Files {
 		if strings.HasPrefix(item.Name, patch.PackagePrefix) {
@@ -61,7 +72,9 @@ func (f *Folder) Summary() Summary {
 		if item.In != "" && !slices.Contains(s.Needs, item.In) {
 			s.Needs = append(s.Needs, item.In)
 		}
-		if item.isExtra() {
+		if name, ok := strings.CutPrefix(item.Name, advisoryPrefix); ok {
+			s.Advisories = append(s.Advisories, strings.TrimSuffix(name, advisory.FileSuffix))
+		} else if item.isExtra() {
 			s.Extras = append(s.Extras, item.Name)
 		}
 	}
@@ -84,6 +97,15 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	if earlier != nil && request == nil && earlier.Summary().Packages > 0 {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "%s has a bundle with packages, which this one would replace", dir).
 			WithHint("add --request to carry both, or write to another folder")
+	}
+	reducer := &cves.Reducer{Now: o.Now, Progress: o.Progress}
+	defer reducer.Close()
+	releases, err := reducer.Read(ctx, o.Advisories)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range releases {
+		extras[advisoryPrefix+string(r.Release)+advisory.FileSuffix] = r.Path
 	}
 	for _, path := range []string{dir, filepath.Join(dir, filesDir)} { // a missing parent is a disk that is not mounted
 		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {

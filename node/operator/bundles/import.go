@@ -138,7 +138,7 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 func (f *Folder) Extract(dir string) (paths []string, _ error) {
 	wanted := map[string]*filestore.Entry{}
 	for i := range f.Files {
-		if e := &f.Files[i].Entry; f.Files[i].isExtra() {
+		if e := &f.Files[i].Entry; f.Files[i].isExtra() && !strings.HasPrefix(e.Name, advisoryPrefix) {
 			if !f.has(e.File) {
 				return nil, fleet.Errorf(fleet.Corrupt, "%s (%s) is missing or has changed", f.path(e), e.Name)
 			}

@@ -24,6 +24,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/snapshots"
+	"fleet/node/operator/stores"
 	"fleet/node/spec/snapshot"
 )
 
@@ -48,7 +49,7 @@ func TestImport(t *testing.T) {
 		testcheck.NoError(t, err)
 	}
 	load := func(f *Folder, name string) error {
-		im, err := PlanImport(ctx, api, f.Dir, name, snapshots.Options{Now: time.Now, Progress: func(string) {}})
+		im, err := PlanImport(ctx, api, f.Dir, name, snapshots.Options{Transfer: stores.Transfer{Now: time.Now, Progress: func(string) {}}})
 		if err == nil {
 			_, err = im.Run(ctx)
 		}

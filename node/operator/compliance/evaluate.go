@@ -46,21 +46,22 @@ func Evaluate(ctx context.Context, api *client.Client, at string) ([]*Standing, 
 	return slices.Concat(stored, kept), err
 }
 
-// AllRules returns the standings of all stored rules.
+// AllRules returns the standings of all stored and built-in rules, except PatchRule.
 func AllRules(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
-	rules, err := storedRules(ctx, api)
+	rules, err := allRules(ctx, api, at, true)
 	if err != nil {
 		return nil, err
 	}
 	return Rules(ctx, api, at, rules)
 }
 
-func storedRules(ctx context.Context, api *client.Client) ([]fleet.DefinitionView, error) {
+func allRules(ctx context.Context, api *client.Client, at string, scans bool) ([]fleet.DefinitionView, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.RuleType, Contents: true})
 	if err != nil {
 		return nil, err
 	}
-	return all.Definitions, nil
+	builtIn, err := builtInRules(ctx, api, at, scans)
+	return append(all.Definitions, builtIn...), err
 }
 
 // EvaluateOne returns the standing of a stored rule, of state:NAME or of PatchRule.
@@ -73,7 +74,7 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 		list, err = Associations(ctx, api, at)
 	default:
 		var rules []fleet.DefinitionView
-		if rules, err = storedRules(ctx, api); err == nil {
+		if rules, err = allRules(ctx, api, at, true); err == nil {
 			list, err = Rules(ctx, api, at, slices.DeleteFunc(rules, func(v fleet.DefinitionView) bool { return v.Name != name }))
 		}
 	}

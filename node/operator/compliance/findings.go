@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/patching"
 )
 
@@ -15,6 +16,9 @@ const MaxImport = 100
 
 func (s *Standing) finding(v *Verdict) *events.Finding {
 	f := &events.Finding{Rule: s.Rule, Version: s.Version, Title: s.Title, Severity: s.Severity, Document: s.Document, Patches: v.Scan}
+	if s.Rule == ExploitedRule && len(v.Rows) > 0 {
+		f.CVEs = operator.CellText(v.Rows[0]["CVEs"])
+	}
 	switch {
 	case v.Status == patching.Compliant:
 		f.Status = events.Compliant

@@ -35,6 +35,7 @@ type Reports interface {
 	Watch() <-chan struct{}
 	Reported(node fleet.NodeID) int64
 	HasPatchScans(ctx context.Context) (bool, error)
+	HasHardeningScans(ctx context.Context) (bool, error)
 }
 
 // Monitor is the part of the leader that evaluates compliance and commits changes of findings.
@@ -103,7 +104,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 }
 
 // standings passes the standing of each rule to take, one at a time to bound memory. It runs no
-// query in a fleet without rules, associations and patch scans.
+// query in a fleet without rules, associations, advisories and scans.
 func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, take func(*Standing) error) error {
 	defined := func(typ string) bool {
 		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
@@ -122,12 +123,16 @@ func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, 
 	if err == nil && defined(fleet.AssociationType) {
 		err = takeAll(Associations(ctx, m.API, ""))
 	}
-	if err != nil || !defined(definition.RuleType) {
+	hardened := false
+	if err == nil {
+		hardened, err = m.Reports.HasHardeningScans(ctx)
+	}
+	if err != nil || !hardened && !defined(definition.RuleType) && !defined(fleet.AdvisoriesType) {
 		return err
 	}
-	rules, err := m.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.RuleType, Contents: true})
-	for i := 0; err == nil && i < len(rules.Definitions); i++ {
-		err = takeAll(Rules(ctx, m.API, "", rules.Definitions[i:i+1]))
+	rules, err := allRules(ctx, m.API, "", hardened)
+	for i := 0; err == nil && i < len(rules); i++ {
+		err = takeAll(Rules(ctx, m.API, "", rules[i:i+1]))
 	}
 	return err
 }

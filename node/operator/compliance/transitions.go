@@ -64,7 +64,7 @@ func digest(f *events.Finding) string {
 	if p := f.Patches; p != nil {
 		patches = []any{p.Baseline, p.Missing, p.Failed, p.InstalledRejected, p.PendingReboot}
 	}
-	return fleet.Sum(fmt.Append(nil, f.Title, "\n", f.Severity, patches)).String()[:16]
+	return fleet.Sum(fmt.Append(nil, f.Title+f.CVEs, "\n", f.Severity, patches)).String()[:16]
 }
 
 // transitions groups the hosts that have the same change.

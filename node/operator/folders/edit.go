@@ -52,7 +52,7 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 		return nil, err
 	}
 	x := &Edit{Folder: f}
-	for _, typ := range definition.Types {
+	for _, typ := range definition.InFolders() {
 		have, err := storedOf(ctx, api, typ.Name, true)
 		if unsupported(typ.Name, err) {
 			continue

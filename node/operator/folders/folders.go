@@ -105,7 +105,7 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		byType[item.Type] = append(byType[item.Type], item)
 	}
 	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}, counts: map[string]int{}}
-	for _, t := range definition.Types {
+	for _, t := range definition.InFolders() {
 		managed := len(byType[t.Name]) > 0
 		if !managed && !prune.on {
 			continue

@@ -47,6 +47,7 @@ var forms = map[string]form{
 	fleet.SnapshotType:        plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
 	fleet.SnapshotLabelType:   plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
 	fleet.BundleSignerType:    plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
+	fleet.RiskAcceptanceType:  plainForm(folder.ParseAcceptedRisk, folder.FormatAcceptedRisk),
 	fleet.ProviderType:        {checkProvider, convertProvider, exportProvider, providerText, nil},
 	fleet.RunbookType: {nil, convertRunbook, exportRunbook, nil,
 		listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name })},

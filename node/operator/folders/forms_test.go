@@ -9,7 +9,7 @@ import (
 )
 
 func TestEveryTypeIsComplete(t *testing.T) {
-	for _, typ := range definition.Types {
+	for _, typ := range definition.InFolders() {
 		f, converted := forms[typ.Name]
 		for part, present := range map[string]bool{
 			"Noun": typ.Noun != "", "Command": typ.Command != "", "Check": typ.Check != nil, "Dir": typ.Dir != "", "Stage": typ.Stage > 0,

@@ -17,7 +17,7 @@ func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
 			added[f.Type]++
 		}
 	}
-	for _, t := range definition.Types { // counted here, because older voters have no preview
+	for _, t := range definition.InFolders() { // counted here, because older voters have no preview
 		if n := added[t.Name]; n > 0 && t.Max > 0 && r.counts[t.Name]+n > t.Max {
 			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d", t.Max, t.Plural(), r.counts[t.Name], n).
 				WithHint("combine some, or remove some first: apply prunes only after it has stored everything")

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/operator/stores"
 	"fleet/node/spec/nodeset"
 )
 
@@ -41,6 +44,9 @@ type Host struct {
 	NeedsReboot bool     `json:"NeedsReboot"`
 	ToMerge     []string `json:"ToMerge,omitempty"`
 	Unknown     string   `json:"Unknown,omitempty"` // why these lists may be incomplete
+
+	Exposure        *fleet.HostExposure `json:"Exposure,omitempty"` // absent without advisory data
+	ExposureUnknown string              `json:"ExposureUnknown,omitempty"`
 }
 
 // Change is a row of the package history.
@@ -89,8 +95,34 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 		}
 		report.Runs = append(report.Runs, newRun(run, changes, present))
 	}
+	if err := report.addExposure(ctx, api, slices.Collect(maps.Keys(present.Hosts))); err != nil {
+		report.Notes = append(report.Notes, "the hosts' vulnerabilities cannot be read: "+err.Error())
+	}
 	slices.SortStableFunc(report.Runs, func(a, b Run) int { return trueFirst(a.Problem(), b.Problem()) })
 	return report, nil
+}
+
+func (r *Report) addExposure(ctx context.Context, api *client.Client, hosts []fleet.NodeID) error {
+	if sets, _ := stores.Definitions(ctx, api, fleet.AdvisoriesType); len(sets) == 0 || len(hosts) == 0 { //nolint:errcheck // older voters have none
+		return nil
+	}
+	found, err := api.Exposure(ctx, fleet.DescribeExposureRequest{Only: hosts, ByHost: true})
+	if err != nil {
+		return err
+	}
+	exposure, unknown := map[fleet.NodeID]*fleet.HostExposure{}, map[fleet.NodeID]string{}
+	for i, h := range found.ByHost {
+		exposure[h.InstanceId] = &found.ByHost[i]
+	}
+	for _, u := range found.Unknown {
+		unknown[u.InstanceId] = query.UnknownCause(u)
+	}
+	for _, run := range r.Runs {
+		for i, h := range run.Hosts {
+			run.Hosts[i].Exposure, run.Hosts[i].ExposureUnknown = exposure[h.InstanceId], unknown[h.InstanceId]
+		}
+	}
+	return nil
 }
 
 func trueFirst(a, b bool) int { return slices.Index([]bool{a && !b, a == b, true}, true) - 1 }

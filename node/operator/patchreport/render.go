@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/cves"
 	"fleet/node/spec/nodeset"
 )
 
@@ -79,8 +80,14 @@ func (h *Host) Cells(limit int) []string {
 		join(", ", h.Outcome, when(h.Drained, when(h.Outcome != fleet.PatchRunning, "still ")+"drained"), when(h.Rebooted, "rebooted"), when(h.Canary, "canary")),
 		join("; ", h.Cause, when(h.Warning != "", "warning: "+h.Warning)),
 		h.changeText(limit),
-		join("; ", counted("missing", h.Missing, limit), when(h.NeedsReboot, "reboot"), counted("to merge", h.ToMerge, limit), when(h.Unknown != "", unknown)),
+		join("; ", counted("missing", h.Missing, limit), when(h.NeedsReboot, "reboot"), counted("to merge", h.ToMerge, limit), when(h.Unknown != "", unknown), h.exposureText(limit)),
 	}
+}
+
+func (h *Host) exposureText(limit int) string {
+	e := cmp.Or(h.Exposure, new(fleet.HostExposure))
+	text := join(", ", counted("known exploited", e.Exploited, limit), cves.Counts(e.ByStatus), when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"))
+	return when(text != "", "CVEs: "+text)
 }
 
 const (
@@ -125,7 +132,7 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 
 // Records returns a heading and one record for each host of each run.
 func (r *Report) Records() [][]string {
-	rows := [][]string{strings.Fields("run window started host outcome cause warning canary rebooted drained changes missing needs_reboot to_merge unknown command_id host_id run_reason")}
+	rows := [][]string{strings.Fields("run window started host outcome cause warning canary rebooted drained changes missing needs_reboot to_merge unknown command_id host_id run_reason cves")}
 	for _, run := range r.Runs {
 		hosts := run.Hosts
 		if len(hosts) == 0 {
@@ -136,6 +143,7 @@ func (r *Report) Records() [][]string {
 				run.RunId, run.Window, time.Unix(0, run.Started.Nanos()).UTC().Format(time.RFC3339), h.Name, h.Outcome, h.Cause, h.Warning,
 				strconv.FormatBool(h.Canary), strconv.FormatBool(h.Rebooted), strconv.FormatBool(h.Drained), h.changeText(math.MaxInt), strings.Join(h.Missing, ", "),
 				strconv.FormatBool(h.NeedsReboot), strings.Join(h.ToMerge, ", "), h.Unknown, string(h.CommandId), string(h.InstanceId), run.Reason,
+				strings.TrimPrefix(h.exposureText(math.MaxInt), "CVEs: "),
 			})
 		}
 	}

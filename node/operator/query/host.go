@@ -39,7 +39,8 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 		return nil, err
 	}
 	tables, err := tablesOf(slices.Concat(inventory.Types, custom), types, func(name string) bool {
-		return !slices.Contains([]string{"application", "association", "file", "patch", "patch_summary", "patch_change", "service", "session_policy", "windows_update"}, name)
+		return !slices.Contains([]string{"application", "association", "file", "patch", "patch_summary", "patch_change", "service", "session_policy", "windows_update",
+			"repository", "replaced", "scap_summary", "scap_result"}, name)
 	})
 	if err != nil {
 		return nil, err
@@ -60,7 +61,7 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 		for _, row := range Texts(a) {
 			values := map[string]string{}
 			for i, text := range row {
-				if text != "" && i > 0 && i < len(row)-2 {
+				if text != "" && i > 0 && a.Columns[i] != "node_id" && a.Columns[i] != "labels" {
 					values[a.Columns[i]] = text
 				}
 			}

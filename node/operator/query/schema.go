@@ -24,6 +24,19 @@ var FleetTables = []inventory.Type{
 		{Name: "captured", Kind: inventory.Moment, Help: "when the host last collected this data"},
 		{Name: "problem", Help: "why the data is stale or missing"},
 	}},
+	{Table: "cve", Help: "vulnerabilities of installed and running packages; see fleet cve import", Attributes: []inventory.Attribute{
+		{Name: "CVE", Help: "CVE-2024-6387, or the ID of an advisory that names no CVE"},
+		{Name: "Package", Help: "package name"},
+		{Name: "Source", Help: "source package"},
+		{Name: "Version", Help: "the affected version"},
+		{Name: "Status", Help: "fix available, needs subscription, no fix yet, still running or unknown"},
+		{Name: "FixedVersion", Help: "the first version with the fix, as the advisory states it"},
+		{Name: "Severity", Help: "critical, high, medium, low or negligible; empty if not rated"},
+		{Name: "Exploited", Kind: inventory.Digits, Help: "1 if CISA lists it as exploited; empty if the catalog is not imported"},
+		{Name: "Advisory", Help: "ID of the vendor's record"},
+		{Name: "Running", Help: "kernel, or the programs that run a replaced version"},
+		{Name: "AcceptedUntil", Kind: inventory.Moment, Help: "end of the risk acceptance; empty if there is none"},
+	}},
 }
 
 // CustomTables returns the custom inventory types of one host, or of all if host is empty.
@@ -49,8 +62,9 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 
 // Columns returns the attributes of a type together with the columns that every table has.
 func Columns(t inventory.Type) []inventory.Attribute {
-	return slices.Concat([]inventory.Attribute{{Name: "node", Help: "host name"}}, t.Attributes,
-		[]inventory.Attribute{{Name: "node_id", Help: "host ID"}, {Name: "labels", Help: "host labels: labels->>'role' = 'web'"}})
+	released := len(slices.DeleteFunc(slices.Clone(t.Attributes), func(a inventory.Attribute) bool { return a.Trailing }))
+	return slices.Concat([]inventory.Attribute{{Name: "node", Help: "host name"}}, t.Attributes[:released],
+		[]inventory.Attribute{{Name: "node_id", Help: "host ID"}, {Name: "labels", Help: "host labels: labels->>'role' = 'web'"}}, t.Attributes[released:])
 }
 
 // Tables returns the built-in tables and the custom ones. With an error, it still returns the former.

@@ -13,7 +13,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
-	"fleet/node/operator/targets"
+	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
@@ -43,27 +43,12 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 	if err := c.addDefinitions(ctx, api); err != nil {
 		return nil, err
 	}
-	offline, err := targets.Offline(ctx, api, targets.NamesByID(nodes), false)
+	nodes, skipped, err := run.Able(ctx, api, nodes, "snapshots")
 	if err != nil {
 		return nil, err
 	}
-	skipped := map[string][]string{}
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
-		_, isOffline := offline[n.InstanceId]
-		why := ""
-		switch {
-		case n.Platform != "":
-			why = "snapshots are not supported on " + n.Platform
-		case targets.Before040(n):
-			why = "the agent needs an upgrade"
-		case isOffline:
-			why = "the host is offline"
-		}
-		skipped[why] = append(skipped[why], n.Name)
-		return why != ""
-	})
 	if len(nodes) > 0 {
-		c.LeftOut, err = runOn(ctx, api, nodes, document.DescribePackages, nil, "describe packages", func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+		_, c.LeftOut, err = run.Each(ctx, api, nodes, document.DescribePackages, nil, run.Options{Comment: "describe packages"}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
 			text, err := stdout(ctx, api, id, i)
 			if err != nil {
 				return err
@@ -76,11 +61,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 			return err
 		})
 	}
-	for why, names := range skipped {
-		if why != "" {
-			c.LeftOut = append(c.LeftOut, fleet.FewOf(names)+": "+why)
-		}
-	}
+	c.LeftOut = append(c.LeftOut, skipped...)
 	if slices.Sort(c.LeftOut); err == nil && c.Hosts == 0 {
 		err = fleet.Errorf(fleet.Conflict, "no host described its packages; %s", strings.Join(c.LeftOut, "; "))
 	}
@@ -134,12 +115,12 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patc
 		return err
 	}
 	peers, began := []fleet.NodeView{peer}, s.Now()
-	if err := s.upload(ctx, peers, order, nil); err != nil {
+	if err := s.Transfer.Upload(ctx, s.api, peers, "snapshot "+s.Name, [][]byte{order}, nil); err != nil {
 		return err
 	}
 	s.Progress("downloading on " + peer.Name + "; to watch it, run: fleet command attach last")
 	var created patch.SnapshotCreated
-	err = s.runOn(ctx, peers, document.CreateSnapshot, map[string][]string{"order": {fleet.Sum(order).String()}}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+	err = stores.Run(ctx, s.api, peers, "snapshot "+s.Name, document.CreateSnapshot, map[string][]string{"order": {fleet.Sum(order).String()}}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
 		text, err := stdout(ctx, s.api, id, i)
 		if err != nil {
 			return err

@@ -4,29 +4,21 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/document"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/lib/rmtree"
-	"fleet/node/lib/sleep"
 	"fleet/node/operator"
-	"fleet/node/operator/copying"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/run"
+	"fleet/node/operator/stores"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
-	"fleet/node/transport"
-	"fleet/node/trust/ops"
 )
 
 // Options say how a snapshot is kept. For a new one, zero values are those of the newest snapshot.
@@ -34,9 +26,7 @@ type Options struct {
 	Stores     []string // node sets; Voters alone selects whichever hosts are voters
 	MaxAgeDays int
 
-	Dial     transport.DialFunc
-	Now      func() time.Time
-	Progress func(text string)
+	stores.Transfer
 }
 
 // Voters is a value of Options.Stores.
@@ -84,23 +74,13 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 	return s, cmp.Or(s.mayDefine(ctx), s.chooseStores(states))
 }
 
-// mayDefine predicts the denial of the last step, which can come after a long upload.
-func (s *Storing) mayDefine(ctx context.Context) error {
-	var who fleet.GetCallerIdentityResult
-	if err := ops.GetCallerIdentity.Call(ctx, s.api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-		return err
-	}
-	s.may = policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
-	return s.may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()})
+func (s *Storing) mayDefine(ctx context.Context) (err error) {
+	s.may, err = stores.Permissions(ctx, s.api)
+	return cmp.Or(err, s.may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()}))
 }
 
 // MayUpload fails if the caller cannot store files on any host.
-func (s *Storing) MayUpload() (err error) {
-	for _, name := range []string{document.StoreFiles, document.KeepFiles} {
-		err = cmp.Or(err, s.may.Check(policy.Request{Operation: policy.SendCommand, Account: "root", Document: name, Partial: true}))
-	}
-	return err
-}
+func (s *Storing) MayUpload() error { return stores.MayUpload(s.may) }
 
 func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	if len(s.Options.Stores) == 0 || slices.Equal(s.Options.Stores, []string{Voters}) {
@@ -222,39 +202,7 @@ func (s *Storing) Upload(ctx context.Context, m *filestore.Manifest, paths []str
 	if err != nil {
 		return err
 	}
-	return s.upload(ctx, hosts, m.Encode(), paths)
-}
-
-func (s *Storing) upload(ctx context.Context, hosts []fleet.NodeView, content []byte, paths []string) error {
-	dir, err := os.MkdirTemp("", "fleet-snapshot-")
-	if err != nil {
-		return err
-	}
-	defer rmtree.All(dir) //nolint:errcheck // it is temporary
-	path := filepath.Join(dir, fleet.Sum(content).String())
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		return err
-	}
-	job := &copying.Copy{Options: copying.Options{Store: true, Sources: append(paths, path), Comment: "store snapshot " + s.Name, Dial: s.Dial, Now: s.Now}}
-	watching, stop := context.WithCancel(ctx)
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		for sleep.For(watching, time.Second) {
-			if p := job.Progress(); p.Total > 0 {
-				s.Progress(fmt.Sprintf("%s %d%% of %s", map[bool]string{true: "reading", false: "storing"}[p.Reading], p.Present*100/p.Total, operator.Size(uint64(p.Total))))
-			}
-		}
-	}()
-	result, err := job.Run(ctx, s.api, hosts)
-	stop()
-	<-stopped
-	for _, h := range result.Hosts {
-		if err == nil && h.Status == copying.Failed {
-			err = fleet.Errorf(fleet.Conflict, "cannot store the files on %s: %s", h.Name, h.Reason).WithHint("the fleet has not changed; repeat the command to resume")
-		}
-	}
-	return err
+	return s.Transfer.Upload(ctx, s.api, hosts, "snapshot "+s.Name, [][]byte{m.Encode()}, paths)
 }
 
 // Finish has each store verify its copy, and get what it lacks from the other stores or from more
@@ -267,11 +215,8 @@ func (s *Storing) Finish(ctx context.Context, more ...fleet.NodeID) (changed boo
 	if err != nil {
 		return false, err
 	}
-	from := append(targets.IDs(hosts), operator.Map(more, func(id fleet.NodeID) string { return string(id) })...)
 	s.Progress("verifying the copies on " + strings.Join(operator.Map(s.stores, func(v fleet.StoreView) string { return v.Name }), ", "))
-	parameters := map[string][]string{"manifest": {s.Manifest}, "from": slices.Compact(slices.Sorted(slices.Values(from)))}
-	err = s.runOn(ctx, hosts, document.KeepFiles, parameters, func(fleet.CommandID, *fleet.InvocationEvent) error { return nil })
-	if err != nil {
+	if err := stores.Keep(ctx, s.api, hosts, "snapshot "+s.Name, s.Manifest, more...); err != nil {
 		return false, err
 	}
 	s.Copies = operator.Map(s.stores, func(v fleet.StoreView) Copy { return Copy{InstanceId: v.InstanceId, Name: v.Name} })
@@ -305,63 +250,4 @@ func Set(ctx context.Context, api *client.Client, name string, o Options) (s *St
 		changed, err = s.Finish(ctx)
 	}
 	return s, changed, err
-}
-
-// runOn runs a built-in document, and fails unless it succeeds on all hosts.
-func (s *Storing) runOn(ctx context.Context, hosts []fleet.NodeView, name string, parameters map[string][]string, each func(fleet.CommandID, *fleet.InvocationEvent) error) error {
-	failures, err := runOn(ctx, s.api, hosts, name, parameters, "store snapshot "+s.Name, each)
-	if err == nil && len(failures) > 0 {
-		err = fleet.Errorf(fleet.Conflict, "cannot store snapshot %s; %s", s.Name, strings.Join(failures, "; ")).WithHint("the fleet has not changed")
-	}
-	return err
-}
-
-// runOn calls each for the hosts on which a built-in document succeeds, and describes the others.
-// If ctx ends, it cancels the command.
-func runOn(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name string, parameters map[string][]string, comment string,
-	each func(fleet.CommandID, *fleet.InvocationEvent) error) (failures []string, _ error) {
-	command, err := run.BuiltIn(name, parameters, run.Options{Comment: comment})
-	if err == nil {
-		_, err = command.Bind(ctx, api, targets.Named(hosts))
-	}
-	if err != nil {
-		return nil, err
-	}
-	sent, err := command.Send(ctx, api)
-	if err != nil {
-		return nil, err
-	}
-	id, names, failed := fleet.CommandID(sent.CommandId), targets.NamesByID(hosts), map[string][]string{}
-	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: id, Output: true}, 24*time.Hour, func(i *fleet.InvocationEvent) error {
-		why := ""
-		if i.StatusDetails != fleet.Success.Details() {
-			why = lastLine(ctx, api, id, i)
-		} else if err := each(id, i); err != nil {
-			why = err.Error()
-		}
-		if why != "" {
-			failed[why] = append(failed[why], names[i.InstanceId])
-		}
-		return nil
-	})
-	if ctx.Err() != nil {
-		cancelling, stop := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer stop()
-		_ = run.Cancel(cancelling, api, id, nil) //nolint:errcheck // the command only adds stored files
-	}
-	for why, hosts := range failed {
-		failures = append(failures, fleet.FewOf(hosts)+": "+why)
-	}
-	slices.Sort(failures)
-	return failures, err
-}
-
-// lastLine returns why a step failed. Its reason may be truncated.
-func lastLine(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) string {
-	whole, _ := run.Whole(ctx, api, id, *i, func(string, error) {}) //nolint:errcheck // then the reason must do
-	text := strings.TrimSpace(run.Text(whole.Stderr))
-	if line := text[strings.LastIndexByte(text, '\n')+1:]; i.Reason != "" && strings.HasPrefix(line, i.Reason[:min(len(i.Reason), 40)]) {
-		return line
-	}
-	return cmp.Or(i.Reason, i.StatusDetails)
 }

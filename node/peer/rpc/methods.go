@@ -102,6 +102,9 @@ var (
 	// A host asks voters which package snapshot it uses.
 	MethodSnapshot = unary[SnapshotRequest, SnapshotResponse]("Snapshot", fromAgents, 1<<10, 256<<10, 4, 5*time.Second)
 
+	// A host asks voters which package versions fix some CVEs.
+	MethodFixes = unary[FixesRequest, FixesResponse]("Fixes", fromAgents, 16<<10, 1<<20, 2, 15*time.Second)
+
 	// A host asks the leader for permission to install patches, and the leader queries the host
 	// for the installation's status.
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, 512<<10, 4<<10, 2, 10*time.Second)

@@ -146,6 +146,7 @@ var All = map[string]Descriptor{
 	"fleet:keepFiles":        {RootOnly: true},
 	"fleet:describePackages": {RootOnly: true},
 	"fleet:createSnapshot":   {RootOnly: true},
+	"fleet:hardeningScan":    {RootOnly: true},
 	"fleet:session":          {Change: "sessions", Windows: Tested, MacOS: NeverRun},
 	"fleet:webhook":          {Secret: "integration", Windows: NeverRun, MacOS: NeverRun},
 	"aws:applications":       {Placeholder: true},

@@ -13,11 +13,13 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/advisory"
 	"fleet/node/spec/association"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/recording"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/scap"
 	"fleet/node/spec/snapshot"
 	"fleet/node/spec/sso"
 	"fleet/node/spec/window"
@@ -74,6 +76,12 @@ var Types = []Type{
 		Level: 6, Max: snapshot.Max, HasFiles: true, Kind: "snapshot", Dir: "snapshots", Stage: 1},
 	{Name: fleet.SnapshotLabelType, Noun: "snapshot label", Command: "snapshot label", Check: parsedBy(snapshot.ParseLabel, snapshot.CheckName),
 		Level: 6, Max: snapshot.Max, Kind: "snapshot-label", Dir: "snapshot-labels", Stage: 2},
+	{Name: fleet.AdvisoriesType, Noun: "advisory set", Command: "cve data", Check: parsedBy(advisory.ParseSet, advisory.CheckRelease),
+		Level: 6, Max: advisory.MaxReleases, HasFiles: true},
+	{Name: fleet.RiskAcceptanceType, Noun: "accepted risk", Command: "cve risk", Check: parsedBy(advisory.ParseAcceptance, advisory.CheckID),
+		Level: 6, Max: advisory.MaxAcceptances, Kind: "accepted-risk", Dir: "accepted-risks", Stage: 2},
+	{Name: fleet.HardeningContentType, Noun: "hardening content file", Command: "hardening content", Check: parsedBy(scap.ParseContent, scap.CheckName),
+		Level: 6, Max: scap.MaxContents, HasFiles: true},
 	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
 		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
 	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),
@@ -90,6 +98,12 @@ var Types = []Type{
 		Level: 5, Max: 50, Kind: "recording", Dir: "recording-policies", Stage: 2},
 	{Name: fleet.ProviderType, Noun: "identity provider", Command: "sso", Check: parsedBy(sso.Parse, sso.CheckName),
 		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // AdminOnly because a provider can give any role to anyone
+}
+
+// InFolders lists the types that definitions folders hold. The others have no Dir: each new version
+// removes the files of the previous one, so applying an older export would leave them without any.
+func InFolders() []Type {
+	return slices.DeleteFunc(slices.Clone(Types), func(t Type) bool { return t.Dir == "" })
 }
 
 // Of returns the named type. For a type that this release does not know, only Name, Noun and

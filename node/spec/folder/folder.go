@@ -173,7 +173,7 @@ func typeOf(tree *value) string {
 	} else if isAWSWindow(tree) {
 		kind = kindWindow
 	}
-	for _, t := range definition.Types {
+	for _, t := range definition.InFolders() {
 		if kind != "" && t.Kind == kind {
 			return t.Name
 		}
@@ -184,7 +184,7 @@ func typeOf(tree *value) string {
 // kinds lists the values of "kind:" for a message.
 func kinds() string {
 	all := []string{kindParameters, kindGrants, "baseline"}
-	for _, t := range definition.Types {
+	for _, t := range definition.InFolders() {
 		if t.Kind != "" {
 			all = append(all, t.Kind)
 		}

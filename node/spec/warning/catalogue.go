@@ -22,6 +22,9 @@ var (
 	AutomationPaused = define(fleet.WarnAutomationPaused, Problem, "Automation is paused",
 		"automation is paused after a restore: associations, windows and triggers do not run, and hosts keep their cached parameters",
 		"repeat the changes that were lost, then run: fleet backup resume")
+	AdvisoriesOld = define("AdvisoriesOld", Problem, "Advisory data is too old",
+		"the advisory data for {releases} has passed its age limit, so newer vulnerabilities are not known",
+		"import newer data with fleet cve import, or remove what no host needs: fleet cve data ls")
 	BackupFailed = define("BackupFailed", Problem, "A scheduled backup failed",
 		"backup schedule {schedule} did not create a backup: {cause}; {newest}", "{steps}")
 	BackupOverdue = define("BackupOverdue", Problem, "A scheduled backup is overdue",

@@ -65,6 +65,7 @@ var (
 	ListAudit                   = Stream[fleet.ListAuditRequest]{add("ListAudit", Read, "ListAudit")}
 	ExportAudit                 = Stream[fleet.ExportAuditRequest]{add("ExportAudit", Read, "ListAudit")}
 	VerifyAudit                 = Stream[fleet.VerifyAuditRequest]{add("VerifyAudit", Read, "ListAudit")}
+	DescribeExposure            = Stream[fleet.DescribeExposureRequest]{add("DescribeExposure", Read, "QueryInventory")}
 	QueryInventory              = Op[fleet.QueryInventoryRequest, fleet.QueryInventoryResult]{add("QueryInventory", Read, "QueryInventory")}
 	DescribeQuorum              = Op[fleet.DescribeQuorumRequest, fleet.DescribeQuorumResult]{add("DescribeQuorum", Read, "DescribeQuorum")}
 	DescribeGossipKey           = Op[fleet.DescribeGossipKeyRequest, fleet.DescribeGossipKeyResult]{add("DescribeGossipKey", Read, "DescribeQuorum")}

@@ -1,0 +1,205 @@
+package securitycmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/cves"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/nodeset"
+)
+
+// CVECommand returns "fleet cve".
+func (e *CLI) CVECommand() *cli.Command {
+	e.Offer(kit.OneOf(), "CVE", "--release")
+	e.Offer(kit.OneOf(ratings...), "cve ls --severity")
+	e.Offer(kit.CompleteFiles, "cve import SOURCE")
+	strict := opt.Strict.Define("exit with code 2 if any host is affected or unknown")
+	return &cli.Command{
+		Name: "cve", Aliases: []string{"cves"}, Category: kit.CategoryNouns, Usage: "find the hosts that have a vulnerability",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the vulnerabilities of the hosts, known exploited first",
+				Description: `Matches the inventory against the data from "fleet cve import". It contacts no host. Hosts
+that cannot be assessed are listed on stderr.
+
+Examples:
+  fleet cve ls --kev
+  fleet cve ls --label env=prod --fixable --severity high` + strictExits,
+				Flags: readFlags(
+					opt.Kev.Define("list only the vulnerabilities in CISA's catalog of exploited ones"),
+					opt.Fixable.Define("list only those that an update, restart or reboot fixes"),
+					opt.Severity.Define("list only those rated `LEVEL` or higher, and unrated ones: critical, high, medium or low"),
+					opt.Accepted.Define("include those whose risk is accepted on all affected hosts"), strict),
+			}, 0, 0, e.Connected(e.cveLs)),
+			kit.Leaf(&cli.Command{
+				Name: "show", Aliases: []string{"get"}, ArgsUsage: "CVE", Usage: "show the affected hosts and packages, and the fix",
+				Description: `A host whose advisory data does not list the CVE is unknown. -o name prints the affected hosts.
+
+Example:
+  fleet cve show CVE-2024-6387` + strictExits,
+				Flags: readFlags(strict),
+			}, 1, 1, e.Connected(e.cveShow)),
+			e.importCommand(), e.dataCommand(), e.riskCommand(),
+		},
+	}
+}
+
+var ratings = advisory.Severities[:4]
+
+func (e *CLI) exposure(c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
+	if req.Only, err = e.selected(c, api); err != nil {
+		return nil, err
+	}
+	if r, err = cves.Exposure(c.Context, api, req); err != nil {
+		return nil, err
+	}
+	var dates []string
+	for release, at := range r.DataUntil {
+		dates = append(dates, release+" until "+time.Unix(0, at.Nanos()).UTC().Format(time.DateOnly))
+	}
+	if slices.Sort(dates); e.ErrTTY && len(dates) > 0 {
+		e.Say("advisory data: " + strings.Join(dates, ", "))
+	}
+	e.QueryWarnings(r.Warnings...)
+	return r, nil
+}
+
+// noteUnknown groups the hosts by their reason.
+func (e *CLI) noteUnknown(unknown []fleet.UnknownFacts) {
+	const maxReasons = 10
+	var reasons []string
+	hosts := map[string][]string{}
+	for _, u := range unknown {
+		why := cmp.Or(u.Problem, "offline or not reporting; the last report is used")
+		if u.Reported == 0 {
+			why = "no report yet"
+		}
+		if hosts[why] = append(hosts[why], u.Name); len(hosts[why]) == 1 {
+			reasons = append(reasons, why)
+		}
+	}
+	for _, why := range reasons[:min(len(reasons), maxReasons)] {
+		e.Say("unknown: " + kit.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
+	}
+	if len(reasons) > maxReasons {
+		e.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
+	}
+}
+
+func exitIfStrict(c *cli.Context, r *fleet.DescribeExposureResult) error {
+	if opt.Strict.Get(c) && (len(r.Unknown) > 0 || slices.ContainsFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool { return v.Hosts > 0 })) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
+}
+
+func yes(is bool) string { return map[bool]string{true: "yes"}[is] }
+
+func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
+	level := slices.Index(ratings, strings.ToLower(opt.Severity.Get(c)))
+	if opt.Severity.IsSet(c) && level < 0 {
+		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
+	}
+	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
+	if err != nil {
+		return err
+	}
+	accepted := 0
+	r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool {
+		switch {
+		case level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level:
+		case opt.Fixable.Get(c) && v.ByStatus[fleet.FixAvailable]+v.ByStatus[fleet.StillRunning] == 0:
+		case v.Hosts == 0 && !opt.Accepted.Get(c):
+			accepted++
+		default:
+			return false
+		}
+		return true
+	})
+	t := newTable("CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY")
+	for _, v := range r.Vulnerabilities {
+		status := kit.JoinSet(", ", cves.Counts(v.ByStatus), map[bool]string{true: fmt.Sprint(v.Accepted, " accepted")}[v.Accepted > 0])
+		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, strings.Join(v.Packages, " "), v.Summary})
+	}
+	err = e.print(c, t, kit.Result{Value: r, Names: operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE }), Table: func(w io.Writer) {
+		for _, row := range t[1:] {
+			row[5], row[6] = kit.Cut(row[5], 30), kit.Cut(row[6], 60)
+		}
+		t.write(w)
+	}})
+	if accepted > 0 {
+		e.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", accepted))
+	}
+	e.noteUnknown(r.Unknown)
+	return cmp.Or(err, exitIfStrict(c, r))
+}
+
+func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
+	id, err := cves.ParseID(c.Args().First())
+	if err != nil {
+		return err
+	}
+	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{CVE: id})
+	if err != nil {
+		return err
+	} else if len(r.Vulnerabilities) != 1 {
+		return fleet.Errorf(fleet.Corrupt, "the voter described %d vulnerabilities instead of one", len(r.Vulnerabilities))
+	}
+	v, columns := r.Vulnerabilities[0], []string{"PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING"}
+	folded, perHost := newTable(append([]string{"HOSTS"}, columns...)...), newTable(append([]string{"HOST"}, columns...)...)
+	var affected []string
+	for _, f := range v.Findings {
+		cells := []string{f.Package, f.Version, string(f.Status) + map[bool]string{true: ", accepted"}[f.Accepted], f.FixedVersion, f.Advisory, f.Running}
+		folded = append(folded, append([]string{nodeset.Fold(f.Hosts)}, cells...))
+		for _, host := range f.Hosts {
+			perHost = append(perHost, append([]string{host}, cells...))
+		}
+		if !f.Accepted {
+			affected = append(affected, f.Hosts...)
+		}
+	}
+	slices.SortFunc(affected, nodeset.Compare)
+	err = e.print(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
+		kit.Properties(w, "cve", v.CVE, "summary", v.Summary, "severity", v.Severity, "exploited", yes(v.Exploited), "hosts", tally(r), "accepted", v.Acceptance)
+		if len(v.Findings) > 0 {
+			fmt.Fprintln(w)
+			folded.write(w)
+		}
+		if v.ByStatus[fleet.FixAvailable] > 0 {
+			fmt.Fprintf(w, "\nTo install the fix: fleet patch install --only %s --node HOSTS\n", id)
+		}
+	}})
+	e.noteUnknown(r.Unknown)
+	return cmp.Or(err, exitIfStrict(c, r))
+}
+
+// tally counts the hosts of one CVE. A host that is affected despite incomplete data is not also unknown.
+func tally(r *fleet.DescribeExposureResult) string {
+	v, found := r.Vulnerabilities[0], map[string]bool{}
+	for _, f := range v.Findings {
+		for _, host := range f.Hosts {
+			found[host] = true
+		}
+	}
+	unknown := len(slices.DeleteFunc(slices.Clone(r.Unknown), func(u fleet.UnknownFacts) bool { return found[u.Name] }))
+	text := fmt.Sprintf("%d affected", v.Hosts)
+	if v.Hosts > 0 {
+		text += " (" + cves.Counts(v.ByStatus) + ")"
+	}
+	if v.Accepted > 0 {
+		text += fmt.Sprintf(", %d accepted", v.Accepted)
+	}
+	return fmt.Sprintf("%s, %d not affected, %d unknown", text, r.Hosts-v.Hosts-v.Accepted-unknown, unknown)
+}

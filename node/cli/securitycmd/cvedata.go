@@ -1,0 +1,186 @@
+package securitycmd
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/bundles"
+	"fleet/node/operator/cves"
+	"fleet/node/operator/stores"
+	"fleet/node/spec/advisory"
+)
+
+func (e *CLI) importCommand() *cli.Command {
+	return kit.Interruptible(kit.Leaf(&cli.Command{
+		Name: "import", ArgsUsage: "SOURCE...", Usage: "import OSV advisories and CISA's catalog of exploited vulnerabilities",
+		Description: `A SOURCE is a JSON file, a zip or tar archive, a folder of them, an https URL or a bundle.
+fleet reads the OSV data of Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat and SUSE, and
+keeps the releases that its hosts have. Run it from a timer to keep the data current.
+
+An import replaces all data of each release that it covers, so pass all files of a release
+in one command. It fails if the new data is older, or has over 10% fewer records.
+
+Examples:
+  fleet cve import all.zip known_exploited_vulnerabilities.json
+  fleet cve import https://storage.googleapis.com/osv-vulnerabilities/Debian/all.zip` + kit.RequestExits,
+		Flags: kit.Flags([]cli.Flag{
+			opt.Release.Define("also keep the data for `RELEASE`, such as debian-13; comma-separated"),
+			opt.MaxAge.Define("report hosts as unknown once the newest record is older than `DURATION` (default: unchanged, or 35d)"),
+			opt.Force.Define("replace data even with older or fewer records"), kit.Opt.DryRun.Define("read and check the data, but store nothing"),
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 1, -1, e.Connected(e.cveImport)))
+}
+
+func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
+	im := &cves.Import{Releases: opt.Release.Get(c), Force: opt.Force.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
+	if im.MaxAgeDays, err = opt.MaxAge.Days(c, advisory.MaxMaxAgeDays); err != nil {
+		return err
+	}
+	for _, release := range im.Releases {
+		if err := advisory.CheckRelease(release); err != nil {
+			return kit.Usagef("%v", err)
+		}
+	}
+	sources, err := bundles.AdvisorySources(c.Context, api, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	var done func()
+	im.Transfer, done = e.transfer()
+	imported, err := im.Run(c.Context, api, sources)
+	if done(); err != nil {
+		return err
+	}
+	e.QueryWarnings(im.Notes...)
+	return e.printData(c, imported)
+}
+
+func (e *CLI) transfer() (t stores.Transfer, done func()) {
+	t = stores.Transfer{Dial: e.Dial, Now: e.Now}
+	t.Progress, done = e.Progress()
+	return t, done
+}
+
+func (e *CLI) printData(c *cli.Context, all []*cves.Data) error {
+	t := kit.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
+	for _, d := range all {
+		row := []string{string(d.Release), strconv.Itoa(d.Hosts), "", "", "", kit.FirstOf(kit.JoinSet(", ", d.Result, d.Problem), "current")}
+		if d.Records > 0 {
+			row[2], row[3], row[4] = strconv.Itoa(d.Records), d.Newest.UTC().Format(time.DateOnly), fmt.Sprintf("%dd", d.MaxAgeDays)
+		}
+		if d.Release == advisory.KEV {
+			row[1] = ""
+		}
+		t.Add(row...)
+	}
+	return e.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: operator.Map(all, func(d *cves.Data) string { return string(d.Release) }), Table: t.Write})
+}
+
+func (e *CLI) dataCommand() *cli.Command {
+	e.Offer(kit.StoredNames(fleet.AdvisoriesType), "cve data rm RELEASE")
+	return &cli.Command{
+		Name: "data", Usage: "manage the imported advisory data",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the releases of the hosts, and the age of their data",
+				Description: "Example:\n  fleet cve data ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
+				all, err := cves.List(c.Context, api, e.Now())
+				if err != nil {
+					return err
+				}
+				return e.printData(c, cves.Sorted(all))
+			})),
+			e.rmCommand(fleet.AdvisoriesType, "RELEASE...", "delete the data of releases", "Hosts that have the release become unknown.\n\nExample:\n  fleet cve data rm debian-11"),
+		},
+	}
+}
+
+func (e *CLI) riskCommand() *cli.Command {
+	e.Offer(kit.StoredNames(fleet.RiskAcceptanceType), "cve risk rm CVE")
+	return &cli.Command{
+		Name: "risk", Aliases: []string{"risks"}, Usage: "accept the risk of a vulnerability for a limited time",
+		Subcommands: []*cli.Command{
+			kit.Leaf(&cli.Command{
+				Name: "accept", ArgsUsage: "CVE", Usage: "accept a risk, with a reason and an end date",
+				Description: `Until the end date, the CVE does not count as a finding on the selected hosts, or by default
+on any host. This replaces an earlier acceptance of the same CVE.
+
+Example:
+  fleet cve risk accept CVE-2024-6387 --label env=lab --until 2027-03-31 --reason "sshd is firewalled"` + kit.RequestExits,
+				Flags: kit.Flags([]cli.Flag{
+					opt.Reason.Define("record `TEXT` as the reason"), kit.Opt.Until.Define("end the acceptance at `TIME`: a date, or a duration such as 30d"),
+					kit.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
+				}, kit.ClientFlags(), kit.TimeoutFlag()),
+			}, 1, 1, e.Connected(e.riskAccept)),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks", Description: "Example:\n  fleet cve risk ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(e.riskLs)),
+			e.rmCommand(fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
+		},
+	}
+}
+
+func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
+	id, err := cves.ParseID(c.Args().First())
+	if err != nil {
+		return err
+	}
+	until, err := kit.UntilFlag(c, e.Now())
+	if err != nil {
+		return err
+	} else if until == 0 || strings.TrimSpace(opt.Reason.Get(c)) == "" {
+		return kit.Usagef("--reason and --until are required")
+	}
+	a := &advisory.Acceptance{Reason: strings.TrimSpace(opt.Reason.Get(c)), Until: time.Unix(until, 0).UTC().Format(time.RFC3339)}
+	with, without, err := kit.LabelFilters(c)
+	if err != nil {
+		return err
+	} else if len(without) > 0 || kit.Opt.Label.IsSet(c) && len(with) == 0 {
+		return kit.Usagef("--label must name the labels that hosts have")
+	}
+	for _, l := range with {
+		a.Labels = append(a.Labels, kit.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
+	}
+	changed, err := cves.Accept(c.Context, api, id, a)
+	if err != nil {
+		return err
+	}
+	if r, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id}); err == nil && len(r.Vulnerabilities) == 1 {
+		fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r))
+	}
+	return stored.On(e.Env).IfUnchanged(changed, nil)
+}
+
+func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
+	stored, err := stores.Definitions(c.Context, api, fleet.RiskAcceptanceType)
+	if err != nil {
+		return err
+	}
+	type risk struct {
+		CVE string `json:"CVE"`
+		*advisory.Acceptance
+		Expired bool               `json:"Expired"`
+		By      fleet.OperatorName `json:"By"`
+	}
+	all, t := []risk{}, kit.NewTable("CVE", "UNTIL", "LABELS", "BY", "REASON")
+	for i := range stored {
+		a, err := advisory.ParseAcceptance(stored[i].Bytes())
+		if err != nil {
+			return fmt.Errorf("%s: %w", stored[i].Name, err)
+		}
+		r := risk{stored[i].Name, a, !e.Now().Before(a.End()), stored[i].Operator}
+		all = append(all, r)
+		t.Add(r.CVE, a.Until+map[bool]string{true: ", expired"}[r.Expired], strings.Join(a.Labels, " "), string(r.By), a.Reason)
+	}
+	return e.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: operator.Map(all, func(r risk) string { return r.CVE }), Table: t.Write})
+}

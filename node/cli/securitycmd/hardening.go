@@ -1,0 +1,224 @@
+package securitycmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/querycmd"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/hardening"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/spec/scap"
+)
+
+const scanExits = `
+
+Exit codes: 0 success, even if rules fail, 1 request failed, 2 it failed on some hosts,
+3 no quorum, 4 permission denied, 64 usage error`
+
+// HardeningCommand returns "fleet hardening".
+func (e *CLI) HardeningCommand() *cli.Command {
+	e.Offer(kit.OneOf(), "hardening scan --profile", "hardening ls --profile", "hardening rules --profile", "hardening rm --profile")
+	e.Offer(kit.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
+	profile := opt.Profile.Define("show only the results of `PROFILE`")
+	return &cli.Command{
+		Name: "hardening", Category: kit.CategoryNouns, Usage: "check hosts against CIS, STIG and other SCAP profiles",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "scan", Usage: "scan hosts with their OpenSCAP",
+				Description: `Each host needs oscap, and gets the content from the voters. The scan changes no settings.
+If --content is a local file, it is stored under its name first. To scan on a schedule, use
+the document Fleet-HardeningScan in an association or window.
+
+Example:
+  fleet hardening scan --all --content ssg-debian12-ds.xml --profile cis_level1_server` + scanExits,
+				Flags: kit.Flags([]cli.Flag{
+					opt.Content.Define("use the source data stream in `FILE`, or the stored one with this name"), opt.Profile.Define("check the rules of `PROFILE`"),
+					opt.Memory.Define("stop a scan that uses more than `N` MiB of memory (default 1024)"),
+					opt.MaxAge.Define("report a host as unknown once its scan is older than `DURATION` (default 35d)"),
+					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
+					kit.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
+				}, kit.SelectFlags(), querycmd.RowsFlag(), kit.ClientFlags()),
+			}, 0, 0, e.Connected(e.hardeningScan))),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
+				Description: "Example:\n  fleet hardening ls --label env=prod" + strings.Replace(strictExits, "are affected or\nunknown", "fail or are\nunknown", 1),
+				Flags:       readFlags(profile, opt.Strict.Define("exit with code 2 if any host fails a rule or is unknown")),
+			}, 0, 0, e.Connected(e.hardeningLs)),
+			kit.Leaf(&cli.Command{
+				Name: "rules", Usage: "list the rules that did not pass, and on how many hosts",
+				Description: "The table scap_result of \"fleet query\" has a row for each rule and host.\n\nExamples:\n  fleet hardening rules\n  fleet hardening rules --node web1 --passed" + kit.RequestExits,
+				Flags:       readFlags(profile, opt.Passed.Define("include the rules that passed or do not apply")),
+			}, 0, 0, e.Connected(e.hardeningRules)),
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
+				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + strings.Replace(scanExits, ", even if rules fail", "", 1),
+				Flags:       kit.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")}, kit.SelectFlags(), kit.ClientFlags()),
+			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
+				return e.runScan(c, api, &hardening.Scan{Remove: true})
+			}))),
+			e.contentCommand(),
+		},
+	}
+}
+
+func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
+	s := &hardening.Scan{Content: strings.TrimSpace(opt.Content.Get(c)), MemoryMiB: opt.Memory.Get(c), Concurrency: opt.Concurrency.Get(c)}
+	if s.MaxAgeDays, err = opt.MaxAge.Days(c, 3650); err != nil {
+		return err
+	}
+	switch s.Timeout, err = kit.Opt.Timeout.Duration(c); {
+	case err != nil:
+		return err
+	case s.Timeout != 0 && (s.Timeout < time.Second || s.Timeout > 48*time.Hour):
+		return kit.Usagef("invalid --timeout %s: expected 1s to 48h", kit.Opt.Timeout.Get(c))
+	case s.Content == "":
+		return kit.Usagef("--content is required").WithHint("the package scap-security-guide or ssg-debian has files such as ssg-debian12-ds.xml")
+	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > 999_999):
+		return kit.Usagef("invalid --memory %d: expected a number of MiB, such as 2048", s.MemoryMiB)
+	}
+	return e.runScan(c, api, s)
+}
+
+func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) error {
+	if s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c))); s.Profile == "" {
+		return kit.Usagef("--profile is required").WithHint("list the profiles of stored content with: fleet hardening content ls")
+	} else if err := scap.CheckName(s.Profile); err != nil {
+		return kit.Usagef("--profile: %v", err)
+	} else if !kit.SelectsHosts(c) {
+		return kit.Usagef("specify the hosts with --all, --node or --label")
+	}
+	if !s.Remove {
+		t, done := e.transfer()
+		err := s.Prepare(c.Context, api, t)
+		if done(); err != nil {
+			return err
+		}
+		e.QueryWarnings(s.Notes...)
+	}
+	permission, err := s.Permission()
+	if err != nil {
+		return err
+	}
+	hosts, err := e.resolve(c, api, permission)
+	if err != nil {
+		return err
+	}
+	finished := e.WhileWaiting("waiting for " + kit.Count(len(hosts), "host") + "; a scan can take several minutes")
+	results, failures, err := s.Run(c.Context, api, hosts)
+	if finished(); err == nil && !s.Remove {
+		err = e.printSummaries(c, results)
+	}
+	for _, text := range failures {
+		e.Say("failed: " + text)
+	}
+	if err == nil && len(failures) > 0 {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func (e *CLI) printSummaries(c *cli.Context, all []hardening.Summary) error {
+	t := newTable("HOST", "PROFILE", "STATUS", "PASSED", "FAILED", "MANUAL", "N/A", "SCANNED", "REASON")
+	for _, s := range all {
+		cells := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
+		if s.ResultFile == "" {
+			clear(cells)
+		}
+		scanned := map[bool]string{false: s.Scanned.Format(time.RFC3339)}[s.Scanned.IsZero()]
+		t = append(t, slices.Concat([]string{s.Name, s.Profile, s.Status}, cells, []string{scanned, s.Reason}))
+	}
+	return e.print(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: slices.Compact(operator.Map(all, func(s hardening.Summary) string { return s.Name })), Table: t.write})
+}
+
+func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
+	hosts, err := e.selected(c, api)
+	if err != nil {
+		return err
+	}
+	all, err := hardening.Summaries(c.Context, api, opt.Profile.Get(c), hosts)
+	if err == nil {
+		err = e.printSummaries(c, all)
+	}
+	if err == nil && opt.Strict.Get(c) && slices.ContainsFunc(all, func(s hardening.Summary) bool { return s.Status != patching.Compliant }) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return err
+}
+
+func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
+	hosts, err := e.selected(c, api)
+	if err != nil {
+		return err
+	}
+	r, err := hardening.Rules(c.Context, api, opt.Profile.Get(c), opt.Passed.Get(c), hosts)
+	if err != nil {
+		return err
+	}
+	t := append(newTable(operator.Map(r.Columns, strings.ToUpper)...), query.Texts(r)...)
+	err = e.print(c, t, kit.Result{Value: r, Names: operator.Map(t[1:], func(row []string) string { return row[0] }), Table: t.write})
+	if e.noteUnknown(r.Unknown); r.More {
+		e.Say(fmt.Sprintf("only the first %d rows are shown: add --profile", len(r.Rows)))
+	}
+	return err
+}
+
+func (e *CLI) contentCommand() *cli.Command {
+	return &cli.Command{
+		Name: "content", Usage: "manage the stored SCAP content",
+		Subcommands: []*cli.Command{
+			kit.Interruptible(kit.Leaf(&cli.Command{
+				Name: "put", ArgsUsage: "FILE", Usage: "store or replace a source data stream",
+				Description: `Stores FILE on the voters, under its name. Scheduled scans that name it use the new version
+from now on. Content can run scripts as root, so store only files that you trust.
+
+Example:
+  fleet hardening content put ssg-debian12-ds.xml` + kit.RequestExits,
+				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+			}, 1, 1, e.Connected(e.contentPut))),
+			kit.Leaf(&cli.Command{
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles", Description: "Example:\n  fleet hardening content ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
+				all, err := hardening.Contents(c.Context, api)
+				if err != nil {
+					return err
+				}
+				return e.printContents(c, all)
+			})),
+			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content", "Scheduled scans that name it fail from now on.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
+		},
+	}
+}
+
+func (e *CLI) contentPut(c *cli.Context, api *client.Client) error {
+	content, err := hardening.ReadContent(c.Args().First())
+	if err != nil {
+		return err
+	}
+	t, done := e.transfer()
+	changed, notes, err := content.Put(c.Context, api, c.Args().First(), t)
+	if done(); err != nil {
+		return err
+	}
+	e.QueryWarnings(notes...)
+	return cmp.Or(e.printContents(c, []hardening.Content{*content}), stored.On(e.Env).IfUnchanged(changed, nil))
+}
+
+func (e *CLI) printContents(c *cli.Context, all []hardening.Content) error {
+	t := kit.NewTable("NAME", "SHA256", "PROFILES")
+	for _, one := range all {
+		t.Add(one.Name, one.SHA256[:12], strings.Join(one.Profiles, " "))
+	}
+	return e.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: operator.Map(all, func(c hardening.Content) string { return c.Name }), Table: t.Write})
+}

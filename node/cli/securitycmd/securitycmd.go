@@ -1,0 +1,108 @@
+// Package securitycmd has the commands for vulnerabilities and hardening.
+package securitycmd
+
+import (
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/querycmd"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/cves"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/policy"
+)
+
+// CLI adds this package's methods to kit.Env, the environment of the running command.
+type CLI struct{ *kit.Env }
+
+// On wraps e so that this package's methods can be called on it.
+func On(e *kit.Env) *CLI { return &CLI{e} }
+
+// opt has the flags of this package.
+var opt = kit.Bind[struct {
+	Accepted, Fixable, Force, Kev, Passed, Strict kit.Bool
+
+	Memory kit.Int
+
+	Release kit.List
+
+	Concurrency, Content, MaxAge, Profile, Reason, Severity kit.String
+}]()
+
+const strictExits = `
+
+Exit codes: 0 success, 1 request failed, 2 with --strict, some hosts are affected or
+unknown, 3 no quorum, 4 permission denied, 64 usage error`
+
+// resolve returns the selected hosts.
+func (e *CLI) resolve(c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return nil, err
+	}
+	selector.For = permission
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return nil, err
+	}
+	e.Notes(hosts.Notes)
+	return hosts.Nodes, hosts.Require()
+}
+
+// selected returns the hosts that the flags of a read select, or nil for all.
+func (e *CLI) selected(c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
+	if !kit.SelectsHosts(c) {
+		if api.Limited() {
+			e.NoteHidden(c, api)
+		}
+		return nil, compliance.RequireHosts(c.Context, api)
+	}
+	hosts, err := e.resolve(c, api, policy.Request{})
+	return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
+}
+
+// rmCommand returns the command that removes definitions of a type.
+func (e *CLI) rmCommand(typ, args, usage, description string) *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage, Description: description + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+		names := c.Args().Slice()
+		for i := 0; typ == fleet.RiskAcceptanceType && i < len(names); i++ {
+			if names[i], err = cves.ParseID(names[i]); err != nil {
+				return err
+			}
+		}
+		return stored.On(e.Env).DefinitionRm(kit.WithArgs(c, names), api, &stored.Noun{Type: typ})
+	}))
+}
+
+// table has unescaped cells, with the headings first.
+type table [][]string
+
+func newTable(headings ...string) table { return table{headings} }
+
+func (t table) write(w io.Writer) {
+	escaped := kit.NewTable(t[0]...)
+	for _, row := range t[1:] {
+		escaped.Add(row...)
+	}
+	escaped.Write(w)
+}
+
+// print adds CSV, with the cells of a table, to the forms of a result.
+func (e *CLI) print(c *cli.Context, t table, r kit.Result) error {
+	if kit.Opt.Output.Get(c) == kit.FormCSV {
+		return kit.WriteRows(e.Out, t)
+	}
+	return e.Print(c, r)
+}
+
+func readFlags(own ...cli.Flag) []cli.Flag {
+	return kit.Flags(own, kit.SelectFlags(), querycmd.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+}

@@ -1,0 +1,174 @@
+// Package advisories keeps the imported vulnerability data in a voter's memory. Package facts
+// matches it against the inventory, and hosts ask for it to patch by CVE.
+package advisories
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+// Voter is the interface to the quorum member that a Library runs on.
+type Voter interface {
+	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
+	Stamp() time.Time
+}
+
+// Library loads the data of each release once.
+type Library struct {
+	voter Voter
+	files *filestore.Store
+
+	mu     sync.Mutex // guards loaded, and is held while loading
+	loaded map[advisory.Release]loaded
+}
+
+type loaded struct {
+	manifest string
+	data     *advisory.Data
+}
+
+// New returns the Library of a voter.
+func New(v Voter, files *filestore.Store) *Library {
+	return &Library{voter: v, files: files, loaded: map[advisory.Release]loaded{}}
+}
+
+func sets(store *state.Store) map[advisory.Release]*advisory.Set {
+	all := map[advisory.Release]*advisory.Set{}
+	for _, d := range store.Definitions(fleet.AdvisoriesType, "", "", 0) {
+		if set, err := advisory.ParseSet(store.DefinedContent(d.Newest().Content)); err == nil && !d.Newest().Removed {
+			all[advisory.Release(d.Name)] = set
+		}
+	}
+	return all
+}
+
+// Run loads new data before the first query needs it, and releases removed data.
+func (l *Library) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		store := l.voter.Store()
+		changed, current := store.WatchDefinitions(), sets(store)
+		l.mu.Lock()
+		maps.DeleteFunc(l.loaded, func(release advisory.Release, _ loaded) bool { return current[release] == nil })
+		l.mu.Unlock()
+		for release, set := range current {
+			_, _ = l.load(ctx, store, release, set) //nolint:errcheck // a query tries again, and reports it
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-store.Abandoned():
+		}
+	}
+	return nil
+}
+
+// fetchTime leaves a query enough time to report that the data cannot be read.
+const fetchTime = 8 * time.Second
+
+func (l *Library) load(ctx context.Context, store *state.Store, release advisory.Release, set *advisory.Set) (*advisory.Data, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if known := l.loaded[release]; known.manifest == set.Manifest {
+		return known.data, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTime)
+	defer cancel()
+	from := l.files.From(store.Trust().VoterIDs())
+	file, err := from.Single(ctx, set.Manifest)
+	if err != nil {
+		return nil, err
+	}
+	digest, _ := fleet.ParseDigest(file.SHA256) //nolint:errcheck // the manifest is valid
+	b, err := from.Bytes(ctx, digest, advisory.MaxFile)
+	if err != nil {
+		return nil, err
+	}
+	data, err := advisory.Load(bytes.NewReader(b))
+	if err != nil {
+		return nil, err
+	} else if data.Release != release {
+		return nil, fmt.Errorf("the file is for %q", data.Release)
+	}
+	data.Newest, l.loaded[release] = set.Time().UTC(), loaded{set.Manifest, data}
+	return data, nil
+}
+
+// Data returns the data of a release, and why it cannot show that a host is not affected. Old data
+// has both.
+func (l *Library) Data(ctx context.Context, store *state.Store, release advisory.Release) (_ *advisory.Data, problem string) {
+	set := sets(store)[release]
+	if set == nil && release == advisory.KEV {
+		return nil, "CISA's catalog of exploited vulnerabilities is not imported: see fleet cve import --help"
+	} else if set == nil {
+		return nil, fmt.Sprintf("no advisory data for %s: see fleet cve import --help", release)
+	}
+	data, err := l.load(ctx, store, release, set)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, fmt.Sprintf("no voter has the advisory data for %s: import it again", release)
+	} else if err != nil {
+		return nil, fmt.Sprintf("cannot read the advisory data for %s: %v", release, err)
+	}
+	return data, set.TooOld(release, l.voter.Stamp())
+}
+
+// maxFixes keeps the answer within the limit of its method.
+const maxFixes = 2000
+
+// Answer tells hosts which versions fix some CVEs.
+func (l *Library) Answer(s *rpc.Server) {
+	rpc.MethodFixes.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.FixesRequest) (*rpc.FixesResponse, error) {
+		store, err := l.voter.Read(ctx)
+		if err != nil {
+			return nil, err
+		}
+		data, problem := l.Data(ctx, store, advisory.Release(req.Release))
+		if data == nil {
+			return &rpc.FixesResponse{Problem: problem}, nil
+		}
+		resp, wanted := new(rpc.FixesResponse), map[string]bool{}
+		for _, f := range data.Fixes(func(id string) bool {
+			if _, known := wanted[id]; !known {
+				wanted[id] = ctx.Err() == nil && slices.ContainsFunc(req.Patterns, func(pattern string) bool {
+					return strings.EqualFold(pattern, id) || strings.ContainsAny(pattern, "*?[") && definition.Fits(pattern, []string{id})
+				})
+			}
+			return wanted[id]
+		}) {
+			resp.Fixes = append(resp.Fixes, rpc.Fix(f))
+		}
+		if len(resp.Fixes) > maxFixes {
+			resp = &rpc.FixesResponse{Problem: fmt.Sprintf("the list matches more than %d fixes: name fewer CVEs", maxFixes)}
+		}
+		return resp, ctx.Err()
+	})
+}
+
+// FleetWarnings names the data that is too old.
+func (l *Library) FleetWarnings() []fleet.Warning {
+	var old []string
+	for release, set := range sets(l.voter.Store()) {
+		if set.TooOld(release, l.voter.Stamp()) != "" {
+			old = append(old, string(release))
+		}
+	}
+	if slices.Sort(old); old == nil {
+		return nil
+	}
+	return []fleet.Warning{warning.AdvisoriesOld.With(fleet.FewOf(old))}
+}

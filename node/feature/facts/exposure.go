@@ -1,0 +1,405 @@
+package facts
+
+// Exposure is computed for each query, and never stored: each distinct package is matched once,
+// and the result refers to its hosts as a set.
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/spec/advisory"
+)
+
+// exposureTypes are the inventory types that exposure depends on.
+var exposureTypes = []string{"AWS:InstanceInformation", "AWS:Application", "Fleet:Kernel", inventory.RepositoryType, inventory.ReplacedType}
+
+// containers run their host's kernel. The names are those of systemd-detect-virt.
+var containers = []string{"docker", "podman", "lxc", "lxc-libvirt", "systemd-nspawn", "openvz", "rkt", "wsl", "proot", "pouch", "oci", "container-other"}
+
+// hostSet has a bit for each index of exposure.hosts.
+type hostSet []uint64
+
+func (s hostSet) add(i int) { s[i/64] |= 1 << (i % 64) }
+
+func (s hostSet) include(o hostSet) {
+	for i := range o {
+		s[i] |= o[i]
+	}
+}
+
+// split returns the hosts that are in o, and the others. o can be nil.
+func (s hostSet) split(o hostSet) (in, out hostSet) {
+	in, out = make(hostSet, len(s)), slices.Clone(s)
+	for i := range o {
+		in[i], out[i] = s[i]&o[i], s[i]&^o[i]
+	}
+	return in, out
+}
+
+func (s hostSet) count() (n int) {
+	for _, word := range s {
+		n += bits.OnesCount64(word)
+	}
+	return n
+}
+
+func (s hostSet) all() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i, word := range s {
+			for ; word != 0; word &= word - 1 {
+				if !yield(i*64 + bits.TrailingZeros64(word)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+type exposedHost struct {
+	key  int64 // in the table "all hosts"
+	id   fleet.NodeID
+	name string
+
+	platform, version string
+	container         bool
+	uname, build      string
+	repositories      [][2]string
+	images            []advisory.Package
+	class             *hostClass // nil if there is no data for the host
+	doubt             string     // why the host can have other findings
+}
+
+// hostClass is the hosts for which a package has the same findings.
+type hostClass struct {
+	data     *advisory.Data
+	channels []string
+	hosts    hostSet
+	matched  map[[3]string][]advisory.Finding
+}
+
+// exposed is a version of a package that has findings on some hosts.
+type exposed struct {
+	advisory.Package
+	release  advisory.Release
+	running  string // see fleet.ExposureFinding
+	findings []advisory.Finding
+	hosts    hostSet
+}
+
+type exposure struct {
+	*queryRun
+	cve  string // if set, the question is about this CVE alone
+	only func(cve string) bool
+
+	hosts    []*exposedHost
+	index    map[int64]int // of hosts, by exposedHost.key
+	classes  []*hostClass
+	packages []exposed
+
+	exploited   *advisory.Data // nil without CISA's catalog
+	kevProblem  string
+	acceptances map[string]*acceptance
+}
+
+// acceptance is a risk acceptance that has not ended.
+type acceptance struct {
+	*advisory.Acceptance
+	hosts hostSet
+}
+
+func (x *exposure) newSet() hostSet { return make(hostSet, (len(x.hosts)+63)/64) }
+
+// expose finds the affected packages, and records in a.doubts which hosts cannot be assessed.
+func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
+	if a.q.Advisories == nil || a.q.Rewind != 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
+	}
+	x := &exposure{queryRun: a, cve: cve, index: map[int64]int{}}
+	x.exploited, x.kevProblem = a.q.Advisories(advisory.KEV)
+	x.only = func(id string) bool {
+		return (cve == "" || id == cve) && (!onlyExploited || x.exploited.Describe(id) != nil)
+	}
+	for _, step := range []func() error{x.readHosts, x.classify, x.matchInstalled, x.matchKernels, x.matchReplaced} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	x.readAcceptances(now)
+	return x, nil
+}
+
+// depend makes the hosts unknown for which the result may be incomplete.
+func (x *exposure) depend(onCatalog bool) {
+	for _, typ := range exposureTypes {
+		x.asked[typ] = true
+	}
+	for _, h := range x.hosts {
+		if onCatalog {
+			h.doubt = cmp.Or(h.doubt, x.kevProblem)
+		}
+		x.doubts[h.id] = cmp.Or(x.doubts[h.id], h.doubt)
+	}
+}
+
+// eachRow passes on some columns of a table's rows, starting at column 1.
+func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost, *sqlite3.Stmt)) error {
+	sql := fmt.Sprintf(`SELECT n.host, %s FROM "all hosts" n CROSS JOIN main.has_%s h ON h."host id" = n.host JOIN main.row_%[2]s USING ("row id") WHERE %s AND %s`,
+		columns, table, x.when(), where)
+	return x.db.run(sql, func(s *sqlite3.Stmt) error {
+		take(x.hosts[x.index[s.ColumnInt64(0)]], s)
+		return nil
+	})
+}
+
+func (x *exposure) readHosts() error {
+	err := x.db.run(`SELECT host, node_id, node FROM "all hosts" WHERE host > 0 ORDER BY host`, func(s *sqlite3.Stmt) error {
+		h := &exposedHost{key: s.ColumnInt64(0), id: fleet.NodeID(s.ColumnText(1)), name: s.ColumnText(2)}
+		x.hosts, x.index[h.key] = append(x.hosts, h), len(x.hosts)
+		return nil
+	})
+	return cmp.Or(err,
+		x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+			h.platform, h.version = s.ColumnText(1), s.ColumnText(2)
+		}),
+		x.eachRow("system", "Virtualization", "1", func(h *exposedHost, s *sqlite3.Stmt) { h.container = slices.Contains(containers, s.ColumnText(1)) }),
+		x.eachRow("kernel", "Release, Build", "Running", func(h *exposedHost, s *sqlite3.Stmt) { h.uname, h.build = s.ColumnText(1), s.ColumnText(2) }),
+		x.eachRow("repository", "Name, File", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+			h.repositories = append(h.repositories, [2]string{s.ColumnText(1), s.ColumnText(2)})
+		}))
+}
+
+func (x *exposure) classify() error {
+	type known struct {
+		class *hostClass
+		doubt string
+	}
+	classes, bySettings := map[string]*hostClass{}, map[string]known{}
+	for i, h := range x.hosts {
+		settings := fmt.Sprint(h.platform, " ", h.version, h.repositories)
+		k, ok := bySettings[settings]
+		if !ok {
+			release, channels := advisory.ReleaseOf(h.platform, h.version), advisory.Channels(h.platform, h.version, h.repositories)
+			var data *advisory.Data
+			data, k.doubt = x.dataFor(h, release, channels)
+			key := fmt.Sprint(release, channels)
+			if data != nil && classes[key] == nil {
+				classes[key] = &hostClass{data, channels, x.newSet(), map[[3]string][]advisory.Finding{}}
+				x.classes = append(x.classes, classes[key])
+			}
+			k.class = classes[key]
+			bySettings[settings] = k
+		}
+		if h.class, h.doubt = k.class, k.doubt; k.class != nil {
+			k.class.hosts.add(i)
+		}
+	}
+	return nil
+}
+
+func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []string) (_ *advisory.Data, doubt string) {
+	if release == "" {
+		return nil, "fleet has no source of advisories for " + strings.TrimSpace(h.platform+" "+h.version)
+	} else if slices.Contains(channels, advisory.FIPS) {
+		return nil, "fleet does not read the advisories for Ubuntu's FIPS packages"
+	}
+	data, doubt := x.q.Advisories(release)
+	if doubt == "" && x.cve != "" && data.Describe(x.cve) == nil {
+		doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list it: it %s, or does not apply", release, data.Newest.Format(time.DateOnly),
+			map[bool]string{true: "is newer", false: "has no fix yet"}[release.ListsUnfixed()])
+	}
+	return data, doubt
+}
+
+func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
+	name, version := c.data.Release.Key(p)
+	key := [3]string{name, version, fmt.Sprint(p.Module, version == p.Version)}
+	findings, ok := c.matched[key]
+	if !ok {
+		findings = c.data.Match(p, c.channels, x.only)
+		c.matched[key] = findings
+	}
+	return findings
+}
+
+func (x *exposure) add(c *hostClass, p advisory.Package, running string, findings []advisory.Finding, hosts hostSet) {
+	if len(findings) > 0 && hosts.count() > 0 {
+		x.packages = append(x.packages, exposed{p, c.data.Release, running, findings, hosts})
+	}
+}
+
+// fewHosts is the number of hosts up to which it is faster to start from their packages than from all.
+const fewHosts = 100
+
+// matchInstalled matches all packages except kernels, and collects the kernel images.
+func (x *exposure) matchInstalled() error {
+	if len(x.classes) == 0 {
+		return nil
+	}
+	rows, among := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND `+x.when()+")", ""
+	if len(x.hosts) <= fewHosts {
+		among = ` AND "host id" IN (SELECT host FROM "all hosts")`
+		rows = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.when() + among + ")"
+	}
+	hostsOf := `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.when() + among
+	// Older agents report no SourceVersion, and the binary's version would give wrong results.
+	return x.db.run(`SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id" FROM main.row_application r
+WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
+		p, manager, hosts := packageAt(s, 0), s.ColumnText(6), hostSet(nil)
+		p.BuiltUsing = s.ColumnText(5)
+		for _, c := range x.classes {
+			var findings []advisory.Finding
+			if c.data.Release.Manager() != manager {
+				continue
+			} else if !c.data.Release.IsKernel(p) {
+				findings = x.match(c, p)
+			}
+			image := advisory.IsImage(p.Name)
+			if len(findings) == 0 && !image {
+				continue
+			}
+			if hosts == nil {
+				hosts = x.newSet()
+				if err := x.db.run(hostsOf, x.collectHost(hosts), s.ColumnInt64(7)); err != nil {
+					return err
+				}
+			}
+			own, _ := hosts.split(c.hosts)
+			if x.add(c, p, "", findings, own); image {
+				for i := range own.all() {
+					x.hosts[i].images = append(x.hosts[i].images, p)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+func (x *exposure) collectHost(hosts hostSet) func(*sqlite3.Stmt) error {
+	return func(s *sqlite3.Stmt) error {
+		if i, ok := x.index[s.ColumnInt64(0)]; ok {
+			hosts.add(i)
+		}
+		return nil
+	}
+}
+
+func packageAt(s *sqlite3.Stmt, i int) advisory.Package {
+	return advisory.Package{Name: s.ColumnText(i), Version: s.ColumnText(i + 1), Source: s.ColumnText(i + 2), SourceVersion: s.ColumnText(i + 3), Module: s.ColumnText(i + 4)}
+}
+
+// groups collects hosts by a key, in a stable order.
+type groups[K comparable] struct {
+	keys  []K
+	hosts map[K]hostSet
+}
+
+func (g *groups[K]) add(x *exposure, key K, host int) {
+	if g.hosts == nil {
+		g.hosts = map[K]hostSet{}
+	}
+	if g.hosts[key] == nil {
+		g.keys, g.hosts[key] = append(g.keys, key), x.newSet()
+	}
+	g.hosts[key].add(host)
+}
+
+func (x *exposure) matchKernels() error {
+	type kernel struct {
+		class           *hostClass
+		running, newest advisory.Package
+	}
+	var all groups[kernel]
+	for i, h := range x.hosts {
+		if h.class == nil || h.container || x.cve != "" && !h.class.data.InKernel(x.cve) {
+			continue
+		}
+		running, newest, problem := h.class.data.Release.RunningKernel(h.uname, h.build, h.images)
+		if h.doubt = cmp.Or(h.doubt, problem); problem == "" {
+			all.add(x, kernel{h.class, running, newest}, i)
+		}
+	}
+	for _, k := range all.keys {
+		findings, remaining := slices.Clone(x.match(k.class, k.running)), x.match(k.class, k.newest)
+		for i := range findings {
+			if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }); !found {
+				findings[i].Status = fleet.StillRunning
+			}
+		}
+		x.add(k.class, k.running, "kernel", findings, all.hosts[k])
+	}
+	return nil
+}
+
+// matchReplaced adds the CVEs that only the processes of a replaced package still have.
+func (x *exposure) matchReplaced() error {
+	type replaced struct {
+		class *hostClass
+		advisory.Package
+		programs string
+	}
+	var all groups[replaced]
+	err := x.eachRow("replaced", "Name, FullVersion, Source, SourceVersion, Module, Programs", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+		switch r := (replaced{h.class, packageAt(s, 1), s.ColumnText(6)}); {
+		case h.class == nil, h.class.data.Release.IsKernel(r.Package):
+		case r.Version != "":
+			all.add(x, r, x.index[h.key])
+		case r.Source == "" || h.class.data.Lists(r.Package, x.only):
+			h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", r.Name, r.programs))
+		}
+	})
+	installed := map[string][]exposed{}
+	for _, e := range x.packages {
+		installed[e.Name] = append(installed[e.Name], e)
+	}
+	for _, r := range all.keys {
+		var fixed []advisory.Finding // on all hosts of the group
+		for _, f := range x.match(r.class, r.Package) {
+			hosts := all.hosts[r]
+			for _, e := range installed[r.Name] {
+				if slices.ContainsFunc(e.findings, func(o advisory.Finding) bool { return o.CVE == f.CVE }) {
+					_, hosts = hosts.split(e.hosts)
+				}
+			}
+			if f.Status = fleet.StillRunning; slices.Equal(hosts, all.hosts[r]) {
+				fixed = append(fixed, f)
+			} else {
+				x.add(r.class, r.Package, r.programs, []advisory.Finding{f}, hosts)
+			}
+		}
+		x.add(r.class, r.Package, r.programs, fixed, all.hosts[r])
+	}
+	return err
+}
+
+func (x *exposure) readAcceptances(now time.Time) {
+	x.acceptances = map[string]*acceptance{}
+	if x.at != nil { // today's decisions do not excuse a past day
+		return
+	}
+	store, byLabels := x.q.Store, map[string]hostSet{}
+	for _, d := range store.Definitions(fleet.RiskAcceptanceType, "", "", 0) {
+		a, err := advisory.ParseAcceptance(store.DefinedContent(d.Newest().Content))
+		if d.Newest().Removed || err != nil || !now.Before(a.End()) {
+			continue
+		}
+		key := strings.Join(a.Labels, "\n")
+		if byLabels[key] == nil {
+			byLabels[key] = x.newSet()
+			for i, h := range x.hosts {
+				if n := store.Node(h.id); n != nil && a.Covers(n.Labels) {
+					byLabels[key].add(i)
+				}
+			}
+		}
+		x.acceptances[d.Name] = &acceptance{a, byLabels[key]}
+	}
+}

@@ -1,0 +1,228 @@
+package facts
+
+// The two forms of exposure: the table "cve", and the summary for "fleet cve".
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/nodeset"
+)
+
+const (
+	cveTable     = "cve"
+	pastExposure = "the table cve applies today's advisory data to the packages of that day, and has no accepted risks"
+)
+
+// namesCVETable does not match a value such as 'CVE-2024-6387' or '%CVE%'.
+var namesCVETable = lazyregexp.New(`(?i)(^|[^\w'%-])cve($|[^\w-])`)
+
+// createCVEView fills its tables with one row for each package and CVE. Only the view has a row for each host.
+func (a *queryRun) createCVEView(now time.Time) (err error) {
+	if !namesCVETable.MatchString(a.q.Query) {
+		return nil
+	}
+	if a.exposure, err = a.expose("", false, now); err != nil {
+		return err
+	}
+	x := a.exposure
+	err = a.db.Exec(`CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
+	Running TEXT COLLATE NOCASE, hosts TEXT);
+CREATE TEMP TABLE "cve findings"(id INTEGER, CVE TEXT COLLATE NOCASE, Status TEXT COLLATE NOCASE, FixedVersion TEXT COLLATE VERSION, Severity TEXT COLLATE NOCASE,
+	Exploited INTEGER, Advisory TEXT COLLATE NOCASE, until INTEGER, accepted TEXT, PRIMARY KEY(id, CVE)) WITHOUT ROWID;
+CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,
+	CASE WHEN until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ',')) THEN datetime(until, 'unixepoch') END AS AcceptedUntil, n.node_id, n.labels
+FROM "cve packages" p JOIN "cve findings" f ON f.id = p.id JOIN json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`)
+	for id := 0; id < len(x.packages) && err == nil; id++ {
+		e := &x.packages[id]
+		source, _ := e.Upstream()
+		err = a.db.run(`INSERT INTO "cve packages" VALUES(?, ?, ?, ?, nullif(?, ''), ?)`, nil, int64(id), e.Name, source, e.Version, e.running, "["+x.keys(e.hosts)+"]")
+		for i := 0; i < len(e.findings) && err == nil; i++ {
+			f := &e.findings[i]
+			var exploited, until, accepted any
+			if x.exploited != nil {
+				exploited = map[bool]int64{true: 1}[x.exploited.Describe(f.CVE) != nil]
+			}
+			if acceptance := x.acceptances[f.CVE]; acceptance != nil {
+				if until = acceptance.End().Unix(); len(acceptance.Labels) > 0 {
+					in, _ := e.hosts.split(acceptance.hosts)
+					accepted = "," + x.keys(in) + ","
+				}
+			}
+			err = a.db.run(`INSERT INTO "cve findings" VALUES(?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?, ?, ?)`, nil,
+				int64(id), f.CVE, string(f.Status), f.Fixed, f.Severity, exploited, f.Advisory, until, accepted)
+		}
+	}
+	return err
+}
+
+func (x *exposure) keys(hosts hostSet) string {
+	var b []byte
+	for i := range hosts.all() {
+		b = strconv.AppendInt(append(b, ','), x.hosts[i].key, 10)
+	}
+	return strings.TrimPrefix(string(b), ",")
+}
+
+// assessExposure applies the unknown hosts of the table "cve", if the query has read it.
+func (a *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
+	if a.exposure != nil && a.reads["cve packages.hosts"] > 0 {
+		if a.exposure.depend(strings.Contains(strings.ToLower(a.q.Query), "exploited")); a.at != nil {
+			r.Warnings = append(r.Warnings, pastExposure)
+		}
+	}
+}
+
+// Exposure summarizes the vulnerabilities of the hosts that q may read.
+func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+	var result *fleet.DescribeExposureResult
+	q.Query, q.Only = "SELECT 1", req.Only
+	q.before = func(a *queryRun) error {
+		x, err := a.expose(req.CVE, req.Exploited, f.host.Stamp())
+		if err != nil {
+			return err
+		} else if req.Exploited && x.exploited == nil {
+			return fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
+		}
+		x.depend(req.Exploited)
+		if result = x.summarize(req.ByHost); x.kevProblem != "" && !req.Exploited {
+			result.Warnings = []string{x.kevProblem}
+		}
+		return nil
+	}
+	answer, err := f.Query(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	result.Hosts, result.Unknown = answer.Hosts, answer.Unknown
+	return result, nil
+}
+
+// hit is one finding of a package.
+type hit struct {
+	*exposed
+	*advisory.Finding
+}
+
+func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
+	hits := map[string][]hit{}
+	if x.cve != "" {
+		hits[x.cve] = nil
+	}
+	for i := range x.packages {
+		for e, j := &x.packages[i], 0; j < len(e.findings); j++ {
+			hits[e.findings[j].CVE] = append(hits[e.findings[j].CVE], hit{e, &e.findings[j]})
+		}
+	}
+	result := &fleet.DescribeExposureResult{Vulnerabilities: []fleet.Vulnerability{}, DataUntil: map[string]fleet.Instant{}}
+	for _, c := range x.classes {
+		result.DataUntil[string(c.data.Release)] = fleet.Instant(c.data.Newest.Unix())
+	}
+	counts, exploited := make([]int, len(x.hosts)*len(fleet.ExposureStatuses)), make([][]string, len(x.hosts))
+	for _, cve := range slices.Sorted(maps.Keys(hits)) {
+		v, byStatus := x.describe(cve, hits[cve])
+		if !byHost {
+			result.Vulnerabilities = append(result.Vulnerabilities, v)
+			continue
+		}
+		for status, hosts := range byStatus {
+			for i := range hosts.all() {
+				if counts[i*len(byStatus)+status]++; v.Exploited {
+					exploited[i] = append(exploited[i], cve)
+				}
+			}
+		}
+	}
+	for i := 0; byHost && i < len(x.hosts); i++ {
+		h := fleet.HostExposure{InstanceId: x.hosts[i].id, Name: x.hosts[i].name, ByStatus: map[fleet.ExposureStatus]int{}, Exploited: append([]string{}, exploited[i]...)}
+		for j, status := range fleet.ExposureStatuses {
+			if n := counts[i*len(fleet.ExposureStatuses)+j]; n > 0 {
+				h.ByStatus[status] = n
+			}
+		}
+		result.ByHost = append(result.ByHost, h)
+	}
+	last := func(is bool) int { return map[bool]int{true: 1}[is] }
+	slices.SortFunc(result.Vulnerabilities, func(a, b fleet.Vulnerability) int {
+		return cmp.Or(last(a.Hosts == 0)-last(b.Hosts == 0), last(b.Exploited)-last(a.Exploited),
+			slices.Index(advisory.Severities, a.Severity)-slices.Index(advisory.Severities, b.Severity),
+			last(a.ByStatus[fleet.FixAvailable] == 0)-last(b.ByStatus[fleet.FixAvailable] == 0), b.Hosts-a.Hosts, nodeset.Compare(b.CVE, a.CVE))
+	})
+	return result
+}
+
+// describe also returns the hosts that count under each of fleet.ExposureStatuses.
+func (x *exposure) describe(cve string, hits []hit) (_ fleet.Vulnerability, byStatus []hostSet) {
+	v := fleet.Vulnerability{CVE: cve, Packages: []string{}, ByStatus: map[fleet.ExposureStatus]int{}, Exploited: x.exploited.Describe(cve) != nil}
+	var about *advisory.Record
+	for _, c := range x.classes {
+		if r := c.data.Describe(cve); r != nil && (about == nil || len(r.CVEs) < len(about.CVEs)) {
+			about = r
+		}
+	}
+	if about != nil {
+		v.Summary, v.Severity = about.Summary, about.Severity
+	}
+	if v.Exploited {
+		v.Summary = x.exploited.Describe(cve).Summary
+	}
+	counted, affected := x.newSet(), x.newSet()
+	if a := x.acceptances[cve]; a != nil {
+		counted.include(a.hosts)
+		v.Acceptance = strings.TrimSpace("until "+a.End().UTC().Format("2006-01-02 15:04 MST ")+strings.Join(a.Labels, " ")) + ": " + a.Reason
+	}
+	for range fleet.ExposureStatuses {
+		byStatus = append(byStatus, x.newSet())
+	}
+	for i, h := range hits {
+		byStatus[slices.Index(fleet.ExposureStatuses, h.Status)].include(h.hosts)
+		if source, _ := h.Upstream(); !slices.Contains(v.Packages, source) {
+			v.Packages = append(v.Packages, source)
+		}
+		if i == 0 || slices.Index(advisory.Severities, h.Severity) < slices.Index(advisory.Severities, v.Severity) {
+			v.Severity = h.Severity
+		}
+		if x.cve != "" {
+			v.Findings = append(v.Findings, x.findingsOf(h)...)
+		}
+	}
+	for i, status := range fleet.ExposureStatuses {
+		affected.include(byStatus[i])
+		_, byStatus[i] = byStatus[i].split(counted)
+		if counted.include(byStatus[i]); byStatus[i].count() > 0 {
+			v.ByStatus[status] = byStatus[i].count()
+			v.Hosts += v.ByStatus[status]
+		}
+	}
+	v.Accepted = affected.count() - v.Hosts
+	slices.Sort(v.Packages)
+	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
+		return cmp.Or(strings.Compare(a.Release, b.Release), strings.Compare(a.Package, b.Package), compareVersions(a.Version, b.Version))
+	})
+	return v, byStatus
+}
+
+// findingsOf separates the hosts on which the risk is accepted.
+func (x *exposure) findingsOf(h hit) (all []fleet.ExposureFinding) {
+	accepted, open := h.hosts.split(cmp.Or(x.acceptances[h.CVE], new(acceptance)).hosts)
+	for i, hosts := range []hostSet{open, accepted} {
+		f := fleet.ExposureFinding{
+			Release: string(h.release), Package: h.Name, Version: h.Version, Status: h.Status, FixedVersion: h.Fixed, Advisory: h.Advisory, Running: h.running, Accepted: i == 1,
+		}
+		for i := range hosts.all() {
+			f.Hosts = append(f.Hosts, x.hosts[i].name)
+		}
+		if slices.SortFunc(f.Hosts, nodeset.Compare); len(f.Hosts) > 0 {
+			all = append(all, f)
+		}
+	}
+	return all
+}

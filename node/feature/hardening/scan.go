@@ -1,0 +1,182 @@
+package hardening
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/scap"
+)
+
+// order is the inputs of a step.
+type order struct {
+	content, profile, sha256 string
+	memoryMiB, maxAgeDays    int
+	remove                   bool
+}
+
+func parseOrder(inputs map[string]any) (o order, _ error) {
+	text := func(name, fallback string) string {
+		return cmp.Or(strings.TrimSpace(fmt.Sprint(cmp.Or(inputs[name], any("")))), fallback)
+	}
+	o = order{content: text("content", ""), profile: strings.ToLower(scap.ShortID(text("profile", ""))), sha256: text("sha256", ""), remove: text("operation", "") == "Remove"}
+	o.memoryMiB, _ = strconv.Atoi(text("memoryMiB", "1024")) //nolint:errcheck // 0 is invalid
+	o.maxAgeDays, _ = strconv.Atoi(text("maxAgeDays", "35")) //nolint:errcheck // likewise
+	if o.memoryMiB < 1 || o.maxAgeDays < 1 || o.content == "" && !o.remove {
+		return o, errors.New("content is required, and memoryMiB and maxAgeDays must be positive numbers")
+	}
+	return o, scap.CheckName(o.profile)
+}
+
+func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
+	o, err := parseOrder(t.Step.Inputs)
+	if err != nil {
+		return err
+	}
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	defer p.inventory.Refresh(inventory.ScapSummaryType, inventory.ScapResultType)
+	marker := p.path(o.profile + ".running")
+	if o.remove {
+		return errors.Join(rmtree.All(p.path(o.profile+".json")), rmtree.All(p.path(o.profile+".xml")), rmtree.All(marker), p.prune())
+	}
+	earlier, err := p.states(time.Now())
+	known := slices.ContainsFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
+	if !known && len(earlier) >= maxProfiles {
+		return fmt.Errorf("a host keeps the results of %d profiles: remove one with fleet hardening rm", maxProfiles)
+	}
+	p.scanning.Store(o.profile)
+	defer p.scanning.Store("")
+	if err := errors.Join(err, os.MkdirAll(p.path(""), 0o700), os.WriteFile(marker, nil, 0o600)); err != nil {
+		return err
+	}
+	s := &state{Version: stateVersion, MaxAgeDays: o.maxAgeDays}
+	s.Summary = inventory.ScapSummary{Profile: o.profile, Content: o.content, StartTime: time.Now(), ExecutionId: string(t.Command)}
+	err = p.scan(ctx, o, s, t.DirPath)
+	if !known && fleet.KindOf(err) == fleet.NotFound { // a misspelled name must not leave a profile behind
+		return errors.Join(err, rmtree.All(marker), p.prune())
+	}
+	if s.Summary.EndTime = time.Now(); err != nil {
+		s.Summary.Unknown = "the scan failed: " + err.Error()
+		err = rmtree.All(p.path(o.profile + ".xml"))
+	}
+	if err := cmp.Or(err, p.save(s)); err != nil {
+		return err
+	}
+	if sum := &s.Summary; s.Results != nil {
+		fmt.Fprintf(t.Stdout, "%s: %s passed, %s failed, %s manual, %s not applicable\n", o.profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
+	}
+	if err = errors.Join(rmtree.All(marker), p.prune()); s.Summary.Unknown != "" {
+		return errors.New(s.Summary.Unknown)
+	}
+	return err
+}
+
+// scan fills in s. dir is for temporary files.
+func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err error) {
+	program, err := findOscap()
+	if err != nil {
+		return err
+	}
+	if s.Summary.ContentSHA256, err = p.fetch(ctx, o); err != nil {
+		return err
+	}
+	content, results := p.path(s.Summary.ContentSHA256), filepath.Join(dir, "results.xml")
+	f, err := os.Open(content)
+	if err != nil {
+		return err
+	}
+	profiles, err := scap.Profiles(f)
+	if err := errors.Join(err, f.Close(), rmtree.All(results)); err != nil {
+		return err
+	}
+	profile, err := scap.FindProfile(profiles, o.profile)
+	if err != nil {
+		return err
+	}
+	if err := runOscap(ctx, dir, o.memoryMiB, program, "xccdf", "eval", "--profile", profile, "--results", results, content); err != nil {
+		return err
+	}
+	if f, err = os.Open(results); err != nil {
+		return fmt.Errorf("oscap wrote no results: %w", err)
+	}
+	version, rules, err := scap.ParseResults(f)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("cannot read the results of oscap: %w", err)
+	}
+	file, err := pkgshare.Identify(results)
+	if err := cmp.Or(err, os.Chmod(results, 0o600), os.Rename(results, p.path(o.profile+".xml"))); err != nil {
+		return err
+	}
+	s.Summary.ContentVersion, s.Summary.ResultFile, s.Summary.ResultSHA256 = version, p.path(o.profile+".xml"), file.SHA256
+	s.count(rules)
+	return nil
+}
+
+// count stores the results, and decides whether they show anything.
+func (s *state) count(rules []scap.Result) {
+	counts := map[string]int{}
+	for _, r := range rules {
+		counts[r.Result]++
+		s.Results = append(s.Results, inventory.ScapResult{Profile: s.Summary.Profile, Rule: r.Rule, Result: r.Result, Severity: r.Severity, Title: r.Title})
+	}
+	sum, skipped := &s.Summary, counts[scap.NotApplicable]
+	broken := len(rules) - counts[scap.Pass] - counts[scap.Fail] - counts[scap.Manual] - skipped - counts["informational"]
+	sum.PassedCount, sum.FailedCount, sum.ManualCount = inventory.N(counts[scap.Pass]), inventory.N(counts[scap.Fail]), inventory.N(counts[scap.Manual])
+	sum.NotApplicableCount, sum.ErrorCount = inventory.N(skipped), inventory.N(broken)
+	switch {
+	case broken > 0:
+		sum.Unknown = fmt.Sprintf("%d of %d rules could not be evaluated", broken, len(rules))
+	case counts[scap.Pass]+counts[scap.Fail] == 0:
+		sum.Unknown = "no rule of the profile was checked: the content may be for another operating system or release"
+	case 2*skipped > len(rules):
+		sum.Unknown = fmt.Sprintf("%d of %d rules do not apply: the content may treat this host as a container, for example if it has no kernel package", skipped, len(rules))
+	}
+}
+
+// fetch downloads the content, and returns its SHA-256. Content can run scripts as root, so only
+// a file that k voters list as hardening content is used.
+func (p *Part) fetch(ctx context.Context, o order) (string, error) {
+	var all *rpc.StoredSetsResponse
+	for attempt, err := 1, error(nil); ; attempt++ {
+		if all, _, err = rpc.CallAgreeingVoters(ctx, rpc.MethodStoredSets, p.host.RPC(), p.host.Voters(), p.host.Trust().K, &rpc.Empty{}); err == nil {
+			break
+		} else if attempt == 10 || !sleep.For(ctx, 2*time.Second) { // outlasts a leader election
+			return "", fmt.Errorf("cannot ask the voters for the content: %v", err)
+		}
+	}
+	i := slices.IndexFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Type == fleet.HardeningContentType && set.Name == o.content })
+	if i < 0 {
+		return "", fleet.Errorf(fleet.NotFound, "there is no stored content %.120q: see fleet hardening content ls", o.content)
+	}
+	from := p.files.From(all.Sets[i].Stores, all.Sets[i].Former)
+	file, err := from.Single(ctx, all.Sets[i].Manifest.String())
+	if err == nil && o.sha256 != "" && o.sha256 != file.SHA256 {
+		return "", fmt.Errorf("%s has the SHA-256 %s, not %s", o.content, file.SHA256, o.sha256)
+	}
+	if cached, _ := pkgshare.Identify(p.path(file.SHA256)); err == nil && cached != file { //nolint:errcheck // then it is not cached
+		err = from.Download(ctx, file, p.path(file.SHA256))
+	}
+	if fleet.KindOf(err) == fleet.NotFound {
+		return "", fmt.Errorf("no voter has the file %s: store it again with fleet hardening content put", o.content)
+	}
+	return file.SHA256, err
+}

@@ -1,0 +1,128 @@
+package patch
+
+// apt's indexes name no CVEs. For an order that does, the agent asks the voters for the fixed
+// versions, and the worker treats them like the advisories of an rpm repository.
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	osv "fleet/node/spec/advisory"
+	"fleet/node/spec/definition"
+)
+
+// askFixes returns nil unless the order names advisories on a host with apt.
+func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (resp *rpc.FixesResponse, _ error) {
+	r := readRelease("/etc/os-release")
+	release := osv.ReleaseOf(r["ID"], r["VERSION_ID"])
+	req := &rpc.FixesRequest{Release: string(release), Patterns: slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })}
+	if len(req.Patterns) == 0 || release.Manager() != "dpkg" {
+		return nil, nil
+	}
+	file := fmt.Sprintf("fixes-%d.json", t.Number) // after a reboot, the step continues with the same ones
+	if b, err := t.Dir.ReadFile(file); err == nil && json.Unmarshal(b, &resp) == nil {
+		return resp, nil
+	}
+	for attempt := 1; resp == nil; attempt++ {
+		answer, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
+		switch {
+		case err == nil:
+			resp = answer
+		case fleet.UnknownMethod.In(err):
+			return nil, nil
+		case attempt == 10 || !sleep.For(ctx, 2*time.Second): // outlasts a leader election
+			resp = &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}
+		}
+	}
+	b, err := json.Marshal(resp)
+	if err != nil {
+		return nil, err
+	}
+	return resp, t.Dir.WriteFile(file, b, 0o600)
+}
+
+var (
+	kernelMetapackage = lazyregexp.New(`^linux-image-[a-z]`)
+	rebuildSuffix     = lazyregexp.New(`\+b[0-9]+$`)
+	ubuntuKernel      = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`)
+)
+
+// addCVEFixes adds the fixes of Order.Fixes to the installed packages, and finds those that cannot be fixed.
+func (w *worker) addCVEFixes(f *found) error {
+	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
+		return nil
+	}
+	installed, err := inventory.Debs(w.path("/"))
+	bySource, kernels := map[string][]inventory.Application{}, map[string]bool{}
+	for _, a := range installed {
+		source, _ := a.Package().Upstream()
+		kernels[source] = kernels[source] || osv.IsImage(a.Name)
+		if !osv.IsDebKernel(source) || kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-") {
+			bySource[source] = append(bySource[source], a)
+		}
+	}
+	w.unfixable = map[string]string{}
+	for _, x := range w.o.Fixes.Fixes {
+		switch packages := bySource[x.Source]; {
+		case x.Fixed == "" && (len(packages) > 0 || kernels[x.Source]):
+			w.unfixable[x.ID] = fmt.Sprintf("%s has no fix for %s yet", x.Source, x.ID)
+		case len(packages) == 0 && kernels[x.Source]:
+			w.unfixable[x.ID] = fmt.Sprintf("%s needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic", x.ID)
+		default:
+			for _, a := range packages {
+				id := target{name: a.Name, arch: a.Architecture}.id()
+				f.fixes[id] = append(f.fixes[id], fix{name: a.Name, version: f.binaryVersion(&a, x.Fixed), classification: security, ids: []string{x.ID}})
+			}
+		}
+	}
+	return err
+}
+
+// binaryVersion returns the first version of a package that is built from the fixed source.
+func (f *found) binaryVersion(a *inventory.Application, fixed string) string {
+	plain := func(version string) string { return version[strings.IndexByte(version, ':')+1:] }
+	_, source := a.Package().Upstream()
+	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
+	switch m := ubuntuKernel.FindStringSubmatch(fixed); {
+	case m != nil && kernelMetapackage.MatchString(a.Name) && !strings.Contains(version, "-"): // 5.15.0.91.88 has the kernel 5.15.0-91.101
+		return m[1] + "." + m[2]
+	case f.compare(source, fixed) >= 0:
+		return a.FullVersion
+	case version == source:
+		return fixed
+	case strings.Contains(version, plain(source)):
+		return strings.Replace(version, plain(source), plain(fixed), 1)
+	}
+	return a.FullVersion + "+" // the versions are unrelated, so any update counts
+}
+
+// checkAdvisory fails if a CVE or advisory that matches no package may affect the host nevertheless.
+func (w *worker) checkAdvisory(name string) error {
+	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) {
+		if definition.Fits(name, []string{id}) {
+			return errors.New(w.unfixable[id])
+		}
+	}
+	switch fixes := w.o.Fixes; {
+	case fixes != nil && slices.ContainsFunc(fixes.Fixes, func(x rpc.Fix) bool { return definition.Fits(name, []string{x.ID}) }):
+		return nil
+	case fixes != nil:
+		return fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package; %s", name, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))
+	case definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.sources, classifies):
+		return fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package", name)
+	}
+	return nil
+}

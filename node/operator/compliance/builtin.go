@@ -1,0 +1,58 @@
+package compliance
+
+// Built-in rules exist once the fleet has their data. Their names contain a colon, which the name
+// of a stored rule cannot.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/query"
+	"fleet/node/operator/stores"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/scap"
+)
+
+// Names of built-in rules.
+const (
+	ExploitedRule   = "fleet:exploited"
+	HardeningPrefix = "hardening:" // followed by the profile
+)
+
+const exploitedQuery = `-- title: Hosts have no known exploited vulnerabilities
+-- severity: critical
+SELECT node, node_id, group_concat(DISTINCT CVE ORDER BY CVE) AS CVEs FROM cve WHERE Exploited AND AcceptedUntil IS NULL GROUP BY node_id`
+
+const hardeningQuery = `-- title: Hosts pass the hardening profile %s
+-- severity: medium
+SELECT node, node_id, FailedCount, PassedCount, ManualCount, Content, ContentSHA256, EndTime, ResultSHA256 FROM scap_summary WHERE Profile = %s AND FailedCount > 0`
+
+// builtInRules returns the rules for exploited vulnerabilities and, if scans is set, for each scanned profile.
+func builtInRules(ctx context.Context, api *client.Client, at string, scans bool) (rules []fleet.DefinitionView, _ error) {
+	sets, err := stores.Definitions(ctx, api, fleet.AdvisoriesType)
+	if errors.Is(err, stores.ErrOldVoters) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(sets, func(v fleet.DefinitionView) bool { return v.Name == string(advisory.KEV) }) {
+		rules = append(rules, fleet.DefinitionView{Name: ExploitedRule, Content: exploitedQuery})
+	}
+	if !scans {
+		return rules, nil
+	}
+	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100", At: at})
+	for _, row := range query.Texts(profiles) {
+		if scap.CheckName(row[0]) == nil { // hosts report the names
+			rules = append(rules, fleet.DefinitionView{Name: HardeningPrefix + row[0], Content: fmt.Sprintf(hardeningQuery, row[0], query.Literal(row[0]))})
+		}
+	}
+	if query.Rejected(err) { // the other rules report an invalid day
+		err = nil
+	}
+	return rules, err
+}

@@ -1,0 +1,196 @@
+// Package cves imports vulnerability data, reads the exposure of hosts, and records accepted risks.
+package cves
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/filestore"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/query"
+	"fleet/node/operator/stores"
+	"fleet/node/spec/advisory"
+)
+
+// Data is the advisory data of a release, or a release of the fleet that has none.
+type Data struct {
+	Release    advisory.Release `json:"Release"`
+	Hosts      int              `json:"Hosts"`
+	Records    int              `json:"Records"`
+	Newest     time.Time        `json:"Newest,omitzero"`
+	MaxAgeDays int              `json:"MaxAgeDays,omitempty"`
+	Problem    string           `json:"Problem,omitempty"`
+	Result     string           `json:"Result,omitempty"` // of an import
+}
+
+// List returns the imported releases and those of the hosts.
+func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.Release]*Data, error) {
+	stored, err := stores.Definitions(ctx, api, fleet.AdvisoriesType)
+	if err != nil {
+		return nil, err
+	}
+	const absent = "not imported"
+	all := map[advisory.Release]*Data{advisory.KEV: {Release: advisory.KEV, Problem: absent}}
+	for i := range stored {
+		set, err := advisory.ParseSet(stored[i].Bytes())
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", stored[i].Name, err)
+		}
+		release := advisory.Release(stored[i].Name)
+		all[release] = &Data{Release: release}
+		all[release].describe(set, now)
+	}
+	systems, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT PlatformId, PlatformVersion, count(*) FROM instance GROUP BY 1, 2"})
+	for _, row := range query.Texts(systems) {
+		if release, hosts := advisory.ReleaseOf(row[0], row[1]), 0; release != "" {
+			_, _ = fmt.Sscan(row[2], &hosts) //nolint:errcheck // it is a count
+			all[release] = cmp.Or(all[release], &Data{Release: release, Problem: absent})
+			all[release].Hosts += hosts
+		}
+	}
+	return all, err
+}
+
+func (d *Data) describe(set *advisory.Set, now time.Time) {
+	if d.Records, d.Newest, d.MaxAgeDays, d.Problem = set.Records, set.Time(), set.MaxAgeDays, ""; set.TooOld(d.Release, now) != "" {
+		d.Problem = "too old"
+	}
+}
+
+// Sorted orders the result of List.
+func Sorted(all map[advisory.Release]*Data) []*Data {
+	return operator.Map(slices.Sorted(maps.Keys(all)), func(r advisory.Release) *Data { return all[r] })
+}
+
+// Import replaces the data of the releases that its sources have.
+type Import struct {
+	stores.Transfer
+	Releases   []string // to keep, besides those of the hosts and those imported earlier
+	MaxAgeDays int      // 0 keeps each release's limit
+	Force      bool     // also replace newer or larger data
+	DryRun     bool
+
+	Notes []string // warnings for the user
+}
+
+// ErrOlder is the cause of an import that would replace newer data.
+var ErrOlder = errors.New("it is older")
+
+// Run imports from files, folders and URLs, and returns the releases that they cover.
+func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
+	all, err := List(ctx, api, im.Now())
+	if err != nil {
+		return nil, err
+	}
+	voters, err := stores.Begin(ctx, api, fleet.AdvisoriesType, im.Transfer)
+	if err != nil {
+		return nil, err
+	}
+	r := &Reducer{Now: im.Now(), Progress: im.Progress, Keep: func(r advisory.Release) bool { return all[r] != nil || slices.Contains(im.Releases, string(r)) }}
+	defer r.Close()
+	reduced, err := r.Read(ctx, sources)
+	if err != nil {
+		return nil, err
+	} else if len(reduced) == 0 {
+		skipped := operator.Map(slices.Sorted(maps.Keys(r.Skipped)), func(r advisory.Release) string { return string(r) })
+		return nil, fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(skipped, ", ")).WithHint("to import one anyway, add --release %s", skipped[0])
+	}
+	var items []stores.Item
+	for _, one := range reduced {
+		d := cmp.Or(all[one.Release], &Data{Release: one.Release})
+		if err := im.check(d, one); err != nil {
+			return nil, err
+		}
+		set := &advisory.Set{Newest: one.Newest.Format(time.RFC3339), Records: one.Records, MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays)}
+		items = append(items, stores.Item{Name: string(one.Release), Path: one.Path, Content: func(files fleet.FileSet, _ filestore.File) []byte {
+			set.FileSet = files
+			return advisory.Encode(set)
+		}})
+		if d.describe(set, im.Now()); d.Problem != "" {
+			im.Notes = append(im.Notes, set.TooOld(d.Release, im.Now())+", so hosts are unknown: import newer data, or raise --max-age")
+		}
+		d.Result, imported = "checked", append(imported, d)
+	}
+	for _, d := range Sorted(all) {
+		if d.Records == 0 {
+			im.Notes = append(im.Notes, "the fleet has no data for "+string(d.Release))
+		}
+	}
+	if im.Notes = append(im.Notes, voters.Notes...); im.DryRun {
+		return imported, nil
+	}
+	done, err := voters.Put(ctx, items)
+	for i := range done {
+		imported[i].Result = map[bool]string{true: "unchanged", false: "imported"}[done[i].Unchanged]
+	}
+	return imported, err
+}
+
+// check protects against an old disk or a partial download, after which hosts would look clean.
+func (im *Import) check(have *Data, next *Reduced) error {
+	const hint = "an import replaces all data of a release, so include the vendor's complete data; to replace it anyway, use: fleet cve import --force"
+	switch {
+	case im.Force:
+	case next.Records < have.Records-have.Records/10:
+		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d", have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
+	case next.Newest.Before(have.Newest):
+		return fleet.Errorf(fleet.Conflict, "the new data for %s ends on %s, and the fleet's on %s: %w", have.Release,
+			next.Newest.Format(time.DateTime), have.Newest.UTC().Format(time.DateTime), ErrOlder).WithHint(hint)
+	}
+	return nil
+}
+
+// ParseID accepts an ID as people type and paste it.
+func ParseID(text string) (string, error) {
+	text = strings.NewReplacer("\u2010", "-", "\u2011", "-", "\u2013", "-").Replace(strings.TrimSpace(text))
+	for _, id := range []string{strings.ToUpper(text), "CVE-" + text} {
+		if advisory.IsCVE(id) {
+			return id, nil
+		}
+	}
+	if err := advisory.CheckID(text); err != nil {
+		return "", operator.Usagef("%v", err)
+	}
+	return text, nil
+}
+
+// Exposure returns the vulnerabilities of the hosts.
+func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+	result, err := api.Exposure(ctx, req)
+	if err != nil {
+		if _, old := stores.Definitions(ctx, api, fleet.AdvisoriesType); errors.Is(old, stores.ErrOldVoters) {
+			return nil, old
+		}
+	}
+	return result, err
+}
+
+// Counts describes the counts by status, as in "2 fix available, 1 still running".
+func Counts(byStatus map[fleet.ExposureStatus]int) string {
+	var parts []string
+	for _, status := range fleet.ExposureStatuses {
+		if n := byStatus[status]; n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", status))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// Accept stores an acceptance, and reports whether it has changed.
+func Accept(ctx context.Context, api *client.Client, cve string, a *advisory.Acceptance) (changed bool, _ error) {
+	content := advisory.Encode(a)
+	if err := definitions.Check(fleet.RiskAcceptanceType, cve, content, nil); err != nil {
+		return false, operator.Usagef("%v", err)
+	}
+	done, err := definitions.Put(ctx, api, fleet.RiskAcceptanceType, []client.Change{definitions.NewVersion(cve, content, nil)}, nil)
+	return err == nil && !done[0].Unchanged, err
+}

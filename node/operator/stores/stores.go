@@ -1,0 +1,190 @@
+// Package stores sends files to the store hosts, before a definition names them (see package filestore).
+package stores
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/copying"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/transport"
+	"fleet/node/trust/ops"
+)
+
+// Transfer is what an upload needs from the front end.
+type Transfer struct {
+	Dial     transport.DialFunc
+	Now      func() time.Time
+	Progress func(text string)
+}
+
+// Permissions returns those of the caller, to predict a denial that would come after a long upload.
+func Permissions(ctx context.Context, api *client.Client) (*policy.Permissions, error) {
+	var who fleet.GetCallerIdentityResult
+	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
+	return policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}), err
+}
+
+// MayUpload fails if the caller cannot store files on any host.
+func MayUpload(may *policy.Permissions) (err error) {
+	for _, name := range []string{document.StoreFiles, document.KeepFiles} {
+		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.SendCommand, Account: "root", Document: name, Partial: true}))
+	}
+	return err
+}
+
+// Upload sends some contents, and files that are named by their digest. what names them in messages.
+func (t Transfer) Upload(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what string, contents [][]byte, paths []string) error {
+	dir, err := os.MkdirTemp("", "fleet-store-")
+	if err != nil {
+		return err
+	}
+	defer rmtree.All(dir) //nolint:errcheck // it is temporary
+	for _, content := range contents {
+		paths = append(paths, filepath.Join(dir, fleet.Sum(content).String()))
+		if err := os.WriteFile(paths[len(paths)-1], content, 0o600); err != nil {
+			return err
+		}
+	}
+	job := &copying.Copy{Options: copying.Options{Store: true, Sources: paths, Comment: "store " + what, Dial: t.Dial, Now: t.Now}}
+	watching, stop := context.WithCancel(ctx)
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		for sleep.For(watching, time.Second) {
+			if p := job.Progress(); p.Total > 0 {
+				t.Progress(fmt.Sprintf("%s %d%% of %s", map[bool]string{true: "reading", false: "storing"}[p.Reading], p.Present*100/p.Total, operator.Size(uint64(p.Total))))
+			}
+		}
+	}()
+	result, err := job.Run(ctx, api, hosts)
+	stop()
+	<-stopped
+	for _, h := range result.Hosts {
+		if err == nil && h.Status == copying.Failed {
+			err = fleet.Errorf(fleet.Conflict, "cannot store the files on %s: %s", h.Name, h.Reason).WithHint("the fleet has not changed; repeat the command to resume")
+		}
+	}
+	return err
+}
+
+// Run runs a built-in document for an upload, and fails unless it succeeds on all hosts.
+func Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, name string, parameters map[string][]string, each func(fleet.CommandID, *fleet.InvocationEvent) error) error {
+	_, failures, err := run.Each(ctx, api, hosts, name, parameters, run.Options{Comment: "store " + what}, each)
+	if err == nil && len(failures) > 0 {
+		err = fleet.Errorf(fleet.Conflict, "cannot store %s; %s", what, strings.Join(failures, "; ")).WithHint("the fleet has not changed")
+	}
+	return err
+}
+
+// Keep has each host verify its copy of a set, and get what it lacks from the others or from more hosts.
+func Keep(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, manifest string, more ...fleet.NodeID) error {
+	from := append(targets.IDs(hosts), operator.Map(more, func(id fleet.NodeID) string { return string(id) })...)
+	return Run(ctx, api, hosts, what, document.KeepFiles, map[string][]string{"manifest": {manifest}, "from": slices.Compact(slices.Sorted(slices.Values(from)))}, nil)
+}
+
+// OnVoters stores definitions that each have one file.
+type OnVoters struct {
+	Transfer
+	Notes []string // warnings for the user
+
+	api    *client.Client
+	typ    string
+	voters []fleet.NodeView
+}
+
+// Definitions returns the definitions of a type that release 0.4.0 has added, with their contents.
+func Definitions(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Contents: true})
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, ErrOldVoters
+	} else if err != nil {
+		return nil, err
+	}
+	return all.Definitions, nil
+}
+
+// ErrOldVoters is the error of a fleet whose voters do not have a feature of release 0.4.0.
+var ErrOldVoters = fleet.Errorf(fleet.Conflict, "this command requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+
+// Begin checks that the caller may store definitions of a type, and that enough voters answer.
+func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*OnVoters, error) {
+	may, err := Permissions(ctx, api)
+	if err := cmp.Or(err, may.Check(policy.Request{Operation: definition.Of(typ).Operation()}), MayUpload(may)); err != nil {
+		return nil, err
+	}
+	var found fleet.DescribeStoresResult
+	if err := ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: typ}, &found); err != nil {
+		return nil, err
+	}
+	s := &OnVoters{Transfer: t, api: api, typ: typ}
+	var ids, absent []string
+	for _, v := range found.Stores {
+		if v.Error == "" {
+			ids = append(ids, string(v.InstanceId))
+		} else {
+			absent = append(absent, v.Name+": "+v.Error)
+		}
+	}
+	if len(absent) > 0 && len(ids) < 2 {
+		return nil, fleet.Errorf(fleet.Conflict, "fewer than two voters can store the files; %s", strings.Join(absent, "; "))
+	} else if len(absent) > 0 {
+		s.Notes = []string{"these voters get their copy later: " + strings.Join(absent, "; ")}
+	}
+	s.voters, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: ids})
+	return s, err
+}
+
+// Item is a definition and its file.
+type Item struct {
+	Name    string
+	Path    string                                     // in a temporary folder; Put renames the file
+	Content func(fleet.FileSet, filestore.File) []byte // returns the definition
+}
+
+// Put uploads the files, and then writes all definitions in one change.
+func (s *OnVoters) Put(ctx context.Context, items []Item) ([]definitions.PutResult, error) {
+	var manifests [][]byte
+	var paths []string
+	var changes []client.Change
+	for _, item := range items {
+		file, err := pkgshare.Identify(item.Path)
+		if err != nil {
+			return nil, err
+		}
+		path, manifest := filepath.Join(filepath.Dir(item.Path), file.SHA256), filestore.NewManifest([]filestore.Entry{{Name: item.Name, File: file}}).Encode()
+		content := item.Content(fleet.FileSet{Manifest: fleet.Sum(manifest).String()}, file)
+		if err := cmp.Or(definitions.Check(s.typ, item.Name, content, nil), os.Rename(item.Path, path)); err != nil {
+			return nil, err
+		}
+		manifests, paths, changes = append(manifests, manifest), append(paths, path), append(changes, definitions.NewVersion(item.Name, content, nil))
+	}
+	what := definition.Of(s.typ).Plural()
+	if err := s.Upload(ctx, s.api, s.voters, what, manifests, paths); err != nil {
+		return nil, err
+	}
+	for _, manifest := range manifests {
+		if err := Keep(ctx, s.api, s.voters, what, fleet.Sum(manifest).String()); err != nil {
+			return nil, err
+		}
+	}
+	return definitions.Put(ctx, s.api, s.typ, changes, nil)
+}

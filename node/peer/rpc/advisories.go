@@ -1,0 +1,20 @@
+package rpc
+
+// FixesRequest asks which package versions of a release fix some CVEs or advisories.
+type FixesRequest struct {
+	Release  string   `msgpack:"r"`
+	Patterns []string `msgpack:"p,omitempty"`
+}
+
+// FixesResponse lists the fixes in a fixed order, so that voters agree.
+type FixesResponse struct {
+	Problem string `msgpack:"p,omitempty"` // why the fleet cannot answer
+	Fixes   []Fix  `msgpack:"f,omitempty"`
+}
+
+// Fix is the version of a source package that fixes a CVE or an advisory.
+type Fix struct {
+	ID     string `msgpack:"i"`
+	Source string `msgpack:"s"`
+	Fixed  string `msgpack:"f,omitempty"` // empty if there is no fix yet
+}

@@ -1,0 +1,35 @@
+package folder
+
+import (
+	"time"
+
+	"fleet/node/spec/advisory"
+)
+
+// An accepted risk is in a file that is named after the CVE.
+//
+//	kind: accepted-risk
+//	Reason: The service listens only on localhost
+//	Until: 2027-03-31
+const kindAcceptedRisk = "accepted-risk"
+
+// ParseAcceptedRisk reads the file of an accepted risk, and returns its stored form.
+func ParseAcceptedRisk(content []byte) ([]byte, error) {
+	var a advisory.Acceptance
+	err := parseKind(content, kindAcceptedRisk, fieldTable{
+		{"Reason", into(&a.Reason, stringOf)}, {"Until", into(&a.Until, stringOf)}, {"Labels", into(&a.Labels, textsOf)}, {"kind", ignored}, {"Name", ignored},
+	}.read)
+	if day, err := time.Parse(time.DateOnly, a.Until); err == nil {
+		a.Until = day.AddDate(0, 0, 1).Format(time.RFC3339) // the day is included
+	}
+	return advisory.Encode(&a), err
+}
+
+// FormatAcceptedRisk returns the stored form of an accepted risk as a file.
+func FormatAcceptedRisk(stored []byte) ([]byte, error) {
+	a, err := advisory.ParseAcceptance(stored)
+	return toYAML(struct {
+		Kind string `json:"kind"`
+		*advisory.Acceptance
+	}{kindAcceptedRisk, a}), err
+}
