@@ -127,6 +127,23 @@ web=$(fleet node ls | awk 'NR == 2 { first = $1 } NR == 3 { print first "," $1 }
 	fleet rule put "$dir/has-role.sql"
 } >/dev/null
 
+# The demo's hosts are this machine, so the example is about one of its packages.
+IFS=, read -r system version source < <(fleet query -o csv "SELECT PlatformId, PlatformVersion, Source FROM instance JOIN application USING (node_id)
+	WHERE Name = 'bash' LIMIT 1" 2>/dev/null | sed -n 2p) || true
+case ${system:-} in
+debian) ecosystem=Debian:${version%%.*} ;;
+ubuntu) ecosystem=Ubuntu:$version ;;
+almalinux) ecosystem=AlmaLinux:${version%%.*} ;;
+rocky) ecosystem="Rocky Linux:${version%%.*}" ;;
+rhel) ecosystem="Red Hat:enterprise_linux:${version%%.*}" ;;
+opensuse-leap) ecosystem="openSUSE:Leap $version" ;;
+*) ecosystem= ;;
+esac
+cat >"$dir/example.json" <<JSON
+{"id": "EXAMPLE-CVE-2099-0001", "modified": "$(date -u +%Y-%m-%dT%H:%M:%SZ)", "summary": "Example for the demo: not a real vulnerability",
+ "affected": [{"package": {"ecosystem": "$ecosystem", "name": "${source:-}"}, "ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "0"}]}]}]}
+JSON
+
 show 'fleet node ls'
 show 'fleet run --all -- uname -s'
 
@@ -140,6 +157,11 @@ commands=(
 	"fleet compliance"
 	"fleet status"
 )
+if fleet cve import "$dir/example.json" >/dev/null 2>&1; then
+	commands+=("fleet cve show CVE-2099-0001")
+else
+	say "The example advisory is not shown: fleet cve does not cover this machine's distribution"
+fi
 # Sessions need an account with a login shell.
 case $(getent passwd "$(id -u)" 2>/dev/null) in
 '' | */nologin | */false) ;;

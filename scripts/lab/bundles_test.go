@@ -96,10 +96,10 @@ func (r *room) patch(code int, line string) lab.Result {
 	return r.fleet(code, "patch install --watch 1s --canary 0 --reboot never --yes "+line)
 }
 
-func (r *room) waitOutput(line, want string) {
-	r.t.Helper()
-	r.lab.Wait(line+" to show "+want, 4*time.Minute, func() bool {
-		result := r.desk.Sh(line)
+func (p *patches) waitOutput(line, want string) {
+	p.t.Helper()
+	p.lab.Wait(line+" to show "+want, 4*time.Minute, func() bool {
+		result := p.desk.Sh(line)
 		return strings.Contains(result.Stdout+result.Stderr, want)
 	})
 }

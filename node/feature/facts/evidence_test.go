@@ -29,7 +29,7 @@ func (h *quorumHost) send(t testing.TB, f *Facts, name string, p parts) {
 
 func (h *quorumHost) query(t testing.TB, f *Facts, req fleet.QueryInventoryRequest) *fleet.QueryInventoryResult {
 	t.Helper()
-	r, err := f.Query(t.Context(), Question{req, h.store, func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] }, nil, nil})
+	r, err := f.Query(t.Context(), Question{QueryInventoryRequest: req, Store: h.store, Online: func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] }})
 	testcheck.NoError(t, err)
 	return r
 }

@@ -36,6 +36,8 @@ type quorumHost struct {
 	rpc    *rpc.Client
 	budget int64
 	scope  *Scope
+
+	advisories advisories
 }
 
 func newQuorumHost(t testing.TB) *quorumHost {
@@ -112,10 +114,14 @@ func (h *quorumHost) start(t testing.TB) (f *Facts, stop func()) {
 }
 
 func (h *quorumHost) ask(f *Facts, query, at string) (*fleet.QueryInventoryResult, error) {
-	return f.Query(context.Background(), Question{
+	return f.Query(context.Background(), h.question(query, at))
+}
+
+func (h *quorumHost) question(query, at string) Question {
+	return Question{
 		QueryInventoryRequest: fleet.QueryInventoryRequest{Query: query, At: at}, Store: h.store, Scope: h.scope,
-		Online: func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] },
-	})
+		Online: func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] }, Advisories: h.advisories.get,
+	}
 }
 
 func (h *quorumHost) want(t testing.TB, f *Facts, query, at, want string) {

@@ -94,6 +94,7 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	w.r.Unmatched = w.found.unmatched(w.o.Only)
 	for _, name := range w.r.Unmatched {
 		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
+			w.r.Unmatched = slices.DeleteFunc(w.r.Unmatched, func(other string) bool { return other == name && w.unfixable[strings.ToUpper(name)] != "" })
 			return nil, err
 		}
 	}
@@ -136,7 +137,11 @@ func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
 	plan := &Plan{Steps: []Step{}}
 	patches := w.feasible(ctx, slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted }), w.planner(ctx, plan))
 	for i := range w.r.Patches {
-		if p := &w.r.Patches[i]; w.failures[p.Name] != "" {
+		p := &w.r.Patches[i]
+		if w.o.Fixes != nil && p.selected && !p.wanted && len(p.IDs) > 0 { // the host would keep a CVE that the order names
+			w.failures[p.Name] = p.Reason
+		}
+		if w.failures[p.Name] != "" {
 			p.Reason, plan.Fails = w.failures[p.Name], append(plan.Fails, p.Name)
 		}
 	}
