@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +28,7 @@ type document struct {
 	Upstream, Aliases, Related     []string
 	Severity                       []osvSeverity
 	Affected                       []osvAffected
-	References                     []struct{ URL string }
+	References                     []struct{ Type, URL string }
 
 	DateReleased    string
 	Vulnerabilities []struct{ CVEID, VulnerabilityName string }
@@ -61,16 +62,21 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 			return err
 		}
 	}
-	for in.More() {
+	for first := true; in.More(); first = false {
 		var d document
-		if err := in.Decode(&d); limited.N == 0 {
+		err := in.Decode(&d)
+		if limited.N == 0 {
 			return fleet.Errorf(fleet.TooLarge, "a record exceeds %d MiB", maxRecord>>20)
 		} else if _, otherShape := errors.AsType[*json.UnmarshalTypeError](err); otherShape && d.Modified == "" {
-			return ErrNoAdvisories
+			err = ErrNoAdvisories
 		} else if err != nil {
 			return fmt.Errorf("invalid JSON after byte %d: %w", in.InputOffset(), err)
+		} else {
+			err = d.reduce(take)
 		}
-		if err := d.reduce(take); err != nil {
+		if errors.Is(err, ErrNoAdvisories) && (!first || len(d.Affected) > 0 || d.DateReleased != "") { // callers must not skip the rest
+			return fmt.Errorf("invalid record before byte %d", in.InputOffset())
+		} else if err != nil {
 			return err
 		}
 		limited.N = maxRecord
@@ -139,8 +145,12 @@ func (d *document) reduce(take func(Release, *Record) error) error {
 		if release == "" || len(common.CVEs) == 0 {
 			continue
 		}
+		severity := cmp.Or(rating(a.Ecosystem.Urgency), common.Severity)
 		if records[release] == nil {
 			records[release], releases = new(common), append(releases, release)
+		}
+		if r := records[release]; r.Affected == nil || slices.Index(Severities, severity) < slices.Index(Severities, r.Severity) {
+			r.Severity = severity // the highest of its packages
 		}
 		records[release].add(release, channel, a)
 	}
@@ -157,7 +167,13 @@ func (d *document) cves() []string {
 	if m := trackerID.FindStringSubmatch(d.ID); m != nil {
 		return m[1:]
 	}
-	for _, ids := range [][]string{d.Upstream, d.Aliases, d.Related} {
+	related := d.Related
+	for _, r := range d.References {
+		if r.Type == "REPORT" { // AlmaLinux lists some CVEs only here
+			related = append(related, strings.TrimSuffix(path.Base(r.URL), ".html"))
+		}
+	}
+	for _, ids := range [][]string{d.Upstream, d.Aliases, related} {
 		if ids = onlyCVEs(ids); len(ids) > 0 {
 			return ids
 		}
@@ -222,7 +238,6 @@ var (
 // add adds a package to a record. Packages with equal versions share an entry.
 func (r *Record) add(release Release, channel string, a *osvAffected) {
 	name := a.Package.Name
-	r.Severity = cmp.Or(rating(a.Ecosystem.Urgency), r.Severity)
 	var cves []string
 	for _, cve := range a.Database.CVEs.CVEs {
 		cves = append(cves, cve.ID)

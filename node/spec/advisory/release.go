@@ -96,7 +96,7 @@ const (
 var (
 	ubuntuEcosystem = lazyregexp.New(`^Ubuntu:(Pro:)?([^:]+:)?([0-9]{2}\.[0-9]{2})(?::LTS)?(:.+)?$`)
 	redHatEcosystem = lazyregexp.New(`^Red Hat:(enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)):([0-9.]+)(:|$)`)
-	suseEcosystem   = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for [^0-9]+|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
+	suseEcosystem   = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for .+|[A-Za-z ]+ Extension|Software Development Kit|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
 
 	plainEcosystems = map[string]string{"Debian:": "debian", "AlmaLinux:": "almalinux", "Rocky Linux:": "rocky", "openSUSE:Leap ": "opensuse-leap"}
 )
