@@ -64,7 +64,7 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 		running = Package{Name: "linux-image-" + uname, Version: version, Source: source, SourceVersion: version}
 	}
 	switch {
-	case running.Name == "":
+	case running.Name == "", source == "linux-upstream": // the source of "make bindeb-pkg"
 		return running, running, "the running kernel " + uname + " is not from an installed package of the distribution"
 	case strings.Contains(version, "bpo"):
 		return running, running, "the running kernel " + uname + " is from backports, which has no advisory data"

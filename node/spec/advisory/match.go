@@ -97,6 +97,8 @@ func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (
 	return all
 }
 
+var numberedStream = lazyregexp.New(`:[0-9]`)
+
 func isModular(version string) bool {
 	return strings.Contains(version, ".module_el") || strings.Contains(version, ".module+el")
 }
@@ -110,7 +112,8 @@ func (a *Affected) fitsModule(p Package, version string) bool {
 	installed, fixed := upstreamVersion(version), upstreamVersion(a.Fixed)
 	switch {
 	case p.Module == "" && !isModular(version):
-		return !isModular(a.Fixed) || installed == fixed // some packages were moved into a module
+		// Some packages were moved into a module such as virt:rhel. A numbered stream is an alternative instead.
+		return !isModular(a.Fixed) || installed == fixed && !slices.ContainsFunc(a.record.Streams, numberedStream.MatchString)
 	case !isModular(a.Fixed):
 		return false
 	case p.Module != "" && len(a.record.Streams) > 0:
