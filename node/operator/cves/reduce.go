@@ -124,7 +124,7 @@ func (r *Reducer) download(ctx context.Context, address string) (name string, _ 
 // isInput reports whether a file in a folder or archive is read.
 func isInput(name string) bool {
 	name = strings.ToLower(filepath.ToSlash(name))
-	return !strings.HasPrefix(path.Base(name), ".") && slices.Contains([]string{".json", ".zip", ".gz", ".tgz", ".xz", advisory.FileSuffix}, path.Ext(name))
+	return !strings.HasPrefix(path.Base(name), ".") && slices.Contains([]string{".json", ".jsonl", ".zip", ".tar", ".gz", ".tgz", ".xz", advisory.FileSuffix}, path.Ext(name))
 }
 
 func (r *Reducer) readPath(ctx context.Context, root string) error {
@@ -201,14 +201,15 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	case has("\x1f\x8b"):
 		inner, err = gzip.NewReader(in)
 	case has("\xfd7zXZ"):
-		inner, err = xz.NewReader(in)
+		// The reader accepts input that ends after any block. Padding is valid only after the last.
+		inner, err = xz.NewReader(io.MultiReader(in, bytes.NewReader(make([]byte, 4))))
 	case has("\xff\xfe"), has("\xfe\xff"): // as PowerShell saves a download
 		var b []byte
 		if b, err = bounded.Read(in, 64<<20); err == nil {
 			b, err = savedtext.UTF8(b)
 		}
 		inner = bytes.NewReader(b)
-	case len(start) > tarMagic && bytes.HasPrefix(start[tarMagic:], []byte("ustar")):
+	case len(start) == 512 && bytes.HasPrefix(start[tarMagic:], []byte("ustar")) && bytes.IndexByte(start, 0) >= 0:
 		return r.readTar(ctx, in, depth)
 	case has(reducedStart):
 		return advisory.ReadReduced(in, r.take)
@@ -223,11 +224,28 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	if err != nil {
 		return err
 	}
-	return r.readStream(ctx, bufio.NewReader(inner), depth+1)
+	return r.readStream(ctx, bufio.NewReader(&sticky{r: inner, end: io.EOF}), depth+1)
+}
+
+// sticky repeats the first error of r, with end in place of io.EOF. The xz reader returns an
+// error only once, and looking ahead discards it.
+type sticky struct {
+	r        io.Reader
+	end, err error
+}
+
+func (s *sticky) Read(b []byte) (n int, _ error) {
+	if s.err == nil {
+		if n, s.err = s.r.Read(b); errors.Is(s.err, io.EOF) {
+			s.err = s.end
+		}
+	}
+	return n, s.err
 }
 
 func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
-	for archive := tar.NewReader(in); ; {
+	// Package tar accepts an archive without its end marker.
+	for archive := tar.NewReader(&sticky{r: in, end: io.ErrUnexpectedEOF}); ; {
 		member, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			_, err = io.Copy(io.Discard, in) // verifies the checksum of the compression
