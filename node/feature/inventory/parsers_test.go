@@ -71,19 +71,40 @@ Status: hold ok installed
 Architecture: i386
 Source: held (2.0-1)
 Version: 2.0-1+b1
+Built-Using: compiler (= 1)
+
+Package: boot
+Status: install ok installed
+Source: boot-signed
+Built-Using: boot (= 2)
+Version: 1+2
 `
 
 func TestDpkgStatus(t *testing.T) {
 	want := []Application{
 		{Name: "openssl", ApplicationType: "utils", Publisher: "Someone <someone@example.org>", Version: "3.0.17", Release: "1~deb12u2", Epoch: "1",
-			Architecture: "amd64", URL: "https://example.org/", Summary: "Secure Sockets Layer toolkit", FullVersion: "1:3.0.17-1~deb12u2", Source: "openssl", Manager: "dpkg"},
-		{Name: "libheld", Version: "2.0", Release: "1+b1", Architecture: "i386", FullVersion: "2.0-1+b1", Source: "held", Manager: "dpkg"},
+			Architecture: "amd64", URL: "https://example.org/", Summary: "Secure Sockets Layer toolkit", FullVersion: "1:3.0.17-1~deb12u2", Source: "openssl", Manager: "dpkg",
+			SourceVersion: "1:3.0.17-1~deb12u2"},
+		{Name: "libheld", Version: "2.0", Release: "1+b1", Architecture: "i386", FullVersion: "2.0-1+b1", Source: "held", Manager: "dpkg", SourceVersion: "2.0-1"},
+		{Name: "boot", Version: "1+2", FullVersion: "1+2", Source: "boot-signed", Manager: "dpkg", SourceVersion: "1+2", BuiltUsing: "boot (= 2)"},
 	}
 	for _, text := range []string{debianStatus, strings.ReplaceAll(debianStatus, "\n", "\r\n"), debianStatus[:len(debianStatus)-1]} {
 		got, err := parseDpkg(strings.NewReader(text))
 		testcheck.NoError(t, err)
 		equal(t, got, want)
 	}
+}
+
+func TestRepositories(t *testing.T) {
+	const list, sources, repo = "/etc/apt/sources.list", "/etc/apt/sources.list.d/a.sources", "/etc/yum.repos.d/a.repo"
+	got, err := tree(t, map[string]string{
+		list:           "deb [ arch=amd64 ] file:/m one main # note\n# deb file:/m comment main\ndeb-src file:/m source main\ndeb file:/m two main",
+		sources:        "Types: deb deb-src\n# Enabled: no\nSuites: three four\n\nTypes: deb\nSuites: off\nEnabled: No\n\nTypes: deb-src\nSuites: source\n",
+		repo:           "[five]\nname=a\n#enabled=0\n[off]\r\nenabled = 0\r\n[six]\nenabled=1\nenabled_metadata=0",
+		repo + ".save": "[saved]",
+	}).repositories()
+	testcheck.NoError(t, err)
+	equal(t, got, []Repository{{"one", list}, {"two", list}, {"three", sources}, {"four", sources}, {"five", repo}, {"six", repo}})
 }
 
 func TestApk(t *testing.T) {
