@@ -95,6 +95,9 @@ type replacedWatch struct {
 	file     string              // "" keeps the state only in memory
 	previous func() []Replaced   // the packages of the last report; nil before the first
 	known    map[string]Replaced // by inode and path; zero for a file that is not the system's
+
+	before []Replaced // the result of previous, which is kept after a failure: the next report has the new versions
+	failed bool
 }
 
 func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) {
@@ -146,10 +149,14 @@ func stem(file string) string {
 // identify adds the packages of some files to known.
 func (w *replacedWatch) identify(ctx context.Context, files map[string]string, known map[string]Replaced) error {
 	if len(files) == 0 {
+		w.before, w.failed = nil, false
 		return nil
 	}
+	if !w.failed {
+		w.before = w.previous()
+	}
+	packages := w.before
 	owners, err := w.owners(ctx, slices.Collect(maps.Values(files)))
-	packages := w.previous()
 	if err == nil && packages == nil {
 		var installed []Application
 		installed, err = w.applications(ctx)
@@ -157,9 +164,10 @@ func (w *replacedWatch) identify(ctx context.Context, files map[string]string, k
 			packages = append(packages, Replaced{Name: a.Name, Source: a.Source})
 		}
 	}
-	if err != nil && !errors.Is(err, ErrUnsupported) {
+	if w.failed = err != nil && !errors.Is(err, ErrUnsupported); w.failed {
 		return err
 	}
+	w.before = nil
 	for key, file := range files {
 		var p Replaced
 		for _, name := range []string{owners["="+strings.TrimPrefix(file, "/usr")], owners[stem(file)]} {
@@ -204,17 +212,24 @@ func (h host) owners(ctx context.Context, files []string) (map[string]string, er
 		return owners, err
 	}
 	for dir := range dirs {
-		entries, _ := h.list("/usr" + dir) //nolint:errcheck // then its files have no package
-		for _, e := range entries {
-			if file := "/usr" + dir + "/" + e.Name(); e.Type().IsRegular() && wanted[stem(file)] {
-				if name, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n"); err == nil {
-					first, _, _ := strings.Cut(string(name), "\n")
-					add(file, first)
-				}
+		if info, err := os.Lstat(h.path(dir)); err == nil && info.IsDir() { // SLES 15 has both /lib64 and /usr/lib64
+			h.addRPMOwners(ctx, dir, wanted, add)
+		}
+		h.addRPMOwners(ctx, "/usr"+dir, wanted, add)
+	}
+	return owners, nil
+}
+
+func (h host) addRPMOwners(ctx context.Context, dir string, wanted map[string]bool, add func(file, name string)) {
+	entries, _ := h.list(dir) //nolint:errcheck // then its files have no package
+	for _, e := range entries {
+		if file := dir + "/" + e.Name(); e.Type().IsRegular() && wanted[stem(file)] {
+			if name, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n"); err == nil {
+				first, _, _ := strings.Cut(string(name), "\n")
+				add(file, first)
 			}
 		}
 	}
-	return owners, nil
 }
 
 // previousPackages returns the packages of the last report.
