@@ -66,10 +66,12 @@ func (w *worker) addCVEFixes(f *found) error {
 		return nil
 	}
 	installed, err := inventory.Debs(w.path("/"))
-	bySource, kernels := map[string][]inventory.Application{}, map[string]bool{}
+	bySource, kernels := map[string][]inventory.Application{}, map[string]string{} // kernels has the newest version
 	for _, a := range installed {
-		source, _ := a.Package().Upstream()
-		kernels[source] = kernels[source] || osv.IsImage(a.Name)
+		source, version := a.Package().Upstream()
+		if osv.IsImage(a.Name) && (kernels[source] == "" || f.compare(version, kernels[source]) > 0) {
+			kernels[source] = version
+		}
 		if !osv.IsDebKernel(source) || kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-") {
 			bySource[source] = append(bySource[source], a)
 		}
@@ -77,9 +79,9 @@ func (w *worker) addCVEFixes(f *found) error {
 	w.unfixable = map[string]string{}
 	for _, x := range w.o.Fixes.Fixes {
 		switch packages := bySource[x.Source]; {
-		case x.Fixed == "" && (len(packages) > 0 || kernels[x.Source]):
+		case x.Fixed == "" && (len(packages) > 0 || kernels[x.Source] != ""):
 			w.unfixable[x.ID] = fmt.Sprintf("%s has no fix for %s yet", x.Source, x.ID)
-		case len(packages) == 0 && kernels[x.Source]:
+		case len(packages) == 0 && kernels[x.Source] != "" && f.compare(kernels[x.Source], x.Fixed) < 0:
 			w.unfixable[x.ID] = fmt.Sprintf("%s needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic", x.ID)
 		default:
 			for _, a := range packages {
@@ -106,7 +108,7 @@ func (f *found) binaryVersion(a *inventory.Application, fixed string) string {
 	case strings.Contains(version, plain(source)):
 		return strings.Replace(version, plain(source), plain(fixed), 1)
 	}
-	return a.FullVersion + "+" // the versions are unrelated, so any update counts
+	return a.FullVersion + "A" // the versions are unrelated, so any update counts; "A" sorts before "ubuntu1" and "+deb12u1"
 }
 
 // checkAdvisory fails if a CVE or advisory that matches no package may affect the host nevertheless.
