@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,8 @@ const DirName = "hardening"
 const (
 	stateVersion = 1
 	maxProfiles  = 5 // with scap.MaxRules, they fit the inventory's limit
+
+	interrupted = "the last scan was interrupted: run fleet hardening scan"
 )
 
 // state is the last attempt to scan a profile.
@@ -80,18 +83,23 @@ func (p *Part) states(now time.Time) (all []state, _ error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		profile, ok := strings.CutSuffix(e.Name(), ".json")
-		if !ok {
+		ext := filepath.Ext(e.Name())
+		profile := strings.TrimSuffix(e.Name(), ext)
+		if ext != ".json" && ext != ".running" || slices.ContainsFunc(all, func(s state) bool { return s.Summary.Profile == profile }) {
 			continue
 		}
 		scanning := p.scanning.Load() == profile // read first, because a scan that ends removes its marker first
 		var s state
-		b, err := os.ReadFile(p.path(e.Name()))
+		b, err := os.ReadFile(p.path(profile + ".json"))
 		if _, finished := os.Stat(p.path(profile + ".running")); finished == nil && !scanning && p.scanning.Load() != profile {
-			s.Summary.Unknown = "the last scan was interrupted: run fleet hardening scan"
+			s.Version, s.Summary.Unknown = stateVersion, interrupted
+		} else if errors.Is(err, fs.ErrNotExist) {
+			continue // the first scan is in progress
 		} else if err != nil || json.Unmarshal(b, &s) != nil || s.Version != stateVersion {
 			s = state{Summary: inventory.ScapSummary{Unknown: "the results are damaged or from a newer release: run fleet hardening scan"}}
-		} else if now.After(s.Summary.EndTime.AddDate(0, 0, s.MaxAgeDays)) {
+		} else if s.Summary.EndTime.After(now.AddDate(0, 0, 1)) { // it would not expire in time
+			s.Summary.Stale = "the scan is dated in the future: check the clock, and run fleet hardening scan"
+		} else if s.Summary.Unknown != interrupted && now.After(s.Summary.EndTime.AddDate(0, 0, s.MaxAgeDays)) {
 			s.Summary.Stale = fmt.Sprintf("the scan is older than %d days: run fleet hardening scan", s.MaxAgeDays)
 		}
 		s.Summary.Profile = profile

@@ -59,9 +59,12 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 		return errors.Join(rmtree.All(p.path(o.profile+".json")), rmtree.All(p.path(o.profile+".xml")), rmtree.All(marker), p.prune())
 	}
 	earlier, err := p.states(time.Now())
-	known := slices.ContainsFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
+	i := slices.IndexFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
+	known := i >= 0
 	if !known && len(earlier) >= maxProfiles {
 		return fmt.Errorf("a host keeps the results of %d profiles: remove one with fleet hardening rm", maxProfiles)
+	} else if known && earlier[i].Summary.Unknown == interrupted { // the marker is ignored during this scan
+		err = p.save(&earlier[i])
 	}
 	p.scanning.Store(o.profile)
 	defer p.scanning.Store("")
