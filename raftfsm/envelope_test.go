@@ -66,7 +66,7 @@ func TestEnvelopeView(t *testing.T) {
 // must not reduce the view either.
 func TestEnvelopeWithLevelSixDefinitions(t *testing.T) {
 	t.Parallel()
-	w, types := fullWorld(t), []string{fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType}
+	w, types := fullWorld(t), []string{fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType, fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType}
 	w.level()
 	w.must(w.holder("importer", "admin"))
 	for _, typ := range types {

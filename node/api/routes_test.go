@@ -50,7 +50,8 @@ func readProbes() map[string][]object {
 	for _, t := range definition.Types {
 		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
 			"Notification": "hush-notification", "RecordingPolicy": "hush-recording", "Runbook": "hush-runbook", fleet.ProviderType: "hush-provider"}[t.Name]
-		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType}, t.Name) {
+		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+			fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType}, t.Name) {
 			continue // readable by anyone who may send commands
 		}
 		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
@@ -100,7 +101,8 @@ func readProbes() map[string][]object {
 		"GetCommandInvocation":    invocations,
 		"GetCommandOutput":        invocations,
 		"WatchCommand":            watches,
-		"QueryInventory":          {{"Query": "SELECT * FROM node", "ListNodes": true}, {"Query": "SELECT * FROM association"}},
+		"QueryInventory":          {{"Query": "SELECT * FROM node", "ListNodes": true}, {"Query": "SELECT * FROM association"}, {"Query": "SELECT * FROM cve"}, {"Query": "SELECT * FROM scap_summary"}},
+		"DescribeExposure":        {{}, {"CVE": "CVE-2024-6387"}, {"ByHost": true}, {"ByHost": true, "Only": []string{host(hushDB)}}},
 		"CollectInventory":        {{"InstanceIds": []string{host(hushDB)}}},
 		"DescribeQuorum":          {{}},
 		"DescribeGossipKey":       {{}},
@@ -300,6 +302,9 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineSnapshot":         define("web-snapshot", []byte("{}")),
 		"DefineSnapshotLabel":    define("web-label", []byte("{}")),
 		"DefineBundleSigner":     define("web-signer", []byte("{}")),
+		"DefineAdvisories":       define("debian-12", []byte("{}")),
+		"DefineRiskAcceptance":   define("CVE-2024-6387", []byte("{}")),
+		"DefineHardeningContent": define("web-ds.xml", []byte("{}")),
 		"SignalExecution":        object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
 		"DefineRole":             define("wide", policy.Encode(policy.BuiltIn("viewer"))),
 	}

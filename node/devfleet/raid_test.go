@@ -250,6 +250,7 @@ func byAgent() map[string][]attack {
 
 		rpc.MethodStoredSets.Name: {{"plain", harmless, unary(rpc.MethodStoredSets, always(rpc.Empty{}))}},
 		rpc.MethodSnapshot.Name:   {{"its own", harmless, unary(rpc.MethodSnapshot, always(rpc.SnapshotRequest{}))}},
+		rpc.MethodFixes.Name:      {{"of all CVEs", harmless, unary(rpc.MethodFixes, always(rpc.FixesRequest{Release: "debian-12", Patterns: []string{"*"}}))}},
 		rpc.MethodFetchStored.Name: {{"of a file that is not stored", refused, func(ctx context.Context, r *raid, at endpoint) error {
 			answer, err := rpc.MethodFetchStored.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: fleet.Sum([]byte("{}"))}, nil)
 			if err != nil {

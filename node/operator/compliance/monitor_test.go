@@ -27,6 +27,8 @@ type index struct {
 func (x *index) Watch() <-chan struct{}      { return x.changed }
 func (x *index) Reported(fleet.NodeID) int64 { return x.reported }
 
+func (*index) HasHardeningScans(context.Context) (bool, error) { return false, nil }
+
 func (x *index) HasPatchScans(context.Context) (bool, error) {
 	x.asked++
 	return false, x.err

@@ -174,6 +174,8 @@ func samples() []any {
 		&StoreStateResponse{Missing: []int{2, fleet.UnknownFiles}, Spare: 1 << 40, Problem: "disk full"},
 		&SnapshotRequest{Command: command, Name: "prod"},
 		&SnapshotResponse{Problem: "no snapshot", Content: []byte("{}"), Sets: []StoredSet{{Name: "dec", Manifest: sum}}},
+		&FixesRequest{Release: "debian-12", Patterns: []string{"CVE-2024-*"}},
+		&FixesResponse{Problem: "no data", Fixes: []Fix{{ID: "CVE-2024-6387", Source: "openssh", Fixed: "1:9.2p1-2+deb12u3"}}},
 	}
 }
 

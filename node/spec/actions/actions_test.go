@@ -9,6 +9,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/feature/filestore"
+	"fleet/node/feature/hardening"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
@@ -23,7 +24,7 @@ func TestDescriptorsMatchPlugins(t *testing.T) {
 	plugins := runcmd.StandardPlugins()
 	for _, more := range []runcmd.Plugins{
 		new(rendezvous.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
-		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(),
+		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(), new(hardening.Part).Plugins(),
 	} {
 		maps.Copy(plugins, more)
 	}

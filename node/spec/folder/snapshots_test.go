@@ -32,6 +32,8 @@ func TestSnapshotFiles(t *testing.T) {
 			[][3]string{{"5368709120", "5G", "number of bytes"}, {"Origin", "Source", "Source"}, {"mi-", "", "invalid store"}}},
 		{ParseSnapshotLabel, FormatSnapshotLabel, "kind: snapshot-label\nSnapshot: 2026-12-01\n", `{"Snapshot":"2026-12-01"}`, [][3]string{{"2026-12-01", "none", "invalid name"}}},
 		{ParseBundleSigner, FormatBundleSigner, "kind: bundle-signer\nKey: " + key, `{"Key":"` + key + `"}`, [][3]string{{key, key[:20], "key"}}},
+		{ParseAcceptedRisk, FormatAcceptedRisk, "kind: accepted-risk\nReason: 'no: 007'\nUntil: 2027-03-31\nLabels: [env=lab, old]\n", `{"Reason":"no: 007","Until":"2027-04-01T00:00:00Z","Labels":["env=lab","old"]}`,
+			[][3]string{{"2027-03-31", "soon", "invalid Until"}, {"'no: 007'", "' '", "reason"}, {"Labels", "Label", "Label"}, {"env=", "env!=", "invalid label"}}},
 	} {
 		stored, err := tt.parse([]byte(tt.file))
 		testcheck.NoError(t, err)
