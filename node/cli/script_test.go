@@ -23,6 +23,7 @@ import (
 	"fleet/node/console"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/system/sysfile"
 )
 
 // The scripts in testdata/script run the real binary as a process, with real exit codes,
@@ -33,7 +34,8 @@ import (
 // and login-sso share a second fleet of one host, which has their providers. The scripts
 // bundle-* and snapshot-* share a third fleet of two hosts. Those that use "fleet bundle signer"
 // run one at a time, because an import depends on the earlier snapshots, and must remove their
-// snapshots and signers.
+// snapshots and signers. The scripts cve-* and hardening-* share a fourth fleet of one host, which
+// reports this machine's inventory. Those of each noun run one at a time, and must remove their data.
 //
 // In addition to testscript's own commands, scripts can use:
 //
@@ -45,9 +47,11 @@ import (
 //	idp                            starts an OIDC provider: see scriptProvider
 //	browser [-paste] USER GROUP... logs in at the next link: see scriptBrowser
 //	bundle DIR PACKAGE...          writes a bundle without apt or dnf: see scriptBundle
+//	osv FILE RELEASE DAYS CVE...   writes advisories: see scriptOSV
 //
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
-// and FLEET_* for that fleet. The condition [console] holds if the web console was built.
+// and FLEET_* for that fleet. SCAP is a small data stream. The condition [console] holds if the
+// web console was built. [debian] holds on a numbered Debian release, whose number is in DEBIAN.
 
 const scriptDir = "testdata/script"
 
@@ -64,12 +68,13 @@ func TestScripts(t *testing.T) {
 // runScripts runs the scripts in dir against a new fleet.
 func runScripts(t *testing.T, dir string, useWorkers bool) {
 	t.Parallel()
-	env, err := startScriptFleet(t, 3)
+	env, err := startScriptFleet(t, 3, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	signOnEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1) })
-	snapshotEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 2) })
+	signOnEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1, false) })
+	snapshotEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 2, false) })
+	securityEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1, true) })
 	docs, err := filepath.Abs("../../docs")
 	if err != nil {
 		t.Fatal(err)
@@ -78,6 +83,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	// the only one.
 	var administrators sync.Mutex
 	var snapshots sync.Mutex
+	security := map[string]*sync.Mutex{"cve": {}, "hardening": {}}
 	var providers sync.Map // *oidctest.Server by issuer
 	testscript.Run(t, testscript.Params{
 		Dir: dir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
@@ -105,8 +111,15 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 					e.Defer(snapshots.Unlock)
 				}
 				env, err = snapshotEnv()
+			case strings.HasPrefix(name, "script-cve-") || strings.HasPrefix(name, "script-hardening-"):
+				noun := security[strings.Split(name, "-")[1]]
+				noun.Lock()
+				e.Defer(noun.Unlock)
+				e.Setenv("SCAP", filepath.Join(docs, "../node/spec/scap/testdata/ds.xml"))
+				e.Setenv("DEBIAN", debianRelease())
+				env, err = securityEnv()
 			case name == "script-command-grep", name == "script-window-next": // they list the most recent commands, or the next runs of all windows
-				env, err = startScriptFleet(t, 3)
+				env, err = startScriptFleet(t, 3, false)
 			}
 			if err != nil {
 				return err
@@ -132,7 +145,9 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 			return nil
 		},
 		Condition: func(name string) (bool, error) {
-			if name != "console" {
+			if name == "debian" {
+				return debianRelease() != "", nil
+			} else if name != "console" {
 				return false, fmt.Errorf("unknown condition %q", name)
 			}
 			_, err := console.Assets()
@@ -140,16 +155,16 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits": scriptExits, "until": scriptUntil, "await": scriptAwait, "source": scriptSource, "capture": scriptCapture,
-			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle,
+			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle, "osv": scriptOSV,
 		},
 	})
 }
 
 // startScriptFleet starts a fleet with one voter, and returns the file of its exports.
-func startScriptFleet(t *testing.T, nodes int) (env string, _ error) {
+func startScriptFleet(t *testing.T, nodes int, inventory bool) (env string, _ error) {
 	dir := filepath.Join(shortDir(t), "f")
 	f, err := devfleet.Start(t.Context(), devfleet.Options{
-		Dir: dir, Nodes: nodes, Quorum: 1, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
+		Dir: dir, Nodes: nodes, Quorum: 1, Inventory: inventory, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return "", err
@@ -248,6 +263,36 @@ func scriptCapture(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: capture NAME")
 	}
 	ts.Setenv(args[0], strings.TrimSpace(ts.ReadFile("stdout")))
+}
+
+func debianRelease() string {
+	b, _ := os.ReadFile("/etc/os-release")
+	if release := sysfile.OSRelease(string(b)); release["ID"] == "debian" {
+		return release["VERSION_ID"]
+	}
+	return ""
+}
+
+// scriptOSV writes records of a given age for a Debian release, or CISA's catalog for "kev". Each is
+// about dpkg. CVE=VERSION has a fix and a high rating; a plain CVE has no fix and a low rating.
+func scriptOSV(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 4 {
+		ts.Fatalf("usage: osv FILE RELEASE DAYS CVE...")
+	}
+	days, err := strconv.Atoi(args[2])
+	ts.Check(err)
+	var text []byte
+	for _, arg := range args[3:] {
+		at := time.Now().UTC().AddDate(0, 0, -days).Format(time.RFC3339)
+		id, fixed, hasFix := strings.Cut(arg, "=")
+		if args[1] == "kev" {
+			text = fmt.Appendf(text, `{"dateReleased":%q,"vulnerabilities":[{"cveID":%q,"vulnerabilityName":"Exploited example"}]}`, at, id)
+			continue
+		}
+		text = fmt.Appendf(text, `{"id":%q,"modified":%q,"summary":"Example","affected":[{"package":{"ecosystem":"Debian:%s","name":"dpkg"},
+"ranges":[{"type":"ECOSYSTEM","events":[{"introduced":"0"},{"fixed":%q}]}],"ecosystem_specific":{"urgency":%q}}]}`, id, at, args[1], fixed, map[bool]string{true: "high", false: "low"}[hasFix])
+	}
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), text, 0o600))
 }
 
 // commandWords returns the words of a command path: "node", "ls".
