@@ -23,6 +23,7 @@ func TestVulnerabilities(t *testing.T) {
 	t.Parallel()
 	l := newManualLab(t)
 	p, web1 := &peerPackages{patches: &patches{t: t, lab: l, desk: l.Host("ctl1")}}, l.Host("web1")
+	web1.Sh("echo lxc >/run/systemd/container").OK() // its kernel is the machine's, which may have no package
 	web1.Sh("apt-get -q install -y lab-library=1.0").OK()
 	l.Host("web3").Sh("sh /root/patches.sh library 1.1 && cd /srv/repo/security && gpg --yes --clearsign -o InRelease Release").OK()
 	p.desk.WriteFile("/root/osv.json", osvRecord("CVE-2099-0001", "lab-secure", "1.1")+osvRecord("CVE-2099-0002", "lab-library", "1.1")+
@@ -49,6 +50,7 @@ func TestVulnerabilities(t *testing.T) {
 	web1.Sh("systemctl restart lab-library").OK()
 	p.fleet(0, "inventory collect web1")
 	p.waitOutput("fleet cve show CVE-2099-0002 --strict", "0 affected, 6 not affected, 0 unknown")
+	p.fleet(0, "compliance").Has(`fleet:exploited +critical +[1-6] +0`)
 	p.waitOutput("fleet event ls", "web1 complies with rule fleet:exploited")
 
 	l.Host("ctl2").Sh("systemctl stop fleet").OK() // ctl3 missed the import, and must now agree with ctl1
@@ -83,8 +85,8 @@ func TestHardening(t *testing.T) {
 	s := listed.Scans[0]
 	web1.RunIn(slow, "sh", "-c", `oscap xccdf eval --progress --profile cis_level1_server /var/lib/fleet/hardening/*[0-9a-f][0-9a-f] | cut -d: -f2 | sort | uniq -c`).
 		Has(fmt.Sprintf(`^ +%d fail\n +%d notapplicable\n +%d notchecked\n +%d pass\n`, s.Failed, s.NotApplicable, s.Manual, s.Passed))
-	p.fleet(0, "cp web1:"+results+" /root/web1.xml")
-	p.desk.Sh("sha256sum /root/web1.xml; oscap xccdf generate report /root/web1.xml | wc -c").OK().Has(s.ResultSHA256)
+	p.fleet(0, "cp web1:"+results+" /root/results")
+	p.desk.Sh("cd /root/results/web1 && sha256sum cis_level1_server.xml && oscap xccdf generate report cis_level1_server.xml >web1.html").OK().Has(s.ResultSHA256)
 	p.fleet(2, "compliance").Has(`hardening:cis_level1_server +medium +0 +1 +1`)
 
 	const rule = `fleet query "SELECT Result FROM scap_result WHERE Rule = 'file_permissions_etc_passwd'"`

@@ -194,11 +194,11 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 	}
 	if f, err := bundles.OpenTrusted(c.Context, api, c.Args().First()); err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0 {
 		releases, err := e.importAdvisories(c, api, f, o)
-		if done(); err != nil {
+		if done(); len(releases) == 0 {
 			return err
 		}
 		value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
-		return e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) { writeSummary(w, f.Dir, f.Summary()); writeAdvisories(w, releases) }})
+		return cmp.Or(e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) { writeSummary(w, f.Dir, f.Summary()); writeAdvisories(w, releases) }}), err)
 	}
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	changed, dryRun := false, kit.Opt.DryRun.Get(c)
@@ -251,12 +251,11 @@ func (e *CLI) importAdvisories(c *cli.Context, api *client.Client, f *bundles.Fo
 	if err == nil {
 		releases, err = im.Run(c.Context, api, paths)
 	}
-	if err != nil {
-		return []*cves.Data{}, fmt.Errorf("the advisories were not imported: %w", err)
-	}
 	o.Progress("")
-	e.warn(im.Notes)
-	return releases, nil
+	if e.warn(im.Notes); err != nil {
+		err = fmt.Errorf("cannot import all advisories: %w", err)
+	}
+	return append([]*cves.Data{}, releases...), err
 }
 
 func writeAdvisories(w io.Writer, releases []*cves.Data) {

@@ -22,7 +22,6 @@ import (
 
 // CVECommand returns "fleet cve".
 func (e *CLI) CVECommand() *cli.Command {
-	e.Offer(kit.OneOf(), "CVE", "--release")
 	e.Offer(kit.OneOf(ratings...), "cve ls --severity")
 	e.Offer(kit.CompleteFiles, "cve import SOURCE")
 	strict := opt.Strict.Define("exit with code 2 if any host is affected or unknown")

@@ -1,6 +1,7 @@
 package securitycmd
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -27,7 +28,8 @@ fleet reads the OSV data of Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat and 
 keeps the releases that its hosts have. Run it from a timer to keep the data current.
 
 An import replaces all data of each release that it covers, so pass all files of a release
-in one command. It fails if the new data is older, or has over 10% fewer records.
+in one command. A release is rejected if its new data is older, or has over 10% fewer
+records. The others are still imported, and the exit code is 1.
 
 Examples:
   fleet cve import all.zip known_exploited_vulnerabilities.json
@@ -57,11 +59,11 @@ func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
 	var done func()
 	im.Transfer, done = e.transfer()
 	imported, err := im.Run(c.Context, api, sources)
-	if done(); err != nil {
+	done()
+	if e.QueryWarnings(im.Notes...); len(imported) == 0 {
 		return err
 	}
-	e.QueryWarnings(im.Notes...)
-	return e.printData(c, imported)
+	return cmp.Or(e.printData(c, imported), err)
 }
 
 func (e *CLI) transfer() (t stores.Transfer, done func()) {
@@ -118,7 +120,7 @@ on any host. This replaces an earlier acceptance of the same CVE.
 Example:
   fleet cve risk accept CVE-2024-6387 --label env=lab --until 2027-03-31 --reason "sshd is firewalled"` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Reason.Define("record `TEXT` as the reason"), kit.Opt.Until.Define("end the acceptance at `TIME`: a date, or a duration such as 30d"),
+					opt.Reason.Define("record `TEXT` as the reason"), kit.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
 					kit.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.Connected(e.riskAccept)),

@@ -29,7 +29,6 @@ Exit codes: 0 success, even if rules fail, 1 request failed, 2 it failed on some
 
 // HardeningCommand returns "fleet hardening".
 func (e *CLI) HardeningCommand() *cli.Command {
-	e.Offer(kit.OneOf(), "hardening scan --profile", "hardening ls --profile", "hardening rules --profile", "hardening rm --profile")
 	e.Offer(kit.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
 	profile := opt.Profile.Define("show only the results of `PROFILE`")
 	return &cli.Command{

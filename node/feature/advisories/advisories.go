@@ -141,7 +141,7 @@ func (l *Library) Answer(s *rpc.Server) {
 		if data == nil {
 			return &rpc.FixesResponse{Problem: problem}, nil
 		}
-		resp, wanted := new(rpc.FixesResponse), map[string]bool{}
+		resp, wanted := &rpc.FixesResponse{Problem: problem}, map[string]bool{}
 		for _, f := range data.Fixes(func(id string) bool {
 			if _, known := wanted[id]; !known {
 				wanted[id] = ctx.Err() == nil && slices.ContainsFunc(req.Patterns, func(pattern string) bool {

@@ -36,6 +36,12 @@ func (s hostSet) include(o hostSet) {
 	}
 }
 
+func (s hostSet) remove(o hostSet) {
+	for i := range o {
+		s[i] &^= o[i]
+	}
+}
+
 // split returns the hosts that are in o, and the others. o can be nil.
 func (s hostSet) split(o hostSet) (in, out hostSet) {
 	in, out = make(hostSet, len(s)), slices.Clone(s)
@@ -73,7 +79,7 @@ type exposedHost struct {
 	container         bool
 	uname, build      string
 	repositories      [][2]string
-	images            []advisory.Package
+	images            []int      // indexes of exposure.images
 	class             *hostClass // nil if there is no data for the host
 	doubt             string     // why the host can have other findings
 }
@@ -83,7 +89,13 @@ type hostClass struct {
 	data     *advisory.Data
 	channels []string
 	hosts    hostSet
-	matched  map[[3]string][]advisory.Finding
+	matched  map[matchKey][]advisory.Finding
+}
+
+// matchKey has all that the findings of a package depend on.
+type matchKey struct {
+	name, version, module string
+	ownVersion            bool
 }
 
 // exposed is a version of a package that has findings on some hosts.
@@ -103,6 +115,7 @@ type exposure struct {
 	hosts    []*exposedHost
 	index    map[int64]int // of hosts, by exposedHost.key
 	classes  []*hostClass
+	images   []advisory.Package // installed kernels
 	packages []exposed
 
 	exploited   *advisory.Data // nil without CISA's catalog
@@ -192,7 +205,7 @@ func (x *exposure) classify() error {
 			data, k.doubt = x.dataFor(h, release, channels)
 			key := fmt.Sprint(release, channels)
 			if data != nil && classes[key] == nil {
-				classes[key] = &hostClass{data, channels, x.newSet(), map[[3]string][]advisory.Finding{}}
+				classes[key] = &hostClass{data, channels, x.newSet(), map[matchKey][]advisory.Finding{}}
 				x.classes = append(x.classes, classes[key])
 			}
 			k.class = classes[key]
@@ -221,7 +234,7 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 
 func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	name, version := c.data.Release.Key(p)
-	key := [3]string{name, version, fmt.Sprint(p.Module, version == p.Version)}
+	key := matchKey{name, version, p.Module, version == p.Version}
 	findings, ok := c.matched[key]
 	if !ok {
 		findings = c.data.Match(p, c.channels, x.only)
@@ -268,22 +281,23 @@ WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
 			}
 			if hosts == nil {
 				hosts = x.newSet()
-				if err := x.db.run(hostsOf, x.collectHost(hosts), s.ColumnInt64(7)); err != nil {
+				if err := x.db.run(hostsOf, x.collectHosts(hosts), s.ColumnInt64(7)); err != nil {
 					return err
 				}
 			}
 			own, _ := hosts.split(c.hosts)
 			if x.add(c, p, "", findings, own); image {
 				for i := range own.all() {
-					x.hosts[i].images = append(x.hosts[i].images, p)
+					x.hosts[i].images = append(x.hosts[i].images, len(x.images))
 				}
+				x.images = append(x.images, p)
 			}
 		}
 		return nil
 	})
 }
 
-func (x *exposure) collectHost(hosts hostSet) func(*sqlite3.Stmt) error {
+func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {
 	return func(s *sqlite3.Stmt) error {
 		if i, ok := x.index[s.ColumnInt64(0)]; ok {
 			hosts.add(i)
@@ -313,28 +327,45 @@ func (g *groups[K]) add(x *exposure, key K, host int) {
 }
 
 func (x *exposure) matchKernels() error {
-	type kernel struct {
-		class           *hostClass
-		running, newest advisory.Package
+	type setup struct {
+		class                *hostClass
+		uname, build, images string
 	}
-	var all groups[kernel]
+	var all groups[setup]
 	for i, h := range x.hosts {
-		if h.class == nil || h.container || x.cve != "" && !h.class.data.InKernel(x.cve) {
-			continue
-		}
-		running, newest, problem := h.class.data.Release.RunningKernel(h.uname, h.build, h.images)
-		if h.doubt = cmp.Or(h.doubt, problem); problem == "" {
-			all.add(x, kernel{h.class, running, newest}, i)
+		if h.class != nil && !h.container && (x.cve == "" || h.class.data.InKernel(x.cve)) {
+			all.add(x, setup{h.class, h.uname, h.build, fmt.Sprint(h.images)}, i)
 		}
 	}
 	for _, k := range all.keys {
-		findings, remaining := slices.Clone(x.match(k.class, k.running)), x.match(k.class, k.newest)
+		hosts, images := slices.Collect(all.hosts[k].all()), []advisory.Package(nil)
+		for _, i := range x.hosts[hosts[0]].images {
+			images = append(images, x.images[i])
+		}
+		running, newest, problem := k.class.data.Release.RunningKernel(k.uname, k.build, images)
+		if problem == "" && !k.class.data.Lists(running, func(string) bool { return true }) { // every kernel of a distribution has advisories
+			problem = "the advisory data has nothing about the running kernel " + k.uname + ", which may be from another vendor"
+		}
+		if problem != "" {
+			for _, i := range hosts {
+				x.hosts[i].doubt = cmp.Or(x.hosts[i].doubt, problem)
+			}
+			continue
+		}
+		findings, remaining := slices.Clone(x.match(k.class, running)), x.match(k.class, newest)
 		for i := range findings {
 			if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }); !found {
 				findings[i].Status = fleet.StillRunning
 			}
 		}
-		x.add(k.class, k.running, "kernel", findings, all.hosts[k])
+		// Hosts that differ only in their older kernels share a row.
+		if i := slices.IndexFunc(x.packages, func(e exposed) bool {
+			return e.running == "kernel" && e.Package == running && e.release == k.class.data.Release && slices.Equal(e.findings, findings)
+		}); i >= 0 {
+			x.packages[i].hosts.include(all.hosts[k])
+		} else {
+			x.add(k.class, running, "kernel", findings, all.hosts[k])
+		}
 	}
 	return nil
 }

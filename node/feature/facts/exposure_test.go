@@ -151,6 +151,7 @@ func TestUnknownExposure(t *testing.T) {
 		"clean": func(*debian) {}, "offline": func(*debian) {},
 		"container": func(d *debian) { d.container, d.kernel = true, "5.0" },
 		"custom":    func(d *debian) { d.kernel = "5.0" },
+		"foreign":   func(d *debian) { d.kernel, d.packages = "7-x", []string{"linux-image-7-x linux-x 7"} },
 		"old":       func(d *debian) { d.old, d.packages = true, []string{"sshd openssh 1"} },
 		"other":     func(d *debian) { d.release = "13.1" },
 		"testing":   func(d *debian) { d.release = "" },
@@ -163,13 +164,13 @@ func TestUnknownExposure(t *testing.T) {
 	}
 	h.off["offline"] = true
 	h.enrol(t, "new", nil)
-	const most = " ?custom ?new ?offline ?old ?other ?replaced ?testing"
+	const most = " ?custom ?foreign ?new ?offline ?old ?other ?replaced ?testing"
 	const all = " ?clean ?container" + most + " ?unlisted"
 	h.want(t, f, cveRows, "", most)
 	h.want(t, f, "SELECT count(*) FROM node WHERE EXISTS (SELECT 1 FROM \"CVE\")", "", "0"+most)
 	h.want(t, f, "WITH cve AS (SELECT 1) SELECT * FROM cve", "", "1")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}, sshCVE+" []; ?new; ?offline; ?old; ?other; ?replaced; ?testing")
-	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?new; ?offline; ?old; ?other; ?testing")
+	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: "CVE-2026-9999"}, "CVE-2026-9999 []"+strings.ReplaceAll(all, " ", "; "))
 
 	delete(h.advisories.data, advisory.KEV)
@@ -282,8 +283,10 @@ func BenchmarkExposure(b *testing.B) {
 		h.debian(b, f, fmt.Sprint("web", i), d)
 	}
 	testcheck.NoError(b, f.use(b.Context(), func() error { // much faster than 10,000 full reports
-		return f.index.db.run(`INSERT INTO has_application SELECT id, "row id", "from day", NULL, 1 FROM host CROSS JOIN has_application
-ON "host id" = (id - 1) % ?1 + 1 WHERE id > ?1`, nil, int64(versions))
+		return f.index.db.Exec(fmt.Sprintf(`DROP INDEX has_application_row; CREATE TEMP TABLE first AS SELECT * FROM has_application;
+CREATE INDEX temp.first_host ON first("host id", "row id");
+INSERT INTO has_application SELECT id, "row id", "from day", NULL, 1 FROM host CROSS JOIN first ON "host id" = (id - 1) %% %d + 1 WHERE id > %[1]d;
+CREATE INDEX has_application_row ON has_application("row id", "end day")`, versions))
 	}))
 	for name, req := range map[string]fleet.DescribeExposureRequest{"show": {CVE: "CVE-2026-10001"}, "show kernel": {CVE: "CVE-2026-15000"}, "ls": {}, "by host": {ByHost: true}} {
 		b.Run(name, func(b *testing.B) {
@@ -295,7 +298,7 @@ ON "host id" = (id - 1) % ?1 + 1 WHERE id > ?1`, nil, int64(versions))
 			}
 		})
 	}
-	for name, where := range map[string]string{"SQL, one CVE": "CVE = 'CVE-2026-10001'", "SQL, exploited": "Exploited", "SQL, one host": "node = 'web7'"} {
+	for name, where := range map[string]string{"SQL, one CVE": "CVE = 'CVE-2026-10001'", "SQL, exploited": "Exploited", "SQL, one host": "node = 'web7'", "SQL, package and label": "Package = 'package7' AND labels->>'role' = 'web'"} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				_, err := h.ask(f, "SELECT count(*) FROM cve WHERE "+where, "")

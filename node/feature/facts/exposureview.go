@@ -25,6 +25,8 @@ const (
 // namesCVETable does not match a value such as 'CVE-2024-6387' or '%CVE%'.
 var namesCVETable = lazyregexp.New(`(?i)(^|[^\w'%-])cve($|[^\w-])`)
 
+var namesHost = lazyregexp.New(`(?i)\bnode(_id)?"?\s*(==?|in\s*\()\s*'`)
+
 // createCVEView fills its tables with one row for each package and CVE. Only the view has a row for each host.
 func (a *queryRun) createCVEView(now time.Time) (err error) {
 	if !namesCVETable.MatchString(a.q.Query) {
@@ -33,14 +35,18 @@ func (a *queryRun) createCVEView(now time.Time) (err error) {
 	if a.exposure, err = a.expose("", false, now); err != nil {
 		return err
 	}
-	x := a.exposure
+	// SQLite cannot estimate these joins, and the wrong order visits every finding of every host.
+	x, joins := a.exposure, []string{`"cve findings" f ON f.id = p.id`, `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`}
+	if namesHost.MatchString(a.q.Query) {
+		slices.Reverse(joins)
+	}
 	err = a.db.Exec(`CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
 	Running TEXT COLLATE NOCASE, hosts TEXT);
 CREATE TEMP TABLE "cve findings"(id INTEGER, CVE TEXT COLLATE NOCASE, Status TEXT COLLATE NOCASE, FixedVersion TEXT COLLATE VERSION, Severity TEXT COLLATE NOCASE,
 	Exploited INTEGER, Advisory TEXT COLLATE NOCASE, until INTEGER, accepted TEXT, PRIMARY KEY(id, CVE)) WITHOUT ROWID;
 CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,
 	CASE WHEN until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ',')) THEN datetime(until, 'unixepoch') END AS AcceptedUntil, n.node_id, n.labels
-FROM "cve packages" p JOIN "cve findings" f ON f.id = p.id JOIN json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`)
+FROM "cve packages" p CROSS JOIN ` + strings.Join(joins, " CROSS JOIN "))
 	for id := 0; id < len(x.packages) && err == nil; id++ {
 		e := &x.packages[id]
 		source, _ := e.Upstream()
@@ -49,7 +55,7 @@ FROM "cve packages" p JOIN "cve findings" f ON f.id = p.id JOIN json_each(p.host
 			f := &e.findings[i]
 			var exploited, until, accepted any
 			if x.exploited != nil {
-				exploited = map[bool]int64{true: 1}[x.exploited.Describe(f.CVE) != nil]
+				exploited = int64(oneIf(x.exploited.Describe(f.CVE) != nil))
 			}
 			if acceptance := x.acceptances[f.CVE]; acceptance != nil {
 				if until = acceptance.End().Unix(); len(acceptance.Labels) > 0 {
@@ -106,6 +112,13 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 	return result, nil
 }
 
+func oneIf(is bool) int {
+	if is {
+		return 1
+	}
+	return 0
+}
+
 // hit is one finding of a package.
 type hit struct {
 	*exposed
@@ -127,8 +140,12 @@ func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 		result.DataUntil[string(c.data.Release)] = fleet.Instant(c.data.Newest.Unix())
 	}
 	counts, exploited := make([]int, len(x.hosts)*len(fleet.ExposureStatuses)), make([][]string, len(x.hosts))
+	byStatus := make([]hostSet, len(fleet.ExposureStatuses))
+	for i := range byStatus {
+		byStatus[i] = x.newSet()
+	}
 	for _, cve := range slices.Sorted(maps.Keys(hits)) {
-		v, byStatus := x.describe(cve, hits[cve])
+		v := x.describe(cve, hits[cve], byStatus)
 		if !byHost {
 			result.Vulnerabilities = append(result.Vulnerabilities, v)
 			continue
@@ -150,17 +167,16 @@ func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 		}
 		result.ByHost = append(result.ByHost, h)
 	}
-	last := func(is bool) int { return map[bool]int{true: 1}[is] }
 	slices.SortFunc(result.Vulnerabilities, func(a, b fleet.Vulnerability) int {
-		return cmp.Or(last(a.Hosts == 0)-last(b.Hosts == 0), last(b.Exploited)-last(a.Exploited),
+		return cmp.Or(oneIf(a.Hosts == 0)-oneIf(b.Hosts == 0), oneIf(b.Exploited)-oneIf(a.Exploited),
 			slices.Index(advisory.Severities, a.Severity)-slices.Index(advisory.Severities, b.Severity),
-			last(a.ByStatus[fleet.FixAvailable] == 0)-last(b.ByStatus[fleet.FixAvailable] == 0), b.Hosts-a.Hosts, nodeset.Compare(b.CVE, a.CVE))
+			oneIf(a.ByStatus[fleet.FixAvailable] == 0)-oneIf(b.ByStatus[fleet.FixAvailable] == 0), b.Hosts-a.Hosts, nodeset.Compare(b.CVE, a.CVE))
 	})
 	return result
 }
 
-// describe also returns the hosts that count under each of fleet.ExposureStatuses.
-func (x *exposure) describe(cve string, hits []hit) (_ fleet.Vulnerability, byStatus []hostSet) {
+// describe sets byStatus to the hosts that count under each of fleet.ExposureStatuses.
+func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vulnerability {
 	v := fleet.Vulnerability{CVE: cve, Packages: []string{}, ByStatus: map[fleet.ExposureStatus]int{}, Exploited: x.exploited.Describe(cve) != nil}
 	var about *advisory.Record
 	for _, c := range x.classes {
@@ -179,8 +195,8 @@ func (x *exposure) describe(cve string, hits []hit) (_ fleet.Vulnerability, bySt
 		counted.include(a.hosts)
 		v.Acceptance = strings.TrimSpace("until "+a.End().UTC().Format("2006-01-02 15:04 MST ")+strings.Join(a.Labels, " ")) + ": " + a.Reason
 	}
-	for range fleet.ExposureStatuses {
-		byStatus = append(byStatus, x.newSet())
+	for _, hosts := range byStatus {
+		clear(hosts)
 	}
 	for i, h := range hits {
 		byStatus[slices.Index(fleet.ExposureStatuses, h.Status)].include(h.hosts)
@@ -196,7 +212,7 @@ func (x *exposure) describe(cve string, hits []hit) (_ fleet.Vulnerability, bySt
 	}
 	for i, status := range fleet.ExposureStatuses {
 		affected.include(byStatus[i])
-		_, byStatus[i] = byStatus[i].split(counted)
+		byStatus[i].remove(counted)
 		if counted.include(byStatus[i]); byStatus[i].count() > 0 {
 			v.ByStatus[status] = byStatus[i].count()
 			v.Hosts += v.ByStatus[status]
@@ -207,7 +223,7 @@ func (x *exposure) describe(cve string, hits []hit) (_ fleet.Vulnerability, bySt
 	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
 		return cmp.Or(strings.Compare(a.Release, b.Release), strings.Compare(a.Package, b.Package), compareVersions(a.Version, b.Version))
 	})
-	return v, byStatus
+	return v
 }
 
 // findingsOf separates the hosts on which the risk is accepted.

@@ -229,7 +229,7 @@ func (h *testHost) whileScanning(check func()) {
 func TestInconclusiveResults(t *testing.T) {
 	for results, want := range map[string]string{
 		"pass informational notapplicable": "", "pass notapplicable": "", "manual": "no rule of the profile was checked", "": "no rule of the profile was checked",
-		"pass error unknown": "2 of 3 rules could not be evaluated", "pass notapplicable notapplicable": "2 of 3 rules do not apply",
+		"pass manual manual": "2 of 3 rules were not checked", "pass error unknown": "2 of 3 rules could not be evaluated", "pass notapplicable notapplicable": "2 of 3 rules do not apply",
 	} {
 		var s state
 		var rules []scap.Result

@@ -150,6 +150,8 @@ func (s *state) count(rules []scap.Result) {
 		sum.Unknown = fmt.Sprintf("%d of %d rules could not be evaluated", broken, len(rules))
 	case counts[scap.Pass]+counts[scap.Fail] == 0:
 		sum.Unknown = "no rule of the profile was checked: the content may be for another operating system or release"
+	case 2*counts[scap.Manual] > len(rules):
+		sum.Unknown = fmt.Sprintf("%d of %d rules were not checked: oscap may lack a check engine that the content needs", counts[scap.Manual], len(rules))
 	case 2*skipped > len(rules):
 		sum.Unknown = fmt.Sprintf("%d of %d rules do not apply: the content may treat this host as a container, for example if it has no kernel package", skipped, len(rules))
 	}

@@ -225,7 +225,7 @@ func parseApk(r io.Reader) ([]Application, error) {
 // database has changed.
 func (h host) rpm(ctx context.Context) ([]Application, error) {
 	out, err := h.queryRPM(ctx, "-qa", "--queryformat", rpmFormat)
-	if err != nil && strings.Contains(err.Error(), "unknown tag") { // rpm 4.11 has no modules
+	if errors.Is(err, errUnknownTag) { // rpm 4.11 has no modules
 		out, err = h.queryRPM(ctx, "-qa", "--queryformat", strings.Replace(rpmFormat, "%{MODULARITYLABEL}", "", 1))
 	}
 	return parseRpm(out), err
@@ -294,6 +294,8 @@ func parseRpm(out []byte) []Application {
 	return list
 }
 
+var errUnknownTag = errors.New("rpm does not know a tag of the query")
+
 // maxPrinted bounds what a program may print.
 const maxPrinted = 16 << 20
 
@@ -306,6 +308,8 @@ func run(ctx context.Context, args []string) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
+	case bytes.Contains(stderr.Bytes, []byte("unknown tag")):
+		return nil, errUnknownTag
 	case bytes.Contains(stderr.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
 		return nil, fmt.Errorf("%s: %s", name, text(stderr.Bytes))
 	case out.Truncated:

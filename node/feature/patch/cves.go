@@ -65,6 +65,9 @@ func (w *worker) addCVEFixes(f *found) error {
 	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
 		return nil
 	}
+	if w.o.Fixes.Problem != "" {
+		w.note("%s", w.o.Fixes.Problem)
+	}
 	installed, err := inventory.Debs(w.path("/"))
 	bySource, kernels := map[string][]inventory.Application{}, map[string]string{} // kernels has the newest version
 	for _, a := range installed {

@@ -42,7 +42,7 @@ func TestAptCVEWithoutUpdate(t *testing.T) {
 	h := newAptHost(t, "ssl 1.0", "linux-image-6.1-amd64 6.1-1; Source: linux")
 	h.security("ssl 1.0")
 	for _, c := range [][2]string{
-		{"ssl 1.1", "ssl.all is missing (no source offers the fixed version)"},
+		{"ssl 1.1", "ssl.all: no source offers the fixed version"},
 		{"ssl", "ssl has no fix for CVE-2026-0001 yet"},
 		{"", "CVE-2026-0001 matches nothing: this host's sources have no CVE or advisory IDs, so name the package; the imported advisory data does not list it"},
 		{"linux 6.2-1", "CVE-2026-0001 needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"},

@@ -85,7 +85,8 @@ type Import struct {
 // ErrOlder is the cause of an import that would replace newer data.
 var ErrOlder = errors.New("it is older")
 
-// Run imports from files, folders and URLs, and returns the releases that they cover.
+// Run imports from files, folders and URLs, and returns the releases that it has imported. If one release
+// is rejected, it imports the others and also returns an error: that one must not let all data age.
 func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
 	all, err := List(ctx, api, im.Now())
 	if err != nil {
@@ -105,10 +106,17 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		return nil, fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(skipped, ", ")).WithHint("to import one anyway, add --release %s", skipped[0])
 	}
 	var items []stores.Item
+	var rejected error
 	for _, one := range reduced {
 		d := cmp.Or(all[one.Release], &Data{Release: one.Release})
 		if err := im.check(d, one); err != nil {
-			return nil, err
+			if rejected == nil || errors.Is(rejected, ErrOlder) { // callers may tolerate that cause
+				rejected, err = err, rejected
+			}
+			if err != nil {
+				im.Notes = append(im.Notes, err.Error())
+			}
+			continue
 		}
 		set := &advisory.Set{Newest: one.Newest.Format(time.RFC3339), Records: one.Records, MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays)}
 		items = append(items, stores.Item{Name: string(one.Release), Path: one.Path, Content: func(files fleet.FileSet, _ filestore.File) []byte {
@@ -125,14 +133,17 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 			im.Notes = append(im.Notes, "the fleet has no data for "+string(d.Release))
 		}
 	}
-	if im.Notes = append(im.Notes, voters.Notes...); im.DryRun {
-		return imported, nil
+	if im.Notes = append(im.Notes, voters.Notes...); im.DryRun || len(items) == 0 {
+		return imported, rejected
 	}
 	done, err := voters.Put(ctx, items)
+	if err != nil {
+		return nil, err
+	}
 	for i := range done {
 		imported[i].Result = map[bool]string{true: "unchanged", false: "imported"}[done[i].Unchanged]
 	}
-	return imported, err
+	return imported, rejected
 }
 
 // check protects against an old disk or a partial download, after which hosts would look clean.
@@ -140,11 +151,11 @@ func (im *Import) check(have *Data, next *Reduced) error {
 	const hint = "an import replaces all data of a release, so include the vendor's complete data; to replace it anyway, use: fleet cve import --force"
 	switch {
 	case im.Force:
-	case next.Records < have.Records-have.Records/10:
-		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d", have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
 	case next.Newest.Before(have.Newest):
 		return fleet.Errorf(fleet.Conflict, "the new data for %s ends on %s, and the fleet's on %s: %w", have.Release,
 			next.Newest.Format(time.DateTime), have.Newest.UTC().Format(time.DateTime), ErrOlder).WithHint(hint)
+	case next.Records < have.Records-have.Records/10:
+		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d", have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
 	}
 	return nil
 }
@@ -157,10 +168,10 @@ func ParseID(text string) (string, error) {
 			return id, nil
 		}
 	}
-	if err := advisory.CheckID(text); err != nil {
-		return "", operator.Usagef("%v", err)
+	if id := strings.ToUpper(text); advisory.CheckID(id) == nil {
+		return strings.Replace(id, "OPENSUSE", "openSUSE", 1), nil
 	}
-	return text, nil
+	return "", operator.Usagef("%v", advisory.CheckID(text))
 }
 
 // Exposure returns the vulnerabilities of the hosts.

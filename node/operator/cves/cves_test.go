@@ -152,7 +152,7 @@ func TestImportCheck(t *testing.T) {
 		{90, 0, false, "<nil>"},
 		{1, -1, true, "<nil>"},
 		{89, 1, false, "the new data for debian-12 has 89 records, and the fleet's has 100"},
-		{100, -1, false, "the new data for debian-12 ends on 2026-01-01 00:00:00, and the fleet's on 2026-01-02 00:00:00: it is older"},
+		{1, -1, false, "the new data for debian-12 ends on 2026-01-01 00:00:00, and the fleet's on 2026-01-02 00:00:00: it is older"},
 	} {
 		err := (&Import{Force: c.force}).check(&Data{Release: "debian-12", Records: 100, Newest: at}, &Reduced{Records: c.records, Newest: at.AddDate(0, 0, c.days)})
 		if fmt.Sprint(err) != c.want || errors.Is(err, ErrOlder) != strings.HasSuffix(c.want, "older") {
@@ -163,7 +163,7 @@ func TestImportCheck(t *testing.T) {
 
 func TestParseID(t *testing.T) {
 	for text, want := range map[string]string{
-		" cve-2026-0001\n": "CVE-2026-0001", "2026-0001": "CVE-2026-0001", "CVE\u20112026\u20130001": "CVE-2026-0001", "ALSA-2026:1": "ALSA-2026:1",
+		" cve-2026-0001\n": "CVE-2026-0001", "2026-0001": "CVE-2026-0001", "CVE\u20112026\u20130001": "CVE-2026-0001", "alsa-2026:1": "ALSA-2026:1",
 		"CVE-2026-1": "", "openssl": "", "": "",
 	} {
 		if got, err := ParseID(text); got != want || (err != nil) != (want == "") {

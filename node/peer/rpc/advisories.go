@@ -8,7 +8,7 @@ type FixesRequest struct {
 
 // FixesResponse lists the fixes in a fixed order, so that voters agree.
 type FixesResponse struct {
-	Problem string `msgpack:"p,omitempty"` // why the fleet cannot answer
+	Problem string `msgpack:"p,omitempty"` // why the answer is absent, or may be out of date
 	Fixes   []Fix  `msgpack:"f,omitempty"`
 }
 

@@ -66,23 +66,23 @@ func (d *Data) Lists(p Package, only func(cve string) bool) bool {
 // only accepts.
 func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (all []Finding) {
 	name, version := d.Release.Key(p)
-	candidates := map[string][]*Affected{}
+	candidates, deb := map[string][]*Affected{}, d.Release.distribution().deb
 	for _, a := range d.byName[name] {
-		if d.Release.distribution().deb || a.fitsModule(p, version) {
-			for _, cve := range a.CVEs {
-				if only(cve) {
-					candidates[cve] = append(candidates[cve], a)
-				}
+		for _, cve := range a.CVEs {
+			if only(cve) && (deb || a.fitsModule(p, version)) {
+				candidates[cve] = append(candidates[cve], a)
 			}
 		}
 	}
 	// rpm does not record the epoch of the source, and a subpackage with its own version has its own epoch.
-	noEpoch, order := !d.Release.distribution().deb && version != p.Version, map[string]int{}
+	noEpoch, order := !deb && version != p.Version, map[string]int{}
 	m := matcher{d.Release, channels, func(bound string) int {
 		c, known := order[bound]
-		if !known && noEpoch {
+		if known {
+			return c
+		} else if noEpoch {
 			c = d.Release.compare(withoutEpoch(version), withoutEpoch(bound))
-		} else if !known {
+		} else {
 			c = d.Release.compare(version, bound)
 		}
 		order[bound] = c
@@ -140,8 +140,13 @@ func (m *matcher) contains(a *Affected) bool {
 
 // decide returns the entry by which one CVE affects the package, or nil.
 func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) {
-	in := func(channels ...string) []*Affected {
-		return slices.DeleteFunc(slices.Clone(entries), func(a *Affected) bool { return !slices.Contains(channels, a.Channel) })
+	in := func(channels ...string) (some []*Affected) {
+		for _, a := range entries {
+			if slices.Contains(channels, a.Channel) {
+				some = append(some, a)
+			}
+		}
+		return some
 	}
 	applying, paid := in(""), in(subscription)
 	if own := in(m.channels...); len(own) > 0 {
