@@ -1,5 +1,10 @@
 package fleet
 
+import (
+	"fmt"
+	"strings"
+)
+
 // Definition types for vulnerabilities and hardening.
 const (
 	AdvisoriesType       = "Advisories"
@@ -21,6 +26,17 @@ const (
 
 // ExposureStatuses is in the order of precedence: a host counts under the first that one of its packages has.
 var ExposureStatuses = []ExposureStatus{FixAvailable, NeedsSubscription, NoFixYet, StillRunning, ExposureUnknown}
+
+// ExposureCounts describes the counts by status, as in "2 fix available, 1 still running".
+func ExposureCounts(byStatus map[ExposureStatus]int) string {
+	var parts []string
+	for _, status := range ExposureStatuses {
+		if n := byStatus[status]; n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", status))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
 
 // DescribeExposureRequest asks which vulnerabilities the hosts have.
 type DescribeExposureRequest struct {

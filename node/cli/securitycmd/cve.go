@@ -129,7 +129,7 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	})
 	t := newTable("CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY")
 	for _, v := range r.Vulnerabilities {
-		status := kit.JoinSet(", ", cves.Counts(v.ByStatus), map[bool]string{true: fmt.Sprint(v.Accepted, " accepted")}[v.Accepted > 0])
+		status := kit.JoinSet(", ", fleet.ExposureCounts(v.ByStatus), map[bool]string{true: fmt.Sprint(v.Accepted, " accepted")}[v.Accepted > 0])
 		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, strings.Join(v.Packages, " "), v.Summary})
 	}
 	err = e.print(c, t, kit.Result{Value: r, Names: operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE }), Table: func(w io.Writer) {
@@ -195,7 +195,7 @@ func tally(r *fleet.DescribeExposureResult) string {
 	unknown := len(slices.DeleteFunc(slices.Clone(r.Unknown), func(u fleet.UnknownFacts) bool { return found[u.Name] }))
 	text := fmt.Sprintf("%d affected", v.Hosts)
 	if v.Hosts > 0 {
-		text += " (" + cves.Counts(v.ByStatus) + ")"
+		text += " (" + fleet.ExposureCounts(v.ByStatus) + ")"
 	}
 	if v.Accepted > 0 {
 		text += fmt.Sprintf(", %d accepted", v.Accepted)

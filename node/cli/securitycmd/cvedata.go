@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/bundles"
 	"fleet/node/operator/cves"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/advisory"
 )
@@ -164,7 +165,7 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
-	stored, err := stores.Definitions(c.Context, api, fleet.RiskAcceptanceType)
+	stored, err := definitions.All(c.Context, api, fleet.RiskAcceptanceType)
 	if err != nil {
 		return err
 	}

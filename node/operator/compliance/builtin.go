@@ -11,8 +11,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
-	"fleet/node/operator/stores"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/scap"
 )
@@ -33,8 +33,8 @@ SELECT node, node_id, FailedCount, PassedCount, ManualCount, Content, ContentSHA
 
 // builtInRules returns the rules for exploited vulnerabilities and, if scans is set, for each scanned profile.
 func builtInRules(ctx context.Context, api *client.Client, at string, scans bool) (rules []fleet.DefinitionView, _ error) {
-	sets, err := stores.Definitions(ctx, api, fleet.AdvisoriesType)
-	if errors.Is(err, stores.ErrOldVoters) {
+	sets, err := definitions.All(ctx, api, fleet.AdvisoriesType)
+	if errors.Is(err, definitions.ErrOldVoters) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

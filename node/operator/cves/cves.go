@@ -34,7 +34,7 @@ type Data struct {
 
 // List returns the imported releases and those of the hosts.
 func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.Release]*Data, error) {
-	stored, err := stores.Definitions(ctx, api, fleet.AdvisoriesType)
+	stored, err := definitions.All(ctx, api, fleet.AdvisoriesType)
 	if err != nil {
 		return nil, err
 	}
@@ -178,22 +178,11 @@ func ParseID(text string) (string, error) {
 func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	result, err := api.Exposure(ctx, req)
 	if err != nil {
-		if _, old := stores.Definitions(ctx, api, fleet.AdvisoriesType); errors.Is(old, stores.ErrOldVoters) {
+		if _, old := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(old, definitions.ErrOldVoters) {
 			return nil, old
 		}
 	}
 	return result, err
-}
-
-// Counts describes the counts by status, as in "2 fix available, 1 still running".
-func Counts(byStatus map[fleet.ExposureStatus]int) string {
-	var parts []string
-	for _, status := range fleet.ExposureStatuses {
-		if n := byStatus[status]; n > 0 {
-			parts = append(parts, fmt.Sprint(n, " ", status))
-		}
-	}
-	return strings.Join(parts, ", ")
 }
 
 // Accept stores an acceptance, and reports whether it has changed.

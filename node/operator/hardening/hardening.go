@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
@@ -38,7 +39,7 @@ type Content struct {
 
 // Contents lists the stored files.
 func Contents(ctx context.Context, api *client.Client) ([]Content, error) {
-	stored, err := stores.Definitions(ctx, api, fleet.HardeningContentType)
+	stored, err := definitions.All(ctx, api, fleet.HardeningContentType)
 	all := []Content{}
 	for i := range stored {
 		c, err := scap.ParseContent(stored[i].Bytes())

@@ -15,9 +15,9 @@ import (
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
-	"fleet/node/operator/stores"
 	"fleet/node/spec/nodeset"
 )
 
@@ -103,7 +103,7 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 }
 
 func (r *Report) addExposure(ctx context.Context, api *client.Client, hosts []fleet.NodeID) error {
-	if sets, _ := stores.Definitions(ctx, api, fleet.AdvisoriesType); len(sets) == 0 || len(hosts) == 0 { //nolint:errcheck // older voters have none
+	if sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType); len(sets) == 0 || len(hosts) == 0 { //nolint:errcheck // older voters have none
 		return nil
 	}
 	found, err := api.Exposure(ctx, fleet.DescribeExposureRequest{Only: hosts, ByHost: true})

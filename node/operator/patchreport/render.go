@@ -13,7 +13,6 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/cves"
 	"fleet/node/spec/nodeset"
 )
 
@@ -86,7 +85,7 @@ func (h *Host) Cells(limit int) []string {
 
 func (h *Host) exposureText(limit int) string {
 	e := cmp.Or(h.Exposure, new(fleet.HostExposure))
-	text := join(", ", counted("known exploited", e.Exploited, limit), cves.Counts(e.ByStatus), when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"))
+	text := join(", ", counted("known exploited", e.Exploited, limit), fleet.ExposureCounts(e.ByStatus), when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"))
 	return when(text != "", "CVEs: "+text)
 }
 

@@ -17,7 +17,7 @@ func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, featu
 	offline, err := targets.Offline(ctx, api, targets.NamesByID(hosts), false)
 	skipped := map[string][]string{}
 	for _, n := range hosts {
-		why := ""
+		var why string
 		switch _, isOffline := offline[n.InstanceId]; {
 		case n.Platform != "":
 			why = feature + " are not supported on " + n.Platform

@@ -111,20 +111,6 @@ type OnVoters struct {
 	voters []fleet.NodeView
 }
 
-// Definitions returns the definitions of a type that release 0.4.0 has added, with their contents.
-func Definitions(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Contents: true})
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil, ErrOldVoters
-	} else if err != nil {
-		return nil, err
-	}
-	return all.Definitions, nil
-}
-
-// ErrOldVoters is the error of a fleet whose voters do not have a feature of release 0.4.0.
-var ErrOldVoters = fleet.Errorf(fleet.Conflict, "this command requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
-
 // Begin checks that the caller may store definitions of a type, and that enough voters answer.
 func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*OnVoters, error) {
 	may, err := Permissions(ctx, api)
