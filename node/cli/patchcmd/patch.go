@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
 )
 
 const patchExits = `
@@ -305,6 +306,9 @@ func (p *patchView) matchedNothing() bool {
 	patterns := p.Unmatched()
 	for _, pattern := range patterns {
 		fmt.Fprintf(p.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", kit.EscapeCell(pattern))
+		if definition.NamesAdvisory(pattern) {
+			fmt.Fprintln(p.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
+		}
 	}
 	return len(patterns) > 0
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/cves"
+	"fleet/node/operator/query"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/nodeset"
 )
@@ -132,7 +133,11 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 		status := kit.JoinSet(", ", fleet.ExposureCounts(v.ByStatus), map[bool]string{true: fmt.Sprint(v.Accepted, " accepted")}[v.Accepted > 0])
 		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, strings.Join(v.Packages, " "), v.Summary})
 	}
-	err = e.print(c, t, kit.Result{Value: r, Names: operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE }), Table: func(w io.Writer) {
+	withUnknown := slices.Clip(t)
+	for _, u := range r.Unknown {
+		withUnknown = append(withUnknown, []string{"", "", "", "1", string(fleet.ExposureUnknown), "", u.Name + ": " + query.UnknownCause(u)})
+	}
+	err = e.print(c, withUnknown, kit.Result{Value: r, Names: operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE }), Table: func(w io.Writer) {
 		for _, row := range t[1:] {
 			row[5], row[6] = kit.Cut(row[5], 30), kit.Cut(row[6], 60)
 		}
@@ -153,21 +158,22 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{CVE: id})
 	if err != nil {
 		return err
-	} else if len(r.Vulnerabilities) != 1 {
-		return fleet.Errorf(fleet.Corrupt, "the voter described %d vulnerabilities instead of one", len(r.Vulnerabilities))
 	}
 	v, columns := r.Vulnerabilities[0], []string{"PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING"}
-	folded, perHost := newTable(append([]string{"HOSTS"}, columns...)...), newTable(append([]string{"HOST"}, columns...)...)
+	folded, perHost := newTable(append([]string{"HOSTS"}, columns...)...), newTable(slices.Concat([]string{"HOST"}, columns, []string{"REASON"})...)
 	var affected []string
 	for _, f := range v.Findings {
 		cells := []string{f.Package, f.Version, string(f.Status) + map[bool]string{true: ", accepted"}[f.Accepted], f.FixedVersion, f.Advisory, f.Running}
 		folded = append(folded, append([]string{nodeset.Fold(f.Hosts)}, cells...))
 		for _, host := range f.Hosts {
-			perHost = append(perHost, append([]string{host}, cells...))
+			perHost = append(perHost, slices.Concat([]string{host}, cells, []string{""}))
 		}
 		if !f.Accepted {
 			affected = append(affected, f.Hosts...)
 		}
+	}
+	for _, u := range r.Unknown {
+		perHost = append(perHost, []string{u.Name, "", "", string(fleet.ExposureUnknown), "", "", "", query.UnknownCause(u)})
 	}
 	slices.SortFunc(affected, nodeset.Compare)
 	err = e.print(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {

@@ -3,6 +3,7 @@ package securitycmd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -152,14 +153,26 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 		return kit.Usagef("--label must name the labels that hosts have")
 	}
 	for _, l := range with {
+		if slices.Contains(l.Values, "") {
+			return kit.Usagef("--label %s has an empty value", l.Key)
+		}
 		a.Labels = append(a.Labels, kit.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
+	}
+	before, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id})
+	if err != nil {
+		return err
 	}
 	changed, err := cves.Accept(c.Context, api, id, a)
 	if err != nil {
 		return err
 	}
-	if r, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id}); err == nil && len(r.Vulnerabilities) == 1 {
-		fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r))
+	if earlier := before.Vulnerabilities[0].Acceptance; changed && earlier != "" {
+		e.Say("warning: this replaces the acceptance " + earlier)
+	}
+	if r, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id}); err == nil {
+		if fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r)); r.Vulnerabilities[0].Accepted == 0 {
+			e.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
+		}
 	}
 	return stored.On(e.Env).IfUnchanged(changed, nil)
 }

@@ -80,8 +80,8 @@ func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
 	switch s.Timeout, err = kit.Opt.Timeout.Duration(c); {
 	case err != nil:
 		return err
-	case s.Timeout != 0 && (s.Timeout < time.Second || s.Timeout > 48*time.Hour):
-		return kit.Usagef("invalid --timeout %s: expected 1s to 48h", kit.Opt.Timeout.Get(c))
+	case s.Timeout != 0 && (s.Timeout < 5*time.Second || s.Timeout > 48*time.Hour):
+		return kit.Usagef("invalid --timeout %s: expected 5s to 48h", kit.Opt.Timeout.Get(c))
 	case s.Content == "":
 		return kit.Usagef("--content is required").WithHint("the package scap-security-guide or ssg-debian has files such as ssg-debian12-ds.xml")
 	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > 999_999):
@@ -195,7 +195,7 @@ Example:
 				}
 				return e.printContents(c, all)
 			})),
-			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content", "Scheduled scans that name it fail from now on.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
+			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content", "You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
 		},
 	}
 }
@@ -217,7 +217,7 @@ func (e *CLI) contentPut(c *cli.Context, api *client.Client) error {
 func (e *CLI) printContents(c *cli.Context, all []hardening.Content) error {
 	t := kit.NewTable("NAME", "SHA256", "PROFILES")
 	for _, one := range all {
-		t.Add(one.Name, one.SHA256[:12], strings.Join(one.Profiles, " "))
+		t.Add(one.Name, one.SHA256, strings.Join(one.Profiles, " "))
 	}
 	return e.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: operator.Map(all, func(c hardening.Content) string { return c.Name }), Table: t.Write})
 }

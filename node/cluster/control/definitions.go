@@ -72,7 +72,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			case fleet.NotificationType:
 				err = window.In(item.Name, c.checkNotification(item, b, proof))
 			}
-			if err != nil {
+			if err := cmp.Or(err, checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, b)); err != nil {
 				return nil, err
 			}
 		}
@@ -85,6 +85,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			err = checkSnapshotRemoval(c.cfg.FSM.Store().View, item.Name)
 		} else if item.Remove && t.Name == fleet.SnapshotLabelType {
 			err = checkUnused(c.cfg.FSM.Store().View, t.Noun, item.Name)
+		} else if item.Remove && t.Name == fleet.HardeningContentType {
+			err = checkContentRemoval(c.cfg.FSM.Store().View, item.Name)
 		}
 		if err != nil {
 			return nil, err

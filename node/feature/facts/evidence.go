@@ -26,8 +26,10 @@ const seenSchema = `
 CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 
-// recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record its types as missing.
+// recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
 const recordsNewTypes = "0.4.0"
+
+var newTypes = []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType}
 
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {
@@ -164,6 +166,9 @@ func (h hostState) combine(types []string) partState {
 			if strings.HasPrefix(typ, customPrefix) {
 				p.Problem = "the host does not report " + typ
 			}
+			if slices.Contains(newTypes, typ) {
+				p.Problem = "the agent is older than 0.4.0: upgrade it"
+			}
 			if typ == inventory.WindowsUpdateType {
 				p.Problem = inventory.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
 			}
@@ -232,7 +237,7 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 			return err
 		}
 		if _, ok := gaps[recordsNewTypes]; !ok {
-			for _, typ := range []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType} {
+			for _, typ := range newTypes {
 				gaps[typ] = partState{}
 			}
 		}

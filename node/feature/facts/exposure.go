@@ -225,9 +225,15 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 		return nil, "fleet does not read the advisories for Ubuntu's FIPS packages"
 	}
 	data, doubt := x.q.Advisories(release)
-	if doubt == "" && x.cve != "" && data.Describe(x.cve) == nil {
-		doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list it: it %s, or does not apply", release, data.Newest.Format(time.DateOnly),
-			map[bool]string{true: "is newer", false: "has no fix yet"}[release.ListsUnfixed()])
+	for _, id := range append(x.named("cve"), x.cve) {
+		switch {
+		case doubt != "", id == "", data.Describe(id) != nil, data.Describe(strings.ToUpper(id)) != nil:
+		case !advisory.IsCVE(strings.ToUpper(id)):
+			doubt = fmt.Sprintf("%.64s is not a CVE; an advisory that names CVEs is listed under those", id)
+		default:
+			doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list %s: it %s, or does not apply", release, data.Newest.Format(time.DateOnly), id,
+				map[bool]string{true: "is newer", false: "has no fix yet"}[release.ListsUnfixed()])
+		}
 	}
 	return data, doubt
 }

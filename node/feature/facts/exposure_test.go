@@ -173,6 +173,9 @@ func TestUnknownExposure(t *testing.T) {
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: "CVE-2026-9999"}, "CVE-2026-9999 []"+strings.ReplaceAll(all, " ", "; "))
 
+	h.want(t, f, "SELECT node FROM cve WHERE CVE IN ('"+sshCVE+"', 'CVE-2026-9999')", "", all)
+	h.want(t, f, "SELECT node FROM cve WHERE CVE = 'cve-2026-0001' AND CVE NOT IN ('CVE-2026-9999')", "", most)
+
 	delete(h.advisories.data, advisory.KEV)
 	h.want(t, f, "SELECT node FROM cve WHERE Exploited", "", all)
 	h.want(t, f, "SELECT node FROM cve", "", most)
@@ -238,7 +241,7 @@ func TestUnknownHardening(t *testing.T) {
 	} {
 		h.enrol(t, name, nil)
 		list, packed := h.report(t, name, map[string]inventory.Content{
-			inventory.ScapSummaryType: inventory.Rows(scans), inventory.ScapResultType: inventory.Rows([]inventory.ScapResult{}),
+			inventory.ScapSummaryType: inventory.Rows(scans), inventory.ScapResultType: inventory.Rows([]inventory.ScapResult{{Profile: "stig", Rule: name, Result: "pass"}}),
 		})
 		testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	}
@@ -247,6 +250,8 @@ func TestUnknownHardening(t *testing.T) {
 		"1":                          " ?both ?never ?old ?stale",
 		"Profile = 'CIS'":            " ?never ?old ?stale ?stig",
 		"Profile IN ('cis', 'stig')": " ?both ?never ?old ?stale ?stig",
+		"Rule = 'stig'":              " ?both ?never ?old ?stale",
+		"Rule = 'misspelled'":        " ?both ?never ?old ?stale ?stig",
 		"Profile = 'misspelled'":     " ?both ?never ?old ?stale ?stig",
 	} {
 		h.want(t, f, "SELECT node FROM scap_result WHERE Result = 'fail' AND "+condition, "", want)

@@ -3,6 +3,7 @@ package facts
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,7 +12,6 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
-	"fleet/node/lib/lazyregexp"
 )
 
 // assessHardening makes hosts unknown that lack a usable scan, if the query reads scans. A query
@@ -21,9 +21,9 @@ func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 		return nil
 	}
 	a.asked[inventory.ScapSummaryType] = true
-	scans, named := map[fleet.NodeID]map[string]string{}, []string(nil)
-	if m := profileCondition.FindStringSubmatch(a.q.Query); m != nil {
-		named = []string{strings.ToLower(m[1])}
+	scans, named := map[fleet.NodeID]map[string]string{}, a.named("profile")
+	for i := range named {
+		named[i] = strings.ToLower(named[i])
 	}
 	err := a.db.run(`SELECT node_id, lower(Profile), coalesce("Unknown", Stale, '') FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
 JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.Stmt) error {
@@ -31,9 +31,7 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 		if scans[id] == nil {
 			scans[id] = map[string]string{}
 		}
-		if scans[id][profile] = s.ColumnText(2); !slices.Contains(named, profile) && strings.Contains(strings.ToLower(a.q.Query), "'"+profile+"'") {
-			named = append(named, profile)
-		}
+		scans[id][profile] = s.ColumnText(2)
 		return nil
 	})
 	for _, n := range nodes {
@@ -53,11 +51,29 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 		}
 		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], doubt)
 	}
+	for _, rule := range a.named("rule") {
+		err = cmp.Or(err, a.requireRule(nodes, rule, named))
+	}
 	return err
 }
 
-// profileCondition finds a profile even if no host has it, for example because it is misspelled.
-var profileCondition = lazyregexp.New(`(?i)\bprofile"?\s*==?\s*'([^']{1,200})'`)
+// requireRule makes hosts unknown whose scans of some profiles, or of any, do not include a rule.
+func (a *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
+	checked := map[fleet.NodeID]bool{}
+	err := a.db.run(`SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
+WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND `+a.when(), func(s *sqlite3.Stmt) error {
+		if profiles == nil || slices.Contains(profiles, s.ColumnText(1)) {
+			checked[fleet.NodeID(s.ColumnText(0))] = true
+		}
+		return nil
+	}, rule)
+	for _, n := range nodes {
+		if !checked[n.ID] {
+			a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], fmt.Sprintf("no scan has checked the rule %.100s", rule))
+		}
+	}
+	return err
+}
 
 // HasHardeningScans reports whether any host has reported a hardening scan.
 func (f *Facts) HasHardeningScans(ctx context.Context) (found bool, err error) {

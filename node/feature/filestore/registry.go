@@ -117,7 +117,7 @@ func (r *Registry) FleetWarnings() []fleet.Warning {
 	store := r.voter.Store()
 	var single []string
 	for _, set := range Sets(store) {
-		if len(set.Stores) == 1 {
+		if len(set.Stores) == 1 && set.Type == fleet.SnapshotType { // only the voters can store the others
 			single = append(single, definition.Of(set.Type).Noun+" "+set.Name)
 		}
 	}

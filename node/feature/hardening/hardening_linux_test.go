@@ -180,8 +180,8 @@ func TestFailureReplacesPass(t *testing.T) {
 		h.run(ctx, tt.in, tt.want)
 		cancel()
 		h.expect(time.Now(), "/// [] the scan failed: "+tt.want)
-		if _, err := os.Stat(h.path("base.xml")); err == nil {
-			t.Errorf("%s: the earlier XML remains", tt.want)
+		if _, err := os.Stat(h.path("base.xml")); err != nil {
+			t.Errorf("%s: the earlier XML is lost", tt.want)
 		}
 	}
 }

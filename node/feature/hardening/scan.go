@@ -78,10 +78,9 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 		return errors.Join(err, rmtree.All(marker), p.prune())
 	}
 	if s.Summary.EndTime = time.Now(); err != nil {
-		s.Summary.Unknown = "the scan failed: " + err.Error()
-		err = rmtree.All(p.path(o.profile + ".xml"))
+		s.Summary.Unknown = "the scan failed: " + err.Error() // the earlier XML stays, as evidence of its own date
 	}
-	if err := cmp.Or(err, p.save(s)); err != nil {
+	if err := p.save(s); err != nil {
 		return err
 	}
 	if sum := &s.Summary; s.Results != nil {

@@ -112,8 +112,10 @@ func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fl
 // thing about different hosts.
 func kindOf(e *fleet.Event) string {
 	subject := e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
-	if e.Text(fleet.EventHostName) == "" {
+	if host := e.Text(fleet.EventHostName); host == "" {
 		subject = e.Summary()
+	} else if name := typeNames[e.DetailType]; name == "compliance" || name == "finding" { // keep rules and opposite outcomes apart
+		subject, _, _ = strings.Cut(strings.Replace(e.Summary(), "Host "+host, "", 1), ": ")
 	}
 	return fmt.Sprintf("%q %t %q %q", e.DetailType, e.Failure(), e.Text("status"), subject)
 }

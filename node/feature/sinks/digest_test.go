@@ -55,6 +55,16 @@ Not shown: 7 more events, including 1 failure. See: fleet event ls`
 	}
 }
 
+func TestDigestKeepsOutcomesApart(t *testing.T) {
+	m := &Message{}
+	for i, outcome := range []string{"has: a.", "has: b.", "has: a.", "has: a.", "complies with rule x.", "complies with rule y."} {
+		m.Events = append(m.Events, eventOnHost("Configuration Compliance State Change", fmt.Sprint("web", i), "", fmt.Sprint("Host web", i, " ", outcome), false))
+	}
+	if d := digestOf(m); len(d.items) != 3 || d.items[0].text != "Host web3 has: a. (the last of similar events on 4 hosts: web[0-3])" {
+		t.Errorf("got %+v", d.items)
+	}
+}
+
 func TestDigestIsBounded(t *testing.T) {
 	m := &Message{}
 	for i := range MaxBatch {

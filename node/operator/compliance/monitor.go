@@ -214,7 +214,10 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 		case f.Status.Violated():
 			count.NonCompliant++
 		default:
-			count.Unknown++
+			if count.Unknown++; s.Rule == ExploitedRule && v.Status == patching.Unknown && old.status.Violated() && old.digest != "-" {
+				old.digest = "-" // its CVEs are gone, so report them if they return; some hosts are always unknown
+				changes.groups = append(changes.groups, []entry.Note{{Condition: conditionPrefix + string(v.ID) + "/" + s.Rule, Value: old.String()}})
+			}
 			continue
 		}
 		switch {

@@ -104,6 +104,28 @@ func TestOlderReportChangesNoFinding(t *testing.T) {
 	}
 }
 
+func TestExploitedCVEsAreReportedAgain(t *testing.T) {
+	m := newMonitor(1, &index{reported: 1})
+	for i, step := range [][2]string{{"A", "A"}, {"A", ""}, {"A,B", "A,B"}, {"", ""}, {"", ""}, {"A,B", "A,B"}} { // the host's CVEs, and those reported
+		v := Verdict{ID: "mi-00000000000000000", Status: patching.Unknown}
+		if step[0] != "" {
+			v.Status, v.Rows = patching.NonCompliant, []map[string]any{{"CVEs": step[0]}}
+		}
+		_, changes := m.newRound().compare(&Standing{Rule: ExploitedRule, Severity: "CRITICAL", Hosts: []Verdict{v}})
+		txn, reported := m.Store().Write(), ""
+		for _, notes := range changes.entries() {
+			if err := (&entry.Notes{Stamp: 1, Voter: v.ID, Notes: notes}).Check(); err != nil {
+				t.Error(err)
+			}
+			txn.PutCondition(&state.Condition{Key: notes[0].Condition, Value: notes[0].Value})
+			reported += notes[0].Detail["CVEs"]
+		}
+		if txn.Commit(); reported != step[1] {
+			t.Errorf("step %d reported %q, want %q", i, reported, step[1])
+		}
+	}
+}
+
 func TestLimitOfFindings(t *testing.T) {
 	r := newMonitor(5, &index{reported: 1}).newRound()
 	r.room = 3

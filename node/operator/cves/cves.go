@@ -38,6 +38,10 @@ func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.
 	if err != nil {
 		return nil, err
 	}
+	lost, err := stores.Lost(ctx, api, fleet.AdvisoriesType)
+	if err != nil {
+		return nil, err
+	}
 	const absent = "not imported"
 	all := map[advisory.Release]*Data{advisory.KEV: {Release: advisory.KEV, Problem: absent}}
 	for i := range stored {
@@ -47,7 +51,9 @@ func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.
 		}
 		release := advisory.Release(stored[i].Name)
 		all[release] = &Data{Release: release}
-		all[release].describe(set, now)
+		if all[release].describe(set, now); lost[stored[i].Name] {
+			all[release].Problem = "no voter has confirmed its copy"
+		}
 	}
 	systems, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT PlatformId, PlatformVersion, count(*) FROM instance GROUP BY 1, 2"})
 	for _, row := range query.Texts(systems) {
@@ -88,15 +94,18 @@ var ErrOlder = errors.New("it is older")
 // Run imports from files, folders and URLs, and returns the releases that it has imported. If one release
 // is rejected, it imports the others and also returns an error: that one must not let all data age.
 func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
-	all, err := List(ctx, api, im.Now())
-	if err != nil {
-		return nil, err
-	}
 	voters, err := stores.Begin(ctx, api, fleet.AdvisoriesType, im.Transfer)
 	if err != nil {
 		return nil, err
 	}
-	r := &Reducer{Now: im.Now(), Progress: im.Progress, Keep: func(r advisory.Release) bool { return all[r] != nil || slices.Contains(im.Releases, string(r)) }}
+	all, err := List(ctx, api, im.Now())
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range im.Releases {
+		all[advisory.Release(name)] = cmp.Or(all[advisory.Release(name)], &Data{Release: advisory.Release(name)})
+	}
+	r := &Reducer{Now: im.Now(), Progress: im.Progress, Keep: func(r advisory.Release) bool { return all[r] != nil }}
 	defer r.Close()
 	reduced, err := r.Read(ctx, sources)
 	if err != nil {
@@ -108,7 +117,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 	var items []stores.Item
 	var rejected error
 	for _, one := range reduced {
-		d := cmp.Or(all[one.Release], &Data{Release: one.Release})
+		d := all[one.Release]
 		if err := im.check(d, one); err != nil {
 			if rejected == nil || errors.Is(rejected, ErrOlder) { // callers may tolerate that cause
 				rejected, err = err, rejected
@@ -141,7 +150,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		return nil, err
 	}
 	for i := range done {
-		imported[i].Result = map[bool]string{true: "unchanged", false: "imported"}[done[i].Unchanged]
+		imported[i].Result = map[bool]string{true: "imported", false: "unchanged"}[done[i]]
 	}
 	return imported, rejected
 }
@@ -163,13 +172,14 @@ func (im *Import) check(have *Data, next *Reduced) error {
 // ParseID accepts an ID as people type and paste it.
 func ParseID(text string) (string, error) {
 	text = strings.NewReplacer("\u2010", "-", "\u2011", "-", "\u2013", "-").Replace(strings.TrimSpace(text))
-	for _, id := range []string{strings.ToUpper(text), "CVE-" + text} {
+	upper := strings.ToUpper(text)
+	for _, id := range []string{upper, "CVE-" + upper, upper[strings.IndexByte(upper, '-')+1:]} { // the last is for DEBIAN-CVE-...
 		if advisory.IsCVE(id) {
 			return id, nil
 		}
 	}
-	if id := strings.ToUpper(text); advisory.CheckID(id) == nil {
-		return strings.Replace(id, "OPENSUSE", "openSUSE", 1), nil
+	if advisory.CheckID(upper) == nil {
+		return strings.Replace(upper, "OPENSUSE", "openSUSE", 1), nil
 	}
 	return "", operator.Usagef("%v", advisory.CheckID(text))
 }
@@ -181,6 +191,8 @@ func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposur
 		if _, old := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(old, definitions.ErrOldVoters) {
 			return nil, old
 		}
+	} else if req.CVE != "" && !req.ByHost && len(result.Vulnerabilities) != 1 {
+		return nil, fleet.Errorf(fleet.Corrupt, "the voter described %d vulnerabilities instead of one", len(result.Vulnerabilities))
 	}
 	return result, err
 }

@@ -96,7 +96,7 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 		if info, err := os.Stat(one.Path); err != nil || info.Size() > advisory.MaxFile {
 			return nil, cmp.Or(err, error(fleet.Errorf(fleet.TooLarge, "the advisories for %s exceed %d MiB after compression", release, advisory.MaxFile>>20)))
 		} else if one.Newest.IsZero() {
-			return nil, fleet.Errorf(fleet.Invalid, "all advisories for %s are withdrawn, undated or dated in the future", release).WithHint("check this machine's clock")
+			return nil, fleet.Errorf(fleet.Conflict, "all advisories for %s are withdrawn, undated or dated in the future", release).WithHint("check this machine's clock")
 		}
 		one.Records, all = len(one.ids), append(all, one)
 	}

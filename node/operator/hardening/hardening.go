@@ -69,9 +69,6 @@ func ReadContent(path string) (*Content, error) {
 
 // Put stores the local file that c describes.
 func (c *Content) Put(ctx context.Context, api *client.Client, path string, t stores.Transfer) (changed bool, notes []string, _ error) {
-	if _, err := Contents(ctx, api); err != nil {
-		return false, nil, err
-	}
 	voters, err := stores.Begin(ctx, api, fleet.HardeningContentType, t)
 	if err != nil {
 		return false, nil, err
@@ -90,7 +87,7 @@ func (c *Content) Put(ctx context.Context, api *client.Client, path string, t st
 		return false, nil, err
 	}
 	done, err := voters.Put(ctx, []stores.Item{item})
-	return err == nil && !done[0].Unchanged, voters.Notes, err
+	return err == nil && done[0], voters.Notes, err
 }
 
 // Scan is a request to scan hosts, or to remove their results.
@@ -129,7 +126,7 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 	if i >= 0 && all[i].SHA256 != c.SHA256 { // scheduled scans use the stored one
 		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", c.Name).
 			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", s.Content)
-	} else if i < 0 {
+	} else if lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType); i < 0 || lost[c.Name] && c != &all[i] { //nolint:errcheck // hosts report a lost file too
 		_, s.Notes, err = c.Put(ctx, api, s.Content, t)
 	}
 	s.Content, s.sha256 = c.Name, c.SHA256

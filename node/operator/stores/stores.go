@@ -109,10 +109,35 @@ type OnVoters struct {
 	api    *client.Client
 	typ    string
 	voters []fleet.NodeView
+
+	versions map[string]uint32 // as of Begin
+	lost     map[string]bool
+}
+
+// Lost returns the definitions of a type of which no voter has confirmed a complete copy.
+func Lost(ctx context.Context, api *client.Client, typ string) (map[string]bool, error) {
+	var found fleet.DescribeStoresResult
+	err := ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: typ}, &found)
+	return lostOf(found.Stores), err
+}
+
+func lostOf(stores []fleet.StoreView) map[string]bool {
+	lost := map[string]bool{}
+	for _, v := range stores {
+		for name, missing := range v.Missing {
+			earlier, seen := lost[name]
+			lost[name] = missing != 0 && (earlier || !seen)
+		}
+	}
+	return lost
 }
 
 // Begin checks that the caller may store definitions of a type, and that enough voters answer.
 func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*OnVoters, error) {
+	stored, err := definitions.All(ctx, api, typ)
+	if err != nil {
+		return nil, err
+	}
 	may, err := Permissions(ctx, api)
 	if err := cmp.Or(err, may.Check(policy.Request{Operation: definition.Of(typ).Operation()}), MayUpload(may)); err != nil {
 		return nil, err
@@ -121,17 +146,20 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 	if err := ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: typ}, &found); err != nil {
 		return nil, err
 	}
-	s := &OnVoters{Transfer: t, api: api, typ: typ}
+	s := &OnVoters{Transfer: t, api: api, typ: typ, versions: map[string]uint32{}, lost: lostOf(found.Stores)}
+	for i := range stored {
+		s.versions[stored[i].Name] = stored[i].Version
+	}
 	var ids, absent []string
 	for _, v := range found.Stores {
-		if v.Error == "" {
+		if v.Error == "" && v.Spare > 0 {
 			ids = append(ids, string(v.InstanceId))
 		} else {
-			absent = append(absent, v.Name+": "+v.Error)
+			absent = append(absent, v.Name+": "+cmp.Or(v.Error, "its disk is nearly full"))
 		}
 	}
 	if len(absent) > 0 && len(ids) < 2 {
-		return nil, fleet.Errorf(fleet.Conflict, "fewer than two voters can store the files; %s", strings.Join(absent, "; "))
+		return nil, fleet.Errorf(fleet.Conflict, "too few voters can store the files; %s", strings.Join(absent, "; "))
 	} else if len(absent) > 0 {
 		s.Notes = []string{"these voters get their copy later: " + strings.Join(absent, "; ")}
 	}
@@ -146,8 +174,9 @@ type Item struct {
 	Content func(fleet.FileSet, filestore.File) []byte // returns the definition
 }
 
-// Put uploads the files, and then writes all definitions in one change.
-func (s *OnVoters) Put(ctx context.Context, items []Item) ([]definitions.PutResult, error) {
+// Put uploads the files, and then writes the definitions. It reports for each whether it was new or
+// had lost its file. It fails for one that someone else has changed since Begin.
+func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ error) {
 	var manifests [][]byte
 	var paths []string
 	var changes []client.Change
@@ -172,5 +201,20 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) ([]definitions.PutResu
 			return nil, err
 		}
 	}
-	return definitions.Put(ctx, s.api, s.typ, changes, nil)
+	for _, change := range changes {
+		now, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)
+		if err != nil {
+			return nil, err
+		}
+		v := now[change.Name]
+		if !v.Removed && v.Version != s.versions[change.Name] {
+			return nil, fleet.Errorf(fleet.Conflict, "another command has replaced %s meanwhile", change.Name).WithHint("repeat this one")
+		}
+		done, err := definitions.Put(ctx, s.api, s.typ, []client.Change{change}, &v.Version)
+		if err != nil {
+			return nil, err
+		}
+		changed = append(changed, !done[0].Unchanged || s.lost[change.Name])
+	}
+	return changed, nil
 }

@@ -70,12 +70,12 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 		} else if _, otherShape := errors.AsType[*json.UnmarshalTypeError](err); otherShape && d.Modified == "" {
 			err = ErrNoAdvisories
 		} else if err != nil {
-			return fmt.Errorf("invalid JSON after byte %d: %w", in.InputOffset(), err)
+			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), err)
 		} else {
 			err = d.reduce(take)
 		}
 		if errors.Is(err, ErrNoAdvisories) && (!first || len(d.Affected) > 0 || d.DateReleased != "") { // callers must not skip the rest
-			return fmt.Errorf("invalid record before byte %d", in.InputOffset())
+			return fmt.Errorf("invalid record before byte %d: expected an id, and a modified time in RFC 3339 format", in.InputOffset())
 		} else if err != nil {
 			return err
 		}

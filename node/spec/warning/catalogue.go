@@ -207,7 +207,7 @@ var (
 		"{type} {name} does not work: {cause}", "fix the cause, or remove it: fleet {command} rm {name}")
 	StoredFilesMissing = define("StoredFilesMissing", Problem, "A store host lacks its copy of stored files",
 		"{host} has no complete copy of {definitions}: {cause}",
-		"repair the host, or choose other stores: fleet snapshot set NAME --store SET; if no store has a file, import its bundle again")
+		"repair the host, or move a snapshot: fleet snapshot set NAME --store SET; if no store has a file, import or put it again")
 	StoredOnce = define("StoredOnce", Notice, "Stored files have only one copy",
 		"only one host stores {definitions}", "name two or more: fleet snapshot set NAME --store SET")
 	TimeAhead = define(fleet.WarnTimeAhead, Notice, "Fleet time is ahead of the clocks",
