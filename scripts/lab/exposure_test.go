@@ -83,7 +83,10 @@ func TestHardening(t *testing.T) {
 		t.Fatalf("%+v, %v", listed, err)
 	}
 	s := listed.Scans[0]
-	web1.RunIn(slow, "sh", "-c", `oscap xccdf eval --progress --profile cis_level1_server /var/lib/fleet/hardening/*[0-9a-f][0-9a-f] | cut -d: -f2 | sort | uniq -c`).
+	// The reference run is repeated after a timeout, because OpenSCAP 1.3.7 occasionally deadlocks.
+	web1.RunIn(slow, "sh", "-c", `for try in 1 2; do
+timeout 240 oscap xccdf eval --progress --profile cis_level1_server /var/lib/fleet/hardening/*[0-9a-f][0-9a-f] >reference; [ $? = 124 ] || break
+done; cut -d: -f2 reference | sort | uniq -c`).
 		Has(fmt.Sprintf(`^ +%d fail\n +%d notapplicable\n +%d notchecked\n +%d pass\n`, s.Failed, s.NotApplicable, s.Manual, s.Passed))
 	p.fleet(0, "cp web1:"+results+" /root/results")
 	p.desk.Sh("cd /root/results/web1 && sha256sum cis_level1_server.xml && oscap xccdf generate report cis_level1_server.xml >web1.html").OK().Has(s.ResultSHA256)

@@ -14,19 +14,20 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// scansOf returns the content and profile of each hardening scan in a window or association.
-func scansOf(typ string, content []byte) (scans [][2]string) {
+// scansOf returns the content, profile and pinned digest of each hardening scan in a window or association.
+func scansOf(typ string, content []byte) (scans [][3]string) {
 	add := func(reference string, parameters map[string][]string) {
 		text := func(name string) string { return strings.Join(parameters[name], "") }
-		if name, _ := fleet.CutSelector(reference); name == document.HardeningScan && text("operation") != "Remove" && !strings.Contains(text("content")+text("profile"), "{{") {
-			scans = append(scans, [2]string{text("content"), text("profile")})
+		if name, _ := fleet.CutSelector(reference); name == document.HardeningScan && text("operation") != "Remove" && !strings.Contains(text("content")+text("profile")+text("sha256"), "{{") {
+			scans = append(scans, [3]string{text("content"), text("profile"), text("sha256")})
 		}
 	}
-	if typ == fleet.AssociationType {
+	switch typ {
+	case fleet.AssociationType:
 		if a, err := association.Parse(content); err == nil {
 			add(a.Document, a.Parameters)
 		}
-	} else if typ == fleet.WindowType {
+	case fleet.WindowType:
 		if w, err := window.Parse(content); err == nil {
 			for _, t := range w.Tasks {
 				add(t.Document, t.Parameters)
@@ -44,6 +45,8 @@ func checkScans(v state.View, typ, name string, content []byte) error {
 		}
 		if _, err := scap.FindProfile(stored.Profiles, scan[1]); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
+		} else if scan[2] != "" && scan[2] != stored.SHA256 {
+			return fleet.Errorf(fleet.Conflict, "%s: %s has the SHA-256 %s, not %.64s", name, scan[0], stored.SHA256, scan[2])
 		}
 	}
 	return nil

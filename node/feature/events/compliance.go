@@ -92,7 +92,7 @@ func (l Line) compliance() (all []Event) {
 			all = append(all, l.hostEvent(h, SourceSSM, TypeHostAssociation, summary, f.Status == Failed, resources, l.associationDetail(&f, h, summary)))
 		}
 		if known && (f.Status.Violated() != previous.Violated() || f.CVEs != "") { // each new CVE is urgent
-			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, false, []string{hostARN(h.ID)}, complianceDetail(&f, h, at)))
+			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, f.CVEs != "", []string{hostARN(h.ID)}, complianceDetail(&f, h, at)))
 		}
 		finding := f.ASFF(h, Account{}, at)
 		resource := finding["ProductArn"].(string) + "/" + finding["Id"].(string)

@@ -109,7 +109,8 @@ type exposed struct {
 
 type exposure struct {
 	*queryRun
-	cve  string // if set, the question is about this CVE alone
+	cve  string   // if set, the question is about this CVE alone
+	asks []string // that one, or those that a query names
 	only func(cve string) bool
 
 	hosts    []*exposedHost
@@ -137,11 +138,14 @@ func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*expos
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
 	}
 	x := &exposure{queryRun: a, cve: cve, index: map[int64]int{}}
+	if x.asks = a.named("cve"); cve != "" {
+		x.asks = []string{cve}
+	}
 	x.exploited, x.kevProblem = a.q.Advisories(advisory.KEV)
 	x.only = func(id string) bool {
 		return (cve == "" || id == cve) && (!onlyExploited || x.exploited.Describe(id) != nil)
 	}
-	for _, step := range []func() error{x.readHosts, x.classify, x.matchInstalled, x.matchKernels, x.matchReplaced} {
+	for _, step := range []func() error{x.readHosts, x.classify, x.requirePackages, x.matchInstalled, x.matchKernels, x.matchReplaced} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -225,9 +229,9 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 		return nil, "fleet does not read the advisories for Ubuntu's FIPS packages"
 	}
 	data, doubt := x.q.Advisories(release)
-	for _, id := range append(x.named("cve"), x.cve) {
+	for _, id := range x.asks {
 		switch {
-		case doubt != "", id == "", data.Describe(id) != nil, data.Describe(strings.ToUpper(id)) != nil:
+		case doubt != "", data.Describe(id) != nil, data.Describe(strings.ToUpper(id)) != nil:
 		case !advisory.IsCVE(strings.ToUpper(id)):
 			doubt = fmt.Sprintf("%.64s is not a CVE; an advisory that names CVEs is listed under those", id)
 		default:
@@ -236,6 +240,27 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 		}
 	}
 	return data, doubt
+}
+
+func (x *exposure) doubt(hosts hostSet, why string) {
+	for i := range hosts.all() {
+		x.hosts[i].doubt = cmp.Or(x.hosts[i].doubt, why)
+	}
+}
+
+// requirePackages makes hosts unknown that list no package of their release's format.
+func (x *exposure) requirePackages() error {
+	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.when() + " LIMIT 1"
+	for _, h := range x.hosts {
+		if found := false; h.class != nil {
+			if err := x.db.run(sql, func(*sqlite3.Stmt) error { found = true; return nil }, h.key, h.class.data.Release.Manager()); err != nil {
+				return err
+			} else if !found {
+				h.doubt = cmp.Or(h.doubt, "the host's "+h.class.data.Release.Manager()+" database is empty")
+			}
+		}
+	}
+	return nil
 }
 
 func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
@@ -282,7 +307,8 @@ WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
 				findings = x.match(c, p)
 			}
 			image := advisory.IsImage(p.Name)
-			if len(findings) == 0 && !image {
+			otherStream := slices.IndexFunc(x.asks, func(cve string) bool { return c.data.OnlyOtherStreams(p, cve) })
+			if len(findings) == 0 && !image && otherStream < 0 {
 				continue
 			}
 			if hosts == nil {
@@ -292,6 +318,9 @@ WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
 				}
 			}
 			own, _ := hosts.split(c.hosts)
+			if otherStream >= 0 {
+				x.doubt(own, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[otherStream], p.Name))
+			}
 			if x.add(c, p, "", findings, own); image {
 				for i := range own.all() {
 					x.hosts[i].images = append(x.hosts[i].images, len(x.images))
@@ -344,8 +373,8 @@ func (x *exposure) matchKernels() error {
 		}
 	}
 	for _, k := range all.keys {
-		hosts, images := slices.Collect(all.hosts[k].all()), []advisory.Package(nil)
-		for _, i := range x.hosts[hosts[0]].images {
+		var images []advisory.Package
+		for _, i := range x.hosts[slices.Collect(all.hosts[k].all())[0]].images {
 			images = append(images, x.images[i])
 		}
 		running, newest, problem := k.class.data.Release.RunningKernel(k.uname, k.build, images)
@@ -353,9 +382,7 @@ func (x *exposure) matchKernels() error {
 			problem = "the advisory data has nothing about the running kernel " + k.uname + ", which may be from another vendor"
 		}
 		if problem != "" {
-			for _, i := range hosts {
-				x.hosts[i].doubt = cmp.Or(x.hosts[i].doubt, problem)
-			}
+			x.doubt(all.hosts[k], problem)
 			continue
 		}
 		findings, remaining := slices.Clone(x.match(k.class, running)), x.match(k.class, newest)

@@ -152,6 +152,7 @@ func TestUnknownExposure(t *testing.T) {
 		"container": func(d *debian) { d.container, d.kernel = true, "5.0" },
 		"custom":    func(d *debian) { d.kernel = "5.0" },
 		"foreign":   func(d *debian) { d.kernel, d.packages = "7-x", []string{"linux-image-7-x linux-x 7"} },
+		"empty":     func(d *debian) { d.container, d.packages = true, nil },
 		"old":       func(d *debian) { d.old, d.packages = true, []string{"sshd openssh 1"} },
 		"other":     func(d *debian) { d.release = "13.1" },
 		"testing":   func(d *debian) { d.release = "" },
@@ -164,13 +165,13 @@ func TestUnknownExposure(t *testing.T) {
 	}
 	h.off["offline"] = true
 	h.enrol(t, "new", nil)
-	const most = " ?custom ?foreign ?new ?offline ?old ?other ?replaced ?testing"
+	const most = " ?custom ?empty ?foreign ?new ?offline ?old ?other ?replaced ?testing"
 	const all = " ?clean ?container" + most + " ?unlisted"
 	h.want(t, f, cveRows, "", most)
 	h.want(t, f, "SELECT count(*) FROM node WHERE EXISTS (SELECT 1 FROM \"CVE\")", "", "0"+most)
 	h.want(t, f, "WITH cve AS (SELECT 1) SELECT * FROM cve", "", "1")
-	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}, sshCVE+" []; ?new; ?offline; ?old; ?other; ?replaced; ?testing")
-	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
+	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}, sshCVE+" []; ?empty; ?new; ?offline; ?old; ?other; ?replaced; ?testing")
+	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?empty; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: "CVE-2026-9999"}, "CVE-2026-9999 []"+strings.ReplaceAll(all, " ", "; "))
 
 	h.want(t, f, "SELECT node FROM cve WHERE CVE IN ('"+sshCVE+"', 'CVE-2026-9999')", "", all)
@@ -220,7 +221,7 @@ func TestExposureOfManyHosts(t *testing.T) {
 	for i := range fewHosts + 30 {
 		h.debian(t, f, fmt.Sprint("web", i), debian{release: "12", container: true, packages: []string{fmt.Sprint("sshd openssh ", 1+i%2)}})
 	}
-	h.debian(t, f, "web0", debian{release: "12", container: true})
+	h.debian(t, f, "web0", debian{release: "12", container: true, packages: []string{"a a 1"}})
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{}, sshCVE+" [fix available:64]")
 	h.want(t, f, "SELECT count(*), max(node = 'web128'), max(node = 'web129') FROM cve", "", "64 1 0")
 }
@@ -251,6 +252,7 @@ func TestUnknownHardening(t *testing.T) {
 		"Profile = 'CIS'":            " ?never ?old ?stale ?stig",
 		"Profile IN ('cis', 'stig')": " ?both ?never ?old ?stale ?stig",
 		"Rule = 'stig'":              " ?both ?never ?old ?stale",
+		"Result = 'failed'":          " ?both ?never ?old ?stale ?stig",
 		"Rule = 'misspelled'":        " ?both ?never ?old ?stale ?stig",
 		"Profile = 'misspelled'":     " ?both ?never ?old ?stale ?stig",
 	} {

@@ -51,11 +51,18 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 		}
 		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], doubt)
 	}
+	for _, result := range a.named("result") {
+		for i := 0; a.asked[inventory.ScapResultType] && !slices.Contains(scapResults, strings.ToLower(result)) && i < len(nodes); i++ {
+			a.doubts[nodes[i].ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
+		}
+	}
 	for _, rule := range a.named("rule") {
 		err = cmp.Or(err, a.requireRule(nodes, rule, named))
 	}
 	return err
 }
+
+var scapResults = []string{"pass", "fail", "manual", "notapplicable", "informational", "error", "unknown"}
 
 // requireRule makes hosts unknown whose scans of some profiles, or of any, do not include a rule.
 func (a *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {

@@ -7,7 +7,7 @@ import (
 )
 
 var (
-	equalsText = lazyregexp.New(`(?i)\b(cve|profile|rule)"?\s*(?:==?\s*('[^']*')|in\s*\(((?:\s*'[^']*'\s*,?)+)\))`)
+	equalsText = lazyregexp.New(`(?i)\b(cve|profile|rule|result)"?\s*(?:==?\s*('[^']*')|in\s*\(((?:\s*'[^']*'\s*,?)+)\))`)
 	quotedText = lazyregexp.New(`'([^']*)'`)
 )
 

@@ -208,7 +208,7 @@ func (h host) owners(ctx context.Context, files []string) (map[string]string, er
 			}
 		}
 	}
-	if len(lists) > 0 || err != nil || !slices.ContainsFunc(rpmPaths, h.has) {
+	if err != nil || !slices.ContainsFunc(rpmPaths, h.has) {
 		return owners, err
 	}
 	for dir := range dirs {

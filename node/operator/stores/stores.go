@@ -155,7 +155,7 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 		if v.Error == "" && v.Spare > 0 {
 			ids = append(ids, string(v.InstanceId))
 		} else {
-			absent = append(absent, v.Name+": "+cmp.Or(v.Error, "its disk is nearly full"))
+			absent = append(absent, v.Name+": "+cmp.Or(v.Error, "a store needs more than 256 MiB and 5% of its disk free"))
 		}
 	}
 	if len(absent) > 0 && len(ids) < 2 {

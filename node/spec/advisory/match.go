@@ -62,6 +62,21 @@ func (d *Data) Lists(p Package, only func(cve string) bool) bool {
 	return slices.ContainsFunc(d.byName[name], func(a *Affected) bool { return slices.ContainsFunc(a.CVEs, only) })
 }
 
+// OnlyOtherStreams reports whether a CVE is fixed in a package of this name, but not in its module
+// stream. The stream may be unaffected, or no longer maintained.
+func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
+	name, version := d.Release.Key(p)
+	for _, a := range d.byName[name] {
+		if !d.Release.distribution().deb && slices.Contains(a.CVEs, cve) {
+			if a.fitsModule(p, version) {
+				return false
+			}
+			other = true
+		}
+	}
+	return other
+}
+
 // Match returns the CVEs that affect a package on a host with some channels, among those that
 // only accepts.
 func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (all []Finding) {

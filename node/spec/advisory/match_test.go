@@ -118,6 +118,9 @@ func TestMatch(t *testing.T) {
 		same(t, c[:3], match(load(t, Release(c[0]), data[Release(c[0])]...), c[1], strings.Fields(c[2])...), c[3])
 	}
 
+	streams, node10 := load(t, "almalinux-8", data["almalinux-8"]...), pkg("nodejs 1:10.21-3.module_el8 nodejs - nodejs:10")
+	same(t, "other streams", fmt.Sprint(streams.OnlyOtherStreams(node10, "CVE-2026-0001"), streams.OnlyOtherStreams(node10, "CVE-2026-0002")), "false true")
+
 	d := load(t, "ubuntu-22.04", data["ubuntu-22.04"]...)
 	for id, want := range map[string]string{
 		"CVE-2026-0001": "[{a 2} {b 5} {linux-aws 5.15.0-9.10} {open } {paid 1+esm1}]", "USN-1-1": "[{a 2} {b 5}]", "CVE-2026-0002": "[]",
