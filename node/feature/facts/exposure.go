@@ -416,6 +416,8 @@ func (x *exposure) matchReplaced() error {
 		case h.class == nil, h.class.data.Release.IsKernel(r.Package):
 		case r.Version != "":
 			all.add(x, r, x.index[h.key])
+		case r.programs == "":
+			h.doubt = cmp.Or(h.doubt, r.Name+" is half-installed: install it again")
 		case r.Source == "" || h.class.data.Lists(r.Package, x.only):
 			h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", r.Name, r.programs))
 		}

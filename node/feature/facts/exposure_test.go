@@ -156,8 +156,8 @@ func TestUnknownExposure(t *testing.T) {
 		"old":       func(d *debian) { d.old, d.packages = true, []string{"sshd openssh 1"} },
 		"other":     func(d *debian) { d.release = "13.1" },
 		"testing":   func(d *debian) { d.release = "" },
-		"replaced":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "sshd", Source: "openssh"}} },
-		"unlisted":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "own", Source: "own"}} },
+		"replaced":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "sshd", Source: "openssh", Programs: "sshd"}} },
+		"unlisted":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "own", Source: "own", Programs: "own"}} },
 	} {
 		d := clean
 		change(&d)
@@ -176,6 +176,9 @@ func TestUnknownExposure(t *testing.T) {
 
 	h.want(t, f, "SELECT node FROM cve WHERE CVE IN ('"+sshCVE+"', 'CVE-2026-9999')", "", all)
 	h.want(t, f, "SELECT node FROM cve WHERE CVE = 'cve-2026-0001' AND CVE NOT IN ('CVE-2026-9999')", "", most)
+
+	h.debian(t, f, "replaced", debian{release: "12", container: true, packages: clean.packages, replaced: []inventory.Replaced{{Name: "half"}}})
+	h.want(t, f, cveRows, "", most)
 
 	delete(h.advisories.data, advisory.KEV)
 	h.want(t, f, "SELECT node FROM cve WHERE Exploited", "", all)

@@ -35,7 +35,7 @@ type Replaced struct {
 	Source        string `help:"source package"`
 	SourceVersion string `help:"version of the source package"`
 	Module        string `help:"module stream"`
-	Programs      string `help:"services and programs to restart, comma-separated"`
+	Programs      string `help:"services and programs to restart, comma-separated; empty for a half-installed package"`
 }
 
 // Package returns what advisories are matched against.
@@ -133,7 +133,19 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) 
 		p.Programs = strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), ", ")
 		rows = append(rows, p)
 	}
-	return rows, nil
+	return append(rows, w.halfInstalled()...), nil
+}
+
+// halfInstalled returns the debs whose unpacking was interrupted. The package list omits them, but
+// their old files can remain.
+func (h host) halfInstalled() (rows []Replaced) {
+	status, _ := os.ReadFile(h.path(dpkgStatus)) //nolint:errcheck // the package list reports it
+	for stanza := range bytes.SplitSeq(status, []byte("\n\n")) {
+		if first, _, _ := bytes.Cut(bytes.TrimSpace(stanza), []byte("\n")); bytes.Contains(stanza, []byte(" half-installed\n")) {
+			rows = append(rows, Replaced{Name: text(bytes.TrimPrefix(first, []byte("Package: ")))})
+		}
+	}
+	return rows
 }
 
 var (

@@ -84,6 +84,12 @@ func TestReplacedDeb(t *testing.T) {
 	collect("libssl=1.1.1 late")
 }
 
+func TestHalfInstalled(t *testing.T) {
+	replacedAgent(t, tree(t, map[string]string{
+		dpkgStatus: "Package: a\nStatus: install ok installed\nVersion: 1\n\nPackage: b\nStatus: install reinstreq half-installed\nVersion: 1\n",
+	}))("b= ")
+}
+
 func TestReplacedRPM(t *testing.T) {
 	h := tree(t, map[string]string{"/lib64/libsample.so.1": "", "/usr/bin/sample": "", "/sample.spec": `Name: sample
 Epoch: 2
