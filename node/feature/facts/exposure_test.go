@@ -156,8 +156,10 @@ func TestUnknownExposure(t *testing.T) {
 		"old":       func(d *debian) { d.old, d.packages = true, []string{"sshd openssh 1"} },
 		"other":     func(d *debian) { d.release = "13.1" },
 		"testing":   func(d *debian) { d.release = "" },
-		"replaced":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "sshd", Source: "openssh", Programs: "sshd"}} },
-		"unlisted":  func(d *debian) { d.replaced = []inventory.Replaced{{Name: "own", Source: "own", Programs: "own"}} },
+		"replaced": func(d *debian) {
+			d.replaced = []inventory.Replaced{{Name: "sshd", Source: "openssh", Programs: "sshd"}}
+		},
+		"unlisted": func(d *debian) { d.replaced = []inventory.Replaced{{Name: "own", Source: "own", Programs: "own"}} },
 	} {
 		d := clean
 		change(&d)
