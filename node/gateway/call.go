@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -18,7 +19,14 @@ import (
 	"fleet/node/ssm"
 )
 
-const defaultPageSize = 50
+const (
+	defaultPageSize = 50
+
+	// Proxies limit the headers of a response to as little as 4 KiB.
+	warningHeader   = "Fleet-Warning"
+	maxWarnings     = 5
+	maxWarningBytes = 500
+)
 
 // A call is one request. The operations are its methods.
 type call struct {
@@ -30,6 +38,9 @@ type call struct {
 	fields    map[string]any // decoded request body
 	origin    string         // the gateway as the client reached it, such as https://host:port
 	requestID string         // identifies a change across retries
+
+	header   http.Header // of the response
+	warnings []string
 }
 
 // has reports whether the request has a field, even an empty one.
@@ -41,11 +52,23 @@ func (c *call) once(ctx context.Context) context.Context {
 	return client.WithRequestID(ctx, c.requestID)
 }
 
-// warn logs what the CLI would print as warnings.
+// warn reports what the CLI would print as warnings. If the request stores a version, "fleet status" shows them too.
 func (c *call) warn(notes ...string) {
 	for _, note := range notes {
-		c.server.cfg.Log.Printf("%s: %s", c.op.Name, operator.Escape(note))
+		if note = c.report(note); !slices.Contains(c.warnings, note) && len(c.warnings) < maxWarnings {
+			c.warnings = append(c.warnings, note)
+		}
 	}
+}
+
+// report puts a warning in the log and in a header of the response, and returns it as shown there.
+func (c *call) report(note string) string {
+	note = operator.Escape(note)
+	c.server.cfg.Log.Printf("%s: %s", c.op.Name, note)
+	if note = strings.ToValidUTF8(note[:min(len(note), maxWarningBytes)], ""); len(c.header[warningHeader]) < maxWarnings {
+		c.header.Add(warningHeader, note)
+	}
+	return note
 }
 
 // pageSize returns the request's MaxResults, or the most that the model allows.

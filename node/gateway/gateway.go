@@ -24,7 +24,10 @@ import (
 	"fleet/node/trust/ops"
 )
 
-const shutdownGrace = 5 * time.Second
+const (
+	shutdownGrace = 5 * time.Second
+	healthPath    = "/health"
+)
 
 // A Key is an access key, and the fleet credential that it stands for.
 type Key struct {
@@ -72,6 +75,9 @@ type Config struct {
 	// Key finds an access key. It returns nil and no error for an unknown one.
 	Key func(id string) (*Key, error)
 
+	// Ready reports whether requests can succeed. Nil means always.
+	Ready func(context.Context) error
+
 	TLS       *tls.Config        // nil is plain HTTP
 	Dial      transport.DialFunc // connects to hosts for sessions; nil is the system's
 	Directory credentials.Dir    // records which saved targets the operator has seen; may be empty
@@ -79,7 +85,10 @@ type Config struct {
 
 	RequireDigest bool // reject an approval that does not name the digest of what it permits
 
-	remote bool // clients may be on other machines, so their addresses are passed on to the voters
+	Services Services // for RunCommand only
+
+	path   string // the secret path of the API, if the access key is not secret enough
+	remote bool   // clients may be on other machines, so their addresses are passed on to the voters
 }
 
 // A Server is a gateway.
@@ -122,6 +131,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	defer end()
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", s.serveAPI)
+	mux.HandleFunc("GET "+healthPath, s.serveHealth)
 	mux.HandleFunc("GET "+dataChannelPath+"{id}", s.admitSession(s.serveDataChannel))
 	mux.HandleFunc("GET "+linkPath+"{token}", s.serveLink)
 	server := &http.Server{

@@ -1,12 +1,15 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"log"
 	"os"
+	"strings"
 	"sync"
+	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/identity"
@@ -24,6 +27,45 @@ type KeyRing struct {
 	failures inbound.RareLog
 	mu       sync.Mutex // guards loaded
 	loaded   map[string]*Key
+
+	probing  sync.Mutex // guards the result of the last probe
+	probed   time.Time
+	probeKey string
+	unready  error
+}
+
+// probeEvery limits the requests that anonymous callers of Ready cause, and how long each takes.
+const probeEvery = 2 * time.Second
+
+// Ready reports whether any access key can reach a quorum. It implements Config.Ready.
+func (r *KeyRing) Ready(ctx context.Context) error {
+	r.probing.Lock()
+	defer r.probing.Unlock()
+	if time.Since(r.probed) >= probeEvery {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeEvery)
+		defer cancel()
+		r.unready, r.probed = r.probe(ctx), time.Now()
+	}
+	return r.unready
+}
+
+// probe tries the key that worked last, and then the others.
+func (r *KeyRing) probe(ctx context.Context) error {
+	files, err := os.ReadDir(string(r.Dir))
+	ids := []string{r.probeKey}
+	for _, f := range files {
+		ids = append(ids, strings.TrimSuffix(f.Name(), secretFileSuffix))
+	}
+	err = cmp.Or(err, errors.New("the gateway has no access key"))
+	for _, id := range ids {
+		if key, _ := r.Find(id); key != nil { // Find logs a key that cannot be read
+			if err = key.check(ctx); err == nil || ctx.Err() != nil {
+				r.probeKey = id
+				break
+			}
+		}
+	}
+	return err
 }
 
 // Find looks up an access key by ID. It implements Config.Key.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"fleet/node/lib/rmtree"
@@ -39,6 +40,9 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 		return 0, err
 	}
 	key.ID, key.Secret = accessKeyPrefix+rand.Text()[:accessKeyLength], newAccessSecret()
+	if own := cfg.Services; own.keyID != "" { // other local users may have this key too
+		key.ID, key.Secret, cfg.path = own.keyID, own.secret, "/"+rand.Text()
+	}
 	cfg.Key = func(id string) (*Key, error) {
 		if id != key.ID {
 			return nil, nil
@@ -50,13 +54,14 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 		return 0, err
 	}
 	defer l.Close()
-	guard, err := startGuard(cmd.Env, cfg.Log)
+	guard, err := startGuard(cmd.Env, cfg.Services, cfg.Log)
 	if err != nil {
 		return 0, err
 	}
 	defer guard.close()
-	env := append(clientEnvironment(cmd.Env, l.Addr(), key), guard.environment()...)
-	if dir, err := writeBotocoreData(l.Addr()); err == nil { // on failure, an old botocore tries to reach AWS, which the guard blocks
+	endpoint := l.Addr().String() + cfg.path
+	env := slices.Concat(clientEnvironment(cmd.Env, endpoint, key), cfg.Services.environment(cmd.Env), guard.environment())
+	if dir, err := writeBotocoreData(endpoint, cfg.Services); err == nil { // on failure, an old botocore tries to reach AWS, which the guard blocks
 		defer rmtree.All(dir)
 		env = append(env, "AWS_DATA_PATH="+dir)
 	}

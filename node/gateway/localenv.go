@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,7 +20,7 @@ var harmlessSettings = []string{"AWS_CLI_", "AWS_DEFAULT_OUTPUT=", "AWS_PAGER=",
 
 // clientEnvironment replaces the AWS setup in env with a gateway and its key. The last of
 // several values of a variable counts.
-func clientEnvironment(env []string, gateway net.Addr, key *Key) []string {
+func clientEnvironment(env []string, gateway string, key *Key) []string {
 	region := cmp.Or(firstVariable(env, "AWS_REGION", "AWS_DEFAULT_REGION"), defaultClientRegion)
 	kept := slices.DeleteFunc(slices.Clone(env), func(variable string) bool {
 		variable = strings.ToUpper(variable) // Windows ignores case
@@ -33,7 +32,7 @@ func clientEnvironment(env []string, gateway net.Addr, key *Key) []string {
 			slices.Contains([]string{"AMAZON_ACCESS_KEY_ID", "AMAZON_SECRET_ACCESS_KEY", "AMAZON_SESSION_TOKEN", "EC2_URL"}, name)
 	})
 	return append(kept,
-		"AWS_ENDPOINT_URL=http://"+gateway.String(), "AWS_ACCESS_KEY_ID="+key.ID, "AWS_SECRET_ACCESS_KEY="+key.Secret,
+		"AWS_ENDPOINT_URL=http://"+gateway, "AWS_ACCESS_KEY_ID="+key.ID, "AWS_SECRET_ACCESS_KEY="+key.Secret,
 		"AWS_REGION="+region, "AWS_DEFAULT_REGION="+region, "AWS_STS_REGIONAL_ENDPOINTS=regional", "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_CONFIG_FILE="+os.DevNull, "AWS_SHARED_CREDENTIALS_FILE="+os.DevNull, "BOTO_CONFIG="+os.DevNull)
 }
@@ -50,20 +49,20 @@ func firstVariable(env []string, names ...string) string {
 	return ""
 }
 
-// botocoreEndpoints puts every service of every region at one address.
+// botocoreEndpoints puts all services but the listed ones at one address, in every region.
 const botocoreEndpoints = `{"version": 3, "partitions": [{
-  "partition": "aws", "partitionName": "fleet", "dnsSuffix": "invalid", "regionRegex": ".*", "regions": {}, "services": {},
+  "partition": "aws", "partitionName": "fleet", "dnsSuffix": "invalid", "regionRegex": ".*", "regions": {}, "services": %s,
   "defaults": {"hostname": %q, "protocols": ["http"], "signatureVersions": ["v4"]}
 }]}`
 
 // writeBotocoreData creates a temporary directory for AWS_DATA_PATH, with endpoint data that
 // points to the gateway. Versions of boto3 and the AWS CLI that predate AWS_ENDPOINT_URL need
 // it.
-func writeBotocoreData(gateway net.Addr) (dir string, err error) {
+func writeBotocoreData(gateway string, services Services) (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "fleet-aws-"); err != nil {
 		return "", err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "endpoints.json"), fmt.Appendf(nil, botocoreEndpoints, gateway), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "endpoints.json"), fmt.Appendf(nil, botocoreEndpoints, encode(services.botocoreServices()), gateway), 0o600); err != nil {
 		return "", errors.Join(err, rmtree.All(dir))
 	}
 	return dir, nil

@@ -60,6 +60,7 @@ type awsGuard struct {
 	address  url.URL // with a password, so that other local users cannot use it
 	noProxy  string  // the user's NO_PROXY
 	upstream func(*url.URL) (*url.URL, error)
+	services Services // allowed even at AWS
 	forward  http.Handler
 	log      *log.Logger
 	warned   sync.Once
@@ -67,13 +68,13 @@ type awsGuard struct {
 }
 
 // startGuard starts a guard in front of the proxies that env names, if any.
-func startGuard(env []string, warnings *log.Logger) (*awsGuard, error) {
+func startGuard(env []string, services Services, warnings *log.Logger) (*awsGuard, error) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	g := newGuard(env, warnings)
-	g.address.Host = l.Addr().String()
+	g.address.Host, g.services = l.Addr().String(), services
 	ctx, cancel := context.WithCancel(context.Background())
 	server := &http.Server{Handler: g, ErrorLog: warnings, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
 	var serving sync.WaitGroup
@@ -125,7 +126,7 @@ func (g *awsGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Proxy-Authenticate", `Basic realm="fleet aws"`)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "the proxy of fleet aws requires the password in HTTPS_PROXY", http.StatusProxyAuthRequired)
-	case isAWSHost(r.URL.Hostname()):
+	case isAWSHost(r.URL.Hostname()) && !g.services.covers(r.URL.Hostname()):
 		message := fmt.Sprintf("fleet aws blocked a connection to %.100q. If an AWS client made it, upgrade the client, "+
 			"or pass it the endpoint in AWS_ENDPOINT_URL", r.URL.Hostname())
 		g.warned.Do(func() { g.log.Print(message) })

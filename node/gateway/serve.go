@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"crypto/subtle"
 	"errors"
 	"io"
 	"net/http"
@@ -41,7 +42,7 @@ func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
 		err = unknownOperation(target)
 	}
 	if err == nil {
-		body, err = s.serveOperation(r, key, op, body)
+		body, err = s.serveOperation(w.Header(), r, key, op, body)
 	}
 	if err != nil {
 		code, message := describeError(err)
@@ -59,15 +60,28 @@ func unknownOperation(target string) error {
 	return awsjson.Errorf(awsjson.UnknownOperation, "unknown operation %.100q", target)
 }
 
+func (s *Server) isAPIPath(r *http.Request) bool {
+	return subtle.ConstantTimeCompare([]byte(strings.TrimSuffix(r.URL.RequestURI(), "/")), []byte(s.cfg.path)) == 1
+}
+
+// serveHealth answers a load balancer. It reveals no reason, because the caller is anonymous.
+func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
+	if s.cfg.Ready != nil && s.cfg.Ready(r.Context()) != nil {
+		http.Error(w, "unavailable", http.StatusServiceUnavailable)
+		return
+	}
+	http.Error(w, "ok", http.StatusOK)
+}
+
 // authenticate returns the key that signed a request, and the body. It reads no body for an unknown key.
 func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service string) (*Key, []byte, error) {
 	signature, err := sigv4.Parse(r, time.Now())
 	if err != nil {
 		return nil, nil, err
 	}
-	if signature.Service != service || r.Method != http.MethodPost || r.URL.RequestURI() != "/" {
-		return nil, nil, awsjson.Errorf(awsjson.UnknownOperation,
-			"fleet does not support this request for the service %.40q: it serves only SSM and STS GetCallerIdentity, with POST /", signature.Service)
+	if signature.Service != service || r.Method != http.MethodPost || !s.isAPIPath(r) {
+		return nil, nil, awsjson.Errorf(awsjson.UnknownOperation, "fleet does not support this request for the service %.40q", signature.Service).
+			WithHint("send other services to an endpoint of yours with: fleet aws --service %.40s=URL", signature.Service)
 	}
 	key, err := s.cfg.Key(signature.KeyID)
 	if err != nil {
@@ -95,8 +109,8 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 	return key, body, nil
 }
 
-func (s *Server) serveOperation(r *http.Request, key *Key, op *operation, body []byte) (_ []byte, err error) {
-	c := &call{server: s, key: key, op: op, origin: "http://" + r.Host}
+func (s *Server) serveOperation(header http.Header, r *http.Request, key *Key, op *operation, body []byte) (_ []byte, err error) {
+	c := &call{server: s, key: key, op: op, header: header, origin: "http://" + r.Host}
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
 		c.origin = "https://" + r.Host
 	}

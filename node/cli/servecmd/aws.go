@@ -25,18 +25,26 @@ Your own AWS setup is not used: PROGRAM gets neither your AWS files nor your AWS
 variables, except those for the region, output and retries. Its proxy variables name a
 local proxy, which blocks connections to AWS and passes on all others.
 
+Requests for other services, such as IAM and S3, fail unless --service names their
+endpoint. If that endpoint checks keys, add --service-keys.
+
 Ctrl-C goes to PROGRAM, and the endpoint stays open until it exits. SIGTERM and SIGHUP
 are passed on. For clients on other machines, see "fleet gateway".
 
 Examples:
   fleet aws -- aws ssm describe-instance-information
   fleet aws -- tofu apply
+  fleet aws --service iam,s3,sns=http://127.0.0.1:5000 -- tofu apply
   fleet aws --owner deploy -- python3 create-windows.py
 
 Exit codes: 0 or any other code of PROGRAM, 128+N it was killed by signal N, 126 it
 cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
 64 usage error`,
-		Flags: kit.Flags(gatewayOwnerFlag(), []cli.Flag{requireDigestFlag()}, kit.ClientFlags()),
+		Flags: kit.Flags(gatewayOwnerFlag(), []cli.Flag{
+			requireDigestFlag(),
+			opt.Service.Define("send requests for other AWS services to an endpoint, as `NAME[,NAME...]=URL`; repeatable"),
+			opt.ServiceKeys.Define("give PROGRAM the keys in your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for those endpoints"),
+		}, kit.ClientFlags()),
 	}, 1, -1, e.aws)
 }
 
@@ -53,6 +61,10 @@ func (e *CLI) aws(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	services, err := gateway.ParseServices(opt.Service.Get(c), os.Environ(), opt.ServiceKeys.Get(c))
+	if err != nil {
+		return kit.Usagef("%s", err)
+	}
 	cred, path, opts, err := e.ClientOptions(c)
 	if err != nil {
 		return err
@@ -65,7 +77,7 @@ func (e *CLI) aws(c *cli.Context) error {
 		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
 	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{
-		Dial: e.Dial, Directory: e.Store(), Log: log.New(e.Err, "warning: ", 0), RequireDigest: opt.RequireDigest.Get(c),
+		Dial: e.Dial, Directory: e.Store(), Log: log.New(e.Err, "warning: ", 0), RequireDigest: opt.RequireDigest.Get(c), Services: services,
 	})
 	if code == 0 {
 		return err

@@ -38,6 +38,7 @@ needs no setup.
 The gateway uses only the leases in its folder, not your credential. It starts even if
 no voter is reachable. New and removed keys and renewed certificates apply without a
 restart. TLS is required unless it listens on loopback. It supports systemd's Type=notify.
+A load balancer can check GET /health.
 
 Example:
   fleet gateway serve --listen :8443 --tls-cert fullchain.pem --tls-key privkey.pem
@@ -148,7 +149,7 @@ func (e *CLI) gatewayServe(c *cli.Context) error {
 	if keys.Dir, err = e.gatewayDir(opt.Dir.Get(c)); err != nil {
 		return err
 	}
-	cfg, scheme := gateway.Config{Key: keys.Find, Dial: e.Dial, Log: warnings, RequireDigest: opt.RequireDigest.Get(c)}, "http"
+	cfg, scheme := gateway.Config{Key: keys.Find, Ready: keys.Ready, Dial: e.Dial, Log: warnings, RequireDigest: opt.RequireDigest.Get(c)}, "http"
 	if opt.TLSCert.Get(c) != "" {
 		if cfg.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 			return err

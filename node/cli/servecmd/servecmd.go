@@ -11,7 +11,9 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Install, OnVoter, PrintLink, RequireDigest, Uninstall kit.Bool
+	Install, OnVoter, PrintLink, RequireDigest, ServiceKeys, Uninstall kit.Bool
+
+	Service kit.List
 
 	Port kit.Int
 

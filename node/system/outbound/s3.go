@@ -33,6 +33,7 @@ type S3Config struct {
 	Endpoint             string // defaults to the AWS endpoint for Region
 	Region               string
 	AccessKey, SecretKey string
+	SessionToken         string // of temporary keys
 }
 
 // S3 is a client for one bucket. It is safe for concurrent use.
@@ -50,7 +51,7 @@ func NewS3(cfg S3Config, client *http.Client) (*S3, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys := credentials.Credentials{AccessKeyID: strings.TrimSpace(cfg.AccessKey), SecretAccessKey: strings.TrimSpace(cfg.SecretKey)}
+	keys := credentials.Credentials{AccessKeyID: strings.TrimSpace(cfg.AccessKey), SecretAccessKey: strings.TrimSpace(cfg.SecretKey), SessionToken: cfg.SessionToken}
 	switch {
 	case (keys.AccessKeyID == "") != (keys.SecretAccessKey == ""):
 		return nil, errors.New("specify both the access key and the secret key")
