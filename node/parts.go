@@ -13,6 +13,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
+	"fleet/node/feature/awsnotes"
 	"fleet/node/feature/events"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
@@ -91,6 +92,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"advisories", h.advisories},
 		{"snapshots", &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
 		{"notifier", h.notifier},
+		{"AWS notes", awsnotes.New(h)},
 		{"triggers", triggers},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
 }

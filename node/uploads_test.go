@@ -56,7 +56,7 @@ func TestUploadOutput(t *testing.T) {
 			}}})
 			testcheck.NoError(t, err)
 			defer u.Close() // an idle connection would stop the simulated clock
-			return u.Output(t.Context(), id, host)
+			return u.Output(t.Context(), id, host, "")
 		}
 		key := func(prefix, stream string) string {
 			return fmt.Sprintf("%s/%s/%s/awsrunShellScript/0.awsrunShellScript/%s", prefix, id, host, stream)

@@ -85,7 +85,7 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 		ID: fleet.CommandID(e.ID), Attempt: 1, Operator: op, Request: fleet.Sum(e.Request),
 		DocumentName: req.DocumentName, DocumentVersion: e.Version, Document: digest,
 		Parameters: parameters, ParametersDigest: fleet.Sum(parameters), RunAs: req.RunAs, Comment: req.Comment,
-		Selectors: req.Targets, Targets: targets, Notify: req.Notify, ServiceRole: req.ServiceRoleArn,
+		Selectors: req.Targets, Targets: targets, Notify: req.Notify, ServiceRole: req.ServiceRoleArn, Destinations: req.Destinations,
 		Created: stamp, DeliverySeconds: uint32(req.TimeoutSeconds), ExecutionSeconds: e.ExecutionSeconds,
 		MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors,
 		Mint: fleet.Mint{N: 1, NotBefore: stamp}, Counts: make([]uint32, countedStates),

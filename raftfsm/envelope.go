@@ -72,6 +72,9 @@ func rowLevel(row any) uint32 {
 		if row.Kind == entry.KindSendCommand && entry.NeedsAccessLevel(row.Request) {
 			level = entry.AccessLevel
 		}
+		if row.Kind == entry.KindSendCommand && entry.NeedsDestinationLevel(row.Request) {
+			level = entry.DestinationLevel
+		}
 		if _, action, _ := strings.Cut(row.Object, "/"); row.Kind == entry.KindSignal && action == fleet.SignalForceStop {
 			level = entry.RunbookLevel
 		}
@@ -92,6 +95,9 @@ func rowLevel(row any) uint32 {
 		needsRoles = row.Open() // an open command may depend on a cancel request
 		if row.Turns {
 			level = entry.PatchLevel
+		}
+		if row.Destinations != "" {
+			level = entry.DestinationLevel
 		}
 	}
 	if needsRoles {

@@ -108,6 +108,9 @@ func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
 	if s.Features() < entry.AuditLevel && (req.Notify != nil || bytes.Contains(request, []byte("null")) && entry.NeedsRoleLevel(request)) {
 		return errNoAudit
 	}
+	if s.Features() < entry.DestinationLevel && entry.NeedsDestinationLevel(request) {
+		return entry.ErrPatchLevel
+	}
 	for _, name := range req.Notify {
 		if s.Delivery(name) == nil {
 			return fleet.Errorf(fleet.NotFound, "notification %s not found", name).WithHint("list them with: fleet notify ls")

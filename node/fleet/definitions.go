@@ -22,12 +22,31 @@ type Definition struct {
 }
 
 // DefinitionAnnotation is a value that belongs to a definition as a whole, such as an SSM
-// tag. Changing it creates no version, and it is removed with the definition. Voters and
-// hosts never act on it.
+// tag. Changing it creates no version, and it is removed with the definition. It never decides
+// what runs or who may read something.
 type DefinitionAnnotation struct {
 	Key   string `msgpack:"k"`
 	Value string `msgpack:"v"`
 	Index uint64 `msgpack:"i"` // index of the log entry that set it
+}
+
+// Annotation returns the value for a key, or "".
+func (d *Definition) Annotation(key string) string {
+	for _, a := range d.Annotations {
+		if a.Key == key {
+			return a.Value
+		}
+	}
+	return ""
+}
+
+// WarningsAnnotation has the StoredWarnings of a definition, in JSON.
+const WarningsAnnotation = "Warnings"
+
+// StoredWarnings are the warnings about a version that the AWS API could not show to its client.
+type StoredWarnings struct {
+	Version uint32
+	Texts   []string
 }
 
 // AnnotationBytes returns the total length of the keys and values.

@@ -31,6 +31,12 @@ const (
 	ReasonLeft     = "the host left the fleet before its result came"
 )
 
+// Reasons of a step in which a success counts as a failure.
+const (
+	ReasonForged   = "a success in the log is not signed by its host: a voter may be compromised"
+	ReasonDoubtful = "an older agent reported success without current package lists; see fleet patch status"
+)
+
 // ReasonSkipped is the prefix of the reason for a success in which the steps were skipped.
 const ReasonSkipped = "skipped: "
 

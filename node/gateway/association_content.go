@@ -21,6 +21,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
@@ -51,6 +52,8 @@ type associationExtras struct {
 	DefaultErrors      bool           `json:",omitzero"`
 	SyncCompliance     string         `json:",omitzero"`
 	Role               string         `json:",omitzero"`
+
+	Output *model.InstanceAssociationOutputLocation `json:",omitzero"`
 
 	Request string // digest of the last change's request ID, to detect retries
 }
@@ -137,7 +140,7 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 		MaxConcurrency:     unless(x.DefaultConcurrency && a.MaxConcurrency == associationNoLimit, a.MaxConcurrency),
 		MaxErrors:          unless(x.DefaultErrors && a.MaxErrors == associationNoLimit, a.MaxErrors),
 		ComplianceSeverity: unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
-		SyncCompliance:     x.SyncCompliance, AssociationDispatchAssumeRole: x.Role,
+		SyncCompliance:     x.SyncCompliance, AssociationDispatchAssumeRole: x.Role, OutputLocation: x.Output,
 	}
 	if d.Name, d.DocumentVersion, d.Parameters = a.task(); document.NameOf(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
@@ -161,7 +164,7 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 	next := &associationVersion{Association: old.Association, extras: associationExtras{
 		Unnamed: req.AssociationName == "", LatestBuiltIn: req.DocumentVersion == fleet.SelectNewest, InstanceId: cmp.Or(req.InstanceId, shown.InstanceId),
 		DefaultConcurrency: req.MaxConcurrency == "", DefaultErrors: req.MaxErrors == "", SyncCompliance: req.SyncCompliance,
-		Role: req.AssociationDispatchAssumeRole, Request: shortDigest(c.requestID),
+		Role: req.AssociationDispatchAssumeRole, Output: req.OutputLocation, Request: shortDigest(c.requestID),
 	}}
 	if document.NameOf(req.Name) != req.Name {
 		next.extras.DocumentARN = req.Name
@@ -191,7 +194,12 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 		next.extras.Targets = spellTargets(req.Targets, next.targets())
 	}
 	c.warn(notes...)
-	c.warnOfPins(old.Pinned, next.Pinned)
+	c.warnOfPins(old.Pinned, next.Pinned, next.FollowDocuments)
+	destinations, err := c.destinationsOf(ctx, valueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{}).S3Location, next.Schedule != fleet.ScheduleOnce)
+	if err != nil {
+		return err
+	}
+	ch.annotate(notification.DestinationsKey(""), destinations)
 
 	if ch.Content, err = association.Encode(&next.Association); err != nil {
 		return err
@@ -249,6 +257,8 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	}
 	if builtIn && name == oldName { // keep the pins: a built-in's version does not determine the versions of the stored documents that it runs
 		a.FollowDocuments, pins = old.FollowDocuments, old.Pinned
+	} else {
+		a.FollowDocuments = name == nestingDocument
 	}
 	switch commands := a.Parameters["commands"]; {
 	case builtIn && numbered && document.BuiltinVersions(name) != nil:
@@ -265,7 +275,7 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	case name == oldName && version == oldVersion:
 		a.Document, a.FollowDocuments, pins = old.Document, old.FollowDocuments, old.Pinned
 	default:
-		a.FollowDocuments = version != "" && !numbered
+		a.FollowDocuments = !numbered
 	}
 	if a.Patch == "" {
 		a.Baseline = ""

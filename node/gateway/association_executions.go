@@ -193,6 +193,9 @@ func associationTargetOf(id string, r *fleet.ExecutionView, step *fleet.StepView
 		t.Status, t.LastExecutionDate = associationPending, 0
 	case i.Status == associationSuccess && slices.Contains(r.Failed, i.InstanceName):
 		t.Status, t.DetailedStatus = associationFailed, "the host reported success, but its result could not be verified"
+	case i.Status == associationSuccess && len(r.Failed) < r.Hosts.Failed && // r.Failed is incomplete
+		(strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)):
+		t.Status, t.DetailedStatus = associationFailed, "unknown: the host reported success, but some results could not be verified"
 	}
 	return t
 }

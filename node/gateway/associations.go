@@ -24,15 +24,14 @@ import (
 func associationOperations() []operation {
 	const (
 		settings = "Name DocumentVersion Parameters Targets AssociationName ScheduleExpression ScheduleOffset ApplyOnlyAtCronInterval " +
-			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance"
+			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation"
 		inert = "AssociationDispatchAssumeRole"
 	)
 	return []operation{
 		{
 			Name: "CreateAssociation", Serve: handle((*call).createAssociation), Uses: settings + " InstanceId Tags", Inert: inert,
-			Note: "Without `DocumentVersion`, a stored document is pinned to its current default version; `$DEFAULT` and `$LATEST` follow it. " +
-				"`at()`, patch installations, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
-				"and hosts collect inventory types that are `Disabled`.",
+			Note: "`at()`, patch installations, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
+				"and hosts collect inventory types that are `Disabled`. " + destinationsNote,
 		},
 		{
 			Name: "UpdateAssociation", Serve: handle((*call).updateAssociation), Uses: settings + " AssociationId AssociationVersion", Inert: inert,

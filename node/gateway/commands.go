@@ -22,13 +22,10 @@ func commandOperations() []operation {
 	return []operation{
 		{
 			Name: "SendCommand", Serve: handle((*call).sendCommand),
-			Uses:  "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds MaxConcurrency MaxErrors",
-			Inert: "Comment ServiceRoleArn",
-			Hints: map[string]string{
-				"OutputS3BucketName": commandOutputHint, "OutputS3KeyPrefix": commandOutputHint, "OutputS3Region": commandOutputHint,
-				"NotificationConfig": "report the results of commands with a notification: fleet notify --help",
-			},
-			Note: "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` show the result. Use `fleet notify` for notifications and S3 output.",
+			Uses: "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds MaxConcurrency MaxErrors " +
+				"OutputS3BucketName OutputS3KeyPrefix NotificationConfig",
+			Inert: "Comment ServiceRoleArn OutputS3Region CloudWatchOutputConfig",
+			Note:  "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` show the result. " + destinationsNote,
 		},
 		{Name: "CancelCommand", Serve: handle((*call).cancelCommand), Uses: "CommandId InstanceIds"},
 		{
@@ -45,8 +42,6 @@ func commandOperations() []operation {
 		},
 	}
 }
-
-const commandOutputHint = "copy the output of commands to S3 with a notification: fleet notify --help"
 
 func (c *call) sendCommand(ctx context.Context, req *model.SendCommandRequest) (_ *model.SendCommandResult, err error) {
 	defer func() { err = c.forwardedError(err) }()
@@ -80,8 +75,12 @@ func (c *call) commandOf(ctx context.Context, req *model.SendCommandRequest) (*r
 		_, version, _ = document.BuiltinByDigest(name, hash) // if no version has this hash, one is chosen when the document is bound
 	}
 	reference := strings.TrimSuffix(name+":"+version, ":")
+	destinations, err := c.destinationsOf(ctx, req, false)
+	if err != nil {
+		return nil, err
+	}
 	cmd := run.Document(reference, req.Parameters, run.Options{
-		Comment: req.Comment, ServiceRole: req.ServiceRoleArn, AsSSM: true,
+		Comment: req.Comment, ServiceRole: req.ServiceRoleArn, Destinations: destinations, AsSSM: true,
 		DeliverWithin: time.Duration(valueOr(req.TimeoutSeconds, entry.DefaultDeliverySeconds)) * time.Second,
 		Concurrency:   cmp.Or(req.MaxConcurrency, entry.DefaultMaxConcurrency), MaxErrors: cmp.Or(req.MaxErrors, entry.DefaultMaxErrors),
 	})

@@ -11,6 +11,7 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/spec/notification"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -81,6 +82,9 @@ func pluginName(documentName, step string) string {
 
 func commandView(cmd ssm.Command) model.Command {
 	v := convert[model.Command](cmd)
+	to := convert[model.Command](notification.ParseDestinations(cmd.Destinations))
+	v.OutputS3BucketName, v.OutputS3KeyPrefix, v.OutputS3Region = to.OutputS3BucketName, to.OutputS3KeyPrefix, to.OutputS3Region
+	v.NotificationConfig, v.CloudWatchOutputConfig = to.NotificationConfig, to.CloudWatchOutputConfig
 	v.Parameters, v.InstanceIds, v.Targets = run.OwnParameters(&cmd), append([]string{}, cmd.InstanceIds...), []ssm.Target{}
 	for _, t := range cmd.Targets {
 		if label, isTag := strings.CutPrefix(t.Key, tagPrefix); isTag {

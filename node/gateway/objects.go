@@ -317,6 +317,9 @@ func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f
 	if err := f(old, ch); err != nil {
 		return nil, err
 	}
+	if ch.Content != nil && k != parameterKind && len(c.warnings) > 0 && len(ch.Annotations)+len(old.Annotations) > 0 { // other changes also work below feature level 5
+		ch.annotate(fleet.WarningsAnnotation, fleet.StoredWarnings{Version: old.Version + 1, Texts: c.warnings})
+	}
 	maps.DeleteFunc(ch.Annotations, func(key, value string) bool { was, has := old.Annotations[key]; return has && was == value })
 	ch.DropAnnotations = slices.DeleteFunc(ch.DropAnnotations, func(key string) bool { _, has := old.Annotations[key]; return !has })
 	if ch.Content == nil && !ch.Remove && len(ch.Labels)+len(ch.Annotations)+len(ch.DropAnnotations) == 0 {

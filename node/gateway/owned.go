@@ -45,7 +45,10 @@ func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *c
 
 // warnOfPins warns when a document is pinned to a version or its pin changes. SSM users would
 // expect the document's default version to be followed.
-func (c *call) warnOfPins(old, pins map[string]fleet.DocumentPin) {
+func (c *call) warnOfPins(old, pins map[string]fleet.DocumentPin, follows bool) {
+	if follows && len(old) > 0 {
+		c.warn("its documents are no longer pinned, so anyone who can edit them can run anything as its owner")
+	}
 	for _, reference := range slices.Sorted(maps.Keys(pins)) {
 		if was, pinned := old[reference]; !pinned && !strings.Contains(reference, ":") {
 			c.warn(fmt.Sprintf("document %s is pinned to version %d; to follow its updates, set DocumentVersion to $DEFAULT", reference, pins[reference].Version))

@@ -21,7 +21,10 @@ import (
 	"fleet/node/spec/window"
 )
 
-const scriptDocument = "Fleet-RunShellScript"
+const (
+	scriptDocument  = "Fleet-RunShellScript"
+	nestingDocument = "AWS-RunDocument" // the built-in document that runs stored ones
+)
 
 type windowParameters = map[string]model.MaintenanceWindowTaskParameterValueExpression
 
@@ -40,7 +43,7 @@ func (a windowAction) target() (name, selector string, follows bool) {
 	if selector = cmp.Or(selector, run.DocumentVersion); selector == fleet.SelectDefault || selector == fleet.SelectNewest && definition.BuiltIn(name) {
 		selector = ""
 	}
-	return name, selector, followsDocument(run.DocumentVersion) && run.DocumentHash == ""
+	return name, selector, (selector == "" || followsDocument(run.DocumentVersion)) && run.DocumentHash == ""
 }
 
 // deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
@@ -55,7 +58,10 @@ func (a windowAction) effect(t *fleet.WindowTask) [4]any {
 	if t.Patch != "" {
 		selector = ""
 	}
-	return [4]any{name, selector, follows && (t.FollowDocuments || !definition.BuiltIn(name)), a.deliverySeconds()}
+	if windowRunOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) { // this also describes a pinned task
+		follows = follows && t.FollowDocuments
+	}
+	return [4]any{name, selector, follows, a.deliverySeconds()}
 }
 
 // windowRunOf returns the Run Command options of a task, which are empty if it has none.
@@ -171,7 +177,7 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 		return none, err
 	}
 	if to.TaskArn != old.TaskArn || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
-		t.FollowDocuments = follows && !definition.BuiltIn(name)
+		t.FollowDocuments = follows && (name == nestingDocument || !definition.BuiltIn(name))
 	}
 	if to.TaskType == windowAutomation {
 		action.Host, err = setWindowRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
@@ -189,7 +195,7 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 	if err := bind.Pin(definitions.Store(ctx, c.api), t); err != nil {
 		return none, err
 	}
-	c.warnOfPins(stored.Pinned, t.Pinned)
+	c.warnOfPins(stored.Pinned, t.Pinned, t.FollowDocuments)
 	return action, checkWindowDocumentHash(t, name, run)
 }
 

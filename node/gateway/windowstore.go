@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
 )
 
@@ -74,6 +75,9 @@ func (c *call) editWindow(ctx context.Context, id string, f func(*storedWindow, 
 		for key := range old.Annotations {
 			target, isTarget := strings.CutPrefix(key, windowTargetPrefix)
 			task, isTask := strings.CutPrefix(key, windowTaskPrefix)
+			if !isTask {
+				task, isTask = strings.CutPrefix(key, notification.DestinationsKey(""))
+			}
 			if isTarget && w.targetIndex(window.TargetID(old.Name, target)) < 0 || isTask && w.taskIndex(window.TaskID(old.Name, task)) < 0 {
 				ch.annotate(key, "")
 			}

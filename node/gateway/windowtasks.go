@@ -11,6 +11,7 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
+	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
@@ -24,23 +25,22 @@ const (
 func windowTaskOperations() []operation {
 	const (
 		run     = " TaskInvocationParameters.RunCommand."
-		uses    = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters Priority MaxConcurrency MaxErrors CutoffBehavior"
-		inert   = "Description ServiceRoleArn" + run + "Comment" + run + "ServiceRoleArn"
-		rejects = "TaskInvocationParameters.Lambda TaskInvocationParameters.StepFunctions" +
-			run + "CloudWatchOutputConfig" + run + "NotificationConfig" + run + "OutputS3BucketName" + run + "OutputS3KeyPrefix"
+		uses    = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters Priority MaxConcurrency MaxErrors CutoffBehavior LoggingInfo"
+		inert   = "Description ServiceRoleArn" + run + "Comment" + run + "ServiceRoleArn" + run + "CloudWatchOutputConfig"
+		rejects = "TaskInvocationParameters.Lambda TaskInvocationParameters.StepFunctions"
 	)
 	return []operation{
 		{
 			Name: "RegisterTaskWithMaintenanceWindow", Serve: handle((*call).registerWindowTask),
 			Uses: uses + " TaskType ClientToken", Inert: inert, Rejects: rejects,
 			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for patch installations. " +
-				"A stored document is pinned unless `DocumentVersion` is `$DEFAULT` or `$LATEST`, and offline hosts are skipped unless you set `TimeoutSeconds`. " +
-				"An `AUTOMATION` task has targets exactly if one parameter is `{{RESOURCE_ID}}` or `{{TARGET_ID}}`.",
+				"Offline hosts are skipped unless you set `TimeoutSeconds`. " +
+				"An `AUTOMATION` task has targets exactly if one parameter is `{{RESOURCE_ID}}` or `{{TARGET_ID}}`. " + destinationsNote,
 		},
 		{
 			Name: "UpdateMaintenanceWindowTask", Serve: handle((*call).updateWindowTask),
 			Uses: uses + " WindowTaskId Replace", Inert: inert, Rejects: rejects,
-			Note: "Sending `TaskArn` or parameters pins this task's document again. Canaries, `RunAs` and fleet's other settings remain.",
+			Note: "If the task's document is pinned, sending `TaskArn` or parameters pins it again. Canaries, `RunAs` and fleet's other settings remain.",
 		},
 		{
 			Name: "GetMaintenanceWindowTask", Serve: handle((*call).getWindowTask), Uses: "WindowId WindowTaskId",
@@ -57,9 +57,10 @@ type ssmWindowTask = model.GetMaintenanceWindowTaskResult
 // windowTaskNote is the annotation of a task.
 type windowTaskNote struct {
 	windowPart
-	ServiceRoleArn string         `json:",omitempty"`
-	Targets        targetSpelling `json:",omitzero"`
-	Action         windowAction   `json:",omitzero"`
+	ServiceRoleArn string             `json:",omitempty"`
+	Targets        targetSpelling     `json:",omitzero"`
+	Action         windowAction       `json:",omitzero"`
+	LoggingInfo    *model.LoggingInfo `json:",omitzero"`
 }
 
 func (w *storedWindow) taskIndex(id string) int {
@@ -127,7 +128,7 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, window
 		WindowId: w.id(), WindowTaskId: window.TaskID(w.stored.Name, t.Name), Name: note.Name, Description: note.Description, TaskType: windowTaskType(t),
 		ServiceRoleArn: note.ServiceRoleArn, Priority: t.Priority, MaxConcurrency: t.MaxConcurrency, MaxErrors: t.MaxErrors, CutoffBehavior: t.CutoffBehavior,
 	}
-	d.Targets = note.Targets.or(w.taskTargets(t))
+	d.Targets, d.LoggingInfo = note.Targets.or(w.taskTargets(t)), note.LoggingInfo
 	describeWindowAction(d, t, note.Action)
 	return d, note
 }
@@ -156,8 +157,17 @@ func (c *call) setWindowTask(ctx context.Context, w *storedWindow, ch *change, t
 	}
 	t.Priority, t.MaxConcurrency, t.MaxErrors, t.CutoffBehavior = to.Priority, to.MaxConcurrency, to.MaxErrors, to.CutoffBehavior
 	note.Name, note.Description, note.ServiceRoleArn, note.Targets = to.Name, to.Description, to.ServiceRoleArn, spellTargets(to.Targets, w.taskTargets(t))
+	note.LoggingInfo = to.LoggingInfo
 	ch.Annotations[windowTaskPrefix+t.Name] = encode(note)
-	return nil
+	run := *windowRunOf(to.TaskInvocationParameters)
+	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
+		c.warn("LoggingInfo has no effect on a task that runs a runbook")
+	} else if l != nil && run.OutputS3BucketName == "" {
+		run.OutputS3BucketName, run.OutputS3KeyPrefix = l.S3BucketName, l.S3KeyPrefix
+	}
+	destinations, err := c.destinationsOf(ctx, run, false)
+	ch.annotate(notification.DestinationsKey(t.Name), destinations)
+	return err
 }
 
 func (c *call) registerWindowTask(ctx context.Context, req *model.RegisterTaskWithMaintenanceWindowRequest) (*model.RegisterTaskWithMaintenanceWindowResult, error) {

@@ -42,6 +42,9 @@ type SendCommandRequest struct {
 
 	// Notify is a fleet extension: the notifications that report the command's end.
 	Notify []string `json:"Notify,omitempty"`
+
+	// Destinations is a fleet extension: SSM's fields for output and notifications, in JSON.
+	Destinations string `json:"Destinations,omitempty"`
 }
 
 // Use is a command's reference to a definition, with the version that it resolved to.
@@ -102,6 +105,8 @@ type Command struct {
 	ExecutionId string `json:"ExecutionId,omitempty"` // fleet extension: the window run or rollout that sent the command
 
 	Notify []string `json:"Notify,omitempty"` // fleet extension: the notifications that report the command's end
+
+	Destinations string `json:"Destinations,omitempty"` // fleet extension: as in the request
 }
 
 // PersonFilter is the key of the filter that matches a command's Operator or Person.

@@ -199,6 +199,7 @@ const (
 	MaxRunAs               = 128 // bytes
 	maxComment             = 100
 	maxARN                 = 2048
+	maxDestinations        = 4096
 )
 
 // SendCommandV1 is the signed request to run a document on nodes.
@@ -235,6 +236,9 @@ type SendCommandV1 struct {
 
 	// ServiceRoleArn is only returned to SSM clients. It needs RoleLevel.
 	ServiceRoleArn string `json:"ServiceRoleArn,omitempty"`
+
+	// Destinations is notification.Destinations in JSON. Apply only stores it. It needs DestinationLevel.
+	Destinations string `json:"Destinations,omitempty"`
 
 	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
 	// PackIDs). Parsing moves it to the front of Targets. It needs RoleLevel.
@@ -292,6 +296,9 @@ func (r *SendCommandV1) check() error {
 		return err
 	}
 	if err := checkText("ServiceRoleArn", r.ServiceRoleArn, maxARN); err != nil {
+		return err
+	}
+	if err := checkText("Destinations", r.Destinations, maxDestinations); err != nil {
 		return err
 	}
 	if r.MaxConcurrency == "" {

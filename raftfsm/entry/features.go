@@ -34,6 +34,8 @@ const (
 	GuardLevel    uint32 = 6 // labels cannot end a recording; removed default labels and first approval subjects are stored
 	SinkLevel     uint32 = 6 // Teams, syslog framing and client certificates in notifications
 	ScheduleLevel uint32 = 6 // ranges that wrap, LW and L-n in cron expressions
+
+	DestinationLevel uint32 = 6 // the bucket, topic and log group of a command
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.
@@ -124,6 +126,13 @@ func NeedsAccessLevel(body []byte) bool {
 	}
 	return fields.Parent != nil || fields.MaxDuration != nil || fields.KillAtExpiry != nil || fields.Parameters[policy.TunnelsParameter] != nil ||
 		slices.ContainsFunc(fields.Rules, func(r struct{ Tunnels json.RawMessage }) bool { return r.Tunnels != nil })
+}
+
+// NeedsDestinationLevel reports whether a SendCommandV1 has the field that voters below
+// DestinationLevel reject. They reject it even if its value is empty.
+func NeedsDestinationLevel(request []byte) bool {
+	var fields struct{ Destinations json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.Destinations != nil
 }
 
 // NeedsSinkLevel reports whether a notification has a field that voters below SinkLevel reject.

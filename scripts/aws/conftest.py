@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import socket
 import subprocess
 import time
 
@@ -128,6 +129,24 @@ def gateway(admin):
 @pytest.fixture(scope="session")
 def ssm(gateway):
     return gateway.client()
+
+
+@pytest.fixture
+def s3(tmp_path):
+    """The URL and the folder of an S3 server with the bucket "logs". It accepts only the key "own" with the secret "secret"."""
+    (tmp_path / "s3/logs").mkdir(parents=True)
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = free.getsockname()
+    server = subprocess.Popen(["rclone", "serve", "s3", "-q", "--addr", "%s:%d" % address, "--auth-key", "own,secret", "--dir-cache-time", "0", tmp_path / "s3"])
+
+    def listens():
+        with socket.socket() as client:
+            return client.connect_ex(address) == 0
+
+    until(listens, "rclone")
+    yield "http://%s:%d" % address, tmp_path / "s3"
+    server.terminate()
+    server.wait()
 
 
 @pytest.fixture

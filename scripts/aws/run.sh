@@ -13,5 +13,5 @@ fi
 
 as_root=()
 [ "$(id -u)" -eq 0 ] || as_root=(--map-root-user)
-export PATH=$PWD/bin:$tools/bin:$PATH:/usr/sbin:/sbin PYTHONDONTWRITEBYTECODE=1
+export PATH=$PWD/bin:$tools/bin:$PWD/bin/tools/rclone/bin:$PATH:/usr/sbin:/sbin PYTHONDONTWRITEBYTECODE=1
 exec unshare --net "${as_root[@]}" sh -ec 'ip link set lo up; exec pytest -q -p no:cacheprovider scripts/aws "$@"' - "$@"

@@ -171,7 +171,7 @@ def test_associations_update_clears_omitted_fields(admin, ssm):
     assert ssm.list_tags_for_resource(ResourceType="Association", ResourceId=id)["TagList"] == [{"Key": "team", "Value": "web"}]
 
 
-def test_associations_pin_documents_unless_asked_to_follow(admin, ssm, tmp_path):
+def test_associations_follow_documents_unless_pinned(admin, ssm, tmp_path):
     document, name = unique("pinned"), unique("pins")
 
     def put(command):
@@ -185,19 +185,17 @@ def test_associations_pin_documents_unless_asked_to_follow(admin, ssm, tmp_path)
         return shown, stored["Document"], stored.get("FollowDocuments", False)
 
     put("echo one")
-    id = create(ssm, Name=document, Parameters=None, AssociationName=name)
+    admin.run(f"fleet state put {name} --node node02 --document {document} --schedule once --no-wait")
+    [id] = matching(ssm, AssociationName=name)
     put("echo two")
     assert update(**settings(describe(ssm, id))) == ("1", document, False)
-    assert update() == ("2", document, False)
+    assert update(AssociationName=name) == ("$DEFAULT", document, True)
     assert update(DocumentVersion="1") == ("1", f"{document}:1", False)
     assert update(DocumentVersion="$DEFAULT") == ("$DEFAULT", document, True)
     assert update(DocumentVersion="$LATEST") == ("$LATEST", f"{document}:$LATEST", True)
     fails("InvalidDocumentVersion", ssm.update_association, AssociationId=id, DocumentVersion="9")
     nested = {"Name": "AWS-RunDocument", "Parameters": {"sourceType": ["SSMDocument"], "sourceInfo": [json.dumps({"name": document})]}}
-    update(**nested)
-    put("echo three")
-    update(**nested, MaxErrors="1")
-    assert content(admin, name)["Pinned"][document]["Version"] == 2
+    assert update(**nested) == ("$DEFAULT", "AWS-RunDocument", True)
     ssm.delete_association(AssociationId=id)
     admin.run(f"fleet document rm {document}")
 
@@ -252,7 +250,6 @@ def test_associations_are_shared_with_the_cli(admin, ssm, ids, tmp_path):
     ("InvalidTarget", UNKNOWN_HOST, {"Targets": [{"Key": "InstanceIds", "Values": [UNKNOWN_HOST]}]}),
     ("InvalidInstanceId", UNKNOWN_HOST, {"Targets": None, "InstanceId": UNKNOWN_HOST}),
     ("ValidationException", "MANUAL", {"SyncCompliance": "MANUAL"}),
-    ("ValidationException", "OutputLocation", {"OutputLocation": {"S3Location": {"OutputS3BucketName": "logs"}}}),
 ])
 def test_associations_reject(ssm, code, text, fields):
     assert text in fails(code, create, ssm=ssm, **fields)

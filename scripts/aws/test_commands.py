@@ -113,8 +113,6 @@ def test_rejections(ssm, ids):
         ("InvalidInstanceId", {"InstanceIds": ["mi-0123456789abcdef0"]}, "mi-0123456789abcdef0"),
         ("InvalidInstanceId", {"InstanceIds": [], "Targets": [{"Key": "InstanceIds", "Values": ["i-12345678"]}]}, "i-12345678"),
         ("ValidationException", {"Targets": WEB}, "either"),
-        ("ValidationException", {"OutputS3BucketName": "logs"}, "fleet notify"),
-        ("ValidationException", {"NotificationConfig": {"NotificationArn": "arn:aws:sns:a:1:b"}}, "fleet notify"),
         ("ValidationException", {"DocumentHash": "0", "DocumentHashType": "Sha1"}, "Sha1"),
         ("InvalidDocument", {"DocumentHash": "0" * 64}, "SHA-256"),
         ("InvalidDocument", {"DocumentName": "absent"}, "absent"),

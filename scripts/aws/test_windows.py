@@ -224,7 +224,8 @@ def test_tasks(admin, ids, windows, logged):
         admin.run(f"fleet document put {document}.json")
 
     put_document("one")
-    pinned = w.add_task(web, Name="pinned", TaskArn=document)
+    first = run_command(DocumentHash=ssm.describe_document(Name=document)["Document"]["Hash"], DocumentHashType="Sha256")
+    pinned = w.add_task(web, Name="pinned", TaskArn=document, **first)
     assert f"document {document} is pinned to version 1" in warnings()
     w.add_task(web, Name="following", TaskArn=document, **run_command(DocumentVersion="$LATEST"))
     assert warnings() == ""
@@ -251,11 +252,10 @@ def test_tasks(admin, ids, windows, logged):
     assert "DocumentHash" in fails("ValidationException", w.update_task, id=pinned, **old_hash)
     w.update_task(pinned, Replace=True, TaskArn=document, Targets=common["Targets"], MaxConcurrency="5", MaxErrors="0")
     assert w.task(pinned) == {**common, "TaskArn": document, "WindowTaskId": pinned, "Priority": 0}
-    assert f"document {document} is now pinned to version 2 instead of 1" in warnings()
+    assert "no longer pinned" in warnings()
 
     for text, fields in {
         "LAMBDA": {"TaskType": "LAMBDA"},
-        "OutputS3BucketName": run_command(OutputS3BucketName="logs"),
         "unassociated": {"Targets": by(InstanceIds=ids["node02"])},
         "no target": {"Targets": by(WindowTargetIds=NO_UUID)},
         "requires Targets": {"Targets": []},

@@ -142,6 +142,11 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 			return nil, err
 		}
 	}
+	if c.cfg.FSM.Store().Features() < entry.DestinationLevel && entry.NeedsDestinationLevel(body) {
+		if err := c.requireLevel(ctx, entry.DestinationLevel); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.requireAccessLevel(ctx, body); err != nil {
 		return nil, err
 	}

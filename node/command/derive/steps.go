@@ -115,8 +115,8 @@ func (r *run) nextTask() *fleet.WindowTask {
 }
 
 var (
-	errForged   = errors.New("a success in the log is not signed by its host: a voter may be compromised")
-	errDoubtful = errors.New("an older agent reported success without current package lists; see fleet patch status")
+	errForged   = errors.New(fleet.ReasonForged)
+	errDoubtful = errors.New(fleet.ReasonDoubtful)
 )
 
 func (r *run) settleRunbookTask(i int, all bool) {

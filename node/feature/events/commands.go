@@ -13,12 +13,13 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// The detail types of commands.
 const (
-	typeCommand    = "EC2 Command Status-change Notification"
-	typeInvocation = "EC2 Command Invocation Status-change Notification"
-
-	actionSend = "SendCommand"
+	TypeCommand    = "EC2 Command Status-change Notification"
+	TypeInvocation = "EC2 Command Invocation Status-change Notification"
 )
+
+const actionSend = "SendCommand"
 
 func (l Line) command() []Event {
 	r := l.Record
@@ -53,7 +54,7 @@ func (l Line) command() []Event {
 	}
 	failure := (r.Outcome == "Failed" || r.Outcome == "TimedOut") && r.Detail["Execution"] == ""
 	summary := sentence(what, reason, "fleet command show "+r.Target)
-	return []Event{l.event(SourceSSM, typeCommand, summary, failure, hostARNs(r.Hosts), d)}
+	return []Event{l.event(SourceSSM, TypeCommand, summary, failure, hostARNs(r.Hosts), d)}
 }
 
 func (l Line) commandDetail() detail {
@@ -104,7 +105,7 @@ func (l Line) invocations() (all []Event) {
 		d["instance-id"], d["exit-code"] = string(h.ID), code
 		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, verb(r.Outcome), h.Name)
 		summary := sentence(what, reason, "fleet command output "+r.Target+" "+h.Name)
-		all = append(all, l.hostEvent(h, SourceSSM, typeInvocation, summary, false, []string{hostARN(h.ID)}, d))
+		all = append(all, l.hostEvent(h, SourceSSM, TypeInvocation, summary, false, []string{hostARN(h.ID)}, d))
 	}
 	return all
 }

@@ -166,7 +166,7 @@ func TestSummaries(t *testing.T) {
 		if labels := jsonText(e.Detail[LabelsKey]); e.Host != "" && (labels != `{"env":"prod"}` || !strings.HasPrefix(e.Text(fleet.EventHostName), "web")) {
 			t.Errorf("%q has the host %q with labels %s", e.Summary(), e.Text(fleet.EventHostName), labels)
 		}
-		if e.DetailType == typeCommand && jsonText(e.Detail["parameters"]) != `{"commands":["cd /","ls"]}` {
+		if e.DetailType == TypeCommand && jsonText(e.Detail["parameters"]) != `{"commands":["cd /","ls"]}` {
 			t.Errorf("%q has the parameters %v", e.Summary(), e.Detail["parameters"])
 		}
 	}

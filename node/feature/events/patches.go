@@ -43,7 +43,7 @@ func PatchRunOf(v state.View, e *fleet.Event) string {
 		if run != nil && e.Text("end-time") != "" && slices.ContainsFunc(run.Steps, func(s fleet.ExecutionStep) bool { return s.Installs }) {
 			return run.ID
 		}
-	case typeCommand:
+	case TypeCommand:
 		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && derive.Installs(v, c) {
 			return string(c.ID)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"path"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -245,8 +246,8 @@ func (s sink) Send(ctx context.Context, m *sinks.Message) error {
 	return s.call(ctx, attempt{Message: *m})
 }
 
-func (s sink) Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID) error {
-	return s.call(ctx, attempt{upload: string(id) + "/" + string(host)})
+func (s sink) Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID, prefix string) error {
+	return s.call(ctx, attempt{upload: path.Join(prefix, string(id), string(host))})
 }
 
 func (s sink) Recording(ctx context.Context, r *fleet.AuditRecord) error {

@@ -59,7 +59,7 @@ type Config struct {
 
 // Uploader copies output and recordings to a bucket.
 type Uploader interface {
-	Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID) error
+	Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID, prefix string) error
 	Recording(ctx context.Context, r *fleet.AuditRecord) error
 	Close()
 }

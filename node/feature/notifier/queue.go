@@ -136,7 +136,7 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 			if it.Record.Action == fleet.ActionEndSession {
 				errs[i] = w.route.uploader.Recording(ctx, it.Record)
 			} else {
-				errs[i] = w.route.uploader.Output(ctx, fleet.CommandID(it.Record.Target), it.Host)
+				errs[i] = w.route.uploader.Output(ctx, fleet.CommandID(it.Record.Target), it.Host, it.prefix)
 			}
 		})
 	}

@@ -3,6 +3,7 @@ package notifier
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -98,14 +99,15 @@ func (r *route) digests() bool {
 type item struct {
 	*events.Event
 	upload bool
+	prefix string // of an upload's keys
 }
 
 type itemID struct {
-	event  string
-	upload bool
+	event, prefix string
+	upload        bool
 }
 
-func (i item) id() itemID { return itemID{i.ID, i.upload} }
+func (i item) id() itemID { return itemID{i.ID, i.prefix, i.upload} }
 
 // items returns what to deliver for the events of one line.
 func (r *route) items(all []events.Event) (items []item) {
@@ -115,23 +117,52 @@ func (r *route) items(all []events.Event) (items []item) {
 			continue
 		}
 		derived := e.Record.Voter == "" // trust command results only from the log, not from a single voter
+		var c *fleet.Command
+		if derived && (e.DetailType == events.TypeCommand || e.DetailType == events.TypeInvocation) {
+			c = r.store.Command(fleet.CommandID(e.Record.Target))
+		}
+		to := r.destinations(c)
 		if r.uploader != nil {
 			switch e.Record.Action {
 			case fleet.ActionHostResult:
-				c := r.store.Command(fleet.CommandID(e.Record.Target))
-				if derived && e.Host != "" && (r.config.S3.Output || c != nil && slices.Contains(c.Notify, r.name)) {
-					items = append(items, item{e, true})
+				own := r.config.S3.Output || c != nil && slices.Contains(c.Notify, r.name)
+				if derived && e.Host != "" && own {
+					items = append(items, item{e, true, ""})
+				}
+				// A command's prefix adds a copy, and cannot move its output out of an archive.
+				if prefix := path.Clean("/" + to.OutputS3KeyPrefix)[1:]; e.Host != "" && to.Uploads(r.config) && (!own || prefix != "") {
+					items = append(items, item{e, true, prefix})
 				}
 			case fleet.ActionEndSession:
 				if r.config.S3.Recordings && i == 0 {
-					items = append(items, item{e, true})
+					items = append(items, item{e, true, ""})
 				}
 			}
 		}
 		named := derived && e.Record.Action == fleet.ActionEndCommand && slices.Contains(strings.Split(e.Record.Detail["Notify"], ","), r.name)
-		if named || r.filter.Matches(&e.Event) {
-			items = append(items, item{e, false})
+		topic := to.NotificationConfig.Name() == r.name && to.NotificationConfig.Wants(e.DetailType == events.TypeInvocation, e.Text("status"))
+		if named || topic || r.filter.Matches(&e.Event) {
+			items = append(items, item{e, false, ""})
 		}
 	}
 	return items
+}
+
+// destinations returns those of a command, or of the task or association that sent it. c can be nil.
+func (r *route) destinations(c *fleet.Command) (none notification.Destinations) {
+	if c == nil {
+		return none
+	}
+	e := r.store.Execution(c.Execution)
+	if e == nil {
+		return notification.ParseDestinations(c.Destinations)
+	}
+	task := ""
+	if i := slices.IndexFunc(e.Steps, func(s fleet.ExecutionStep) bool { return s.Command == c.ID }); i >= 0 && e.Type == fleet.WindowType {
+		task = e.Steps[i].Task
+	}
+	if d := r.store.Definition(e.Type, e.Name); d != nil {
+		return notification.ParseDestinations(d.Annotation(notification.DestinationsKey(task)))
+	}
+	return none
 }

@@ -25,9 +25,9 @@ import (
 const withheld = "fleet did not upload this output, because the command uses a secret parameter.\n"
 
 // Output uploads what each step of a finished invocation printed, as
-// COMMAND/HOST/PLUGIN/STEP/stdout and stderr. As in SSM, an empty stream has no object.
+// PREFIX/COMMAND/HOST/PLUGIN/STEP/stdout and stderr. As in SSM, an empty stream has no object.
 // If some streams are lost, the others are uploaded before the error is returned.
-func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID) error {
+func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID, prefix string) error {
 	c := u.host.Store().Command(id)
 	if c == nil {
 		return rejectf("cannot upload the output of command %s: the command was pruned", id)
@@ -50,7 +50,7 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 			if secret {
 				stream = runcmd.StreamDetail{Total: uint64(len(withheld)), Stored: uint64(len(withheld)), Inline: []byte(withheld)}
 			}
-			err := u.putStream(ctx, path.Join(string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream, granted)
+			err := u.putStream(ctx, path.Join(prefix, string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream, granted)
 			if failure := new(sinks.Error); errors.As(err, &failure) && failure.Rejected {
 				lost = cmp.Or(lost, err)
 			} else if err != nil {

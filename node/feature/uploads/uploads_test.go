@@ -95,7 +95,7 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 			ID: id, Document: fleet.Sum([]byte(test.document)), Parameters: wire.MustMarshal(parameters), Targets: []fleet.NodeID{host}, History: &fleet.History{},
 		})
 		txn.Commit()
-		testcheck.NoError(t, uploader(t, server, name, v).Output(t.Context(), id, host))
+		testcheck.NoError(t, uploader(t, server, name, v).Output(t.Context(), id, host, ""))
 		if got := server.Objects(t)[name+"/"+id+"/"+host+"/p/s/stdout"]; got != test.want {
 			t.Errorf("%s: got %q", name, got)
 		}
@@ -112,11 +112,11 @@ func TestOutputFailures(t *testing.T) {
 	txn.PutCommand(&fleet.Command{ID: id, DocumentName: entry.SessionDocument, Targets: []fleet.NodeID{host}, History: &fleet.History{}})
 	txn.Commit()
 	u := uploader(t, server, "out", v)
-	if err := u.Output(t.Context(), id, host); err != nil || len(server.Objects(t)) != 1 {
+	if err := u.Output(t.Context(), id, host, ""); err != nil || len(server.Objects(t)) != 1 {
 		t.Errorf("uploaded %q: %v", server.Objects(t), err)
 	}
 	for _, v.detail = range []error{fleet.Errorf(fleet.Unavailable, "offline"), io.ErrUnexpectedEOF} {
-		if failure, ok := errors.AsType[*sinks.Error](u.Output(t.Context(), id, host)); !ok || !failure.Unreadable || failure.Rejected {
+		if failure, ok := errors.AsType[*sinks.Error](u.Output(t.Context(), id, host, "")); !ok || !failure.Unreadable || failure.Rejected {
 			t.Errorf("%v gives %#v", v.detail, failure)
 		}
 	}
@@ -126,7 +126,7 @@ func TestOutputFailures(t *testing.T) {
 	}}})
 	testcheck.NoError(t, err)
 	defer refused.Close()
-	if err := refused.Output(t.Context(), id, host); err == nil || errors.As(err, new(*sinks.Error)) {
+	if err := refused.Output(t.Context(), id, host, ""); err == nil || errors.As(err, new(*sinks.Error)) {
 		t.Errorf("a wrong key gives %#v", err)
 	}
 }

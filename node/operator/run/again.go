@@ -58,7 +58,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	}
 	notify, deleted := withoutDeleted(ctx, api, old.Notify)
 	c := Document(old.DocumentName+":"+old.DocumentVersion, parameters, Options{
-		User: old.RunAs, Comment: old.Comment, DeliverWithin: r.DeliverWithin, Notify: notify,
+		User: old.RunAs, Comment: old.Comment, DeliverWithin: r.DeliverWithin, Notify: notify, Destinations: old.Destinations,
 		Concurrency: cmp.Or(r.Concurrency, old.MaxConcurrency), MaxErrors: cmp.Or(r.MaxErrors, old.MaxErrors),
 	})
 	c.request.DocumentVersion = old.DocumentVersion

@@ -51,6 +51,9 @@ type Options struct {
 
 	// ServiceRole is stored for SSM clients, and has no effect.
 	ServiceRole string
+
+	// Destinations is notification.Destinations in JSON.
+	Destinations string
 }
 
 // Command is a command that has not been sent yet.
@@ -67,7 +70,7 @@ type Command struct {
 func newCommand(parameters map[string][]string, o Options) *Command {
 	req := ssm.SendCommandRequest{
 		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
-		Notify: o.Notify, ServiceRoleArn: o.ServiceRole,
+		Notify: o.Notify, ServiceRoleArn: o.ServiceRole, Destinations: o.Destinations,
 	}
 	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
 	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {

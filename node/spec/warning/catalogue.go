@@ -136,6 +136,10 @@ var (
 		PatchFailed.Text, "kill the package's script, but not the package manager; find it with: fleet run {host} -- ps axf")
 	PausedLong = define("PausedLong", Problem, "Standing work has been paused for over a week",
 		"{type} {name} has been paused since {time}", "fleet {command} resume {name}")
+	DestinationUnserved = define("DestinationUnserved", Notice, "A bucket, topic or log group of the AWS API does not get the results",
+		"{name}, named by {users}, {reason}", "{steps}")
+	StoredWithWarning = define("StoredWithWarning", Notice, "A change through the AWS API had a warning in the last day",
+		"{type} {name} was stored with a warning: {text}", "check that the AWS client's request does what you intend")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
 		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
 	NestedPinOutdated = PinOutdated.variant("{type} {name} still uses {versions}, through runbook {runbook}",

@@ -1,0 +1,93 @@
+package notification
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// Destinations are the bucket, topic and log group that an SSM client names for the results of a
+// command, a window's task or an association. The fields have their names in SSM.
+type Destinations struct {
+	OutputS3BucketName     string    `json:",omitzero"`
+	OutputS3KeyPrefix      string    `json:",omitzero"`
+	OutputS3Region         string    `json:",omitzero"`
+	NotificationConfig     Topic     `json:",omitzero"`
+	CloudWatchOutputConfig LogsGroup `json:",omitzero"`
+}
+
+// Topic is an SNS topic, and the events that it gets.
+type Topic struct {
+	NotificationArn    string   `json:",omitzero"`
+	NotificationEvents []string `json:",omitempty"`
+	NotificationType   string   `json:",omitzero"`
+}
+
+// LogsGroup is a log group of CloudWatch. No notification can stand for one.
+type LogsGroup struct {
+	CloudWatchLogGroupName  string `json:",omitzero"`
+	CloudWatchOutputEnabled bool   `json:",omitzero"`
+}
+
+// DestinationsKey returns the annotation that has the Destinations of a window's task, or of an
+// association if task is empty.
+func DestinationsKey(task string) string { return "destinations:" + task }
+
+// ParseDestinations reads stored Destinations. Damaged ones name nothing.
+func ParseDestinations(text string) (d Destinations) {
+	if text != "" && json.Unmarshal([]byte(text), &d) != nil {
+		return Destinations{}
+	}
+	return d
+}
+
+// Uploads reports whether a notification stands for the bucket.
+func (d *Destinations) Uploads(n *fleet.Notification) bool {
+	if n.S3 == nil || d.OutputS3BucketName == "" {
+		return false
+	}
+	bucket, _, _ := strings.Cut(strings.TrimPrefix(n.S3.Location, "s3://"), "/")
+	return bucket == d.OutputS3BucketName
+}
+
+// Name returns the name of the topic, which is that of the notification that stands for it.
+func (t *Topic) Name() string { return t.NotificationArn[strings.LastIndex(t.NotificationArn, ":")+1:] }
+
+// Wants reports whether the topic gets a status of a command, or else of one of its invocations.
+func (t *Topic) Wants(invocation bool, status string) bool {
+	events := t.NotificationEvents
+	return invocation == (t.NotificationType == "Invocation") && (len(events) == 0 || slices.Contains(events, "All") || slices.Contains(events, status))
+}
+
+// A Gap is a destination that gets nothing, or not everything.
+type Gap struct{ Destination, Reason, Remedy string }
+
+// Gaps returns the destinations that the notifications do not serve. recurs means that they are
+// those of an association that hosts run on their own schedule.
+func (d *Destinations) Gaps(notifications map[string]*fleet.Notification, recurs bool) (all []Gap) {
+	uploaded := false
+	for _, n := range notifications {
+		uploaded = uploaded || d.Uploads(n)
+	}
+	switch bucket := fmt.Sprintf("the bucket %.63q", d.OutputS3BucketName); {
+	case d.OutputS3BucketName == "":
+	case !uploaded:
+		all = append(all, Gap{bucket, "has no effect", `create a notification for it with "fleet notify put NAME --s3 s3://BUCKET"`})
+	case recurs:
+		all = append(all, Gap{bucket, "gets the output of rollouts, but not of scheduled runs", `read those with "fleet state history", or use a window`})
+	}
+	switch t := &d.NotificationConfig; {
+	case t.Name() == "":
+	case notifications[t.Name()] == nil:
+		all = append(all, Gap{fmt.Sprintf("the topic %.256q", t.Name()), "has no effect", `create a notification of that name with "fleet notify put"`})
+	case t.NotificationType == "Invocation" && slices.Contains(t.NotificationEvents, "InProgress"):
+		all = append(all, Gap{fmt.Sprintf("the topic %.256q", t.Name()), "gets no InProgress event of an invocation", "remove it from NotificationEvents"})
+	}
+	if g := d.CloudWatchOutputConfig; g.CloudWatchOutputEnabled {
+		all = append(all, Gap{strings.TrimSuffix(fmt.Sprintf("the CloudWatch log group %.512q", g.CloudWatchLogGroupName), ` ""`), "has no effect", "send the output to a bucket instead"})
+	}
+	return all
+}
