@@ -185,7 +185,7 @@ def test_associations_follow_documents_unless_pinned(admin, ssm, tmp_path):
         return shown, stored["Document"], stored.get("FollowDocuments", False)
 
     put("echo one")
-    admin.run(f"fleet state put {name} --node node02 --document {document} --schedule once --no-wait")
+    admin.run(f"fleet state put {name} --node node02 --document {document} --schedule once")
     [id] = matching(ssm, AssociationName=name)
     put("echo two")
     assert update(**settings(describe(ssm, id))) == ("1", document, False)

@@ -32,7 +32,7 @@ def test_mapped_destinations_get_the_data(admin, logged, ids, s3, webhook):
     targets = [{"Key": "InstanceIds", "Values": [host]}]
 
     def unserved():
-        return sorted(w["Message"] for w in admin.json("fleet status")["Warnings"] if w["Code"] == "DestinationUnserved")
+        return sorted(w["Message"] for w in admin.json("fleet status")["Host"].get("Warnings", []) if w["Code"] == "DestinationUnserved")
 
     def fields(prefix, kind, wanted):
         return {
@@ -55,7 +55,7 @@ def test_mapped_destinations_get_the_data(admin, logged, ids, s3, webhook):
         fleet notify put {window} --s3 s3://logs --s3-endpoint {endpoint} --s3-access-key own --s3-secret-key /{topic}""")
     assert unserved() == [group]
     warnings()
-    admin.run(f"fleet window run {window} --yes")
+    admin.run(f"fleet window run {window}")
     until(lambda: uploaded("tasks") == ["Invocation\n"] and events, "the task's output and event")
 
     request = {**fields("../../commands", "Command", ["Success", "Failed"]), "OutputS3Region": "eu-north-1"}
@@ -84,9 +84,9 @@ def test_status_shows_the_warnings_of_a_change(admin, ssm):
     rule = {"PatchFilterGroup": {"PatchFilters": [{"Key": "PRIORITY", "Values": ["Required"]}]}, "ApproveAfterDays": 7}
     id = ssm.create_patch_baseline(Name=name, OperatingSystem="DEBIAN", ApprovalRules={"PatchRules": [rule]})["BaselineId"]
     warned = f"baseline {name} was stored with a warning: hosts apply ApproveAfterDays"
-    assert warned in admin.run("fleet status")
+    assert warned in admin.run("fleet status 2>&1")
     ssm.update_patch_baseline(BaselineId=id, ApprovalRules={"PatchRules": [{**rule, "ApproveAfterDays": 0}]})
-    assert warned not in admin.run("fleet status")
+    assert warned not in admin.run("fleet status 2>&1")
     ssm.delete_patch_baseline(BaselineId=id)
 
 

@@ -15,7 +15,7 @@ def test_hosts_run_the_edited_and_the_recreated_document(admin, ssm, ids, tmp_pa
 
     def expect(word):
         until(lambda: f"association-{word}" in ran.read_text(), f"the association runs {word}")
-        admin.run(f"fleet window run {window} --yes")
+        admin.run(f"fleet window run {window}")
         assert f"task-{word}" in ran.read_text()
 
     ssm.create_document(Name=document, Content=content("one"))
@@ -28,7 +28,7 @@ def test_hosts_run_the_edited_and_the_recreated_document(admin, ssm, ids, tmp_pa
     expect("one")
 
     ssm.update_document(Name=document, Content=content("two"), DocumentVersion="$LATEST")
-    admin.run(f"fleet window run {window} --yes")
+    admin.run(f"fleet window run {window}")
     assert "two" not in ran.read_text()
     ssm.update_document_default_version(Name=document, DocumentVersion="2")
     expect("two")
