@@ -52,6 +52,7 @@ func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 	t.Helper()
 	withState(t, 1, 2, simulationOptions{}, func(s *stateFleet) {
 		f := &standingFleet{stateFleet: s}
+		f.sharedScripts = true
 		f.label("n2", "env=prod", "zone=a", "role=web")
 		f.label("n3", "env=prod", "zone=a", "role=db")
 		f.role("team", onProduction, onSecrets)

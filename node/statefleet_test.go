@@ -31,6 +31,8 @@ import (
 type stateFleet struct {
 	*windowFleet
 	applied []application // guarded by mu
+
+	sharedScripts bool // windows and runbooks run the script of an association, and may overlap with it
 }
 
 // An application records one run of an association's script on a host.
@@ -54,7 +56,9 @@ func withState(t *testing.T, voters, agents int, o simulationOptions, test func(
 		f.advanceClocks(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
 		time.Sleep(35 * time.Second)
 		test(f)
-		f.checkNoOverlap()
+		if !f.sharedScripts {
+			f.checkNoOverlap()
+		}
 	})
 }
 
