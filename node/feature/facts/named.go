@@ -1,6 +1,7 @@
 package facts
 
 import (
+	"slices"
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
@@ -11,18 +12,16 @@ var (
 	quotedText = lazyregexp.New(`'([^']*)'`)
 )
 
-// maxNamed limits the values that named returns.
-const maxNamed = 100
-
 // named returns the texts that a query compares a column with, by = or IN. A host that was never
 // checked for one of them must not pass.
 func (a *queryRun) named(column string) (values []string) {
 	for _, m := range equalsText.FindAllStringSubmatch(a.q.Query, -1) {
 		if strings.EqualFold(m[1], column) {
-			for _, text := range quotedText.FindAllStringSubmatch(m[2]+m[3], maxNamed-len(values)) {
+			for _, text := range quotedText.FindAllStringSubmatch(m[2]+m[3], -1) {
 				values = append(values, text[1])
 			}
 		}
 	}
-	return values
+	slices.Sort(values)
+	return slices.Compact(values)
 }

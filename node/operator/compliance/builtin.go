@@ -51,8 +51,8 @@ func builtInRules(ctx context.Context, api *client.Client, at string, scans bool
 			rules = append(rules, fleet.DefinitionView{Name: HardeningPrefix + row[0], Content: fmt.Sprintf(hardeningQuery, row[0], query.Literal(row[0]))})
 		}
 	}
-	if query.Rejected(err) { // the other rules report an invalid day
-		err = nil
+	if err != nil {
+		return nil, fmt.Errorf("cannot list the hardening profiles: %w", err)
 	}
-	return rules, err
+	return rules, nil
 }

@@ -48,13 +48,11 @@ func (v *View) Complete() (ids []fleet.NodeID) {
 
 // Stored returns the definitions of a type, with their contents.
 func Stored(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Contents: true})
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil, definitions.ErrNoSnapshots
-	} else if err != nil {
-		return nil, err
+	all, err := definitions.All(ctx, api, typ)
+	if errors.Is(err, definitions.ErrOldVoters) {
+		err = definitions.ErrNoSnapshots
 	}
-	return all.Definitions, nil
+	return all, err
 }
 
 // List returns all snapshots, newest first.

@@ -67,7 +67,7 @@ func (d *Data) Lists(p Package, only func(cve string) bool) bool {
 func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
 	name, version := d.Release.Key(p)
 	for _, a := range d.byName[name] {
-		if !d.Release.distribution().deb && slices.Contains(a.CVEs, cve) {
+		if !d.Release.distribution().deb && slices.ContainsFunc(a.CVEs, func(id string) bool { return strings.EqualFold(id, cve) }) {
 			if a.fitsModule(p, version) {
 				return false
 			}

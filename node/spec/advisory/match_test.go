@@ -119,7 +119,7 @@ func TestMatch(t *testing.T) {
 	}
 
 	streams, node10 := load(t, "almalinux-8", data["almalinux-8"]...), pkg("nodejs 1:10.21-3.module_el8 nodejs - nodejs:10")
-	same(t, "other streams", fmt.Sprint(streams.OnlyOtherStreams(node10, "CVE-2026-0001"), streams.OnlyOtherStreams(node10, "CVE-2026-0002")), "false true")
+	same(t, "other streams", fmt.Sprint(streams.OnlyOtherStreams(node10, "CVE-2026-0001"), streams.OnlyOtherStreams(node10, "cve-2026-0002")), "false true")
 
 	d := load(t, "ubuntu-22.04", data["ubuntu-22.04"]...)
 	for id, want := range map[string]string{
