@@ -7,6 +7,7 @@ import (
 	"crypto/subtle"
 	"crypto/tls"
 	"encoding/base64"
+	"encoding/xml"
 	"fmt"
 	"io"
 	"log"
@@ -23,6 +24,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 	"golang.org/x/net/proxy"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/listeners"
 )
 
@@ -131,11 +133,30 @@ func (g *awsGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"or pass it the endpoint in AWS_ENDPOINT_URL", r.URL.Hostname())
 		g.warned.Do(func() { g.log.Print(message) })
 		http.Error(w, message, http.StatusForbidden)
+	case r.Method != http.MethodConnect && accountAtAddress.MatchString(r.URL.Hostname()):
+		g.serveS3Control(w, r)
 	case r.Method == http.MethodConnect:
 		g.tunnel(w, r)
 	default:
 		g.forward.ServeHTTP(w, r)
 	}
+}
+
+// accountAtAddress matches the host that an S3 Control client makes of an endpoint's IP address.
+// It does not resolve, and clients would retry for many minutes.
+var accountAtAddress = lazyregexp.New(`^\d{12}\.\d+\.\d+\.\d+\.\d+$`)
+
+// serveS3Control passes a request to the endpoint for S3 Control. Without one, it returns the
+// error that makes Terraform use S3 for the tags of a bucket.
+func (g *awsGuard) serveS3Control(w http.ResponseWriter, r *http.Request) {
+	if endpoint := g.services.endpoints["S3_CONTROL"]; endpoint != nil {
+		r.URL.Host = endpoint.Host
+		g.forward.ServeHTTP(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", "text/xml")
+	w.WriteHeader(http.StatusMethodNotAllowed)
+	_ = xml.NewEncoder(w).Encode(xmlError{Code: "MethodNotAllowed", Message: "name an endpoint with: fleet aws --service s3control=URL"}) // it fails only if the client has left
 }
 
 func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {

@@ -1,6 +1,31 @@
 package gateway
 
-import "testing"
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"fleet/node/lib/testcheck"
+)
+
+// Terraform asks S3 Control for the tags of each bucket, at a host name that cannot resolve.
+func TestGuardServesS3Control(t *testing.T) {
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "served") }))
+	defer service.Close()
+	for name, want := range map[string]string{"s3": "<Code>MethodNotAllowed</Code>", "s3control": "served"} {
+		g, response := newGuard(nil, nil), httptest.NewRecorder()
+		var err error
+		g.services, err = ParseServices([]string{name + "=" + service.URL}, nil, false)
+		testcheck.NoError(t, err)
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://000000000000.127.0.0.1:1/v20180820/tags/bucket", nil)
+		r.Header.Set("Proxy-Authorization", proxyAuthorization(g.address.User))
+		if g.ServeHTTP(response, r); !strings.Contains(response.Body.String(), want) {
+			t.Errorf("%s: %s", name, response.Body)
+		}
+	}
+}
 
 func TestAWSHosts(t *testing.T) {
 	for host, want := range map[string]bool{
