@@ -192,3 +192,18 @@ def test_a_key_expires(admin, expiring):
     name, sts = expiring
     until(lambda: admin.json(f"fleet lease show {name}")["Status"] == "expired", "the expiry")
     assert name in fails("InvalidClientTokenId", sts.get_caller_identity)
+
+
+def test_health(admin, served):
+    def status():
+        try:
+            return urllib.request.urlopen(served.url + "/health", context=ssl.create_default_context(cafile=served.cert)).status
+        except urllib.error.HTTPError as error:
+            return error.code
+
+    name = unique("key")
+    assert status() == 503
+    served.create(name)
+    until(lambda: status() == 200, "a healthy gateway")
+    admin.run(f"fleet revoke {name}")
+    until(lambda: status() == 503, "a gateway whose only key is revoked")
