@@ -21,6 +21,10 @@ const (
 	// same name overrides it.
 	baselineNonSecurityField = "ApprovedPatchesEnableNonSecurity"
 
+	// These fields have no effect, and are stored in annotations of the same names.
+	baselineSourcesField   = "Sources"
+	baselineAvailableField = "AvailableSecurityUpdatesComplianceStatus"
+
 	unspecifiedPatchLevel = "UNSPECIFIED"
 )
 
@@ -45,6 +49,23 @@ func (c *call) annotateNonSecurity(ch *change, b *definition.Baseline, sent bool
 	}
 }
 
+// annotateInert stores the fields that hosts do not use. Those that the request omits are kept,
+// unless replace is set.
+func (c *call) annotateInert(ch *change, sources []model.PatchSource, available string, replace bool) {
+	if replace || c.has(baselineSourcesField) {
+		ch.annotate(baselineSourcesField, sources)
+	}
+	if replace || available != "" {
+		ch.annotate(baselineAvailableField, available == "NON_COMPLIANT")
+	}
+	if len(sources) > 0 {
+		c.warn("the " + baselineSourcesField + " of " + ch.Name + " have no effect: hosts get patches from their configured repositories")
+	}
+	if available == "NON_COMPLIANT" {
+		c.warn("the " + baselineAvailableField + " of " + ch.Name + " has no effect: only approved patches affect compliance")
+	}
+}
+
 // describe returns empty lists and groups too, because Terraform requires them.
 func (b *baseline) describe() *model.GetPatchBaselineResult {
 	group := func(filters []definition.Filter) model.PatchFilterGroup {
@@ -59,6 +80,10 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 		GlobalFilters: new(group(b.Global)), ApprovalRules: &model.PatchRuleGroup{PatchRules: []model.PatchRule{}},
 		ApprovedPatches: b.Approved, ApprovedPatchesComplianceLevel: cmp.Or(b.Level, unspecifiedPatchLevel), ApprovedPatchesEnableNonSecurity: new(b.approvesNonSecurity()),
 		RejectedPatches: b.Rejected, RejectedPatchesAction: "ALLOW_AS_DEPENDENCY", AvailableSecurityUpdatesComplianceStatus: "COMPLIANT",
+		Sources: annotation[[]model.PatchSource](&b.stored, baselineSourcesField),
+	}
+	if annotation[bool](&b.stored, baselineAvailableField) {
+		d.AvailableSecurityUpdatesComplianceStatus = "NON_COMPLIANT"
 	}
 	if b.Block {
 		d.RejectedPatchesAction = "BLOCK"
@@ -80,18 +105,17 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 
 // overlayBaseline returns a baseline with the fields of the request in place of its own.
 func (c *call) overlayBaseline(old definition.Baseline) (*definition.Baseline, error) {
-	if c.fields["AvailableSecurityUpdatesComplianceStatus"] == "NON_COMPLIANT" {
-		return nil, unsupported("AvailableSecurityUpdatesComplianceStatus NON_COMPLIANT: only approved patches affect compliance")
-	}
 	fields := maps.Clone(c.fields)
-	maps.DeleteFunc(fields, func(name string, _ any) bool { return name == "ClientToken" || name == "Tags" || name == "Replace" })
+	maps.DeleteFunc(fields, func(name string, _ any) bool {
+		return slices.Contains([]string{"ClientToken", "Tags", "Replace", baselineSourcesField}, name)
+	})
 	fields["OperatingSystem"] = old.OperatingSystem
 	sent, err := definition.ParseBaseline([]byte(encode(fields)))
 	if err != nil {
 		return nil, err
 	}
-	if flaws := sent.Flaws(); flaws != nil {
-		return nil, awsjson.Invalidf("parts of the baseline can never match: %s", strings.Join(flaws, "; "))
+	for _, flaw := range sent.Flaws() {
+		c.warn(flaw + "; hosts with this baseline will be unknown")
 	}
 	if sent.DelaysUnlikeSSM() {
 		c.warn("hosts apply ApproveAfterDays and ApproveUntilDate, which SSM ignores for " + sent.OperatingSystem + ": patches are not missing until then")
@@ -115,9 +139,6 @@ func (c *call) overlayBaseline(old definition.Baseline) (*definition.Baseline, e
 
 func (c *call) createBaseline(ctx context.Context, req *model.CreatePatchBaselineRequest) (*model.CreatePatchBaselineResult, error) {
 	req.OperatingSystem = cmp.Or(req.OperatingSystem, definition.Windows)
-	if err := checkPatchSystem(req.OperatingSystem); err != nil {
-		return nil, err
-	}
 	b, err := c.overlayBaseline(definition.Baseline{OperatingSystem: req.OperatingSystem})
 	if err != nil {
 		return nil, err
@@ -130,6 +151,7 @@ func (c *call) createBaseline(ctx context.Context, req *model.CreatePatchBaselin
 		ch.Content = b.JSON()
 		ch.rename(req.Name)
 		c.annotateNonSecurity(ch, b, valueOr(req.ApprovedPatchesEnableNonSecurity, false))
+		c.annotateInert(ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, false)
 		return ch.tag(nil, req.Tags)
 	})
 	if err != nil {
@@ -160,6 +182,7 @@ func (c *call) updateBaseline(ctx context.Context, req *model.UpdatePatchBaselin
 			b.rewrite(ch, *next)
 			ch.rename(cmp.Or(req.Name, b.ssmName()))
 			c.annotateNonSecurity(ch, next, valueOr(req.ApprovedPatchesEnableNonSecurity, !replace && b.approvesNonSecurity()))
+			c.annotateInert(ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
 		})
 		if err == nil {
 			result = convert[model.UpdatePatchBaselineResult]((&baseline{*next, b.name, *v}).describe())

@@ -2,19 +2,20 @@ package gateway
 
 const (
 	baselineFields = "Name GlobalFilters ApprovalRules ApprovedPatches ApprovedPatchesComplianceLevel " +
-		"RejectedPatches RejectedPatchesAction AvailableSecurityUpdatesComplianceStatus"
-	unknownHostsNote = "An [unknown](../patch/reports.md#unknown-hosts) host has the counts of its last scan, with one failed patch if that scan was clean."
+		"RejectedPatches RejectedPatchesAction"
+	inertBaselineFields = "Description " + baselineNonSecurityField + " " + baselineSourcesField + " " + baselineAvailableField
+	unknownHostsNote    = "An [unknown](../patch/reports.md#unknown-hosts) host has the counts of its last scan, with one failed patch if that scan was clean."
 )
 
 func patchOperations() []operation {
 	return []operation{
 		{
-			Name: "CreatePatchBaseline", Serve: handle((*call).createBaseline), Uses: baselineFields + " OperatingSystem ClientToken Tags", Inert: "Description " + baselineNonSecurityField,
+			Name: "CreatePatchBaseline", Serve: handle((*call).createBaseline), Uses: baselineFields + " OperatingSystem ClientToken Tags", Inert: inertBaselineFields,
 			Note: "Hosts install `ApprovedPatches` whether or not they are security updates, and approval dates also apply to Debian and Ubuntu. " +
-				"macOS and `AvailableSecurityUpdatesComplianceStatus=NON_COMPLIANT` are rejected.",
+				"Hosts of `AMAZON_LINUX` and `MACOS` stay unknown, as do those whose baseline has a filter that can never match.",
 		},
 		{
-			Name: "UpdatePatchBaseline", Serve: handle((*call).updateBaseline), Uses: baselineFields + " BaselineId Replace", Inert: "Description " + baselineNonSecurityField,
+			Name: "UpdatePatchBaseline", Serve: handle((*call).updateBaseline), Uses: baselineFields + " BaselineId Replace", Inert: inertBaselineFields,
 			Note: "Any change except to the name creates a version. Unless only the description changes, the baseline's hosts are unknown until their next scan.",
 		},
 		{Name: "DeletePatchBaseline", Serve: handle((*call).deleteBaseline), Uses: "BaselineId"},

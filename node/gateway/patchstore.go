@@ -118,36 +118,22 @@ func (all baselineList) isDefault(b *baseline) bool {
 // effective returns the baseline that a patch command gives to a host of a system and group.
 func (all baselineList) effective(system, group string) (*baseline, error) {
 	system = cmp.Or(system, definition.Windows)
-	if err := checkPatchSystem(system); err != nil {
-		return nil, err
-	}
 	var stored []fleet.DefinitionView
 	for _, b := range all {
 		if b.stored.Name != "" && b.OperatingSystem == system {
 			stored = append(stored, b.stored)
 		}
 	}
-	entries, err := definition.BindBaselines(stored, map[fleet.NodeID]string{"host": group})
-	if err != nil {
+	if _, err := definition.BindBaselines(stored, nil); err != nil { // two baselines claim the same hosts
 		return nil, err
 	}
-	for _, entry := range entries {
-		reference, _, _ := definition.Carried(entry)
-		name, _ := fleet.CutSelector(reference)
-		if b := all.first(func(b *baseline) bool { return b.stored.Name == name }); b != nil {
-			return b, nil
-		}
+	b := cmp.Or(
+		all.first(func(b *baseline) bool { return b.OperatingSystem == system && slices.Contains(b.PatchGroups, group) }),
+		all.first(func(b *baseline) bool { return b.OperatingSystem == system && all.isDefault(b) }))
+	if b == nil {
+		return nil, unsupported("the OperatingSystem %s", system)
 	}
-	return all.first(func(b *baseline) bool { return b.fallback() && b.OperatingSystem == system }), nil
-}
-
-// checkPatchSystem accepts the systems that fleet can patch. Each has a predefined baseline.
-func checkPatchSystem(system string) error {
-	if baselineList(predefinedBaselines()).first(func(b *baseline) bool { return b.OperatingSystem == system }) != nil {
-		return nil
-	}
-	return unsupported("patching the OperatingSystem %s", system).
-		WithHint("for the supported systems, see fleet baseline ls --built-in")
+	return b, nil
 }
 
 // withBaseline calls f with the baseline that has an ID, and retries on a conflict. A gateway

@@ -88,7 +88,6 @@ def test_windows_is_the_default_system(admin, ssm, create):
     own = ssm.create_patch_baseline(Name=unique("windows"), GlobalFilters=filters)["BaselineId"]
     got = ssm.get_patch_baseline(BaselineId=own)
     assert (got["OperatingSystem"], got["GlobalFilters"]) == ("WINDOWS", filters)
-    assert "SecurityUpdates" in fails("ValidationException", create, OperatingSystem="WINDOWS", GlobalFilters=group(CLASSIFICATION=["Security"]))
 
     default, applications = id_of(ssm, "AWS-DefaultPatchBaseline"), id_of(ssm, "AWS-WindowsPredefinedPatchBaseline-OS-App")
     assert ssm.get_default_patch_baseline()["BaselineId"] == default
@@ -103,15 +102,42 @@ def test_windows_is_the_default_system(admin, ssm, create):
     assert "AWS-Windows" not in admin.run("fleet baseline ls -o name")
 
 
-def test_unsupported_baselines_are_rejected_by_name(ssm, create):
-    for word, fields in {
-        "MACOS": {"OperatingSystem": "MACOS"},
-        "Sources": {"Sources": [{"Name": "mirror", "Products": ["Debian12"], "Configuration": "deb copy:/mirror stable main"}]},
-        "NON_COMPLIANT": {"AvailableSecurityUpdatesComplianceStatus": "NON_COMPLIANT"},
-        "MSRC_SEVERITY": {"GlobalFilters": group(MSRC_SEVERITY=["Critical"])},
-        "have no SEVERITY": {"GlobalFilters": group(SEVERITY=["Critical"])},
-    }.items():
-        assert word in fails("ValidationException", create, **fields)
+@pytest.mark.parametrize("system, name", [
+    ("AMAZON_LINUX", "AWS-AmazonLinuxDefaultPatchBaseline"), ("MACOS", "AWS-MacOSDefaultPatchBaseline"), ("RASPBIAN", "AWS-DefaultRaspbianPatchBaseline")])
+def test_other_systems(ssm, create, system, name):
+    [predefined] = ssm.describe_patch_baselines(Filters=where(OWNER="AWS", NAME_PREFIX="AWS-", OPERATING_SYSTEM=system))["BaselineIdentities"]
+    assert (predefined["BaselineName"], predefined["DefaultBaseline"]) == (name, True)
+    own = create(OperatingSystem=system)
+    ssm.register_patch_baseline_for_patch_group(BaselineId=own, PatchGroup="lab")
+    for id in [own, predefined["BaselineId"]]:
+        ssm.register_default_patch_baseline(BaselineId=id)
+        assert ssm.get_default_patch_baseline(OperatingSystem=system)["BaselineId"] == id
+        assert ssm.get_patch_baseline_for_patch_group(OperatingSystem=system, PatchGroup="lab")["BaselineId"] == own
+
+
+def test_every_system_has_a_predefined_baseline(ssm):
+    for system in ssm.meta.service_model.shape_for("OperatingSystem").enum:
+        assert ssm.get_default_patch_baseline(OperatingSystem=system)["OperatingSystem"] == system
+
+
+def test_fields_without_effect_are_stored_with_a_warning(create, logged):
+    (ssm, warnings), id = logged, create()
+    sources = [{"Name": "mirror", "Products": ["Debian12"], "Configuration": "deb copy:/mirror stable main"}]
+    for warning, field, value in [
+        ("configured repositories", "Sources", sources), ("only approved patches", "AvailableSecurityUpdatesComplianceStatus", "NON_COMPLIANT"),
+        ("have no SEVERITY", "GlobalFilters", group(SEVERITY=["Critical"])),
+    ]:
+        assert ssm.update_patch_baseline(BaselineId=id, **{field: value})[field] == value
+        assert warning in warnings()
+    assert ssm.get_patch_baseline(BaselineId=id)["Sources"] == ssm.get_patch_baseline(BaselineId=create(Sources=sources))["Sources"] == sources
+    replaced = ssm.update_patch_baseline(BaselineId=id, Name="replaced", Replace=True)
+    assert (replaced["Sources"], replaced["AvailableSecurityUpdatesComplianceStatus"]) == ([], "COMPLIANT")
+    ssm.update_patch_baseline(BaselineId=create(OperatingSystem="MACOS"), Description="laptops")
+    assert "cannot patch MACOS" in warnings()
+
+
+def test_invalid_changes_are_rejected(ssm, create):
+    assert "MSRC_SEVERITY" in fails("ValidationException", create, GlobalFilters=group(MSRC_SEVERITY=["Critical"]))
     id = create()
     fails("ValidationException", ssm.register_patch_baseline_for_patch_group, BaselineId=id, PatchGroup="web ")
     fails("ValidationException", ssm.update_patch_baseline, BaselineId=id_of(ssm, DEBIAN_DEFAULT), Description="x")
@@ -165,7 +191,7 @@ def test_listing_and_defaults(admin, ssm, create):
 
     assert listed(OWNER="AWS") == {predefined: True}
     assert listed(OWNER="Self") == listed(NAME_PREFIX=name) == {first: False, second: False}
-    assert len(ssm.describe_patch_baselines(Filters=where(OWNER="AWS"))["BaselineIdentities"]) == 15
+    assert len(ssm.describe_patch_baselines(Filters=where(OWNER="AWS"))["BaselineIdentities"]) == 17
     fails("ValidationException", ssm.describe_patch_baselines, Filters=where(COLOUR="red"))
     for chosen in [first, second, predefined]:
         assert ssm.register_default_patch_baseline(BaselineId=chosen)["BaselineId"] == chosen

@@ -7,7 +7,9 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // checkPatchSteps rejects a command that would scan or install by the wrong
@@ -45,4 +47,14 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 		}
 	}
 	return nil
+}
+
+// checkBaseline rejects a baseline that voters below entry.PatchLevel cannot read. They would
+// fail every patch command.
+func checkBaseline(v state.View, content []byte) error {
+	b, err := definition.ParseBaseline(content)
+	if err == nil && !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
+		return window.In("OperatingSystem", entry.ErrPatchLevel)
+	}
+	return err
 }

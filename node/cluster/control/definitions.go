@@ -57,6 +57,8 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 				err = c.mayGrant(item, b, proof)
 			case fleet.RoleType:
 				err = cmp.Or(checkRole(item.Name, b), c.requireAccessLevel(ctx, b))
+			case "Baseline":
+				err = window.In(item.Name, checkBaseline(c.cfg.FSM.Store().View, b))
 			case fleet.ProviderType:
 				err = checkProvider(c.cfg.FSM.Store().View, b, c.cfg.Now().UnixNano())
 			case fleet.SnapshotType:

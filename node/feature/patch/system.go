@@ -13,7 +13,7 @@ import (
 func managerOf(t *tools) (manager, release, error) {
 	r := readRelease(t.path("/etc/os-release"))
 	switch system, _ := r.system(); {
-	case system == "":
+	case system == "" || !definition.Patchable(system):
 	case definition.UsesApt(system):
 		if t.find("apt-get") != "" {
 			if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
@@ -50,6 +50,8 @@ func (r release) system() (system, product string) {
 		if s, ok := systems[id]; ok {
 			if id == "amzn" && r["VERSION_ID"] == "2" {
 				s.system = "AMAZON_LINUX_2"
+			} else if id == "amzn" && strings.HasPrefix(r["VERSION_ID"], "201") { // 2011.09 to 2018.03
+				s.system = "AMAZON_LINUX"
 			}
 			return s.system, s.product + r["VERSION_ID"]
 		}

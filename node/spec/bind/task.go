@@ -72,10 +72,14 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	if !definition.BuiltIn(name) {
 		v, err = store.Find("Baseline", name)
 	}
-	if err == nil {
-		req.Parameters["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	if err != nil {
+		return err
 	}
-	return err
+	if b, err := definition.ParseBaseline(v.Bytes()); err == nil && !definition.Patchable(b.OperatingSystem) {
+		return fleet.Errorf(fleet.Invalid, "fleet cannot patch %s", b.OperatingSystem)
+	}
+	req.Parameters["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	return nil
 }
 
 // StoreFunc adapts a function to the Store interface.

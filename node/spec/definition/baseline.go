@@ -56,10 +56,14 @@ const PatchGroup = "PatchGroup"
 // Windows is the OperatingSystem of Windows hosts.
 const Windows = "WINDOWS"
 
+// Patchable reports whether fleet patches the hosts of an OperatingSystem. Baselines for the
+// other systems can be stored, but no host uses them.
+func Patchable(system string) bool { return system != "AMAZON_LINUX" && system != "MACOS" }
+
 var (
 	patchSystems = []string{
 		"DEBIAN", "UBUNTU", "RASPBIAN", "REDHAT_ENTERPRISE_LINUX", "ROCKY_LINUX", "ALMA_LINUX", "CENTOS", "ORACLE_LINUX",
-		"AMAZON_LINUX_2023", "AMAZON_LINUX_2022", "AMAZON_LINUX_2", "SUSE", "FEDORA", Windows,
+		"AMAZON_LINUX_2023", "AMAZON_LINUX_2022", "AMAZON_LINUX_2", "SUSE", "FEDORA", Windows, "AMAZON_LINUX", "MACOS",
 	}
 	filterKeys = []string{
 		"PRODUCT", "CLASSIFICATION", "SEVERITY", "PRIORITY", "SECTION", "NAME", "ARCH", "VERSION", "ADVISORY_ID", "CVE_ID", "REPOSITORY",

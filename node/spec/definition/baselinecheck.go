@@ -55,6 +55,9 @@ func NamesAdvisory(pattern string) bool { return advisoryName.MatchString(patter
 // not parse errors, because stored baselines must stay readable. A host with such a baseline
 // has unknown compliance.
 func (b *Baseline) Flaws() (flaws []string) {
+	if !Patchable(b.OperatingSystem) {
+		return []string{"fleet cannot patch " + b.OperatingSystem}
+	}
 	apt := UsesApt(b.OperatingSystem)
 	absent := []string{"PRIORITY", "SECTION"}
 	if apt {

@@ -88,6 +88,9 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 		if err := owners.add(v.Name, b); err != nil {
 			return nil, err
 		}
+		if !Patchable(b.OperatingSystem) {
+			continue
+		}
 		to := &newer
 		if slices.Contains(originalSystems, b.OperatingSystem) {
 			to = &original

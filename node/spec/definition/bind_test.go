@@ -104,3 +104,12 @@ func TestOlderHostsSkipWindowsBaselines(t *testing.T) {
 		t.Error("a Debian baseline accepts MsrcSeverity")
 	}
 }
+
+// An older host fails on a baseline for a system that it does not know.
+func TestUnpatchableBaselinesAreNotCarried(t *testing.T) {
+	v := fleet.DefinitionView{Name: "laptops", Version: 1}
+	v.SetBytes([]byte("OperatingSystem: MACOS\nDefaultBaseline: true\nPatchGroups: [lab]"))
+	if entries, err := BindBaselines([]fleet.DefinitionView{v}, map[fleet.NodeID]string{"host": "lab"}); err != nil || len(entries) > 0 {
+		t.Errorf("got %q, %v", entries, err)
+	}
+}

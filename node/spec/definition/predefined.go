@@ -21,6 +21,8 @@ var predefined = map[string]struct{ name, content string }{
 	"ORACLE_LINUX":            {"AWS-OracleLinuxDefaultPatchBaseline", moderateOrBugfix},
 	"CENTOS":                  {"AWS-CentOSDefaultPatchBaseline", everything},
 	"AMAZON_LINUX_2":          {"AWS-AmazonLinux2DefaultPatchBaseline", importantOrBugfix},
+	"AMAZON_LINUX":            {"AWS-AmazonLinuxDefaultPatchBaseline", importantOrBugfix},
+	"MACOS":                   {"AWS-MacOSDefaultPatchBaseline", securityOrCurrent},
 	"SUSE":                    {"AWS-SuseDefaultPatchBaseline", important},
 	"FEDORA":                  {"Fleet-FedoraDefaultPatchBaseline", everything}, // SSM has none
 	Windows:                   {"AWS-DefaultPatchBaseline", windowsOS},
@@ -41,6 +43,7 @@ const (
 	importantOrBugfix = important + "  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
 	moderateOrBugfix  = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important, Moderate]\n    ApproveAfterDays: 7\n  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
 	windowsOS         = "ApprovalRules:\n  - Classification: [CriticalUpdates, SecurityUpdates]\n    MsrcSeverity: [Critical, Important]\n    ApproveAfterDays: 7\n"
+	securityOrCurrent = "ApprovalRules:\n  - Classification: Security\n  - Product: \"*\"\n    EnableNonSecurity: true\n"
 	everything        = "ApprovalRules:\n  - EnableNonSecurity: true\n    ApproveAfterDays: 7\n"
 )
 
