@@ -28,7 +28,7 @@ func Calendar(v state.View, version *fleet.DefinitionVersion) (*fleet.Window, *w
 // CheckSchedule rejects a schedule expression that voters below entry.ScheduleLevel cannot read.
 func CheckSchedule(v state.View, expression string) error {
 	if v.Features() < entry.ScheduleLevel && schedule.Extended(expression) {
-		return fleet.Errorf(fleet.Conflict, "a schedule with LW, L-n or a range that wraps requires release 0.4.0 on all voters").
+		return fleet.Errorf(fleet.Conflict, "the schedule %.80q requires release 0.4.0 on all voters", expression).
 			WithHint("upgrade them: fleet upgrade --help")
 	}
 	return nil

@@ -1,8 +1,10 @@
 // Package schedule evaluates SSM schedule expressions, such as cron(0 2 * * ? *) or rate(12 hours).
 //
 // A cron expression has six fields: minute, hour, day of the month, month, day of the week (1
-// is Sunday) and year. It is evaluated in a time zone. An optional leading seconds field must
-// be 0. When daylight saving time starts, a time in the skipped hour is due at the end of the
+// is Sunday) and year. It is evaluated in a time zone. The year is optional, and so is a
+// leading field with the second.
+//
+// When daylight saving time starts, a time in the skipped hour is due at the end of the
 // gap. When it ends, a repeated time is due at its first occurrence. A nightly backup
 // therefore runs exactly once per night. An hourly schedule is also due in the repeated hour,
 // unless it was created by Cron.
@@ -25,7 +27,7 @@ import (
 
 // SSM's limits.
 const (
-	minRate   = 5 * time.Minute // also applies to cron
+	minRate   = 5 * time.Minute // applies to cron as an average over each hour
 	maxRate   = 366 * 24 * time.Hour
 	firstYear = 1970
 	lastYear  = 2199
@@ -38,6 +40,7 @@ type Schedule struct {
 
 	zone                         *time.Location
 	minutes, hours, months, year set
+	second                       int
 	hourly                       bool                     // every hour is allowed
 	onDay                        func(day time.Time) bool // matches the day-of-month or day-of-week field
 	offset                       int                      // days from a matching date to the due date
@@ -93,7 +96,8 @@ func Cron(fields string, zone *time.Location, offset int) (*Schedule, error) {
 }
 
 // Extended reports whether an expression is a valid cron expression that releases before 0.4.0
-// reject: one with a range that wraps, LW or L-n.
+// reject: one with a range that wraps, LW, L-n, a step without a start, no year, a second other
+// than 0, or times less than five minutes apart.
 func Extended(expression string) bool {
 	_, fields, _ := strings.Cut(strings.ToUpper(expression), "(")
 	fields, _, _ = strings.Cut(fields, ")")
@@ -134,6 +138,7 @@ type field struct {
 }
 
 var (
+	secondField  = field{"second", 0, 59, nil}
 	minuteField  = field{"minute", 0, 59, nil}
 	hourField    = field{"hour", 0, 23, nil}
 	monthDay     = field{"day of the month", 1, 31, nil}
@@ -144,11 +149,16 @@ var (
 
 func (s *Schedule) parseCron(text string) error {
 	f := strings.Fields(text)
+	// Only the day fields can be ?, so its position shows whether six fields start with the second.
+	if n := len(f); n == 5 && slices.Contains(f, "?") || n == 6 && (f[3] == "?" || f[5] == "?") {
+		f, s.extended = append(f, "*"), true
+	}
 	if len(f) == 7 {
-		if f[0] != "0" {
-			return fleet.Errorf(fleet.Invalid, "cron(%.80s): the seconds field must be 0", text).WithHint("omit that field, or set it to 0")
+		var ok bool
+		if s.second, ok = secondField.value(f[0]); !ok {
+			return secondField.refuse(f[0])
 		}
-		f = f[1:]
+		f, s.extended = f[1:], s.extended || f[0] != "0"
 	}
 	if len(f) != 6 {
 		return fleet.Errorf(fleet.Invalid, "cron(%.80s) has %d fields, expected 6", text, len(f)).
@@ -170,16 +180,8 @@ func (s *Schedule) parseCron(text string) error {
 		}
 	}
 	s.hourly = !slices.Contains(s.hours[:24], false)
-	before := -24 * time.Hour
-	for at := time.Duration(0); at < 24*time.Hour; at += time.Minute {
-		if !s.hours[at/time.Hour] || !s.minutes[at%time.Hour/time.Minute] {
-			continue
-		}
-		if at-before < minRate {
-			return fleet.Errorf(fleet.Invalid, "cron(%.80s) runs more often than every %d minutes", text, minRate/time.Minute).
-				WithHint("for example, hourly: cron(0 * * * ? *)")
-		}
-		before = at
+	if err := s.checkRate(text); err != nil {
+		return err
 	}
 	var err error
 	if f[4] == "?" {
@@ -190,6 +192,22 @@ func (s *Schedule) parseCron(text string) error {
 	return err
 }
 
+// checkRate limits the times in an hour. Some may be closer than minRate, as with the minutes */7.
+func (s *Schedule) checkRate(text string) error {
+	before, inHour := -24*time.Hour, [24]time.Duration{}
+	for at := time.Duration(0); at < 24*time.Hour; at += time.Minute {
+		if !s.hours[at/time.Hour] || !s.minutes[at%time.Hour/time.Minute] {
+			continue
+		}
+		if inHour[at/time.Hour] += minRate; inHour[at/time.Hour] > time.Hour {
+			return fleet.Errorf(fleet.Invalid, "cron(%.80s) runs more often than every %d minutes", text, minRate/time.Minute).
+				WithHint("for example, hourly: cron(0 * * * ? *)")
+		}
+		before, s.extended = at, s.extended || at-before < minRate
+	}
+	return nil
+}
+
 func (f *field) refuse(item string) error {
 	if f.names != nil {
 		return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d, or %s to %s", f.name, item, f.lo, f.hi, f.names[0], f.names[len(f.names)-1]).
@@ -198,16 +216,16 @@ func (f *field) refuse(item string) error {
 	return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d", f.name, item, f.lo, f.hi)
 }
 
-// add reads one item: *, a value, a range, and any of them with a step. A range such as
-// 22-2 wraps around the end of the field, and its step continues from there.
+// add reads one item: *, a value, a range, and any of them with a step. /5 is */5. A range
+// such as 22-2 wraps around the end of the field, and its step continues from there.
 func (s *Schedule) add(f field, item string, to *set) error {
 	span, step, stepped := strings.Cut(item, "/")
 	first, last, ranged := strings.Cut(span, "-")
 	lo, ok := f.value(first)
 	hi, size := lo, f.hi-f.lo+1
 	switch {
-	case span == "*":
-		lo, hi, ok = f.lo, f.hi, true
+	case span == "*", span == "" && stepped:
+		lo, hi, ok, s.extended = f.lo, f.hi, true, s.extended || span == ""
 	case ranged:
 		var known bool
 		if hi, known = f.value(last); ok && known && lo > hi {
@@ -374,7 +392,7 @@ func (s *Schedule) times(day time.Time) []time.Time {
 			if !s.hours[h] || !s.minutes[m] {
 				continue
 			}
-			wall := day.Add(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute)
+			wall := day.Add(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute + time.Duration(s.second)*time.Second)
 			first := FirstOccurrence(wall, s.zone)
 			all = append(all, first)
 			if again := secondOccurrence(wall, first); s.hourly && !again.IsZero() {

@@ -55,6 +55,13 @@ func TestNext(t *testing.T) {
 		"cron(30 4 29 feb ? *)":                 "2028-02-29 04:30",
 		"cron(0 0 ? FEB MON#5 *)":               "2044-02-29 00:00",
 		"cron(0 0 ? * MON,WED-FRI 2028-2030/2)": "2028-01-03 00:00",
+		"cron(0 9 */7 * ?)":                     "2026-11-22 09:00",
+		"cron(0 /59 * ? * THU *)":               "2026-11-26 00:00",
+		"cron(0 /59 * ? * SAT *)":               "2026-11-21 12:59",
+		"cron(0 30 2 ? * MON)":                  "2026-11-23 02:30",
+		"cron(0 30 2 1 * ?)":                    "2026-12-01 02:30",
+		"cron(30 0 12 * * ? *)":                 "2026-11-21 12:00", // 30 seconds from now
+		"cron(*/7 * * * ? *)":                   "2026-11-21 12:07",
 		"rate(1 day)":                           "2026-11-22 00:00",
 		"rate(45 minutes)":                      "2026-11-21 12:45",
 	} {
@@ -85,6 +92,8 @@ func TestExtended(t *testing.T) {
 	for expression, want := range map[string]bool{
 		"cron(0 22-2 * * ? *)": true, " CRON ( 0 0 2 ? * fri-mon * )": true, "cron(0 2 1,lw * ? *)": true, "cron(0 2 L-0 * ? *)": true,
 		"cron(0 2 30-2 * ? *)": true, "cron(50-10/10 2 * * ? *)": true, "cron(0 2 1 NOV-FEB ? *)": true,
+		"cron(0 9 */7 * ?)": true, "cron(/30 * ? * THU *)": true, "cron(0 0 2 ? * SUN)": true, "cron(00 0 2 * * ? *)": true, "cron(0,57 * * * ? *)": true,
+		"cron(0 0/5 * * * ? *)": false, "cron(0,57 2 * * ? *)": false,
 		"cron(0 2-22 L,15W * ? *)": false, "cron(0 2 ? * MON-FRI,6L,L *)": false, "rate(1 day)": false, "boot": false, "": false,
 	} {
 		if got := Extended(expression); got != want {
@@ -99,9 +108,9 @@ func TestRefusals(t *testing.T) {
 		"0 2 * * *":                 "invalid schedule",
 		"cron(0 2 * * ? *) ":        "invalid schedule",
 		"at(2026-01-01T00:00:00)":   "invalid schedule",
-		"cron(0 2 * * ?)":           "has 5 fields",
+		"cron(0 2 * * 1)":           "has 5 fields",
 		"cron(0 0 0 2 * * ? *)":     "has 8 fields",
-		"cron(30 0 2 * * ? *)":      "the seconds field must be 0",
+		"cron(* 0 2 * * ? *)":       `invalid second "*"`,
 		"cron(0 2 * * * *)":         "must be ?",
 		"cron(0 2 ? * ? *)":         "must be ?",
 		"cron(60 2 * * ? *)":        `invalid minute "60"`,
@@ -118,7 +127,7 @@ func TestRefusals(t *testing.T) {
 		"cron(0 2 32W * ? *)":       `invalid day of the month "32W"`,
 		"cron(0 2 W * ? *)":         `invalid day of the month "W"`,
 		"cron(* 2 * * ? *)":         "more often than every 5 minutes",
-		"cron(0,57 * * * ? *)":      "more often than every 5 minutes",
+		"cron(/4 * * * ? *)":        "more often than every 5 minutes",
 		"cron(0 2 * 13 ? *)":        `invalid month "13"`,
 		"cron(0 2 ? * 0 *)":         `invalid day of the week "0": expected 1 to 7, or SUN to SAT`,
 		"cron(0 2 ? * 8 *)":         `invalid day of the week "8"`,

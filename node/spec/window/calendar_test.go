@@ -74,7 +74,7 @@ func TestBadCalendars(t *testing.T) {
 		"30 4 * * 1-5/2,7":        "write it as cron(30 4 ? * MON-FRI/2,SUN *)",
 		"*/15 * 1,15 * *":         "write it as cron(*/15 * 1,15 * ? *)",
 		"@weekly":                 "write it as cron(0 0 ? * SUN *)",
-		"cron(0 2 ? * 1)":         "write it as cron(0 2 ? * 1 *)",
+		"0 2 ? * 1":               "write it as cron(0 2 ? * 1 *)",
 		"0 2 ? * SUN *":           "write it as cron(0 2 ? * SUN *)",
 		"cron(0 25 * * ? *)":      `invalid hour "25"`,
 		"cron(0 2 30 2 ? *)":      "matches no time after 2026-11-21 12:00 UTC",
