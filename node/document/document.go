@@ -89,6 +89,7 @@ type Step struct {
 
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings
+	requoted error    // see RefuseRequoted
 
 	needsUpgrade bool // release 0.2.0 would resolve an input differently
 }

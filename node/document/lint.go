@@ -131,7 +131,8 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 		return
 	}
 	warned := map[string]bool{}
-	for i, place := range sh.places(strings.Join(texts, "\n")+"\n", marks) {
+	places, _, _ := sh.requote(strings.Join(texts, "\n")+"\n", marks)
+	for i, place := range places {
 		if name := marks.names[i]; place != "" && !warned[name] {
 			warned[name] = true
 			advise(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, safePunctuation)

@@ -97,6 +97,7 @@ type resolver struct {
 
 	findErr  error    // first lookup error in resolver.list
 	warnings []string // about the current step
+	requoted error    // see Step.requoted
 }
 
 func (r *resolver) export(parameter string) {
@@ -146,7 +147,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 		out.Inputs[key] = v
 	}
-	out.warnings, r.warnings = r.warnings, nil
+	out.warnings, r.warnings, out.requoted, r.requoted = r.warnings, nil, r.requoted, nil
 	if r.impliesCheck(&s) {
 		out.Inputs["check"] = r.values["Check"]
 	}
@@ -321,12 +322,15 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 	}
 	if len(marks.names) > 0 {
 		texts, _ := Strings(out)
-		places := sh.places(strings.Join(texts, "\n")+"\n", marks)
+		places, before, requote := sh.requote(strings.Join(texts, "\n")+"\n", marks)
 		variables := make([]string, 0, 2*len(marks.names))
 		for i, name := range marks.names {
 			value := asText(r.values[name])
 			if where := places[i]; where != "" && (where != asCommand || !isWords(value)) {
 				return nil, r.unsafeValueError(s, name, where, sh)
+			}
+			if places[i] != before[i] && r.requoted == nil {
+				r.requoted = r.unsafeValueError(s, name, before[i], sh)
 			}
 			if marks.syntax[i].MatchString(value) && r.doc.Parameters[name].Interpolation != EnvVar && !secretMark.MatchString(value) {
 				r.warnings = append(r.warnings, dataWarning(s, name))
@@ -337,6 +341,9 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 		put := strings.NewReplacer(variables...)
 		for i := range out {
 			if text, ok := out[i].(string); ok {
+				if requote != nil {
+					text = requote.Replace(text)
+				}
 				out[i] = put.Replace(text)
 			}
 		}

@@ -141,7 +141,14 @@ func TestShellContexts(t *testing.T) {
 		{`[[ {{ p }} == a ]] && true # {{ p }}`, "variable"},
 		{`bash /opt/x.sh "{{ p }}"`, "variable"},
 		{`ssh "{{ p }}" uptime`, "argument of ssh"},
-		{`echo '{{ p }}'`, "single quotes"},
+		{`echo '{{ p }}' | sh`, "single quotes"},
+		{`x='{{ p }}'; eval "$x"`, "single quotes"},
+		{`sudo -u app bash -c 'echo {{ p }}'`, "single quotes"},
+		{`mysql -e 'select {{ p }}'`, "single quotes"},
+		{`trap 'rm {{ p }}' EXIT`, "single quotes"},
+		{`'{{ p }}' x`, "single quotes"},
+		{`[[ 1 -lt '{{ p }}' ]]`, "single quotes"},
+		{`echo ${x:-'{{ p }}'}`, "single quotes"},
 		{`echo "CORP\{{ p }}"`, "after a backslash"},
 		{`echo "CORP\\{{ p }}"`, "variable"},
 		{`echo $'{{ p }}'`, "single quotes"},
@@ -188,7 +195,8 @@ func TestShellContexts(t *testing.T) {
 
 func TestPowerShellContexts(t *testing.T) {
 	for script, refused := range map[string]bool{
-		`Write-Output "{{ p }}" {{ p }}`: false, "Write-Output 'it''s' `' {{ p }}": false, `Write-Output 'x {{ p }}'`: true,
+		`Write-Output "{{ p }}" {{ p }}`: false, "Write-Output 'it''s' `' {{ p }}": false, `Write-Output '$x {{ p }}'`: true,
+		`iex 'x {{ p }}'`: true, `& '{{ p }}'`: true, `Write-Output 'it''s {{ p }}'`: true,
 		"$x = @\"\n'{{ p }}'\n\"@": false, "$x = @'\n{{ p }}\n'@": true, "# it's\nWrite-Output {{ p }}": false, "<# ' #> {{ p }}": false,
 		"Write-Output \"`\"'{{ p }}'\"": false,
 	} {
@@ -334,7 +342,7 @@ func TestStoredParameters(t *testing.T) {
 	if got, want := steps[0].Inputs["workingDirectory"], "'{{ p }}' {{ q }}"; got != want {
 		t.Errorf("input %q, want %q", got, want)
 	}
-	quoted := parse(t, withInputs("", `{"runCommand":["echo '{{ssm:/a:3}}'"]}`))
+	quoted := parse(t, withInputs("", `{"runCommand":["eval '{{ssm:/a:3}}'"]}`))
 	if _, err := Bind(quoted, map[string][]string{"p": {""}}, find); err == nil || !strings.Contains(err.Error(), "single quotes") || strings.Contains(err.Error(), "id") {
 		t.Errorf("in single quotes: %v", err)
 	}
@@ -394,7 +402,8 @@ func TestLint(t *testing.T) {
 		{"text without limits", withInputs(`{"type":"String","interpolationType":"text"}`, `{"runCommand":["echo {{ p }}"]}`), "allowedPattern"},
 		{"text with a pattern", withInputs(`{"type":"String","interpolationType":"text","allowedPattern":"[a-z]+"}`, `{"runCommand":["echo {{ p }}"]}`), ""},
 		{"text outside of a script", withInputs(`{"type":"String","interpolationType":"text"}`, `{"x":"{{ p }}"}`), ""},
-		{"single quotes", withInputs("", `{"runCommand":["a 'b'\necho '{{ p }}'"]}`), "single quotes"},
+		{"single quotes", withInputs("", `{"runCommand":["a 'b'\neval '{{ p }}'"]}`), "single quotes"},
+		{"data in single quotes", withInputs("", `{"runCommand":["echo '{{ p }}'"]}`), ""},
 		{"after single quotes", withInputs("", `{"runCommand":["echo 'a' {{ p }}"]}`), ""},
 		{"unknown parameter", withInputs("", `{"runCommand":["echo {{ q }}"]}`), "not a declared parameter"},
 		{"finallyStep too early", `{"schemaVersion":"2.2","mainSteps":[{"action":"a:b","name":"x","inputs":{"finallyStep":true,"onFailure":"exit"}},{"action":"a:b","name":"y"}]}`, "no effect"},

@@ -20,11 +20,13 @@ type shell struct {
 	// places describes the context of each placeholder in a script. The description is "" where a
 	// variable would be expanded and treated only as data.
 	places func(script string, m *marks) []string
+
+	isPowerShell bool
 }
 
 var (
-	bourne     = shell{func(v string) string { return "${" + v + "}" }, bournePlaces}
-	powerShell = shell{func(v string) string { return "${env:" + v + "}" }, powerShellPlaces}
+	bourne     = shell{func(v string) string { return "${" + v + "}" }, bournePlaces, false}
+	powerShell = shell{func(v string) string { return "${env:" + v + "}" }, powerShellPlaces, true}
 )
 
 // asCommand describes the command name position. A variable there is split into words, but
@@ -40,6 +42,11 @@ type marks struct {
 	// syntax matches, for each placeholder, the values whose meaning as script text differs from
 	// their meaning in a variable. shell.places sets it.
 	syntax []*regexp.Regexp
+
+	// quoted lists the placeholders in single quotes that requotes, pairs of old and new text, put
+	// in double quotes. shell.places sets both.
+	quoted   []int
+	requotes []string
 }
 
 // Characters that a shell interprets in script text, by context.
@@ -152,6 +159,7 @@ func bournePlaces(script string, m *marks) (places []string) {
 			return true
 		case *syntax.SglQuoted:
 			m.each(n.Value, func(i int) { places[i] = "in single quotes, where the shell does not expand variables" })
+			m.requoteBourne(n, above)
 		case *syntax.Comment:
 			m.each(n.Text, func(i int) { places[i], m.syntax[i] = "", commentSyntax })
 		case *syntax.Lit:
@@ -262,6 +270,9 @@ func powerShellPlaces(script string, m *marks) []string {
 	closeQuote := func(to int) {
 		if end == "'" || end == "\n'@" {
 			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
+			if end == "'" {
+				m.requotePowerShell(script, from, to)
+			}
 		} else if end != "" {
 			m.each(script[from:to], func(i int) { m.syntax[i] = quotedSyntax })
 		}

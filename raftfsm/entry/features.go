@@ -33,7 +33,8 @@ const (
 	PersonLevel   uint32 = 6 // the person and the claimed address in audit lines
 	GuardLevel    uint32 = 6 // labels cannot end a recording; removed default labels and first approval subjects are stored
 	SinkLevel     uint32 = 6 // Teams, syslog framing and client certificates in notifications
-	ScheduleLevel uint32 = 6 // ranges that wrap, LW and L-n in cron expressions
+	ScheduleLevel uint32 = 6 // the cron expressions of schedule.Extended
+	QuoteLevel    uint32 = 6 // values with special characters in the single quotes of a document's script
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

@@ -231,6 +231,11 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
 		return nil, window.In("Parameters", err)
 	}
+	if r.Features() < entry.QuoteLevel {
+		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
+			return nil, window.In("Document", err)
+		}
+	}
 	if b.installs, err = bind.Installs(b.document, req.Parameters); err != nil {
 		return nil, window.In("Parameters", err)
 	}

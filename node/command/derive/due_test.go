@@ -21,3 +21,14 @@ func TestScheduleLevel(t *testing.T) {
 		testcheck.NoError(w.t, err)
 	}})
 }
+
+// Below QuoteLevel, voters must agree with release 0.3.0, which rejects the value.
+func TestQuoteLevel(t *testing.T) {
+	w := newWorld(t)
+	w.define("ada", "Document", "say", `{"schemaVersion":"2.2","parameters":{"To":{"type":"String"}},
+		"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["echo '{{ To }}'"]}}]}`)
+	content := hourly(task{Document: "say", FollowDocuments: true, Parameters: map[string][]string{"To": {"#ops"}}})
+	testcheck.Error(t, Check(w.view(), content, w.view().Operator("ada")), fleet.Invalid, "Document: parameter To: the value contains special characters")
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.QuoteLevel})
+	testcheck.NoError(t, Check(w.view(), content, w.view().Operator("ada")))
+}

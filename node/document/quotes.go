@@ -1,0 +1,86 @@
+package document
+
+// A shell does not expand variables in single quotes. This file moves placeholders from there
+// into double quotes, where that changes nothing else and the value cannot become code.
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+)
+
+var singleQuotedSyntax = regexp.MustCompile("'")
+
+// requote is like places, but also accepts placeholders in single quotes if all of them are only
+// data. The script must then be rewritten with the returned replacer, which is otherwise nil.
+// before is the result of places.
+func (sh shell) requote(script string, m *marks) (places, before []string, _ *strings.Replacer) {
+	before = sh.places(script, m)
+	quoted, replacer := m.quoted, strings.NewReplacer(m.requotes...)
+	if len(quoted) == 0 {
+		return before, before, nil
+	}
+	script = replacer.Replace(script)
+	places = sh.places(script, m)
+	if slices.ContainsFunc(quoted, func(i int) bool { return places[i] != "" }) || (&scriptData{marks: m, untrusted: quoted}).check(script, sh.isPowerShell) != nil {
+		return before, before, nil
+	}
+	for _, i := range quoted {
+		m.syntax[i] = singleQuotedSyntax
+	}
+	return places, before, replacer
+}
+
+// requoteBourne closes the single quotes of q around each placeholder. above lists the
+// ancestors of q, outermost first.
+func (m *marks) requoteBourne(q *syntax.SglQuoted, above []syntax.Node) {
+	m.each(q.Value, func(i int) {
+		switch mark := m.mark(i); {
+		case q.Dollar || slices.ContainsFunc(above, func(n syntax.Node) bool { _, ok := n.(*syntax.ParamExp); return ok }): // quotes have other rules there
+		case q.Value == mark:
+			m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, "'"+mark+"'", `"`+mark+`"`)
+		case !followsCodeOption(above):
+			m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, mark, `'"`+mark+`"'`)
+		}
+	})
+}
+
+// followsCodeOption reports whether the word at the end of nodes may be code for a program that
+// is not among the known interpreters, as in mysql -e '...'.
+func followsCodeOption(nodes []syntax.Node) bool {
+	word, _ := nodes[len(nodes)-1].(*syntax.Word)
+	call, ok := nodes[len(nodes)-2].(*syntax.CallExpr)
+	if !ok {
+		return false
+	}
+	at := slices.Index(call.Args, word)
+	return at > 0 && call.Args[0].Lit() != "echo" && codeOption.MatchString(call.Args[at-1].Lit())
+}
+
+// requotePowerShell puts script[from:to], the text of a single-quoted string, in double quotes if
+// it means the same there. PowerShell treats typographic quotes like plain ones.
+func (m *marks) requotePowerShell(script string, from, to int) {
+	text := script[from:to]
+	if to == len(script) || strings.ContainsAny(text, "\"$`\n‘’‚‛“”„") || strings.HasSuffix(script[:from], "''") || strings.HasPrefix(script[to:], "''") {
+		return
+	}
+	m.each(text, func(i int) {
+		m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, "'"+text+"'", `"`+text+`"`)
+	})
+}
+
+// RefuseRequoted returns the error with which releases before 0.4.0 reject a value in single
+// quotes, or nil if a command has no such value.
+func RefuseRequoted(d *Document, parameters map[string][]string) error {
+	for _, platform := range platforms {
+		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
+		for _, s := range steps {
+			if s.requoted != nil {
+				return s.requoted
+			}
+		}
+	}
+	return nil
+}
