@@ -86,6 +86,8 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 		return fleet.Errorf(fleet.Invalid, "execution %s was not approved", e.ID)
 	case e.Type == fleet.RunbookType && before.ID == "":
 		return s.checkRun(e, d.Index)
+	case e.Type == fleet.AssociationType && before.Sequence == 0 && len(e.Steps) > 0 && e.Steps[0].Installs && ChangedSince(s.View, fleet.FreezeType, d.Index):
+		return fleet.Errorf(fleet.Conflict, "a freeze changed after execution %s was signed", e.ID)
 	case e.Type == fleet.AssociationType:
 		return s.checkRollout(before, e)
 	case before.Sequence > 0 || !e.Open() || e.Type != fleet.WindowType:

@@ -14,6 +14,7 @@ import (
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/raftfsm/state"
@@ -70,8 +71,8 @@ func planResume(ctx context.Context, c *call, store *state.Store, _ *fleet.PlanR
 
 func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
 	for _, a := range catalog.Active {
-		if a.Problem != "" || !a.Selector(v)(n) || v.Paused(fleet.AssociationType, a.Name) || derive.Outdated(v, a.Name) {
-			continue // heldWork lists the rollouts of outdated associations
+		if a.Problem != "" || association.Installs(a.Association) || !a.Selector(v)(n) || v.Paused(fleet.AssociationType, a.Name) || derive.Outdated(v, a.Name) {
+			continue // heldWork lists the rollouts of outdated associations, and installations
 		}
 		change := fleet.ResumeChange{Type: "association", Name: a.Name}
 		switch i := slices.IndexFunc(ran, func(r rpc.HeldVersion) bool { return r.Name == a.Name }); {
@@ -125,6 +126,8 @@ func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
 	for _, d := range active(fleet.AssociationType) {
 		if derive.Outdated(v, d.Name) {
 			add("association", d.Name, "version %d is rolled out", d.Newest().N)
+		} else if due := derive.NextInstall(v, d.Name, now); !due.IsZero() && now.Sub(due) < association.InstallTime {
+			add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
 		}
 	}
 	for _, d := range active(fleet.WindowType) {

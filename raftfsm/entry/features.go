@@ -24,7 +24,7 @@ const (
 	AuditLevel  uint32 = 5 // the audit trail and notifications
 	SizeLevel   uint32 = 5 // enrollment stops at fleet.MaxHosts
 
-	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
+	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications; associations that install
 	CoverageLevel uint32 = 6 // executions list the hosts that they left out; heartbeats
 	CheckLevel    uint32 = 6 // older hosts reject a check that they would run for real
 	RunbookLevel  uint32 = 6 // locks, cleanup steps, forced stops, strict scripts, PlatformType and script timeouts in runbooks

@@ -40,6 +40,9 @@ boot or once. The flags replace the whole association; --owner alone changes onl
 owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
 patterns, saved targets and document versions are resolved now.
 
+An association that installs patches needs --schedule. The voters start each installation,
+with the safeguards of a maintenance window.
+
 Likely mistakes are printed as warnings. With --strict, nothing is stored and the exit
 code is 1. If a step could change hosts despite --check, the association is paused.
 
@@ -47,6 +50,7 @@ Examples:
   fleet state put no-telnet --label role=web --schedule 'rate(30 minutes)' --document Fleet-Port Port=23 State=closed
   fleet state put motd --all --document Fleet-File Path=/etc/motd --param-from Content=motd.txt
   fleet state put scan --all --schedule 'cron(0 3 ? * * *)' --timezone Europe/Berlin --patch-scan
+  fleet state put patch --all --schedule 'cron(0 2 ? * SUN *)' --only-at-schedule --document AWS-RunPatchBaseline Operation=Install
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: kit.Flags(stateFlags(), []cli.Flag{

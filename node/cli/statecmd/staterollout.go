@@ -21,6 +21,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 )
 
@@ -177,7 +178,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	if len(r.Failures) > 0 {
 		e.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
-	if rollout.Activated && rollout.Hosts.Offline > 0 {
+	if rollout.Activated && rollout.Hosts.Offline > 0 && !installs(c, api, r.AssociationView) {
 		e.Notes([]string{
 			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
 			"older agents count as offline until you upgrade them",
@@ -190,6 +191,12 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		return kit.ExitError(kit.ExitFailed)
 	}
 	return nil
+}
+
+// installs reports whether the active version installs patches, which hosts never do on their own.
+func installs(c *cli.Context, api *client.Client, v *fleet.AssociationView) bool {
+	a, err := associations.Active(c.Context, api, v)
+	return err == nil && association.Installs(a)
 }
 
 // fallbackText describes what happens to hosts that ran a version whose rollout failed.

@@ -42,7 +42,7 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.Error(t, put(entry.DefineItemV1{Name: "db"}, func(a *fleet.Association) { a.Script, a.Document = "", "absent" }, empty), fleet.Denied, policy.DefineAssociation)
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Targets[0] = db }, empty), fleet.Denied, "Targets")
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.CanaryHosts = &db }, empty), fleet.NotFound, "CanaryHosts")
-	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Script, a.Patch = "", fleet.PatchInstall }, empty), fleet.Invalid, "not install")
+	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Script, a.Patch = "", fleet.PatchInstall }, empty), fleet.Conflict, "requires release 0.4.0")
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Schedule = "daily" }, empty), fleet.Invalid, "Schedule")
 	wraps := func(a *fleet.Association) { a.Schedule = "cron(0 22-2 * * ? *)" }
 	testcheck.Error(t, put(item, wraps, empty), fleet.Conflict, "requires release 0.4.0")

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"errors"
+	"time"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
@@ -13,18 +14,25 @@ import (
 type outdatedAssociations struct {
 	found []job
 	stale watches
+
+	from, until time.Time // found is valid between these times
 }
 
-func (o *outdatedAssociations) jobs(store *state.Store) []job {
-	if o.stale.fired() {
+// jobs returns the rollouts that are due, and the time until the next scheduled one.
+func (o *outdatedAssociations) jobs(store *state.Store, now time.Time) ([]job, time.Duration) {
+	if now = now.Round(0); o.stale.fired() || now.Before(o.from) || !now.Before(o.until) {
 		o.found, o.stale = nil, watches{store.WatchDefinitions(), store.WatchExecutions(), store.Abandoned()}
+		o.from, o.until = now, now.Add(24*time.Hour)
 		for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-			if derive.Outdated(store.View, d.Name) {
+			switch due := derive.NextInstall(store.View, d.Name, now); {
+			case derive.Outdated(store.View, d.Name), !due.IsZero() && !due.After(now):
 				o.found = append(o.found, job{association: d.Name})
+			case !due.IsZero() && due.Before(o.until):
+				o.until = due
 			}
 		}
 	}
-	return o.found
+	return o.found, o.until.Sub(now)
 }
 
 // associationWarnings reports the rollouts that did not pass.

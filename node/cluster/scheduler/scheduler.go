@@ -115,7 +115,8 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		if len(jobs) > 0 {
 			commands, wait = store.WatchCommands(), min(wait, busyCheck)
 		}
-		if changed := outdated.jobs(store); len(changed) > 0 {
+		changed, untilInstall := outdated.jobs(store, s.host.Now())
+		if wait = min(wait, untilInstall); len(changed) > 0 {
 			jobs, wait = append(jobs, changed...), min(wait, busyCheck)
 		}
 		if store.PausedSince() != 0 { // only what operators have started since the restore continues

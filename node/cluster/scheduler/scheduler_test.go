@@ -123,7 +123,8 @@ func TestDueJobsFollowTheClockAndTheState(t *testing.T) {
 		check := func(name string, at, wantWait time.Duration, want ...job) {
 			store := v.fsm.Store().Snapshot()
 			got, wait := due.jobs(store, midnight.Add(at))
-			if got = append(got, outdated.jobs(store)...); !slices.Equal(got, want) || wait != wantWait {
+			changed, _ := outdated.jobs(store, midnight.Add(at))
+			if got = append(got, changed...); !slices.Equal(got, want) || wait != wantWait {
 				t.Errorf("%s: got %+v and a wait of %s, want %+v and %s", name, got, wait, want, wantWait)
 			}
 		}

@@ -106,6 +106,9 @@ func (r *run) active(settled int64) *Active {
 		Schedule: association.ScheduleOf(content), Severity: association.Severity(content), Paused: r.Paused(r.e.Type, r.e.Name),
 	}}
 	r.association, r.window, r.pins = content, association.Rollout(content), append([]fleet.ExecutionUse{}, r.e.Uses...)
+	if r.installs() {
+		r.pins = nil
+	}
 	if r.owner, a.Err = r.ActiveOwner(version, r.LastStamp()); a.Err == nil {
 		a.bound, a.Err = r.bind(&r.window.Tasks[0], nil)
 	}
@@ -155,7 +158,9 @@ func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[flee
 			continue
 		}
 		assigned, job := a.Assignment, a.job
-		if a.bound != nil && job == nil {
+		if a.bound != nil && a.bound.installs {
+			assigned.Problem, assigned.Job, job = association.VotersInstall, fleet.Digest{}, nil
+		} else if a.bound != nil && job == nil {
 			req := *a.bound.req
 			if err := bind.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
 				assigned.Problem = short(err.Error())

@@ -79,7 +79,9 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	hosts := r.remaining(task, b.need)
 	if r.association != nil {
 		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()
-		hosts = r.rolloutHosts(task, b, hosts, first)
+		if !b.installs { // hosts that are left out would never install
+			hosts = r.rolloutHosts(task, b, hosts, first)
+		}
 	}
 	if err := checkCount(hosts); err != nil && (first || len(hosts) > 0) {
 		return err
@@ -239,8 +241,8 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if b.installs, err = bind.Installs(b.document, req.Parameters); err != nil {
 		return nil, window.In("Parameters", err)
 	}
-	if b.installs && r.association != nil {
-		return nil, window.In("Parameters", association.ErrInstalls)
+	if err := r.checkInstalls(); b.installs && r.association != nil && err != nil {
+		return nil, window.In("Parameters", err)
 	}
 	if r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters) && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
@@ -319,7 +321,7 @@ func (r *run) check() error {
 		if err == nil && r.owner.Limited() {
 			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
 		}
-		if err == nil && r.association == nil && r.e.Type == "" {
+		if err == nil && (r.association == nil || b.installs) && r.e.Type == "" {
 			err = r.checkRunnable(task, b)
 		}
 		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {

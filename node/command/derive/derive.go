@@ -30,7 +30,7 @@ import (
 type Input struct {
 	Execution   string // the open execution to advance
 	Window      string // the window whose next scheduled run to record
-	Association string // the association whose change to roll out
+	Association string // the association whose change to roll out, or whose installation to start
 	Parent      string // the execution whose next child run to start
 	Trigger     *Triggered
 
@@ -140,6 +140,7 @@ type run struct {
 	broken error           // why no further task can start
 
 	association *fleet.Association   // in an association's rollout, the association that window was built from
+	onSchedule  bool                 // the rollout is a scheduled installation, not that of a change
 	uses        []fleet.ExecutionUse // definitions read by the last call to bind
 	pins        []fleet.ExecutionUse // if not nil, bind reads only these
 

@@ -187,18 +187,20 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
 }
 
-// InstallTasks returns the tasks of a window or rollout run that install patches, and a
+// InstallTasks returns the tasks of a window run or rollout that install patches, and a
 // function that lists a task's hosts that were not sent a command. The function uses the
 // current labels.
 func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
-	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType {
+	// An association's rollout can pass without a command, as when it waits for its schedule.
+	mayInstall := e.Type == fleet.AssociationType && (!e.Activated || len(e.Steps) > 0 && e.Steps[0].Installs)
+	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType && !mayInstall {
 		return nil, nil
 	}
 	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
 	r.load()
 	tasks = slices.DeleteFunc(r.tasks(), func(t fleet.WindowTask) bool {
 		last := r.lastStep(t.Name)
-		return t.Patch != fleet.PatchInstall && (last == nil || !last.Installs)
+		return t.Patch != fleet.PatchInstall && !r.installs() && (last == nil || !last.Installs)
 	})
 	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
 		if last := r.lastStep(t.Name); last != nil && !last.Canaries && last.Command != "" && last.Withheld == 0 {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
@@ -106,11 +107,13 @@ func (r *run) loadAssociation(content []byte) {
 
 // changed starts the rollout of an association, and reports whether one is due.
 func (r *run) changed() (bool, error) {
-	name := r.in.Association
-	if !Outdated(r.View, name) {
-		return false, nil
+	name, due := r.in.Association, time.Unix(0, r.in.Time)
+	if r.onSchedule = !Outdated(r.View, name); r.onSchedule {
+		if due = NextInstall(r.View, name, due); due.IsZero() || due.UnixNano() > r.in.Time {
+			return false, nil
+		}
 	}
-	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: r.in.Time}
+	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: due.UnixNano()}
 	r.use(r.Newest(r.e.Type, name))
 	r.load()
 	err := r.beginRollout()
@@ -129,6 +132,9 @@ func (r *run) beginRollout() error {
 	if err != nil {
 		return err
 	}
+	if b.installs { // as in a window, each installation reads the current baseline, and editing that starts none
+		r.uses = nil
+	}
 	slices.SortFunc(r.uses, func(a, b fleet.ExecutionUse) int {
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Selector, b.Selector))
 	})
@@ -136,11 +142,15 @@ func (r *run) beginRollout() error {
 	if err := checkUses(uses); err != nil {
 		return err
 	}
-	switch canaries, err := r.canaries(task, hosts, false); {
+	status := fleet.ExecutionSuccess
+	obstacle, why := r.installObstacle()
+	switch canaries, err := r.canaries(task, hosts, b.installs); {
 	case len(hosts) == 0:
 		skipped = "no hosts match yet"
-	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled():
+	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled() && !r.onSchedule:
 		skipped = "hosts apply it at the next scheduled time"
+	case obstacle != "":
+		status, skipped = obstacle, why
 	case errors.Is(err, errNoCanary), slices.ContainsFunc(canaries, func(n *fleet.Node) bool { return r.in.Offline(n.ID) }): // an offline voter is not replaced by another canary
 		return ErrWaiting
 	case err != nil:
@@ -152,10 +162,13 @@ func (r *run) beginRollout() error {
 	version := r.SourceOf(&r.e)
 	r.e.Uses, r.e.Revision = r.uses, fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content)).String()[:32]
 	r.e.Status, r.e.Started, r.e.StartBy = fleet.ExecutionInProgress, r.in.Time, r.in.Time+int64(association.RolloutTime)
+	if b.installs {
+		r.e.StartBy = r.e.Due + int64(association.InstallTime)
+	}
 	if skipped != "" {
 		r.noteLeftOut(r.association.Targets, b.need)
-		r.decline(r.withLeftOut(fleet.ExecutionSuccess, skipped))
-		r.e.Activated = true
+		r.decline(r.withLeftOut(status, skipped))
+		r.e.Activated = status == fleet.ExecutionSuccess || status == fleet.ExecutionSkipped && r.e.Scheduled()
 	}
 	return nil
 }
@@ -216,12 +229,15 @@ func (r *run) activate() {
 // CheckAssociation is Check for a valid association.
 func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator) error {
 	r := &run{View: v, association: a, window: association.Rollout(a), owner: owner, in: Input{Offline: func(fleet.NodeID) bool { return false }}}
+	if r.installs() && v.Features() < entry.PatchLevel {
+		return window.In("Patch", entry.ErrPatchLevel)
+	}
 	if err := r.check(); err != nil {
 		return association.WithoutTask(err)
 	}
 	task := &r.window.Tasks[0]
 	if hosts := r.remaining(task, partialPermission(task)); len(hosts) > 0 {
-		if _, err := r.canaries(task, hosts, false); err != nil {
+		if _, err := r.canaries(task, hosts, r.installs()); err != nil {
 			return window.In("CanaryHosts", err)
 		}
 	}

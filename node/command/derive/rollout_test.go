@@ -353,9 +353,8 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 	const patcher = `{"schemaVersion":"2.2","parameters":{"Do":{"type":"String","default":"{{ssm:/do}}"}},"mainSteps":[{"action":"aws:runDocument","name":"s",
 		"inputs":{"documentType":"SSMDocument","documentPath":"` + definition.PatchDocument + `","documentParameters":{"Operation":"{{ Do }}"}}}]}`
 	w := newWorld(t)
-	testcheck.Error(t, association.Check(complete(desired{Patch: fleet.PatchInstall})), fleet.Invalid, "not install")
 	check := func(a desired) error { return CheckAssociation(w.view(), complete(a), w.view().Operator("ada")) }
-	testcheck.Error(t, check(desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}}), fleet.Invalid, "not install")
+	testcheck.Error(t, check(desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}}), fleet.Conflict, "requires release 0.4.0")
 
 	w.define("ada", "Document", "patcher", patcher)
 	w.parameter("/do", fleet.PatchScan)
@@ -374,6 +373,9 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 	w.rerun("ada")
 	w.want("Failed", "not install")
 	w.wantKept(allKeep1)
+
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+	testcheck.Error(t, check(nested), fleet.Invalid, "through another document")
 }
 
 // Hosts trust the association parameter in a derived command, so only rollouts may set it.

@@ -88,8 +88,8 @@ func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
 	}
-	// The removal of a window and the halt of its run are separate entries. No host may start in between.
-	if e := store.Execution(c.Execution); e != nil && e.Type == fleet.WindowType && store.SourceOf(&e.Execution) == nil {
+	// The removal of a window or association and the halt of its run are separate entries. No host may start in between.
+	if e := store.Execution(c.Execution); e != nil && (e.Type == fleet.WindowType || e.Type == fleet.AssociationType && c.Turns) && store.SourceOf(&e.Execution) == nil {
 		return maxRetry, nil
 	}
 	apart := f.apart(c)

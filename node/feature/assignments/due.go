@@ -53,12 +53,14 @@ type situation struct {
 func (s *situation) plan() (next time.Time, unknown string) {
 	last, own := s.record.last(), s.record.lastOf(s.Revision)
 	switch {
-	case s.Problem != "":
+	case s.Problem != "" && s.Problem != association.VotersInstall:
 		return time.Time{}, s.Problem
 	case s.timetable.err != nil:
 		return time.Time{}, "this agent cannot read the schedule: " + s.timetable.err.Error()
 	case s.Paused:
 		return time.Time{}, "the association is paused"
+	case s.Problem == association.VotersInstall:
+		return time.Time{}, s.missedInstall(own)
 	}
 	if until := s.suspendedUntil(last); until.After(s.now) {
 		return until, "the host applied a change whose rollout is still in progress"
@@ -88,6 +90,20 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		unknown = "a scheduled run is overdue"
 	}
 	return next, unknown
+}
+
+// missedInstall returns why the last installation that the voters started on this host is not
+// current, or "".
+func (s *situation) missedInstall(own *run) string {
+	if own == nil {
+		return "the voters have not started an installation on this host yet"
+	}
+	if s.Schedule.Recurs() && !own.open() {
+		if due := s.timetable.Due(own.ended()); !due.IsZero() && s.now.Sub(due) > lateAfter {
+			return "the host has not run the last scheduled installation"
+		}
+	}
+	return ""
 }
 
 // suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.

@@ -20,10 +20,13 @@ import (
 // windows.ResolveWith does, and validates it. Errors name the field.
 func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet.Association, now time.Time) (notes []string, err error) {
 	association.Normalize(a)
+	if err := association.CheckInstallSchedule(a); err != nil {
+		return nil, err
+	}
 	if _, err := association.TimetableOf(association.ScheduleOf(a), now); err != nil {
 		return nil, err
 	}
-	if len(a.Targets) == 0 || a.Patch == fleet.PatchInstall { // invalid: fail here, because the errors from ResolveWith are worded for windows
+	if len(a.Targets) == 0 { // invalid: fail here, because the errors from ResolveWith are worded for windows
 		return nil, association.Check(a)
 	}
 	w := association.Rollout(a) // w shares its targets with a

@@ -23,7 +23,7 @@ const searchedRollouts = 50 // how far back to search for the last successful ro
 type Impact struct {
 	Hosts   int      // number of matching hosts
 	Dropped []string // hosts that have the association but no longer match
-	Repeats bool     // the change reruns a non-recurring association on hosts that have already applied it
+	Repeats bool     // the change reruns a non-recurring association, or an installation of patches, on hosts that have already applied it
 	Notes   []string // warnings about hosts that would run untested code
 }
 
@@ -51,7 +51,8 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 			impact.Dropped = append(impact.Dropped, h.Host)
 		}
 	}
-	impact.Repeats = len(hosts) > len(impact.Dropped) && !found[0].Paused && !association.ScheduleOf(a).Recurs() && differs(ctx, api, &found[0], a, owner)
+	impact.Repeats = len(hosts) > len(impact.Dropped) && !found[0].Paused &&
+		(!association.ScheduleOf(a).Recurs() || association.Installs(a) && !a.ApplyOnlyAtCronInterval) && differs(ctx, api, &found[0], a, owner)
 	return impact
 }
 

@@ -119,7 +119,7 @@ func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) b
 // Reapplies reports whether hosts run the active version again after a rollout that failed.
 func Reapplies(ctx context.Context, api *client.Client, v *fleet.AssociationView) bool {
 	a, err := Active(ctx, api, v)
-	return err == nil && association.ScheduleOf(a).Recurs()
+	return err == nil && association.ScheduleOf(a).Recurs() && !association.Installs(a)
 }
 
 // Failure is why some hosts failed in a rollout.

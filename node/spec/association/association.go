@@ -53,15 +53,9 @@ func invalid(field, format string, args ...any) error {
 	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
 }
 
-// ErrInstalls rejects an association that installs patches.
-var ErrInstalls = fleet.Errorf(fleet.Invalid, "an association can scan for patches, but not install them").
-	WithHint("a maintenance window keeps clusters and the quorum available: fleet window put NAME --patch")
-
 // Check validates an association, except for its schedule.
 func Check(a *fleet.Association) error {
 	switch {
-	case a.Patch == fleet.PatchInstall:
-		return window.In("Patch", ErrInstalls)
 	case len(a.Targets) == 0:
 		return invalid("Targets", "no hosts are selected")
 	case !slices.Contains(Severities, Severity(a)):
@@ -69,7 +63,7 @@ func Check(a *fleet.Association) error {
 	case a.Canary != nil && a.CanaryHosts != nil:
 		return invalid("Canary", "specify either a number or CanaryHosts")
 	}
-	return WithoutTask(window.Check(Rollout(a)))
+	return cmp.Or(CheckInstallSchedule(a), WithoutTask(window.Check(Rollout(a))))
 }
 
 // WithoutTask strips the task name from a validation error. A rollout has only one task, so
@@ -90,6 +84,9 @@ func Rollout(a *fleet.Association) *fleet.Window {
 		Name: TaskName, Script: a.Script, Document: a.Document, Patch: a.Patch, Parameters: a.Parameters, Pinned: a.Pinned,
 		FollowDocuments: a.FollowDocuments, Baseline: a.Baseline, RunAs: a.RunAs, CanaryHosts: a.CanaryHosts,
 		MaxConcurrency: cmp.Or(a.MaxConcurrency, defaultShare), MaxErrors: cmp.Or(a.MaxErrors, defaultShare),
+	}
+	if Installs(a) {
+		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window
 	}
 	if a.Canary != nil {
 		task.Canary = *a.Canary

@@ -29,8 +29,8 @@ func TestParse(t *testing.T) {
 	}
 	const all = `"Targets":[{"All":true}]`
 	for fields, part := range map[string]string{
-		`"Script":"true"`:                                               "Targets",
-		all + `,"Patch":"Install"`:                                      "not install",
+		`"Script":"true"`: "Targets",
+		all + `,"Patch":"Install","Schedule":"boot"`:                    "installing patches requires",
 		all + `,"Script":"true","Unknown":1`:                            "Unknown",
 		all + `,"Script":"true","Document":"d"`:                         "Script",
 		all + `,"Script":"true","ComplianceSeverity":"big"`:             "ComplianceSeverity",

@@ -1,7 +1,6 @@
 package association
 
 import (
-	"cmp"
 	"encoding/json"
 	"strings"
 
@@ -9,9 +8,11 @@ import (
 )
 
 // Normalize fills in an association's default schedule, and canonicalizes the spelling of its
-// schedule and severity.
+// schedule and severity. An installation of patches has no default schedule.
 func Normalize(a *fleet.Association) {
-	a.Schedule = cmp.Or(strings.TrimSpace(a.Schedule), DefaultSchedule)
+	if a.Schedule = strings.TrimSpace(a.Schedule); a.Schedule == "" && !Installs(a) {
+		a.Schedule = DefaultSchedule
+	}
 	if word := strings.ToLower(a.Schedule); word == fleet.ScheduleBoot || word == fleet.ScheduleOnce {
 		a.Schedule = word
 	}
