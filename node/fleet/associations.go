@@ -17,7 +17,7 @@ type Association struct {
 
 	Script          string                 `json:"Script,omitempty"`
 	Document        string                 `json:"Document,omitempty"`
-	Patch           string                 `json:"Patch,omitempty"` // only PatchScan
+	Patch           string                 `json:"Patch,omitempty"`
 	Parameters      map[string][]string    `json:"Parameters,omitempty"`
 	Pinned          map[string]DocumentPin `json:"Pinned,omitempty"`
 	FollowDocuments bool                   `json:"FollowDocuments,omitempty"`

@@ -139,7 +139,7 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 		ComplianceSeverity: unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
 		SyncCompliance:     x.SyncCompliance, AssociationDispatchAssumeRole: x.Role,
 	}
-	if d.Name, d.DocumentVersion, d.Parameters = a.task(); document.NameOf(x.DocumentARN) == d.Name {
+	if d.Name, d.DocumentVersion, d.Parameters = a.task(); associationDocument(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
 	}
 	if a.ScheduleOffset != 0 {
@@ -163,13 +163,16 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 		DefaultConcurrency: req.MaxConcurrency == "", DefaultErrors: req.MaxErrors == "", SyncCompliance: req.SyncCompliance,
 		Role: req.AssociationDispatchAssumeRole, Request: shortDigest(c.requestID),
 	}}
-	if document.NameOf(req.Name) != req.Name {
+	if associationDocument(req.Name) != req.Name {
 		next.extras.DocumentARN = req.Name
 	}
 	next.setOptions(req)
 	pins, err := next.setTask(old, req)
 	if err != nil {
 		return err
+	}
+	if association.Installs(&next.Association) { // SSM's defaults would reboot all hosts at once
+		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}
 
 	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
@@ -238,7 +241,7 @@ func (a *associationVersion) setOptions(req *model.AssociationDescription) {
 // setTask replaces the document and its parameters, and returns the pins that remain valid.
 func (a *associationVersion) setTask(old *associationVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
 	oldName, oldVersion, oldParameters := old.task()
-	name, version := document.NameOf(req.Name), req.DocumentVersion
+	name, version := associationDocument(req.Name), req.DocumentVersion
 	if err := checkAssociationParameters(name, req.Parameters, oldParameters); err != nil {
 		return nil, err
 	}
@@ -250,13 +253,13 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	if builtIn && name == oldName { // keep the pins: a built-in's version does not determine the versions of the stored documents that it runs
 		a.FollowDocuments, pins = old.FollowDocuments, old.Pinned
 	}
-	switch commands := a.Parameters["commands"]; {
+	switch commands, operation := a.Parameters["commands"], strings.Join(a.Parameters["Operation"], " "); {
 	case builtIn && numbered && document.BuiltinVersions(name) != nil:
 		if _, _, found := document.Builtin(a.Document); !found {
 			return nil, awsjson.Errorf("InvalidDocumentVersion", "document %s has no version %s", name, version)
 		}
-	case name == definition.PatchDocument && slices.Equal(a.Parameters["Operation"], []string{fleet.PatchScan}):
-		a.Patch, a.Document, a.FollowDocuments = fleet.PatchScan, "", false
+	case name == definition.PatchDocument && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation):
+		a.Patch, a.Document, a.FollowDocuments = operation, "", false
 		delete(a.Parameters, "Operation")
 	case name == oldName && old.Script != "" && len(commands) == 1:
 		a.Script, a.Document, a.FollowDocuments = commands[0], "", false
@@ -273,6 +276,14 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	return pins, nil
 }
 
+// associationDocument returns the name of the document that runs for a name or ARN.
+func associationDocument(reference string) string {
+	if name := document.NameOf(reference); name != "AWS-RunPatchBaselineAssociation" {
+		return name
+	}
+	return definition.PatchDocument
+}
+
 func checkAssociationDocumentName(name string) error {
 	if strings.ContainsAny(document.NameOf(name), ":/") {
 		return awsjson.Errorf(documentKind.missing, "%s is neither the name nor the ARN of a document", name)
@@ -282,9 +293,6 @@ func checkAssociationDocumentName(name string) error {
 
 // checkAssociationParameters rejects values that would not have their SSM effect on hosts.
 func checkAssociationParameters(documentName string, parameters, old map[string][]string) error {
-	if documentName == definition.PatchDocument && slices.Contains(parameters["Operation"], fleet.PatchInstall) {
-		return recode(association.ErrInstalls, fleet.Invalid, associationInvalidParameters)
-	}
 	if files := strings.TrimSpace(strings.Join(parameters["files"], "")); documentName == "AWS-GatherSoftwareInventory" && files != "" && files != "[]" {
 		return awsjson.Errorf(associationInvalidParameters, "fleet does not support the parameter files of %s", documentName).
 			WithHint(`list the patterns in the file "files" in each host's inventory folder`)

@@ -240,7 +240,6 @@ def test_associations_are_shared_with_the_cli(admin, ssm, ids, tmp_path):
 @pytest.mark.parametrize("code, text, fields", [
     ("InvalidSchedule", "fleet window put", {"ScheduleExpression": "at(2199-01-01T00:00:00)"}),
     ("InvalidSchedule", "cron", {"ScheduleExpression": "rate(1 hour)", "ApplyOnlyAtCronInterval": True}),
-    ("InvalidParameters", "maintenance window", {"Name": "AWS-RunPatchBaseline", "Parameters": {"Operation": ["Install"]}}),
     ("InvalidParameters", "colour", {"Name": "AWS-RunPatchBaseline", "Parameters": {"Operation": ["Scan"], "colour": ["red"]}}),
     ("InvalidParameters", "inventory folder", {"Name": "AWS-GatherSoftwareInventory", "Parameters": {"files": ['[{"Path": "/usr/bin"}]']}}),
     ("InvalidParameters", "commands", {"Parameters": None}),

@@ -275,3 +275,19 @@ def test_snapshot_and_narrow_roles(admin, ssm, ids, create, limited):
         urllib.request.urlopen(url[:-1])
     fails("AccessDeniedException", reader.get_deployable_patch_snapshot_for_instance, **{**request, "InstanceId": ids["node02"]})
     fails("ValidationException", ssm.get_deployable_patch_snapshot_for_instance, **{**request, "InstanceId": "mi-" + "0" * 17})
+
+
+@pytest.mark.parametrize("document", ["AWS-RunPatchBaseline", "AWS-RunPatchBaselineAssociation"])
+def test_an_association_installs(admin, ssm, document):
+    name = unique("install")  # it matches no host, so this machine is never patched
+    fields = {"Name": document, "AssociationName": name, "Parameters": {"Operation": ["Install"], "RebootOption": ["NoReboot"]},
+              "Targets": [{"Key": "tag:PatchGroup", "Values": [name]}], "ScheduleExpression": "cron(0 9 */7 * ?)"}
+    id = ssm.create_association(**fields)["AssociationDescription"]["AssociationId"]
+    described = ssm.describe_association(AssociationId=id)["AssociationDescription"]
+    assert {key: described.get(key) for key in [*fields, "MaxConcurrency"]} == {**fields, "MaxConcurrency": None}
+    stored = admin.run(f"fleet state show {name} --content")
+    assert "Patch: Install" in stored and "100%" not in stored
+    assert "100%" in str(ssm.update_association(AssociationId=id, **fields, MaxConcurrency="100%"))
+    fails("InvalidSchedule", ssm.update_association, AssociationId=id, **{**fields, "ScheduleExpression": "rate(1 minute)"})
+    admin.run(f"fleet state put {name} --label PatchGroup={name} --schedule once --document AWS-RunPatchBaseline Operation=Install")
+    ssm.delete_association(AssociationId=id)
