@@ -47,6 +47,14 @@ func patchOperations() []operation {
 			Note: "Compliant packages that have no update are not listed. An unknown host has the patches of its last scan; without a finished scan, it is an error that gives the reason.",
 		},
 		{
+			Name: "DescribeAvailablePatches", Serve: handle((*call).describeAvailablePatches), Uses: "Filters",
+			Note: "Lists the updates that the last scans of your hosts found, not a vendor's catalog. The filters `PATCH_SET`, `PRODUCT_FAMILY` and `BUGZILLA_ID` are rejected.",
+		},
+		{
+			Name: "DescribeEffectivePatchesForPatchBaseline", Serve: handle((*call).describeEffectivePatches), Uses: "BaselineId",
+			Note: "Lists the updates that the last scans of your hosts found with the baseline's current version, also on Linux. Only pending patches have an `ApprovalDate`.",
+		},
+		{
 			Name: "GetDeployablePatchSnapshotForInstance", Serve: handle((*call).getPatchSnapshot), Uses: "InstanceId", Inert: "SnapshotId",
 			Note: "The URL serves the host's current baseline in the format of `GetPatchBaseline`, for up to 15 minutes.",
 		},

@@ -57,6 +57,26 @@ def group_state(ssm):
     return {key.removeprefix("InstancesWith"): n for key, n in ssm.describe_patch_group_state(PatchGroup="web").items() if key != "ResponseMetadata"}
 
 
+def test_available_and_effective_patches(ssm):
+    def available(client, **filters):
+        return paginate(client, "describe_available_patches", "Patches", Filters=[{"Key": key, "Values": [value]} for key, value in filters.items()])
+
+    assert len(available(ssm, PRODUCT="*")) == 13
+    assert [p["Name"] for p in available(ssm, PRODUCT="Debian12", CLASSIFICATION="Bugfix")] == ["tzdata", "vim"]
+    assert available(ssm, NAME="ssl") == [{
+        "Product": "Debian12", "Title": "ssl.all:1.1", "Name": "ssl", "Arch": "all", "Version": "1.1", "Classification": "Security", "Repository": "main-security/main",
+        "Epoch": 0}]
+    fails("ValidationException", available, ssm, PATCH_SET="OS")
+
+    def effective(baseline):
+        found = paginate(ssm, "describe_effective_patches_for_patch_baseline", "EffectivePatches", BaselineId=baseline["BaselineId"])
+        return {p["Patch"]["Name"]: p["PatchStatus"] for p in found}
+
+    web = effective(ssm.get_patch_baseline_for_patch_group(PatchGroup="web", OperatingSystem="DEBIAN"))
+    assert (len(web), web["ssl"], web.get("vim")) == (12, {"DeploymentStatus": "APPROVED", "ComplianceLevel": "CRITICAL"}, None)
+    assert effective(ssm.get_default_patch_baseline(OperatingSystem="DEBIAN")) == {}
+
+
 def test_states(ssm, ids):
     states = paginate(ssm, "describe_instance_patch_states", "InstancePatchStates", InstanceIds=[ABSENT, *ids.values()])
     assert [s["InstanceId"] for s in states] == sorted(ids[name] for name, kind in HOSTS.items() if kind != "never")
@@ -110,6 +130,7 @@ def test_states_within_a_role(ids, limited):
     states = client.describe_instance_patch_states_for_patch_group(PatchGroup="web")["InstancePatchStates"]
     assert [s["InstanceId"] for s in states] == [ids["node02"]]
     assert client.describe_patch_group_state(PatchGroup="web")["Instances"] == 1
+    assert client.describe_available_patches()["Patches"] == []  # only node01 has updates
     assert [p["KBId"] for p in client.describe_instance_patches(InstanceId=ids["node02"])["Patches"]] == ["absent"]
     fails("AccessDeniedException", client.describe_instance_patch_states, InstanceIds=[ids["node03"]])
     fails("AccessDeniedException", client.describe_instance_patches, InstanceId=ids["node03"])

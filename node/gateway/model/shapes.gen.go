@@ -225,6 +225,7 @@ type AutomationExecution struct {
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	Variables                   map[string][]string     `json:"Variables,omitzero"`
+	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type AutomationExecutionFilter struct {
@@ -264,6 +265,7 @@ type AutomationExecutionMetadata struct {
 	TargetParameterName         string                  `json:"TargetParameterName,omitzero"`
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
+	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type BaselineOverride struct {
@@ -691,6 +693,17 @@ type DescribeAutomationStepExecutionsResult struct {
 	StepExecutions []StepExecution `json:"StepExecutions,omitzero"`
 }
 
+type DescribeAvailablePatchesRequest struct {
+	Filters    []PatchOrchestratorFilter `json:"Filters,omitzero"`
+	MaxResults *int                      `json:"MaxResults,omitzero"`
+	NextToken  string                    `json:"NextToken,omitzero"`
+}
+
+type DescribeAvailablePatchesResult struct {
+	NextToken string  `json:"NextToken,omitzero"`
+	Patches   []Patch `json:"Patches,omitzero"`
+}
+
 type DescribeDocumentPermissionRequest struct {
 	MaxResults     *int   `json:"MaxResults,omitzero"`
 	Name           string `json:"Name"`
@@ -723,6 +736,17 @@ type DescribeEffectiveInstanceAssociationsRequest struct {
 type DescribeEffectiveInstanceAssociationsResult struct {
 	Associations []InstanceAssociation `json:"Associations,omitzero"`
 	NextToken    string                `json:"NextToken,omitzero"`
+}
+
+type DescribeEffectivePatchesForPatchBaselineRequest struct {
+	BaselineId string `json:"BaselineId"`
+	MaxResults *int   `json:"MaxResults,omitzero"`
+	NextToken  string `json:"NextToken,omitzero"`
+}
+
+type DescribeEffectivePatchesForPatchBaselineResult struct {
+	EffectivePatches []EffectivePatch `json:"EffectivePatches,omitzero"`
+	NextToken        string           `json:"NextToken,omitzero"`
 }
 
 type DescribeInstanceAssociationsStatusRequest struct {
@@ -1040,6 +1064,11 @@ type DocumentVersionInfo struct {
 	Status            string   `json:"Status,omitzero"`
 	StatusInformation string   `json:"StatusInformation,omitzero"`
 	VersionName       string   `json:"VersionName,omitzero"`
+}
+
+type EffectivePatch struct {
+	Patch       *Patch       `json:"Patch,omitzero"`
+	PatchStatus *PatchStatus `json:"PatchStatus,omitzero"`
 }
 
 type FailureDetails struct {
@@ -1401,6 +1430,7 @@ type InstanceInformation struct {
 	RegistrationDate                       ssm.Time                               `json:"RegistrationDate,omitzero"`
 	ResourceType                           string                                 `json:"ResourceType,omitzero"`
 	SourceId                               string                                 `json:"SourceId,omitzero"`
+	SourceLocation                         string                                 `json:"SourceLocation,omitzero"`
 	SourceType                             string                                 `json:"SourceType,omitzero"`
 }
 
@@ -1874,6 +1904,32 @@ type ParentStepDetails struct {
 	StepName        string `json:"StepName,omitzero"`
 }
 
+type Patch struct {
+	AdvisoryIds    []string `json:"AdvisoryIds,omitzero"`
+	Arch           string   `json:"Arch,omitzero"`
+	BugzillaIds    []string `json:"BugzillaIds,omitzero"`
+	CVEIds         []string `json:"CVEIds,omitzero"`
+	Classification string   `json:"Classification,omitzero"`
+	ContentUrl     string   `json:"ContentUrl,omitzero"`
+	Description    string   `json:"Description,omitzero"`
+	Epoch          int      `json:"Epoch"`
+	Id             string   `json:"Id,omitzero"`
+	KbNumber       string   `json:"KbNumber,omitzero"`
+	Language       string   `json:"Language,omitzero"`
+	MsrcNumber     string   `json:"MsrcNumber,omitzero"`
+	MsrcSeverity   string   `json:"MsrcSeverity,omitzero"`
+	Name           string   `json:"Name,omitzero"`
+	Product        string   `json:"Product,omitzero"`
+	ProductFamily  string   `json:"ProductFamily,omitzero"`
+	Release        string   `json:"Release,omitzero"`
+	ReleaseDate    ssm.Time `json:"ReleaseDate,omitzero"`
+	Repository     string   `json:"Repository,omitzero"`
+	Severity       string   `json:"Severity,omitzero"`
+	Title          string   `json:"Title,omitzero"`
+	Vendor         string   `json:"Vendor,omitzero"`
+	Version        string   `json:"Version,omitzero"`
+}
+
 type PatchBaselineIdentity struct {
 	BaselineDescription string `json:"BaselineDescription,omitzero"`
 	BaselineId          string `json:"BaselineId,omitzero"`
@@ -1927,6 +1983,12 @@ type PatchSource struct {
 	Configuration string   `json:"Configuration"`
 	Name          string   `json:"Name"`
 	Products      []string `json:"Products"`
+}
+
+type PatchStatus struct {
+	ApprovalDate     ssm.Time `json:"ApprovalDate,omitzero"`
+	ComplianceLevel  string   `json:"ComplianceLevel,omitzero"`
+	DeploymentStatus string   `json:"DeploymentStatus,omitzero"`
 }
 
 type ProgressCounters struct {
@@ -2241,6 +2303,7 @@ type StepExecution struct {
 	TimeoutSeconds       *int64                  `json:"TimeoutSeconds,omitzero"`
 	TriggeredAlarms      []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	ValidNextSteps       []string                `json:"ValidNextSteps,omitzero"`
+	WarningMessage       string                  `json:"WarningMessage,omitzero"`
 }
 
 type StepExecutionFilter struct {
