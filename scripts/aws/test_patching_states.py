@@ -66,7 +66,7 @@ def test_available_and_effective_patches(ssm):
     assert available(ssm, NAME="ssl") == [{
         "Product": "Debian12", "Title": "ssl.all:1.1", "Name": "ssl", "Arch": "all", "Version": "1.1", "Classification": "Security", "Repository": "main-security/main",
         "Epoch": 0}]
-    fails("ValidationException", available, ssm, PATCH_SET="OS")
+    fails("ValidationException", available, client=ssm, PATCH_SET="OS")
 
     def effective(baseline):
         found = paginate(ssm, "describe_effective_patches_for_patch_baseline", "EffectivePatches", BaselineId=baseline["BaselineId"])
