@@ -24,7 +24,7 @@ const (
 	AuditLevel  uint32 = 5 // the audit trail and notifications
 	SizeLevel   uint32 = 5 // enrollment stops at fleet.MaxHosts
 
-	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications
+	PatchLevel    uint32 = 6 // steps that take turns until the cutoff; Like and Via in windows; patch notifications; associations that install
 	CoverageLevel uint32 = 6 // executions list the hosts that they left out; heartbeats
 	CheckLevel    uint32 = 6 // older hosts reject a check that they would run for real
 	RunbookLevel  uint32 = 6 // locks, cleanup steps, forced stops, strict scripts, PlatformType and script timeouts in runbooks
@@ -33,7 +33,8 @@ const (
 	PersonLevel   uint32 = 6 // the person and the claimed address in audit lines
 	GuardLevel    uint32 = 6 // labels cannot end a recording; removed default labels and first approval subjects are stored
 	SinkLevel     uint32 = 6 // Teams, syslog framing and client certificates in notifications
-	ScheduleLevel uint32 = 6 // ranges that wrap, LW and L-n in cron expressions
+	ScheduleLevel uint32 = 6 // the cron expressions of schedule.Extended
+	QuoteLevel    uint32 = 6 // values with special characters in the single quotes of a document's script
 
 	DestinationLevel uint32 = 6 // the bucket, topic and log group of a command
 )
