@@ -51,7 +51,7 @@ func readProbes() map[string][]object {
 		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
 			"Notification": "hush-notification", "RecordingPolicy": "hush-recording", "Runbook": "hush-runbook", fleet.ProviderType: "hush-provider"}[t.Name]
 		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
-			fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType}, t.Name) {
+			fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType}, t.Name) {
 			continue // readable by anyone who may send commands
 		}
 		definitions = append(definitions, object{"Type": t.Name, "Contents": true},
@@ -305,6 +305,7 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineAdvisories":       define("debian-12", []byte("{}")),
 		"DefineRiskAcceptance":   define("CVE-2024-6387", []byte("{}")),
 		"DefineHardeningContent": define("web-ds.xml", []byte("{}")),
+		"DefinePackage":          define("web-agent", []byte("{}")),
 		"SignalExecution":        object{"Action": "Start", "Type": "Window", "Name": "hush-window"},
 		"DefineRole":             define("wide", policy.Encode(policy.BuiltIn("viewer"))),
 	}

@@ -36,7 +36,7 @@ func (s *scope) seesDefinition(typ, name string) bool {
 	case fleet.FreezeType:
 		return raftfsm.ReadsFreeze(s.by, name)
 	case "Baseline", definition.RuleType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
-		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType: // patching and compliance reports need them
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType: // patching, compliance reports and installations need them
 		if s.may.Has(policy.ReadHosts) {
 			return true
 		}

@@ -249,6 +249,7 @@ func byAgent() map[string][]attack {
 		rpc.MethodListed.Name: {{"its own", harmless, unary(rpc.MethodListed, always(rpc.ListedRequest{}))}},
 
 		rpc.MethodStoredSets.Name: {{"plain", harmless, unary(rpc.MethodStoredSets, always(rpc.Empty{}))}},
+		rpc.MethodPackage.Name:    {{"any package", harmless, unary(rpc.MethodPackage, always(rpc.PackageRequest{Name: "my-agent"}))}},
 		rpc.MethodSnapshot.Name:   {{"its own", harmless, unary(rpc.MethodSnapshot, always(rpc.SnapshotRequest{}))}},
 		rpc.MethodFixes.Name:      {{"of all CVEs", harmless, unary(rpc.MethodFixes, always(rpc.FixesRequest{Release: "debian-12", Patterns: []string{"*"}}))}},
 		rpc.MethodFetchStored.Name: {{"of a file that is not stored", refused, func(ctx context.Context, r *raid, at endpoint) error {

@@ -7,6 +7,9 @@ const (
 	BundleSignerType  = "BundleSigner"
 )
 
+// PackageType is the definition type of a software package, as in SSM Distributor.
+const PackageType = "Package"
+
 // FileSet is the part of a definition that names stored files.
 type FileSet struct {
 	Manifest string   `json:"Manifest"`         // SHA-256 of the list of files

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/distributor"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -26,10 +27,20 @@ func Sets(store *state.Store) (all []rpc.StoredSet) {
 			continue
 		}
 		for _, d := range store.Definitions(t.Name, "", "", 0) {
-			if !d.Newest().Removed {
+			if d.Type == fleet.PackageType {
+				all = append(all, packageSets(store, d)...)
+			} else if !d.Newest().Removed {
 				all = append(all, setOf(store, d))
 			}
 		}
+	}
+	return all
+}
+
+// packageSets returns a set named NAME:VERSION for each version that hosts can install.
+func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) {
+	for _, v := range distributor.KeptVersions(d) {
+		all = append(all, setOf(store, &fleet.Definition{Type: d.Type, Name: fmt.Sprint(d.Name, ":", v.N), Versions: []fleet.DefinitionVersion{v}}))
 	}
 	return all
 }

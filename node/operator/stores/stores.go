@@ -101,7 +101,7 @@ func Keep(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what,
 	return Run(ctx, api, hosts, what, document.KeepFiles, map[string][]string{"manifest": {manifest}, "from": slices.Compact(slices.Sorted(slices.Values(from)))}, nil)
 }
 
-// OnVoters stores definitions that each have one file.
+// OnVoters stores the files of definitions on the voters.
 type OnVoters struct {
 	Transfer
 	Notes []string // warnings for the user
@@ -167,6 +167,20 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 	return s, err
 }
 
+// Store uploads manifests and files that are named by their digest, and has each voter verify the sets.
+func (s *OnVoters) Store(ctx context.Context, manifests [][]byte, paths []string) error {
+	what := definition.Of(s.typ).Plural()
+	if err := s.Upload(ctx, s.api, s.voters, what, manifests, paths); err != nil {
+		return err
+	}
+	for _, manifest := range manifests {
+		if err := Keep(ctx, s.api, s.voters, what, fleet.Sum(manifest).String()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Item is a definition and its file.
 type Item struct {
 	Name    string
@@ -192,14 +206,8 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 		}
 		manifests, paths, changes = append(manifests, manifest), append(paths, path), append(changes, definitions.NewVersion(item.Name, content, nil))
 	}
-	what := definition.Of(s.typ).Plural()
-	if err := s.Upload(ctx, s.api, s.voters, what, manifests, paths); err != nil {
+	if err := s.Store(ctx, manifests, paths); err != nil {
 		return nil, err
-	}
-	for _, manifest := range manifests {
-		if err := Keep(ctx, s.api, s.voters, what, fleet.Sum(manifest).String()); err != nil {
-			return nil, err
-		}
 	}
 	for _, change := range changes {
 		now, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)

@@ -99,6 +99,9 @@ var (
 	MethodFetchStored = streaming[BlobHead]("FetchStored", fromAgents, 0, MaxStoredFile, 8, 6*time.Hour)
 	MethodStoreState  = unary[StoreStateRequest, StoreStateResponse]("StoreState", fromHosts, 64<<10, 16<<10, 8, 5*time.Second)
 
+	// A host asks voters for a version of a software package.
+	MethodPackage = unary[PackageRequest, PackageResponse]("Package", fromAgents, 1<<10, 128<<10, 4, 5*time.Second)
+
 	// A host asks voters which package snapshot it uses.
 	MethodSnapshot = unary[SnapshotRequest, SnapshotResponse]("Snapshot", fromAgents, 1<<10, 256<<10, 4, 5*time.Second)
 

@@ -44,3 +44,15 @@ type SnapshotResponse struct {
 	Content []byte      `msgpack:"c,omitempty"` // of the selected snapshot's definition
 	Sets    []StoredSet `msgpack:"s,omitempty"` // the selected snapshot, then the others, newest first
 }
+
+// PackageRequest asks for a version of a software package.
+type PackageRequest struct {
+	Name    string `msgpack:"n"`
+	Version string `msgpack:"v,omitempty"` // as in its manifest; empty for the default
+}
+
+// PackageResponse has either Problem or Content.
+type PackageResponse struct {
+	Problem string `msgpack:"p,omitempty"` // why there is no such version
+	Content []byte `msgpack:"c,omitempty"` // of the definition
+}

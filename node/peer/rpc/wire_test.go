@@ -176,6 +176,8 @@ func samples() []any {
 		&SnapshotResponse{Problem: "no snapshot", Content: []byte("{}"), Sets: []StoredSet{{Name: "dec", Manifest: sum}}},
 		&FixesRequest{Release: "debian-12", Patterns: []string{"CVE-2024-*"}},
 		&FixesResponse{Problem: "no data", Fixes: []Fix{{ID: "CVE-2024-6387", Source: "openssh", Fixed: "1:9.2p1-2+deb12u3"}}},
+		&PackageRequest{Name: "my-agent", Version: "1.0"},
+		&PackageResponse{Problem: "no package", Content: []byte("{}")},
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/association"
+	"fleet/node/spec/distributor"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/recording"
@@ -82,6 +83,8 @@ var Types = []Type{
 		Level: 6, Max: advisory.MaxAcceptances, Kind: "accepted-risk", Dir: "accepted-risks", Stage: 2},
 	{Name: fleet.HardeningContentType, Noun: "hardening content file", Command: "hardening content", Check: parsedBy(scap.ParseContent, scap.CheckName),
 		Level: 6, Max: scap.MaxContents, HasFiles: true},
+	{Name: fleet.PackageType, Noun: "package", Command: "package", Check: parsedBy(distributor.Parse, CheckPackageName),
+		Level: 6, Max: distributor.MaxPackages, Labels: AnyLabels, HasFiles: true},
 	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
 		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
 	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),
@@ -100,8 +103,8 @@ var Types = []Type{
 		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // AdminOnly because a provider can give any role to anyone
 }
 
-// InFolders lists the types that definitions folders hold. The others have no Dir: each new version
-// removes the files of the previous one, so applying an older export would leave them without any.
+// InFolders lists the types that definitions folders hold. The others have no Dir: the files of
+// older versions are removed, so applying an older export would leave them without any.
 func InFolders() []Type {
 	return slices.DeleteFunc(slices.Clone(Types), func(t Type) bool { return t.Dir == "" })
 }
@@ -141,6 +144,9 @@ func ByName(name string) (Type, error) { return find(func(t Type) bool { return 
 func ByOperation(operation string) (Type, error) {
 	return find(func(t Type) bool { return t.Operation() == operation })
 }
+
+// CheckPackageName validates the name of a software package. In SSM, a package is a document.
+func CheckPackageName(name string) error { return checkName("package", name) }
 
 func checkRole(name string, content []byte, _ map[string]string) error {
 	_, err := policy.Parse(name, content)

@@ -1,0 +1,72 @@
+// Package distributor reads the software packages of SSM Distributor: a manifest.json that names
+// a zip archive for each platform, and the definition that stores them.
+package distributor
+
+import (
+	"encoding/json"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+)
+
+// Limits.
+const (
+	MaxPackages = 50       // in a fleet
+	MaxVersions = 25       // whose archives the fleet keeps, besides the default version
+	MaxFiles    = 20       // archives in one version
+	MaxManifest = 40 << 10 // bytes; with the archives' sizes, it fits a definition
+	MaxArchive  = 4<<30 - 1
+)
+
+// Package is the definition of one version of a package.
+type Package struct {
+	fleet.FileSet `json:",inline"`
+
+	Source []byte           `json:"Source"` // manifest.json, exactly as it was given
+	Sizes  map[string]int64 `json:"Sizes"`  // of each archive
+
+	Spec *Manifest `json:"-"` // Source, parsed
+}
+
+// Encode returns the stored form.
+func (p *Package) Encode() []byte {
+	b, _ := json.Marshal(p) //nolint:errcheck // it has only strings and numbers
+	return b
+}
+
+// Parse reads the stored form.
+func Parse(content []byte) (_ *Package, err error) {
+	p := new(Package)
+	if err := wire.StrictJSON(content, p); err != nil {
+		return nil, invalid("%v", err)
+	}
+	if p.Spec, err = ParseManifest(p.Source); err != nil {
+		return nil, err
+	}
+	for _, name := range p.Spec.FileNames() {
+		if size, ok := p.Sizes[name]; !ok || size < 0 || size > MaxArchive || len(p.Sizes) != len(p.Spec.Files) {
+			return nil, invalid("Sizes must have the size of each file, such as %s, and nothing else", name)
+		}
+	}
+	return p, p.CheckOnVoters()
+}
+
+// Kept reports whether the fleet keeps the archives of a version of a definition. The log cannot
+// remove a single version, so the oldest expire instead.
+func Kept(version, newest uint32, isDefault bool) bool {
+	return isDefault || newest-version < MaxVersions
+}
+
+// KeptVersions returns the versions that hosts can install, oldest first.
+func KeptVersions(d *fleet.Definition) (kept []fleet.DefinitionVersion) {
+	for _, v := range d.Versions {
+		if !v.Removed && Kept(v.N, d.Newest().N, v.N == d.Labelled(fleet.DefaultLabel)) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}
+
+func invalid(format string, args ...any) *fleet.Error {
+	return fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", format, args...)
+}
