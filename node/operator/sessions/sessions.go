@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -51,6 +52,9 @@ const (
 type Options struct {
 	User   string // account on the host; the default is root
 	Reason string
+
+	// Idle and MaxDuration end the session. The defaults are 1 hour and 24 hours.
+	Idle, MaxDuration time.Duration
 
 	// Qualified always removes the suffix .FLEET from the host name. Otherwise a host
 	// with the full name takes precedence.
@@ -148,6 +152,11 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	parameters := map[string][]string{"clientKey": {key.Public().Text()}}
 	if o.Reason != "" {
 		parameters["reason"] = []string{o.Reason}
+	}
+	for name, limit := range map[string]time.Duration{"idleTimeout": o.Idle, "executionTimeout": o.MaxDuration} {
+		if limit > 0 {
+			parameters[name] = []string{strconv.Itoa(int(limit / time.Second))}
+		}
 	}
 	req := &ssm.SendCommandRequest{
 		DocumentName: rendezvous.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,

@@ -9,6 +9,10 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
+// SessionDocument is the definition type of SSM's Session documents. It is separate from Command
+// documents, and fleet-wide, because its commands run in other operators' sessions.
+const SessionDocument = "SessionDocument"
+
 // documentName matches the document names that SSM allows.
 var documentName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{3,128}$`) })
 

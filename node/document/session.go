@@ -1,0 +1,231 @@
+package document
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// Values of a Session document's sessionType.
+const (
+	SessionShell          = "Standard_Stream"
+	SessionInteractive    = "InteractiveCommands"
+	SessionNonInteractive = "NonInteractiveCommands"
+	SessionPort           = "Port"
+)
+
+// SessionSchema is the only schema version of Session documents.
+const SessionSchema = "1.0"
+
+var (
+	sessionTypes     = []string{SessionShell, SessionInteractive, SessionNonInteractive, SessionPort}
+	sessionPlatforms = []string{"linux", "macos", "windows"}
+	sessionPortKeys  = []string{"portNumber", "localPortNumber", "host", "type"}
+	sessionInputs    = []string{
+		"runAsEnabled", "runAsDefaultUser", "idleSessionTimeout", "maxSessionDuration", "shellProfile", "kmsKeyId",
+		"s3BucketName", "s3KeyPrefix", "s3EncryptionEnabled", "cloudWatchLogGroupName", "cloudWatchEncryptionEnabled", "cloudWatchStreamingEnabled",
+	}
+)
+
+// Session is a parsed Session document. Hosts never see one: the client turns it into the
+// options of an ordinary session, so it neither grants nor restricts anything.
+type Session struct {
+	Description string
+	Type        string
+	Parameters  map[string]Parameter
+	Warnings    []string
+
+	tree map[string]any
+}
+
+// SessionSettings are what a Session document specifies, with its parameters substituted.
+type SessionSettings struct {
+	Inputs   *SessionInputs            // nil if the document has none
+	Commands map[string]SessionCommand // by platform in lower case
+	Port     map[string]string         // the properties of a Port session
+}
+
+// SessionInputs are the preferences of a session. A duration is 0 if it is not set.
+type SessionInputs struct {
+	RunAs                        bool
+	User                         string
+	Idle, MaxDuration            time.Duration
+	LinuxProfile, WindowsProfile string
+}
+
+// A SessionCommand is what a session runs on one platform.
+type SessionCommand struct {
+	Script   string
+	Elevated bool
+}
+
+// ParseSession parses a Session document in JSON or YAML. Errors are like those of Parse.
+func ParseSession(content []byte) (*Session, error) {
+	tree, at, problems := readTree(content)
+	if len(content) > MaxContent {
+		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "session document: %s", problems[0])
+	}
+	r, d := &sessionReader{reader: reader{problems}, unresolved: true}, &Session{Parameters: map[string]Parameter{}}
+	if problems == nil {
+		r.session(spot{at: at}, d, tree)
+	}
+	for _, p := range r.problems {
+		if !p.Warning {
+			return nil, fleet.CodeErrorf(fleet.Invalid, codeContent, "session document: %s", p)
+		}
+		d.Warnings = append(d.Warnings, p.String())
+	}
+	return d, nil
+}
+
+// Resolve validates a caller's parameters and substitutes them. As in SSM, values are inserted
+// as text: the caller could run any command in a session anyway.
+func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
+	for name := range given {
+		if IsCarried(name) { // Document.values would ignore it
+			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
+		}
+	}
+	values, err := (&Document{Parameters: d.Parameters}).values(given, nil)
+	if err != nil {
+		return nil, err
+	}
+	r := new(sessionReader)
+	settings := r.settings(spot{}, d.Type, (&resolver{values: values}).replace(d.tree).(map[string]any))
+	if i := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning }); i >= 0 {
+		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "%s", r.problems[i])
+	}
+	return settings, nil
+}
+
+type sessionReader struct {
+	reader
+	unresolved bool // values that refer to parameters cannot be checked yet
+}
+
+func (r *sessionReader) session(s spot, d *Session, tree any) {
+	m := r.object(s, tree)
+	r.keys(s, m, []string{"schemaVersion", "description", "sessionType", "parameters", "inputs", "properties"}, nil)
+	if version := asText(m["schemaVersion"]); version != SessionSchema && version != "1" { // unquoted, 1.0 is a number
+		r.fail(s.key("schemaVersion"), "expected %q", SessionSchema)
+	}
+	if d.tree, d.Description, d.Type = m, r.text(s, m, "description"), r.text(s, m, "sessionType"); !slices.Contains(sessionTypes, d.Type) {
+		r.fail(s.key("sessionType"), "expected one of %s", strings.Join(sessionTypes, ", "))
+	}
+	if references := storeReferences(m); len(references) > 0 { // anyone who can write the parameter would run code in other people's sessions
+		r.fail(s, "references to stored parameters are not supported: %s", clip(references[0]))
+	}
+	at, parameters := r.section(s, m, "parameters", nil)
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		if !parameterName().MatchString(name) || IsCarried(name) {
+			r.fail(at.key(name), "a parameter name must be 1 to 128 letters and digits, and not be reserved by fleet")
+		}
+		if d.Parameters[name] = r.parameter(at.key(name), parameters[name]); !slices.Contains([]Interpolation{ByDefault, AsText}, d.Parameters[name].Interpolation) {
+			r.fail(at.key(name), "a session document inserts values only as text: remove interpolationType")
+		}
+	}
+	r.settings(s, d.Type, m)
+}
+
+// section returns the optional map at key, and checks its keys unless known is nil.
+func (r *sessionReader) section(s spot, m map[string]any, key string, known []string) (spot, map[string]any) {
+	if s = s.key(key); m[key] == nil {
+		return s, nil
+	}
+	if m = r.object(s, m[key]); known != nil {
+		r.keys(s, m, known, nil)
+	}
+	return s, m
+}
+
+func (r *sessionReader) settings(s spot, sessionType string, m map[string]any) *SessionSettings {
+	settings := &SessionSettings{Commands: map[string]SessionCommand{}}
+	if s, m := r.section(s, m, "inputs", sessionInputs); len(m) > 0 {
+		settings.Inputs = r.preferences(s, m)
+	}
+	if sessionType == SessionPort {
+		settings.Port = r.port(r.section(s, m, "properties", sessionPortKeys))
+		return settings
+	}
+	s, m = r.section(s, m, "properties", sessionPlatforms)
+	for _, platform := range sessionPlatforms {
+		s, m := r.section(s, m, platform, []string{"commands", "runAsElevated"})
+		lines, ok := Strings(m["commands"])
+		if !ok && m["commands"] != nil {
+			r.fail(s.key("commands"), "expected a string or a list of strings")
+		}
+		if command := (SessionCommand{strings.Join(lines, "\n"), r.flag(s, m, "runAsElevated")}); command.Script != "" {
+			settings.Commands[platform] = command
+		}
+	}
+	if len(settings.Commands) == 0 && sessionType != SessionShell {
+		r.fail(s, "%s requires commands for at least one of %s", sessionType, strings.Join(sessionPlatforms, ", "))
+	}
+	return settings
+}
+
+func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
+	for _, key := range []string{"s3BucketName", "cloudWatchLogGroupName"} {
+		if r.text(s, m, key) != "" {
+			r.warn(s.key(key), "has no effect; to record sessions, see: fleet session recording --help")
+		}
+	}
+	if r.text(s, m, "kmsKeyId") != "" {
+		r.warn(s.key("kmsKeyId"), "has no effect; sessions are encrypted with TLS and SSH")
+	}
+	at, profiles := r.section(s, m, "shellProfile", []string{"linux", "windows"})
+	return &SessionInputs{
+		RunAs: r.flag(s, m, "runAsEnabled"), User: r.text(s, m, "runAsDefaultUser"),
+		Idle:         time.Duration(r.number(s, m, "idleSessionTimeout", 1, 60)) * time.Minute,
+		MaxDuration:  time.Duration(r.number(s, m, "maxSessionDuration", 1, 1440)) * time.Minute,
+		LinuxProfile: r.text(at, profiles, "linux"), WindowsProfile: r.text(at, profiles, "windows"),
+	}
+}
+
+func (r *sessionReader) port(s spot, m map[string]any) map[string]string {
+	port := map[string]string{}
+	for _, key := range sessionPortKeys {
+		if text := r.text(s, m, key); text != "" {
+			port[key] = text
+		}
+	}
+	r.number(s, m, "localPortNumber", 0, 65535)
+	if r.number(s, m, "portNumber", 1, 65535); port["portNumber"] == "" {
+		r.fail(s, "a Port session requires portNumber")
+	}
+	if kind := r.literal(s, m, "type"); kind != "" && kind != "LocalPortForwarding" {
+		r.fail(s.key("type"), "expected LocalPortForwarding")
+	}
+	return port
+}
+
+// literal is like text, but returns "" for a value that is not known yet.
+func (r *sessionReader) literal(s spot, m map[string]any, key string) string {
+	if r.unresolved && isTemplate(m[key]) {
+		return ""
+	}
+	return r.text(s, m, key)
+}
+
+func (r *sessionReader) flag(s spot, m map[string]any, key string) bool {
+	text := cmp.Or(strings.ToLower(r.literal(s, m, key)), "false")
+	if text != "true" && text != "false" {
+		r.fail(s.key(key), "expected true or false")
+	}
+	return text == "true"
+}
+
+// number returns 0 for an absent or empty value.
+func (r *sessionReader) number(s spot, m map[string]any, key string, low, high uint64) uint64 {
+	text := r.literal(s, m, key)
+	n, err := strconv.ParseUint(text, 10, 16)
+	if text != "" && (err != nil || n < low || n > high) {
+		r.fail(s.key(key), "expected a number from %d to %d", low, high)
+	}
+	return n
+}
