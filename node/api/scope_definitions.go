@@ -35,8 +35,8 @@ func (s *scope) seesDefinition(typ, name string) bool {
 		return s.may.Has(policy.ReadFleet) || s.isConsoleOf(name)
 	case fleet.FreezeType:
 		return raftfsm.ReadsFreeze(s.by, name)
-	case "Baseline", definition.RuleType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
-		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType: // patching, compliance reports and installations need them
+	case "Baseline", definition.RuleType, definition.SessionDocument, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType: // patching, compliance reports, installations and sessions need them
 		if s.may.Has(policy.ReadHosts) {
 			return true
 		}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/association"
@@ -99,6 +100,8 @@ var Types = []Type{
 		Level: 5, Max: 50, Owned: true, Kind: "notification", Dir: "notifications", Stage: 4},
 	{Name: fleet.RecordingPolicyType, Noun: "recording policy", Command: "session recording", Check: parsedBy(recording.Parse, window.CheckName),
 		Level: 5, Max: 50, Kind: "recording", Dir: "recording-policies", Stage: 2},
+	{Name: SessionDocument, Noun: "session document", Check: parsedBy(document.ParseSession, CheckDocumentName),
+		Level: 6, Max: 500, Labels: AnyLabels}, // no Command or Dir, because only the AWS API uses it
 	{Name: fleet.ProviderType, Noun: "identity provider", Command: "sso", Check: parsedBy(sso.Parse, sso.CheckName),
 		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // AdminOnly because a provider can give any role to anyone
 }
