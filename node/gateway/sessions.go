@@ -25,7 +25,7 @@ func sessionOperations() []operation {
 	return []operation{
 		{
 			Name: "StartSession", Serve: handle((*call).startSession), Uses: "Target DocumentName Parameters Reason",
-			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. The documents are " +
+			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. You can use [your own documents](../automate/aws-documents.md#session-documents), and " +
 				"`" + strings.Join(sessionDocumentNames(), "`, `") + "`.",
 		},
 		{
@@ -54,7 +54,7 @@ func (c *call) sessionURL(id string) string {
 }
 
 func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest) (*model.StartSessionResponse, error) {
-	plan, err := planSession(req.DocumentName, req.Parameters)
+	plan, err := c.planSession(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 	if !table.places.Acquire(c.key.ID) {
 		return nil, fleet.Errorf(fleet.Throttled, "too many open sessions: the limits are %d per access key and %d per gateway", maxSessionsPerKey, maxSessions)
 	}
-	remote, err := c.sessionOnHost(ctx, req)
+	remote, err := c.sessionOnHost(ctx, req, plan)
 	if err != nil {
 		table.places.Release(c.key.ID)
 		return nil, err
@@ -84,7 +84,7 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 }
 
 // sessionOnHost opens a session as "fleet shell" does.
-func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest) (*sessions.Session, error) {
+func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest, plan *sessionPlan) (*sessions.Session, error) {
 	host, user, err := sessions.ParseTarget(req.Target, "")
 	if err != nil {
 		return nil, err
@@ -93,13 +93,19 @@ func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest
 	if err != nil {
 		return nil, awsjson.Errorf(targetNotConnected, "there is no managed node with the ID %.100q", host)
 	}
+	if user == "" && plan.RunAs {
+		user = plan.User
+	}
 	var accounts []string // those that are permitted instead of root
 	if user == "" {
 		if accounts, _ = sessions.Accounts(ctx, c.api, string(id)); len(accounts) == 1 { // if this fails, Open reports why
 			user = accounts[0]
 		}
 	}
-	remote, err := sessions.Open(ctx, c.api, string(id), sessions.Options{User: user, Reason: req.Reason, Dial: c.server.cfg.Dial})
+	if user == "" && plan.RunAs {
+		return nil, awsjson.Invalidf("runAsEnabled is set without runAsDefaultUser").WithHint("choose an account, as in --target USER@%s", id)
+	}
+	remote, err := sessions.Open(ctx, c.api, string(id), sessions.Options{User: user, Reason: req.Reason, Idle: plan.Idle, MaxDuration: plan.MaxDuration, Dial: c.server.cfg.Dial})
 	switch kind := kindOf(err); {
 	case err == nil:
 		return remote, nil

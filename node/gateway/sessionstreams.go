@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
@@ -85,7 +86,7 @@ func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseF
 	// Errors in these tasks mean that the program or the client is gone, which Wait reports.
 	tasks.Go(func() {
 		if program.Terminal {
-			_, _ = io.Copy(shell, s.channel)
+			_, _ = io.Copy(shell, io.MultiReader(strings.NewReader(s.plan.profile), s.channel))
 		}
 		_, _ = io.Copy(sessionInterrupter(abort), s.channel)
 	})
