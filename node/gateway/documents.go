@@ -55,7 +55,7 @@ func documentOperations() []operation {
 		{
 			Name: "CreateDocument", Serve: handle((*call).createDocument),
 			Uses: "Name Content DocumentType DocumentFormat VersionName Tags", Inert: "DisplayName TargetType",
-			Note: "Only `Command` and `Automation` documents are supported. The latter are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
+			Note: "The types are `Command`, `Automation` and [`Session`](../automate/aws-documents.md#session-documents). `Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
 		},
 		{
 			Name: "UpdateDocument", Serve: handle((*call).updateDocument),
@@ -76,11 +76,11 @@ func documentOperations() []operation {
 		},
 		{
 			Name: "DescribeDocument", Serve: handle((*call).describeDocument), Uses: "Name DocumentVersion VersionName",
-			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. A runbook has no `PlatformTypes`.",
+			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. Only `Command` documents have `PlatformTypes`.",
 		},
 		{
 			Name: "ListDocuments", Serve: handle((*call).listDocuments), Uses: "Filters DocumentFilterList",
-			Note: "All built-in documents have the owner `Amazon`, and no creation date. A `Command` document hides a runbook with the same name.",
+			Note: "All built-in documents have the owner `Amazon`, and no creation date. A `Command` document hides one of another type with the same name.",
 		},
 		{Name: "ListDocumentVersions", Serve: handle((*call).listDocumentVersions), Uses: "Name"},
 		{
@@ -226,7 +226,7 @@ func describeDocumentVersion(k *kind, v *fleet.DefinitionView, byDefault uint32)
 	described := &documentDescription{DocumentDescription: model.DocumentDescription{
 		Name: v.Name, DisplayName: v.Annotations[documentDisplayName], TargetType: v.Annotations[documentTargetType], Tags: tagsOf(v),
 		Owner: documentOwner(v), Author: string(v.Operator), CreatedDate: timeOf(v.Modified), Status: documentActive,
-		DocumentType: documentType(k), DocumentFormat: documentFormat(v), Hash: v.SHA256, HashType: "Sha256", VersionName: documentInfo(v).Name,
+		DocumentType: documentTypes[k], DocumentFormat: documentFormat(v), Hash: v.SHA256, HashType: "Sha256", VersionName: documentInfo(v).Name,
 		DocumentVersion: documentNumber(v.Version), LatestVersion: documentNumber(v.Newest), DefaultVersion: documentNumber(byDefault),
 	}}
 	parameters, err := describeDocumentContent(&described.DocumentDescription, k, v.Bytes())
@@ -250,7 +250,15 @@ func describeDocumentVersion(k *kind, v *fleet.DefinitionView, byDefault uint32)
 
 // describeDocumentContent sets the fields that follow from the content, and returns its parameters.
 func describeDocumentContent(described *model.DocumentDescription, k *kind, content []byte) (map[string]document.Parameter, error) {
-	if k == runbookKind {
+	switch k {
+	case sessionKind:
+		d, err := document.ParseSession(content)
+		if err != nil {
+			return nil, err
+		}
+		described.Description, described.SchemaVersion = d.Description, document.SessionSchema
+		return d.Parameters, nil
+	case runbookKind:
 		rb, err := runbook.Parse(content)
 		if err != nil {
 			return nil, err

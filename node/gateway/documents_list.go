@@ -15,7 +15,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// A listedDocument is the default version of a Command or Automation document.
+// A listedDocument is the default version of a document.
 type listedDocument struct {
 	*fleet.DefinitionView
 	kind *kind
@@ -41,7 +41,7 @@ var documentFilters = filterFields[listedDocument]{
 		}
 		return []string{"all", "self", "private", ssm.Account}
 	},
-	"DocumentType":  func(v *listedDocument) []string { return []string{documentType(v.kind)} },
+	"DocumentType":  func(v *listedDocument) []string { return []string{documentTypes[v.kind]} },
 	"TargetType":    func(v *listedDocument) []string { return []string{v.Annotations[documentTargetType]} },
 	"PlatformTypes": func(v *listedDocument) []string { return v.describe().PlatformTypes },
 }
@@ -62,9 +62,9 @@ func filterDocuments(all []listedDocument, f model.DocumentKeyValuesFilter) ([]l
 func (c *call) listDocuments(ctx context.Context, req *model.ListDocumentsRequest) (*model.ListDocumentsResult, error) {
 	var all []listedDocument
 	taken := map[string]bool{}
-	for _, k := range []*kind{documentKind, runbookKind} {
+	for _, k := range documentKinds {
 		stored, err := c.list(ctx, k, true)
-		if err != nil && (k != runbookKind || !lacksRunbooks(err)) {
+		if err != nil && (k == documentKind || !lacksType(err)) {
 			return nil, err
 		}
 		for _, v := range stored {

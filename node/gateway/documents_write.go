@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/definition"
@@ -36,11 +37,19 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 	}
 	var notes []string
 	var err error
-	if k == runbookKind {
+	switch k {
+	case runbookKind:
 		_, notes, err = runbooks.Check(name, []byte(content))
 		err = recode(recode(err, fleet.Invalid, badDocumentContent), fleet.TooLarge, "MaxDocumentSizeExceeded")
-	} else if _, err = document.Parse([]byte(content)); err == nil {
-		_, notes, err = definitions.CheckDocument(name, []byte(content))
+	case sessionKind:
+		var d *document.Session
+		if d, err = document.ParseSession([]byte(content)); err == nil {
+			notes = operator.Map(d.Warnings, func(warning string) string { return name + ":" + warning })
+		}
+	default:
+		if _, err = document.Parse([]byte(content)); err == nil {
+			_, notes, err = definitions.CheckDocument(name, []byte(content))
+		}
 	}
 	if err = cmp.Or(checkOwnDocument(name), err); err != nil {
 		return info, err
@@ -61,9 +70,9 @@ func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.Defin
 }
 
 func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequest) (*documentResult, error) {
-	k := documentKinds[cmp.Or(req.DocumentType, documentTypeCommand)]
-	if k == nil {
-		return nil, unsupported("the DocumentType %s: use Command or Automation", req.DocumentType)
+	k, err := kindOfDocumentType(cmp.Or(req.DocumentType, documentTypeCommand))
+	if err != nil {
+		return nil, err
 	}
 	info, err := c.checkDocument(k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
 	if err != nil {

@@ -2,82 +2,144 @@ package gateway
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 
+	"fleet/node/document"
+	"fleet/node/fleet"
 	"fleet/node/gateway/datachannel"
+	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
+	"fleet/node/operator/sessions"
 )
 
 const (
+	// sessionShellDocument is the default document. If it is stored, its inputs are the
+	// preferences for all documents that have none.
 	sessionShellDocument = "SSM-SessionManagerRunShell"
 
-	// The plugin's session types.
-	sessionTypeShell          = "Standard_Stream"
-	sessionTypeInteractive    = "InteractiveCommands"
-	sessionTypeNonInteractive = "NonInteractiveCommands"
-	sessionTypePort           = "Port"
+	sessionTypeNonInteractive = document.SessionNonInteractive
 )
 
-// sessionDocuments are the session documents of SSM that fleet supports.
-var sessionDocuments = map[string]struct {
-	sessionType string
-	parameters  map[string]string // with their defaults; one without a default is required
-}{
-	sessionShellDocument:                         {sessionTypeShell, nil},
-	"AWS-StartInteractiveCommand":                {sessionTypeInteractive, map[string]string{"command": ""}},
-	"AWS-StartNonInteractiveCommand":             {sessionTypeNonInteractive, map[string]string{"command": ""}},
-	"AWS-StartSSHSession":                        {sessionTypePort, map[string]string{"portNumber": "22"}},
-	"AWS-StartPortForwardingSession":             {sessionTypePort, map[string]string{"portNumber": "80", "localPortNumber": "0"}},
-	"AWS-StartPortForwardingSessionToRemoteHost": {sessionTypePort, map[string]string{"portNumber": "80", "localPortNumber": "0", "host": ""}},
+// Parts of the standard documents, in YAML.
+const (
+	commandSession = `
+parameters: {command: {type: String, minChars: 1}}
+properties: {linux: {commands: "{{command}}"}, macos: {commands: "{{command}}"}, windows: {commands: "{{command}}"}}`
+	sshSession = `
+parameters: {portNumber: {type: String, default: "22"}}
+properties: {portNumber: "{{portNumber}}"}`
+	forwardingSession = `
+parameters: {portNumber: {type: String, default: "80"}, localPortNumber: {type: String, default: "0"}%s}
+properties: {portNumber: "{{portNumber}}", localPortNumber: "{{localPortNumber}}", type: LocalPortForwarding%s}`
+)
+
+// standardSessions has the sessionType and the remaining content of SSM's session documents.
+var standardSessions = map[string]string{
+	sessionShellDocument:                         document.SessionShell,
+	"AWS-StartInteractiveCommand":                document.SessionInteractive + commandSession,
+	"AWS-StartNonInteractiveCommand":             document.SessionNonInteractive + commandSession,
+	"AWS-StartSSHSession":                        document.SessionPort + sshSession,
+	"AWS-StartPortForwardingSession":             document.SessionPort + fmt.Sprintf(forwardingSession, "", ""),
+	"AWS-StartPortForwardingSessionToRemoteHost": document.SessionPort + fmt.Sprintf(forwardingSession, ", host: {type: String, minChars: 1}", `, host: "{{host}}"`),
 }
 
-func sessionDocumentNames() []string { return slices.Sorted(maps.Keys(sessionDocuments)) }
+func sessionDocumentNames() []string { return slices.Sorted(maps.Keys(standardSessions)) }
 
 // A sessionPlan is a session document with its parameter values.
 type sessionPlan struct {
 	datachannel.Handshake
+	document.SessionInputs
 	document string
 	command  string // empty for a shell
+	profile  string // typed into the shell when it starts
 	address  string // address that the host connects to
 }
 
-func planSession(name string, given map[string][]string) (*sessionPlan, error) {
-	name = cmp.Or(documentKind.withoutARN(name), sessionShellDocument)
-	document, found := sessionDocuments[name]
-	if !found {
-		return nil, awsjson.Errorf("InvalidDocument", "fleet does not support the session document %s: expected one of %s", name, strings.Join(sessionDocumentNames(), ", "))
+// resolveSession returns the type and the settings of a stored or standard session document.
+func resolveSession(stored map[string]*fleet.DefinitionView, name string, given map[string][]string) (string, *document.SessionSettings, error) {
+	content := []byte("schemaVersion: '1.0'\nsessionType: " + standardSessions[name])
+	if stored[name] != nil {
+		content = stored[name].Bytes()
 	}
-	values := map[string]string{}
-	maps.Copy(values, document.parameters)
-	for _, key := range slices.Sorted(maps.Keys(given)) {
-		if _, known := values[key]; !known {
-			return nil, unsupported("the parameter %q of %s", key, name)
-		}
-		if len(given[key]) != 1 {
-			return nil, awsjson.Invalidf("the parameter %s requires exactly one value", key)
-		}
-		values[key] = given[key][0]
+	d, err := document.ParseSession(content)
+	if err != nil {
+		return "", nil, fmt.Errorf("%s: %w", name, err)
 	}
-	for _, key := range slices.Sorted(maps.Keys(values)) {
-		port, err := strconv.ParseUint(values[key], 10, 16)
-		switch {
-		case values[key] == "":
-			return nil, awsjson.Invalidf("%s requires the parameter %s", name, key)
-		case key == "portNumber" && (err != nil || port == 0), key == "localPortNumber" && err != nil:
-			return nil, awsjson.Invalidf("invalid %s %.40q: expected a port number", key, values[key])
-		}
+	settings, err := d.Resolve(given)
+	if err != nil {
+		return "", nil, fleet.CodeErrorf(fleet.Invalid, awsjson.Validation, "%s: %w", name, err)
 	}
+	return d.Type, settings, nil
+}
 
-	plan := &sessionPlan{Handshake: datachannel.Handshake{SessionType: document.sessionType}, document: name, command: values["command"]}
-	if document.sessionType == sessionTypePort {
-		plan.address, plan.Properties = net.JoinHostPort(cmp.Or(values["host"], "localhost"), values["portNumber"]), values
-		if values["localPortNumber"] != "" {
-			values["type"] = datachannel.LocalPortForwarding
-		}
+func (c *call) planSession(ctx context.Context, req *model.StartSessionRequest) (*sessionPlan, error) {
+	name := cmp.Or(documentKind.withoutARN(req.DocumentName), sessionShellDocument)
+	stored, err := findVersions(ctx, c.api, sessionKind, true, slices.Compact([]string{name, sessionShellDocument})...)
+	if err != nil && !lacksType(err) {
+		return nil, err
 	}
-	return plan, nil
+	if stored[name] == nil && standardSessions[name] == "" || strings.Contains(name, ":") { // the fleet parses a colon as a version selector
+		return nil, awsjson.Errorf(sessionKind.missing, "session document %s does not exist", name).
+			WithHint("create it, or use one of %s", strings.Join(sessionDocumentNames(), ", "))
+	}
+	sessionType, settings, err := resolveSession(stored, name, req.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	if settings.Inputs == nil && name != sessionShellDocument {
+		_, preferences, err := resolveSession(stored, sessionShellDocument, nil)
+		if err != nil {
+			return nil, err
+		}
+		settings.Inputs = preferences.Inputs
+	}
+	plan := &sessionPlan{
+		Handshake:     datachannel.Handshake{SessionType: sessionType, Properties: settings.Port},
+		SessionInputs: valueOr(settings.Inputs, document.SessionInputs{}), document: name,
+	}
+	if sessionType == document.SessionPort {
+		plan.address, plan.RunAs = net.JoinHostPort(cmp.Or(settings.Port["host"], "localhost"), settings.Port["portNumber"]), false
+		return plan, nil
+	}
+	platform, err := c.sessionPlatform(ctx, req.Target)
+	if err != nil {
+		return nil, err
+	}
+	return plan, plan.chooseProgram(settings.Commands, platform)
+}
+
+// sessionPlatform returns the platform of a session's target in lower case.
+func (c *call) sessionPlatform(ctx context.Context, target string) (string, error) {
+	host, _, err := sessions.ParseTarget(target, "")
+	if err != nil {
+		return "", err
+	}
+	n, err := c.node(ctx, host, true)
+	if err != nil {
+		return "", recode(err, fleet.NotFound, targetNotConnected)
+	}
+	return strings.ToLower(cmp.Or(n.Platform, document.PlatformLinux)), nil
+}
+
+// chooseProgram selects the command or shell profile for a platform.
+func (p *sessionPlan) chooseProgram(commands map[string]document.SessionCommand, platform string) error {
+	command, found := commands[platform]
+	if !found && p.SessionType != document.SessionShell {
+		return awsjson.Invalidf("session document %s has no commands for %s", p.document, platform)
+	}
+	isWindows := strings.EqualFold(platform, document.PlatformWindows)
+	p.command, p.RunAs = command.Script, p.RunAs && !command.Elevated && !isWindows // as in SSM
+	switch {
+	case found:
+	case isWindows && p.WindowsProfile != "":
+		p.profile = strings.NewReplacer("\r\n", "\r", "\n", "\r").Replace(p.WindowsProfile + "\n")
+	case !isWindows && p.LinuxProfile != "":
+		p.profile = p.LinuxProfile + "\n"
+	}
+	return nil
 }

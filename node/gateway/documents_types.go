@@ -1,12 +1,16 @@
 package gateway
 
-// An Automation document is a runbook. SSM has one name space for both types of document, and
-// fleet has two. If the fleet CLI has used a name in both, it means the Command document here.
+// Each DocumentType is a definition type; an Automation document is a runbook. SSM has one name
+// space for all documents, and fleet has one per type. If the fleet CLI has used a name in
+// several, it means the first of documentKinds here.
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -15,35 +19,45 @@ import (
 	"fleet/node/spec/runbook"
 )
 
-// documentKinds has the kind of each DocumentType.
-var documentKinds = map[string]*kind{documentTypeCommand: documentKind, documentTypeAutomation: runbookKind}
+var (
+	sessionKind = &kind{definition.SessionDocument, documentKind.resource, documentKind.missing, nil}
 
-func documentType(k *kind) string {
-	if k == runbookKind {
-		return documentTypeAutomation
+	documentKinds = []*kind{documentKind, runbookKind, sessionKind}
+	documentTypes = map[*kind]string{documentKind: documentTypeCommand, runbookKind: documentTypeAutomation, sessionKind: "Session"}
+)
+
+func kindOfDocumentType(documentType string) (*kind, error) {
+	if i := slices.IndexFunc(documentKinds, func(k *kind) bool { return documentTypes[k] == documentType }); i >= 0 {
+		return documentKinds[i], nil
 	}
-	return documentTypeCommand
+	err := unsupported("the DocumentType %s: use one of %s", documentType, strings.Join(slices.Sorted(maps.Values(documentTypes)), ", "))
+	if documentType == "ChangeCalendar" {
+		err = err.WithHint("import it as a change freeze, which GetCalendarState reads: fleet freeze put NAME --calendar FILE")
+	}
+	return nil, err
 }
 
-// lacksRunbooks reports whether reading runbooks failed because the voters' release has none.
-func lacksRunbooks(err error) bool { return err != nil && kindOf(err) == fleet.Invalid }
+// lacksType reports whether reading definitions failed because the voters' release does not have their type.
+func lacksType(err error) bool {
+	return err != nil && (kindOf(err) == fleet.Invalid || kindOf(err) == fleet.NotFound)
+}
 
-// documentKindOf reports whether a name or ARN refers to a stored Command document or a
-// runbook. If neither exists, it returns a kind that the caller may read, so that a lookup
+// documentKindOf returns the kind of the stored document that a name or ARN refers to.
+// If there is none, it returns a kind that the caller may read, so that a lookup
 // fails with "not found" instead of "access denied".
 func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists bool, _ error) {
 	if name = documentKind.withoutARN(name); definition.BuiltIn(name) {
 		return documentKind, false, nil
 	}
 	var readable *kind
-	for _, k := range []*kind{documentKind, runbookKind} {
+	for _, k := range documentKinds {
 		newest, err := definitions.Newest(ctx, c.api, k.typ, false, name)
 		switch v, known := newest[name]; {
 		case known && !v.Removed:
 			return k, true, nil
 		case err == nil:
 			readable = cmp.Or(readable, k)
-		case kindOf(err) != fleet.Denied && !lacksRunbooks(err):
+		case kindOf(err) != fleet.Denied && !lacksType(err):
 			return nil, false, err
 		}
 	}
