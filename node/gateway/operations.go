@@ -41,7 +41,7 @@ func areas() []area {
 	return []area{
 		{"Nodes and activations", slices.Concat(nodeOperations(), activationOperations())},
 		{"Tags", tagOperations()},
-		{"Documents", documentOperations()},
+		{"Documents", slices.Concat(documentOperations(), calendarOperations())},
 		{"Commands", commandOperations()},
 		{"Parameters", parameterOperations()},
 		{"Inventory and compliance", slices.Concat(inventoryOperations(), complianceOperations())},
@@ -50,6 +50,7 @@ func areas() []area {
 		{"Maintenance windows", windowOperations()},
 		{"Automation", automationOperations()},
 		{"Sessions", sessionOperations()},
+		{"Service settings", serviceSettingOperations()},
 	}
 }
 

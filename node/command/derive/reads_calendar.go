@@ -47,7 +47,7 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 		periods = append(periods, f.Periods...)
 	}
 	result := calendarState{State: "OPEN", AtTime: at.UTC().Format(time.RFC3339)}
-	closed, next := nextTransition(periods, at)
+	closed, next := NextTransition(periods, at)
 	if closed {
 		result.State = "CLOSED"
 	}
@@ -68,8 +68,8 @@ func (r *run) readableFreeze(name string) (*fleet.Freeze, error) {
 	return window.ParseFreeze(r.DefinedContent(version.Content))
 }
 
-// nextTransition reports whether a period covers a time, and when that changes; zero is never.
-func nextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, next time.Time) {
+// NextTransition reports whether a period covers a time, and when that changes; zero is never.
+func NextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, next time.Time) {
 	slices.SortFunc(periods, func(a, b fleet.FreezePeriod) int { return a.From.Compare(b.From) })
 	for _, p := range periods {
 		switch {

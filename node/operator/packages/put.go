@@ -33,6 +33,8 @@ type Source struct {
 	// Open returns an archive by its name in the manifest. After an error that wraps fs.ErrNotExist,
 	// an archive with the same checksum in a stored version of the package is used.
 	Open func(ctx context.Context, file string) (io.ReadCloser, error)
+
+	Reuse []string // other packages whose stored archives are used in the same way
 }
 
 // Folder returns the package in a folder, with the folder's name.
@@ -42,7 +44,8 @@ func Folder(dir string) (Source, error) {
 		return Source{}, fleet.Errorf(fleet.Invalid, "%v", err).WithHint("specify a folder with %s and the zip archives that it lists", distributor.ManifestName)
 	}
 	dir, err = filepath.Abs(dir)
-	return Source{filepath.Base(dir), manifest, func(_ context.Context, file string) (io.ReadCloser, error) { return os.Open(filepath.Join(dir, file)) }}, err
+	open := func(_ context.Context, file string) (io.ReadCloser, error) { return os.Open(filepath.Join(dir, file)) }
+	return Source{Name: filepath.Base(dir), Manifest: manifest, Open: open}, err
 }
 
 // Uploaded is a version whose archives the voters have.
@@ -73,11 +76,18 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	if err != nil && fleet.KindOf(err) != fleet.NotFound {
 		return nil, err
 	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(s.Reuse))) {
+		others, err := Versions(ctx, api, name)
+		if err != nil {
+			return nil, err
+		}
+		earlier = append(earlier, others...)
+	}
 	u, sizes := &Uploaded{Version: m.Version, Notes: voters.Notes, Newest: newest[s.Name].Version}, map[string]int64{}
 	for _, v := range slices.DeleteFunc(earlier, func(v Version) bool { return v.Status == Expired }) {
-		if bytes.Equal(v.Stored.Source, s.Manifest) {
+		if v.Name == s.Name && bytes.Equal(v.Stored.Source, s.Manifest) {
 			u.Existing = v.Number
-		} else if v.Version == m.Version {
+		} else if v.Name == s.Name && v.Version == m.Version {
 			return nil, fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName", "%s already has a version %s, with a different manifest", s.Name, m.Version).
 				WithHint("change the version in %s", distributor.ManifestName)
 		}

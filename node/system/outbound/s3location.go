@@ -76,6 +76,12 @@ func parseS3Location(location, endpoint, region string) (b bucket, key string, e
 	return b, key, nil
 }
 
+// SplitS3Location returns the bucket name and the key of an s3:// location or a URL.
+func SplitS3Location(location string) (name, key string, err error) {
+	b, key, err := parseS3Location(location, "", "")
+	return b.name, key, err
+}
+
 func parseS3URL(location, region string) (b bucket, key string, err error) {
 	u, ok := parseServerURL(strings.ReplaceAll(location, "+", "%20"))
 	if !ok {
