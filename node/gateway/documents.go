@@ -54,12 +54,12 @@ func documentOperations() []operation {
 	return []operation{
 		{
 			Name: "CreateDocument", Serve: handle((*call).createDocument),
-			Uses: "Name Content DocumentType DocumentFormat VersionName Tags", Inert: "DisplayName TargetType",
-			Note: "The types are `Command`, `Automation` and [`Session`](../automate/aws-documents.md#session-documents). `Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
+			Uses: "Name Content DocumentType DocumentFormat VersionName Tags Attachments", Inert: "DisplayName TargetType",
+			Note: "The types are `Command`, `Automation`, [`Session`](../automate/aws-documents.md#session-documents) and [`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. `Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
 		},
 		{
 			Name: "UpdateDocument", Serve: handle((*call).updateDocument),
-			Uses: "Name Content DocumentFormat DocumentVersion VersionName", Inert: "DisplayName TargetType",
+			Uses: "Name Content DocumentFormat DocumentVersion VersionName Attachments", Inert: "DisplayName TargetType",
 			Note: "The default version stays, because it gets the label `default`. `DisplayName` and `TargetType` apply to all versions. A runbook keeps its host and service account.",
 		},
 		{
@@ -72,7 +72,7 @@ func documentOperations() []operation {
 		},
 		{
 			Name: "GetDocument", Serve: handle((*call).getDocument), Uses: "Name DocumentVersion VersionName DocumentFormat",
-			Note: "Without `DocumentFormat`, the content is returned as it was stored.",
+			Note: "Without `DocumentFormat`, the content is returned as it was stored. Attachments have no `Url`.",
 		},
 		{
 			Name: "DescribeDocument", Serve: handle((*call).describeDocument), Uses: "Name DocumentVersion VersionName",
@@ -87,6 +87,7 @@ func documentOperations() []operation {
 			Name: "DescribeDocumentPermission", Serve: handle((*call).describeDocumentPermission), Uses: "Name PermissionType",
 			Note: "No document is shared.",
 		},
+		{Name: "ModifyDocumentPermission", Serve: handle((*call).modifyDocumentPermission), Uses: "Name PermissionType AccountIdsToRemove SharedDocumentVersion"},
 	}
 }
 
@@ -166,7 +167,7 @@ func (c *call) selectDocument(ctx context.Context, name, selector, versionName s
 func (c *call) selectDocumentOf(ctx context.Context, k *kind, name, selector, versionName string) (v *fleet.DefinitionView, byDefault uint32, err error) {
 	name = documentKind.withoutARN(name)
 	if versionName != "" || definition.BuiltIn(name) || strings.Contains(name, ":") {
-		all, byDefault, err := c.documentVersions(ctx, k, name, false)
+		all, byDefault, err := c.documentVersions(ctx, k, name, k == packageKind)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -174,7 +175,8 @@ func (c *call) selectDocumentOf(ctx context.Context, k *kind, name, selector, ve
 			selector = fleet.SelectDefault
 		}
 		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
-			return (selector == "" || selectsDocumentVersion(selector, &v, byDefault)) && (versionName == "" || versionName == documentInfo(&v).Name)
+			named := versionName == "" || versionName == documentInfo(&v).Name || k == packageKind && isPackageVersion(&v, versionName)
+			return named && (selector == "" || selectsDocumentVersion(selector, &v, byDefault))
 		})
 		if i < 0 {
 			return nil, 0, noDocumentVersion(name, strings.TrimSpace(selector+" "+versionName))
@@ -230,7 +232,7 @@ func describeDocumentVersion(k *kind, v *fleet.DefinitionView, byDefault uint32)
 		DocumentVersion: documentNumber(v.Version), LatestVersion: documentNumber(v.Newest), DefaultVersion: documentNumber(byDefault),
 	}}
 	parameters, err := describeDocumentContent(&described.DocumentDescription, k, v.Bytes())
-	if err != nil {
+	if err = cmp.Or(err, checkArchivesKept(k, v, byDefault)); err != nil {
 		described.Status, described.StatusInformation = "Failed", err.Error()
 		return described
 	}
@@ -251,6 +253,8 @@ func describeDocumentVersion(k *kind, v *fleet.DefinitionView, byDefault uint32)
 // describeDocumentContent sets the fields that follow from the content, and returns its parameters.
 func describeDocumentContent(described *model.DocumentDescription, k *kind, content []byte) (map[string]document.Parameter, error) {
 	switch k {
+	case packageKind:
+		return nil, describePackage(described, content)
 	case sessionKind:
 		d, err := document.ParseSession(content)
 		if err != nil {
@@ -286,15 +290,20 @@ func (c *call) getDocument(ctx context.Context, req *model.GetDocumentRequest) (
 	if err != nil {
 		return nil, err
 	}
-	result := convert[model.GetDocumentResult](described)
+	result, content := convert[model.GetDocumentResult](described), v.Bytes()
+	if result.DocumentType == documentTypes[packageKind] {
+		if content, result.AttachmentsContent, err = packageContent(content); err != nil {
+			return nil, err
+		}
+	}
 	switch req.DocumentFormat {
 	case "", result.DocumentFormat:
-		result.Content = string(v.Bytes())
+		result.Content = string(content)
 		return &result, nil
 	case documentJSON:
-		result.Content, err = document.ToJSON(v.Bytes())
+		result.Content, err = document.ToJSON(content)
 	case documentYAML:
-		result.Content, err = document.ToYAML(v.Bytes())
+		result.Content, err = document.ToYAML(content)
 	default:
 		err = unsupportedDocumentFormat(req.DocumentFormat)
 	}
@@ -312,4 +321,10 @@ func (c *call) describeDocumentPermission(ctx context.Context, req *model.Descri
 	}
 	_, _, err := page[string](c, nil, nil) // the list is always empty, so this only rejects a NextToken
 	return &model.DescribeDocumentPermissionResponse{}, err
+}
+
+// modifyDocumentPermission can only stop sharing, so it has nothing to change.
+func (c *call) modifyDocumentPermission(ctx context.Context, req *model.ModifyDocumentPermissionRequest) (*model.ModifyDocumentPermissionResponse, error) {
+	_, _, err := c.selectDocument(ctx, req.Name, req.SharedDocumentVersion, "")
+	return &model.ModifyDocumentPermissionResponse{}, err
 }

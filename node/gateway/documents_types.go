@@ -21,9 +21,10 @@ import (
 
 var (
 	sessionKind = &kind{definition.SessionDocument, documentKind.resource, documentKind.missing, nil}
+	packageKind = &kind{fleet.PackageType, documentKind.resource, documentKind.missing, nil}
 
-	documentKinds = []*kind{documentKind, runbookKind, sessionKind}
-	documentTypes = map[*kind]string{documentKind: documentTypeCommand, runbookKind: documentTypeAutomation, sessionKind: "Session"}
+	documentKinds = []*kind{documentKind, runbookKind, sessionKind, packageKind}
+	documentTypes = map[*kind]string{documentKind: documentTypeCommand, runbookKind: documentTypeAutomation, sessionKind: "Session", packageKind: "Package"}
 )
 
 func kindOfDocumentType(documentType string) (*kind, error) {

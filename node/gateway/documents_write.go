@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/distributor"
 )
 
 // documentResult is the response of CreateDocument and UpdateDocument.
@@ -41,6 +42,8 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 	case runbookKind:
 		_, notes, err = runbooks.Check(name, []byte(content))
 		err = recode(recode(err, fleet.Invalid, badDocumentContent), fleet.TooLarge, "MaxDocumentSizeExceeded")
+	case packageKind:
+		_, err = distributor.ParseManifest([]byte(content))
 	case sessionKind:
 		var d *document.Session
 		if d, err = document.ParseSession([]byte(content)); err == nil {
@@ -62,11 +65,28 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
 }
 
-func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.DefinitionView, ch *change, content string) error {
-	if ch.Content = []byte(content); k == runbookKind {
+func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.DefinitionView, ch *change, content []byte) error {
+	if ch.Content = content; k == runbookKind {
 		return c.settleRunbook(ctx, old, ch)
 	}
 	return nil
+}
+
+// unusedDocument returns the placeholder for define, or an error if a document of any type has the name.
+func (c *call) unusedDocument(ctx context.Context, k *kind, name string) (*fleet.DefinitionView, error) {
+	_, exists, err := c.documentKindOf(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	newest, err := definitions.Newest(ctx, c.api, k.typ, false, name)
+	if err != nil {
+		return nil, err
+	}
+	old, known := newest[name]
+	if exists || known && !old.Removed {
+		return nil, awsjson.Errorf("DocumentAlreadyExists", "document %s already exists", name)
+	}
+	return &fleet.DefinitionView{Name: name, Version: old.Version, Removed: true}, nil
 }
 
 func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequest) (*documentResult, error) {
@@ -78,22 +98,23 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 	if err != nil {
 		return nil, err
 	}
+	if k == packageKind { // fail before the upload, which is too slow to hold the lock
+		if _, err := c.unusedDocument(ctx, k, req.Name); err != nil {
+			return nil, err
+		}
+	}
+	content, err := c.storedContent(ctx, k, req.Name, req.Content, req.VersionName, req.Attachments)
+	if err != nil {
+		return nil, err
+	}
 	defer c.server.objects.lock(req.Name)()
 	return retryOnConflict(ctx, func() (*documentResult, error) {
-		_, exists, err := c.documentKindOf(ctx, req.Name)
+		old, err := c.unusedDocument(ctx, k, req.Name)
 		if err != nil {
 			return nil, err
 		}
-		newest, err := definitions.Newest(ctx, c.api, k.typ, false, req.Name)
-		if err != nil {
-			return nil, err
-		}
-		old, known := newest[req.Name]
-		if exists || known && !old.Removed {
-			return nil, awsjson.Errorf("DocumentAlreadyExists", "document %s already exists", req.Name)
-		}
-		v, err := c.define(ctx, k, &fleet.DefinitionView{Name: req.Name, Version: old.Version, Removed: true}, func(old *fleet.DefinitionView, ch *change) error {
-			if err := c.setDocumentContent(ctx, k, old, ch, req.Content); err != nil {
+		v, err := c.define(ctx, k, old, func(old *fleet.DefinitionView, ch *change) error {
+			if err := c.setDocumentContent(ctx, k, old, ch, content); err != nil {
 				return err
 			}
 			ch.annotate(documentDisplayName, req.DisplayName)
@@ -121,6 +142,10 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 	if err != nil {
 		return nil, err
 	}
+	content, err := c.storedContent(ctx, k, req.Name, req.Content, req.VersionName, req.Attachments)
+	if err != nil {
+		return nil, err
+	}
 	defer c.server.objects.lock(req.Name)()
 	return retryOnConflict(ctx, func() (*documentResult, error) {
 		all, byDefault, err := c.documentVersions(ctx, k, req.Name, false)
@@ -136,14 +161,14 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 		switch {
 		case !selectsDocumentVersion(cmp.Or(req.DocumentVersion, fleet.SelectNewest), old, byDefault):
 			return nil, awsjson.Errorf(badDocumentVersion, "only the latest version of document %s can be updated, which is %d", req.Name, old.Version)
-		case old.SHA256 == fleet.Sum([]byte(req.Content)).String() && info.YAML == was.YAML && cmp.Or(info.Name, was.Name) == was.Name &&
+		case old.SHA256 == fleet.Sum(content).String() && info.YAML == was.YAML && cmp.Or(info.Name, was.Name) == was.Name &&
 			displayName == old.Annotations[documentDisplayName] && targetType == old.Annotations[documentTargetType]:
 			return nil, awsjson.Errorf("DuplicateDocumentContent", "version %d of document %s has the same content and metadata", old.Version, req.Name)
 		case info.Name != "" && slices.ContainsFunc(all, func(v fleet.DefinitionView) bool { return documentInfo(&v).Name == info.Name }):
 			return nil, awsjson.Errorf("DuplicateDocumentVersionName", "document %s already has a version named %s", req.Name, info.Name)
 		}
 		v, err := c.define(ctx, k, old, func(old *fleet.DefinitionView, ch *change) error {
-			if err := c.setDocumentContent(ctx, k, old, ch, req.Content); err != nil {
+			if err := c.setDocumentContent(ctx, k, old, ch, content); err != nil {
 				return err
 			}
 			if labelledVersion(all, fleet.DefaultLabel) == 0 {
@@ -190,6 +215,9 @@ func (c *call) updateDocumentDefaultVersion(ctx context.Context, req *model.Upda
 			return nil, noDocumentVersion(req.Name, req.DocumentVersion)
 		}
 		v := &all[i]
+		if err := checkArchivesKept(k, v, byDefault); err != nil {
+			return nil, err
+		}
 		_, err = c.define(ctx, k, &all[len(all)-1], func(newest *fleet.DefinitionView, ch *change) error {
 			move := fleet.LabelMove{Label: fleet.DefaultLabel, From: labelledVersion(all, fleet.DefaultLabel)}
 			if v.Version != newest.Version {

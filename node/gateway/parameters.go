@@ -18,8 +18,8 @@ func parameterOperations() []operation {
 	return []operation{
 		{
 			Name: "PutParameter", Serve: handle((*call).putParameter),
-			Uses: "Name Value Type Description AllowedPattern Overwrite Tags", Inert: "KeyId Tier DataType",
-			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. Version numbers continue after a deletion.",
+			Uses: "Name Value Type Description AllowedPattern Overwrite Tags", Inert: "KeyId Tier DataType Policies",
+			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. Version numbers continue after a deletion. **Policies are not applied**: a parameter does not expire, and no notification is sent. Their `PolicyStatus` is always `Failed`.",
 		},
 		{
 			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter), Uses: "Name WithDecryption",
@@ -28,11 +28,11 @@ func parameterOperations() []operation {
 		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters), Uses: "Names WithDecryption"},
 		{Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath), Uses: "Path Recursive ParameterFilters WithDecryption"},
 		{
-			Name: "GetParameterHistory", Serve: readParameters(paramstore.Store.GetParameterHistory), Uses: "Name WithDecryption",
-			Note: "All versions show the current `KeyId`, `Tier` and `DataType`.",
+			Name: "GetParameterHistory", Serve: readParameters(getParameterHistory), Uses: "Name WithDecryption",
+			Note: "All versions show the current `KeyId`, `Tier`, `DataType` and `Policies`.",
 		},
 		{
-			Name: "DescribeParameters", Serve: readParameters(paramstore.Store.DescribeParameters), Uses: "Filters ParameterFilters Shared",
+			Name: "DescribeParameters", Serve: readParameters(describeParameters), Uses: "Filters ParameterFilters Shared",
 			Note: "No parameter is shared.",
 		},
 		{Name: "DeleteParameter", Serve: handle((*call).deleteParameter), Uses: "Name"},

@@ -115,7 +115,7 @@ func checkParameterValue(ch *change) error {
 
 // annotateParameter stores as annotations the request fields that have no effect in fleet,
 // unless they have their default values.
-func annotateParameter(req *model.PutParameterRequest, ch *change) error {
+func annotateParameter(req *model.PutParameterRequest, ch *change) (err error) {
 	set := func(key, value, byDefault string) {
 		switch value {
 		case "":
@@ -125,10 +125,17 @@ func annotateParameter(req *model.PutParameterRequest, ch *change) error {
 			ch.annotate(key, value)
 		}
 	}
+	var policies []model.ParameterInlinePolicy
+	if req.Policies != "" {
+		if policies, err = parseParameterPolicies(req.Policies); err != nil {
+			return err
+		}
+		ch.annotate(policiesAnnotation, policies)
+	}
 	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
 	if req.Tier != paramstore.TierIntelligent {
 		set(paramstore.TierAnnotation, req.Tier, paramstore.TierStandard)
-	} else if len(req.Value) > maxStandardParameter {
+	} else if len(req.Value) > maxStandardParameter || len(policies) > 0 {
 		ch.annotate(paramstore.TierAnnotation, paramstore.TierAdvanced)
 	}
 	switch {
@@ -144,6 +151,9 @@ func annotateParameter(req *model.PutParameterRequest, ch *change) error {
 
 // warnOfParameter logs the warnings of "fleet param put". inUse was the default version before v, if any.
 func (c *call) warnOfParameter(ctx context.Context, inUse, v *fleet.DefinitionView) {
+	if len(policiesOf(v)) > 0 {
+		c.warn("the policies of parameter " + v.Name + " have no effect: it does not expire, and no notification is sent")
+	}
 	if inUse == nil {
 		return
 	}

@@ -58,7 +58,7 @@ def test_versions(admin, ssm, root):
 
 def test_invalid_requests(ssm, root):
     for code, text, request in [
-        ("ValidationException", "Policies", {"Policies": '[{"Type": "Expiration"}]'}),
+        ("InvalidPolicyAttributeException", "Timestamp", {"Policies": '[{"Type": "Expiration"}]'}),
         ("ValidationException", "Overwrite", {"Overwrite": True, "Tags": [{"Key": "k", "Value": "v"}]}),
         ("ValidationException", "51 tags", {"Tags": [{"Key": f"k{i}", "Value": ""} for i in range(51)]}),
         ("ValidationException", "KeyId", {"KeyId": "alias/mine"}),

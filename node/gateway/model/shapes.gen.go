@@ -225,6 +225,7 @@ type AutomationExecution struct {
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	Variables                   map[string][]string     `json:"Variables,omitzero"`
+	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type AutomationExecutionFilter struct {
@@ -264,6 +265,7 @@ type AutomationExecutionMetadata struct {
 	TargetParameterName         string                  `json:"TargetParameterName,omitzero"`
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
+	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type BaselineOverride struct {
@@ -1056,6 +1058,17 @@ type GetAutomationExecutionResult struct {
 	AutomationExecution *AutomationExecution `json:"AutomationExecution,omitzero"`
 }
 
+type GetCalendarStateRequest struct {
+	AtTime        string   `json:"AtTime,omitzero"`
+	CalendarNames []string `json:"CalendarNames"`
+}
+
+type GetCalendarStateResponse struct {
+	AtTime             string `json:"AtTime,omitzero"`
+	NextTransitionTime string `json:"NextTransitionTime,omitzero"`
+	State              string `json:"State,omitzero"`
+}
+
 type GetCommandInvocationRequest struct {
 	CommandId  string `json:"CommandId"`
 	InstanceId string `json:"InstanceId"`
@@ -1345,6 +1358,14 @@ type GetPatchBaselineResult struct {
 	Sources                                  []PatchSource     `json:"Sources,omitzero"`
 }
 
+type GetServiceSettingRequest struct {
+	SettingId string `json:"SettingId"`
+}
+
+type GetServiceSettingResult struct {
+	ServiceSetting *ServiceSetting `json:"ServiceSetting,omitzero"`
+}
+
 type InstanceAggregatedAssociationOverview struct {
 	DetailedStatus                           string         `json:"DetailedStatus,omitzero"`
 	InstanceAssociationStatusAggregatedCount map[string]int `json:"InstanceAssociationStatusAggregatedCount,omitzero"`
@@ -1401,6 +1422,7 @@ type InstanceInformation struct {
 	RegistrationDate                       ssm.Time                               `json:"RegistrationDate,omitzero"`
 	ResourceType                           string                                 `json:"ResourceType,omitzero"`
 	SourceId                               string                                 `json:"SourceId,omitzero"`
+	SourceLocation                         string                                 `json:"SourceLocation,omitzero"`
 	SourceType                             string                                 `json:"SourceType,omitzero"`
 }
 
@@ -1790,6 +1812,16 @@ type MaintenanceWindowTaskParameterValueExpression struct {
 	Values []string `json:"Values,omitzero"`
 }
 
+type ModifyDocumentPermissionRequest struct {
+	AccountIdsToAdd       []string `json:"AccountIdsToAdd,omitzero"`
+	AccountIdsToRemove    []string `json:"AccountIdsToRemove,omitzero"`
+	Name                  string   `json:"Name"`
+	PermissionType        string   `json:"PermissionType"`
+	SharedDocumentVersion string   `json:"SharedDocumentVersion,omitzero"`
+}
+
+type ModifyDocumentPermissionResponse struct{}
+
 type NonCompliantSummary struct {
 	NonCompliantCount int              `json:"NonCompliantCount"`
 	SeveritySummary   *SeveritySummary `json:"SeveritySummary,omitzero"`
@@ -2045,6 +2077,14 @@ type RemoveTagsFromResourceRequest struct {
 
 type RemoveTagsFromResourceResult struct{}
 
+type ResetServiceSettingRequest struct {
+	SettingId string `json:"SettingId"`
+}
+
+type ResetServiceSettingResult struct {
+	ServiceSetting *ServiceSetting `json:"ServiceSetting,omitzero"`
+}
+
 type ResolvedTargets struct {
 	ParameterValues []string `json:"ParameterValues,omitzero"`
 	Truncated       bool     `json:"Truncated"`
@@ -2140,6 +2180,15 @@ type SendCommandRequest struct {
 
 type SendCommandResult struct {
 	Command *Command `json:"Command,omitzero"`
+}
+
+type ServiceSetting struct {
+	ARN              string   `json:"ARN,omitzero"`
+	LastModifiedDate ssm.Time `json:"LastModifiedDate,omitzero"`
+	LastModifiedUser string   `json:"LastModifiedUser,omitzero"`
+	SettingId        string   `json:"SettingId,omitzero"`
+	SettingValue     string   `json:"SettingValue,omitzero"`
+	Status           string   `json:"Status,omitzero"`
 }
 
 type Session struct {
@@ -2241,6 +2290,7 @@ type StepExecution struct {
 	TimeoutSeconds       *int64                  `json:"TimeoutSeconds,omitzero"`
 	TriggeredAlarms      []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	ValidNextSteps       []string                `json:"ValidNextSteps,omitzero"`
+	WarningMessage       string                  `json:"WarningMessage,omitzero"`
 }
 
 type StepExecutionFilter struct {
@@ -2465,3 +2515,10 @@ type UpdatePatchBaselineResult struct {
 	RejectedPatchesAction                    string            `json:"RejectedPatchesAction,omitzero"`
 	Sources                                  []PatchSource     `json:"Sources,omitzero"`
 }
+
+type UpdateServiceSettingRequest struct {
+	SettingId    string `json:"SettingId"`
+	SettingValue string `json:"SettingValue"`
+}
+
+type UpdateServiceSettingResult struct{}

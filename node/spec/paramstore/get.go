@@ -154,9 +154,9 @@ func (s Store) GetParameterHistory(ctx context.Context, req *ssm.GetParameterHis
 	for i := range page {
 		v := &page[i]
 		v.Annotations = newest.Annotations
-		m := metadataOf(v)
+		m := s.metadataOf(r.answerName(v), v)
 		result.Parameters = append(result.Parameters, ssm.ParameterHistory{
-			Name: r.answerName(v), Type: m.Type, KeyId: m.KeyId, LastModifiedDate: m.LastModifiedDate, LastModifiedUser: m.LastModifiedUser,
+			Name: m.Name, Type: m.Type, KeyId: m.KeyId, LastModifiedDate: m.LastModifiedDate, LastModifiedUser: m.LastModifiedUser,
 			Description: m.Description, Value: valueOf(v, req.WithDecryption), AllowedPattern: m.AllowedPattern, Version: m.Version,
 			Labels: append([]string{}, v.Labels...), Tier: m.Tier, Policies: m.Policies, DataType: m.DataType,
 		})

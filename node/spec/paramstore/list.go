@@ -122,9 +122,12 @@ func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersBy
 	return result, nil
 }
 
-func metadataOf(v *Version) ssm.ParameterMetadata {
+func (s Store) metadataOf(name string, v *Version) ssm.ParameterMetadata {
+	if s.Described != nil {
+		s.Described(name, v)
+	}
 	return ssm.ParameterMetadata{
-		Name: v.Name, ARN: ARN(v.Name), Type: typeOf(v), KeyId: keyOf(v), LastModifiedDate: ssm.Time(v.Modified), LastModifiedUser: string(v.Operator),
+		Name: name, ARN: ARN(v.Name), Type: typeOf(v), KeyId: keyOf(v), LastModifiedDate: ssm.Time(v.Modified), LastModifiedUser: string(v.Operator),
 		Description: v.Attributes[definition.ParameterDescription], AllowedPattern: v.Attributes[definition.ParameterPattern],
 		Version: int64(v.Version), Tier: TierOf(v), Policies: []string{}, DataType: dataTypeOf(v),
 	}
@@ -164,7 +167,7 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 		return nil, err
 	}
 	for i := range page {
-		result.Parameters = append(result.Parameters, metadataOf(&page[i]))
+		result.Parameters = append(result.Parameters, s.metadataOf(page[i].Name, &page[i]))
 	}
 	return result, nil
 }

@@ -48,6 +48,10 @@ type Store struct {
 
 	// TagPrefix is the key prefix of annotations that are tags. If it is empty, tag filters are rejected.
 	TagPrefix string
+
+	// Described, if set, is called for each item of DescribeParameters and GetParameterHistory, with
+	// the name that the response uses.
+	Described func(name string, v *Version)
 }
 
 // Annotations for fields that have no effect outside AWS, and their values.

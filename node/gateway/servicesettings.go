@@ -1,0 +1,71 @@
+package gateway
+
+import (
+	"context"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/model"
+	"fleet/node/lib/awsjson"
+	"fleet/node/spec/paramstore"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+// serviceSettings has, for each setting of SSM, the value that describes how fleet behaves.
+var serviceSettings = map[string]string{
+	"/ssm/appmanager/appmanager-enabled":                         "False",
+	"/ssm/automation/customer-script-log-destination":            "None",
+	"/ssm/automation/customer-script-log-group-name":             "None",
+	"/ssm/automation/enable-adaptive-concurrency":                "False",
+	"/ssm/documents/console/public-sharing-permission":           "Disable",
+	"/ssm/managed-instance/activation-tier":                      "advanced", // sessions work on all hosts, and there can be over 1,000
+	"/ssm/managed-instance/default-ec2-instance-management-role": "None",
+	"/ssm/opsinsights/opscenter":                                 "Disabled",
+	"/ssm/parameter-store/default-parameter-tier":                paramstore.TierStandard,
+	"/ssm/parameter-store/high-throughput-enabled":               "true", // there is no slower mode
+}
+
+func serviceSettingOperations() []operation {
+	return []operation{
+		{
+			Name: "GetServiceSetting", Serve: handle((*call).getServiceSetting), Uses: "SettingId",
+			Note: "The values are fixed: public sharing is `Disable`, the activation tier `advanced`, the default parameter tier `Standard`, and high throughput `true`. The other features are off.",
+		},
+		{Name: "UpdateServiceSetting", Serve: handle((*call).updateServiceSetting), Uses: "SettingId SettingValue", Note: "Accepts only the fixed value."},
+		{Name: "ResetServiceSetting", Serve: handle((*call).resetServiceSetting), Uses: "SettingId"},
+	}
+}
+
+// serviceSetting returns the setting with an ID or ARN.
+func (c *call) serviceSetting(ctx context.Context, asked string) (*model.ServiceSetting, error) {
+	if err := ops.GetCallerIdentity.Call(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil); err != nil { // checks that the credential is still valid
+		return nil, err
+	}
+	s := &model.ServiceSetting{SettingId: asked, ARN: ssm.ARN("servicesetting" + asked), Status: "Default"}
+	if _, id, found := strings.Cut(asked, ":servicesetting"); found && strings.HasPrefix(asked, "arn:") {
+		s.SettingId, s.ARN = id, asked // Terraform compares the ARN with the one that it sent
+	}
+	if s.SettingValue = serviceSettings[s.SettingId]; s.SettingValue == "" {
+		return nil, awsjson.Errorf("ServiceSettingNotFound", "there is no service setting %.200q", asked)
+	}
+	return s, nil
+}
+
+func (c *call) getServiceSetting(ctx context.Context, req *model.GetServiceSettingRequest) (*model.GetServiceSettingResult, error) {
+	s, err := c.serviceSetting(ctx, req.SettingId)
+	return &model.GetServiceSettingResult{ServiceSetting: s}, err
+}
+
+func (c *call) updateServiceSetting(ctx context.Context, req *model.UpdateServiceSettingRequest) (*model.UpdateServiceSettingResult, error) {
+	s, err := c.serviceSetting(ctx, req.SettingId)
+	if err == nil && !strings.EqualFold(req.SettingValue, s.SettingValue) {
+		err = unsupported("changing %s: its value is always %s", s.SettingId, s.SettingValue)
+	}
+	return &model.UpdateServiceSettingResult{}, err
+}
+
+func (c *call) resetServiceSetting(ctx context.Context, req *model.ResetServiceSettingRequest) (*model.ResetServiceSettingResult, error) {
+	s, err := c.serviceSetting(ctx, req.SettingId)
+	return &model.ResetServiceSettingResult{ServiceSetting: s}, err
+}
