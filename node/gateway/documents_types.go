@@ -5,7 +5,6 @@ package gateway
 // several, it means the first of documentKinds here.
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -15,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
+	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/runbook"
 )
@@ -50,19 +50,28 @@ func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists
 	if name = documentKind.withoutARN(name); definition.BuiltIn(name) {
 		return documentKind, false, nil
 	}
-	var readable *kind
+	var readable []*kind
 	for _, k := range documentKinds {
 		newest, err := definitions.Newest(ctx, c.api, k.typ, false, name)
 		switch v, known := newest[name]; {
 		case known && !v.Removed:
 			return k, true, nil
 		case err == nil:
-			readable = cmp.Or(readable, k)
+			readable = append(readable, k)
 		case kindOf(err) != fleet.Denied && !lacksType(err):
 			return nil, false, err
 		}
 	}
-	return cmp.Or(readable, documentKind), false, nil
+	if len(readable) > 0 && (readable[0] == documentKind || readable[0] == runbookKind) {
+		return readable[0], false, nil
+	}
+	// Almost anyone can read the other kinds. Unless the caller manages them, the name probably
+	// means a Command document, which may exist outside their roles.
+	may, err := stores.Permissions(ctx, c.api)
+	if i := slices.IndexFunc(readable, func(k *kind) bool { return may.Has(definition.Of(k.typ).Operation()) }); i >= 0 {
+		return readable[i], false, err
+	}
+	return documentKind, false, err
 }
 
 // settleRunbook sets the attributes of a new version of a runbook: its pins, and the owner and

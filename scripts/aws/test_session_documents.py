@@ -64,6 +64,7 @@ def test_preferences(admin, ssm, ids, start, create, logged, limited):
     author = limited("--may DefineDocument,StartSession")
     assert "DefineSessionDocument" in fails("AccessDeniedException", author.update_document, Name=PREFERENCES, Content=content())
     fails("AccessDeniedException", author.delete_document, Name=PREFERENCES)
+    fails("InvalidDocument", limited("--may DefineSessionDocument").describe_document, Name="absent")  # Terraform waits for this after a deletion
 
 
 def test_custom_documents(ssm, ids, start, create, listen):
