@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
+	"fleet/node/feature/installer"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/rendezvous"
@@ -50,6 +51,7 @@ func (h *hostServices) hostParts() []namedPart {
 		{"stored files", h.files},
 		{"patches", h.patches},
 		{"hardening", hardening.New(h, h.inventory, h.files)},
+		{"software packages", installer.New(h, h.inventory, h.files)},
 		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}).WithSnapshots(h.patches)},
 		{"associations", h.assignments},
 		{"sessions", sessions},
@@ -88,6 +90,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"host inventories", h.puller},
 		{"patch gate", h.patchGate},
 		{"stores", h.stores},
+		{"package catalog", installer.Catalog{Read: h.Read}},
 		{"advisories", h.advisories},
 		{"snapshots", &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
 		{"notifier", h.notifier},

@@ -33,6 +33,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/logincmd"
 	"fleet/node/cli/nodecmd"
+	"fleet/node/cli/packagecmd"
 	"fleet/node/cli/patchcmd"
 	"fleet/node/cli/querycmd"
 	"fleet/node/cli/quorumcmd"
@@ -148,6 +149,7 @@ func (e *env) commands() []*cli.Command {
 		querycmd.On(e.Env).InventoryCommand(), kit.Interruptible(querycmd.On(e.Env).RuleCommand()),
 		kit.Interruptible(patchcmd.On(e.Env).BaselineCommand()), patchcmd.On(e.Env).PatchCommand(),
 		kit.Interruptible(bundlecmd.On(e.Env).SnapshotCommand()), kit.Interruptible(bundlecmd.On(e.Env).BundleCommand()),
+		packagecmd.On(e.Env).PackageCommand(),
 		securitycmd.On(e.Env).CVECommand(), securitycmd.On(e.Env).HardeningCommand(),
 		windowcmd.On(e.Env).WindowCommand(), statecmd.On(e.Env).StateCommand(), runbookcmd.On(e.Env).RunbookCommand(),
 		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(), eventcmd.On(e.Env).WarningCommand(),

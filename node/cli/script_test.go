@@ -47,6 +47,7 @@ import (
 //	idp                            starts an OIDC provider: see scriptProvider
 //	browser [-paste] USER GROUP... logs in at the next link: see scriptBrowser
 //	bundle DIR PACKAGE...          writes a bundle without apt or dnf: see scriptBundle
+//	package DIR VERSION            writes a software package: see scriptPackage
 //	osv FILE RELEASE DAYS CVE...   writes advisories: see scriptOSV
 //
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
@@ -75,6 +76,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	signOnEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1, false) })
 	snapshotEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 2, false) })
 	securityEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1, true) })
+	packageEnv := sync.OnceValues(func() (string, error) { return startScriptFleet(t, 1, true) })
 	docs, err := filepath.Abs("../../docs")
 	if err != nil {
 		t.Fatal(err)
@@ -118,6 +120,8 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 				e.Setenv("SCAP", filepath.Join(docs, "../node/spec/scap/testdata/ds.xml"))
 				e.Setenv("DEBIAN", debianRelease())
 				env, err = securityEnv()
+			case strings.HasPrefix(name, "script-package-"):
+				env, err = packageEnv()
 			case name == "script-command-grep", name == "script-window-next": // they list the most recent commands, or the next runs of all windows
 				env, err = startScriptFleet(t, 3, false)
 			}
@@ -155,7 +159,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits": scriptExits, "until": scriptUntil, "await": scriptAwait, "source": scriptSource, "capture": scriptCapture,
-			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle, "osv": scriptOSV,
+			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle, "osv": scriptOSV, "package": scriptPackage,
 		},
 	})
 }

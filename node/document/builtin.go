@@ -38,6 +38,9 @@ const (
 // The document and action of "fleet hardening scan".
 const HardeningScan, ActionHardeningScan = "Fleet-HardeningScan", "fleet:hardeningScan"
 
+// ActionConfigurePackage installs or uninstalls a software package.
+const ActionConfigurePackage = "aws:configurePackage"
+
 // NeedsClient reports whether a built-in document works only through its own CLI command.
 func NeedsClient(name string) bool {
 	return slices.Contains([]string{"Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot}, name)

@@ -428,15 +428,17 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 
 // starter returns the function that starts a step's processes. Each process is journaled
 // before it runs and marked, so that leftovers can be found after a crash. Keeper directories
-// are created in kept, numbered in start order. *left is set if a process outlives this agent.
+// are created in kept, numbered in start order unless Spec.Kept names one. *left is set if a process outlives this agent.
 func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
 	begun := map[string]int{}
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		reattached := false
-		if kept != "" {
-			prefix := keptPrefix(spec.Env)
-			spec.Kept, spec.KeptOutput = filepath.Join(kept, prefix+strconv.Itoa(begun[prefix])), r.cfg.StreamCap
-			begun[prefix]++
+		reattached, name := false, spec.Kept
+		if spec.Kept = ""; kept != "" {
+			if prefix := keptPrefix(spec.Env); name == "" {
+				name = prefix + strconv.Itoa(begun[prefix])
+				begun[prefix]++
+			}
+			spec.Kept, spec.KeptOutput = filepath.Join(kept, name), r.cfg.StreamCap
 			_, err := os.Lstat(spec.Kept)
 			reattached = err == nil
 		}

@@ -32,6 +32,14 @@ type Outcome struct {
 	windowsScript bool // Code is that of a script on Windows, where 194 is an ordinary failure
 }
 
+// AsksForReboot reports whether a script exited with the code that requests a reboot.
+func (o Outcome) AsksForReboot() bool {
+	return (o.State == fleet.Success || o.State == fleet.Failed) && (o.Code == exitReboot && !o.windowsScript || o.Code == exitRebootWindows)
+}
+
+// EndsDocument reports whether the exit code is one with which a script decides the step's state.
+func (o Outcome) EndsDocument() bool { return o.Code == exitSuccess || o.Code == exitFailure }
+
 func failed(format string, args ...any) Outcome {
 	return Outcome{State: fleet.Failed, Code: -1, Reason: fmt.Sprintf(format, args...)}
 }
@@ -102,7 +110,7 @@ func after(s *document.Step, o Outcome) Outcome {
 	case exited && o.Code == exitFailure:
 		o.State, o.exits, o.Reason = fleet.Failed, true, ""
 		addReason("exit code 169: the step failed, no further step is run")
-	case exited && (o.Code == exitReboot && !o.windowsScript || o.Code == exitRebootWindows):
+	case o.AsksForReboot():
 		// Only SSM's plugins treat this as a reboot request. An ad hoc command may return the code by
 		// coincidence.
 		o.State, o.exits, o.restart, o.Reason = fleet.Failed, true, s.Action != ActionScript, ""

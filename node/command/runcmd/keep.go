@@ -67,6 +67,9 @@ func (r *Runner) keepName(k journal.Key) string {
 // resume the step and run it a second time.
 const secretPrefix = "s"
 
+// namedPrefix starts the directories of Task.RunScript.
+const namedPrefix = "n-"
+
 // keptPrefix returns the prefix of the directory for a process with this environment.
 func keptPrefix(env []string) string {
 	if _, secret, _ := document.OpenSecrets(env, func(string, uint32) (string, error) { return "", nil }); secret {
@@ -103,7 +106,8 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 	if _, err := r.dir.Lstat(step); err == nil {
 		_, plain := r.dir.Lstat(filepath.Join(step, "0"))
 		_, secret := r.dir.Lstat(filepath.Join(step, secretPrefix+"0"))
-		if plain != nil && secret != nil {
+		named, _ := fs.Glob(r.dir.FS(), filepath.ToSlash(step)+"/"+namedPrefix+"*") //nolint:errcheck // the pattern is valid
+		if plain != nil && secret != nil && len(named) == 0 {
 			return nil, false
 		}
 	}

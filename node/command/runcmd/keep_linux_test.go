@@ -106,6 +106,45 @@ func TestCommandOutlivesTheAgent(t *testing.T) {
 	}
 }
 
+// namedScripts is a plugin whose script "a" succeeds at once.
+type namedScripts struct {
+	dir   string
+	names []string
+}
+
+func (p namedScripts) Run(ctx context.Context, t *Task) (o Outcome) {
+	for _, name := range p.names {
+		o = t.RunScript(ctx, name, "printf "+name+" >>ran; [ "+name+" = a ] && exit; until [ -f go ]; do sleep 0.01; done; exit 7", p.dir, nil, time.Minute)
+	}
+	return o
+}
+
+// A plugin that skips its finished scripts after a restart gets the result of the one that was running.
+func TestNamedScriptOutlivesTheAgent(t *testing.T) {
+	groups := process.OpenCgroups()
+	if !groups.Outlive() {
+		t.Skip("no control groups that outlive a service: ", groups)
+	}
+	dir, w := t.TempDir(), newWorld(time.Now().Round(0))
+	start := func(names ...string) *host {
+		h := w.newHost(t, dir, func(cfg *Config) {
+			cfg.Cgroups, cfg.Outlive, cfg.Boot, cfg.Plugins = groups, true, process.BootID, Plugins{ActionShell: namedScripts{dir, names}}
+		})
+		h.start()
+		return h
+	}
+	ran := func() string { b, _ := os.ReadFile(filepath.Join(dir, "ran")); return string(b) }
+	h := start("a", "b")
+	h.deliver(t, w.delivery(w.order(1, steps(map[string]any{"timeoutSeconds": "60", "runCommand": []string{"unused"}}), nil)))
+	until(t, "it runs", func() bool { return ran() == "ab" })
+	h.halt(t)
+	h = start("b")
+	write(t, filepath.Join(dir, "go"))
+	if results, _ := h.reports(t, 1); results[0].Reason != "exit code 7" || ran() != "ab" {
+		t.Errorf("got %+v, and ran %q", results[0], ran())
+	}
+}
+
 func write(t *testing.T, path string) {
 	t.Helper()
 	testcheck.NoError(t, os.WriteFile(path, nil, 0o600))

@@ -98,7 +98,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		}
 	}
 	whole := overall(steps, outcomes)
-	if whole.Code == exitSuccess || whole.Code == exitFailure {
+	if whole.EndsDocument() {
 		whole.Code = 0 // these exit codes end the nested document, not its parent
 	}
 	whole.Skipped = false

@@ -140,6 +140,7 @@ func StandardPlugins() Plugins {
 	p := Plugins{
 		ActionShell: Shell{}, ActionPowerShell: PowerShell{}, ActionScript: Script{}, document.ActionDownload: Download{},
 		document.ActionDownloadScripts: Download{}, document.ActionDownloadedScript: Shell{},
+		"aws:updateSsmAgent": noAgentUpdate{}, "aws:updateAgent": noAgentUpdate{},
 	}
 	p[document.ActionDocument], p[document.ActionRemoteDocument] = Documents{p}, Documents{p}
 	for name, action := range actions.All {

@@ -69,6 +69,7 @@ type scriptInputs struct {
 	timeout time.Duration
 	env     []string
 	shell   string // defaults to shellAuto
+	keeper  string // see Task.RunScript
 }
 
 func parseScriptInputs(s *document.Step) (scriptInputs, error) {
@@ -153,6 +154,12 @@ func mergeEnv(base, own []string, system string) []string {
 	return append(all, own...)
 }
 
+// RunScript runs a script in the platform's shell, for a plugin that saves its own progress. After an agent
+// restart, a call with the same name reattaches to the process, whatever the step has started before.
+func (t *Task) RunScript(ctx context.Context, name, script, dir string, env []string, timeout time.Duration) Outcome {
+	return runScript(ctx, t, scriptInputs{script: script + "\n", dir: dir, timeout: timeout, env: env, shell: shellAuto, keeper: namedPrefix + name})
+}
+
 // runScript writes a script to the command's directory and runs it with its interpreter.
 func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	dir, err := workingDirectory(in.dir, t)
@@ -180,7 +187,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	}
 	exit, err := t.Start(ctx, process.Spec{
 		Args: args, Dir: dir, Env: mergeEnv(env, in.env, runtime.GOOS), AccountEnv: windows, Stdout: t.Stdout, Stderr: t.Stderr,
-		Timeout: in.timeout, Grace: grace, Drain: outputIdle, DrainLimit: outputLimit, Limits: scriptLimits,
+		Timeout: in.timeout, Grace: grace, Drain: outputIdle, DrainLimit: outputLimit, Limits: scriptLimits, Kept: in.keeper,
 	})
 	if err != nil {
 		return notStarted(ctx, err)

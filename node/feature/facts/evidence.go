@@ -29,7 +29,7 @@ CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 // recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
 const recordsNewTypes = "0.4.0"
 
-var newTypes = []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType}
+var newTypes = []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType, inventory.ComponentType}
 
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {

@@ -23,6 +23,16 @@ const stallTime = 20 * time.Second
 // maxWaits is how often one file waits for a store's rate limit before the next store is tried.
 const maxWaits = 20
 
+// AskVoters returns the answer that k voters give. A host that runs a stored file must get its digest this way.
+func AskVoters[Req, Resp any](ctx context.Context, h Host, op rpc.Op[Req, Resp], req *Req) (*Resp, error) {
+	for attempt := 1; ; attempt++ {
+		resp, _, err := rpc.CallAgreeingVoters(ctx, op, h.RPC(), h.Voters(), h.Trust().K, req)
+		if err == nil || attempt == 10 || !sleep.For(ctx, 2*time.Second) { // outlasts a leader election
+			return resp, err
+		}
+	}
+}
+
 // Fetcher reads stored files. It prefers the host that answered last, so a host that is off
 // delays only one file. It is not safe for concurrent use.
 type Fetcher struct {

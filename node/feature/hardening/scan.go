@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
-	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/scap"
 )
@@ -159,13 +159,9 @@ func (s *state) count(rules []scap.Result) {
 // fetch downloads the content, and returns its SHA-256. Content can run scripts as root, so only
 // a file that k voters list as hardening content is used.
 func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
-	var all *rpc.StoredSetsResponse
-	for attempt := 1; ; attempt++ {
-		if all, _, err = rpc.CallAgreeingVoters(ctx, rpc.MethodStoredSets, p.host.RPC(), p.host.Voters(), p.host.Trust().K, &rpc.Empty{}); err == nil {
-			break
-		} else if attempt == 10 || !sleep.For(ctx, 2*time.Second) { // outlasts a leader election
-			return "", fleet.Errorf(fleet.Unavailable, "cannot ask the voters for the content: %v", err)
-		}
+	all, err := filestore.AskVoters(ctx, p.host, rpc.MethodStoredSets, &rpc.Empty{})
+	if err != nil {
+		return "", fleet.Errorf(fleet.Unavailable, "cannot ask the voters for the content: %v", err)
 	}
 	i := slices.IndexFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Type == fleet.HardeningContentType && set.Name == o.content })
 	if i < 0 {

@@ -29,6 +29,7 @@ var Types = []Type{
 	typeOf[Replaced](ReplacedType, "replaced", "replaced packages that processes still run"),
 	typeOf[ScapSummary](ScapSummaryType, "scap_summary", "the last hardening scan of each profile"),
 	typeOf[ScapResult](ScapResultType, "scap_result", "the result of each rule in those scans"),
+	typeOf[Component](ComponentType, "component", "software packages from fleet package put"),
 }
 
 // WindowsUpdateType is reported by Windows hosts only.

@@ -49,16 +49,30 @@ func List(ctx context.Context, api *client.Client) ([]Version, error) {
 
 // Versions returns all versions of a package, oldest first.
 func Versions(ctx context.Context, api *client.Client, name string) ([]Version, error) {
-	inUse, err := definitions.Find(ctx, api, fleet.PackageType, name)
+	all, err := definitions.Versions(ctx, api, fleet.PackageType, name)
 	if err != nil {
 		return nil, err
 	}
-	all, err := definitions.Versions(ctx, api, fleet.PackageType, name)
+	inUse, err := definitions.Find(ctx, api, fleet.PackageType, name)
 	if err != nil {
 		return nil, err
 	}
 	all = slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return v.Removed })
 	return describe(ctx, api, all, func(v *fleet.DefinitionView) bool { return v.Version == inUse.Version })
+}
+
+// SetDefault chooses the version that hosts install if none is specified, which can be distributor.Latest.
+func SetDefault(ctx context.Context, api *client.Client, name, version string) (changed bool, _ error) {
+	all, err := Versions(ctx, api, name)
+	if err != nil {
+		return false, err
+	}
+	for _, v := range slices.Backward(all) {
+		if version == distributor.Latest || v.Version == version && v.Status != Expired {
+			return definitions.Label(ctx, api, fleet.PackageType, fmt.Sprint(name, ":", v.Number), []string{fleet.DefaultLabel}, version == distributor.Latest)
+		}
+	}
+	return false, fleet.Errorf(fleet.NotFound, "%s has no version %.140q", name, version).WithHint("list them with: fleet package show %s", name)
 }
 
 func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionView, isDefault func(*fleet.DefinitionView) bool) ([]Version, error) {

@@ -52,10 +52,12 @@ type Uploaded struct {
 	Notes   []string // warnings for the user
 
 	Existing uint32 // the definition version that already has this content, or 0
+	Restored bool   // no voter had confirmed a complete copy of that version
 	Newest   uint32 // the newest definition version before the upload, including a removal; see DefineItem.Expect
 }
 
 // Upload verifies the archives, and sends those that the voters lack. It changes no definition.
+// Like any copy, it needs a client with Options.KeepTrust.
 func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer) (*Uploaded, error) {
 	m, err := distributor.ParseManifest(s.Manifest)
 	if err := cmp.Or(definition.CheckPackageName(s.Name), err); err != nil {
@@ -76,7 +78,7 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	u, sizes := &Uploaded{Version: m.Version, Notes: voters.Notes, Newest: newest[s.Name].Version}, map[string]int64{}
 	for _, v := range slices.DeleteFunc(earlier, func(v Version) bool { return v.Status == Expired }) {
 		if bytes.Equal(v.Stored.Source, s.Manifest) {
-			u.Existing = v.Number
+			u.Existing, u.Restored = v.Number, v.Status == Unconfirmed
 		} else if v.Version == m.Version {
 			return nil, fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName", "%s already has a version %s, with a different manifest", s.Name, m.Version).
 				WithHint("change the version in %s", distributor.ManifestName)

@@ -40,7 +40,7 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 	}
 	tables, err := tablesOf(slices.Concat(inventory.Types, custom), types, func(name string) bool {
 		return !slices.Contains([]string{"application", "association", "file", "patch", "patch_summary", "patch_change", "service", "session_policy", "windows_update",
-			"repository", "replaced", "scap_summary", "scap_result"}, name)
+			"repository", "replaced", "scap_summary", "scap_result", "component"}, name)
 	})
 	if err != nil {
 		return nil, err

@@ -133,6 +133,7 @@ var All = map[string]Descriptor{
 		Inputs: []string{"directoryId", "directoryName", "directoryOU", "dnsIpAddresses", "hostName", "hostNameNumAppendDigits", "keepHostName", "user", "password", "server"},
 		Secret: "password", Change: "domain joins", Windows: NeverRun,
 	},
+	"aws:configurePackage":   {RootOnly: true, Change: "software packages", Windows: NeverRun, MacOS: NeverRun},
 	"aws:softwareInventory":  {Windows: Tested, MacOS: NeverRun},
 	"fleet:customInventory":  {AcceptsData: true, RootOnly: true, Windows: NeverRun, MacOS: NeverRun},
 	"fleet:patch":            {RootOnly: true, Change: "patching", Windows: NeverRun},
@@ -152,7 +153,10 @@ var All = map[string]Descriptor{
 	"aws:applications":       {Placeholder: true},
 	"aws:cloudWatch":         {Placeholder: true},
 	"aws:psModule":           {Placeholder: true, Shell: PowerShell},
-	"aws:updateAgent":        {Placeholder: true},
+
+	// Hosts skip these. AWS-UpdateSSMAgent uses the second, which release 0.3.0 skips too, except on Windows.
+	"aws:updateSsmAgent": {Windows: NeverRun, MacOS: NeverRun},
+	"aws:updateAgent":    {SSMName: "aws:updateSsmAgent", Windows: NeverRun, MacOS: NeverRun},
 }
 
 // Implemented reports whether this release implements an action on any platform.

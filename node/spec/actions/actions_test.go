@@ -10,6 +10,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
+	"fleet/node/feature/installer"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
@@ -25,6 +26,7 @@ func TestDescriptorsMatchPlugins(t *testing.T) {
 	for _, more := range []runcmd.Plugins{
 		new(rendezvous.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
 		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(), new(hardening.Part).Plugins(),
+		new(installer.Part).Plugins(),
 	} {
 		maps.Copy(plugins, more)
 	}

@@ -92,3 +92,13 @@ func FuzzParseManifest(f *testing.F) {
 		}
 	})
 }
+
+func TestKeptVersions(t *testing.T) {
+	d := &fleet.Definition{Labels: []fleet.DefinitionLabel{{Label: fleet.DefaultLabel, Version: 2}, {Label: "prod", Version: 3}}}
+	for n := range uint32(30) {
+		d.Versions = append(d.Versions, fleet.DefinitionVersion{N: n + 1})
+	}
+	if kept := KeptVersions(d); len(kept) != MaxVersions+1 || kept[0].N != 2 || kept[1].N != 6 {
+		t.Errorf("got %+v", kept)
+	}
+}

@@ -19,6 +19,9 @@ const ManifestName = "manifest.json"
 // Any matches every platform, release or architecture.
 const Any = "_any"
 
+// Latest is not a version, but a way to omit one. SSM's earlier documents have it as their default.
+const Latest = "latest"
+
 // Manifest is SSM's manifest.json. As in SSM, it can have other fields, such as a description.
 type Manifest struct {
 	SchemaVersion string `json:"schemaVersion"`
@@ -74,8 +77,8 @@ func ParseManifest(b []byte) (*Manifest, error) {
 		return nil, invalid("cannot read the manifest: %v", err)
 	case m.SchemaVersion != "2.0":
 		return nil, invalid(`the manifest's schemaVersion is %.40q: expected "2.0"`, m.SchemaVersion)
-	case !versionPattern.MatchString(m.Version):
-		return nil, invalid("the manifest's version is %.140q: expected 1 to 128 letters, digits and _.+~-", m.Version)
+	case !versionPattern.MatchString(m.Version) || m.Version == Latest:
+		return nil, invalid("the manifest's version is %.140q: expected 1 to 128 letters, digits and _.+~-, other than %q", m.Version, Latest)
 	case len(m.Files) == 0 || len(m.Files) > MaxFiles:
 		return nil, invalid("the manifest has %d files: expected 1 to %d", len(m.Files), MaxFiles)
 	case len(m.Platforms()) == 0:

@@ -1,0 +1,134 @@
+package installer
+
+import (
+	"archive/zip"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"runtime"
+	"strings"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/distributor"
+	"fleet/node/system/disk"
+)
+
+// fetch returns the version to install. Unless that is installed already, it unpacks its archive.
+func (s *step) fetch(ctx context.Context) (*version, error) {
+	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, &rpc.PackageRequest{Name: s.name, Version: s.version})
+	if v := s.installed(); err != nil && ctx.Err() == nil && v != nil && v.Version == s.version {
+		return v, nil // an association with a fixed version needs no quorum
+	} else if err != nil {
+		return nil, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
+	} else if resp.Problem != "" {
+		return nil, errors.New(resp.Problem)
+	}
+	p, err := distributor.Parse(resp.Content)
+	if err != nil {
+		return nil, err
+	}
+	instance, err := inventory.ThisInstance(ctx)
+	if err != nil {
+		return nil, err
+	}
+	host := platformOf(instance, runtime.GOOS, runtime.GOARCH)
+	name := p.Spec.Select(host)
+	if name == "" {
+		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
+	}
+	v := &version{Version: p.Spec.Version, Publisher: p.Spec.Publisher, Architecture: host.Architecture, SHA256: p.Spec.Files[name].Checksums.SHA256}
+	if v.is(s.installed()) || s.Good != nil && s.Good.SHA256 == v.SHA256 && s.has(script{Name: install, Of: v}) {
+		return v, nil
+	}
+	if err := cmp.Or(s.prune(), os.MkdirAll(s.record.dir, 0o700)); err != nil {
+		return nil, err
+	}
+	archive, unpacked := s.folder(v)+".zip", s.folder(v)+".new"
+	err = s.files.From(s.host.Voters()).Download(ctx, filestore.File{SHA256: v.SHA256, Size: p.Sizes[name]}, archive)
+	if fleet.KindOf(err) == fleet.NotFound {
+		err = errors.New("no voter has it: store the version again with fleet package put")
+	} else if err == nil {
+		err = unpack(ctx, archive, unpacked)
+	}
+	if err == nil {
+		err = cmp.Or(rmtree.All(s.folder(v)), os.Rename(unpacked, s.folder(v)), os.Remove(archive))
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
+	}
+	return v, nil
+}
+
+// platformOf returns SSM's names for a host.
+func platformOf(i inventory.Instance, goos, goarch string) distributor.Platform {
+	names := map[string]string{"rhel": "redhat", "ol": "oracle", "amzn": "amazon", "sles": "suse", "opensuse-leap": "opensuseleap"}
+	p := distributor.Platform{Name: cmp.Or(names[i.PlatformId], i.PlatformId, goos), Release: i.PlatformVersion, Architecture: strings.Replace(goarch, "amd64", "x86_64", 1)}
+	if goos == "darwin" {
+		p.Name = "mac_os_x"
+	} else if p.Name == "debian" { // SSM ignores the point release
+		p.Release, _, _ = strings.Cut(p.Release, ".")
+	}
+	return p
+}
+
+// unpack writes the content of an archive to a new folder.
+func unpack(ctx context.Context, archive, dir string) error {
+	z, err := zip.OpenReader(archive)
+	if err != nil {
+		return err
+	}
+	defer z.Close() //nolint:errcheck // only read
+	size, err := distributor.CheckArchive(&z.Reader)
+	if err != nil {
+		return err
+	}
+	if space, err := disk.Free(archive); err != nil {
+		return err
+	} else if size > space.Free-disk.Floor {
+		return fmt.Errorf("not enough disk space for %d MiB in %s", size>>20+1, dir)
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // a directory handle has nothing to flush
+	for _, f := range z.File {
+		if err := cmp.Or(context.Cause(ctx), unpackEntry(ctx, root, f)); err != nil {
+			return fmt.Errorf("%.200s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
+
+func unpackEntry(ctx context.Context, root *os.Root, f *zip.File) error {
+	name, isDir := distributor.EntryPath(f)
+	if isDir {
+		return root.MkdirAll(name, 0o755)
+	}
+	if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
+		return err
+	}
+	r, err := f.Open()
+	if err != nil {
+		return err
+	}
+	defer r.Close() //nolint:errcheck // only read
+	w, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = w.Close() })() //nolint:errcheck // the copy fails
+	_, err = io.Copy(w, r)
+	return cmp.Or(err, w.Chmod(f.Mode().Perm()&0o755|0o600), w.Sync(), w.Close())
+}

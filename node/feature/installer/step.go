@@ -1,0 +1,191 @@
+package installer
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+// rollbackTime is how long each script of a rollback can run after the step has timed out.
+const rollbackTime = 5 * time.Minute
+
+type plugin struct{ *Part }
+
+// step is one run of the plugin.
+type step struct {
+	*Part
+	*record
+	order
+	task     *runcmd.Task
+	deadline time.Time
+}
+
+// Run implements runcmd.Plugin.
+func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	s, hasTurn := &step{Part: p.Part, task: t}, false
+	defer func() {
+		if hasTurn {
+			p.inventory.Refresh(inventory.ComponentType)
+			<-p.turn
+		}
+	}()
+	o := runcmd.RootAction(func(ctx context.Context, _ *runcmd.Task) error {
+		select {
+		case p.turn <- struct{}{}:
+			hasTurn = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		s.deadline, _ = ctx.Deadline()
+		return s.prepare(ctx)
+	}).Run(ctx, t)
+	if o.State != fleet.Success || s.Change == nil {
+		return o
+	}
+	o, err := s.apply(ctx)
+	if err != nil {
+		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: fmt.Sprintf("cannot save the state of %s: %v", s.name, err)}
+	}
+	return o
+}
+
+// prepare sets s.Change to what must be done, or to nil. It runs no script.
+func (s *step) prepare(ctx context.Context) (err error) {
+	if s.order, err = parseOrder(s.task.Step.Inputs); err != nil {
+		return err
+	}
+	if s.record, err = load(s.Part.dir(s.name)); err != nil {
+		return err
+	}
+	c := &change{Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(), ID: rand.Text()}
+	if s.Change != nil && s.Change.Step == c.Step {
+		return nil
+	}
+	s.Name, s.Change = s.name, nil
+	if s.uninstall {
+		v := s.present()
+		if v == nil || s.version != "" && s.version != v.Version {
+			s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
+			return nil
+		}
+		c.Scripts = []script{{Name: uninstall, Of: v}}
+	} else if c.Result, err = s.fetch(ctx); err != nil {
+		return err
+	} else if c.Result.is(s.installed()) {
+		s.say("%s %s is already installed", s.name, c.Result.Version)
+		return nil
+	} else {
+		c.Scripts = s.installation(c.Result, s.inPlace)
+	}
+	for _, one := range c.Scripts {
+		if !one.MayLack && !s.has(one) {
+			advice := map[string]string{update: fmt.Sprintf(", or use the installationType %q", reinstall), uninstall: ", and install that first"}[one.Name]
+			return errors.Join(fmt.Errorf("%s %s has no %s: store a version that has one%s", s.name, one.Of.Version, one.file(), advice), s.prune())
+		}
+	}
+	if s.Change = c; s.uninstall { // no later failure may bring it back
+		s.Good = nil
+	}
+	return nil
+}
+
+func (s *step) say(format string, args ...any) { fmt.Fprintf(s.task.Stdout, format+"\n", args...) }
+
+// apply runs the remaining scripts. An error means that the record is not saved.
+func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
+	c := s.Change
+	for len(c.Scripts) > 0 {
+		next := c.Scripts[0]
+		if next.MayLack && !s.has(next) {
+			c.Scripts = c.Scripts[1:]
+			continue
+		}
+		s.Partial = next.Of
+		if err := s.save(); err != nil {
+			return runcmd.Outcome{}, err
+		}
+		s.inventory.Refresh(inventory.ComponentType)
+		o := s.run(ctx, next)
+		if o.State == fleet.Cancelled || o.State == fleet.Interrupted {
+			return o, nil
+		}
+		c.Started++
+		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
+		switch {
+		case o.AsksForReboot(): // the same script then runs again
+			return o, s.save()
+		case o.State == fleet.Success:
+			c.Scripts = c.Scripts[1:]
+		case next.MayFail:
+			fmt.Fprintf(s.task.Stderr, "%s; continuing\n", failure)
+			c.Scripts = c.Scripts[1:]
+		case c.Failure != "":
+			return s.finish(c.failed("the rollback failed too, and the package is incomplete: " + failure))
+		default:
+			c.Failure, c.Code, c.TimedOut = failure, o.Code, o.State == fleet.ExecutionTimedOut
+			if c.Scripts = s.rollback(); c.Scripts == nil {
+				return s.finish(c.failed("the package is incomplete"))
+			}
+			c.Result = s.Good
+		}
+	}
+	last := s.Partial
+	s.Good, s.Partial, s.Since = c.Result, nil, time.Now().Truncate(time.Second)
+	if c.Failure != "" {
+		return s.finish(c.failed("rolled back to " + s.Good.Version))
+	}
+	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
+	if err == nil {
+		s.say("%s%s %s %s", fleet.ChangedPrefix, map[bool]string{false: "installed", true: "uninstalled"}[s.uninstall], s.name, cmp.Or(c.Result, last).Version)
+	}
+	return o, err
+}
+
+func (c *change) failed(consequence string) runcmd.Outcome {
+	o := runcmd.Outcome{State: fleet.Failed, Code: c.Code, Reason: c.Failure + "; " + consequence}
+	if c.TimedOut {
+		o.State = fleet.ExecutionTimedOut
+	}
+	if o.EndsDocument() { // one of those codes would make the step a success
+		o.Code = 1
+	}
+	return o
+}
+
+func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
+	s.Change = nil
+	if err := s.save(); err != nil {
+		return o, err
+	}
+	if err := s.prune(); err != nil {
+		fmt.Fprintf(s.task.Stderr, "cannot remove the files of an old version: %v\n", err)
+	}
+	if o.Reason != "" {
+		fmt.Fprintln(s.task.Stderr, o.Reason) // the reason may be truncated
+	}
+	return o, nil
+}
+
+// run runs a script in its folder. As in SSM, its #! line has no effect.
+func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
+	limit := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
+	if s.Change.Failure != "" {
+		limit = max(limit, rollbackTime)
+	}
+	line := "exec /bin/sh " + one.file()
+	if runtime.GOOS == "windows" {
+		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
+	}
+	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
+	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), s.env, limit)
+}
