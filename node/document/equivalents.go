@@ -8,7 +8,7 @@ import (
 
 // equivalents tell users what replaces the AWS documents and actions that fleet lacks.
 var equivalents = []struct{ names, advice string }{
-	{"AWS-UpdateSSMAgent AWS-UpdateEC2Config aws:updateSsmAgent aws:updateAgent", "upgrade agents with: fleet upgrade"},
+	{"AWS-UpdateEC2Config", "upgrade agents with: fleet upgrade"},
 	{
 		"AWS-RunPatchBaselineAssociation AWS-RunPatchBaselineWithHooks AWS-ApplyPatchBaseline AWS-PatchInstanceWithRollback",
 		"use the document AWS-RunPatchBaseline, or: fleet patch install",
@@ -20,7 +20,6 @@ var equivalents = []struct{ names, advice string }{
 	{"AWS-RunAnsiblePlaybook", "use the document AWS-ApplyAnsiblePlaybooks"},
 	{"AWS-RunSaltState AWS-ApplyChefRecipes AWS-ApplyDSCMofs", "download the files and run the tool with AWS-RunRemoteScript"},
 	{"AWS-RunInspecChecks", "run InSpec with AWS-RunRemoteScript, or check the inventory with: fleet rule put"},
-	{"AWS-ConfigureAWSPackage aws:configurePackage", "use the host's package manager, as in: fleet run HOSTS -- apt-get -y install NAME"},
 	{
 		"AWS-InstallApplication AWS-InstallPowerShellModule aws:applications aws:psModule",
 		"run msiexec or Install-Module with AWS-RunPowerShellScript",

@@ -63,7 +63,7 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 		s.lintInputs(func(at spot, format string, args ...any) {
 			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
 		})
-		if s.isRecent() {
+		if s.isRecent() || s.Action == ActionConfigurePackage {
 			x.Recent = append(x.Recent, s.Name)
 		}
 		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.

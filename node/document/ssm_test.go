@@ -132,7 +132,7 @@ func TestWarnings(t *testing.T) {
 		{withInputs(`{"type":"StringList"}`, `{"runCommand":"{{p}}"}`), `echo {{ssm:/x}}`, "parameter p: {{ssm:/x}} is sent as literal text"},
 		{oneStep(ActionDownload, `{"sourceType":"HTTP","sourceInfo":{"url":"https://h/","password":"{{p}}"}}`), `{{ssm-secure:/secret}}`, ""},
 		{oneStep(ActionDownload, `{"sourceType":"S3","sourceInfo":{"path":"s3://b/k","secretKey":"{{p}}"}}`), `{{ssm-secure:/secret}}`, ""},
-		{oneStep("aws:updateSsmAgent", `{}`), "", "fleet upgrade"},
+		{oneStep("aws:refreshAssociation", `{}`), "", "fleet state run"},
 		{oneStep(ActionInventory, `{}`), "", ""},
 	} {
 		d := parse(t, test.document)
@@ -214,7 +214,7 @@ func TestEquivalents(t *testing.T) {
 			}
 		}
 	}
-	_, problems := Read([]byte(oneStep(ActionDocument, `{"documentType":"SSMDocument","documentPath":"arn:aws:ssm:r::document/AWS-UpdateSSMAgent:1"}`)))
+	_, problems := Read([]byte(oneStep(ActionDocument, `{"documentType":"SSMDocument","documentPath":"arn:aws:ssm:r::document/AWS-UpdateEC2Config:1"}`)))
 	if len(problems) != 1 || !strings.Contains(problems[0].Text, "fleet upgrade") {
 		t.Errorf("got %v", problems)
 	}
