@@ -35,13 +35,13 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// FLEET_PACKAGE_MB=200 runs this test with a package of that size on 20 hosts.
+// FLEET_PACKAGE_MB=200 runs this test with a package of that size on 21 hosts.
 func TestSoftwarePackage(t *testing.T) {
 	size, nodes := int64(2e6), 4
 	if mb, err := strconv.ParseInt(cmp.Or(os.Getenv("FLEET_PACKAGE_MB"), "0"), 10, 32); err != nil {
 		t.Fatal(err)
 	} else if mb > 0 {
-		size, nodes = mb*1e6, 20
+		size, nodes = mb*1e6, fastNodes+1 // short timeouts do not survive the load
 	}
 	f, ctx, dir, installed := startFleet(t, nodes, 3), t.Context(), filepath.Join(t.TempDir(), "agent"), t.TempDir()
 	var sent atomic.Int64
