@@ -246,7 +246,7 @@ def test_associations_are_shared_with_the_cli(admin, ssm, ids, tmp_path):
     ("InvalidParameters", "commands", {"Parameters": None}),
     ("InvalidParameters", "{{ssm:", {"command": "echo {{ssm:/app/port}}"}),
     ("InvalidDocument", "absent", {"Name": "absent"}),
-    ("InvalidDocument", "fleet upgrade", {"Name": "AWS-UpdateSSMAgent", "Parameters": None}),
+    ("InvalidDocument", "fleet upgrade", {"Name": "AWS-UpdateEC2Config", "Parameters": None}),
     ("InvalidDocumentVersion", "no version 9", {"DocumentVersion": "9"}),
     ("InvalidTarget", "no hosts", {"Targets": None}),
     ("InvalidTarget", UNKNOWN_HOST, {"Targets": [{"Key": "InstanceIds", "Values": [UNKNOWN_HOST]}]}),
