@@ -225,7 +225,6 @@ type AutomationExecution struct {
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	Variables                   map[string][]string     `json:"Variables,omitzero"`
-	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type AutomationExecutionFilter struct {
@@ -265,7 +264,6 @@ type AutomationExecutionMetadata struct {
 	TargetParameterName         string                  `json:"TargetParameterName,omitzero"`
 	Targets                     []Target                `json:"Targets,omitzero"`
 	TriggeredAlarms             []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
-	WarningMessage              string                  `json:"WarningMessage,omitzero"`
 }
 
 type BaselineOverride struct {
@@ -1085,6 +1083,17 @@ type GetAutomationExecutionResult struct {
 	AutomationExecution *AutomationExecution `json:"AutomationExecution,omitzero"`
 }
 
+type GetCalendarStateRequest struct {
+	AtTime        string   `json:"AtTime,omitzero"`
+	CalendarNames []string `json:"CalendarNames"`
+}
+
+type GetCalendarStateResponse struct {
+	AtTime             string `json:"AtTime,omitzero"`
+	NextTransitionTime string `json:"NextTransitionTime,omitzero"`
+	State              string `json:"State,omitzero"`
+}
+
 type GetCommandInvocationRequest struct {
 	CommandId  string `json:"CommandId"`
 	InstanceId string `json:"InstanceId"`
@@ -1374,6 +1383,14 @@ type GetPatchBaselineResult struct {
 	Sources                                  []PatchSource     `json:"Sources,omitzero"`
 }
 
+type GetServiceSettingRequest struct {
+	SettingId string `json:"SettingId"`
+}
+
+type GetServiceSettingResult struct {
+	ServiceSetting *ServiceSetting `json:"ServiceSetting,omitzero"`
+}
+
 type InstanceAggregatedAssociationOverview struct {
 	DetailedStatus                           string         `json:"DetailedStatus,omitzero"`
 	InstanceAssociationStatusAggregatedCount map[string]int `json:"InstanceAssociationStatusAggregatedCount,omitzero"`
@@ -1430,7 +1447,6 @@ type InstanceInformation struct {
 	RegistrationDate                       ssm.Time                               `json:"RegistrationDate,omitzero"`
 	ResourceType                           string                                 `json:"ResourceType,omitzero"`
 	SourceId                               string                                 `json:"SourceId,omitzero"`
-	SourceLocation                         string                                 `json:"SourceLocation,omitzero"`
 	SourceType                             string                                 `json:"SourceType,omitzero"`
 }
 
@@ -1820,6 +1836,16 @@ type MaintenanceWindowTaskParameterValueExpression struct {
 	Values []string `json:"Values,omitzero"`
 }
 
+type ModifyDocumentPermissionRequest struct {
+	AccountIdsToAdd       []string `json:"AccountIdsToAdd,omitzero"`
+	AccountIdsToRemove    []string `json:"AccountIdsToRemove,omitzero"`
+	Name                  string   `json:"Name"`
+	PermissionType        string   `json:"PermissionType"`
+	SharedDocumentVersion string   `json:"SharedDocumentVersion,omitzero"`
+}
+
+type ModifyDocumentPermissionResponse struct{}
+
 type NonCompliantSummary struct {
 	NonCompliantCount int              `json:"NonCompliantCount"`
 	SeveritySummary   *SeveritySummary `json:"SeveritySummary,omitzero"`
@@ -2107,6 +2133,14 @@ type RemoveTagsFromResourceRequest struct {
 
 type RemoveTagsFromResourceResult struct{}
 
+type ResetServiceSettingRequest struct {
+	SettingId string `json:"SettingId"`
+}
+
+type ResetServiceSettingResult struct {
+	ServiceSetting *ServiceSetting `json:"ServiceSetting,omitzero"`
+}
+
 type ResolvedTargets struct {
 	ParameterValues []string `json:"ParameterValues,omitzero"`
 	Truncated       bool     `json:"Truncated"`
@@ -2202,6 +2236,15 @@ type SendCommandRequest struct {
 
 type SendCommandResult struct {
 	Command *Command `json:"Command,omitzero"`
+}
+
+type ServiceSetting struct {
+	ARN              string   `json:"ARN,omitzero"`
+	LastModifiedDate ssm.Time `json:"LastModifiedDate,omitzero"`
+	LastModifiedUser string   `json:"LastModifiedUser,omitzero"`
+	SettingId        string   `json:"SettingId,omitzero"`
+	SettingValue     string   `json:"SettingValue,omitzero"`
+	Status           string   `json:"Status,omitzero"`
 }
 
 type Session struct {
@@ -2303,7 +2346,6 @@ type StepExecution struct {
 	TimeoutSeconds       *int64                  `json:"TimeoutSeconds,omitzero"`
 	TriggeredAlarms      []AlarmStateInformation `json:"TriggeredAlarms,omitzero"`
 	ValidNextSteps       []string                `json:"ValidNextSteps,omitzero"`
-	WarningMessage       string                  `json:"WarningMessage,omitzero"`
 }
 
 type StepExecutionFilter struct {
@@ -2528,3 +2570,10 @@ type UpdatePatchBaselineResult struct {
 	RejectedPatchesAction                    string            `json:"RejectedPatchesAction,omitzero"`
 	Sources                                  []PatchSource     `json:"Sources,omitzero"`
 }
+
+type UpdateServiceSettingRequest struct {
+	SettingId    string `json:"SettingId"`
+	SettingValue string `json:"SettingValue"`
+}
+
+type UpdateServiceSettingResult struct{}
