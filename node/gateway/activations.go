@@ -2,12 +2,14 @@ package gateway
 
 import (
 	"context"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/access"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/tagkey"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
@@ -17,7 +19,7 @@ func activationOperations() []operation {
 		{
 			Name: "CreateActivation", Serve: handle((*call).createActivation),
 			Uses: "DefaultInstanceName RegistrationLimit ExpirationDate Tags", Inert: "IamRole Description",
-			Note: "Hosts join with `fleet join --activation-id`, not with SSM Agent. Tags become their labels, and must be valid as such.",
+			Note: "Hosts join with `fleet join --activation-id`, not with SSM Agent. Tags become their labels.",
 		},
 		{Name: "DescribeActivations", Serve: handle((*call).describeActivations), Uses: "Filters"},
 		{Name: "DeleteActivation", Serve: handle((*call).deleteActivation), Uses: "ActivationId"},
@@ -25,19 +27,16 @@ func activationOperations() []operation {
 }
 
 func (c *call) createActivation(ctx context.Context, req *model.CreateActivationRequest) (*model.CreateActivationResult, error) {
+	labels, err := labelsOf(req.Tags)
+	if err != nil {
+		return nil, err
+	}
 	o := access.ActivationOptions{
 		Limit: valueOr(req.RegistrationLimit, 1), Expires: &req.ExpirationDate, Name: req.DefaultInstanceName, Description: req.Description,
-		IamRole: req.IamRole, Labels: map[string]string{},
+		IamRole: req.IamRole, Labels: labels, LiteralTags: slices.ContainsFunc(req.Tags, func(t ssm.Tag) bool { return t.Key == definition.PatchGroup }),
 	}
 	if c.has("ExpirationDate") && req.ExpirationDate == 0 { // the voters would treat 0 as unset and apply the default expiry
 		return nil, awsjson.Errorf("InvalidParameters", "ExpirationDate is in the past")
-	}
-	for _, t := range req.Tags {
-		key := labelKey(t.Key)
-		if _, twice := o.Labels[key]; twice {
-			return nil, awsjson.Invalidf("more than one tag sets the label %q", key)
-		}
-		o.Labels[key], o.LiteralTags = t.Value, o.LiteralTags || t.Key == definition.PatchGroup
 	}
 	made, err := access.CreateActivation(c.once(ctx), c.api, o)
 	if err != nil {
@@ -52,9 +51,11 @@ func (c *call) describeActivations(ctx context.Context, req *model.DescribeActiv
 		return nil, c.forwardedError(err)
 	}
 	for i, a := range found.ActivationList {
-		if !a.LiteralTags {
-			found.ActivationList[i].Tags = mapTagKeys(a.Tags, tagKey)
+		toTag := tagKey
+		if a.LiteralTags {
+			toTag = tagkey.Unescape
 		}
+		found.ActivationList[i].Tags = mapTagKeys(a.Tags, toTag)
 	}
 	return convert[*model.DescribeActivationsResult](found), nil
 }

@@ -16,7 +16,6 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
-	"fleet/node/spec/definition"
 )
 
 const (
@@ -26,24 +25,21 @@ const (
 	inventoryBadType = "InvalidTypeNameException"
 )
 
-// inventoryTags presents the labels of hosts as a table.
-var inventoryTags = inventory.Type{
-	Name: "AWS:Tag", Attributes: []inventory.Attribute{{Name: "Key"}, {Name: "Value"}},
-	Table: "(SELECT node_id, iif(key = " + query.Literal(definition.PatchGroup) + ", " + query.Literal(patchGroupTag) +
-		", key) AS Key, value AS Value FROM node, json_each(labels))",
-}
-
 // inventoryTypes is the types that a request can name.
 type inventoryTypes []inventory.Type
 
 // inventoryTypes returns the built-in inventory types. If always is true or the request
 // mentions a custom type, it adds the custom types of host, or of all hosts if host is empty.
-func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always bool) (_ inventoryTypes, err error) {
+func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always bool) (inventoryTypes, error) {
+	tags, err := c.inventoryTags(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var custom []inventory.Type
-	if always || strings.Contains(encode(c.fields), `"`+inventoryCustom) {
+	if always || c.mentions(`"`+inventoryCustom) {
 		custom, err = query.CustomTables(ctx, c.api, host)
 	}
-	return slices.Concat(inventory.Types, []inventory.Type{inventoryTags}, custom), err
+	return slices.Concat(inventory.Types, []inventory.Type{tags}, custom), err
 }
 
 func (all inventoryTypes) has(name string) bool {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,14 +12,13 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/definition"
+	"fleet/node/spec/tagkey"
 	"fleet/node/ssm"
 )
 
 const (
-	tagPrefix     = "tag:" // prefix of tag annotations, and of tag keys in targets and filters
-	maxTags       = 50
-	patchGroupTag = "Patch Group"
+	tagPrefix = "tag:" // prefix of tag annotations, and of tag keys in targets and filters
+	maxTags   = 50
 )
 
 var taggedKinds = map[string]*kind{
@@ -29,27 +29,30 @@ func tagOperations() []operation {
 	return []operation{
 		{
 			Name: "AddTagsToResource", Serve: handle((*call).addTags), Uses: "ResourceType ResourceId Tags",
-			Note: "A node's tags are its labels, so keys consist of ASCII letters, digits and `_./-`, except for `Patch Group`.",
+			Note: "A node's tags are its labels, so values are ASCII. A key such as `Cost Center` is the label `tag/Cost_20Center`, which can have 128 characters.",
 		},
 		{Name: "RemoveTagsFromResource", Serve: handle((*call).removeTags), Uses: "ResourceType ResourceId TagKeys"},
 		{Name: "ListTagsForResource", Serve: handle((*call).listTags), Uses: "ResourceType ResourceId"},
 	}
 }
 
-// labelKey returns the label for the key of a node's tag.
-func labelKey(tag string) string {
-	if tag == patchGroupTag {
-		return definition.PatchGroup
-	}
-	return tag
-}
+// A node's tags are its labels. labelKey and tagKey convert their keys.
+var labelKey, tagKey = tagkey.Label, tagkey.Tag
 
-// tagKey is the reverse of labelKey.
-func tagKey(label string) string {
-	if label == definition.PatchGroup {
-		return patchGroupTag
+// labelsOf returns the labels that a node's tags set.
+func labelsOf(tags []ssm.Tag) (map[string]string, error) {
+	labels := map[string]string{}
+	for _, t := range tags {
+		key := labelKey(t.Key)
+		if _, twice := labels[key]; twice {
+			return nil, awsjson.Invalidf("more than one tag sets the label %q", key)
+		}
+		if err := cmp.Or(tagkey.CheckSettable(t.Key), fleet.CheckLabel(key, t.Value)); err != nil {
+			return nil, err
+		}
+		labels[key] = t.Value
 	}
-	return label
+	return labels, nil
 }
 
 // mapTagKeys returns a copy of tags whose keys are converted by labelKey or tagKey.
@@ -97,6 +100,9 @@ func (c *call) taggedKind(ctx context.Context, resourceType, id string) (*kind, 
 
 func (c *call) changeTags(ctx context.Context, resourceType, id string, set []ssm.Tag, remove []string) error {
 	if resourceType == ssm.ResourceManagedInstance {
+		if _, err := labelsOf(set); err != nil {
+			return err
+		}
 		n, err := c.node(ctx, id, true)
 		if err == nil {
 			_, err = targets.ChangeLabels(ctx, c.api, *n, mapTagKeys(set, labelKey), operator.Map(remove, labelKey))

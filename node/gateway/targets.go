@@ -46,6 +46,9 @@ func selectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
 		return sel, awsjson.Invalidf(format, args...)
 	}
 	for _, t := range all {
+		if strings.EqualFold(t.Key, idsKey) {
+			t.Key = idsKey
+		}
 		label, isTag := strings.CutPrefix(t.Key, tagPrefix)
 		switch {
 		case len(t.Values) == 0:

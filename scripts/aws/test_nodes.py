@@ -70,7 +70,7 @@ def test_activations(admin, ssm):
         ssm.delete_activation(ActivationId=id)
     fails("InvalidActivation", ssm.delete_activation, ActivationId=made[0])
 
-    assert "Cost Centre" in fails("ValidationException", ssm.create_activation, IamRole=role, Tags=[{"Key": "Cost Centre", "Value": "7"}])
+    assert "aws:team" in fails("ValidationException", ssm.create_activation, IamRole=role, Tags=[{"Key": "aws:team", "Value": "7"}])
     fails("ValidationException", ssm.create_activation, IamRole=role, Tags=[{"Key": k, "Value": "a"} for k in ["PatchGroup", "Patch Group"]])
     for date in [0, expires + datetime.timedelta(days=29)]:
         fails("InvalidParameters", ssm.create_activation, IamRole=role, ExpirationDate=date)

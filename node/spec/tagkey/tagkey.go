@@ -1,0 +1,81 @@
+// Package tagkey converts between the keys of AWS tags and the keys of labels.
+//
+// A tag key that is a valid label key is that label. "Patch Group" is the label PatchGroup, since
+// SSM treats the two alike. Any other key is escaped: "Cost Center" is the label
+// tag/Cost_20Center. No other two tag keys share a label, so a role's limits on a label cannot be
+// bypassed with another spelling.
+//
+// Stored labels and runbook records depend on this mapping, so it must not change.
+package tagkey
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+)
+
+const (
+	// EscapedPrefix starts the label of every escaped key.
+	EscapedPrefix = "tag/"
+
+	patchGroupTag, patchGroupLabel = "Patch Group", "PatchGroup"
+)
+
+var awsKey = lazyregexp.New(`^[\p{L}\p{Z}\p{N}_.:/=+@-]{1,128}$`)
+
+// Label returns the label key for a tag key. The result is not a valid label key if AWS would
+// reject the tag key, or if it is too long once escaped.
+func Label(tag string) string {
+	switch {
+	case tag == patchGroupTag:
+		return patchGroupLabel
+	case !awsKey.MatchString(tag), fleet.CheckLabel(tag, "") == nil && Unescape(tag) == tag:
+		return tag
+	}
+	label := []byte(EscapedPrefix)
+	for _, b := range []byte(tag) {
+		if 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '.' || b == '/' || b == '-' {
+			label = append(label, b)
+		} else {
+			label = fmt.Appendf(label, "_%02x", b)
+		}
+	}
+	return string(label)
+}
+
+// Tag is the reverse of Label.
+func Tag(label string) string {
+	if label == patchGroupLabel {
+		return patchGroupTag
+	}
+	return Unescape(label)
+}
+
+// Unescape is like Tag, but keeps the spelling PatchGroup.
+func Unescape(label string) string {
+	if escaped, found := strings.CutPrefix(label, EscapedPrefix); found {
+		if tag, err := url.PathUnescape(strings.ReplaceAll(escaped, "_", "%")); err == nil && Label(tag) == label {
+			return tag
+		}
+	}
+	return label
+}
+
+// Either returns the label key for a text that is a label key or a tag key.
+func Either(key string) string {
+	if fleet.CheckLabel(key, "") == nil {
+		return key
+	}
+	return Label(key)
+}
+
+// CheckSettable rejects a tag key that can select hosts but cannot be set.
+func CheckSettable(tag string) error {
+	if prefix, _, found := strings.Cut(strings.ToLower(tag), ":"); found && (prefix == "aws" || prefix == "fleet") {
+		return fleet.Errorf(fleet.Invalid, "the tag key %.140q has the reserved prefix %s:", tag, prefix)
+	}
+	return nil
+}
