@@ -82,21 +82,21 @@ func (c *call) describeCandidates(ctx context.Context, q *nodeQuery, token strin
 }
 
 // A nodePlatform is a host's operating system, as it last reported it.
-type nodePlatform struct{ typ, name, version string }
+type nodePlatform struct{ typ, name, version, architecture string }
 
 // nodePlatforms returns the platforms of the hosts with these IDs, or of all if there are none.
 func (c *call) nodePlatforms(ctx context.Context, ids []string) (map[string]nodePlatform, error) {
 	var found fleet.QueryInventoryResult
 	if err := ops.QueryInventory.Call(ctx, c.api, fleet.QueryInventoryRequest{
-		Query: "SELECT node_id, PlatformType, PlatformName, PlatformVersion FROM instance", MaxRows: maxNodeRows,
+		Query: "SELECT node_id, PlatformType, PlatformName, PlatformVersion, Architecture FROM instance", MaxRows: maxNodeRows,
 		Only: operator.Map(ids, func(id string) fleet.NodeID { return fleet.NodeID(id) }),
 	}, &found); err != nil {
 		return nil, err
 	}
 	platforms := map[string]nodePlatform{}
 	for _, row := range found.Rows {
-		if text := operator.Map(row, func(cell any) string { s, _ := cell.(string); return s }); len(text) == 4 {
-			platforms[text[0]] = nodePlatform{text[1], text[2], text[3]}
+		if text := operator.Map(row, func(cell any) string { s, _ := cell.(string); return s }); len(text) == 5 {
+			platforms[text[0]] = nodePlatform{text[1], text[2], text[3], text[4]}
 		}
 	}
 	return platforms, nil

@@ -4,18 +4,30 @@ import (
 	"encoding/xml"
 	"net/http"
 	"net/url"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/sigv4"
 	"fleet/node/ssm"
-	"fleet/node/trust/ops"
 )
 
-// stsCodes maps SSM error codes to their STS equivalents, all of which have HTTP status 403.
-var stsCodes = map[string]string{
-	sigv4.Missing: "MissingAuthenticationToken", sigv4.Incomplete: "IncompleteSignature", sigv4.Invalid: "SignatureDoesNotMatch",
-	unknownKey: "InvalidClientTokenId", awsjson.AccessDenied: "AccessDenied",
+const dryRunPassed = "DryRunOperation"
+
+// queryErrors maps SSM's error codes to those of STS and EC2.
+var queryErrors = map[string]map[string]struct {
+	status int
+	code   string
+}{
+	"sts": {
+		sigv4.Missing: {403, "MissingAuthenticationToken"}, sigv4.Incomplete: {403, "IncompleteSignature"}, sigv4.Invalid: {403, "SignatureDoesNotMatch"},
+		unknownKey: {403, "InvalidClientTokenId"}, awsjson.AccessDenied: {403, "AccessDenied"},
+	},
+	"ec2": {
+		sigv4.Invalid: {401, "AuthFailure"}, unknownKey: {401, "AuthFailure"}, awsjson.AccessDenied: {403, "UnauthorizedOperation"},
+		awsjson.Validation: {400, "InvalidParameterValue"}, "InvalidNextToken": {400, "InvalidPaginationToken"},
+		awsjson.Throttling: {503, "RequestLimitExceeded"}, dryRunPassed: {412, dryRunPassed},
+	},
 }
 
 type callerIdentity struct {
@@ -43,19 +55,23 @@ func operatorARN(name fleet.OperatorName) string {
 	return "arn:aws:iam::" + ssm.Account + ":user/" + string(name)
 }
 
-// serveSTS answers GetCallerIdentity, and rejects the other requests that do not use the JSON protocol.
+// serveSTS answers the requests of STS and EC2, and rejects the others that do not use the JSON protocol.
 func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
-	name, err := s.identify(w, r)
+	service, region := "sts", ""
+	if signature, err := sigv4.Parse(r, time.Now()); err == nil && signature.Service == "ec2" { // authenticate reports an error
+		service, region = signature.Service, signature.Region
+	}
+	response, err := s.serveQuery(w, r, service, region)
 	status := http.StatusOK
-	var response any = callerIdentity{ARN: operatorARN(name), UserID: string(name), Account: ssm.Account, RequestID: w.Header().Get(requestIDHeader)}
 	if err != nil {
 		code, message := describeError(err)
 		if r.Header.Get("Content-Type") == "application/json" {
 			awsjson.WriteError(w, code, message)
 			return
 		}
-		if status = awsjson.Status(code); stsCodes[code] != "" {
-			status, code = http.StatusForbidden, stsCodes[code]
+		status = awsjson.Status(code)
+		if own, differs := queryErrors[service][code]; differs {
+			status, code = own.status, own.code
 		}
 		response = xmlError{Code: code, Message: message, EC2Code: code, EC2Message: message, S3Code: code, S3Message: message}
 	}
@@ -64,17 +80,28 @@ func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
 	_ = xml.NewEncoder(w).Encode(response) // it fails only if the client has left
 }
 
-func (s *Server) identify(w http.ResponseWriter, r *http.Request) (fleet.OperatorName, error) {
-	key, body, err := s.authenticate(w, r, "sts")
+// serveQuery answers a request in the query protocol.
+func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, region string) (any, error) {
+	key, body, err := s.authenticate(w, r, service)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	if form, err := url.ParseQuery(string(body)); err != nil || form.Get("Action") != "GetCallerIdentity" {
-		return "", awsjson.Errorf("InvalidAction", "fleet does not support the STS operation %.64q, only GetCallerIdentity", form.Get("Action"))
-	}
-	api, err := key.client(r.Context())
+	form, err := url.ParseQuery(string(body))
 	if err != nil {
-		return "", err
+		return nil, awsjson.Errorf("MalformedQueryString", "cannot parse the request: %v", err)
 	}
-	return api.Operator(), ops.GetCallerIdentity.Call(r.Context(), api, fleet.GetCallerIdentityRequest{}, nil)
+	c := &call{server: s, key: key, op: &operation{Name: form.Get("Action")}}
+	if c.api, err = key.client(r.Context()); err != nil {
+		return nil, err
+	}
+	form.Del("Action")
+	form.Del("Version")
+	if service == "ec2" {
+		return c.serveEC2(r.Context(), region, form)
+	}
+	if c.op.Name != "GetCallerIdentity" {
+		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the STS operation %.64q, only GetCallerIdentity", c.op.Name)
+	}
+	name := c.api.Operator()
+	return callerIdentity{ARN: operatorARN(name), UserID: string(name), Account: ssm.Account, RequestID: w.Header().Get(requestIDHeader)}, key.check(r.Context())
 }

@@ -10,6 +10,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/runbook"
 	"fleet/node/ssm"
 )
 
@@ -22,8 +23,6 @@ const (
 var (
 	nodeKind   = &kind{resource: "managed-instance"}
 	instanceID = lazyregexp.New(`^m?i-\w+$`)
-
-	nodeResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instance", "AWS::AllSupported"}
 )
 
 // node returns the host with an ID or ARN. Unless brief is set, it includes the ping status.
@@ -56,8 +55,8 @@ func selectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
 		case isTag:
 			sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: labelKey(label), Values: t.Values})
 		case t.Key == groupTypeKey:
-			if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(nodeResourceTypes, v) }) {
-				return wrong("%s must include %s: fleet has no other resources", t.Key, nodeResourceTypes[0])
+			if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }) {
+				return wrong("%s must include %s: fleet has no other resources", t.Key, runbook.HostResourceTypes[0])
 			}
 		case t.Key != idsKey && t.Key != groupKey && t.Key != "tag-key":
 			return sel, unsupported("the target key %q", t.Key)

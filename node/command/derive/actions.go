@@ -112,6 +112,8 @@ func (r *run) poll(i int) {
 		}
 	case runbook.ActionLock:
 		waiting = r.pollLock(i, s)
+	case runbook.ActionTags:
+		r.createTags(i, s)
 	case runbook.ActionApprove:
 		r.pollApproval(i, s)
 	case runbook.ActionPause:
@@ -143,7 +145,7 @@ func (r *run) call(i int, s *runbook.Step) error {
 	}
 	response := runbook.Value{Data: map[string]any{}}
 	if api == runbook.AddTags || api == runbook.RemoveTags {
-		err = r.relabel(api, request.Data)
+		_, err = r.relabel(api, request.Data, 0)
 	} else {
 		response, err = r.read(api, request.Data)
 	}
@@ -159,6 +161,8 @@ func (r *run) call(i int, s *runbook.Step) error {
 	outputs, err := s.Results(valueOf(response.Data, max(response.Origin, request.Origin)))
 	if api == describeHosts {
 		trustCommitted(outputs, s, response.Data, request.Origin)
+	} else if api == runbook.DescribeEC2 {
+		trustInstances(outputs, s, response.Data, request)
 	}
 	if err := cmp.Or(err, r.set(outputs)); err != nil {
 		return err

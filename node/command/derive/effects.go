@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/tagkey"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -43,30 +44,66 @@ func (r *run) change(kind entry.Kind, request any) error {
 type labelChange struct {
 	ResourceType string      `json:"ResourceType"`
 	ResourceID   string      `json:"ResourceId"`
+	ResourceIDs  []string    `json:"ResourceIds"` // of runbook.ActionTags, in place of ResourceID
 	Tags         []entry.Tag `json:"Tags"`
 	TagKeys      []string    `json:"TagKeys"`
 	Temporary    bool        `json:"Temporary"`
 }
 
-// labelChange decodes a request, and resolves its host.
-func (r *run) labelChange(request any) (req labelChange, _ *fleet.Node, _ error) {
+// labelChange decodes a request, and resolves its hosts.
+func (r *run) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _ error) {
 	b, _ := json.Marshal(request) // cannot fail: request was decoded from JSON
 	if err := wire.StrictJSON(b, &req); err != nil {
 		return req, nil, fleet.Errorf(fleet.Invalid, "invalid inputs: %v", err)
 	}
-	n, err := r.hostNamed(req.ResourceID)
-	return req, n, err
+	for i, t := range req.Tags {
+		if tagkey.CheckSettable(t.Key) == nil { // otherwise it is rejected as a label key
+			req.Tags[i].Key = r.labelKey(t.Key)
+		}
+	}
+	for i, key := range req.TagKeys {
+		req.TagKeys[i] = r.labelKey(key)
+	}
+	if req.ResourceIDs == nil {
+		req.ResourceIDs = []string{req.ResourceID}
+	}
+	for _, name := range req.ResourceIDs {
+		n, err := r.hostNamed(name)
+		if err != nil {
+			return req, nil, err
+		}
+		hosts = append(hosts, n.ID)
+	}
+	return req, hosts, nil
 }
 
-// relabel adds or removes the labels of one host in the newest step.
-func (r *run) relabel(api string, request any) error {
-	req, n, err := r.labelChange(request)
+// createTags labels the next host of step i, because a record has only one effect.
+func (r *run) createTags(i int, s *runbook.Step) {
+	api, request, err := s.Call(r.scope)
+	counts, last := &r.e.Steps[i].Counts, false
 	if err == nil {
-		err = r.checkApprovedHosts(r.e.Steps[len(r.e.Steps)-1].Task, []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{n.ID}}})
+		last, err = r.relabel(api, request.Data, counts.Succeeded)
 	}
 	if err != nil {
-		return err
+		r.endStep(i, fleet.ExecutionFailed, err)
+	} else if counts.Succeeded++; last {
+		r.endStep(i, fleet.ExecutionSuccess, nil)
 	}
+}
+
+// relabel adds or removes the labels of host i of the newest step, and reports whether that is its last.
+func (r *run) relabel(api string, request any, i int) (last bool, _ error) {
+	req, hosts, err := r.labelChange(request)
+	if err == nil {
+		err = r.checkApprovedHosts(r.e.Steps[len(r.e.Steps)-1].Task, []fleet.WindowTarget{{InstanceIds: hosts}})
+	}
+	if err == nil && i >= len(hosts) {
+		err = fleet.Errorf(fleet.Conflict, "its hosts changed while it ran")
+	}
+	if err != nil {
+		return false, err
+	}
+	n := r.Node(hosts[i])
 	held := slices.DeleteFunc(slices.Clone(r.e.Run.Labels), func(l fleet.HeldLabel) bool {
 		return l.Host == n.ID && (slices.Contains(req.TagKeys, l.Key) || slices.ContainsFunc(req.Tags, func(t entry.Tag) bool { return t.Key == l.Key }))
 	})
@@ -78,7 +115,7 @@ func (r *run) relabel(api string, request any) error {
 	if err == nil {
 		r.e.Run.Labels = held
 	}
-	return err
+	return i == len(hosts)-1, err
 }
 
 // hold adds the temporary labels to held. A label that the host already had is kept after the run.

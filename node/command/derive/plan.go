@@ -229,7 +229,7 @@ func (r *run) planRunbook(p *plan, prefix string) {
 	reachable := r.reachable()
 	scope := r.fixedScope(reachable)
 	for _, s := range reachable {
-		if s.Action == runbook.ActionAPI {
+		if s.Action == runbook.ActionAPI || s.Action == runbook.ActionTags {
 			r.planLabels(p, prefix+s.Name, s, scope)
 		}
 		if len(p.Commands) > maxPlanned || !s.SendsCommand() && s.Action != runbook.ActionRunbook {
@@ -286,10 +286,10 @@ func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Sc
 	if err != nil {
 		api, _ = s.Inputs["Api"].(string)
 	}
-	if api != runbook.AddTags && api != runbook.RemoveTags {
+	if api != runbook.AddTags && api != runbook.RemoveTags && s.Action != runbook.ActionTags {
 		return
 	}
-	req, n, problem := r.labelChange(request.Data)
+	req, hosts, problem := r.labelChange(request.Data)
 	if err = cmp.Or(err, problem); err != nil {
 		r.planCommand(p, step, nil, nil, err)
 		return
@@ -299,7 +299,7 @@ func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Sc
 		labels = append(labels, t.Key+"="+t.Value)
 	}
 	task := &fleet.WindowTask{Document: api, Parameters: map[string][]string{"Labels": labels}}
-	r.planCommand(p, step, task, []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{n.ID}}}, nil)
+	r.planCommand(p, step, task, []fleet.WindowTarget{{InstanceIds: hosts}}, nil)
 }
 
 // reference resolves a document or runbook that a step names. It returns nil for a built-in one.

@@ -29,6 +29,7 @@ type readOperation struct {
 // addresses or results are host-controlled.
 var readOperations = map[string]readOperation{
 	describeHosts:            {serving((*run).describeInstances), fleet.FromHost},
+	runbook.DescribeEC2:      {serving((*run).describeEC2), fleet.FromHost},
 	"GetAutomationExecution": {serving((*run).getAutomation), fleet.FromFleet},
 	"GetCalendarState":       {serving((*run).getCalendarState), fleet.FromFleet},
 	"GetCommandInvocation":   {serving((*run).getInvocation), fleet.FromHost},
@@ -64,16 +65,24 @@ func (r *run) read(api string, request any) (runbook.Value, error) {
 // serving wraps a typed handler in one that first decodes the request.
 func serving[Request any](serve func(*run, *Request) (any, error)) func(*run, any) (any, error) {
 	return func(r *run, request any) (any, error) {
-		if fields, _ := request.(map[string]any); fields["NextToken"] != nil && fields["NextToken"] != "" {
-			return nil, fleet.Errorf(fleet.Invalid, "NextToken is not supported: a read returns all results at once")
-		}
-		req := new(Request)
-		encoded, err := json.Marshal(coerce(request, reflect.TypeFor[Request]()))
-		if err = cmp.Or(err, wire.StrictJSON(encoded, req)); err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "invalid or unsupported input: %s", strings.TrimPrefix(err.Error(), "JSON: "))
+		req, err := decodeRequest[Request](request)
+		if err != nil {
+			return nil, err
 		}
 		return serve(r, req)
 	}
+}
+
+func decodeRequest[Request any](request any) (*Request, error) {
+	if fields, _ := request.(map[string]any); fields["NextToken"] != nil && fields["NextToken"] != "" {
+		return nil, fleet.Errorf(fleet.Invalid, "NextToken is not supported: a read returns all results at once")
+	}
+	req := new(Request)
+	encoded, err := json.Marshal(coerce(request, reflect.TypeFor[Request]()))
+	if err = cmp.Or(err, wire.StrictJSON(encoded, req)); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "invalid or unsupported input: %s", strings.TrimPrefix(err.Error(), "JSON: "))
+	}
+	return req, nil
 }
 
 // coerce converts the scalars and lists in v to the types in t, where YAML or a parameter gave

@@ -14,6 +14,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/tagkey"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -22,6 +23,14 @@ const describeHosts = "DescribeInstanceInformation"
 
 // patchGroupTag is SSM's name for the label definition.PatchGroup.
 const patchGroupTag = "Patch Group"
+
+// labelKey returns the label for a key in a runbook, which can also be the key of a tag.
+func (r *run) labelKey(key string) string {
+	if r.Features() < entry.RunbookLevel {
+		return key
+	}
+	return tagkey.Either(key)
+}
 
 // readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
 func (r *run) readableHosts(names ...string) []*fleet.Node {
@@ -119,6 +128,13 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 	}
 	q, activations := &hostQuery{}, &ssmview.Activations{View: r.View}
 	for _, f := range filters {
+		if key, isTag := strings.CutPrefix(f.Key, "tag:"); isTag {
+			f.Key = "tag:" + r.labelKey(key)
+		} else if f.Key == "tag-key" {
+			for i, key := range f.Values {
+				f.Values[i] = r.labelKey(key)
+			}
+		}
 		if err := q.add(f.Key, f.Values, activations); err != nil {
 			return nil, err
 		}
@@ -169,7 +185,12 @@ func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response 
 		}
 		blanked[i] = host
 	}
-	committed, err := s.Results(valueOf(map[string]any{"InstanceInformationList": blanked}, max(fleet.FromFleet, request)))
+	trustUnchanged(outputs, s, map[string]any{"InstanceInformationList": blanked}, request)
+}
+
+// trustUnchanged trusts the outputs that are the same in a response without host-chosen values.
+func trustUnchanged(outputs map[string]runbook.Value, s *runbook.Step, blanked any, request runbook.Origin) {
+	committed, err := s.Results(valueOf(blanked, max(fleet.FromFleet, request)))
 	if err != nil { // a selector depends on a name or an address
 		return
 	}
@@ -188,5 +209,11 @@ func (r *run) listTags(req *ssm.ListTagsForResourceRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ssm.ListTagsForResourceResult{TagList: ssmview.Tags(n.Labels)}, nil
+	tags := ssmview.Tags(n.Labels)
+	if r.Features() >= entry.RunbookLevel {
+		for i := range tags {
+			tags[i].Key = tagkey.Unescape(tags[i].Key)
+		}
+	}
+	return ssm.ListTagsForResourceResult{TagList: tags}, nil
 }

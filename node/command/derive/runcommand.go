@@ -47,7 +47,14 @@ func (r *run) hostNamed(name string) (*fleet.Node, error) {
 
 // targetOf returns the hosts of a step as the target of a task, or nil if it selects none.
 func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarget, error) {
-	hosts, err := s.Hosts(scope)
+	evaluate := s.Hosts
+	if r.Features() < entry.RunbookLevel {
+		evaluate = s.ReleasedHosts
+	}
+	hosts, err := evaluate(scope)
+	if err == nil && hosts != nil && hosts.Group != "" {
+		err = r.addGroup(hosts)
+	}
 	switch host := r.source.Attributes[runbook.HostAttribute]; {
 	case err != nil:
 		return nil, err

@@ -1,8 +1,12 @@
 package runbook
 
-// Reads lists the SSM operations that a runbook can read with.
+// DescribeEC2 is the only operation of the service ec2. All others are SSM's.
+const DescribeEC2 = "DescribeInstances"
+
+// Reads lists the operations that a runbook can read with.
 var Reads = []string{
 	"DescribeInstanceInformation",
+	DescribeEC2,
 	"GetAutomationExecution",
 	"GetCalendarState",
 	"GetCommandInvocation",

@@ -3,16 +3,19 @@ package runbook
 // Steps that call an SSM operation.
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/tagkey"
 )
 
 // requestFields has the fields of the requests of Reads, AddTags and RemoveTags.
 var requestFields = map[string]struct{ required, optional string }{
 	"DescribeInstanceInformation": {"", "Filters InstanceInformationFilterList MaxResults NextToken"},
+	DescribeEC2:                   {"", "InstanceIds Filters MaxResults NextToken"},
 	"GetAutomationExecution":      {"AutomationExecutionId", ""},
 	"GetCalendarState":            {"CalendarNames", "AtTime"},
 	"GetCommandInvocation":        {"CommandId InstanceId", "PluginName"},
@@ -26,7 +29,7 @@ var requestFields = map[string]struct{ required, optional string }{
 	RemoveTags:                    {"ResourceType ResourceId TagKeys", ""},
 }
 
-// operation returns the SSM operation that the inputs Service and Api name, or "" if the step
+// operation returns the operation that the inputs Service and Api name, or "" if the step
 // cannot call it. Like SSM, it accepts boto3's snake_case names. It rewrites both inputs in m
 // to their canonical form.
 func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
@@ -36,19 +39,26 @@ func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 	}
 	service, api := r.Text(at, m, "Service"), r.Text(at, m, "Api")
 	is := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(api, "_", "")) }
-	known := slices.Concat(Reads, []string{AddTags, RemoveTags})
+	known := slices.DeleteFunc(slices.Concat(Reads, []string{AddTags, RemoveTags}), func(name string) bool { return name == DescribeEC2 })
 	switch i := slices.IndexFunc(known, is); {
 	case len(referencesIn([]any{service, api})) > 0:
 		r.Fail(at, "Service and Api cannot contain references")
+	case strings.EqualFold(service, "ec2") && is(DescribeEC2):
+		m["Service"], m["Api"] = "ec2", DescribeEC2
+		return DescribeEC2
+	case strings.EqualFold(service, "ec2") && is("CreateTags"):
+		r.Fail(at.Key("Api"), "runbooks cannot call CreateTags: use %s", ActionTags)
+	case strings.EqualFold(service, "ec2"):
+		r.Fail(at.Key("Api"), "%.64q needs AWS, and ec2 has only %s: %s", api, DescribeEC2, useOwnTool)
 	case !strings.EqualFold(service, "ssm"):
-		r.Fail(at.Key("Service"), "the service %.64q needs AWS, and only ssm is available: %s", service, useOwnTool)
+		r.Fail(at.Key("Service"), "the service %.64q needs AWS, and only ssm and ec2 are available: %s", service, useOwnTool)
 	case is("SendCommand"):
 		r.Fail(at.Key("Api"), "runbooks cannot call SendCommand: use %s", ActionCommand)
 	case is("StartAutomationExecution"):
 		r.Fail(at.Key("Api"), "runbooks cannot call StartAutomationExecution: use %s", ActionRunbook)
 	case i < 0:
 		r.Fail(at.Key("Api"), "runbooks cannot call %.64q: the operations are %s", api, strings.Join(known, ", "))
-	case i >= len(Reads) && s.Action != ActionAPI:
+	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
 		r.Fail(at.Key("Api"), "%s changes labels: call it with %s", known[i], ActionAPI)
 	default:
 		m["Service"], m["Api"] = "ssm", known[i]
@@ -57,7 +67,9 @@ func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 	return ""
 }
 
-func changesLabels(s *Step) bool { return s.Inputs["Api"] == AddTags || s.Inputs["Api"] == RemoveTags }
+func changesLabels(s *Step) bool {
+	return s.Inputs["Api"] == AddTags || s.Inputs["Api"] == RemoveTags || s.Action == ActionTags
+}
 
 func (r *reader) checkCall(at document.Spot, s *Step) {
 	if v := s.Inputs["PropertySelector"]; v != nil && len(referencesIn(v)) == 0 {
@@ -69,7 +81,7 @@ func (r *reader) checkCall(at document.Spot, s *Step) {
 	if !changesLabels(s) {
 		return
 	}
-	if kind, ok := literal(s.Inputs["ResourceType"]); ok && kind != "ManagedInstance" {
+	if kind, ok := literal(s.Inputs["ResourceType"]); ok && kind != "ManagedInstance" && (kind != "EC2" || s.Action != ActionTags) {
 		r.Fail(at.Key("ResourceType"), "expected ManagedInstance: runbooks change only the labels of hosts")
 	}
 	if v := s.Inputs["Temporary"]; v != nil && !isReference(v) {
@@ -107,7 +119,9 @@ func (r *reader) checkLabel(at document.Spot, key, value any) {
 		}
 		return toText(v)
 	}
-	if err := fleet.CheckLabel(written(key), written(value)); err != nil {
+	label := tagkey.Either(written(key))
+	r.rb.Extended = r.rb.Extended || label != written(key)
+	if err := cmp.Or(tagkey.CheckSettable(written(key)), fleet.CheckLabel(label, written(value))); err != nil {
 		r.Fail(at, "%v", err)
 	}
 }

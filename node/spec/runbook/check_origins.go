@@ -112,11 +112,11 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 			}
 		})
 	}
-	isCall := s.Inputs["Api"] != nil
+	isCall := s.Inputs["Api"] != nil || s.Action == ActionTags
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		switch at, v := r.sources[s].at.Key("inputs").Key(key), s.Inputs[key]; {
 		case isCall && !changesLabels(s) && key != "PropertySelector":
-		case key == "InstanceIds", key == "InstanceId", key == "ResourceId":
+		case key == "InstanceIds", key == "InstanceId", key == "ResourceId", key == "ResourceIds":
 			limit(at, v, fleet.FromFleet)
 		case isCall, slices.Contains(personInputs, key), key == "Parameters" && isReference(v):
 			limit(at, v, fleet.FromPerson)
@@ -137,7 +137,7 @@ func limitTargets(at document.Spot, v any, limit func(at document.Spot, v any, m
 	}
 	switch m, _ := v.(map[string]any); {
 	case isList, m["Key"] == "ParameterValues":
-	case m["Key"] == "InstanceIds":
+	case strings.EqualFold(toText(m["Key"]), "InstanceIds"):
 		limit(at.Key("Values"), m["Values"], fleet.FromFleet)
 	case len(referencesIn(m["Key"])) > 0:
 		limit(at.Key("Key"), m["Key"], fleet.FromPerson)

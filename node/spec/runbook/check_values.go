@@ -46,7 +46,7 @@ func (r *reader) checkValues(s *Step) {
 		r.checkLoop(at, s)
 	case ActionBranch:
 		r.checkChoices(at.Key("Choices"), s.Inputs["Choices"])
-	case ActionAPI, ActionAssert, ActionWait:
+	case ActionAPI, ActionAssert, ActionWait, ActionTags:
 		r.checkCall(at, s)
 	}
 }

@@ -95,7 +95,7 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 	if _, err := step.Child(nil); err != nil {
 		return nil, err
 	}
-	if _, err := step.Hosts(nil); err != nil {
+	if _, err := step.ReleasedHosts(nil); err != nil {
 		return nil, err
 	}
 	return &Runbook{Steps: []*Step{step}}, nil

@@ -37,6 +37,7 @@ type evaluator struct {
 	scope       Scope
 	input       string // the current input's name, for errors
 	substituted int
+	released    bool // accept only the targets that release 0.3.0 accepts
 	err         error
 }
 

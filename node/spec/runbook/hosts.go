@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/tagkey"
 )
 
 // Hosts is a step's host selection. A host must match both Nodes and Labels.
@@ -13,12 +14,19 @@ type Hosts struct {
 	All    bool
 	Nodes  []string // IDs, names and node sets; only IDs if Origin is not fleet.FromPerson
 	Labels []fleet.LabelFilter
+	Group  fleet.TargetName `json:",omitempty"` // a saved target, in place of Nodes
 }
 
 // Hosts returns the hosts of a lock or a step that SendsCommand, or the Targets of an ActionRunbook step.
 // It returns nil if a lock, script or webhook names no host, or if there are no Targets that select hosts.
-func (s *Step) Hosts(scope Scope) (*Hosts, error) {
-	e := &evaluator{scope: scope}
+func (s *Step) Hosts(scope Scope) (*Hosts, error) { return s.hosts(&evaluator{scope: scope}) }
+
+// ReleasedHosts is Hosts with the target keys of release 0.3.0, and its errors for the others.
+func (s *Step) ReleasedHosts(scope Scope) (*Hosts, error) {
+	return s.hosts(&evaluator{scope: scope, released: true})
+}
+
+func (s *Step) hosts(e *evaluator) (*Hosts, error) {
 	switch {
 	case s.Action == ActionRunbook:
 		targets := e.targets(s)
@@ -74,6 +82,9 @@ func (e *evaluator) targets(s *Step) (targets []target) {
 func (e *evaluator) targetHosts(targets []target) *Hosts {
 	h := &Hosts{}
 	for _, t := range targets {
+		if !e.released && strings.EqualFold(t.key, "InstanceIds") {
+			t.key = "InstanceIds"
+		}
 		label, isLabel := strings.CutPrefix(t.key, "tag:")
 		switch {
 		case len(t.values) == 0:
@@ -86,6 +97,8 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 			h.Labels = append(h.Labels, filter)
 		case t.key == "tag-key" && len(t.values) == 1:
 			h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.trusted(t.values[0])})
+		case !e.released && (strings.HasPrefix(t.key, "resource-groups:") || t.key == "ResourceGroup"):
+			e.group(h, t)
 		case t.key != "InstanceIds":
 			e.fail("invalid key %.140q: expected InstanceIds, tag:KEY, or tag-key with one value", t.key)
 		case h.Nodes != nil:
@@ -99,13 +112,48 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 	for i := range h.Labels {
 		if h.Labels[i].Key == "Patch Group" {
 			h.Labels[i].Key = "PatchGroup"
+		} else if !e.released {
+			h.Labels[i].Key = tagkey.Either(h.Labels[i].Key)
 		}
 		e.check(fleet.CheckLabel(h.Labels[i].Key, ""))
+	}
+	if h.Group != "" && h.Nodes != nil {
+		e.fail("specify either InstanceIds or a resource group")
 	}
 	if slices.Equal(h.Nodes, []string{"*"}) {
 		h.Nodes, h.All = nil, len(h.Labels) == 0
 	}
 	return h
+}
+
+// group evaluates a target that names a resource group, or the types of its resources.
+func (e *evaluator) group(h *Hosts, t target) {
+	isHosts := func(v any) bool { return slices.Contains(HostResourceTypes, e.trusted(v)) }
+	switch {
+	case t.key == "resource-groups:ResourceTypeFilters":
+		if !slices.ContainsFunc(t.values, isHosts) {
+			e.fail("%s must include %s: fleet has no other resources", t.key, HostResourceTypes[0])
+		}
+	case t.key != "resource-groups:Name" && t.key != "ResourceGroup", len(t.values) > 1, h.Group != "":
+		e.fail("expected one target with the key resource-groups:Name and one value")
+	default:
+		var err error
+		h.Group, err = fleet.ParseTargetName(e.trusted(t.values[0]))
+		e.check(err)
+	}
+}
+
+// HostResourceTypes are the resource types of a resource group that include hosts.
+var HostResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instance", "AWS::AllSupported"}
+
+// extendsTargets reports whether a step has Targets that release 0.3.0 rejects.
+func (s *Step) extendsTargets() bool {
+	accepts := func(released bool) bool {
+		e := &evaluator{scope: func(string) (Value, error) { return Value{Data: "x"}, nil }, released: released}
+		e.targetHosts(e.targets(s))
+		return e.err == nil
+	}
+	return accepts(false) && !accepts(true)
 }
 
 // host evaluates an ID, name or node set.

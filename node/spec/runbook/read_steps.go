@@ -78,7 +78,8 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	r.cleanup(at, m, s)
 	r.sources[s].rejected = !r.action(s)
 	r.stepOutputs(s)
-	r.rb.Extended = r.rb.Extended || m["isCleanup"] != nil || s.Inputs["Strict"] != nil || s.Action == ActionLock
+	r.rb.Extended = r.rb.Extended || m["isCleanup"] != nil || s.Inputs["Strict"] != nil || s.Action == ActionLock ||
+		s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2 || s.extendsTargets()
 	return s
 }
 

@@ -5,10 +5,14 @@ import (
 	"slices"
 )
 
-// Call returns the SSM operation of an ActionAPI, ActionAssert or ActionWait step, and its request.
+// Call returns the operation of an ActionAPI, ActionAssert or ActionWait step, and its request.
+// For ActionTags, that is AddTags with ResourceIds in place of ResourceId.
 func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 	e := &evaluator{scope: scope}
 	api = e.trusted(e.at(s.Inputs, "Api"))
+	if s.Action == ActionTags {
+		api = AddTags
+	}
 	changes := api == AddTags || api == RemoveTags
 	fields := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
@@ -18,13 +22,28 @@ func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 		v := e.value(e.at(s.Inputs, key))
 		if changes && key == "ResourceId" {
 			v.Data = e.host(verbatim(v))
+		} else if key == "ResourceIds" {
+			v.Data = e.resourceIDs(s)
 		} else if changes {
 			e.requirePerson(v.Origin)
 		}
 		fields[key], request.Origin = v.Data, max(request.Origin, v.Origin)
 	}
+	if kind := fields["ResourceType"]; s.Action == ActionTags && (kind == nil || kind == "EC2") {
+		fields["ResourceType"] = "ManagedInstance"
+	}
 	if request.Data = fields; e.err != nil {
 		return "", Value{}, e.err
 	}
 	return api, request, nil
+}
+
+func (e *evaluator) resourceIDs(s *Step) (hosts []any) {
+	for _, item := range e.items(s.Inputs["ResourceIds"]) {
+		hosts = append(hosts, e.host(item))
+	}
+	if len(hosts) == 0 || len(hosts) > MaxTargets {
+		e.fail("expected 1 to %d hosts", MaxTargets)
+	}
+	return hosts
 }

@@ -47,6 +47,7 @@ const (
 	ActionAPI      = "aws:executeAwsApi"
 	ActionAssert   = "aws:assertAwsResourceProperty"
 	ActionWait     = "aws:waitForAwsResourceProperty"
+	ActionTags     = "aws:createTags"
 	ActionLock     = "fleet:lock"
 )
 
@@ -78,7 +79,7 @@ type Runbook struct {
 	Triggers        []Trigger
 	FollowDocuments bool // use current instead of pinned documents and runbooks, even when running as the owner
 
-	Extended bool // a step has ActionLock, isCleanup or Strict, which release 0.3.0 rejects
+	Extended bool // a step has something that release 0.3.0 rejects, such as ActionLock or isCleanup
 }
 
 // Step is one step. Its inputs are as written.

@@ -1,0 +1,110 @@
+package gateway
+
+// The EC2 operations with which clients find hosts.
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"math"
+	"net/url"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/ec2"
+)
+
+type instancesResponse struct {
+	XMLName      xml.Name          `xml:"http://ec2.amazonaws.com/doc/2016-11-15/ DescribeInstancesResponse"`
+	Reservations []ec2.Reservation `xml:"reservationSet>item"`
+	NextToken    string            `xml:"nextToken,omitempty"`
+}
+
+// regionsResponse has only the region of the request, so that a client that searches all
+// regions finds each host once.
+type regionsResponse struct {
+	XMLName xml.Name `xml:"http://ec2.amazonaws.com/doc/2016-11-15/ DescribeRegionsResponse"`
+	Name    string   `xml:"regionInfo>item>regionName"`
+	OptIn   string   `xml:"regionInfo>item>optInStatus"`
+}
+
+func (c *call) serveEC2(ctx context.Context, region string, form url.Values) (response any, err error) {
+	dryRun := form.Get("DryRun") == "true"
+	if dryRun || form.Get("DryRun") == "false" {
+		form.Del("DryRun")
+	}
+	switch c.op.Name {
+	case "DescribeInstances":
+		response, err = c.describeInstances(ctx, region, form)
+	case "DescribeRegions":
+		if form.Del("AllRegions"); len(form) > 0 {
+			return nil, unsupported("filters or names in DescribeRegions")
+		}
+		response, err = regionsResponse{Name: region, OptIn: "opt-in-not-required"}, c.key.check(ctx)
+	default:
+		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the EC2 operation %.64q, only DescribeInstances and DescribeRegions", c.op.Name)
+	}
+	if err == nil && dryRun {
+		err = awsjson.Errorf(dryRunPassed, "Request would have succeeded, but DryRun flag is set.")
+	}
+	return response, err
+}
+
+func (c *call) describeInstances(ctx context.Context, region string, form url.Values) (*instancesResponse, error) {
+	req, err := ec2.ParseForm(form)
+	if err != nil {
+		return nil, err
+	}
+	q, err := ec2.Compile(req.Filters)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := c.instances(ctx, req.InstanceIds)
+	if err != nil {
+		return nil, err
+	}
+	platforms, err := c.nodePlatforms(ctx, req.InstanceIds)
+	if err != nil && q.Uses(ec2.Inventory) {
+		return nil, err
+	} else if err != nil {
+		c.warn("cannot read the platforms: " + err.Error())
+	}
+	var all []ec2.Reservation
+	for _, n := range nodes {
+		p := platforms[string(n.InstanceId)]
+		if r, matches := q.Describe(ec2.Host{
+			ID: n.InstanceId, Name: n.Name, Address: n.Address, Labels: n.Labels, Enrolled: n.Enrolled.Nanos(),
+			Platform: p.typ, Architecture: p.architecture, Online: func() bool { return n.PingStatus == fleet.PingOnline },
+		}, region); matches {
+			all = append(all, r)
+		}
+	}
+	slices.SortFunc(all, func(a, b ec2.Reservation) int { return cmp.Compare(a.ReservationId, b.ReservationId) })
+	response := new(instancesResponse)
+	response.Reservations, response.NextToken, err = awsjson.Page(all, func(r *ec2.Reservation) string { return r.ReservationId },
+		encode([]any{req.InstanceIds, req.Filters}), req.NextToken, req.MaxResults, math.MaxInt)
+	return response, err
+}
+
+// instances returns the hosts with these IDs, or all that the caller may read if there are none.
+func (c *call) instances(ctx context.Context, ids []string) ([]fleet.NodeView, error) {
+	if i := slices.IndexFunc(ids, func(id string) bool { return !instanceID.MatchString(id) }); i >= 0 {
+		return nil, awsjson.Errorf("InvalidInstanceID.Malformed", "Invalid id: %.100q", ids[i])
+	}
+	nodes, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: ids})
+	if kindOf(err) == fleet.NotFound { // find out which is missing
+		nodes, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{})
+	}
+	if err != nil || len(ids) == 0 {
+		return nodes, err
+	}
+	known := targets.NamesByID(nodes)
+	for _, id := range ids {
+		if _, found := known[fleet.NodeID(id)]; !found {
+			return nil, awsjson.Errorf("InvalidInstanceID.NotFound", "The instance ID '%.100s' does not exist", id)
+		}
+	}
+	return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), nil
+}
