@@ -70,7 +70,7 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 // runProgram runs the shell or command. The plugin always exits with 0, so a command's failure
 // is returned as an error, which the plugin prints.
 func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseFunc, host *ssh.Client, tasks *sync.WaitGroup) error {
-	program := sessions.Program{Command: s.plan.command, Terminal: s.plan.SessionType != sessionTypeNonInteractive, Columns: 80, Rows: 24}
+	program := sessions.Program{Command: s.plan.command, Terminal: s.plan.SessionType != sessionTypeNonInteractive, Columns: 80, Rows: 24, Plain: true}
 	if program.Terminal {
 		select {
 		case size := <-s.channel.Sizes():

@@ -23,6 +23,7 @@ type channel struct {
 
 	env      []string  // variables that the client set
 	agent    string    // SSH_AUTH_SOCK, if the client asked for it
+	plain    bool      // the client sent PlainShellRequest
 	terminal *terminal // nil without a terminal
 	command  *command  // nil until one is requested
 
@@ -135,8 +136,11 @@ func (c *channel) request(r *ssh.Request) bool {
 			return false
 		}
 		return c.s.record.write(c.terminal.resize, s.String()) == nil
+	case PlainShellRequest:
+		c.plain = true
+		return true
 	case "shell":
-		return c.choose(&command{event: "shell", Command: c.shellCommand("")})
+		return c.choose(&command{event: "shell", Command: c.interactiveShell()})
 	case "exec":
 		var e execRequest
 		return ssh.Unmarshal(r.Payload, &e) == nil && c.choose(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})

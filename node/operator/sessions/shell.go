@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
+	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
@@ -78,6 +79,7 @@ type Program struct {
 	Command       string
 	Terminal      bool // without one, the program has no input
 	Columns, Rows int
+	Plain         bool // start sh instead of the login shell, on hosts that support it
 }
 
 // Start is StartShell for any program, on a connection from Session.Client.
@@ -96,6 +98,9 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 		if err := remote.RequestPty("xterm-256color", p.Rows, p.Columns, ssh.TerminalModes{ssh.IUTF8: 1}); err != nil {
 			return nil, fmt.Errorf("request a terminal: %w", err)
 		}
+	}
+	if p.Plain {
+		_, _ = remote.SendRequest(session.PlainShellRequest, false, nil) // if the connection is lost, starting fails too
 	}
 	if p.Command == "" {
 		err = remote.Shell()
