@@ -113,3 +113,25 @@ func (r *retries) claim(ctx context.Context, keyID, id string, identified bool) 
 	r.byKey[key], r.oldest = a, append(r.oldest, a)
 	return a
 }
+
+// writeAnnotation identifies the request that stored a definition's version. It lets a gateway
+// that has no memory of the first attempt recognize a retry.
+const writeAnnotation = "Write"
+
+type write struct {
+	Request string // digest of the request ID
+	Version uint32
+}
+
+// markWrite records that this request stores the version after ch.Expect.
+func (c *call) markWrite(ch *change) {
+	ch.annotate(writeAnnotation, write{shortDigest(c.requestID), ch.Expect + 1})
+}
+
+// earlierWrite returns the version that an earlier attempt at this request stored, or 0.
+func (c *call) earlierWrite(newest *fleet.DefinitionView) uint32 {
+	if w := annotation[write](newest, writeAnnotation); w.Request == shortDigest(c.requestID) {
+		return w.Version
+	}
+	return 0
+}

@@ -137,6 +137,12 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.mayRunSomewhere(req, proof); err != nil {
 		return nil, err
 	}
+	earlier, id, err := commandFor(c.cfg.FSM.Store().Snapshot().View, proof)
+	if err != nil {
+		return nil, err
+	} else if earlier != nil {
+		return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(earlier)})
+	}
 	if c.cfg.FSM.Store().Features() < entry.RoleLevel && entry.NeedsRoleLevel(body) {
 		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
 			return nil, err
@@ -160,7 +166,8 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkSecrets(req, doc, proof); err != nil {
 		return nil, err
 	}
-	e := &entry.SendCommand{Authority: c.creation(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+	e := &entry.SendCommand{Authority: c.authority(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+	e.ID = id
 	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
 		return nil, err
 	}
