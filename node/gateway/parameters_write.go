@@ -53,7 +53,9 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 		}
 		name := names[max(0, slices.IndexFunc(names, func(name string) bool { return found[name] != nil }))]
 		inUse, old := found[name], cmp.Or(found[name+":"+fleet.SelectNewest], &fleet.DefinitionView{Name: name, Removed: true})
-		switch {
+		switch version := c.earlierWrite(old); {
+		case version != 0:
+			return &model.PutParameterResult{Version: int64(version), Tier: paramstore.TierOf(old)}, nil
 		case inUse != nil && !overwrite:
 			return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name)
 		case inUse == nil && req.Type == "":
@@ -72,6 +74,7 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 func (c *call) newParameterVersion(ctx context.Context, req *model.PutParameterRequest, old *fleet.DefinitionView, ch *change) error {
 	ch.Content, ch.Attributes = []byte(req.Value), map[string]string{}
 	maps.Copy(ch.Attributes, old.Attributes)
+	c.markWrite(ch)
 	for key, value := range map[string]string{
 		definition.ParameterType: req.Type, definition.ParameterDescription: req.Description, definition.ParameterPattern: req.AllowedPattern,
 	} {
