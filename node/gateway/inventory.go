@@ -24,7 +24,7 @@ func inventoryOperations() []operation {
 		{
 			Name: "GetInventory", Serve: handle((*call).getInventory), Uses: "Filters Aggregators ResultAttributes",
 			Note: "Filters on one type apply to the same entry, and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
-				"Filters and aggregators can also name the `Fleet:` types.",
+				"Filters and aggregators can also name the `Fleet:` types. `InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
 		},
 		{
 			Name: "GetInventorySchema", Serve: handle((*call).getInventorySchema), Uses: "TypeName Aggregator",

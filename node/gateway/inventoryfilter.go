@@ -35,11 +35,15 @@ func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always boo
 	if err != nil {
 		return nil, err
 	}
+	builtIn, err := c.withInstanceStatus(ctx, inventory.Types)
+	if err != nil {
+		return nil, err
+	}
 	var custom []inventory.Type
 	if always || c.mentions(`"`+inventoryCustom) {
 		custom, err = query.CustomTables(ctx, c.api, host)
 	}
-	return slices.Concat(inventory.Types, []inventory.Type{tags}, custom), err
+	return slices.Concat(builtIn, []inventory.Type{tags}, custom), err
 }
 
 func (all inventoryTypes) has(name string) bool {
@@ -169,8 +173,7 @@ func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventory
 }
 
 func (s *inventorySelection) add(filter model.InventoryFilter) error {
-	switch {
-	case filter.Key == "TypeName" && filter.Type == "Exists":
+	if filter.Key == "TypeName" && filter.Type == "Exists" {
 		options := []string{"0"}
 		for _, name := range filter.Values {
 			if strings.HasPrefix(name, inventoryCustom) && !s.types.has(name) {
@@ -183,13 +186,6 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 			options = append(options, "node_id IN (SELECT node_id FROM "+t.Table+")")
 		}
 		s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
-		return nil
-	case filter.Key == inventoryInstance+".InstanceStatus": // a removed host has no inventory
-		holds := map[string]string{"": "0", "Equal": "0", "NotEqual": "1"}[filter.Type]
-		if holds == "" || len(filter.Values) != 1 || !strings.EqualFold(filter.Values[0], "Terminated") {
-			return awsjson.Errorf(badFilter, "fleet can compare InstanceStatus only with Terminated: use the PingStatus of DescribeInstanceInformation")
-		}
-		s.hosts = append(s.hosts, holds)
 		return nil
 	}
 	f, err := s.types.field(filter.Key, badFilter)

@@ -4,11 +4,14 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
+	"fleet/node/fleet"
 	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/tagkey"
 )
@@ -31,4 +34,31 @@ func (c *call) inventoryTags(ctx context.Context) (t inventory.Type, err error) 
 	}
 	t.Table = "(SELECT node_id, CASE key" + cases.String() + " ELSE key END AS Key, value AS Value FROM node, json_each(labels))"
 	return t, err
+}
+
+// withInstanceStatus adds that attribute to inventoryInstance, if the request mentions it. It is
+// Active or ConnectionLost, also for a host without inventory. A removed host is not listed.
+func (c *call) withInstanceStatus(ctx context.Context, types []inventory.Type) ([]inventory.Type, error) {
+	const name = "InstanceStatus"
+	if !c.mentions(name) {
+		return types, nil
+	}
+	nodes, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	byOnline := map[bool][]fleet.NodeID{}
+	for _, n := range nodes {
+		online := n.PingStatus == fleet.PingOnline
+		byOnline[online] = append(byOnline[online], n.InstanceId)
+	}
+	online := inventoryIDs(byOnline[true])
+	if len(byOnline[false]) < len(byOnline[true]) { // the length of a query is limited
+		online = "NOT " + inventoryIDs(byOnline[false])
+	}
+	types = slices.Clone(types)
+	t := &types[slices.IndexFunc(types, func(t inventory.Type) bool { return t.Name == inventoryInstance })]
+	t.Attributes = append(slices.Clip(t.Attributes), inventory.Attribute{Name: name})
+	t.Table = "(SELECT * FROM (SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node) LEFT JOIN " + t.Table + " USING (node_id))"
+	return types, nil
 }
