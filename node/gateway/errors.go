@@ -41,9 +41,7 @@ func codeOf(err error) string {
 	return ""
 }
 
-// describeError returns the AWS error code and message for err. A NotFound error does not get
-// one of SSM's "does not exist" codes by default: it may be about another object, and
-// Terraform would conclude that the resource it manages was deleted.
+// describeError returns the AWS error code and message for err.
 func describeError(err error) (code, message string) {
 	if codeOf(err) == fleet.CodeNonceReused { // see call.once
 		return awsjson.Validation, "an earlier attempt at this request succeeded: it was not repeated, and its response cannot be reproduced"
@@ -55,20 +53,31 @@ func describeError(err error) (code, message string) {
 	if kindOf(err) == fleet.Unauthenticated && hint != sso.LoginHint { // the fleet's other hints are for users of its CLI
 		hint = "this access key stands for a lease or operator that is no longer valid; ask a fleet administrator for a new one"
 	}
+	code = awsCode(err)
+	if known := awsMessageOf(code, err); known != "" {
+		message = known + " (fleet: " + message + ")"
+	}
 	if hint != "" {
 		message += " (hint: " + hint + ")"
 	}
+	return code, message
+}
+
+// awsCode returns the AWS error code for err. A NotFound error does not get
+// one of SSM's "does not exist" codes by default: it may be about another object, and
+// Terraform would conclude that the resource it manages was deleted.
+func awsCode(err error) string {
 	switch kindOf(err) {
 	case fleet.Denied:
-		return awsjson.AccessDenied, message
+		return awsjson.AccessDenied
 	case fleet.Unauthenticated, fleet.Expired:
-		return unknownKey, message
+		return unknownKey
 	case fleet.Throttled:
-		return awsjson.Throttling, message
+		return awsjson.Throttling
 	case fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable:
-		return awsjson.Unavailable, message
+		return awsjson.Unavailable
 	case fleet.Other, fleet.Unknown, fleet.Corrupt:
-		return awsjson.Internal, message
+		return awsjson.Internal
 	}
-	return cmp.Or(codeOf(err), awsjson.Validation), message
+	return cmp.Or(codeOf(err), awsjson.Validation)
 }

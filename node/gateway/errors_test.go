@@ -9,7 +9,7 @@ import (
 
 func TestEndedLoginSaysHowToLogIn(t *testing.T) {
 	code, message := describeError(fleet.Errorf(fleet.Unauthenticated, "it expired").WithHint(sso.LoginHint))
-	if code != unknownKey || message != "it expired (hint: log in again with: fleet login --sso)" {
+	if code != unknownKey || message != "The security token included in the request is invalid. (fleet: it expired) (hint: log in again with: fleet login --sso)" {
 		t.Errorf("got %s: %s", code, message)
 	}
 }

@@ -25,7 +25,7 @@ func sessionOperations() []operation {
 	return []operation{
 		{
 			Name: "StartSession", Serve: handle((*call).startSession), Uses: "Target DocumentName Parameters Reason",
-			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. The documents are " +
+			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. As in SSM, the shell is `sh`, without the login profile. The documents are " +
 				"`" + strings.Join(sessionDocumentNames(), "`, `") + "`.",
 		},
 		{
@@ -108,7 +108,7 @@ func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest
 			WithHint("choose one, as in --target %s@%s", accounts[0], id)
 	case kind == fleet.NotFound,
 		kind == fleet.Unavailable && ops.GetCallerIdentity.CallStale(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil) == nil: // the host is unreachable, not the fleet
-		return nil, awsjson.Errorf(targetNotConnected, "%s is not connected: %v", id, err)
+		return nil, awsjson.Errorf(targetNotConnected, "%v", err)
 	}
 	return nil, recode(err, fleet.Invalid, awsjson.Validation)
 }

@@ -1,0 +1,75 @@
+package gateway
+
+// AWS's wording of errors, which scripts match.
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/ssm"
+)
+
+// An awsMessage applies to an error code. {FIELD} stands for a field of the request, and the
+// message is skipped if the request lacks it.
+type awsMessage struct {
+	text      string
+	operation string // empty for all
+	missing   bool   // only if something does not exist: the code also has other causes
+}
+
+// awsMessages has only wording that is known from AWS's manual, reports of its users or moto.
+var awsMessages = map[string]awsMessage{
+	awsjson.AccessDenied:    {text: "User: {caller} is not authorized to perform: ssm:{operation}"},
+	awsjson.Throttling:      {text: "Rate exceeded"},
+	unknownKey:              {text: "The security token included in the request is invalid."},
+	ssm.InvalidInstanceId:   {text: "Instances not in a valid state for account", operation: "SendCommand"},
+	ssm.InvalidResourceId:   {text: "Invalid Resource Id"},
+	ssm.InvalidResourceType: {text: "Invalid Resource Type"},
+	targetNotConnected:      {text: "{Target} is not connected."},
+
+	"ParameterAlreadyExists":            {text: "The parameter already exists. To overwrite this value, set the overwrite option in the request to true."},
+	"ParameterNotFound":                 {text: "Parameter {Name} not found."},
+	"ParameterPatternMismatchException": {text: "Parameter value, cannot be validated against allowedPattern: {AllowedPattern}"},
+	"ParameterVersionNotFound":          {text: "Systems Manager could not find version {ParameterVersion} of {Name}. Verify the version and try again."},
+
+	"DocumentAlreadyExists":        {text: "Document with same name {Name} already exists"},
+	"DuplicateDocumentContent":     {text: "The content of the association document matches another document. Change the content of the document and try again."},
+	"DuplicateDocumentVersionName": {text: "The specified version name is a duplicate."},
+	"InvalidDocument":              {text: "The specified document does not exist.", missing: true},
+	"InvalidDocumentVersion":       {text: "The document version is not valid or does not exist."},
+}
+
+// A callError is an error with the request that caused it.
+type callError struct {
+	error
+	call *call
+}
+
+func (e callError) Unwrap() error { return e.error }
+
+var messageField = lazyregexp.New(`\{\w+\}`)
+
+// awsMessageOf returns AWS's message for an error with a code, or "" if none is known.
+func awsMessageOf(code string, err error) string {
+	values := map[string]any{}
+	if e, ok := errors.AsType[callError](err); ok {
+		maps.Copy(values, e.call.fields)
+		values["operation"], values["caller"] = e.call.op.Name, operatorARN(e.call.api.Operator())
+	}
+	m := awsMessages[code]
+	applies := (m.operation == "" || m.operation == values["operation"]) && (!m.missing || kindOf(err) == fleet.NotFound)
+	text := messageField.ReplaceAllStringFunc(m.text, func(field string) string {
+		value := values[strings.Trim(field, "{}")]
+		applies = applies && value != nil
+		return fmt.Sprint(value)
+	})
+	if !applies {
+		return ""
+	}
+	return text
+}
