@@ -75,7 +75,7 @@ func handle[Req, Resp any](f func(*call, context.Context, *Req) (*Resp, error)) 
 		}
 		resp, err := f(c, ctx, req)
 		if err != nil {
-			return nil, err
+			return nil, callError{err, c}
 		}
 		for _, field := range reflect.ValueOf(resp).Elem().Fields() {
 			if field.Kind() == reflect.Slice && field.IsNil() { // scripts expect an empty list, not a missing one
