@@ -34,6 +34,12 @@ def test_an_offline_host(admin, gateway, ssm, ids, tmp_path):
     [offline] = instances(ec2, {"instance-state-name": ["pending"]}).values()
     try:
         assert offline["PrivateDnsName"] == name
+        for type, values, want in [("Equal", ["ConnectionLost"], [offline["InstanceId"]]), ("Equal", ["active"], ids.values()), ("Equal", ["Terminated"], []),
+                                   ("NotEqual", ["Terminated", "Stopped", "ConnectionLost"], ids.values())]:
+            found = ssm.get_inventory(Filters=[{"Key": "AWS:InstanceInformation.InstanceStatus", "Type": type, "Values": values}])["Entities"]
+            assert [e["Id"] for e in found] == sorted(want)
+        [counts] = ssm.get_inventory(Aggregators=[{"Expression": "AWS:InstanceInformation.InstanceStatus"}])["Entities"]
+        assert {c["InstanceStatus"]: c["Count"] for c in counts["Data"]["AWS:InstanceInformation"]["Content"]} == {"Active": "5", "ConnectionLost": "1"}
         pages = list(ec2.get_paginator("describe_instances").paginate(PaginationConfig={"PageSize": 5}))
         assert [len(page["Reservations"]) for page in pages] == [5, 1]
         assert {r["Instances"][0]["InstanceId"] for page in pages for r in page["Reservations"]} == {offline["InstanceId"], *ids.values()}
