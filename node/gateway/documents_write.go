@@ -53,7 +53,17 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
 }
 
+// writtenDocument returns the response to a retry.
+func (c *call) writtenDocument(ctx context.Context, k *kind, name string, version uint32) (*documentResult, error) {
+	v, byDefault, err := c.selectDocumentOf(ctx, k, name, documentNumber(version), "")
+	if err != nil {
+		return nil, err
+	}
+	return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
+}
+
 func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.DefinitionView, ch *change, content string) error {
+	c.markWrite(ch)
 	if ch.Content = []byte(content); k == runbookKind {
 		return c.settleRunbook(ctx, old, ch)
 	}
@@ -80,6 +90,9 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 			return nil, err
 		}
 		old, known := newest[req.Name]
+		if version := c.earlierWrite(&old); version != 0 {
+			return c.writtenDocument(ctx, k, req.Name, version)
+		}
 		if exists || known && !old.Removed {
 			return nil, awsjson.Errorf("DocumentAlreadyExists", "document %s already exists", req.Name)
 		}
@@ -119,6 +132,9 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 			return nil, err
 		}
 		old := &all[len(all)-1]
+		if version := c.earlierWrite(old); version != 0 {
+			return c.writtenDocument(ctx, k, req.Name, version)
+		}
 		displayName, targetType := old.Annotations[documentDisplayName], cmp.Or(req.TargetType, old.Annotations[documentTargetType])
 		if c.has("DisplayName") {
 			displayName = req.DisplayName

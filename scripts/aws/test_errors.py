@@ -38,3 +38,10 @@ def test_a_retried_write_finds_its_own_version(ssm, attempts):
     assert [c.put_parameter(Name=name, Value="b", Overwrite=True)["Version"] for c in attempts] == [2, 2]
     assert ssm.put_parameter(Name=name, Value="b", Overwrite=True)["Version"] == 3
     ssm.delete_parameter(Name=name)
+
+    name = name[1:]
+    first, second = ('{"schemaVersion": "2.2", "mainSteps": [{"action": "aws:runShellScript", "name": "%s", "inputs": {"runCommand": ["true"]}}]}' % s for s in "ab")
+    assert [c.create_document(Name=name, Content=first)["DocumentDescription"]["DocumentVersion"] for c in attempts] == ["1", "1"]
+    assert [c.update_document(Name=name, Content=second, DocumentVersion="1")["DocumentDescription"]["DocumentVersion"] for c in attempts] == ["2", "2"]
+    fails("DuplicateDocumentContent", ssm.update_document, Name=name, Content=second)
+    ssm.delete_document(Name=name)
