@@ -49,11 +49,11 @@ def test_an_offline_host(admin, gateway, ssm, ids, tmp_path):
 
 def test_roles_limit_instances(admin, ids):
     name = unique("web")
-    admin.run(f"fleet role put {name} --may Read --label role=web; fleet operator add {name} --role {name} --new {name}.key")
+    admin.run(f"fleet role put {name} --may Read --label role=web --voters; fleet operator add {name} --role {name} --new {name}.key")
     narrow = Gateway(Shell(admin.dir, {**admin.env, "FLEET_CREDENTIAL": str(admin.dir / f"{name}.key")}))
     try:
         ec2 = narrow.client("ec2")
         assert sorted(instances(ec2)) == ["node02", "node03"]
-        fails("InvalidInstanceID.NotFound", ec2.describe_instances, InstanceIds=[ids["node04"]])
+        fails("UnauthorizedOperation", ec2.describe_instances, InstanceIds=[ids["node04"]])
     finally:
         narrow.stop()
