@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/association"
+	"fleet/node/spec/distributor"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/recording"
@@ -82,6 +84,8 @@ var Types = []Type{
 		Level: 6, Max: advisory.MaxAcceptances, Kind: "accepted-risk", Dir: "accepted-risks", Stage: 2},
 	{Name: fleet.HardeningContentType, Noun: "hardening content file", Command: "hardening content", Check: parsedBy(scap.ParseContent, scap.CheckName),
 		Level: 6, Max: scap.MaxContents, HasFiles: true},
+	{Name: fleet.PackageType, Noun: "package", Command: "package", Check: parsedBy(distributor.Parse, CheckPackageName),
+		Level: 6, Max: distributor.MaxPackages, Labels: AnyLabels, HasFiles: true},
 	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
 		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
 	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),
@@ -96,12 +100,14 @@ var Types = []Type{
 		Level: 5, Max: 50, Owned: true, Kind: "notification", Dir: "notifications", Stage: 4},
 	{Name: fleet.RecordingPolicyType, Noun: "recording policy", Command: "session recording", Check: parsedBy(recording.Parse, window.CheckName),
 		Level: 5, Max: 50, Kind: "recording", Dir: "recording-policies", Stage: 2},
+	{Name: SessionDocument, Noun: "session document", Check: parsedBy(document.ParseSession, CheckDocumentName),
+		Level: 6, Max: 500, Labels: AnyLabels}, // no Command or Dir, because only the AWS API uses it
 	{Name: fleet.ProviderType, Noun: "identity provider", Command: "sso", Check: parsedBy(sso.Parse, sso.CheckName),
 		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true, Kind: "sso", Dir: "sso", Stage: 4}, // AdminOnly because a provider can give any role to anyone
 }
 
-// InFolders lists the types that definitions folders hold. The others have no Dir: each new version
-// removes the files of the previous one, so applying an older export would leave them without any.
+// InFolders lists the types that definitions folders hold. The others have no Dir: the files of
+// older versions are removed, so applying an older export would leave them without any.
 func InFolders() []Type {
 	return slices.DeleteFunc(slices.Clone(Types), func(t Type) bool { return t.Dir == "" })
 }
@@ -141,6 +147,9 @@ func ByName(name string) (Type, error) { return find(func(t Type) bool { return 
 func ByOperation(operation string) (Type, error) {
 	return find(func(t Type) bool { return t.Operation() == operation })
 }
+
+// CheckPackageName validates the name of a software package. In SSM, a package is a document.
+func CheckPackageName(name string) error { return checkName("package", name) }
 
 func checkRole(name string, content []byte, _ map[string]string) error {
 	_, err := policy.Parse(name, content)
