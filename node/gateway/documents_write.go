@@ -65,7 +65,17 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
 }
 
+// writtenDocument returns the response to a retry.
+func (c *call) writtenDocument(ctx context.Context, k *kind, name string, version uint32) (*documentResult, error) {
+	v, byDefault, err := c.selectDocumentOf(ctx, k, name, documentNumber(version), "")
+	if err != nil {
+		return nil, err
+	}
+	return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
+}
+
 func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.DefinitionView, ch *change, content []byte) error {
+	c.markWrite(ch)
 	if ch.Content = content; k == runbookKind {
 		return c.settleRunbook(ctx, old, ch)
 	}
@@ -73,6 +83,7 @@ func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.Defin
 }
 
 // unusedDocument returns the placeholder for define, or an error if a document of any type has the name.
+// For a retry, it returns the document that the first attempt created.
 func (c *call) unusedDocument(ctx context.Context, k *kind, name string) (*fleet.DefinitionView, error) {
 	_, exists, err := c.documentKindOf(ctx, name)
 	if err != nil {
@@ -83,6 +94,9 @@ func (c *call) unusedDocument(ctx context.Context, k *kind, name string) (*fleet
 		return nil, err
 	}
 	old, known := newest[name]
+	if c.earlierWrite(&old) != 0 {
+		return &old, nil
+	}
 	if exists || known && !old.Removed {
 		return nil, awsjson.Errorf("DocumentAlreadyExists", "document %s already exists", name)
 	}
@@ -112,6 +126,9 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 		old, err := c.unusedDocument(ctx, k, req.Name)
 		if err != nil {
 			return nil, err
+		}
+		if version := c.earlierWrite(old); version != 0 {
+			return c.writtenDocument(ctx, k, req.Name, version)
 		}
 		v, err := c.define(ctx, k, old, func(old *fleet.DefinitionView, ch *change) error {
 			if err := c.setDocumentContent(ctx, k, old, ch, content); err != nil {
@@ -153,6 +170,9 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 			return nil, err
 		}
 		old := &all[len(all)-1]
+		if version := c.earlierWrite(old); version != 0 {
+			return c.writtenDocument(ctx, k, req.Name, version)
+		}
 		displayName, targetType := old.Annotations[documentDisplayName], cmp.Or(req.TargetType, old.Annotations[documentTargetType])
 		if c.has("DisplayName") {
 			displayName = req.DisplayName

@@ -16,7 +16,6 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
-	"fleet/node/spec/definition"
 )
 
 const (
@@ -26,24 +25,25 @@ const (
 	inventoryBadType = "InvalidTypeNameException"
 )
 
-// inventoryTags presents the labels of hosts as a table.
-var inventoryTags = inventory.Type{
-	Name: "AWS:Tag", Attributes: []inventory.Attribute{{Name: "Key"}, {Name: "Value"}},
-	Table: "(SELECT node_id, iif(key = " + query.Literal(definition.PatchGroup) + ", " + query.Literal(patchGroupTag) +
-		", key) AS Key, value AS Value FROM node, json_each(labels))",
-}
-
 // inventoryTypes is the types that a request can name.
 type inventoryTypes []inventory.Type
 
 // inventoryTypes returns the built-in inventory types. If always is true or the request
 // mentions a custom type, it adds the custom types of host, or of all hosts if host is empty.
-func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always bool) (_ inventoryTypes, err error) {
+func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always bool) (inventoryTypes, error) {
+	tags, err := c.inventoryTags(ctx)
+	if err != nil {
+		return nil, err
+	}
+	builtIn, err := c.withInstanceStatus(ctx, inventory.Types)
+	if err != nil {
+		return nil, err
+	}
 	var custom []inventory.Type
-	if always || strings.Contains(encode(c.fields), `"`+inventoryCustom) {
+	if always || c.mentions(`"`+inventoryCustom) {
 		custom, err = query.CustomTables(ctx, c.api, host)
 	}
-	return slices.Concat(inventory.Types, []inventory.Type{inventoryTags}, custom), err
+	return slices.Concat(builtIn, []inventory.Type{tags}, custom), err
 }
 
 func (all inventoryTypes) has(name string) bool {
@@ -173,8 +173,7 @@ func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventory
 }
 
 func (s *inventorySelection) add(filter model.InventoryFilter) error {
-	switch {
-	case filter.Key == "TypeName" && filter.Type == "Exists":
+	if filter.Key == "TypeName" && filter.Type == "Exists" {
 		options := []string{"0"}
 		for _, name := range filter.Values {
 			if strings.HasPrefix(name, inventoryCustom) && !s.types.has(name) {
@@ -187,13 +186,6 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 			options = append(options, "node_id IN (SELECT node_id FROM "+t.Table+")")
 		}
 		s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
-		return nil
-	case filter.Key == inventoryInstance+".InstanceStatus": // a removed host has no inventory
-		holds := map[string]string{"": "0", "Equal": "0", "NotEqual": "1"}[filter.Type]
-		if holds == "" || len(filter.Values) != 1 || !strings.EqualFold(filter.Values[0], "Terminated") {
-			return awsjson.Errorf(badFilter, "fleet can compare InstanceStatus only with Terminated: use the PingStatus of DescribeInstanceInformation")
-		}
-		s.hosts = append(s.hosts, holds)
 		return nil
 	}
 	f, err := s.types.field(filter.Key, badFilter)
