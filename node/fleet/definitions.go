@@ -40,8 +40,11 @@ func (d *Definition) Annotation(key string) string {
 	return ""
 }
 
-// WarningsAnnotation has the StoredWarnings of a definition, in JSON.
-const WarningsAnnotation = "Warnings"
+// Annotations of the AWS API that "fleet status" reports. Their values are JSON.
+const (
+	WarningsAnnotation = "Warnings" // StoredWarnings
+	PoliciesAnnotation = "Policies" // SSM's policies of a parameter, which have no effect
+)
 
 // StoredWarnings are the warnings about a version that the AWS API could not show to its client.
 type StoredWarnings struct {

@@ -198,7 +198,7 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 	}
 	c.warn(notes...)
 	c.warnOfPins(old.Pinned, next.Pinned, next.FollowDocuments)
-	destinations, err := c.destinationsOf(ctx, valueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{}).S3Location, next.Schedule != fleet.ScheduleOnce)
+	destinations, err := c.destinationsOf(ctx, valueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{}).S3Location, association.RunsOnHosts(&next.Association))
 	if err != nil {
 		return err
 	}

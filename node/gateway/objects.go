@@ -195,6 +195,18 @@ func (ch *change) annotate(key string, value any) {
 	}
 }
 
+// dropOptional removes the annotations if the client asked for none of them, and reports whether it did.
+func (ch *change) dropOptional() bool {
+	for key := range ch.Annotations {
+		if key != writeAnnotation && key != fleet.WarningsAnnotation {
+			return false
+		}
+	}
+	had := len(ch.Annotations) > 0
+	ch.Annotations = nil
+	return had
+}
+
 // rename sets the name that SSM clients see.
 func (ch *change) rename(name string) {
 	if name == ch.Name {
@@ -317,7 +329,7 @@ func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f
 	if err := f(old, ch); err != nil {
 		return nil, err
 	}
-	if ch.Content != nil && k != parameterKind && len(c.warnings) > 0 && len(ch.Annotations)+len(old.Annotations) > 0 { // other changes also work below feature level 5
+	if ch.Content != nil && k != parameterKind && len(c.warnings) > 0 {
 		ch.annotate(fleet.WarningsAnnotation, fleet.StoredWarnings{Version: old.Version + 1, Texts: c.warnings})
 	}
 	maps.DeleteFunc(ch.Annotations, func(key, value string) bool { was, has := old.Annotations[key]; return has && was == value })
@@ -325,7 +337,11 @@ func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f
 	if ch.Content == nil && !ch.Remove && len(ch.Labels)+len(ch.Annotations)+len(ch.DropAnnotations) == 0 {
 		return old, nil
 	}
-	if _, err := c.api.Define(ctx, k.typ, []client.Change{ch.Change}); fleet.KindOf(err) == fleet.Conflict {
+	_, err := c.api.Define(ctx, k.typ, []client.Change{ch.Change})
+	if kind := fleet.KindOf(err); (kind == fleet.Conflict || kind == fleet.Invalid) && len(old.Annotations) == 0 && ch.dropOptional() { // voters below feature level 5 have no annotations
+		_, err = c.api.Define(ctx, k.typ, []client.Change{ch.Change})
+	}
+	if fleet.KindOf(err) == fleet.Conflict {
 		return nil, fmt.Errorf("%w: %w", errEditConflict, err)
 	} else if err != nil {
 		return nil, err

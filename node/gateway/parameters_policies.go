@@ -18,7 +18,6 @@ import (
 )
 
 const (
-	policiesAnnotation   = "Policies" // a list of model.ParameterInlinePolicy
 	maxParameterPolicies = 10
 	policyNotApplied     = "Failed" // "Pending" would promise that it is applied later
 )
@@ -58,7 +57,7 @@ func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ e
 }
 
 func policiesOf(v *fleet.DefinitionView) []model.ParameterInlinePolicy {
-	all := annotation[[]model.ParameterInlinePolicy](v, policiesAnnotation)
+	all := annotation[[]model.ParameterInlinePolicy](v, fleet.PoliciesAnnotation)
 	for i := range all {
 		all[i].PolicyStatus = policyNotApplied
 	}

@@ -133,7 +133,7 @@ func annotateParameter(req *model.PutParameterRequest, ch *change) (err error) {
 		if policies, err = parseParameterPolicies(req.Policies); err != nil {
 			return err
 		}
-		ch.annotate(policiesAnnotation, policies)
+		ch.annotate(fleet.PoliciesAnnotation, policies)
 	}
 	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
 	if req.Tier != paramstore.TierIntelligent {

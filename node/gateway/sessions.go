@@ -25,7 +25,7 @@ func sessionOperations() []operation {
 	return []operation{
 		{
 			Name: "StartSession", Serve: handle((*call).startSession), Uses: "Target DocumentName Parameters Reason",
-			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. As in SSM, the shell is `sh`, without the login profile. You can use [your own documents](../automate/aws-documents.md#session-documents), and " +
+			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. The shell is the account's login shell, not `sh`. You can use [your own documents](../automate/aws-documents.md#session-documents), and " +
 				"`" + strings.Join(sessionDocumentNames(), "`, `") + "`.",
 		},
 		{

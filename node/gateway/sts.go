@@ -90,7 +90,7 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, reg
 	if err != nil {
 		return nil, awsjson.Errorf("MalformedQueryString", "cannot parse the request: %v", err)
 	}
-	c := &call{server: s, key: key, op: &operation{Name: form.Get("Action")}}
+	c := &call{server: s, key: key, header: w.Header(), op: &operation{Name: form.Get("Action")}}
 	if c.api, err = key.client(r.Context()); err != nil {
 		return nil, err
 	}

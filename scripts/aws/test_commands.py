@@ -106,6 +106,13 @@ def test_targets(admin, ssm, ids):
     assert group in fails("ValidationException", send, ssm=ssm, script="true", Targets=[in_group])
 
 
+def test_updating_the_agent_changes_nothing(ssm, ids):
+    sent = ssm.send_command(DocumentName="AWS-UpdateSSMAgent", InstanceIds=[ids["node02"]], Parameters={"version": ["3.3.40.0"]})["Command"]
+    invocation = {"CommandId": sent["CommandId"], "InstanceId": ids["node02"]}
+    ssm.get_waiter("command_executed").wait(**invocation, WaiterConfig={"Delay": 1})
+    assert "the agent is unchanged; fleet upgrades itself" in ssm.get_command_invocation(**invocation)["StandardOutputContent"]
+
+
 def test_rejections(ssm, ids):
     one = [ids["node02"]]
     for code, request, text in [

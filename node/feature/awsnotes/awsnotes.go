@@ -80,7 +80,7 @@ func gaps(store *state.Store, now time.Time) (all []fleet.Warning) {
 		content := store.DefinedContent(d.Newest().Content)
 		if d.Type == fleet.AssociationType {
 			if a, err := association.Parse(content); err == nil { // package coverage reports one that cannot be read
-				add("association "+d.Name, d.Annotation(notification.DestinationsKey("")), a.Schedule != fleet.ScheduleOnce)
+				add("association "+d.Name, d.Annotation(notification.DestinationsKey("")), association.RunsOnHosts(a))
 			}
 		} else if w, err := window.Parse(content); err == nil {
 			for _, task := range w.Tasks {
@@ -115,16 +115,18 @@ func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.N
 	return all
 }
 
-// changes returns the warnings that the AWS API stored with recent versions.
+// changes returns the warnings that the AWS API stored with recent versions. Those about fields
+// that never have an effect do not expire.
 func changes(store *state.Store, now time.Time) (all []fleet.Warning) {
 	for _, t := range definition.Types {
-		if t.Name == definition.Parameter {
-			continue
-		}
 		for _, d := range store.Definitions(t.Name, "", "", 0) {
+			if d.Annotation(fleet.PoliciesAnnotation) != "" {
+				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, "its policies have no effect, so it does not expire"))
+			}
 			var stored fleet.StoredWarnings
 			text := d.Annotation(fleet.WarningsAnnotation)
-			if text != "" && now.Sub(time.Unix(0, d.Newest().Stamp)) < recent && json.Unmarshal([]byte(text), &stored) == nil && stored.Version == d.Newest().N {
+			current := t.Name == definition.SessionDocument || now.Sub(time.Unix(0, d.Newest().Stamp)) < recent
+			if text != "" && current && json.Unmarshal([]byte(text), &stored) == nil && stored.Version == d.Newest().N {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, strings.Join(stored.Texts, "; ")))
 			}
 		}

@@ -140,7 +140,7 @@ func (c *channel) request(r *ssh.Request) bool {
 		c.plain = true
 		return true
 	case "shell":
-		return c.choose(&command{event: "shell", Command: c.interactiveShell()})
+		return c.choose(&command{event: "shell", Command: c.shellCommand("")})
 	case "exec":
 		var e execRequest
 		return ssh.Unmarshal(r.Payload, &e) == nil && c.choose(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})

@@ -50,22 +50,6 @@ func (c *channel) shellCommand(line string) login.Command {
 	return c.s.shellCommand(line)
 }
 
-// PlainShellRequest is a channel request that asks for sh in place of the login shell, as in SSM.
-// Programs that type into a session, such as Ansible, fail on the escape codes of other shells.
-const PlainShellRequest = "plain-shell@fleet"
-
-// interactiveShell is the command for a client's shell request. A restricted shell is never replaced.
-func (c *channel) interactiveShell() login.Command {
-	if !c.plain || runtime.GOOS == "windows" || !slices.Contains(unrestrictedShells, path.Base(c.s.shell())) {
-		return c.shellCommand("")
-	}
-	sh := login.Command{Path: "/bin/sh", Args: []string{"sh"}}
-	if target, _ := os.Readlink(sh.Path); path.Base(target) == "bash" { // its line editor turns on bracketed paste
-		sh.Args = append(sh.Args, "--noediting")
-	}
-	return sh
-}
-
 // unrestrictedShells lists the shells that allow any command. For accounts with these shells
 // the SFTP server is started directly, so that shell startup files cannot replace it with an
 // unrecorded program.

@@ -14,6 +14,10 @@ import (
 // maxClientEnv is how many environment variables a client may set.
 const maxClientEnv = 32
 
+// PlainShellRequest is a channel request that turns off bash's bracketed paste. Programs that type
+// into a session, such as Ansible, fail on its escape codes.
+const PlainShellRequest = "plain-shell@fleet"
+
 // acceptEnv reports whether a client may set a variable. Like sshd on most systems, it allows
 // only locale variables.
 func acceptEnv(name string) bool {
@@ -42,6 +46,9 @@ func (c *channel) environment() []string {
 	env := map[string]string{"FLEET_SESSION": string(s.ID)}
 	if runtime.GOOS != "windows" {
 		env["HOME"], env["USER"], env["LOGNAME"], env["SHELL"] = cmp.Or(a.Home, "/"), a.Name, a.Name, s.shell()
+	}
+	if c.plain {
+		env["PROMPT_COMMAND"] = "bind 'set enable-bracketed-paste off' 2>/dev/null"
 	}
 	if c.agent != "" {
 		env["SSH_AUTH_SOCK"] = c.agent

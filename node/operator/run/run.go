@@ -108,6 +108,9 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	if err != nil {
 		return nil, err
 	}
+	if !c.asSSM && c.request.DocumentName == "AWS-UpdateSSMAgent" { // only work that was written for SSM must go on
+		return nil, fleet.Errorf(fleet.Invalid, "AWS-UpdateSSMAgent would change nothing").WithHint("upgrade agents with: fleet upgrade")
+	}
 	c.parsed = d
 	return document.Warnings(d, c.request.Parameters), nil
 }

@@ -79,7 +79,7 @@ type Program struct {
 	Command       string
 	Terminal      bool // without one, the program has no input
 	Columns, Rows int
-	Plain         bool // start sh instead of the login shell, on hosts that support it
+	Plain         bool // see session.PlainShellRequest; older hosts ignore it
 }
 
 // Start is StartShell for any program, on a connection from Session.Client.

@@ -35,6 +35,9 @@ func Installs(a *fleet.Association) bool {
 	return a.Patch == fleet.PatchInstall || name == patchDocument && slices.Contains(a.Parameters["Operation"], fleet.PatchInstall)
 }
 
+// RunsOnHosts reports whether hosts start runs of an association on their own schedule.
+func RunsOnHosts(a *fleet.Association) bool { return a.Schedule != fleet.ScheduleOnce && !Installs(a) }
+
 // CheckInstallSchedule rejects an installation whose schedule only hosts could keep.
 func CheckInstallSchedule(a *fleet.Association) error {
 	if Installs(a) && (a.Schedule == "" || a.Schedule == fleet.ScheduleBoot || shortRate.MatchString(a.Schedule)) {

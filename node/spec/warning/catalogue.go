@@ -138,7 +138,7 @@ var (
 		"{type} {name} has been paused since {time}", "fleet {command} resume {name}")
 	DestinationUnserved = define("DestinationUnserved", Notice, "A bucket, topic or log group of the AWS API does not get the results",
 		"{name}, named by {users}, {reason}", "{steps}")
-	StoredWithWarning = define("StoredWithWarning", Notice, "A change through the AWS API had a warning in the last day",
+	StoredWithWarning = define("StoredWithWarning", Notice, "A change through the AWS API had a warning",
 		"{type} {name} was stored with a warning: {text}", "check that the AWS client's request does what you intend")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
 		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
