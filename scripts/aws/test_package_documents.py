@@ -39,9 +39,9 @@ def with_s3(admin, s3):
     started.stop()
 
 
-def test_package(ssm, with_s3, s3):
+def test_package(ssm, with_s3, s3, ids):
     name, copy, bucket = unique("package"), unique("package"), s3[1] / "logs"
-    one, two = archive(bucket / "v1", "app.zip", "echo 1"), archive(bucket, "other.zip", "echo 2")
+    one, two = archive(bucket / "v1", "app.zip", "echo installed-1"), archive(bucket, "other.zip", "echo 2")
     request = {"Name": name, "DocumentType": "Package", "Content": manifest("1.0", one)}
     assert "fleet package put" in fails("ValidationException", ssm.create_document, **request, **attach("SourceUrl", "s3://logs/v1"))
     for code, text, attachments in [
@@ -72,6 +72,10 @@ def test_package(ssm, with_s3, s3):
     ssm.create_document(**{**request, "Name": copy}, **attach("AttachmentReference", f"{name}/1/app.zip"))
     listed = ssm.list_documents(Filters=[{"Key": "DocumentType", "Values": ["Package"]}])["DocumentIdentifiers"]
     assert {name: "2", copy: "1"}.items() <= {d["Name"]: d["DocumentVersion"] for d in listed}.items()
+    sent = ssm.send_command(InstanceIds=[ids["node05"]], DocumentName="AWS-ConfigureAWSPackage", Parameters={"action": ["Install"], "name": [copy]})
+    invocation = {"CommandId": sent["Command"]["CommandId"], "InstanceId": ids["node05"]}
+    ssm.get_waiter("command_executed").wait(**invocation, WaiterConfig={"Delay": 0.2, "MaxAttempts": 300})
+    assert "installed-1" in ssm.get_command_invocation(**invocation)["StandardOutputContent"]
     ssm.modify_document_permission(Name=name, PermissionType="Share", AccountIdsToRemove=["123456789012"])
     assert "AccountIdsToAdd" in fails("ValidationException", ssm.modify_document_permission, Name=name, PermissionType="Share", AccountIdsToAdd=["All"])
     for one in name, copy:
