@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet/node/command/ssmview"
+	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"
@@ -71,7 +72,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	bytes := 0
 	for _, d := range store.Definitions(req.Type, req.Path, after, 0) {
 		v := d.Select("")
-		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) {
+		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) || c.cannotList(store, d, v) {
 			continue
 		}
 		if bytes += 2 * fleet.AnnotationBytes(d.Annotations); req.Contents { // annotation values are often JSON, which grows when escaped
@@ -90,4 +91,14 @@ func viewOfDefinition(store *state.Store, d *fleet.Definition, v *fleet.Definiti
 	view := ssmview.Definition(store.View, d, v, content)
 	view.GrantStatus = grantStatus(store, d, v)
 	return view
+}
+
+// cannotList reports whether a version is a baseline that no host uses, and the caller is older than
+// release 0.4.0. It would fail to parse the baseline, and could then not patch any host.
+func (c *call) cannotList(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion) bool {
+	if d.Type != "Baseline" || c.header.Get(client.LevelHeader) != "" {
+		return false
+	}
+	b, err := definition.ParseBaseline(store.DefinedContent(v.Content))
+	return err == nil && !definition.Patchable(b.OperatingSystem)
 }

@@ -49,7 +49,7 @@ const (
 	ConsistencyHeader = "Fleet-Consistency"
 	ConsistencyStale  = "stale"
 
-	// LevelHeader is the newest feature level that a caller of CreateBackup or GetTrust can read.
+	// LevelHeader is the newest feature level that a caller of CreateBackup, DescribeDefinitions or GetTrust can read.
 	LevelHeader = "Fleet-Feature-Level"
 
 	// DigestHeader is the hex SHA-256 of a binary request body.
@@ -651,7 +651,7 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}
-	if r.operation == ops.CreateBackup.Name || r.operation == ops.GetTrust.Name {
+	if r.operation == ops.CreateBackup.Name || r.operation == ops.GetTrust.Name || r.operation == ops.DescribeDefinitions.Name {
 		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	}
 	if r.proof != nil {
