@@ -70,6 +70,11 @@ func TestHostsMove(t *testing.T) {
 					}
 				}
 				began := time.Now()
+				if tc.off != "" { // it can take over a minute until a voter calls, and a command that misses a host ends after four
+					b.wait(2*time.Minute, "all hosts to find the voters", func() bool {
+						return !slices.ContainsFunc(strings.Fields(tc.off), func(name string) bool { return !b.nodes[name].LocalStatus().QuorumReachable })
+					})
+				}
 				b.awaitAllReachable(began.Add(2 * time.Minute))
 				t.Logf("all ran a command after %s", time.Since(began))
 				b.awaitAddresses(began.Add(2 * time.Minute))
