@@ -140,6 +140,9 @@ func TestViewFields(t *testing.T) {
 		line := typ.Name() + ":"
 		for field := range typ.Fields() {
 			if key, _, _ := strings.Cut(field.Tag.Get(encoding), ","); field.IsExported() && key != "-" {
+				if slices.Contains(strings.Fields(line), key) {
+					t.Errorf("%s has two fields with the key %s", typ, key)
+				}
 				line += " " + cmp.Or(key, field.Name)
 				walk(field.Type, encoding)
 			}

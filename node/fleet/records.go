@@ -194,7 +194,7 @@ type Command struct {
 
 	ServiceRole string `msgpack:"sr,omitempty"` // only returned to SSM clients
 
-	Destinations string `msgpack:"ds,omitempty"` // notification.Destinations in JSON; from feature level 6
+	Destinations string `msgpack:"dst,omitempty"` // notification.Destinations in JSON; from feature level 6
 
 	Execution string `msgpack:"x,omitempty"`  // ID of the execution that sent the command; Operator is then the execution's owner
 	Turns     bool   `msgpack:"tu,omitempty"` // see ExecutionStep.Turns
