@@ -243,7 +243,7 @@ func TestBadInputs(t *testing.T) {
 		"no archive for this host":     {"version": "3"},
 		"invalid package name":         {"name": "../x"},
 		"must be Install or Uninstall": {"action": "Remove"},
-		`has no input "verison"`:       {"verison": "1"},
+		`has no input "release"`:       {"release": "1"},
 		`the name "PATH"`:              {"additionalArguments": inputs{"PATH": "/tmp"}},
 		`the name "SSM_COMMAND_ID"`:    {"additionalArguments": inputs{"SSM_COMMAND_ID": "1"}},
 		"must be a map":                {"additionalArguments": "SSM_A=1"},
