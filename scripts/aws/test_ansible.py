@@ -40,6 +40,6 @@ def test_connection(ansible, tmp_path):
     with subprocess.Popen(["rclone", "serve", "s3", "-q", "--addr", "%s:%d" % S3, "--auth-key", "own,secret", tmp_path / "s3"]) as server:
         try:
             until(lambda: socket.socket().connect_ex(S3) == 0, "rclone")
-            assert '"ping": "pong"' in ansible("ansible role_db -m ping -e ansible_python_interpreter=/usr/bin/python3")
+            assert '"ping": "pong"' in ansible("ansible role_db -m ping")  # escape codes would break the search for Python
         finally:
             server.terminate()

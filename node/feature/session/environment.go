@@ -47,9 +47,6 @@ func (c *channel) environment() []string {
 	if runtime.GOOS != "windows" {
 		env["HOME"], env["USER"], env["LOGNAME"], env["SHELL"] = cmp.Or(a.Home, "/"), a.Name, a.Name, s.shell()
 	}
-	if c.plain {
-		env["PROMPT_COMMAND"] = "bind 'set enable-bracketed-paste off' 2>/dev/null"
-	}
 	if c.agent != "" {
 		env["SSH_AUTH_SOCK"] = c.agent
 	}
@@ -66,6 +63,9 @@ func (c *channel) environment() []string {
 	for _, v := range c.env {
 		name, value, _ := strings.Cut(v, "=")
 		env[name] = value
+	}
+	if c.plain { // environmentList would omit it, because it runs code
+		return append(environmentList(env), "PROMPT_COMMAND=bind 'set enable-bracketed-paste off' 2>/dev/null")
 	}
 	return environmentList(env)
 }
