@@ -65,6 +65,9 @@ type Local struct {
 
 func localKey(id fleet.CommandID) journal.Key { return journal.Key{Command: id, Attempt: localAttempt} }
 
+// Local reports whether the host started the step by itself, and not for a command or a rollout.
+func (t *Task) Local() bool { return t.Attempt == localAttempt }
+
 // RunLocal runs a document. If ctx ends, the run is left to resume after an agent restart. The
 // outcome Undeliverable means that nothing ran, because a secret or an account could not be
 // looked up. The only errors are ErrBusy and those from l.Starting.

@@ -45,6 +45,9 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
 	}
 	v := &version{Version: p.Spec.Version, Publisher: p.Spec.Publisher, Architecture: host.Architecture, SHA256: p.Spec.Files[name].Checksums.SHA256}
+	if r := s.Rejected; r != nil && s.task.Local() && s.installed() != nil && r.Attempt == s.attempt(v) {
+		return nil, fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, s.Good.Version)
+	}
 	if v.is(s.installed()) || s.Good != nil && s.Good.SHA256 == v.SHA256 && s.has(script{Name: install, Of: v}) {
 		return v, nil
 	}

@@ -4,6 +4,7 @@
 //     verifies the archive against it (voters.go, archive.go).
 //   - A change is a list of scripts (plan.go). The host saves its progress before each one, so the
 //     step continues after a reboot or an agent restart (step.go).
+//   - A failed change is rolled back, and the host does not repeat it on its own schedule.
 //   - From the first script until the last has succeeded, no version counts as installed.
 package installer
 
@@ -34,6 +35,9 @@ const DirName = "packages"
 
 const stateFile, stateFormat = "state.json", 1
 
+// maxState has room for the largest arguments that a command can carry, as JSON escapes.
+const maxState = 16 << 20
+
 // version is a version of a package for this host.
 type version struct {
 	Version, Publisher, Architecture string
@@ -49,12 +53,20 @@ type record struct {
 	Format int
 	Name   string
 
-	Good    *version  // the last version whose installation succeeded
-	Since   time.Time // when it did
-	Partial *version  // if set, a script of this version has run since, and Good is not installed
-	Change  *change   // unfinished
+	Good      *version  // the last version whose installation succeeded
+	Since     time.Time // when it did
+	Arguments []string  // with which it did
+	Partial   *version  // if set, a script of this version has run since, and Good is not installed
+	Change    *change   // unfinished
+	Rejected  *rejected // the last change since then that was rolled back
 
 	dir string
+}
+
+// rejected is an installation that failed. Repeating it would interrupt the working version again.
+type rejected struct {
+	Attempt string // see order.attempt
+	Failure string
 }
 
 // installed returns the version that is completely installed, or nil.
@@ -72,7 +84,7 @@ func (r *record) folder(v *version) string { return filepath.Join(r.dir, v.SHA25
 
 func load(dir string) (*record, error) {
 	r, path := &record{dir: dir}, filepath.Join(dir, stateFile)
-	b, err := bounded.ReadFile(path, 64<<10)
+	b, err := bounded.ReadFile(path, maxState)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	} else if err == nil && (json.Unmarshal(b, r) != nil || r.Format != stateFormat) {

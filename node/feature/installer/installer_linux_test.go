@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,6 +43,7 @@ type testHost struct {
 	mu      sync.Mutex
 	answers [3]map[string][]byte // of each voter, by version
 	command int
+	attempt uint32
 }
 
 func (h *testHost) ID() fleet.NodeID            { return h.Voters()[0] }
@@ -103,7 +105,7 @@ func (h *testHost) again(ctx context.Context, in inputs) runcmd.Outcome {
 	testcheck.NoError(h.t, err)
 	defer dir.Close()
 	return plugin{h.part}.Run(ctx, &runcmd.Task{
-		Command: fleet.CommandID(fmt.Sprint(h.command)), Step: &document.Step{Action: document.ActionConfigurePackage, Inputs: all},
+		Command: fleet.CommandID(fmt.Sprint(h.command)), Attempt: h.attempt, Step: &document.Step{Action: document.ActionConfigurePackage, Inputs: all},
 		Account: process.Account{Own: true}, Env: []string{"PATH=/usr/bin:/bin"}, Dir: dir, DirPath: h.dir, Stdout: io.Discard, Stderr: io.Discard,
 		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			spec.Kept = ""
@@ -162,7 +164,7 @@ func TestInstallUpdateUninstall(t *testing.T) {
 
 func TestFailingScripts(t *testing.T) {
 	h := newHost(t)
-	h.store("good", map[string]string{"install.sh": `[ -z "$SSM_BREAK" ]`, "uninstall.sh": `[ -z "$SSM_STAY" ]`})
+	h.store("good", map[string]string{"install.sh": `! rm ` + h.File("break"), "uninstall.sh": `[ -z "$SSM_STAY" ]`})
 	h.store("bad", map[string]string{"install.sh": "exit 168", "update.sh": "exit 7", "uninstall.sh": "exit 1"})
 	h.store("invalid", map[string]string{"validate.sh": "exit 1"})
 	if o := h.expect(inputs{"version": "bad"}, "exit code 168; the package is incomplete", "install-bad", "incomplete"); o.EndsDocument() {
@@ -173,10 +175,37 @@ func TestFailingScripts(t *testing.T) {
 	h.expect(inputs{"version": "bad", "installationType": inPlace}, "update.sh of agent bad: exit code 7; rolled back", "update-bad uninstall-bad install-good", "good installed")
 	h.expect(inputs{"version": "invalid"}, "rolled back", "uninstall-good install-invalid validate-invalid uninstall-invalid install-good", "good installed")
 	h.expect(inputs{"version": "bad", "additionalArguments": inputs{"SSM_STAY": "1"}}, "uninstall.sh of agent good", "uninstall-good install-good", "good installed")
-	h.expect(inputs{"version": "bad", "additionalArguments": inputs{"SSM_BREAK": "1"}}, "the rollback failed too", "uninstall-good install-bad uninstall-bad install-good", "incomplete")
+	testcheck.NoError(t, os.WriteFile(h.File("break"), nil, 0o600))
+	h.expect(inputs{"version": "bad"}, "the rollback failed too", "uninstall-good install-bad uninstall-bad install-good", "incomplete")
 	h.expect(inputs{"version": "good"}, "", "install-good", "good installed")
 	h.expect(inputs{"action": "Uninstall", "additionalArguments": inputs{"SSM_STAY": "1"}}, "the package is incomplete", "uninstall-good", "incomplete")
 	h.expect(inputs{"action": "Uninstall"}, "", "uninstall-good", "")
+}
+
+func TestRollbackUsesTheEarlierArguments(t *testing.T) {
+	h := newHost(t)
+	port := `printf '%s ' "$SSM_PORT" >>` + h.File("log")
+	h.store("1", map[string]string{"install.sh": port, "validate.sh": port})
+	h.store("2", map[string]string{"install.sh": "exit 3", "uninstall.sh": port})
+	h.expect(inputs{"version": "1", "additionalArguments": inputs{"SSM_PORT": "80"}}, "", "install-1 80 validate-1 80", "1 installed")
+	for range 2 {
+		h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_PORT": "81"}}, "rolled back", "uninstall-1 install-2 uninstall-2 81 install-1 80 validate-1 80", "1 installed")
+	}
+}
+
+func TestScheduledRunsDoNotRepeatARollback(t *testing.T) {
+	const rolledBack = "uninstall-1 install-2 uninstall-2 install-1"
+	h := newHost(t)
+	h.attempt = math.MaxUint32
+	h.store("1", nil)
+	h.store("2", map[string]string{"install.sh": `[ "$SSM_FIX" ]`})
+	h.expect(inputs{"version": "1"}, "", "install-1", "1 installed")
+	h.expect(inputs{"version": "2"}, "rolled back", rolledBack, "1 installed")
+	h.expect(inputs{"version": "2"}, "exit code 1; 1 stays installed", "", "1 installed")
+	h.attempt = 0
+	h.expect(inputs{"version": "2"}, "rolled back", rolledBack, "1 installed")
+	h.attempt = math.MaxUint32
+	h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_FIX": "1"}}, "", "uninstall-1 install-2", "2 installed")
 }
 
 func TestInterruptionAndReboot(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"fleet/node/document"
+	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/distributor"
@@ -24,6 +25,11 @@ type order struct {
 	name, version      string
 	uninstall, inPlace bool
 	env                []string
+}
+
+// attempt identifies one way to install a version.
+func (o order) attempt(v *version) string {
+	return fleet.Sum(fmt.Appendf(nil, "%q %q %t %q", v.Version, v.SHA256, o.inPlace, o.env)).String()
 }
 
 var argumentName = lazyregexp.New(`^SSM_\w+$`)

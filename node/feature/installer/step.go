@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,8 +75,11 @@ func (s *step) prepare(ctx context.Context) (err error) {
 	s.Name, s.Change = s.name, nil
 	if s.uninstall {
 		v := s.present()
-		if v == nil || s.version != "" && s.version != v.Version {
+		if v == nil {
 			s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
+			return nil
+		} else if s.version != "" && s.version != v.Version {
+			s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
 			return nil
 		}
 		c.Scripts = []script{{Name: uninstall, Of: v}}
@@ -83,6 +87,9 @@ func (s *step) prepare(ctx context.Context) (err error) {
 		return err
 	} else if c.Result.is(s.installed()) {
 		s.say("%s %s is already installed", s.name, c.Result.Version)
+		if len(s.env) > 0 && !slices.Equal(s.env, s.Arguments) {
+			fmt.Fprintln(s.task.Stderr, "it was installed with other additionalArguments; to apply these, uninstall it first")
+		}
 		return nil
 	} else {
 		c.Scripts = s.installation(c.Result, s.inPlace)
@@ -136,7 +143,7 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 			if c.Scripts = s.rollback(); c.Scripts == nil {
 				return s.finish(c.failed("the package is incomplete"))
 			}
-			c.Result = s.Good
+			s.Rejected, c.Result = &rejected{s.attempt(c.Result), failure}, s.Good
 		}
 	}
 	last := s.Partial
@@ -144,6 +151,7 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 	if c.Failure != "" {
 		return s.finish(c.failed("rolled back to " + s.Good.Version))
 	}
+	s.Arguments, s.Rejected = s.env, nil
 	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
 	if err == nil {
 		s.say("%s%s %s %s", fleet.ChangedPrefix, map[bool]string{false: "installed", true: "uninstalled"}[s.uninstall], s.name, cmp.Or(c.Result, last).Version)
@@ -178,14 +186,16 @@ func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
 
 // run runs a script in its folder. As in SSM, its #! line has no effect.
 func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
-	limit := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
+	limit, env := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout), s.env
 	if s.Change.Failure != "" {
-		limit = max(limit, rollbackTime)
+		if limit = max(limit, rollbackTime); one.Of.is(s.Good) {
+			env = s.Arguments
+		}
 	}
 	line := "exec /bin/sh " + one.file()
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
 	}
 	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
-	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), s.env, limit)
+	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), env, limit)
 }

@@ -2,8 +2,6 @@ package installer
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -30,23 +28,10 @@ func (c Catalog) Answer(s *rpc.Server) {
 		if err != nil {
 			return nil, err
 		}
-		return find(store, req), nil
-	})
-}
-
-// find gives the same answer on each voter, because hosts compare them.
-func find(store *state.Store, req *rpc.PackageRequest) *rpc.PackageResponse {
-	d := store.Definition(fleet.PackageType, req.Name)
-	if d == nil || d.Newest().Removed {
-		return &rpc.PackageResponse{Problem: fmt.Sprintf("there is no package %.128q, and fleet does not include AWS's packages: store it with fleet package put", req.Name)}
-	} else if req.Version == "" {
-		return &rpc.PackageResponse{Content: store.DefinedContent(d.Select("").Content)}
-	}
-	for _, v := range slices.Backward(distributor.KeptVersions(d)) {
-		content := store.DefinedContent(v.Content)
-		if p, err := distributor.Parse(content); err == nil && p.Spec.Version == req.Version {
-			return &rpc.PackageResponse{Content: content}
+		content, err := distributor.Find(store.Definition(fleet.PackageType, req.Name), store.DefinedContent, req.Name, req.Version)
+		if err != nil {
+			return &rpc.PackageResponse{Problem: err.Error()}, nil //nolint:nilerr // voters must agree on this answer too
 		}
-	}
-	return &rpc.PackageResponse{Problem: fmt.Sprintf("%s has no version %.128q: list its versions with fleet package show %[1]s", req.Name, req.Version)}
+		return &rpc.PackageResponse{Content: content}, nil
+	})
 }

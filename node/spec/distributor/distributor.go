@@ -4,6 +4,8 @@ package distributor
 
 import (
 	"encoding/json"
+	"fmt"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
@@ -65,6 +67,23 @@ func KeptVersions(d *fleet.Definition) (kept []fleet.DefinitionVersion) {
 		}
 	}
 	return kept
+}
+
+// Find returns the stored form of a version, or of the default one if version is empty. d is nil
+// if the package was never stored. Hosts compare the errors of different voters.
+func Find(d *fleet.Definition, contentOf func(fleet.Digest) []byte, name, version string) ([]byte, error) {
+	if d == nil || d.Newest().Removed {
+		return nil, fmt.Errorf("there is no package %.128q, and fleet does not include AWS's packages: store it with fleet package put", name)
+	} else if version == "" {
+		return contentOf(d.Select("").Content), nil
+	}
+	for _, v := range slices.Backward(KeptVersions(d)) {
+		content := contentOf(v.Content)
+		if p, err := Parse(content); err == nil && p.Spec.Version == version {
+			return content, nil
+		}
+	}
+	return nil, fmt.Errorf("%s has no version %.128q: list its versions with fleet package show %[1]s", name, version)
 }
 
 func invalid(format string, args ...any) *fleet.Error {
