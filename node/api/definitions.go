@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
-	"fleet/node/command/ssmview"
 	"fleet/node/api/client"
+	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"

@@ -317,6 +317,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 
 // notCompleted lists the placeholders for free-form values, which cannot be completed.
 var notCompleted = []string{
+	"NAME[,NAME...]=URL",
 	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION", "PORT",
 	"GROUP=ROLE", "SCOPE", "CLAIM", "DN", "ATTRIBUTE", "FILTER", "OWNER", "OCTAL", "RATE", "RUN", "SUBJECT", "HOST:PORT", "PACKAGE", "URL=OTHER_URL",

@@ -11,7 +11,7 @@ import (
 // previewed lists the commands that can stop or narrow standing work, by noun.
 var previewed = map[string]string{
 	"": "apply revoke", "role": "put rm", "operator": "put rm", "lease": "create rm", "gateway key": "rm", "sso": "put rm", "node": "label rename rm",
-	"document": "put label rm", "baseline": "put label rm", "param": "label rm", "param grant": "put rm", "freeze": "put rm",
+	"document": "put label rm", "baseline": "put label rm", "param": "label rm", "param grant": "put rm", "freeze": "put rm", "package": "default rm",
 	"window": "put pause rm", "state": "put pause rm", "runbook": "put label pause rm", "notify": "put rm", "session recording": "put rm",
 }
 

@@ -78,6 +78,8 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 		counts = associationRolloutCounts(r)
 	case v.Pending, r == nil && !associations.Passed(v):
 		detail, counts = cmp.Or(v.Problem, detail), associationCounts(0, 0, succeeded+n.Failed+n.Unknown)
+	case r != nil && r.Status == fleet.ExecutionSkipped:
+		detail = "skipped: " + r.Reason
 	case !associations.Passed(v):
 		status, counts = associationFailed, associationRolloutCounts(r)
 	case n.Failed > 0:

@@ -30,7 +30,7 @@ func associationOperations() []operation {
 	return []operation{
 		{
 			Name: "CreateAssociation", Serve: handle((*call).createAssociation), Uses: settings + " InstanceId Tags", Inert: inert,
-			Note: "`at()`, patch installations, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
+			Note: "`at()`, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
 				"and hosts collect inventory types that are `Disabled`. " + destinationsNote,
 		},
 		{
@@ -128,6 +128,7 @@ func (c *call) updateAssociation(ctx context.Context, req *model.UpdateAssociati
 		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {
 			return awsjson.Errorf(associationInvalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
 		}
+		c.warnOfInstallation(ctx, newest)
 		return c.writeAssociation(ctx, ch, old, new(convert[model.AssociationDescription](req)))
 	})
 	if err != nil {
@@ -135,6 +136,16 @@ func (c *call) updateAssociation(ctx context.Context, req *model.UpdateAssociati
 	}
 	d, err := changedAssociation(v, "Updating")
 	return &model.UpdateAssociationResult{AssociationDescription: d}, err
+}
+
+// warnOfInstallation warns if an update replaces a version that is installing patches.
+func (c *call) warnOfInstallation(ctx context.Context, old *fleet.DefinitionView) {
+	if a, err := association.Parse(old.Bytes()); err != nil || !association.Installs(a) {
+		return
+	}
+	if v, err := associations.State(ctx, c.api, old.Name); err == nil && associations.Rolling(v) {
+		c.warn("this update stops the current run: hosts that have not started are not patched in it")
+	}
 }
 
 // changedAssociation describes a version that was just stored, and so has no results.

@@ -2,6 +2,7 @@
 package packagecmd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -86,7 +87,11 @@ func (e *CLI) put(c *cli.Context, api *client.Client) error {
 	}
 	source.Name = kit.FirstOf(stored.Opt.Name.Get(c), source.Name)
 	progress, stop := e.Progress()
-	u, done, err := packages.Put(c.Context, api, source, stores.Transfer{Dial: e.Dial, Now: e.Now, Progress: progress})
+	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		stop() // the upload has ended
+		return e.WarnOfConsequences(ctx, api, changes)
+	})
+	u, done, err := packages.Put(ctx, api, source, stores.Transfer{Dial: e.Dial, Now: e.Now, Progress: progress})
 	if stop(); err != nil {
 		return err
 	}

@@ -163,7 +163,11 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	case !rollout.Activated:
 		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
 	case len(rollout.Steps) == 0: // the rollout had nothing to run
-		e.Notes([]string{rollout.Reason})
+		if rollout.Status == fleet.ExecutionSkipped {
+			e.Notes([]string{"no patches were installed: " + rollout.Reason})
+		} else {
+			e.Notes([]string{rollout.Reason})
+		}
 		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
 	default:
 		associations.AwaitReports(c.Context, api, rollout)

@@ -30,9 +30,10 @@ const periodsAfterPut = 10
 func (e *CLI) FreezeCommand() *cli.Command {
 	put := kit.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
-		Description: `During a freeze, maintenance windows do not start, and their runs are recorded as
-skipped. Runs that have already started continue. "fleet run" and "fleet patch install"
-are not affected. To start one window anyway, use "fleet window run --ignore-freeze".
+		Description: `During a freeze, maintenance windows and associations that install patches do not start,
+and their runs are recorded as skipped. Runs that have already started continue.
+"fleet run" and "fleet patch install" are not affected. To start one window anyway, use
+"fleet window run --ignore-freeze".
 
 --from and --until take a date (2027-12-20) or a time (2027-12-20T18:00). A date includes
 the whole day: --until 2028-01-03 ends at midnight between January 3 and 4.
@@ -52,7 +53,7 @@ Examples:
 			opt.Calendar.Define("import the events of the iCalendar `FILE`; - is stdin"),
 			opt.Horizon.Define("expand recurring events up to the date `WHEN` (default: the end of the year after next)"),
 			opt.Timezone.Define("time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"),
-			opt.Window.Define("freeze only the windows that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
+			opt.Window.Define("freeze only the windows and associations that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
 			opt.Description.Define("describe the freeze with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.freezePut)

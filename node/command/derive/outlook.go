@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/distributor"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
@@ -20,9 +22,34 @@ import (
 
 // A Part is a task or step whose hosts are known before the run.
 type Part struct {
-	Name    string // such as "task restart"
-	Reach   Reach
-	Secrets []string // that its hosts must be able to read
+	Name     string // such as "task restart"
+	Reach    Reach
+	Secrets  []string  // that its hosts must be able to read
+	Packages []Package // that it installs
+}
+
+// A Package is a version of a software package. An empty Version is the default one.
+type Package struct{ Name, Version string }
+
+// packages returns the software packages that a command installs on any platform.
+func (b *bound) packages() (all []Package) {
+	for _, platform := range []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows} {
+		steps, _ := document.StepsOf(b.document, b.req.Parameters, platform, document.ActionConfigurePackage) //nolint:errcheck // bind has reported it
+		for _, s := range steps {
+			input := func(name string) string {
+				text, _ := document.Spelled(s.Inputs[name]).(string)
+				return strings.TrimSpace(text)
+			}
+			p := Package{document.NameOf(input("name")), input("version")}
+			if p.Version == distributor.Latest {
+				p.Version = ""
+			}
+			if input("action") == "Install" && !strings.Contains(p.Name+p.Version, "{{") && !slices.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
 }
 
 // Parts are the parts of one definition.
@@ -118,7 +145,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		}
 	case r.owner.Limited() || task.Document != "" || o.exposing:
 		if b, err := r.bind(task, bind.SamplePseudoParameters(task.Name)); err == nil {
-			need, part.Secrets = b.need, b.secrets
+			need, part.Secrets, part.Packages = b.need, b.secrets, b.packages()
 			o.expose(r, b, r.reach(o.of, window.TargetsOf(r.window, task), need), task.FollowDocuments)
 		}
 	}
@@ -172,7 +199,7 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 		case s.SendsCommand():
 			check(policy.Of(r.owner).Check(anyCommand))
 			if _, b, err := r.bindStep(s, scope); check(err) {
-				need, part.Secrets, command = b.need, b.secrets, b
+				need, part.Secrets, part.Packages, command = b.need, b.secrets, b.packages(), b
 			}
 		case s.Action == runbook.ActionRunbook:
 			if c, err := s.Child(scope); check(err) {

@@ -96,7 +96,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 // current, or "".
 func (s *situation) missedInstall(own *run) string {
 	if own == nil {
-		return "the voters have not started an installation on this host yet"
+		return "this version has not installed patches on this host yet"
 	}
 	if s.Schedule.Recurs() && !own.open() {
 		if due := s.timetable.Due(own.ended()); !due.IsZero() && s.now.Sub(due) > lateAfter {

@@ -93,6 +93,10 @@ func (c *comparison) compareRunning() {
 	old, w := c.old, c.changed
 	reported := []string{warning.Expiring.Code} // codes that would repeat a consequence, or the change itself
 	c.comparePermissions()
+	c.comparePackages()
+	if old.patching != 0 && w.patching > old.patching {
+		c.report(fleet.EffectWarns, "", "stops the current run of %s: hosts that have not started are not patched in it")
+	}
 	if c.compareEdits(); c.compareHosts() || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
 		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
 	}

@@ -49,6 +49,8 @@ type Work struct {
 
 	leftOut   map[derive.Standing][]*fleet.Node
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
+	defaults  map[string]string        // by package, the version that it installs because that is the default
+	patching  uint32                   // the newest version of an association, while it installs patches
 	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
 	start     string                   // the start date of a window, if it is in the future
 	next      time.Time                // the next scheduled run
@@ -131,6 +133,7 @@ func (s *Survey) setParts(w *Work, parts ...derive.Part) {
 	if w.Parts = parts; parts == nil || w.Stopped != "" {
 		return
 	}
+	s.checkPackages(w)
 	if owner := s.store.Operator(w.Owner); owner != nil && owner.Limited() { // only roles leave hosts out
 		w.leftOut = map[derive.Standing][]*fleet.Node{}
 		for _, n := range s.nodes {

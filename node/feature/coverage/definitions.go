@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -151,10 +152,25 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 			w.elements = append(w.elements, "the correction of drift")
 		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
+		s.checkInstalls(w, a, version)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
 	}
 	s.checkOwner(w, time.Time{})
 	s.setParts(w, parts...)
+}
+
+// checkInstalls adds what an association that installs patches has in common with a window.
+func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.DefinitionVersion) {
+	rollouts, since := s.store.Rollouts(w.Name), version.Stamp
+	if rollouts.Open != nil && association.Installs(a) {
+		w.patching = version.N
+	}
+	if last := cmp.Or(rollouts.Open, rollouts.Last); last != nil && last.Source == version.Index {
+		since = last.Due
+	}
+	if calendar := association.InstallCalendar(a, time.Unix(0, since)); calendar != nil {
+		s.findFreezes(w, calendar)
+	}
 }
 
 func (s *Survey) addRunbook(d *fleet.Definition) {

@@ -58,10 +58,8 @@ func Notes(v *fleet.AssociationView, unapplied []string) string {
 
 // RolloutEnding describes how a rollout that did not pass has ended.
 func RolloutEnding(r *fleet.ExecutionView) string {
-	if r.Status == fleet.ExecutionCancelled {
-		return "was cancelled"
-	}
-	return "failed"
+	endings := map[fleet.ExecutionStatus]string{fleet.ExecutionCancelled: "was cancelled", fleet.ExecutionSkipped: "was skipped", fleet.ExecutionMissed: "was missed"}
+	return cmp.Or(endings[r.Status], "failed")
 }
 
 // ProblemWarnings explains why an association cannot run or is waiting.

@@ -8,13 +8,15 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 	"fleet/node/spec/window"
 )
 
 // MaxSkipped is the number of skipped runs after which counting stops, for each window.
 const MaxSkipped = 100
 
-// Effect is what a freeze does to the windows that the caller can see.
+// Effect is what a freeze does to the windows that the caller can see. An association that
+// installs patches counts as a window.
 type Effect struct {
 	Skipped   []Skipped // by window
 	Unmatched []string  // patterns of the freeze that match no window
@@ -33,12 +35,20 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 		return nil, err
 	}
 	effect, periods := &Effect{Unmatched: slices.Clone(f.Windows)}, Remaining(f, now)
+	add := func(name string, calendar *window.Calendar) {
+		effect.Unmatched = slices.DeleteFunc(effect.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, name) })
+		if calendar == nil {
+			return
+		}
+		if runs := runsIn(calendar, periods, now); len(runs) > 0 {
+			effect.Skipped = append(effect.Skipped, Skipped{name, runs})
+		}
+	}
 	for i := range found.Definitions {
 		v := &found.Definitions[i]
 		if !window.Covers(f.Windows, v.Name) {
 			continue
 		}
-		effect.Unmatched = slices.DeleteFunc(effect.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, v.Name) })
 		var calendar *window.Calendar
 		w, err := window.Parse(v.Bytes())
 		if err == nil {
@@ -47,11 +57,35 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the window %s: %w", v.Name, err)
 		}
-		if runs := runsIn(calendar, periods, now); len(runs) > 0 {
-			effect.Skipped = append(effect.Skipped, Skipped{v.Name, runs})
-		}
+		add(v.Name, calendar)
 	}
-	return effect, nil
+	return effect, eachInstallation(ctx, api, f, add)
+}
+
+// eachInstallation calls add for each association that installs patches and that a freeze covers.
+// The calendar is nil if it does not recur.
+func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, add func(string, *window.Calendar)) error {
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.AssociationType, Contents: true})
+	if fleet.KindOf(err) == fleet.Denied {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for _, v := range found.Definitions {
+		a, err := association.Parse(v.Bytes())
+		if err != nil || !association.Installs(a) || !window.Covers(f.Windows, v.Name) {
+			continue
+		}
+		last := v.Modified
+		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, 1)
+		if err != nil {
+			return err
+		} else if len(runs) > 0 && runs[0].Version == v.Version {
+			last = runs[0].Due
+		}
+		add(v.Name, association.InstallCalendar(a, time.Unix(0, last.Nanos())))
+	}
+	return nil
 }
 
 // runsIn returns the due times after now in periods, which are sorted by start and can overlap.

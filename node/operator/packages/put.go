@@ -162,8 +162,9 @@ func checkArchive(path string) error {
 }
 
 // Put stores a version. If the package already has it, Put only restores missing archives.
+// A client.Reviewer sees only the new version, after the upload.
 func Put(ctx context.Context, api *client.Client, s Source, t stores.Transfer) (*Uploaded, definitions.PutResult, error) {
-	u, err := Upload(ctx, api, s, t)
+	u, err := Upload(client.WithReviewer(ctx, nil), api, s, t)
 	if err != nil {
 		return nil, definitions.PutResult{}, err
 	} else if u.Existing != 0 {

@@ -72,7 +72,7 @@ const (
 // and NODE with the first host.
 var remedies = map[string]string{
 	"Failed":            "see the output above, or run: fleet command output %s NODE --stderr",
-	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout, or find out why it hangs",
+	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout or the document's timeout, or find out why it hangs",
 	"DeliveryTimedOut":  "the host did not accept the command in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
 	waited:              "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
 	lostContact:         "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/window"
 )
 
 // InstallTime is how long after its due time an installation may start on a host.
@@ -42,6 +43,15 @@ func RunsOnHosts(a *fleet.Association) bool { return a.Schedule != fleet.Schedul
 func CheckInstallSchedule(a *fleet.Association) error {
 	if Installs(a) && (a.Schedule == "" || a.Schedule == fleet.ScheduleBoot || shortRate.MatchString(a.Schedule)) {
 		return invalid("Schedule", "installing patches requires cron(...), once, or a rate(...) of at least 5 minutes")
+	}
+	return nil
+}
+
+// InstallCalendar returns the times of the installations that follow one that was due at last, or
+// nil if the association has no recurring installations.
+func InstallCalendar(a *fleet.Association, last time.Time) *window.Calendar {
+	if tt, err := TimetableOf(ScheduleOf(a), last); err == nil && tt != nil && Installs(a) {
+		return tt.calendar
 	}
 	return nil
 }
