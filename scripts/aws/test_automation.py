@@ -271,7 +271,7 @@ def test_window_tasks(admin, ssm, ids, runbook, windows):
     assert w.task(each) == {**common, **control, **task("{{TARGET_ID}}", DocumentVersion="1"), "WindowTaskId": each, "Name": "each"}
     assert w.task(once) == {**common, **task(ids["node04"]), "WindowTaskId": once, "Name": "once", "Targets": []}
     stored = {t["Name"]: t for t in w.native()["Content"]["Tasks"]}
-    assert (stored["each"]["Runbook"], stored["each"]["TargetParameter"], stored["once"]["Pinned"][name]["Version"]) == (name + ":1", "InstanceId", 1)
+    assert (stored["each"]["Runbook"], stored["each"]["TargetParameter"], stored["once"]["FollowDocuments"]) == (name + ":1", "InstanceId", True)
     for text, fields in {
         "does not get their IDs": {**control, **task(ids["node04"])},
         "requires Targets": task("{{RESOURCE_ID}}"),

@@ -136,7 +136,12 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	for {
 		missing := Missing(list, contents, p.index.Has)
 		if len(missing) == 0 {
-			return list, p.index.Take(ctx, list, contents)
+			if err = p.index.Take(ctx, list, contents); err != nil { // another host's report may just have replaced a shared content
+				missing = Missing(list, contents, p.index.Has)
+			}
+			if len(missing) == 0 {
+				return list, err
+			}
 		}
 		again, packed, err := ask(&rpc.InventoryRequest{Contents: missing})
 		if err != nil {
