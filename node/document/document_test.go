@@ -120,7 +120,7 @@ mainSteps:
 			for i := range got.Steps {
 				got.Steps[i].spot = spot{}
 			}
-			if !reflect.DeepEqual(got, want) {
+			if !reflect.DeepEqual(got, want) { //nolint:govet // its only error must be nil
 				t.Errorf("got  %+v\nwant %+v", got, want)
 			}
 		})

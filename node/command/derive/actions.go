@@ -159,9 +159,10 @@ func (r *run) call(i int, s *runbook.Step) error {
 	}
 	// The response inherits the request's origin, since controlling the request influences the response.
 	outputs, err := s.Results(valueOf(response.Data, max(response.Origin, request.Origin)))
-	if api == describeHosts {
+	switch api {
+	case describeHosts:
 		trustCommitted(outputs, s, response.Data, request.Origin)
-	} else if api == runbook.DescribeEC2 {
+	case runbook.DescribeEC2:
 		trustInstances(outputs, s, response.Data, request)
 	}
 	if err := cmp.Or(err, r.set(outputs)); err != nil {
