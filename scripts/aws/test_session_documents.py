@@ -5,8 +5,11 @@ import socket
 
 import pytest
 
+import test_sessions
 from conftest import fails, unique
-from test_sessions import command, echo, listen, start  # noqa: F401 (fixtures)
+from test_sessions import command, echo
+
+listen, start = test_sessions.listen, test_sessions.start  # fixtures
 
 PREFERENCES = "SSM-SessionManagerRunShell"
 
