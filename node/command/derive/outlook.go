@@ -25,13 +25,16 @@ type Part struct {
 	Name     string // such as "task restart"
 	Reach    Reach
 	Secrets  []string  // that its hosts must be able to read
-	Packages []Package // that it installs
+	Packages []Package // that it installs or uninstalls
 }
 
 // A Package is a version of a software package. An empty Version is the default one.
-type Package struct{ Name, Version string }
+type Package struct {
+	Name, Version string
+	Uninstall     bool
+}
 
-// packages returns the software packages that a command installs on any platform.
+// packages returns the software packages that a command changes on any platform.
 func (b *bound) packages() (all []Package) {
 	for _, platform := range []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows} {
 		steps, _ := document.StepsOf(b.document, b.req.Parameters, platform, document.ActionConfigurePackage) //nolint:errcheck // bind has reported it
@@ -40,11 +43,11 @@ func (b *bound) packages() (all []Package) {
 				text, _ := document.Spelled(s.Inputs[name]).(string)
 				return strings.TrimSpace(text)
 			}
-			p := Package{document.NameOf(input("name")), input("version")}
+			p := Package{document.NameOf(input("name")), input("version"), input("action") == "Uninstall"}
 			if p.Version == distributor.Latest {
 				p.Version = ""
 			}
-			if input("action") == "Install" && !strings.Contains(p.Name+p.Version, "{{") && !slices.Contains(all, p) {
+			if !strings.Contains(p.Name+p.Version, "{{") && !slices.Contains(all, p) {
 				all = append(all, p)
 			}
 		}

@@ -49,7 +49,7 @@ type Work struct {
 
 	leftOut   map[derive.Standing][]*fleet.Node
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
-	defaults  map[string]string        // by package, the version that it installs because that is the default
+	defaults  map[string]string        // by package, the default version that an association installs
 	patching  uint32                   // the newest version of an association, while it installs patches
 	elements  []string                 // what an edit can remove, such as "the schedule" or "task restart"
 	start     string                   // the start date of a window, if it is in the future

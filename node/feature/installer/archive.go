@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"runtime"
+	"slices"
 	"strings"
 
 	"fleet/node/feature/filestore"
@@ -45,8 +46,8 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
 	}
 	v := &version{Version: p.Spec.Version, Publisher: p.Spec.Publisher, Architecture: host.Architecture, SHA256: p.Spec.Files[name].Checksums.SHA256}
-	if r := s.Rejected; r != nil && s.task.Local() && s.installed() != nil && r.Attempt == s.attempt(v) {
-		return nil, fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, s.Good.Version)
+	if err := s.checkUnattended(v, p.Spec); err != nil {
+		return nil, err
 	}
 	if v.is(s.installed()) || s.Good != nil && s.Good.SHA256 == v.SHA256 && s.has(script{Name: install, Of: v}) {
 		return v, nil
@@ -68,6 +69,21 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
 	}
 	return v, nil
+}
+
+// checkUnattended keeps a scheduled run from replacing working software with what nobody has tried.
+func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
+	old := s.installed()
+	if old == nil || !s.task.Local() {
+		return nil
+	}
+	if r := s.Rejected; r != nil && r.Attempt == s.attempt(v) {
+		return fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, old.Version)
+	}
+	if old.Version == v.Version && !slices.ContainsFunc(m.FileNames(), func(name string) bool { return m.Files[name].Checksums.SHA256 == old.SHA256 }) {
+		return fmt.Errorf("%s %s was stored again with other archives; the earlier one stays installed until you use fleet state run", s.name, v.Version)
+	}
+	return nil
 }
 
 // platformOf returns SSM's names for a host.

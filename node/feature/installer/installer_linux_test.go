@@ -44,6 +44,7 @@ type testHost struct {
 	answers [3]map[string][]byte // of each voter, by version
 	command int
 	attempt uint32
+	output  strings.Builder
 }
 
 func (h *testHost) ID() fleet.NodeID            { return h.Voters()[0] }
@@ -106,7 +107,7 @@ func (h *testHost) again(ctx context.Context, in inputs) runcmd.Outcome {
 	defer dir.Close()
 	return plugin{h.part}.Run(ctx, &runcmd.Task{
 		Command: fleet.CommandID(fmt.Sprint(h.command)), Attempt: h.attempt, Step: &document.Step{Action: document.ActionConfigurePackage, Inputs: all},
-		Account: process.Account{Own: true}, Env: []string{"PATH=/usr/bin:/bin"}, Dir: dir, DirPath: h.dir, Stdout: io.Discard, Stderr: io.Discard,
+		Account: process.Account{Own: true}, Env: []string{"PATH=/usr/bin:/bin"}, Dir: dir, DirPath: h.dir, Stdout: &h.output, Stderr: io.Discard,
 		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			spec.Kept = ""
 			return process.Run(ctx, spec)
@@ -182,18 +183,26 @@ func TestFailingScripts(t *testing.T) {
 	h.expect(inputs{"action": "Uninstall"}, "", "uninstall-good", "")
 }
 
-func TestRollbackUsesTheEarlierArguments(t *testing.T) {
+func TestTheEarlierVersionKeepsItsArguments(t *testing.T) {
 	h := newHost(t)
 	port := `printf '%s ' "$SSM_PORT" >>` + h.File("log")
-	h.store("1", map[string]string{"install.sh": port, "validate.sh": port})
+	h.store("1", map[string]string{"install.sh": port, "validate.sh": port, "uninstall.sh": port})
 	h.store("2", map[string]string{"install.sh": "exit 3", "uninstall.sh": port})
 	h.expect(inputs{"version": "1", "additionalArguments": inputs{"SSM_PORT": "80"}}, "", "install-1 80 validate-1 80", "1 installed")
 	for range 2 {
-		h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_PORT": "81"}}, "rolled back", "uninstall-1 install-2 uninstall-2 81 install-1 80 validate-1 80", "1 installed")
+		h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_PORT": "81"}}, "rolled back", "uninstall-1 80 install-2 uninstall-2 81 install-1 80 validate-1 80", "1 installed")
 	}
+	for port, drifts := range map[string]bool{"80": false, "81": true} {
+		h.output.Reset()
+		h.expect(inputs{"version": "1", "additionalArguments": inputs{"SSM_PORT": port}}, "", "", "1 installed")
+		if strings.Contains(h.output.String(), "\n"+fleet.WouldChangePrefix) != drifts {
+			t.Errorf("port %s: got %q", port, h.output.String())
+		}
+	}
+	h.expect(inputs{"action": "Uninstall"}, "", "uninstall-1 80", "")
 }
 
-func TestScheduledRunsDoNotRepeatARollback(t *testing.T) {
+func TestScheduledRunsKeepTheWorkingVersion(t *testing.T) {
 	const rolledBack = "uninstall-1 install-2 uninstall-2 install-1"
 	h := newHost(t)
 	h.attempt = math.MaxUint32
@@ -206,6 +215,10 @@ func TestScheduledRunsDoNotRepeatARollback(t *testing.T) {
 	h.expect(inputs{"version": "2"}, "rolled back", rolledBack, "1 installed")
 	h.attempt = math.MaxUint32
 	h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_FIX": "1"}}, "", "uninstall-1 install-2", "2 installed")
+	h.store("2", nil)
+	h.expect(inputs{"version": "2"}, "stored again", "", "2 installed")
+	h.attempt = 0
+	h.expect(inputs{"version": "2"}, "", "uninstall-2 install-2", "2 installed")
 }
 
 func TestInterruptionAndReboot(t *testing.T) {

@@ -88,3 +88,11 @@ func parseArguments(v any) (env []string, _ error) {
 	}
 	return env, process.CheckEnv(env)
 }
+
+// merged returns the variables in first, and those in second that have other names.
+func merged(first, second []string) []string {
+	return slices.Concat(first, slices.DeleteFunc(slices.Clone(second), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return slices.ContainsFunc(first, func(other string) bool { return strings.HasPrefix(other, name+"=") })
+	}))
+}

@@ -88,7 +88,7 @@ func (s *step) prepare(ctx context.Context) (err error) {
 	} else if c.Result.is(s.installed()) {
 		s.say("%s %s is already installed", s.name, c.Result.Version)
 		if len(s.env) > 0 && !slices.Equal(s.env, s.Arguments) {
-			fmt.Fprintln(s.task.Stderr, "it was installed with other additionalArguments; to apply these, uninstall it first")
+			s.say("%s%s was installed with other additionalArguments; to apply these, uninstall it first", fleet.WouldChangePrefix, s.name)
 		}
 		return nil
 	} else {
@@ -186,16 +186,29 @@ func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
 
 // run runs a script in its folder. As in SSM, its #! line has no effect.
 func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
-	limit, env := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout), s.env
+	limit := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
 	if s.Change.Failure != "" {
-		if limit = max(limit, rollbackTime); one.Of.is(s.Good) {
-			env = s.Arguments
-		}
+		limit = max(limit, rollbackTime)
 	}
 	line := "exec /bin/sh " + one.file()
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
 	}
 	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
-	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), env, limit)
+	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), s.argumentsOf(one), limit)
+}
+
+// argumentsOf returns the variables of a script. Those of the earlier version depend on how it was installed.
+func (s *step) argumentsOf(one script) []string {
+	switch {
+	case s.uninstall:
+		return merged(s.env, s.Arguments)
+	case !one.Of.is(s.Good):
+		return s.env
+	case s.Change.Failure != "":
+		return s.Arguments
+	case one.Name == uninstall:
+		return merged(s.Arguments, s.env)
+	}
+	return s.env
 }

@@ -140,8 +140,10 @@ var (
 		"{name}, named by {users}, {reason}", "{steps}")
 	StoredWithWarning = define("StoredWithWarning", Notice, "A change through the AWS API had a warning",
 		"{type} {name} was stored with a warning: {text}", "check that the AWS client's request does what you intend")
-	PackageMissing = define("PackageMissing", Problem, "Standing work installs a package that is not stored",
+	PackageMissing = define("PackageMissing", Problem, "Standing work names a package that is not stored",
 		"{type} {name} will fail: {cause}", "store the package, or change {type} {name}")
+	PackageUnknown = PackageMissing.variant("{type} {name} uninstalls the package {package}, which the fleet does not know",
+		"check the name in {type} {name}")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
 		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
 	NestedPinOutdated = PinOutdated.variant("{type} {name} still uses {versions}, through runbook {runbook}",
