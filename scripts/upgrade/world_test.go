@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
@@ -154,14 +155,15 @@ func (h *host) ready() bool {
 	return err == nil && bytes.Contains(out, []byte(`"QuorumReachable": true`))
 }
 
-// serves reports whether a client can connect at this host's address. A restarted voter
-// reports ready before it has caught up with the log, but cannot authenticate clients until it
-// has.
+// serves reports whether a client can read the current state at this host's address. A restarted
+// voter reports ready, and accepts the clients that it knows, before it has caught up with the log.
 func (h *host) serves() bool {
 	api, err := client.Open(h.w.t.Context(), h.w.cred, client.Options{Addresses: []string{h.addr}})
-	if h.lastStatus = fmt.Sprint(err); err == nil {
+	if err == nil {
+		err = api.Call(h.w.t.Context(), "DescribeNodes", fleet.DescribeNodesRequest{}, new(fleet.DescribeNodesResult))
 		api.Close()
 	}
+	h.lastStatus = fmt.Sprint(err)
 	return err == nil
 }
 
