@@ -72,7 +72,7 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	}
 	hb.nextRoot.RecordAnnouncement(voter, resp.NextRoot)
 	hb.gossipRing.ringKeys.Update(resp.Keys, req.Keys)
-	hb.lastReply.Store(&heartbeatReply{resp.Starts, resp.Clones})
+	hb.lastReply.Store(&heartbeatReply{resp.Starts, resp.Clones, resp.Level})
 	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
 	if hb.view.Merge(voter, resp) {
 		hb.trustStore.recheck()

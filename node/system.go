@@ -113,6 +113,7 @@ type fleetClock struct {
 type heartbeatReply struct {
 	starts uint32   // agent starts on this host in the last ten minutes
 	clones []string // addresses of other hosts that use this identity
+	level  uint32   // the fleet's feature level, or 0
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

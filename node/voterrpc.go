@@ -56,7 +56,7 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 	resp := &rpc.HeartbeatResponse{
 		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
 		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
-		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(),
+		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(), Level: store.Features(),
 	}
 	if resp.Leader == m.n.info.Node {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)

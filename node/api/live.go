@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -230,6 +231,7 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 		} {
 			stream.sum.Total += stream.of.Total
 			stream.sum.Kept += stream.of.Stored
+			stream.sum.End = cmp.Or(endOf(stream.of), stream.sum.End)
 			stream.sum.Truncated = stream.sum.Kept < stream.sum.Total
 			if uint32(i) < piece.Next.Step || *stream.at >= stream.of.Stored {
 				continue

@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -278,6 +280,7 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 		all.Write(s.Digest[:])
 		out.Total += s.Total
 		out.Kept += s.Stored
+		out.End = cmp.Or(endOf(s), out.End)
 		if s.Total == 0 || len(b) == fleet.MaxEventOutput {
 			continue
 		}
@@ -300,6 +303,9 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 	}
 	return out, nil
 }
+
+// endOf returns the end of a truncated stream as text.
+func endOf(s *runcmd.StreamDetail) string { return strings.ToValidUTF8(string(s.Tail), "\ufffd") }
 
 // wholeRunes removes an incomplete UTF-8 sequence from the end of b.
 func wholeRunes(b []byte) []byte {

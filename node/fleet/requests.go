@@ -321,6 +321,9 @@ type OutputText struct {
 	Kept      uint64 `json:"Kept"`            // bytes retained, which GetCommandOutput returns
 	Truncated bool   `json:"Truncated,omitempty"`
 	Digest    string `json:"Digest,omitempty"` // identifies the complete output, for comparison; set only if this is a part of it
+
+	// End is the last bytes of a step whose output exceeded the limit of stored bytes.
+	End string `json:"End,omitempty"`
 }
 
 // CommandEvent counts the targets of a command.

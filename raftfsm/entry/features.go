@@ -36,6 +36,7 @@ const (
 	ScheduleLevel uint32 = 6 // the cron expressions of schedule.Extended
 	QuoteLevel    uint32 = 6 // values with special characters in the single quotes of a document's script
 
+	TailLevel        uint32 = 6 // results include the end of truncated output
 	DestinationLevel uint32 = 6 // the bucket, topic and log group of a command
 )
 

@@ -283,6 +283,9 @@ func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID
 	}
 	if kept < total {
 		fmt.Fprintf(e.Err, "%s: output truncated: stored %s of %s\n", kit.EscapeCell(n.Name), kit.Size(kept), kit.Size(total))
+		if end, err := run.EndOf(c.Context, api, req); err == nil { // the exit code already reports missing output
+			sending.ShowEnd(e.Err, kit.EscapeCell(n.Name), cmp.Or(req.Stream, fleet.StreamStdout), end)
+		}
 		return kit.ExitError(kit.ExitPart)
 	}
 	return nil

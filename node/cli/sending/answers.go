@@ -177,6 +177,7 @@ func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.Inv
 		a.incomplete = true
 		w, indent = e.Err, name+": "+stream+" "
 	}
+	defer ShowEnd(e.Err, name, stream, o.End)
 	switch {
 	case o.Kept == 0:
 		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, kit.Size(o.Total))
@@ -186,6 +187,18 @@ func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.Inv
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)
 	default:
 		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, kit.Size(o.Total), more)
+	}
+}
+
+// ShowEnd prints the last lines of output that was too long to store.
+func ShowEnd(w io.Writer, host, stream, end string) {
+	if end == "" {
+		return
+	}
+	lines := strings.Split(strings.TrimSuffix(end, "\n"), "\n")
+	fmt.Fprintf(w, "%s: %s ends with:\n", host, stream)
+	for _, line := range lines[max(0, len(lines)-10):] {
+		fmt.Fprintln(w, "  "+kit.EscapeCell(line[max(0, len(line)-500):]))
 	}
 }
 

@@ -26,15 +26,30 @@ type capture struct {
 	err   error           // blob error; output is then counted but not stored
 	count *counter        // replaces w after an error
 	whole process.Printed // size and digest of the full output, if a keeper truncated it
+	seen  int64           // bytes written
+	tail  process.Buffer  // the last bytes beyond limit
 }
 
-func newCapture(blobs *blob.Store, limit int64) *capture { return &capture{blobs: blobs, limit: limit} }
+func newCapture(blobs *blob.Store, limit int64) *capture {
+	return &capture{blobs: blobs, limit: limit, tail: process.Buffer{Limit: process.MaxTail, Tail: true}}
+}
 
 func (c *capture) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.writeLocked(b)
+	if c.seen += int64(len(b)); c.seen > c.limit {
+		_, _ = c.tail.Write(b) // it never fails
+	}
 	return len(b), nil
+}
+
+// end returns up to room of the last bytes that s does not store.
+func (c *capture) end(s *StreamDetail, room int) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := min(uint64(len(c.tail.Bytes)), s.Total-s.Stored, uint64(max(0, room)))
+	return c.tail.Bytes[len(c.tail.Bytes)-int(n):]
 }
 
 func (c *capture) writeLocked(b []byte) {
@@ -98,7 +113,10 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 // only up to this host's output limit.
 func printed(w io.Writer, p process.Printed) {
 	if c, ok := w.(*capture); ok {
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		c.whole = p
+		_, _ = c.tail.Write([]byte(p.Tail)) // it never fails
 	}
 }
 

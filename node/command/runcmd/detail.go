@@ -7,6 +7,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/node/system/process"
 )
 
 // Limits of the details of an invocation, in bytes.
@@ -55,7 +56,13 @@ type StreamDetail struct {
 	Stored uint64       `msgpack:"s"` // bytes kept
 	Inline []byte       `msgpack:"i,omitempty"`
 	Blob   fleet.Digest `msgpack:"b"` // digest of the blob, whose size is Stored; zero when inline
+
+	// Tail is the end of a truncated stream. It never overlaps the stored prefix.
+	Tail []byte `msgpack:"l,omitempty"`
 }
+
+// embedded returns how much of the inline budget the stream uses.
+func (s *StreamDetail) embedded() int { return len(s.Inline) + len(s.Tail) }
 
 // Truncated reports whether less was kept than was printed.
 func (s *StreamDetail) Truncated() bool { return s.Stored < s.Total }
@@ -131,6 +138,8 @@ func (s *StreamDetail) check() error {
 	switch {
 	case s.Stored > s.Total:
 		return badDetail("more output stored than printed")
+	case uint64(len(s.Tail)) > min(s.Total-s.Stored, process.MaxTail):
+		return badDetail("the end of the output is too long")
 	case len(s.Inline) > MaxInline:
 		return badDetail("%d bytes of output inline, at most %d are allowed", len(s.Inline), MaxInline)
 	case len(s.Inline) > 0 && (!s.Blob.IsZero() || uint64(len(s.Inline)) != s.Stored):

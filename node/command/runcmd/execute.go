@@ -306,7 +306,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 		beforeReboot, restarts = past.Again, past.Restarts
 		details, outcomes = past.Steps, past.outcomes()
 		for _, d := range details {
-			inline -= len(d.Stdout.Inline) + len(d.Stderr.Inline)
+			inline -= d.Stdout.embedded() + d.Stderr.embedded()
 		}
 	}
 	for i := len(details); i < len(j.steps); i++ {
@@ -365,7 +365,7 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 				return nil, nil, true
 			}
 			beforeReboot = nil
-			inline -= len(stdout.Inline) + len(stderr.Inline)
+			inline -= stdout.embedded() + stderr.embedded()
 		}
 		details = append(details, r.detail(s, o, began, stdout, stderr))
 		outcomes = append(outcomes, o)
@@ -403,6 +403,10 @@ func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail,
 	o = r.callPlugin(ctx, t)
 	stdout, note := out.finish("stdout", inline)
 	stderr, note2 := errs.finish("stderr", inline-len(stdout.Inline))
+	if r.cfg.KeepTails != nil && r.cfg.KeepTails() {
+		stderr.Tail = errs.end(&stderr, inline-stdout.embedded()-stderr.embedded())
+		stdout.Tail = out.end(&stdout, inline-stdout.embedded()-stderr.embedded())
+	}
 	o = after(t.Step, o)
 	for _, n := range []string{note, note2} {
 		if n != "" {

@@ -252,6 +252,44 @@ func TestLargeOutputIsCappedCountedAndHashed(t *testing.T) {
 	}
 }
 
+func TestTruncatedOutputKeepsItsEnd(t *testing.T) {
+	var numbers strings.Builder
+	for n := range 100_000 {
+		fmt.Fprintln(&numbers, n+1)
+	}
+	all := numbers.String()
+	for name, test := range map[string]struct {
+		limit          int
+		keeper, oldest bool
+		want           int // bytes of the end
+	}{
+		"far over the limit":  {limit: 100_000, want: process.MaxTail},
+		"just over the limit": {limit: len(all) - 3, want: 3},
+		"at the limit":        {limit: len(all)},
+		"with a keeper":       {limit: 100_000, keeper: true, want: process.MaxTail},
+		"with older voters":   {limit: 100_000, oldest: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(time.Now().Round(0))
+			h := w.newHost(t, t.TempDir(), func(cfg *Config) {
+				cfg.StreamCap, cfg.KeepTails = int64(test.limit), func() bool { return !test.oldest }
+				if test.keeper {
+					if cfg.Cgroups, cfg.Outlive = process.OpenCgroups(), true; !cfg.Cgroups.Outlive() {
+						t.Skip("no control groups that outlive a service")
+					}
+				}
+			})
+			h.start()
+			h.deliver(t, w.delivery(w.shell(1, "seq 100000")))
+			_, details := h.reports(t, 1)
+			if got := string(details[0].Steps[0].Stdout.Tail); got != all[len(all)-test.want:] {
+				t.Errorf("got %d bytes, want the last %d: %.40q", len(got), test.want, got)
+			}
+		})
+	}
+}
+
 func TestRunsAsAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to become another user")

@@ -36,9 +36,11 @@ func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 	for _, g := range byAnswer {
 		slices.SortFunc(g.Hosts, nodeset.Compare)
 	}
-	return slices.SortedFunc(maps.Values(byAnswer), func(x, y Group) int {
-		return cmp.Or(cmp.Compare(len(y.Hosts), len(x.Hosts)), nodeset.Compare(x.Hosts[0], y.Hosts[0]))
-	})
+	return slices.SortedFunc(maps.Values(byAnswer), largestFirst)
+}
+
+func largestFirst(x, y Group) int {
+	return cmp.Or(cmp.Compare(len(y.Hosts), len(x.Hosts)), nodeset.Compare(x.Hosts[0], y.Hosts[0]))
 }
 
 func streamKey(o fleet.OutputText) string {

@@ -91,6 +91,9 @@ type HeartbeatResponse struct {
 
 	// NextRoot is set while this voter has confirmed the replacement of the root key.
 	NextRoot *fleet.RootKeyConfirmation `msgpack:"nr,omitempty"`
+
+	// Level is the fleet's feature level. Releases before 0.4.0 omit it.
+	Level uint32 `msgpack:"fl,omitempty"`
 }
 
 // GossipKeys are the gossip encryption keys. The first encrypts, and all decrypt.

@@ -317,22 +317,26 @@ type outputFile struct {
 	left  int64
 	total uint64
 	hash  hash.Hash
+	tail  Buffer
 	err   error // first file error; nothing is saved after it
 }
 
 func (k kept) keep(name string, limit int64) *outputFile {
 	f, err := os.OpenFile(k.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	return &outputFile{f: f, left: limit, hash: sha256.New(), err: err}
+	return &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
 }
 
 func (s *outputFile) Write(b []byte) (int, error) {
 	_, _ = s.hash.Write(b) // a hash never fails
 	s.total += uint64(len(b))
-	if n := min(int64(len(b)), s.left); n > 0 && s.err == nil {
+	n := min(int64(len(b)), s.left)
+	if s.left -= n; n > 0 && s.err == nil {
 		_, s.err = s.f.Write(b[:n])
-		s.left -= n
 	}
+	_, _ = s.tail.Write(b[n:]) // it never fails
 	return len(b), nil
 }
 
-func (s *outputFile) printed() Printed { return Printed{s.total, fleet.Digest(s.hash.Sum(nil))} }
+func (s *outputFile) printed() Printed {
+	return Printed{s.total, fleet.Digest(s.hash.Sum(nil)), s.tail.String()}
+}

@@ -207,7 +207,11 @@ type Exit struct {
 type Printed struct {
 	Total  uint64
 	Digest fleet.Digest
+	Tail   string `msgpack:",omitempty"` // the last bytes of the truncated part
 }
+
+// MaxTail limits Printed.Tail, in bytes.
+const MaxTail = 16 << 10
 
 // Process is one child.
 type Process struct {

@@ -1,0 +1,170 @@
+package run
+
+// The output of a whole command, for front ends that show, search or save it.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
+)
+
+// briefOutput is how many bytes of each host's stream are held in memory. The rest is fetched.
+const briefOutput = 4 << 10
+
+// EndOf returns the end of a stream whose stored part is incomplete, or "" if it is unknown.
+func EndOf(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest) (string, error) {
+	a, err := present(ctx, api, req.CommandId, func(i *fleet.InvocationEvent) {
+		if Shorten(i, 0); i.InstanceId != req.InstanceId {
+			i.Stdout.End, i.Stderr.End = "", ""
+		}
+	})
+	i := a.Final[req.InstanceId]
+	return Stream(&i, req.Stream).End, err
+}
+
+// writeEnd writes a line about the bytes that were not stored, followed by the stream's end.
+func writeEnd(w io.Writer, kept, total uint64, end string) (err error) {
+	if kept < total {
+		_, err = fmt.Fprintf(w, "\n[fleet: about %s were not stored]\n%s", operator.Size(total-kept-min(total-kept, uint64(len(end)))), end)
+	}
+	return err
+}
+
+// CopyWithEnd is Copy, but follows a truncated stream with a marker line and the stream's end.
+func CopyWithEnd(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, w io.Writer) (kept, total uint64, err error) {
+	if kept, total, err = Copy(ctx, api, req, w); err != nil || kept >= total {
+		return kept, total, err
+	}
+	end, err := EndOf(ctx, api, req)
+	if err == nil {
+		err = writeEnd(w, kept, total, end)
+	}
+	return kept, total, err
+}
+
+// An Excerpt is the start and the end of a stream.
+type Excerpt struct {
+	Start, End string // End is empty unless Cut is set, and if the host did not report it
+	Cut        bool
+	Total      uint64
+}
+
+// ReadExcerpt returns up to limit bytes from each end of a stream.
+func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, limit int) (x Excerpt, _ error) {
+	var b bytes.Buffer // hosts limit what they store
+	kept, total, err := Copy(ctx, api, req, &b)
+	switch x.Total = total; {
+	case err != nil:
+		return x, err
+	case kept < total:
+		x.End, err = EndOf(ctx, api, req)
+	case b.Len() > 2*limit:
+		x.End = string(b.Bytes()[b.Len()-limit:])
+	default:
+		return Excerpt{Start: b.String(), Total: total}, nil
+	}
+	x.Start, x.Cut = string(b.Next(limit)), true
+	return x, err
+}
+
+// presentGroups returns the results so far.
+func presentGroups(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, []Group, error) {
+	a, err := present(ctx, api, id, func(i *fleet.InvocationEvent) { Shorten(i, briefOutput) })
+	return a, a.Groups(nil, true), err
+}
+
+// WriteResults writes the output of the hosts that have finished, once for each distinct result.
+func WriteResults(ctx context.Context, api *client.Client, id fleet.CommandID, w io.Writer) error {
+	a, groups, err := presentGroups(ctx, api, id)
+	if err == nil {
+		_, err = fmt.Fprintf(w, "command %s: %s\n", id, a.Totals())
+	}
+	if missing := a.Missing(); err == nil && len(missing) > 0 {
+		_, err = fmt.Fprintf(w, "no result yet: %s\n", nodeset.Fold(missing))
+	}
+	for _, g := range groups {
+		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+			if err == nil && (stream == fleet.StreamStdout || g.Example.Stderr.Total > 0) {
+				err = writeResult(ctx, api, id, g, stream, w)
+			}
+		}
+	}
+	return err
+}
+
+func writeResult(ctx context.Context, api *client.Client, id fleet.CommandID, g Group, stream string, w io.Writer) error {
+	if _, err := fmt.Fprintf(w, "\n--- %s: %s, %s ---\n", nodeset.Fold(g.Hosts), Outcome(g.Example), stream); err != nil {
+		return err
+	}
+	r, err := open(ctx, api, id, g.Example, stream)
+	if err != nil {
+		_, err = fmt.Fprintf(w, "[fleet: the output cannot be read: %s]\n", err)
+		return err
+	}
+	defer r.Close() //nolint:errcheck // read only
+	kept, err := io.Copy(w, r)
+	if o := Stream(&g.Example, stream); err == nil {
+		err = writeEnd(w, uint64(kept), o.Total, o.End)
+	}
+	return err
+}
+
+// A GroupMatch is a line that hosts with the same result have. Line is 0 in the end of truncated output.
+type GroupMatch struct {
+	Match
+	Hosts []string
+}
+
+// Found is the result of FindText.
+type Found struct {
+	Matches []GroupMatch
+	More    bool
+	Unread  []string // output that was not searched
+}
+
+// FindText returns up to limit lines that contain a text, in any case, from the hosts that have finished.
+func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text string, limit int) (f Found, _ error) {
+	pattern, err := regexp.Compile("(?i)" + regexp.QuoteMeta(text))
+	if err != nil || text == "" {
+		return f, operator.Usagef("enter a text to search for")
+	}
+	_, groups, err := presentGroups(ctx, api, id)
+	for _, g := range groups {
+		if err != nil {
+			break
+		}
+		i, hosts := g.Example, nodeset.Fold(g.Hosts)
+		s := Search{Pattern: pattern, Each: func(m Match) error {
+			if len(f.Matches) == limit {
+				return errTooManyMatches
+			}
+			f.Matches = append(f.Matches, GroupMatch{m, g.Hosts})
+			return nil
+		}}
+		_, err = s.Host(ctx, api, id, i, func(err error) { f.Unread = append(f.Unread, fmt.Sprintf("%s: %s", hosts, err)) })
+		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+			o := Stream(&i, stream)
+			if o.Kept < o.Total {
+				f.Unread = append(f.Unread, fmt.Sprintf("%s: a part of %s was not stored, and cannot be searched", hosts, stream))
+			}
+			for line := range strings.Lines(o.End) {
+				if err == nil && pattern.MatchString(line) {
+					err = s.Each(Match{id, i.InstanceId, i.Name, stream, 0, strings.TrimSuffix(line, "\n")})
+				}
+			}
+		}
+	}
+	if f.More = errors.Is(err, errTooManyMatches); f.More {
+		err = nil
+	}
+	return f, err
+}

@@ -1,0 +1,148 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"hash"
+	"maps"
+	"slices"
+	"sync"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+// Live follows the output of some hosts that are running a command. It is safe for concurrent use,
+// except for Follow and Stop.
+type Live struct {
+	Command  fleet.CommandID
+	MaxHosts int
+	Keep     int // bytes of the latest output of each stream
+
+	stop func() // ends the current watch
+
+	mu    sync.Mutex // guards what follows
+	hosts map[fleet.NodeID]*liveHost
+	err   error // why the watch has failed
+}
+
+type liveHost struct {
+	name    string
+	next    fleet.OutputPlace
+	older   bool
+	streams [2]liveStream
+}
+
+type liveStream struct {
+	end   []byte
+	total uint64
+	sum   hash.Hash
+}
+
+// Follow stops following the hosts that are not in running, and adds others up to MaxHosts.
+// changed is called after new output. Call it repeatedly, and Stop at the end.
+func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.InvocationEvent, changed func()) {
+	l.mu.Lock()
+	old, restart := l.hosts, l.err != nil
+	l.hosts = map[fleet.NodeID]*liveHost{}
+	for _, i := range running {
+		if h := old[i.InstanceId]; h != nil {
+			l.hosts[i.InstanceId] = h
+		}
+	}
+	for _, i := range running {
+		if l.hosts[i.InstanceId] == nil && len(l.hosts) < l.MaxHosts {
+			h := &liveHost{name: cmp.Or(i.Name, string(i.InstanceId)), next: fleet.OutputPlace{InstanceId: i.InstanceId}}
+			h.streams[0].sum, h.streams[1].sum = sha256.New(), sha256.New()
+			l.hosts[i.InstanceId], restart = h, true
+		}
+	}
+	idle := len(l.hosts) == 0
+	l.mu.Unlock()
+	if restart || idle {
+		l.Stop()
+	}
+	if restart && !idle {
+		l.watch(ctx, api, changed)
+	}
+}
+
+func (l *Live) watch(ctx context.Context, api *client.Client, changed func()) {
+	live := new(fleet.LiveOutput)
+	l.mu.Lock()
+	for id, h := range l.hosts {
+		live.InstanceIds, live.From = append(live.InstanceIds, id), append(live.From, h.next)
+	}
+	l.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	l.stop = func() { cancel(); watching.Wait() }
+	watching.Go(func() {
+		err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: l.Command, Live: live}, func(e fleet.WatchEvent) error {
+			if e.Output != nil {
+				l.add(e.Output)
+				changed()
+			}
+			return nil
+		})
+		if ctx.Err() == nil {
+			l.mu.Lock()
+			l.err = err
+			l.mu.Unlock()
+			changed()
+		}
+	})
+}
+
+// Stop ends the watch.
+func (l *Live) Stop() {
+	if l.stop != nil {
+		l.stop()
+	}
+}
+
+func (l *Live) add(p *fleet.OutputPiece) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	h := l.hosts[p.Next.InstanceId]
+	if l.err = nil; h == nil {
+		return
+	}
+	h.next, h.older = p.Next, p.Older
+	for i, b := range [][]byte{p.Stdout, p.Stderr} {
+		s := &h.streams[i]
+		s.end, s.total = append(s.end, b...), s.total+uint64(len(b))
+		s.end = s.end[max(0, len(s.end)-l.Keep):]
+		s.sum.Write(b)
+	}
+}
+
+// Groups groups the followed hosts that have not finished in a by their output so far, the
+// largest group first. Each example has the end of that output as its text.
+func (l *Live) Groups(a *Answers) ([]Group, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	byOutput := map[string]Group{}
+	for _, id := range slices.Sorted(maps.Keys(l.hosts)) {
+		i, open := a.Open[id]
+		if !open {
+			continue
+		}
+		h, key := l.hosts[id], ""
+		for n, o := range []*fleet.OutputText{&i.Stdout, &i.Stderr} {
+			s := &h.streams[n]
+			*o = fleet.OutputText{Text: string(s.end), Total: s.total, Truncated: uint64(len(s.end)) < s.total}
+			key += string(s.sum.Sum(nil))
+		}
+		if h.older {
+			i.OutputError = "the agent is too old to report output before the command ends"
+		}
+		byOutput[key+i.OutputError] = Group{i, append(byOutput[key+i.OutputError].Hosts, h.name)}
+	}
+	for _, g := range byOutput {
+		slices.SortFunc(g.Hosts, nodeset.Compare)
+	}
+	return slices.SortedFunc(maps.Values(byOutput), largestFirst), l.err
+}
