@@ -32,10 +32,13 @@ func (r *run) checkQuorum(approvers *fleet.Approvers) error {
 	}
 	able := ableApprovers(r.View, approvers, requester, r.in.Stamp)
 	if len(able) < approvers.Required && !r.MayLogInAs(approvers) {
-		return fleet.Errorf(fleet.Invalid, "it needs %d of the approvers %s, but only %d can answer: %s cannot approve their own request",
-			approvers.Required, strings.Join(approvers.From, ", "), len(able), cmp.Or(requester, "a requester"))
+		return fleet.Errorf(fleet.Invalid, "%s besides %s, who cannot approve their own request", tooFewApprovers(approvers, len(able)), cmp.Or(requester, "the requester"))
 	}
 	return nil
+}
+
+func tooFewApprovers(approvers *fleet.Approvers, able int) string {
+	return fmt.Sprintf("too few approvers: %d required from %s, %d available", approvers.Required, fleet.FewOf(approvers.From), able)
 }
 
 // ableApprovers returns the operators who can answer a request. Its requester cannot.

@@ -249,7 +249,7 @@ func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (ru
 func ApproversProblem(v state.View, approvers *fleet.Approvers, requester fleet.OperatorName, stamp int64) error {
 	able := ableApprovers(v, approvers, requester, stamp)
 	if len(able) < approvers.Required && !v.MayLogInAs(approvers) {
-		return fleet.Errorf(fleet.Invalid, "it needs %d of the approvers %s, but only %d can answer", approvers.Required, fleet.FewOf(approvers.From), len(able))
+		return fleet.Errorf(fleet.Invalid, "%s", tooFewApprovers(approvers, len(able)))
 	}
 	return nil
 }
