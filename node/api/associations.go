@@ -97,6 +97,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
 		view.Description, view.Document, view.Schedule, view.Severity = a.Description, documentOf(a), a.Schedule, association.Severity(a)
+		view.ScheduleTimezone, view.ScheduleOffset = a.ScheduleTimezone, a.ScheduleOffset
 	}
 	rollouts := v.Rollouts(d.Name)
 	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil && (rollout.Open() || v.SourceOf(&rollout.Execution) != nil) {

@@ -45,6 +45,7 @@ func (c *call) windowView(v state.View, d *fleet.Definition, countHosts bool) fl
 	}
 	if w, calendar, err := derive.Calendar(v, version); err == nil {
 		view.Description, view.Schedule, view.ScheduleTimezone, view.Duration = w.Description, w.Schedule, w.ScheduleTimezone, w.Duration
+		view.ScheduleOffset = w.ScheduleOffset
 		if owner := v.Owner(view.Owner, version.Stamp); owner != nil {
 			if view.OwnerUntil = fleet.InstantOf(owner.Until); countHosts {
 				view.Hosts = derive.Matching(v, w, owner)

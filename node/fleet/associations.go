@@ -104,6 +104,9 @@ type AssociationView struct {
 	Schedule    string `json:"Schedule"`
 	Severity    string `json:"Severity"`
 
+	ScheduleTimezone string `json:"ScheduleTimezone,omitempty"`
+	ScheduleOffset   int    `json:"ScheduleOffset,omitempty"`
+
 	Hosts SyncCounts `json:"Hosts"` // counts only hosts that the caller may read
 
 	Rollout *ExecutionView `json:"Rollout,omitempty"` // the rollout in progress, or else the latest

@@ -158,6 +158,7 @@ type WindowView struct {
 	Description      string `json:"Description,omitempty"`
 	Schedule         string `json:"Schedule,omitempty"`
 	ScheduleTimezone string `json:"ScheduleTimezone,omitempty"`
+	ScheduleOffset   int    `json:"ScheduleOffset,omitempty"`
 	Duration         string `json:"Duration"`
 
 	Next   Instant        `json:"Next,omitzero"`    // the next scheduled time, even if it will be skipped
