@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -127,18 +126,11 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 		}
 	}
 	o := &access.ActivationOptions{
-		Limit: limit, Name: opt.Name.Get(c), Description: opt.Description.Get(c), Lifetime: expires, Labels: map[string]string{},
+		Limit: limit, Name: opt.Name.Get(c), Description: opt.Description.Get(c), Lifetime: expires,
 		Replaces: opt.Replaces.Get(c), TokenFile: opt.TokenFile.Get(c),
 	}
-	for _, text := range kit.Opt.Label.Get(c) {
-		key, value, ok := strings.Cut(text, "=")
-		if !ok {
-			return nil, kit.Usagef("invalid --label %q: expected KEY=VALUE", text)
-		}
-		if err := fleet.CheckLabel(key, value); err != nil {
-			return nil, err
-		}
-		o.Labels[key] = value
+	if o.Labels, err = access.ParseLabels(kit.Opt.Label.Get(c)); err != nil {
+		return nil, err
 	}
 	addresses := operator.SplitCommas(opt.Address.Get(c))
 	if len(addresses) > access.MaxTokenAddresses {
@@ -252,7 +244,7 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 	defer api.Close()
 	if err := kit.Rehearse(c, api, func(ctx context.Context) (err error) {
 		for _, id := range c.Args().Slice() {
-			err = errors.Join(err, ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: id}, nil))
+			err = errors.Join(err, access.RevokeActivation(ctx, api, id))
 		}
 		return err
 	}); err != nil {
@@ -265,7 +257,7 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 		}
 	}
 	for _, id := range c.Args().Slice() {
-		err := ops.DeleteActivation.Call(c.Context, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
+		err := access.RevokeActivation(c.Context, api, id)
 		if fleet.KindOf(err) == fleet.NotFound {
 			_ = e.IgnoreNotFound(err) // prints the note
 			continue

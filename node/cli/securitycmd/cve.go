@@ -120,7 +120,7 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool {
 		switch {
 		case level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level:
-		case opt.Fixable.Get(c) && v.ByStatus[fleet.FixAvailable]+v.ByStatus[fleet.StillRunning] == 0:
+		case opt.Fixable.Get(c) && !cves.Fixable(&v):
 		case v.Hosts == 0 && !opt.Accepted.Get(c):
 			accepted++
 		default:

@@ -257,7 +257,7 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 	}
 	for _, a := range all {
 		left := a.RegistrationLimit - a.RegistrationsCount
-		err := ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: a.ActivationId}, nil)
+		err := RevokeActivation(ctx, api, a.ActivationId)
 		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
 			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
 				a.ActivationId, name))
@@ -275,7 +275,7 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 func usableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
 	all, err := Activations(ctx, api)
 	return slices.DeleteFunc(all, func(a ssm.Activation) bool {
-		return a.Operator != string(name) || a.Expired || a.RegistrationsCount >= a.RegistrationLimit
+		return a.Operator != string(name) || !Usable(a)
 	}), err
 }
 

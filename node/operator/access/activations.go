@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -166,4 +167,28 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 	}
 	code, err := identity.NewCode()
 	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses, RootPin: current.Succession.Pin()}, err
+}
+
+// Usable reports whether a host can still join with an activation.
+func Usable(a ssm.Activation) bool { return !a.Expired && a.RegistrationsCount < a.RegistrationLimit }
+
+// RevokeActivation makes a join token invalid. Hosts that have joined with it stay.
+func RevokeActivation(ctx context.Context, api *client.Client, id string) error {
+	return ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
+}
+
+// ParseLabels reads the labels of an activation, each KEY=VALUE.
+func ParseLabels(texts []string) (map[string]string, error) {
+	labels := map[string]string{}
+	for _, text := range texts {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok {
+			return nil, operator.Usagef("invalid --label %q: expected KEY=VALUE", text)
+		}
+		if err := fleet.CheckLabel(key, value); err != nil {
+			return nil, err
+		}
+		labels[key] = value
+	}
+	return labels, nil
 }

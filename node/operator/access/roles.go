@@ -130,6 +130,16 @@ func May(ctx context.Context, api *client.Client, operation, name string) (bool,
 	return answer.Allowed, err
 }
 
+// Require is May, but returns the denial. It adds nothing to the audit trail.
+func Require(ctx context.Context, api *client.Client, operation, name string) error {
+	var answer fleet.CheckAccessResult
+	err := ops.CheckAccess.Call(ctx, api, fleet.CheckAccessRequest{Operation: operation, Name: name}, &answer)
+	if err == nil && !answer.Allowed {
+		return fleet.Errorf(fleet.Denied, "you may not change %s: %s", name, answer.Reason)
+	}
+	return err
+}
+
 // RoleHolders returns the operators, active leases and provider groups that the caller can see, by role.
 func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, error) {
 	all, err := Operators(ctx, api)

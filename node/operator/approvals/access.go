@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -65,6 +66,28 @@ func leaseName(requester fleet.OperatorName, role string, key fleet.PublicKey) f
 	return fleet.OperatorName(fmt.Sprintf("%.57s-%.6s", string(requester)+"-"+role, key.ID().String()))
 }
 
+// requestedBy reports whether a lease has the name of one that an operator requests.
+func requestedBy(requester, lease fleet.OperatorName) bool {
+	return strings.HasPrefix(string(lease), fmt.Sprintf("%.57s", requester+"-"))
+}
+
+// newCredential returns a new key for a lease with a role.
+func newCredential(api *client.Client, role string) (identity.Credential, error) {
+	key, err := identity.GenerateKey()
+	if err != nil {
+		return identity.Credential{}, err
+	}
+	return identity.Credential{
+		Fleet: api.Fleet(), Name: api.FleetName(), Operator: leaseName(api.Operator(), role, key.Public()), Key: key,
+		Addresses: credentials.MergeAddresses(api.Quorum(), nil),
+	}, nil
+}
+
+func requestFor(ctx context.Context, api *client.Client, t Terms, cred identity.Credential) (string, error) {
+	public := cred.Key.Public()
+	return RequestAccess(ctx, api, t.Role, t.Reason, fleet.AccessRequest{Name: string(cred.Operator), PublicKey: public[:], Seconds: int64(t.Duration / time.Second)})
+}
+
 // RequestAccessFile saves a new credential at path, then requests its lease. If path holds the
 // credential of an identical request that is pending or has an active lease, it returns that
 // request. The only file that it overwrites is the credential of a finished request for the
@@ -82,23 +105,18 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 			return "", "", err
 		}
 	}
-	key, err := identity.GenerateKey()
+	cred, err := newCredential(api, t.Role)
+	if err == nil {
+		err = identity.SaveCredential(path, cred)
+	}
 	if err != nil {
 		return "", "", err
 	}
-	public := key.Public()
-	lease = leaseName(api.Operator(), t.Role, public)
-	err = identity.SaveCredential(path, identity.Credential{
-		Fleet: api.Fleet(), Name: api.FleetName(), Operator: lease, Key: key, Addresses: credentials.MergeAddresses(api.Quorum(), nil),
-	})
-	if err != nil {
-		return "", "", err
-	}
-	id, err = RequestAccess(ctx, api, t.Role, t.Reason, fleet.AccessRequest{Name: string(lease), PublicKey: public[:], Seconds: int64(t.Duration / time.Second)})
+	id, err = requestFor(ctx, api, t, cred)
 	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // keep the key if the outcome is unknown: the request may exist
 		err = errors.Join(err, os.Remove(path))
 	}
-	return id, lease, err
+	return id, cred.Operator, err
 }
 
 // existingRequest returns the ID of the earlier request for a lease. It returns "" if the

@@ -27,6 +27,20 @@ func Pending(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, er
 	return api.Executions(ctx, fleet.DescribeExecutionsRequest{Approvals: true}, 0)
 }
 
+// Answered returns the requests that no longer wait, newest first. It searches the newest limit
+// executions of each type that can need an approval.
+func Answered(ctx context.Context, api *client.Client, limit int) (all []fleet.ExecutionView, _ error) {
+	for _, typ := range []string{fleet.AccessType, fleet.RolloutType, fleet.RunbookType} {
+		found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: typ}, limit)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, slices.DeleteFunc(found, func(v fleet.ExecutionView) bool { return v.Approval == nil || v.Approval.Waiting })...)
+	}
+	slices.SortStableFunc(all, func(a, b fleet.ExecutionView) int { return cmp.Compare(b.Due, a.Due) })
+	return all, nil
+}
+
 // WaitingBelow returns the child runs, at any depth, that are awaiting approval. id is their
 // ancestor's ID, or a prefix of it.
 func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.ExecutionView, error) {

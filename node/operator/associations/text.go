@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/window"
 )
 
 func join(parts ...string) string {
@@ -91,4 +93,16 @@ func ScheduleText(a *fleet.Association) string {
 		text += ", only at these times"
 	}
 	return text
+}
+
+// NextTimes returns the next times of a cron() schedule. Hosts spread their runs after each.
+func NextTimes(a *fleet.Association, now time.Time) (times []time.Time) {
+	calendar, err := window.CalendarOf(&fleet.Window{Schedule: a.Schedule, ScheduleTimezone: a.ScheduleTimezone, ScheduleOffset: a.ScheduleOffset}, now)
+	if err != nil || !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
+		return nil
+	}
+	for at := calendar.Next(now); !at.IsZero() && len(times) < 5; at = calendar.Next(at) {
+		times = append(times, at)
+	}
+	return times
 }

@@ -19,14 +19,8 @@ const maxPublicKeyFile = 64 << 10
 // ParsePublicKey accepts a key as fleet prints it, an OpenSSH public key, or the name of a file
 // with either.
 func ParsePublicKey(text string) (fleet.PublicKey, error) {
-	if key, err := fleet.ParsePublicKey(text); err == nil {
-		return key, nil
-	}
-	if !isKeyFile(text) {
-		if !isOpenSSH(text) {
-			return fleet.ParsePublicKey(text)
-		}
-		return sshagent.ParsePublicKey([]byte(text))
+	if key, err := ParsePublicKeyText(text); err == nil || !isKeyFile(text) {
+		return key, err
 	}
 	b, err := bounded.ReadFile(text, maxPublicKeyFile)
 	if err == nil {
@@ -43,6 +37,14 @@ func ParsePublicKey(text string) (fleet.PublicKey, error) {
 		return key, fleet.Errorf(fleet.Invalid, "%s: %w", text, err)
 	}
 	return key, nil
+}
+
+// ParsePublicKeyText parses a public key in fleet's or OpenSSH's format. It reads no file.
+func ParsePublicKeyText(text string) (fleet.PublicKey, error) {
+	if isOpenSSH(text) {
+		return sshagent.ParsePublicKey([]byte(text))
+	}
+	return fleet.ParsePublicKey(text)
 }
 
 func isOpenSSH(text string) bool {

@@ -206,3 +206,8 @@ func Accept(ctx context.Context, api *client.Client, cve string, a *advisory.Acc
 	done, err := definitions.Put(ctx, api, fleet.RiskAcceptanceType, []client.Change{definitions.NewVersion(cve, content, nil)}, nil)
 	return err == nil && !done[0].Unchanged, err
 }
+
+// Fixable reports whether an update, restart or reboot fixes a vulnerability on some host.
+func Fixable(v *fleet.Vulnerability) bool {
+	return v.ByStatus[fleet.FixAvailable]+v.ByStatus[fleet.StillRunning] > 0
+}

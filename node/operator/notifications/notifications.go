@@ -55,6 +55,17 @@ func StatusOf(v *fleet.NotificationView) definitions.Status {
 	return definitions.Status{Owner: v.Owner, Problem: v.Problem}
 }
 
+// List returns the notifications that the caller can read, by name.
+func List(ctx context.Context, api *client.Client) ([]fleet.NotificationView, error) {
+	return api.Notifications(ctx, "")
+}
+
+// Test has the leader send a test event, and returns its notes.
+func Test(ctx context.Context, api *client.Client, name string) ([]string, error) {
+	sent, err := api.TestNotification(ctx, name)
+	return sent.Notes, err
+}
+
 // State returns one notification. If there is none, the error suggests a similar name.
 func State(ctx context.Context, api *client.Client, name string) (*fleet.NotificationView, error) {
 	if err := window.CheckName(name); err != nil { // an empty name would match all

@@ -3,6 +3,7 @@ package runbooks
 
 import (
 	"context"
+	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -10,6 +11,14 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 )
+
+// Troubled returns the runbooks whose newest run has failed or timed out.
+func Troubled(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) {
+	all, err := List(ctx, api)
+	return slices.DeleteFunc(all, func(v fleet.RunbookView) bool {
+		return v.Last == nil || v.Last.Status != fleet.ExecutionFailed && v.Last.Status != fleet.ExecutionCutOff
+	}), err
+}
 
 // List returns the state of all runbooks that the caller can read, by name.
 func List(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) {

@@ -55,6 +55,24 @@ func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedCh
 	return result, ops.PreviewChanges.Call(ctx, api, fleet.PreviewChangesRequest{Changes: changes, Check: check}, result)
 }
 
+// Rehearse returns the side effects of the changes that do makes, or the error with which they
+// would fail. It changes nothing; see client.Client.Review.
+func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) error) (warnings []fleet.Warning, _ error) {
+	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		result, rejection := Preview(ctx, api, changes, true)
+		if warnings = SideEffects(result.Consequences); rejection == nil {
+			return nil
+		}
+		if _, err := Preview(ctx, api, changes, false); fleet.KindOf(err) == fleet.NotFound { // older voters have no preview
+			warnings = []fleet.Warning{{Message: "cannot check what this change stops or narrows: " + err.Error()}}
+			return nil
+		}
+		return rejection
+	}
+	_, err := api.Review(client.WithReviewer(ctx, review), do)
+	return warnings, err
+}
+
 // SideEffects returns the consequences that go beyond what the user asked for, as warnings.
 func SideEffects(all []fleet.Consequence) (warnings []fleet.Warning) {
 	for _, c := range all {

@@ -1,6 +1,7 @@
 package targets
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -65,4 +66,20 @@ func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView)
 		}
 	}
 	return nil, nil
+}
+
+// Shell reports whether the caller's roles allow a shell on a host, as any account. role is one
+// that would allow it after an approval: as root if possible, and only if it adds something.
+func (a *Access) Shell(n *fleet.NodeView) (allowed bool, role string) {
+	r := policy.Request{Operation: policy.StartSession, Account: "root"}
+	if a.Check(r, n) == nil {
+		return true, ""
+	}
+	r.Host = a.host(r, *n)
+	role = a.may.Requestable(r)
+	r.Account, r.Partial = "", true
+	if allowed = a.may.Allows(r); !allowed {
+		role = cmp.Or(role, a.may.Requestable(r))
+	}
+	return allowed, role
 }

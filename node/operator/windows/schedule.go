@@ -46,6 +46,17 @@ type scheduled struct {
 	duration time.Duration
 }
 
+// parse reads a version that was stored at a time, in Unix nanoseconds.
+func (s *scheduled) parse(content []byte, attributes map[string]string, stored int64) (err error) {
+	if s.content, err = window.Parse(content); err == nil {
+		s.calendar, err = window.CalendarOf(s.content, window.Since(attributes, stored))
+	}
+	if err == nil {
+		s.duration, err = time.ParseDuration(s.content.Duration)
+	}
+	return err
+}
+
 // timetable holds the windows and freezes that the caller can read.
 type timetable struct {
 	windows []scheduled
@@ -74,13 +85,7 @@ func readTimetable(ctx context.Context, api *client.Client, name string) (*timet
 			continue
 		}
 		s := scheduled{WindowView: states[i]}
-		if s.content, err = window.Parse(v.Bytes()); err == nil {
-			s.calendar, err = window.CalendarOf(s.content, window.Since(v.Attributes, v.Modified.Nanos()))
-		}
-		if err == nil {
-			s.duration, err = time.ParseDuration(s.content.Duration)
-		}
-		if err == nil {
+		if err := s.parse(v.Bytes(), v.Attributes, v.Modified.Nanos()); err == nil {
 			t.windows = append(t.windows, s)
 		} else if v.Name == name {
 			return nil, fleet.Errorf(fleet.Invalid, "cannot read window %s: %w", name, err).WithHint("upgrade the client")
@@ -148,6 +153,29 @@ func NextOfEach(ctx context.Context, api *client.Client, names []string, now tim
 	return all, nil
 }
 
+// Daily returns the scheduled runs after now on each of some days, up to limit for each window and
+// day. The first day starts at from, whose time zone applies.
+func Daily(ctx context.Context, api *client.Client, from time.Time, days int, now time.Time, limit int) ([][]Occurrence, error) {
+	t, err := readTimetable(ctx, api, "")
+	if err != nil {
+		return nil, err
+	}
+	all := make([][]Occurrence, days)
+	for day := range all {
+		after, end := from.AddDate(0, 0, day).Add(-time.Nanosecond), from.AddDate(0, 0, day+1)
+		if after.Before(now) {
+			after = now
+		}
+		for i := range t.windows {
+			if next := t.windows[i].calendar.Next(after); !next.IsZero() && next.Before(end) {
+				all[day] = append(all[day], slices.DeleteFunc(t.upcoming(&t.windows[i], after, limit), func(o Occurrence) bool { return !o.Start.Before(end) })...)
+			}
+		}
+		slices.SortStableFunc(all[day], func(a, b Occurrence) int { return a.Start.Compare(b.Start) })
+	}
+	return all, nil
+}
+
 const upcomingRuns = 5
 
 // Describe returns a window with its next runs, the hosts that match now, and warnings.
@@ -165,23 +193,49 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	if len(counted) == 1 {
 		d.Hosts = counted[0].Hosts
 	}
-	d.checkState()
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
-	if fleet.KindOf(err) == fleet.Denied {
-		return d, nil
-	}
+	return d, d.check(ctx, api, t)
+}
+
+// DescribeDraft is Describe for the stored form of a window that is not stored yet.
+func DescribeDraft(ctx context.Context, api *client.Client, name string, content []byte, now time.Time) (*Detail, error) {
+	t, err := readTimetable(ctx, api, "")
 	if err != nil {
 		return nil, err
 	}
-	nodes = Matching(nodes, s.content)
+	s := scheduled{WindowView: fleet.WindowView{Name: name}}
+	if err := s.parse(content, nil, now.UnixNano()); err != nil {
+		return nil, err
+	}
+	if old := t.find(name); old != nil {
+		if s.Paused = old.Paused; old.content.Schedule == s.content.Schedule && strings.HasPrefix(old.Schedule, "rate") &&
+			old.content.StartDate == s.content.StartDate && old.content.EndDate == s.content.EndDate {
+			s.calendar = old.calendar // a rate keeps counting from when it was set
+		}
+	}
+	s.Schedule = s.content.Schedule
+	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(&s, now, upcomingRuns)}
+	return d, d.check(ctx, api, t)
+}
+
+// check adds the warnings.
+func (d *Detail) check(ctx context.Context, api *client.Client, t *timetable) error {
+	d.checkState()
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if fleet.KindOf(err) == fleet.Denied {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	nodes = Matching(nodes, d.Content)
 	d.checkOverlaps(t, nodes)
-	for _, task := range s.content.Tasks {
-		hosts := Matching(nodes, &fleet.Window{Targets: s.content.Targets, Tasks: []fleet.WindowTask{task}})
+	for _, task := range d.Content.Tasks {
+		hosts := Matching(nodes, &fleet.Window{Targets: d.Content.Targets, Tasks: []fleet.WindowTask{task}})
 		for _, note := range platforms.OfTask(hosts, definitions.Store(ctx, api), &task) {
 			d.warnf("", "task %s: %s", task.Name, note)
 		}
 	}
-	return d, nil
+	return nil
 }
 
 func (d *Detail) warnf(remedy, format string, args ...any) {

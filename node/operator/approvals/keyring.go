@@ -1,0 +1,128 @@
+package approvals
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/credentials"
+	"fleet/raftfsm/entry"
+)
+
+// keyLife is how long after its request a key can still have a lease.
+const keyLife = entry.MaxLeaseLife + 48*time.Hour
+
+// A Keyring holds the keys of one operator's access requests. With a directory, it saves them in
+// its folder "access", and also finds those that "fleet access request" saved as contexts.
+type Keyring struct {
+	Dir credentials.Dir // if it is empty, the keys are only in memory
+
+	mu   sync.Mutex // guards keys
+	keys map[fleet.OperatorName]heldKey
+}
+
+type heldKey struct {
+	identity.Credential
+	made time.Time
+}
+
+func (k *Keyring) folder() credentials.Dir { return credentials.Dir(k.Dir.Path("access")) }
+
+// Request asks for a lease with a new key, and returns the ID of the request.
+func (k *Keyring) Request(ctx context.Context, api *client.Client, t Terms) (string, error) {
+	if t.Reason == "" {
+		return "", operator.Usagef("a reason is required")
+	}
+	cred, err := newCredential(api, t.Role)
+	if err == nil {
+		err = k.add(cred)
+	}
+	if err != nil {
+		return "", err
+	}
+	id, err := requestFor(ctx, api, t, cred)
+	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // otherwise the request may exist
+		k.remove(cred.Operator)
+	}
+	return id, err
+}
+
+func (k *Keyring) add(cred identity.Credential) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.keys == nil {
+		k.keys = map[fleet.OperatorName]heldKey{}
+	}
+	maps.DeleteFunc(k.keys, func(_ fleet.OperatorName, key heldKey) bool { return time.Since(key.made) > keyLife })
+	if k.keys[cred.Operator] = (heldKey{cred, time.Now()}); k.Dir == "" {
+		return nil
+	}
+	old, _ := os.ReadDir(string(k.folder())) // it may not exist yet
+	for _, file := range old {
+		if info, err := file.Info(); err == nil && time.Since(info.ModTime()) > keyLife {
+			_ = os.Remove(k.folder().Path(file.Name())) // the next request tries again
+		}
+	}
+	if err := os.MkdirAll(string(k.folder()), 0o700); err != nil {
+		return err
+	}
+	return identity.SaveCredential(k.folder().Path(string(cred.Operator)), cred)
+}
+
+func (k *Keyring) remove(lease fleet.OperatorName) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if delete(k.keys, lease); k.Dir != "" {
+		_ = os.Remove(k.folder().Path(string(lease))) // the key has no lease
+	}
+}
+
+// Find returns the credential of a lease.
+func (k *Keyring) Find(api *client.Client, lease fleet.OperatorName) (identity.Credential, bool) {
+	k.mu.Lock()
+	key, ok := k.keys[lease]
+	k.mu.Unlock()
+	if ok || k.Dir == "" || lease == "" {
+		return key.Credential, ok
+	}
+	contexts, _ := k.Dir.Contexts() // without them, the key is not found
+	for _, path := range append([]string{k.folder().Path(filepath.Base(string(lease)))}, operator.Map(contexts, k.Dir.Path)...) {
+		cred, err := identity.LoadCredential(path)
+		if err == nil && cred.Fleet == api.Fleet() && cred.Operator == lease && !cred.Key.Locked() && requestedBy(api.Operator(), lease) {
+			return cred, true
+		}
+	}
+	return identity.Credential{}, false
+}
+
+// A Lease is approved access that can be used now.
+type Lease struct {
+	Name  fleet.OperatorName
+	Role  string
+	Until fleet.Instant
+}
+
+// Usable returns the caller's active approved leases whose keys are here, the longest first.
+func (k *Keyring) Usable(ctx context.Context, api *client.Client) (usable []Lease, _ error) {
+	all, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Parent: string(api.Operator())})
+	for _, l := range all {
+		if l.Request == "" || l.Status != fleet.LeaseActive || len(l.Roles) != 1 {
+			continue
+		}
+		if _, ok := k.Find(api, l.Name); ok {
+			usable = append(usable, Lease{l.Name, l.Roles[0], l.Until})
+		}
+	}
+	slices.SortFunc(usable, func(a, b Lease) int { return cmp.Compare(b.Until, a.Until) })
+	return usable, err
+}
