@@ -31,14 +31,11 @@ func (c *call) question(ctx context.Context, store *state.Store, req *fleet.Quer
 	if c.cfg.Facts == nil {
 		return none, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
-	var liveness *clusterView
-	if len(req.Only) > 0 {
-		liveness, err = c.listing.forSomeHosts(ctx, c.cfg.Now(), c.fetchClusterView)
-	} else {
-		liveness, err = c.fetchClusterView(ctx)
-	}
-	if err != nil {
-		return none, err
+	liveness := new(clusterView)
+	if !req.RowsOnly {
+		if liveness, err = c.listing.forInventory(ctx, c.cfg.Now(), c.fetchClusterView); err != nil {
+			return none, err
+		}
 	}
 	return facts.Question{
 		QueryInventoryRequest: *req, Store: store, Scope: scope,
@@ -88,7 +85,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
-	liveness, err := c.listing.forSomeHosts(ctx, c.cfg.Now(), c.fetchClusterView)
+	liveness, err := c.listing.forInventory(ctx, c.cfg.Now(), c.fetchClusterView)
 	if err != nil {
 		return nil, err
 	}

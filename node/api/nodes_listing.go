@@ -15,6 +15,8 @@ const maxListingAge = 2 * time.Second
 type listingPresence struct {
 	mu     sync.Mutex   // guards newest
 	newest *clusterView // never modified; the same for all callers
+
+	refreshing sync.Mutex // held while newest is replaced for callers who would reuse it
 }
 
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
@@ -22,19 +24,26 @@ func (l *listingPresence) forPage(ctx context.Context, token string, now time.Ti
 	return l.get(ctx, now, fetch, func(*clusterView) bool { return token != "" })
 }
 
-// forSomeHosts serves inventory requests for specific hosts, which arrive in series. It uses
+// forInventory serves inventory requests, which arrive in series or together. It uses
 // the cache only if the fleet has more than one page of hosts, where a fetch costs more than
 // the request itself.
-func (l *listingPresence) forSomeHosts(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
+func (l *listingPresence) forInventory(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
 	return l.get(ctx, now, fetch, func(s *clusterView) bool { return len(s.seen) > maxNodesPage })
 }
 
-func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error), reuse func(*clusterView) bool) (*clusterView, error) {
+func (l *listingPresence) last() *clusterView {
 	l.mu.Lock()
-	s := l.newest
-	l.mu.Unlock()
-	if s != nil && reuse(s) && now.Sub(s.now).Abs() <= maxListingAge {
-		return s, nil
+	defer l.mu.Unlock()
+	return l.newest
+}
+
+func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error), reuse func(*clusterView) bool) (*clusterView, error) {
+	if s := l.last(); s != nil && reuse(s) {
+		l.refreshing.Lock()
+		defer l.refreshing.Unlock()
+		if s = l.last(); now.Sub(s.now).Abs() <= maxListingAge {
+			return s, nil
+		}
 	}
 	s, err := fetch(ctx)
 	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats

@@ -51,7 +51,7 @@ func TestQueriesSharePresenceOnlyInALargeFleet(t *testing.T) {
 		rounds := 0
 		for _, at := range []time.Duration{0, maxListingAge, maxListingAge + 1} {
 			now := time.Unix(0, 0).Add(at)
-			if _, err := l.forSomeHosts(t.Context(), now, func(context.Context) (*clusterView, error) { rounds++; return &clusterView{now: now, seen: seen}, nil }); err != nil {
+			if _, err := l.forInventory(t.Context(), now, func(context.Context) (*clusterView, error) { rounds++; return &clusterView{now: now, seen: seen}, nil }); err != nil {
 				t.Fatal(err)
 			}
 		}

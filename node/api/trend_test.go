@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -142,13 +143,13 @@ func TestTrendsOverSeveralDays(t *testing.T) {
 		}
 	}
 
-	digests, err := patching.Digests(ctx, admin, nodes, epoch)
+	digests, err := patching.Digests(ctx, admin, func(context.Context) ([]fleet.NodeView, error) { return nodes, nil }, epoch)
 	testcheck.NoError(t, err)
 	var today []string
 	for _, d := range digests {
 		today = append(today, fmt.Sprintf("%s=%.1s critical=%t reboot=%t", d.Name, d.Verdict, d.Critical, d.Reboot))
 	}
-	if want := []string{"db1=C critical=false reboot=false", "web1=N critical=false reboot=true", "web2=N critical=true reboot=false"}; !slices.Equal(today, want) {
+	if want := []string{"web1=N critical=false reboot=true", "db1=C critical=false reboot=false", "web2=N critical=true reboot=false"}; !slices.Equal(today, want) {
 		t.Errorf("today: got %q, want %q", today, want)
 	}
 

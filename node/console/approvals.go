@@ -2,16 +2,17 @@ package console
 
 import (
 	"context"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/approvals"
 )
 
-var approvalRoutes = []Route{
+var approvalRoutes = personal(
 	read("approvals.list", listApprovals), read("approvals.count", countApprovals), read("approvals.show", showApproval),
-	action("approvals.approve", approve), action("approvals.deny", deny),
-}
+	action("approvals.approve", approve), action("approvals.deny", deny), read("approvals.history", listAnswered),
+)
 
 // An approvalRow is an execution that has asked for an approval.
 type approvalRow struct {
@@ -40,15 +41,17 @@ type approvalList struct {
 	Total    int
 }
 
-func listApprovals(ctx context.Context, c *caller, _ none) (approvalList, error) {
-	all, err := approvals.Pending(ctx, c.api)
-	var rows []*approvalRow
-	for _, e := range all {
-		if row := approvalRowOf(e); row != nil {
-			rows = append(rows, row)
-		}
-	}
+func approvalListOf(all []fleet.ExecutionView, err error) (approvalList, error) {
+	rows := slices.DeleteFunc(operator.Map(all, approvalRowOf), func(row *approvalRow) bool { return row == nil })
 	return approvalList{first(rows, maxExecutions), len(rows)}, err
+}
+
+func listApprovals(ctx context.Context, c *caller, _ none) (approvalList, error) {
+	return approvalListOf(approvals.Pending(ctx, c.api))
+}
+
+func listAnswered(ctx context.Context, c *caller, _ none) (approvalList, error) {
+	return approvalListOf(approvals.Answered(ctx, c.api, maxExecutions))
 }
 
 // countApprovals counts the requests that the caller can answer.

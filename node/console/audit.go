@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"slices"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/operator/audit"
@@ -50,7 +49,7 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	if err != nil {
 		return auditPage{}, err
 	}
-	if req.Period, err = audit.ParsePeriod(search.Since, search.Until, time.Now()); err != nil {
+	if req.Period, err = audit.ParsePeriod(search.Since, search.Until, now(ctx)); err != nil {
 		return auditPage{}, err
 	}
 	req.Limit = min(max(search.Limit, 1), maxAuditLines)

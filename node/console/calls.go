@@ -29,7 +29,11 @@ func (s *Server) serveCall(route Route) func(http.ResponseWriter, *http.Request,
 			writeError(w, http.StatusRequestEntityTooLarge, err)
 			return
 		}
-		result, err := s.userOf(in).serve(r.Context(), route, body)
+		var result any
+		ctx, u, err := acting{r.Header.Get("Fleet-Zone"), r.Header.Get("Fleet-Lease")}.resolve(r.Context(), s.userOf(in), route)
+		if err == nil {
+			result, err = u.serve(ctx, route, body)
+		}
 		s.reportIdle(w, in)
 		switch {
 		case err == nil:

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 )
@@ -19,7 +20,7 @@ const (
 	commandPageSize    = 20      // groups, failures and warnings
 	commandGroupOutput = 4 << 10 // bytes of each stream
 	commandMaxSet      = 1000    // characters of a node set or a reason
-	commandLastLines   = 8
+	commandLiveHosts   = 200
 
 	commandInterval        = 250 * time.Millisecond // minimum time between snapshots
 	commandOfflineInterval = 5 * time.Second
@@ -27,7 +28,8 @@ const (
 
 type commandWatchRequest struct {
 	ID   fleet.CommandID
-	Page int // zero-based page of Groups
+	Page int    // zero-based page of Groups
+	Host string // the name or ID of the only host whose live output is wanted
 }
 
 func commandHostsOf(names []string) hostSet { return hostSetOf(names, commandMaxSet) }
@@ -37,7 +39,6 @@ type commandSnapshot struct {
 	Totals     string
 	States     []commandState
 	Unfinished hostSet
-	LastLines  []commandLine
 	Warnings   []commandFailure // warnings from hosts that succeeded
 
 	Failures     []commandFailure
@@ -45,14 +46,16 @@ type commandSnapshot struct {
 
 	Groups []commandGroup // the failed ones first
 	Paging paging
+
+	Live        []commandGroup // the latest output of running hosts, the largest groups first
+	Unshown     int            // running hosts that are not in Live
+	LiveProblem *problem       `json:",omitempty"`
 }
 
 type commandState struct {
 	hostSet
 	State string // an invocation's StatusDetails, or Offline
 }
-
-type commandLine struct{ Host, Line string }
 
 type commandFailure struct {
 	hostSet
@@ -71,6 +74,7 @@ type commandGroup struct {
 type commandWatcher struct {
 	mu      sync.Mutex // guards what follows
 	answers *run.Answers
+	live    *run.Live
 	offline map[fleet.NodeID]bool
 	changed bool
 }
@@ -86,11 +90,7 @@ func (w *commandWatcher) add(e fleet.WatchEvent) error {
 	if e.Invocation != nil {
 		run.Shorten(e.Invocation, commandGroupOutput)
 	}
-	w.update(func() {
-		if w.answers.Add(e); e.Output != nil {
-			w.answers.RecordOutput(e.Output)
-		}
-	})
+	w.update(func() { w.answers.Add(e) })
 	return nil
 }
 
@@ -100,13 +100,17 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := &commandWatcher{answers: run.NewAnswers(req.ID)}
+	w := &commandWatcher{answers: run.NewAnswers(req.ID), live: &run.Live{Command: req.ID, MaxHosts: commandLiveHosts, Keep: commandGroupOutput}}
+	if req.Host != "" {
+		w.live.Keep = commandMaxOutput
+	}
 	ended := make(chan error, 1)
 	tasks.Go(func() {
-		watch := fleet.WatchCommandRequest{CommandId: req.ID, Output: true, Live: &fleet.LiveOutput{Newest: true}}
+		watch := fleet.WatchCommandRequest{CommandId: req.ID, Output: true}
 		ended <- run.Watch(ctx, c.api, watch, func() {}, w.add)
 	})
 	tasks.Go(func() { w.findOffline(ctx, c, req.ID) })
+	tasks.Go(func() { w.followOutput(ctx, c, req.Host) })
 	for pause, done := commandInterval, false; !done; {
 		select {
 		case err := <-ended:
@@ -124,6 +128,25 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 		pause = max(commandInterval, 4*time.Since(began))
 	}
 	return nil
+}
+
+// followOutput keeps w.live on the running hosts until ctx is done.
+func (w *commandWatcher) followOutput(ctx context.Context, c *caller, host string) {
+	defer w.live.Stop()
+	for pause := commandInterval; sleep.For(ctx, pause); {
+		w.mu.Lock()
+		running := slices.DeleteFunc(slices.Collect(maps.Values(w.answers.Open)), func(i fleet.InvocationEvent) bool {
+			return !isRunning(i) || host != "" && host != i.Name && host != string(i.InstanceId)
+		})
+		pause = 2*commandInterval + time.Duration(w.answers.Counts.TargetCount)*time.Millisecond // each new watch lists all targets
+		w.mu.Unlock()
+		slices.SortFunc(running, func(x, y fleet.InvocationEvent) int { return nodeset.Compare(x.Name, y.Name) })
+		w.live.Follow(ctx, c.api, running, func() { w.update(func() {}) })
+	}
+}
+
+func isRunning(i fleet.InvocationEvent) bool {
+	return i.Status == "InProgress" || i.Status == "Cancelling"
 }
 
 // findOffline polls for offline hosts until ctx is done. It also looks up the names of targets
@@ -177,11 +200,15 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	s := commandSnapshot{Counts: a.Counts, Totals: a.Totals(), States: w.states(), Unfinished: commandHostsOf(a.Missing())}
 	s.Unfinished.Count = max(0, a.Counts.TargetCount-len(a.Final))
 
-	active := slices.SortedFunc(maps.Values(a.Active), func(x, y *run.Activity) int { return nodeset.Compare(x.Name, y.Name) })
-	for _, n := range active {
-		if n.Line != "" && len(s.LastLines) < commandLastLines {
-			s.LastLines = append(s.LastLines, commandLine{n.Name, clip(run.Plain(n.Line), commandMaxLine)})
+	live, err := w.live.Groups(a)
+	s.Live, s.LiveProblem = operator.Map(first(live, commandPageSize), commandGroupOf), problemOf(err)
+	for _, i := range a.Open {
+		if isRunning(i) {
+			s.Unshown++
 		}
+	}
+	for _, g := range s.Live {
+		s.Unshown -= g.Count
 	}
 	failures := a.Failures()
 	s.FailureCount = len(failures)
@@ -203,14 +230,16 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	}
 	var groups []run.Group
 	groups, s.Paging = pageOf(slices.Concat(failed, succeeded), page, commandPageSize)
-	text := func(o fleet.OutputText) commandText { return commandText{run.Plain(run.Text(o)), o.Truncated, o.Total} }
-	for _, g := range groups {
-		i := g.Example
-		s.Groups = append(s.Groups, commandGroup{
-			commandHostsOf(g.Hosts), i.InstanceId, i.Name, i.StatusDetails, run.Outcome(i), i.OutputError, text(i.Stdout), text(i.Stderr),
-		})
-	}
+	s.Groups = operator.Map(groups, commandGroupOf)
 	return s, true
+}
+
+func commandGroupOf(g run.Group) commandGroup {
+	text := func(o fleet.OutputText) commandText {
+		return commandText{run.Plain(run.Text(o)), o.Truncated, o.Total, run.Plain(o.End[max(0, len(o.End)-commandGroupOutput):])}
+	}
+	i := g.Example
+	return commandGroup{commandHostsOf(g.Hosts), i.InstanceId, i.Name, i.StatusDetails, run.Outcome(i), i.OutputError, text(i.Stdout), text(i.Stderr)}
 }
 
 // states returns the hosts by state: finished ones first, and successes first among those.

@@ -12,7 +12,7 @@ import (
 
 func TestCommandSnapshotIsBounded(t *testing.T) {
 	const hosts = 10000
-	w := &commandWatcher{answers: run.NewAnswers("")}
+	w := &commandWatcher{answers: run.NewAnswers(""), live: new(run.Live)}
 	for n := range hosts {
 		name := fmt.Sprintf("h%dx%d", n, n) // names that a node set cannot compress into a range
 		text := name + strings.Repeat(".", commandGroupOutput)

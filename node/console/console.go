@@ -29,6 +29,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/inbound"
 	"fleet/node/operator/credentials"
 	"fleet/node/transport"
@@ -48,13 +49,16 @@ type Config struct {
 	// voter's copy and needs no quorum.
 	Connect func(ctx context.Context, stale bool) (*client.Client, error)
 
+	// Open is Connect with the credential of an approved lease.
+	Open func(ctx context.Context, lease identity.Credential, stale bool) (*client.Client, error)
+
 	Port        int                // on 127.0.0.1; 0 picks a free one
 	IdleTimeout time.Duration      // without keyboard or mouse input
 	Identities  []age.Identity     // decrypt session recordings; may be empty
 	Dial        transport.DialFunc // connects to hosts for sessions; nil uses the default dialer
 	Assets      fs.FS              // the page; see Assets
 	ErrorLog    *log.Logger        // as in http.Server
-	Directory   credentials.Dir    // records which saved targets the operator has seen; may be empty
+	Directory   credentials.Dir    // keeps the keys of access requests, and which saved targets were seen; may be empty
 }
 
 // A Server is a console that is listening.
@@ -145,16 +149,19 @@ func (s *Server) handler() http.Handler {
 		s.reportIdle(w, in)
 		writeJSON(w, http.StatusOK, none{})
 	}))
+	streams := map[string]Route{}
+	mux.HandleFunc("POST /api/poll", s.withSession(s.poll(streams)))
 	for _, r := range Routes() {
 		if r.stream != nil {
-			mux.HandleFunc("GET /api/"+r.Name, s.withSession(s.serveStream(r)))
+			streams[r.Name] = r
+			mux.HandleFunc("GET /api/"+r.Name, s.withSession(s.serveSocket(r)))
 		} else {
 			mux.HandleFunc("POST /api/"+r.Name, s.withSession(s.serveCall(r)))
 		}
 	}
 	if s.shared != nil {
 		s.handleSignOn(mux)
-		return s.shared.guard(mux)
+		return s.shared.guard(s.logins.onlyOwn(mux))
 	}
 	mux.HandleFunc("POST /api/login", s.login)
 	return guard(mux)

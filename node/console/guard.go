@@ -1,15 +1,15 @@
 package console
 
 import (
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/inbound"
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/operator"
-	"fleet/node/operator/logins"
 )
 
 // contentPolicy allows only the console's own files. xterm.js needs inline styles.
@@ -52,27 +52,34 @@ func setSecurityHeaders(w http.ResponseWriter) {
 	}
 }
 
-// guard admits only the URL of a shared console as Host and Origin. It passes the browser's
-// address on to the voters.
+// guard admits only the URL of a shared console as Origin. It passes the browser's address on to
+// the voters. The Host header can be any, because proxies and health checks send their own.
 func (s *sharedState) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setSecurityHeaders(w)
 		origins := r.Header.Values("Origin")
 		own := len(origins) == 1 && origins[0] == s.URL
-		misdirected := strings.TrimSuffix(strings.ToLower(r.Host), ":443") != s.host
 		callback := r.Method == http.MethodGet && r.URL.Path == CallbackPath // exempt from the Origin check: it comes from the provider's login form, and only serves the page
 		switch {
-		case misdirected && r.URL.Path == logins.PasswordPath:
-			writeRefusal(w, operator.Usagef("the console answers only at %s", s.URL).WithHint("an administrator must correct the provider's console URL, or the console's --url"))
-		case misdirected && r.Method == http.MethodGet && s.aliases != nil && s.aliases.VerifyHostname((&url.URL{Host: r.Host}).Hostname()) == nil:
+		case r.Method == http.MethodOptions || r.URL.Path == HealthPath: // haproxy sends OPTIONS by default
+			w.WriteHeader(http.StatusOK)
+		case r.Method == http.MethodGet && s.isAlias(r.Host):
 			http.Redirect(w, r, s.URL+"/"+strings.TrimPrefix(r.URL.RequestURI(), "/"), http.StatusFound)
-		case misdirected:
-			http.Error(w, "This fleet console answers only at "+s.URL+".", http.StatusMisdirectedRequest)
-		case !own && !callback && (len(origins) > 0 || strings.HasPrefix(r.URL.Path, "/api/")):
-			http.Error(w, "The fleet console answers only its own page.", http.StatusForbidden)
+		case !own && !callback && (len(origins) > 0 || strings.HasPrefix(r.URL.Path, "/api/")) && !strings.HasPrefix(r.URL.Path, "/static/"):
+			writeError(w, http.StatusForbidden, fleet.Errorf(fleet.Invalid, "this fleet console answers only at %s", s.URL).
+				WithHint("open that address, or ask an administrator to correct the console's --url"))
 		default:
 			r.Host = s.host // the WebSocket handshake compares Host with Origin
 			next.ServeHTTP(w, r.WithContext(clientaddr.With(r.Context(), inbound.Source(r).String())))
 		}
 	})
+}
+
+// HealthPath is where a shared console answers health checks.
+const HealthPath = "/healthz"
+
+// isAlias reports whether a host is another name in the certificate from which the URL was taken.
+func (s *sharedState) isAlias(host string) bool {
+	name := (&url.URL{Host: host}).Hostname()
+	return s.aliases != nil && strings.TrimSuffix(strings.ToLower(host), ":443") != s.host && net.ParseIP(name) == nil && s.aliases.VerifyHostname(name) == nil
 }

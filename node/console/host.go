@@ -24,15 +24,17 @@ type hostLookup struct {
 }
 
 type hostMatches struct {
-	Hosts []fleet.NodeView // several if the name is ambiguous
-	Total int
+	Hosts  []fleet.NodeView // several if the name is ambiguous
+	Total  int
+	Shells shells
 }
 
 func lookUpHost(ctx context.Context, c *caller, req hostLookup) (hostMatches, error) {
 	name := strings.TrimSpace(req.Host)
 	n, err := targets.OneOrRemoved(ctx, c.api, name, false)
 	if err == nil {
-		return hostMatches{[]fleet.NodeView{*n}, 1}, nil
+		shells, err := c.shellsOn(ctx, []fleet.NodeView{*n})
+		return hostMatches{[]fleet.NodeView{*n}, 1, shells}, err
 	} else if fleet.KindOf(err) != fleet.Conflict {
 		return hostMatches{}, err
 	}
@@ -40,7 +42,7 @@ func lookUpHost(ctx context.Context, c *caller, req hostLookup) (hostMatches, er
 	if targets.IsMissing(err) {
 		all, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
 	}
-	return hostMatches{first(all, maxHostNamesakes), len(all)}, err
+	return hostMatches{first(all, maxHostNamesakes), len(all), nil}, err
 }
 
 type hostRef struct{ ID fleet.NodeID }

@@ -23,6 +23,26 @@ type hostPage struct {
 	Statuses map[string]int // counts by status of the hosts that match Text
 	Set      string         // the matches as a node set; empty if that is too long for a link
 	Notes    []string
+	Shells   shells
+}
+
+// shells has the hosts on which the caller's roles do not allow a root shell.
+type shells map[fleet.NodeID]shellAccess
+
+type shellAccess struct {
+	Allowed bool   // as another account
+	Role    string // the role to request
+}
+
+func (c *caller) shellsOn(ctx context.Context, hosts []fleet.NodeView) (shells, error) {
+	access, err := targets.AccessOf(ctx, c.api)
+	limited := shells{}
+	for _, n := range hosts {
+		if allowed, role := access.Shell(&n); !allowed || role != "" {
+			limited[n.InstanceId] = shellAccess{allowed, role}
+		}
+	}
+	return limited, err
 }
 
 func searchHosts(ctx context.Context, c *caller, req hostSearch) (hostPage, error) {
@@ -45,5 +65,6 @@ func searchHosts(ctx context.Context, c *caller, req hostSearch) (hostPage, erro
 	} else if hosts := hostSetOf(targets.Names(found), maxSetInURL); !hosts.Cut {
 		p.Set = hosts.Set
 	}
-	return p, nil
+	p.Shells, err = c.shellsOn(ctx, p.Hosts)
+	return p, err
 }

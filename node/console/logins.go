@@ -32,7 +32,11 @@ type session struct {
 	ctx    context.Context // ends with the session, and ends its requests and terminals
 	cancel context.CancelFunc
 	until  time.Time // guarded by loginTable.mu
-	person *person   // only in a shared console
+
+	mu      sync.Mutex         // guards sockets
+	sockets map[string]*socket // by the ID of their stream
+
+	person *person // only in a shared console
 }
 
 type link struct {
@@ -42,6 +46,7 @@ type link struct {
 
 // A loginTable holds the unused login links and the sessions.
 type loginTable struct {
+	prefix  string // starts each session token, and differs between consoles
 	timeout time.Duration
 	now     func() time.Time
 	idle    chan struct{} // closed when all sessions have been idle for timeout; nil in a shared console
@@ -59,7 +64,7 @@ func newLogins(timeout time.Duration) *loginTable { return startLogins(timeout, 
 
 func startLogins(timeout time.Duration, idle chan struct{}) *loginTable {
 	l := &loginTable{
-		timeout: timeout, now: func() time.Time { return time.Now().Round(0) },
+		prefix: rand.Text()[:8] + ".", timeout: timeout, now: func() time.Time { return time.Now().Round(0) },
 		idle: idle, links: map[digest]link{}, sessions: map[digest]*session{},
 	}
 	l.mu.Lock()
@@ -189,6 +194,24 @@ func (s *Server) withSession(next func(http.ResponseWriter, *http.Request, *sess
 		defer context.AfterFunc(in.ctx, cancel)()
 		next(w, r.WithContext(ctx), in)
 	}
+}
+
+// onlyOwn rejects the tokens of other consoles in such a way that the page tries again. Behind a
+// load balancer, it thereby reaches the console that has its session.
+func (l *loginTable) onlyOwn(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch token := tokenOf(r); {
+		case !strings.Contains(token, ".") || strings.HasPrefix(token, l.prefix):
+			next.ServeHTTP(w, r)
+		case r.Header.Get("Upgrade") == "":
+			_, _ = readBody(w, r, maxRequest) // closing with unread input would reset the connection
+			writeError(w, http.StatusConflict, fleet.Errorf(fleet.Unavailable, "another console has this session"))
+		default:
+			if conn, err := acceptSocket(w, r); err == nil { // a browser hides the status of a failed handshake
+				_ = conn.Close(closeElsewhere, "") // the page also tries again if this fails
+			}
+		}
+	})
 }
 
 // tokenOf returns a request's token. Browsers cannot set Authorization on a WebSocket,

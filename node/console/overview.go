@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/run"
+	"fleet/node/operator/runbooks"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
 	"fleet/node/ssm"
@@ -31,6 +32,7 @@ var overviewRoutes = []Route{
 	}),
 	read("overview.associations", overviewReadAssociations),
 	read("overview.runs", overviewReadRuns),
+	read("overview.runbooks", overviewReadRunbooks),
 	read("overview.commands", overviewReadCommands),
 	read("overview.upcoming", func(ctx context.Context, c *caller, _ none) ([]windows.Occurrence, error) {
 		return windows.Next(ctx, c.api, "", time.Now(), overviewUpcoming)
@@ -131,11 +133,7 @@ func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatc
 	if err := complianceCheckAccess(ctx, c); err != nil {
 		return p, err
 	}
-	all, err := c.allHosts(ctx)
-	if err != nil {
-		return p, err
-	}
-	digests, err := patching.Digests(ctx, c.api, all, time.Now())
+	digests, err := patching.Digests(ctx, c.api, c.allHosts, time.Now())
 	if err != nil {
 		return p, err
 	}
@@ -193,11 +191,28 @@ type overviewAssociation struct {
 	Hosts         fleet.SyncCounts
 }
 
-func overviewReadAssociations(ctx context.Context, c *caller, _ none) ([]overviewAssociation, error) {
+type overviewAssociations struct {
+	Unhealthy []overviewAssociation
+	FailedOn  []fleet.NodeID
+}
+
+func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overviewAssociations, _ error) {
 	all, err := associations.Unhealthy(ctx, c.api)
-	return operator.Map(all, func(v fleet.AssociationView) overviewAssociation {
+	if err != nil {
+		return a, err
+	}
+	a.Unhealthy = operator.Map(all, func(v fleet.AssociationView) overviewAssociation {
 		return overviewAssociation{v.Name, v.Problem, v.Paused, v.Hosts}
-	}), err
+	})
+	a.FailedOn, err = associations.FailedHosts(ctx, c.api, all)
+	slices.Sort(a.FailedOn)
+	a.FailedOn = slices.Compact(a.FailedOn)
+	return a, err
+}
+
+func overviewReadRunbooks(ctx context.Context, c *caller, _ none) ([]runbookRunRow, error) {
+	all, err := runbooks.Troubled(ctx, c.api)
+	return operator.Map(all, func(v fleet.RunbookView) runbookRunRow { return runbookRunRowOf(*v.Last) }), err
 }
 
 // overviewRun is the newest run of a window.

@@ -1,187 +1,194 @@
 package console
 
+// Operators, logins and roles, and who can reach a host.
+
 import (
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"errors"
 	"slices"
-	"time"
+	"strings"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/identity"
-	"fleet/node/operator/logins"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/credentials"
+	"fleet/node/operator/providers"
+	"fleet/node/operator/standing"
+	"fleet/node/spec/policy"
 )
 
-const (
-	maxSessions       = 200
-	maxPersonSessions = 8
-	maxStreams        = 512 // half of package inbound's connection limit; the rest is for ordinary requests
-	maxPersonStreams  = 64
-	maxEndings        = 1024 // logout reasons kept until a page requests them
-
-	leaseCheckEvery = 15 * time.Second
-
-	// keepConnections is how long after the last user input a session keeps its idle connections.
-	// It is short because voters limit their connections.
-	keepConnections = 5 * time.Second
+var peopleRoutes = slices.Concat(
+	[]Route{
+		read("people.operators", listOperators), read("people.leases", listLeases), read("people.roles", listRoles),
+		read("people.providers", listIdentityProviders), read("people.reach", listHostAccess), action("people.add", addOperator),
+		action("people.remove", removeOperator), action("people.remove.preview", previewRemoval),
+	},
+	previewed("people.setRoles", setOperatorRoles), previewed("people.revoke", revokeLease),
 )
 
-// An ending is why a session has ended.
-type ending string
-
-func (e ending) Error() string        { return string(e) }
-func (e ending) Is(target error) bool { return target == errLoggedOut }
-
-const (
-	endedIdle     ending = "You were logged out because you did not use the console for a while."
-	endedExpired  ending = "Your login has expired."
-	endedRejected ending = "Your login was revoked or suspended."
-	endedReplaced ending = "You were logged out because you logged in from too many other browsers."
-)
-
-type endedSession struct {
-	key    digest
-	reason ending
+// readsPeople predicts the denial, so that an open page adds nothing to the audit trail.
+func (c *caller) readsPeople(ctx context.Context) error {
+	return c.predict(ctx, policy.Request{Operation: policy.ReadFleet})
 }
 
-// A person is the login behind a session of a shared console.
-type person struct {
-	name  fleet.OperatorName
-	until time.Time // lease expiry
-	user  *user
+type textSearch struct {
+	Text string
+	Page int
 }
 
-// startSession returns the token of a new session for a lease. The key stays in the session's user.
-func (s *Server) startSession(ctx context.Context, lease *fleet.PlanLoginResult, key identity.PrivateKey) (string, error) {
-	cred, err := s.shared.Fleet.Credential(ctx, lease.Name, key)
+// matches reports whether every word of the search is in one of the texts, in any case.
+func (s textSearch) matches(texts ...string) bool {
+	all := strings.ToLower(strings.Join(texts, " "))
+	return !slices.ContainsFunc(strings.Fields(strings.ToLower(s.Text)), func(word string) bool { return !strings.Contains(all, word) })
+}
+
+type operatorPage struct {
+	Operators []fleet.OperatorView
+	Paging    paging
+}
+
+func listOperators(ctx context.Context, c *caller, req textSearch) (p operatorPage, _ error) {
+	all, err := access.Operators(ctx, c.api)
 	if err != nil {
-		return "", err
+		return p, err
 	}
-	cfg := s.cfg
-	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
-		return s.shared.Fleet.Open(ctx, cred, stale)
-	}
-	u, err := newUser(ctx, cfg)
-	if err != nil {
-		return "", err
-	}
-	u.loginUntil = lease.Until
-	token, in, err := s.logins.add(&person{name: lease.Name, until: time.Unix(lease.Until, 0), user: u})
-	if err != nil {
-		u.close()
-		return "", err
-	}
-	checks := time.NewTicker(s.shared.leaseCheck)
-	s.streams.Go(func() { s.watch(in, checks) })
-	return token, nil
+	p.Operators, p.Paging = pageOf(slices.DeleteFunc(all.Operators, func(o fleet.OperatorView) bool {
+		return !req.matches(slices.Concat([]string{string(o.Name)}, o.Roles, o.May)...)
+	}), req.Page, pageSize)
+	return p, nil
 }
 
-// watch runs for the lifetime of a session. It periodically releases idle connections and
-// outdated cached hosts, and checks that the lease is still valid. It closes the user's
-// clients when the session ends.
-func (s *Server) watch(in *session, lease *time.Ticker) {
-	defer in.person.user.close()
-	idle := time.NewTicker(checkEvery)
-	defer idle.Stop()
-	defer lease.Stop()
-	for {
-		select {
-		case <-in.ctx.Done():
-			return
-		case <-lease.C:
-			s.checkLease(in.ctx, in)
-		case <-idle.C:
-			in.person.user.hosts.dropOutdated()
-		}
-		if s.logins.timeout-s.logins.left(in) > keepConnections {
-			in.person.user.closeIdle()
-		}
-	}
+type leaseSearch struct {
+	textSearch
+	Ended bool
 }
 
-// checkLease ends a session whose key the fleet rejects. An outage does not end sessions.
-func (s *Server) checkLease(ctx context.Context, in *session) {
-	err := logins.Rejected(ctx, in.person.user.live)
+type leasePage struct {
+	Leases []fleet.LeaseView
+	Paging paging
+}
+
+func listLeases(ctx context.Context, c *caller, req leaseSearch) (p leasePage, _ error) {
+	all, err := access.Leases(ctx, c.api, fleet.DescribeLeasesRequest{Ended: req.Ended})
+	p.Leases, p.Paging = pageOf(slices.DeleteFunc(all, func(l fleet.LeaseView) bool {
+		return !req.matches(append([]string{string(l.Name), string(l.Parent)}, l.Roles...)...)
+	}), req.Page, pageSize)
+	return p, err
+}
+
+type roleRow struct {
+	access.Role
+	Holders []string
+	Held    int
+}
+
+func listRoles(ctx context.Context, c *caller, _ none) ([]roleRow, error) {
+	all, err := access.Roles(ctx, c.api)
+	if err != nil {
+		return nil, err
+	}
+	holders, err := access.RoleHolders(ctx, c.api)
+	return operator.Map(all, func(r *access.Role) roleRow {
+		return roleRow{*r, first(holders[r.Name], pageSize), len(holders[r.Name])}
+	}), err
+}
+
+type providerRow struct {
+	Name, Description string
+	Groups            []fleet.GroupRoles
+	ActiveLogins      int
+	Warnings          []fleet.Warning
+}
+
+func listIdentityProviders(ctx context.Context, c *caller, _ none) ([]providerRow, error) {
+	if err := c.readsPeople(ctx); err != nil {
+		return nil, err
+	}
+	all, err := providers.List(ctx, c.api)
+	return operator.Map(all, func(v providers.View) providerRow {
+		return providerRow{v.Name, v.Description, v.Groups, v.ActiveLogins, v.Warnings()}
+	}), err
+}
+
+type hostAccessList struct {
+	Access []fleet.HostAccess
+	Total  int
+}
+
+func listHostAccess(ctx context.Context, c *caller, req hostRef) (hostAccessList, error) {
+	if err := c.readsPeople(ctx); err != nil {
+		return hostAccessList{}, err
+	}
+	all, err := access.Who(ctx, c.api, []string{string(req.ID)}, "")
+	return hostAccessList{first(all, maxDefinitions), len(all)}, err
+}
+
+type operatorRoles struct {
+	Name  string
+	Roles []string
+}
+
+func (o operatorRoles) request() (fleet.PutOperatorRequest, error) {
+	if len(o.Roles) == 0 {
+		return fleet.PutOperatorRequest{}, operator.Usagef("choose at least one role")
+	}
+	return fleet.PutOperatorRequest{Name: strings.TrimSpace(o.Name), Roles: o.Roles, May: []string{}}, nil
+}
+
+type newOperator struct {
+	operatorRoles
+	PublicKey string
+	Service   bool
+}
+
+func addOperator(ctx context.Context, c *caller, req newOperator) (none, error) {
+	put, err := req.request()
+	if put.Service = req.Service; err == nil && !req.Service {
+		var key fleet.PublicKey
+		key, err = credentials.ParsePublicKeyText(req.PublicKey)
+		put.PublicKey = key[:]
+	}
 	if err == nil {
-		return
+		_, err = access.AsOperator(c.api).Add(ctx, put, "")
 	}
-	reason := endedRejected
-	if time.Until(in.person.until) < 2*time.Second { // the voters' clocks may be ahead
-		reason = endedExpired
-	}
-	s.shared.logf("ended a session of %s: %s", in.person.name, err)
-	s.logins.mu.Lock()
-	defer s.logins.mu.Unlock()
-	s.logins.endLocked(in, reason)
+	return none{}, err
 }
 
-// add starts a session. If the person has too many, their least recently used one ends.
-func (l *loginTable) add(p *person) (string, *session, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.expireLocked()
-	var own []*session
-	for _, s := range l.sessions {
-		if s.person.name == p.name {
-			own = append(own, s)
-		}
+func setOperatorRoles(ctx context.Context, c *caller, req operatorRoles) (outcome, error) {
+	put, err := req.request()
+	if err == nil {
+		_, _, err = access.Update(ctx, c.api, put, false)
 	}
-	switch {
-	case l.closed:
-		return "", nil, fleet.Errorf(fleet.Unavailable, "the console is stopping")
-	case len(own) >= maxPersonSessions:
-		l.endLocked(slices.MinFunc(own, func(a, b *session) int { return a.until.Compare(b.until) }), endedReplaced)
-	case len(l.sessions) >= maxSessions:
-		return "", nil, fleet.Errorf(fleet.Throttled, "the console has reached its limit of %d sessions", maxSessions).
-			WithHint("try again later, or use the command line: fleet login --sso")
-	}
-	token, s := l.startLocked()
-	s.person = p
-	return token, s, nil
+	return outcome{}, err
 }
 
-func (l *loginTable) startLocked() (string, *session) {
-	token := rand.Text()
-	s := &session{key: sha256.Sum256([]byte(token)), until: l.now().Add(l.timeout)}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
-	l.sessions[s.key] = s
-	return token, s
+// previewRemoval also lists paused work, which a rehearsal does not.
+func previewRemoval(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
+	name := fleet.OperatorName(req.Name)
+	if _, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
+		o, err = removeOperator(ctx, c, req)
+		return err
+	}); err != nil {
+		return outcome{}, err
+	}
+	dependents, err := access.Dependents(ctx, c.api, name)
+	if err != nil {
+		return outcome{}, err
+	}
+	others, err := standing.IndirectEffects(ctx, c.api, []fleet.OperatorName{name}, operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent }))
+	return outcome{Warnings: slices.Concat(operator.Map(dependents, access.Dependent.Warning), standing.SideEffects(others), o.Warnings)}, err
 }
 
-// endLocked ends a session. In a shared console it stores the reason, so that the page can
-// show why the user was logged out.
-func (l *loginTable) endLocked(s *session, reason ending) {
-	if l.sessions[s.key] == s && s.person != nil && !l.closed {
-		l.endings = append(l.endings[max(0, len(l.endings)-maxEndings+1):], endedSession{s.key, reason})
-	}
-	delete(l.sessions, s.key)
-	s.cancel()
+func removeOperator(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
+	err := access.Remove(ctx, c.api, []fleet.OperatorName{fleet.OperatorName(req.Name)}, o.note, func(name fleet.OperatorName) {
+		o.Warnings = access.OpenCommands(ctx, c.api, name)
+	})
+	return o, err
 }
 
-// whyEnded returns an error that matches errLoggedOut, with the reason if it is known.
-func (l *loginTable) whyEnded(key digest) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.endings, func(e endedSession) bool { return e.key == key }); i >= 0 {
-		return l.endings[i].reason
+func revokeLease(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
+	if req.Name == "" { // it would match every lease
+		return o, operator.Usagef("a name is required")
 	}
-	return errLoggedOut
-}
-
-// userOf returns the user that a session acts as. A shared console has no user of its own.
-func (s *Server) userOf(in *session) *user {
-	if in.person != nil {
-		return in.person.user
-	}
-	return s.user
-}
-
-// hasEnded reports whether a request failed because its session ended or the console is stopping.
-func (s *Server) hasEnded(ctx context.Context, in *session, err error) bool {
-	if in.person != nil && fleet.KindOf(err) == fleet.Unauthenticated {
-		s.checkLease(ctx, in)
-	}
-	return errors.Join(ctx.Err(), in.ctx.Err()) != nil
+	err := access.RevokeLease(ctx, c.api, req.Name, o.note)
+	return o, err
 }

@@ -8,7 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/standing"
 )
 
 // Routes returns everything that the page can call. Its TypeScript types are generated
@@ -18,21 +20,23 @@ func Routes() []Route {
 		statusRoutes, hostsRoutes, selectionRoutes, overviewRoutes, complianceRoutes, hostRoutes, queryRoutes,
 		terminalRoutes, sessionRoutes, runRoutes, commandRoutes, patchRoutes, windowRoutes,
 		associationRoutes, runbookRoutes, runbookRunRoutes, approvalRoutes, parameterRoutes, auditRoutes,
+		accessRoutes, peopleRoutes, activationRoutes, draftRoutes, securityRoutes, softwareRoutes, patchReportRoutes,
 	)
 }
 
-// A Route is a call (POST /api/NAME) or a stream (a WebSocket at /api/NAME).
+// A Route is a call (POST /api/NAME) or a stream (see streams.go).
 type Route struct {
 	Name     string
 	Request  reflect.Type
 	Response reflect.Type // for a stream, the type of one event
 
-	call   func(ctx context.Context, c *caller, body []byte) (any, error)
-	stale  bool // without a quorum, the call may read one voter's copy
-	stream func(ctx context.Context, c *caller, body []byte, s *socket) error
+	call     func(ctx context.Context, c *caller, body []byte) (any, error)
+	stale    bool // without a quorum, the call may read one voter's copy
+	personal bool // it uses the user's own permissions, even while they use a lease
+	stream   func(ctx context.Context, c *caller, body []byte, s *socket) error
 }
 
-// IsStream reports whether the route is a WebSocket.
+// IsStream reports whether the route is a stream.
 func (r Route) IsStream() bool { return r.stream != nil }
 
 // none is an empty request or response.
@@ -57,6 +61,34 @@ func read[Req, Resp any](name string, f func(context.Context, *caller, Req) (Res
 	return r
 }
 
+// personal marks routes that never act with a lease.
+func personal(routes ...Route) []Route {
+	for i := range routes {
+		routes[i].personal = true
+	}
+	return routes
+}
+
+// An outcome is what a change reports.
+type outcome struct {
+	Notes    []string
+	Warnings []fleet.Warning
+}
+
+func (o *outcome) note(text string) { o.Notes = append(o.Notes, text) }
+
+// previewed returns an action, and NAME.preview, which only reports what it would stop or narrow.
+// f must change nothing except through signed requests.
+func previewed[Req any](name string, f func(context.Context, *caller, Req) (outcome, error)) []Route {
+	return []Route{action(name, f), action(name+".preview", func(ctx context.Context, c *caller, req Req) (o outcome, _ error) {
+		consequences, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
+			o, err = f(ctx, c, req)
+			return err
+		})
+		return outcome{Warnings: append(consequences, o.Warnings...)}, err
+	})}
+}
+
 // stream returns a route that sends events until f returns or the page closes it.
 func stream[Req, Event any](name string, f func(ctx context.Context, c *caller, req Req, send func(Event) error) error) Route {
 	return duplex(name, func(ctx context.Context, c *caller, req Req, send func(Event) error, s *socket) error {
@@ -79,7 +111,7 @@ func duplex[Req, Event any](name string, f func(ctx context.Context, c *caller, 
 			if err != nil {
 				return err
 			}
-			return f(ctx, c, req, func(e Event) error { return s.sendJSON(message{Event: e}) }, s)
+			return f(ctx, c, req, func(e Event) error { return s.sendEvent(e) }, s)
 		}}
 }
 

@@ -61,7 +61,7 @@ func listSessions(ctx context.Context, c *caller, req sessionSearch) (list sessi
 	if req.Limit < 1 || req.Limit > maxSessionsListed {
 		return list, operator.Usagef("invalid limit %d: expected 1 to %d", req.Limit, maxSessionsListed)
 	}
-	q, filters, err := req.Filter.Query(time.Now())
+	q, filters, err := req.Filter.Query(now(ctx))
 	if err != nil {
 		return list, err
 	}
@@ -103,10 +103,7 @@ func killSession(ctx context.Context, c *caller, req sessionName) (sessionKilled
 }
 
 func replaySession(ctx context.Context, c *caller, req struct{ ID fleet.CommandID }) (*sessions.Replay, error) {
-	const hint = "restart the console with an auditor's private key: fleet console --identity FILE"
-	if c.loginUntil != 0 {
-		return nil, operator.Usagef("a shared console cannot decrypt recordings").WithHint("on your own machine, run: fleet session replay ID --identity FILE")
-	}
+	const hint = "the console must be started with an auditor's private key: --identity FILE"
 	if len(c.cfg.Identities) == 0 {
 		return nil, operator.Usagef("the console has no key to decrypt recordings").WithHint(hint)
 	}

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"fleet/node/fleet"
@@ -49,6 +50,7 @@ type sharedState struct {
 	aliases    *x509.Certificate // requests for this certificate's other names are redirected to URL; nil if URL was configured
 	attemptKey [32]byte          // derives the secrets of OIDC logins
 
+	keyrings    sync.Map      // the *approvals.Keyring of each person, which outlasts their sessions
 	leaseCheck  time.Duration // leaseCheckEvery, except in tests
 	openStreams *quota.Slots[fleet.OperatorName]
 
@@ -60,7 +62,7 @@ type sharedState struct {
 }
 
 // ListenShared opens the port of a shared console, without connecting to the fleet. It ignores
-// Connect, Port, Identities and Directory of cfg. The caller must call Serve.
+// Connect, Open, Port and Directory of cfg. The caller must call Serve.
 func ListenShared(cfg Config, shared Shared) (*Server, error) {
 	listener, err := net.ListenTCP("tcp", shared.Address)
 	if err != nil {
@@ -80,7 +82,7 @@ func ListenShared(cfg Config, shared Shared) (*Server, error) {
 	}
 	state.host = strings.TrimPrefix(state.URL, "https://")
 	_, _ = rand.Read(state.attemptKey[:]) // it never fails
-	cfg = Config{IdleTimeout: cfg.IdleTimeout, Dial: cfg.Dial, Assets: cfg.Assets, ErrorLog: cfg.ErrorLog}
+	cfg = Config{IdleTimeout: cfg.IdleTimeout, Dial: cfg.Dial, Assets: cfg.Assets, ErrorLog: cfg.ErrorLog, Identities: cfg.Identities, Open: shared.Fleet.Open}
 	return &Server{cfg: cfg, listener: listener, shared: state, logins: startLogins(cfg.IdleTimeout, nil)}, nil
 }
 

@@ -197,7 +197,7 @@ func (c *team) logIn(t *testing.T, user, group string) string {
 	return succeed[sessionToken](t, c, "", "sso.finish", c.authorize(t, user, group)).Token
 }
 
-func (c *team) open(t *testing.T, token, route string, req any) *websocket.Conn {
+func (c *team) greet(t *testing.T, token, route string, h fields) *websocket.Conn {
 	t.Helper()
 	conn, _, err := websocket.Dial(t.Context(), c.URL()+"/api/"+route, &websocket.DialOptions{
 		HTTPClient: &http.Client{Transport: &http.Transport{TLSClientConfig: trustOf(c.Server)}},
@@ -205,9 +205,14 @@ func (c *team) open(t *testing.T, token, route string, req any) *websocket.Conn 
 	})
 	testcheck.NoError(t, err)
 	t.Cleanup(func() { _ = conn.CloseNow() })
-	b, _ := json.Marshal(req)
+	b, _ := json.Marshal(h)
 	testcheck.NoError(t, conn.Write(t.Context(), websocket.MessageText, b))
 	return conn
+}
+
+func (c *team) open(t *testing.T, token, route string, req any) *websocket.Conn {
+	t.Helper()
+	return c.greet(t, token, route, fields{"ID": rand.Text(), "Request": req})
 }
 
 // readUntil returns what a stream sends until it contains a text. An empty text waits for the end.
@@ -217,14 +222,14 @@ func readUntil(t *testing.T, conn *websocket.Conn, want string) (all string) {
 	defer cancel()
 	for want == "" || !strings.Contains(all, want) {
 		kind, b, err := conn.Read(ctx)
-		if want == "" && websocket.CloseStatus(err) == websocket.StatusNormalClosure {
-			break
-		}
 		if err != nil {
 			t.Fatalf("waiting for %q: %v after %s", want, err, all)
 		}
 		if all += string(b); kind == websocket.MessageBinary {
 			_ = conn.Write(ctx, websocket.MessageText, []byte(`{"Shown":true}`))
+		} else if want == "" && (strings.HasPrefix(string(b), `{"Error":`) || string(b) == `{"Done":true}`) {
+			_ = conn.Close(websocket.StatusNormalClosure, "")
+			break
 		}
 	}
 	return all
@@ -261,6 +266,7 @@ func TestSharedConsole(t *testing.T) {
 	t.Run("the browser's address is recorded", c.testAddresses)
 	t.Run("editing a secret does not read it", c.testSecretEdits)
 	t.Run("an outage locks no account", c.testDirectoryOutage)
+	t.Run("a terminal outlives its connection", c.testResume)
 	t.Run("streams are bounded", c.testStreamBounds)
 	t.Run("a suspended login ends unasked", c.testSuspension)
 }
@@ -335,7 +341,7 @@ func (c *team) testGuard(t *testing.T) {
 		"other port":   {func(p *probe) { p.origin = "https://127.0.0.1:1" }, http.StatusForbidden},
 		"other scheme": {func(p *probe) { p.origin = strings.Replace(own, "https", "http", 1) }, http.StatusForbidden},
 		"no origin":    {func(p *probe) { p.origin = "" }, http.StatusForbidden},
-		"other host":   {func(p *probe) { p.host, p.origin = "localhost", "https://localhost" }, http.StatusMisdirectedRequest},
+		"other host":   {func(p *probe) { p.host, p.origin = "localhost", "https://localhost" }, http.StatusForbidden},
 	}
 	// These need no connection, which keeps the table fast.
 	handler := c.handler()
@@ -381,6 +387,9 @@ func (c *team) testGuard(t *testing.T) {
 	check("login link", probe{method: http.MethodPost, path: "/api/login", origin: own}, http.StatusNotFound)
 	check("other site", probe{method: http.MethodPost, path: logins.PasswordPath, origin: "https://example.test"}, http.StatusForbidden)
 	check("redirect", probe{method: http.MethodGet, path: CallbackPath + "?code=x", origin: "null"}, http.StatusOK)
+	check("health check by address", probe{method: http.MethodGet, path: HealthPath, host: "192.0.2.1"}, http.StatusOK)
+	check("haproxy's default health check", probe{method: http.MethodOptions, path: "/", host: "192.0.2.1"}, http.StatusOK)
+	check("session of another console", probe{method: http.MethodPost, path: "/api/status", origin: own, token: "OTHER123." + token}, http.StatusConflict)
 	check("other name of the certificate", probe{method: http.MethodGet, path: "/hosts", host: "a.example.test"}, http.StatusFound)
 }
 

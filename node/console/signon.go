@@ -144,10 +144,14 @@ type attemptRequest struct {
 	Reauthenticate bool
 }
 
-type startedAttempt struct{ URL, Handle string }
+type startedAttempt struct {
+	URL, Handle string
+	Console     string // as a token, it selects the console that can finish the login
+}
 
 func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequest) (started startedAttempt, _ error) {
 	started.Handle = fmt.Sprintf("%d %s %s", time.Now().Add(attemptLifetime).Unix(), rand.Text(), req.Provider)
+	started.Console = s.logins.prefix
 	attempt, err := s.attempt(ctx, started.Handle)
 	if err == nil {
 		attempt.Reauthenticate = req.Reauthenticate

@@ -2,9 +2,11 @@ package console
 
 import (
 	"context"
-	"time"
+	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
+	"fleet/node/operator/approvals"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/policy"
@@ -12,23 +14,30 @@ import (
 
 // status is an action rather than a read, because it must detect a lost quorum instead of
 // falling back to a stale read.
-var statusRoutes = []Route{action("status", getStatus)}
+var statusRoutes = personal(action("status", getStatus))
 
 // status is what the frame around every view shows.
 type status struct {
 	Fleet    string
 	Operator fleet.OperatorName
-	NoQuorum bool   // reads return one voter's copy
-	Zone     int    // time zone for times that the user types, in seconds east of UTC
-	Scope    string `json:",omitempty"` // which hosts the operator sees, unless all
-	Until    int64  `json:",omitempty"` // when the login to a shared console expires, in Unix seconds
+	NoQuorum bool  // reads return one voter's copy
+	Until    int64 `json:",omitempty"` // when the login to a shared console expires, in Unix seconds
 
-	// Status is absent if it cannot be read; Problem says why.
+	// These are absent if they cannot be read; Problem says why.
 	Status  *fleet.GetStatusResult `json:",omitempty"`
+	Access  *statusAccess          `json:",omitempty"`
 	Problem *problem               `json:",omitempty"`
 }
 
-func getStatus(ctx context.Context, c *caller, _ none) (status, error) {
+// statusAccess decides which pages and actions are shown.
+type statusAccess struct {
+	May         []string          // see access.Abilities; with a lease in use, those of the lease
+	Scope       string            `json:",omitempty"` // which hosts are visible, unless all
+	Requestable []string          // roles that need an approval
+	Leases      []approvals.Lease // the active ones whose keys the console has, the longest first
+}
+
+func getStatus(ctx context.Context, c *caller, req struct{ Lease fleet.OperatorName }) (status, error) {
 	result, err := voters.Status(ctx, c.api)
 	if ctx.Err() != nil {
 		return status{}, ctx.Err()
@@ -37,13 +46,42 @@ func getStatus(ctx context.Context, c *caller, _ none) (status, error) {
 		return status{}, err // returning this error logs the user out
 	}
 	s := status{Until: c.loginUntil, Fleet: c.api.FleetName(), Operator: c.api.Operator(), NoQuorum: lacksQuorum(err), Status: result, Problem: problemOf(err)}
-	_, s.Zone = time.Now().Zone()
-	c.noQuorum.Store(s.NoQuorum)
-	if err == nil {
-		access, err := targets.AccessOf(ctx, c.api)
-		if s.Problem = problemOf(err); err == nil && access.HidesHosts() {
-			s.Scope = access.Extent(policy.ReadHosts)
+	if c.noQuorum.Store(s.NoQuorum); err == nil || fleet.KindOf(err) == fleet.Denied {
+		if s.Access, err = c.accessWith(ctx, req.Lease); err != nil {
+			s.Problem = problemOf(err)
 		}
 	}
 	return s, nil
+}
+
+func (c *caller) accessWith(ctx context.Context, lease fleet.OperatorName) (*statusAccess, error) {
+	may, requestable, err := access.Abilities(ctx, c.api)
+	if err != nil {
+		return nil, err
+	}
+	a, api := &statusAccess{May: may, Requestable: requestable}, c.api
+	if len(requestable) > 0 {
+		if a.Leases, err = c.keys.Usable(ctx, c.api); err != nil {
+			return nil, err
+		}
+	}
+	if slices.ContainsFunc(a.Leases, func(l approvals.Lease) bool { return l.Name == lease }) {
+		held, err := c.holder(ctx, lease)
+		if err != nil {
+			return nil, err
+		}
+		api = held.live
+		held.noQuorum.Store(false)
+		if a.May, _, err = access.Abilities(ctx, api); err != nil {
+			return nil, err
+		}
+	}
+	limits, err := targets.AccessOf(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	if limits.HidesHosts() {
+		a.Scope = limits.Extent(policy.ReadHosts)
+	}
+	return a, nil
 }

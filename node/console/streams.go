@@ -1,96 +1,239 @@
 package console
 
+// A stream is carried by a WebSocket, because browsers allow only six HTTP/1.1 connections per
+// origin. Behind a proxy that does not pass WebSockets, the page polls instead.
+
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/coder/websocket"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 )
 
-// Streams are WebSockets because browsers allow only six HTTP/1.1 connections per origin.
-// The page sends the request as its first message.
-const subprotocol = "fleet"
+const (
+	subprotocol = "fleet"
 
-// A message is a text frame to the page. The last one has Error or Done.
-type message struct {
-	Event any      `json:",omitempty"`
-	Error *problem `json:",omitempty"`
-	Done  bool     `json:",omitempty"`
+	// heartbeatEvery keeps proxies from closing a quiet stream: haproxy waits 50 seconds by default.
+	heartbeatEvery = 15 * time.Second
+
+	// The console's own WebSocket close codes.
+	closeResuming  = 4000 // the page will reconnect
+	closeElsewhere = 4001 // the session is in another console
+)
+
+// A hello starts or resumes a stream. It is the first message of a WebSocket, and the body of a poll.
+type hello struct {
+	batch
+	ID      string          // chosen by the page
+	Request json.RawMessage // present until the console has answered
+	acting
+
+	// Only in a poll:
+	Route       string
+	Wait, Close bool
 }
 
-// A socket is the connection of one stream. Sending blocks while the page does not read.
-type socket struct {
-	ctx  context.Context // the socket's lifetime; its end closes the connection
-	conn *websocket.Conn
-}
+var errStreamLost = fleet.Errorf(fleet.Unavailable, "the connection to the console was interrupted for too long")
 
-func (s *socket) sendJSON(m message) error {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return err
+// findStream returns the socket of a stream, which it starts if necessary.
+func (s *Server) findStream(ctx context.Context, in *session, route Route, h hello) (*socket, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if sock := in.sockets[h.ID]; sock != nil {
+		sock.touch()
+		sock.confirm(h.Received)
+		return sock, nil
 	}
-	return s.conn.Write(s.ctx, websocket.MessageText, b)
-}
-
-// Write sends a binary frame.
-func (s *socket) Write(b []byte) (int, error) {
-	if err := s.conn.Write(s.ctx, websocket.MessageBinary, b); err != nil {
-		return 0, err
+	if len(h.Request) == 0 || route.stream == nil {
+		return nil, errStreamLost
 	}
-	return len(b), nil
+	// A shared console limits streams, because each one holds buffers and a client.
+	if in.person != nil && !s.shared.openStreams.Acquire(in.person.name) {
+		return nil, fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").WithHint("close some tabs or terminals")
+	}
+	sock := newSocket(context.WithoutCancel(ctx))
+	in.sockets[h.ID] = sock
+	s.streams.Go(func() {
+		s.runStream(in, route, h, sock)
+		if in.person != nil {
+			s.shared.openStreams.Release(in.person.name)
+		}
+		in.mu.Lock()
+		defer in.mu.Unlock()
+		delete(in.sockets, h.ID)
+	})
+	return sock, nil
 }
 
-// receive returns the next message of the page: bytes, or JSON text.
-func (s *socket) receive() (b []byte, binary bool, _ error) {
-	kind, b, err := s.conn.Read(s.ctx)
-	return b, kind == websocket.MessageBinary, err
+// runStream returns when the socket is closed.
+func (s *Server) runStream(in *session, route Route, h hello, sock *socket) {
+	ctx, cancel := context.WithCancel(sock.ctx)
+	defer cancel()
+	// The socket outlives the session briefly, so that the page learns why it ended.
+	defer context.AfterFunc(in.ctx, func() {
+		cancel()
+		time.AfterFunc(time.Second, sock.close)
+	})()
+	ctx, u, err := h.resolve(ctx, s.userOf(in), route)
+	if err == nil {
+		err = u.serveStream(ctx, route, h.Request, sock)
+	}
+	if err != nil && s.hasEnded(ctx, in, err) {
+		err = s.logins.whyEnded(in.key)
+	}
+	sock.finish(err)
+	<-sock.ctx.Done()
 }
 
-func (s *Server) serveStream(route Route) func(http.ResponseWriter, *http.Request, *session) {
+func acceptSocket(w http.ResponseWriter, r *http.Request) (*websocket.Conn, error) {
+	return websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol}})
+}
+
+func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Request, *session) {
 	return func(w http.ResponseWriter, r *http.Request, in *session) {
 		s.streams.Add(1)
 		defer s.streams.Done()
-		conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol}})
+		conn, err := acceptSocket(w, r)
 		if err != nil {
 			return // Accept has written the error response
 		}
-		defer conn.CloseNow() //nolint:errcheck // the stream is over
+		defer conn.CloseNow() //nolint:errcheck // the connection is over
 		conn.SetReadLimit(maxRequest)
-
-		// The socket outlives the request briefly, so that the page learns why it ended.
-		ctx := r.Context()
-		lifetime, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		greeting, cancel := context.WithTimeout(r.Context(), readTimeout)
 		defer cancel()
-		defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })()
-		sock := &socket{lifetime, conn}
-
-		silent := time.AfterFunc(readTimeout, cancel)
-		body, _, err := sock.receive()
-		silent.Stop()
+		_, body, err := conn.Read(greeting)
+		if err != nil {
+			return
+		}
+		h, err := decode[hello](body)
+		var sock *socket
 		if err == nil {
-			conn.SetReadLimit(terminalMessageSize) // terminals queue input messages, so keep each one small
-			err = s.runStream(ctx, in, route, body, sock)
+			sock, err = s.findStream(r.Context(), in, route, h)
 		}
-		if err != nil && s.hasEnded(ctx, in, err) {
-			err = s.logins.whyEnded(in.key)
+		if err != nil {
+			if writeFrame(greeting, conn, lastFrame(err)) == nil {
+				_ = conn.Close(websocket.StatusNormalClosure, "") // the page has the reason
+			}
+			return
 		}
-		if sock.sendJSON(message{Error: problemOf(err), Done: err == nil}) == nil {
-			_ = conn.Close(websocket.StatusNormalClosure, "") // the page has the result
+		conn.SetReadLimit(terminalMessageSize) // terminals queue input messages, so keep each one small
+		ctx, detach := sock.attach()
+		defer detach()
+		s.streams.Go(func() {
+			defer detach()
+			readFrames(ctx, conn, sock, h.First)
+		})
+		writeFrames(ctx, conn, sock, h.Received)
+	}
+}
+
+func writeFrame(ctx context.Context, conn *websocket.Conn, f frame) error {
+	if f.Text == "" {
+		return conn.Write(ctx, websocket.MessageBinary, f.Bytes)
+	}
+	return conn.Write(ctx, websocket.MessageText, []byte(f.Text))
+}
+
+// readFrames delivers the page's frames. In both directions, a text message that is a number is not
+// a frame: it confirms that many frames.
+func readFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next int64) {
+	for {
+		kind, b, err := conn.Read(ctx)
+		if err != nil {
+			if code := websocket.CloseStatus(err); code != -1 && code != closeResuming || errors.Is(err, websocket.ErrMessageTooBig) {
+				sock.close()
+			}
+			return
+		}
+		f := frame{Bytes: b}
+		if kind == websocket.MessageText {
+			f = frame{Text: string(b)}
+		}
+		if count, err := strconv.ParseInt(f.Text, 10, 64); err == nil {
+			sock.confirm(count)
+			continue
+		}
+		sock.deliver(next, f)
+		next++
+	}
+}
+
+func writeFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next int64) {
+	heartbeat := time.NewTicker(heartbeatEvery)
+	defer heartbeat.Stop()
+	for reported := int64(-1); ctx.Err() == nil; sock.touch() {
+		b, changed := sock.pending(next)
+		next = b.First + int64(len(b.Frames))
+		if b.Received != reported {
+			reported, b.Frames = b.Received, append(b.Frames, frame{Text: strconv.FormatInt(b.Received, 10)})
+		}
+		for _, f := range b.Frames {
+			if writeFrame(ctx, conn, f) != nil {
+				return
+			}
+		}
+		select {
+		case <-changed:
+		case <-heartbeat.C:
+			reported = -1
+		case <-ctx.Done():
 		}
 	}
 }
 
-// runStream limits the streams of a shared console, because each one holds buffers and a client.
-func (s *Server) runStream(ctx context.Context, in *session, route Route, body []byte, sock *socket) error {
-	if in.person != nil {
-		if !s.shared.openStreams.Acquire(in.person.name) {
-			return fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").WithHint("close some tabs or terminals")
+// poll exchanges the frames of a stream in an ordinary request.
+func (s *Server) poll(routes map[string]Route) func(http.ResponseWriter, *http.Request, *session) {
+	exchange := func(w http.ResponseWriter, r *http.Request, in *session) (b batch, _ error) {
+		body, err := readBody(w, r, maxRequest)
+		if err != nil {
+			return b, err
 		}
-		defer s.shared.openStreams.Release(in.person.name)
+		h, err := decode[hello](body)
+		if err != nil {
+			return b, err
+		}
+		sock, err := s.findStream(r.Context(), in, routes[h.Route], h)
+		if err != nil {
+			return b, err
+		}
+		if h.Close {
+			sock.close()
+		}
+		for i, f := range h.Frames {
+			if len(f.Text)+len(f.Bytes) > terminalMessageSize {
+				sock.close()
+				return b, operator.Usagef("the page sent too large a message").WithHint("reload the page")
+			}
+			sock.deliver(h.First+int64(i), f)
+		}
+		for timeout := time.After(heartbeatEvery); ; {
+			b, changed := sock.pending(h.Received)
+			if !h.Wait || len(b.Frames) > 0 {
+				return b, nil
+			}
+			select {
+			case <-changed:
+			case <-timeout:
+				h.Wait = false
+			case <-sock.ctx.Done():
+				h.Wait = false
+			}
+		}
 	}
-	return s.userOf(in).serveStream(ctx, route, body, sock)
+	return func(w http.ResponseWriter, r *http.Request, in *session) {
+		s.streams.Add(1)
+		defer s.streams.Done()
+		if b, err := exchange(w, r, in); err != nil {
+			writeProblem(w, err)
+		} else {
+			writeJSON(w, http.StatusOK, b)
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/approvals"
 )
 
 // A user is the operator for whom the console acts: their clients and cached data.
@@ -14,6 +15,9 @@ type user struct {
 	cfg   Config
 	live  *client.Client
 	hosts hostCache
+
+	keys    *approvals.Keyring // of the user's access requests
+	holders sync.Map           // the *user of each lease that was used, by name
 
 	loginUntil  int64    // when the lease expires, in Unix seconds; 0 in a personal console
 	streaming   sync.Map // the clients of streams, as keys
@@ -41,7 +45,7 @@ func newUser(ctx context.Context, cfg Config) (*user, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &user{cfg: cfg, live: live}
+	u := &user{cfg: cfg, live: live, keys: &approvals.Keyring{Dir: cfg.Directory}}
 	u.stopPreload = (&caller{u, live}).preloadHosts(ctx)
 	return u, nil
 }
@@ -49,12 +53,19 @@ func newUser(ctx context.Context, cfg Config) (*user, error) {
 func (u *user) close() {
 	u.stopPreload()
 	u.hosts.close()
+	for _, held := range u.holders.Range {
+		held.(*user).close()
+	}
 	u.closeIdle()
 }
 
 // closeIdle closes the connections that no request is using. The clients stay usable.
 func (u *user) closeIdle() {
 	u.live.Close()
+	for _, held := range u.holders.Range {
+		held.(*user).hosts.dropOutdated()
+		held.(*user).closeIdle()
+	}
 	for api := range u.streaming.Range {
 		api.(*client.Client).Close()
 	}

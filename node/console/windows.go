@@ -20,6 +20,7 @@ var windowRoutes = []Route{
 	read("windows.list", listWindows), read("windows.freezes", listWindowFreezes), read("windows.describe", describeWindow),
 	read("windows.history", listWindowRuns), action("windows.preview", previewWindow), action("windows.start", startWindow),
 	action("windows.stop", stopWindow), action("windows.pause", pauseWindow), action("windows.delete", deleteWindow),
+	read("windows.calendar", showCalendar),
 }
 
 type windowList struct {
@@ -84,7 +85,6 @@ func windowTaskOf(w *fleet.Window, t *fleet.WindowTask) windowTask {
 
 type windowDetail struct {
 	fleet.WindowView
-	ScheduleOffset             int
 	StartDate, EndDate, Cutoff string
 	Tasks                      []windowTask
 	Upcoming                   []windows.Occurrence
@@ -110,7 +110,7 @@ func describeWindow(ctx context.Context, c *caller, req definitionName) (windowD
 		return task
 	})
 	return windowDetail{
-		WindowView: d.WindowView, ScheduleOffset: w.ScheduleOffset, StartDate: w.StartDate, EndDate: w.EndDate, Cutoff: w.Cutoff,
+		WindowView: d.WindowView, StartDate: w.StartDate, EndDate: w.EndDate, Cutoff: w.Cutoff,
 		Tasks: tasks, Upcoming: d.Upcoming, Warnings: d.Warnings,
 	}, nil
 }

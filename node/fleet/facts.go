@@ -10,6 +10,10 @@ type QueryInventoryRequest struct {
 	ListNodes bool     `json:"ListNodes,omitempty"` // fill Nodes in the result
 	Exclude   []NodeID `json:"Exclude,omitempty"`   // hosts to leave out of every table
 
+	// RowsOnly skips finding out whose data is missing or stale, which is slow in a large fleet.
+	// The result then has only Columns, Rows and More.
+	RowsOnly bool `json:"RowsOnly,omitempty"`
+
 	// Only restricts every table to these hosts, so that a query about a few hosts is fast in a
 	// large fleet. Empty means all hosts.
 	Only []NodeID `json:"Only,omitempty"`

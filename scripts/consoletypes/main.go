@@ -109,10 +109,10 @@ func (g generator) body(t reflect.Type) string {
 }
 
 // promoted reports whether f is encoded at the top level of t's JSON object. The fields of an
-// embedded struct are, unless that struct has a json tag.
+// embedded struct are, unless that struct has a JSON name.
 func promoted(t reflect.Type, f reflect.StructField) bool {
 	for i := 1; i < len(f.Index); i++ {
-		if t.FieldByIndex(f.Index[:i]).Tag.Get("json") != "" {
+		if name, _, _ := strings.Cut(t.FieldByIndex(f.Index[:i]).Tag.Get("json"), ","); name != "" {
 			return false
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 )
 
@@ -36,7 +37,8 @@ A shared console never uses your default credential or FLEET_CREDENTIAL. It find
 fleet through --credential, the local agent, or --connect with --fleet. To check LDAP
 passwords, it needs the --credential of one of the provider's consoles, and must not run
 on a voter. Renewed certificates apply at once; with --install, they apply after
-"systemctl restart fleet-console", which logs everyone out.
+"systemctl restart fleet-console", which logs everyone out. With --identity, everyone
+whose roles allow ReplaySession can replay the recordings that are encrypted to that key.
 
 Examples:
   fleet console
@@ -142,6 +144,12 @@ func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
 		opts := opts
 		opts.Stale = stale
 		return credentials.Open(ctx, cred, path, opts, e.Say)
+	}
+	cfg.Open = func(ctx context.Context, lease identity.Credential, stale bool) (*client.Client, error) {
+		opts := opts
+		opts.Stale = stale
+		credentials.PinTrust(&opts, path, e.Say)
+		return client.Open(ctx, lease, opts)
 	}
 	return cfg, err
 }

@@ -17,6 +17,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/inbound"
 	"fleet/node/lib/bounded"
+	"fleet/node/operator/backups"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/logins"
 	"fleet/node/system/service"
@@ -82,6 +83,11 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return err
 	}
+	if kit.Opt.Identity.IsSet(c) {
+		if cfg.Identities, err = backups.Identities(kit.Opt.Identity.Get(c)); err != nil {
+			return err
+		}
+	}
 	if opt.Install.Get(c) {
 		return e.installConsole(c, shared, found)
 	}
@@ -107,7 +113,7 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
 func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
-	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink, kit.Opt.Identity) {
+	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink) {
 		if c.IsSet(name) {
 			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
 		}
@@ -219,6 +225,9 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 	}
 	if found.credential != nil {
 		spec.Files["credential"] = found.path
+	}
+	if kit.Opt.Identity.IsSet(c) {
+		spec.Files[kit.Opt.Identity.Name] = kit.Opt.Identity.Get(c)
 	}
 	for _, name := range kit.FlagNames(opt.URL, opt.IdleTimeout, opt.OnVoter) {
 		if c.IsSet(name) {

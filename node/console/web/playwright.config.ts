@@ -17,6 +17,7 @@ export default defineConfig({
   timeout: 180_000,
   expect: { timeout: 30_000 },
   use: {
+    timezoneId: "UTC",
     viewport: { width: 1360, height: 860 },
     actionTimeout: 30_000,
     permissions: ["clipboard-read", "clipboard-write"],

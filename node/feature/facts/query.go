@@ -177,8 +177,8 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 			return nil, err
 		}
 	}
-	if result, err = a.run(); err != nil {
-		return nil, err
+	if result, err = a.run(); err != nil || q.RowsOnly {
+		return result, err
 	}
 	if err := db.SetAuthorizer(nil); err != nil {
 		return nil, err
@@ -232,6 +232,9 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 		return err
 	}
 	query := strings.ToLower(a.q.Query)
+	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the query can use them.
+	wholeRows := a.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
+	usesLabels := wholeRows || strings.Contains(query, "labels")
 	nodes := a.nodes()
 	members := len(nodes)
 	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
@@ -246,7 +249,7 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 			into = `"log hosts"`
 		}
 		labels := []byte("{}")
-		if len(n.Labels) > 0 {
+		if usesLabels && len(n.Labels) > 0 {
 			if labels, err = json.Marshal(n.Labels); err != nil {
 				return err
 			}
@@ -262,11 +265,13 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 			return err
 		}
 	}
-	if err := a.db.Exec(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);
-CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id)`); err != nil {
-		return err
-	}
 	var views strings.Builder
+	if wholeRows || strings.Count(query, "node") > strings.Count(query, "node_id") {
+		views.WriteString(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);`)
+	}
+	if wholeRows || strings.Contains(query, "node_id") || strings.Contains(query, AssociationTable) {
+		views.WriteString(`CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id);`)
+	}
 	for _, t := range tables {
 		switch {
 		case !strings.Contains(query, t.Table): // skip unused views, which are slow to create

@@ -45,7 +45,7 @@ func builtInRules(ctx context.Context, api *client.Client, at string, scans bool
 	if !scans {
 		return rules, nil
 	}
-	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100", At: at})
+	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100", At: at, RowsOnly: true})
 	for _, row := range query.Texts(profiles) {
 		if scap.CheckName(row[0]) == nil { // hosts report the names
 			rules = append(rules, fleet.DefinitionView{Name: HardeningPrefix + row[0], Content: fmt.Sprintf(hardeningQuery, row[0], query.Literal(row[0]))})

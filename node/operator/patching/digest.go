@@ -4,12 +4,15 @@ package patching
 
 import (
 	"context"
-	"slices"
+	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/query"
 )
 
@@ -22,31 +25,73 @@ type HostDigest struct {
 	Reboot   bool // a current scan shows a pending reboot
 }
 
-// digestHosts is how many hosts' patch lists are in memory at once.
-const digestHosts = 500
+// digestQuery groups the hosts by the columns of patch_summary that a digest depends on, so that
+// a large fleet has few rows.
+const digestQuery = `SELECT group_concat(node_id) AS node_id, Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
+substr(NeedsReboot, 1, 1) AS NeedsReboot, substr(NeedsRestart, 1, 1) AS NeedsRestart, MissingCount > 0 AS MissingCount, FailedCount > 0 AS FailedCount,
+InstalledRejectedCount > 0 AS InstalledRejectedCount, InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
+FROM patch_summary GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 ORDER BY 1`
 
-// Digests returns the current patch state of hosts.
-func Digests(ctx context.Context, api *client.Client, nodes []fleet.NodeView, now time.Time) (all []HostDigest, _ error) {
-	for some := range slices.Chunk(nodes, digestHosts) {
-		p := NewSet(some, now)
-		if err := p.Load(ctx, api, MaxAge{}); err != nil {
-			return nil, err
+// criticalQuery matches patch.Patch.Critical.
+const criticalQuery = `SELECT DISTINCT node_id FROM patch WHERE State IN ('Missing', 'Failed')
+AND (Level = 'CRITICAL' OR lower(Severity) = 'critical')`
+
+// Digests returns the current patch state of hosts, in their order. It calls hosts while it waits for the voter.
+func Digests(ctx context.Context, api *client.Client, hosts func(context.Context) ([]fleet.NodeView, error), now time.Time) ([]HostDigest, error) {
+	var (
+		nodes    []fleet.NodeView
+		summary  *fleet.QueryInventoryResult
+		reports  = map[fleet.NodeID]*patch.Report{}
+		critical = map[fleet.NodeID]bool{}
+	)
+	reads, reading := errgroup.WithContext(ctx)
+	reads.Go(func() (err error) {
+		nodes, err = hosts(reading)
+		return err
+	})
+	reads.Go(func() (err error) {
+		take := func(row patch.Row) {
+			shared := row.Report()
+			for id := range strings.SplitSeq(row["node_id"], ",") {
+				reports[fleet.NodeID(id)] = new(*shared)
+			}
 		}
-		for _, h := range p.Sorted() {
-			alone := Set{Hosts: map[fleet.NodeID]*Host{h.InstanceId: h}}
-			d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict(), Critical: alone.Sums().Critical > 0}
-			d.Reboot = d.Verdict == NonCompliant && len(h.Report.Reboot)+h.Report.Counts[patch.PendingReboot] > 0
-			all = append(all, d)
+		if summary, err = query.EachRow(reading, api, digestQuery, "", take); query.Rejected(err) { // older voters lack some columns
+			summary, err = query.EachRow(reading, api, "SELECT * FROM patch_summary ORDER BY node_id", "", take)
 		}
+		return err
+	})
+	reads.Go(func() error {
+		a, err := query.Ask(reading, api, fleet.QueryInventoryRequest{Query: criticalQuery, MaxRows: fleet.MaxHosts, RowsOnly: true})
+		for _, row := range query.Texts(a) {
+			critical[fleet.NodeID(row[0])] = true
+		}
+		return err
+	})
+	if err := reads.Wait(); err != nil {
+		return nil, err
 	}
-	return all, nil
+	p := NewSet(nodes, now)
+	for id, h := range p.Hosts {
+		h.Report = reports[id]
+	}
+	p.markUnknown(summary.Unknown)
+	err := p.checkBaselines(ctx, api, true)
+	return operator.Map(nodes, func(n fleet.NodeView) HostDigest {
+		h := p.Hosts[n.InstanceId]
+		d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict()}
+		if d.Verdict == NonCompliant {
+			d.Critical, d.Reboot = critical[d.ID], len(h.Report.Reboot)+h.Report.Counts[patch.PendingReboot] > 0
+		}
+		return d
+	}), err
 }
 
 // VerdictsOn returns each host's verdict at the end of a past day, or nil if the history does
 // not have that day. Unlike Load, it reads no patch lists, which verdicts do not depend on.
 func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.NodeID]string, error) {
 	p := &Set{At: day}
-	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
+	if err := p.HostsOfTheDay(ctx, api, true); err != nil || len(p.Hosts) == 0 {
 		return nil, err
 	}
 	a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patch.Row) {

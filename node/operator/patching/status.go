@@ -66,23 +66,28 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 		for _, id := range some {
 			p.Hosts[id].Warnings = slices.Clone(a.Warnings)
 		}
-		for _, u := range a.Unknown {
-			switch h := p.Hosts[u.InstanceId]; {
-			case h == nil:
-			case h.Report == nil && fleet.HostDrained.In(u.Problem):
-				h.Reason = u.Problem
-			case h.Report == nil:
-			case !u.Current:
-				h.Silent, h.Reason = true, query.UnknownCause(u)
-			case fleet.PatchRunMissed.In(u.Problem):
-				h.Report.Stale = u.Problem
-			}
-		}
+		p.markUnknown(a.Unknown)
 	}
 	if !past { // which baselines applied on a past day is not stored
 		return p.checkBaselines(ctx, api, true)
 	}
 	return nil
+}
+
+// markUnknown records why the reports of some hosts are missing or not current.
+func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
+	for _, u := range hosts {
+		switch h := p.Hosts[u.InstanceId]; {
+		case h == nil:
+		case h.Report == nil && fleet.HostDrained.In(u.Problem):
+			h.Reason = u.Problem
+		case h.Report == nil:
+		case !u.Current:
+			h.Silent, h.Reason = true, query.UnknownCause(u)
+		case fleet.PatchRunMissed.In(u.Problem):
+			h.Report.Stale = u.Problem
+		}
+	}
 }
 
 func (p *Set) loadPatches(ctx context.Context, api *client.Client, of string, hosts []fleet.NodeID) error {

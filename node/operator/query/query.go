@@ -18,12 +18,12 @@ import (
 )
 
 // Ask runs one query. The result is not nil, even with an error.
-// Older voters reject Only and are asked without it, so the SQL must select the same hosts.
+// Older voters reject Only and RowsOnly and are asked without them, so the SQL must select the same hosts.
 func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	var a fleet.QueryInventoryResult
 	err := ops.QueryInventory.Call(ctx, api, req, &a)
-	if len(req.Only) > 0 && Rejected(err) {
-		req.Only = nil
+	if (len(req.Only) > 0 || req.RowsOnly) && Rejected(err) {
+		req.Only, req.RowsOnly = nil, false
 		return Ask(ctx, api, req)
 	}
 	return &a, err

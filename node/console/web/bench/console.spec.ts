@@ -89,7 +89,7 @@ async function measurePages(page: Page, first: Paint): Promise<void> {
   const usable = await page.evaluate(() => window.overviewUsable);
   expect(usable, "the host map").toBeDefined();
   record("overview usable, console just started", usable as number);
-  record("overview complete, console just started", first.ms);
+  record("overview complete, console just started", first.ms, 1500);
   const devtools = await page.context().newCDPSession(page);
   let heap = 0;
   const visit = async (name: string, click: Promise<void>) => {

@@ -11,7 +11,7 @@ ${await idOf("node18")}) echo "would change: /srv/motd";; esac`;
   try {
     await page.goto("/associations");
     const row = page.getByRole("row", { name });
-    await expect(row.getByRole("cell")).toHaveText([name, "Needs attention", "3", "0", "1", "1", "0", "rate(1 day)", ""]);
+    await expect(row.getByRole("cell")).toHaveText([name, "Needs attention", "3", "0", "1", "1", "0", "Every day", ""]);
     expect(await admin.run(`${await shownCommand(page)} | grep ${name}`)).toContain(
       "3 in sync, 0 corrected, 1 drifted, 1 failed, 0 unknown",
     );

@@ -32,7 +32,7 @@ test("filters, details and denials; a scoped operator is denied without a trace"
   await page.goto(`/audit?operator=${name}&host=node[16-17]&action=sendcommand`);
   await expectSameLines(page, admin, 1);
   const line = JSON.parse(await admin.run(`${await shownCommand(page)} -o json`));
-  await expect(page.getByRole("link", { name: "SendCommand" })).toHaveAttribute("href", `/commands/${line.Target}`);
+  await expect(page.getByRole("link", { name: "Run a command" })).toHaveAttribute("href", `/commands/${line.Target}`);
   await page.getByRole("button", { name: `Line ${line.Seq}` }).click();
   await page.reload();
   const dialog = page.getByRole("dialog");
@@ -41,8 +41,7 @@ test("filters, details and denials; a scoped operator is denied without a trace"
   await inspect(page, "audit-line");
   await page.keyboard.press("Escape");
 
-  await page.getByLabel("Action", { exact: true }).fill("SendComand");
-  await page.keyboard.press("Enter");
+  await page.goto("/audit?action=SendComand");
   await expect(page.getByText("did you mean SendCommand?")).toBeVisible();
   await page.getByLabel("Until").fill("3/4/2026");
   await page.keyboard.press("Enter");
@@ -58,14 +57,25 @@ test("filters, details and denials; a scoped operator is denied without a trace"
 test.describe("in another time zone than the console's", () => {
   test.use({ timezoneId: "Asia/Kathmandu" });
 
-  test("the page says so, and a time that it shows works as a filter", async ({ page }) => {
+  test("times are shown and typed in the chosen zone", async ({ page }) => {
     await page.goto("/audit?action=JoinFleet");
-    await expect(page.getByText("Times that you type")).toContainText("GMT+5:45");
-    const first = await page.locator("tbody time").last().innerText();
-    await page.goto(`/audit?action=JoinFleet&since=${encodeURIComponent(first)}`);
-    await expect(page.locator("tbody time").last()).toHaveText(first);
-    await page.goto(`/audit?action=JoinFleet&until=${encodeURIComponent(first.replace(/5:45$/, "5:46"))}`);
-    await expect(page.locator(".empty")).toBeVisible();
+    const first = page.locator("tbody time").last();
+    await expect(first).toContainText("GMT+5:45");
+    for (const zone of ["Asia/Kathmandu", "Pacific/Honolulu"]) {
+      if (zone !== "Asia/Kathmandu") {
+        await page.goto("/audit?action=JoinFleet");
+        await page.getByRole("button", { name: "Time zone" }).click();
+        await page.getByLabel("Show and type times in").selectOption(zone);
+        await page.getByRole("button", { name: "Save" }).click();
+        await expect(first).toContainText("GMT-10");
+      }
+      const shown = await first.innerText();
+      const typed = shown.match(/\d{4}-\d\d-\d\d \d\d:\d\d/)?.[0];
+      await page.goto(`/audit?action=JoinFleet&until=${typed}`);
+      await expect(page.locator(".empty")).toBeVisible();
+      await page.goto(`/audit?action=JoinFleet&since=${typed}`);
+      await expect(first).toHaveText(shown);
+    }
   });
 });
 

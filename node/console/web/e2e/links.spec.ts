@@ -21,6 +21,7 @@ test("the copied command is the shown one, without control characters", async ({
   await page.goto(`/hosts?q=${encodeURIComponent("a\x15b\x1b[201~\rc\u{e0041}")}`);
   const command = String.raw`fleet node ls --search 'a\x15b\x1b[201~\x0dc\U000e0041'`;
   expect(await shownCommand(page)).toBe(command);
+  await page.getByRole("button", { name: "Show the CLI command" }).click();
   await page.getByRole("button", { name: "Copy the command" }).click();
   await expect.poll(() => page.evaluate(() => navigator.clipboard.readText())).toBe(command);
 });

@@ -78,7 +78,7 @@ test("the overview agrees with the CLI, and links to what needs attention", asyn
   const next: { Window: string }[] = JSON.parse(await admin.run("fleet window next -o json")).Upcoming;
   const upcoming = card(page, "Upcoming windows").getByRole("listitem");
   await expect(upcoming.getByRole("link")).toHaveText(next.slice(0, 3).map((run) => run.Window));
-  await expect(upcoming.filter({ hasText: nightly }).first()).toContainText(`Skipped by freeze ${freeze}`);
+  await expect(upcoming.filter({ hasText: nightly }).first()).toContainText(`Frozen by ${freeze}`);
 
   await attention.getByRole("button", { name: "Show fewer" }).click();
   await expect(attention.getByRole("listitem")).toHaveCount(5);
@@ -210,10 +210,10 @@ test("the map draws 10,000 hosts, past days are read once, and all clear needs e
   asked.length = 0;
   await page.goto("/?color=patches");
   await expect(page.locator(".attention li")).toHaveText([
-    /^2 hosts offline web\[7-8\].*fleet doctor$/,
-    /^104 hosts missing critical patches.*fleet patch install --node HOSTS$/,
-    /^1 host with warnings web9: DiskFull.*fleet status$/,
-    /^1 host waiting for a reboot.*fleet patch install --node web5$/,
+    /^2 hosts offline web\[7-8\].*fleet doctor/,
+    /^104 hosts missing critical patches.*Install them$/,
+    /^1 host with warnings web9: DiskFull.*fleet status/,
+    /^1 host waiting for a reboot web5 Patch and reboot$/,
   ]);
   await card(page, "Patch trend").scrollIntoViewIfNeeded();
   await inspect(page, "overview-large");

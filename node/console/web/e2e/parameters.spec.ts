@@ -1,10 +1,9 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "@playwright/test";
-import { expect, inspect, markup, shownCommand, test, unique } from "./test";
+import { button, expect, inspect, markup, shownCommand, test, unique } from "./test";
 
 const open = (page: Page, name: string, url = "") => page.goto(`${url}/parameters?name=${encodeURIComponent(name)}`);
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 const valueField = (page: Page) => page.getByRole("textbox", { name: "Value" });
 const clipboard = (page: Page) => page.evaluate(() => navigator.clipboard.readText());
 

@@ -2,10 +2,8 @@ import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Page, WebSocketRoute } from "@playwright/test";
 import type { Shell } from "./fleet";
-import { expect, inspect, markup, shownCommand, test, unique } from "./test";
+import { button, expect, field, inspect, markup, shownCommand, test, unique } from "./test";
 
-const field = (page: Page, label: string) => page.getByLabel(label, { exact: true });
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 const groups = (page: Page) => page.locator(".commands-group h2");
 const states = (page: Page) => page.getByRole("list", { name: "Hosts by state" }).getByRole("listitem");
 
@@ -67,16 +65,25 @@ test("a script on 20 hosts shows live progress and grouped output", async ({ pag
 
   const running = ["17 success node[01-12,14-18]", "1 failed node13", "2 running node[19-20]"];
   await expect(states(page)).toHaveText(running);
-  await expect(page.getByRole("region", { name: "Latest output" })).toHaveText("node19: checking\nnode20: checking");
+  const live = page.getByRole("region", { name: "Live output" });
+  await expect(live.getByRole("heading")).toHaveText("node[19-20]");
+  await expect(live.locator("pre")).toHaveText("checking");
+  await page.getByRole("searchbox").fill("CHECK");
+  await expect(page.getByRole("region", { name: "Matching lines" }).locator("tbody tr")).toHaveText([
+    "node[01-12,14-18]stdout, 1checking",
+    "node[19-20]stdout, runningchecking",
+  ]);
+  await inspect(page, "command-search");
+  await page.getByRole("searchbox").clear();
+  await expect(live).toBeVisible();
   await inspect(page, "command-running");
   await page.reload();
   await expect(states(page)).toHaveText(running);
   await field(page, "Host").fill("node19");
   await button(page, "Show output").click();
   await expect(page.getByText("The command is still running on this host")).toBeVisible();
-  await expect(page.locator("pre").last()).toHaveText("Latest line: checking");
-  await sockets.at(-1)?.close();
-  await expect(page.getByRole("alert")).toContainText("Disconnected");
+  await expect(page.locator("pre").last()).toHaveText("checking");
+  await sockets.at(-1)?.close({ code: 4000 });
   writeFileSync(gate, "");
   await expect(page.locator("pre").last()).toHaveText("checking\ngreen");
   await page.getByRole("link", { name: "All hosts" }).click();
@@ -84,6 +91,10 @@ test("a script on 20 hosts shows live progress and grouped output", async ({ pag
   await expect(page.getByRole("alert")).toHaveCount(0);
   await expect(page.locator(".commands-group pre")).toHaveText([markup, "checking\ngreen"]);
   await expect(page.getByRole("region", { name: "Failures" })).toContainText("node13 Failed, exit code 3");
+  await expect(page.locator(".page-head .status")).toHaveText("Failed");
+  const download = page.waitForEvent("download");
+  await button(page, "Download all").click();
+  expect(readFileSync(await (await download).path(), "utf8")).toMatch(/node\[01-12,14-20\].*checking.*node13.*onerror/s);
   const printed = await admin.run(`${await shownCommand(page)} || [ $? = 2 ]`);
   expect(printed.match(/^node\S+/gm)).toEqual(["node[01-12,14-20]", "node13"]);
   expect((await admin.run("fleet command ls")).split(comment)).toHaveLength(2);
@@ -170,13 +181,29 @@ test("cancel asks first and names the hosts", async ({ page, admin }) => {
 test("long output is cut, and can be opened and downloaded", async ({ page, admin }) => {
   const id = (await admin.run("fleet run node04 --detach -- seq 60000")).trim();
   await page.goto(`/commands/${id}`);
-  await page.getByRole("button", { name: "show more or download stdout" }).click();
-  await expect(page.getByText("This is the start of 348,894 bytes")).toBeVisible();
+  await page.getByRole("button", { name: "Truncated" }).click();
+  await expect(page.getByText("This is the start and the end of 348,894 bytes")).toBeVisible();
   const download = page.waitForEvent("download");
   await button(page, "Download").click();
   const saved = readFileSync(await (await download).path(), "utf8");
   expect(saved).toHaveLength(348894);
   expect(saved).toBe(await admin.run(await shownCommand(page)));
+});
+
+test("the end of an output that is too long to store is kept", async ({ page, admin }) => {
+  const id = (await admin.run("fleet run node04 --detach -- 'seq 3000000; echo the error is here'")).trim();
+  await page.goto(`/commands/${id}`);
+  await expect(page.locator(".commands-group pre").last()).toContainText("3000000\nthe error is here");
+  await page.getByRole("searchbox").fill("the error");
+  await expect(page.getByRole("row", { name: "node04" })).toContainText("at the end");
+  expect(await admin.run(`fleet command output ${id} node04 2>&1 >/dev/null || true`)).toContain("the error is here");
+});
+
+test("an unsent script survives a reload", async ({ page }) => {
+  await page.goto("/run");
+  await field(page, "Script").fill("echo half a thought");
+  await page.reload();
+  await expect(field(page, "Script")).toHaveValue("echo half a thought");
 });
 
 test("a document's parameters become a form", async ({ page, admin }) => {
@@ -225,10 +252,17 @@ test("a scoped operator can run only their document on their hosts", async ({ pa
   await admin.run(`fleet operator put ${name} --role ${name} --role ${name}-read`);
   const { url } = await logInAs(desk);
   await page.goto(`${url}/run?node=@*`);
-  await expect(page.getByText("Enter a script, or choose Document")).toBeVisible();
-  await field(page, "Script").fill("true");
-  await expect(page.getByRole("alert")).toContainText("Permission denied");
-  await button(page, "Document").click();
+  await expect(page.getByRole("navigation", { name: "Main" }).getByRole("link")).toHaveText([
+    "Overview",
+    "Hosts",
+    "Run",
+    "Commands",
+    "Vulnerabilities",
+    "Compliance",
+    "Hardening",
+    "Query",
+  ]);
+  await expect(field(page, "Script")).toHaveCount(0);
   await expect(field(page, "Document").locator("option")).toHaveText(["Choose a document", name]);
   await field(page, "Document").selectOption(name);
   await field(page, "Service").fill("app");

@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "@playwright/test";
 import { type Shell, startFleet } from "./fleet";
-import { expect, inspect, markup, test as shared, shownCommand, unique } from "./test";
+import { expect, inspect, markup, rows, test as shared, shownCommand, unique } from "./test";
 
 // With their own fleet, these tests run beside the others.
 const test = shared.extend({
@@ -42,7 +42,6 @@ const onDatabases = (name: string, DocumentName: string, Parameters = {}) => ({
 });
 
 const status = (page: Page) => page.locator(".page-head .status");
-const rows = (page: Page, table: string) => page.getByRole("region", { name: table, exact: true }).locator("tbody tr");
 
 test(
   "a run outlives its console, and a second operator approves only what they see",
@@ -80,7 +79,7 @@ test(
     await inspect(page, "runbook");
     await confirm(page, "Start");
     const steps = rows(page, "Steps");
-    await expect(steps).toHaveText([/^drainaws:runCommandIn progress/]);
+    await expect(steps).toHaveText([/^drainRun commandIn progress/]);
     const id = page.url().split("/").pop();
 
     await own.program.stop();
@@ -135,7 +134,7 @@ test(
     await page.goto(`${url}/runbooks/runs/${id}`);
     await expect(status(page)).toHaveText("Success");
     // The run has its starter's permissions, so the colleague sees its steps but not its values.
-    await expect(steps.nth(1)).toHaveText(new RegExp(`^askaws:approveSuccess[^a]+approved by ${colleague}$`));
+    await expect(steps.nth(1)).toHaveText(new RegExp(`^askApproveSuccess[^a]+approved by ${colleague}$`));
     const starters = await logInAs(admin);
     await page.goto(`${starters.url}/runbooks/runs/${id}`);
     await expect(steps.nth(1)).toContainText("ApprovalStatusApproved");

@@ -37,7 +37,8 @@ test("filters list the same sessions as the command that they show", async ({ pa
 
   const keyless = await logInAs(visitor);
   await page.goto(`${keyless.url}/sessions/last`);
-  await expect(page.getByText("The console has no key to decrypt recordings")).toBeVisible();
+  await expect(page.locator(".facts")).toBeVisible();
+  await expect(page.getByRole("button", { name: "Replay" })).toHaveCount(0);
   const shown = JSON.parse(await visitor.run(`${await shownCommand(page)} -o json`));
   await expect(page.locator(".output")).toHaveText(shown.Did.join("\n"));
   await expect(page.locator(".facts")).toContainText(`Hostnode13AccountrootOperator${name}Reason${markup}`);
@@ -46,6 +47,8 @@ test("filters list the same sessions as the command that they show", async ({ pa
   await admin.run(`
     fleet session recording put ${name} --label ${name}=none --new-key ${name}.key
     fleet session recording rm ${name}`);
+  await page.goto(`${(await logInAs(admin)).url}/sessions/${shown.CommandId}`);
+  await expect(page.getByText("The console has no key to decrypt recordings")).toBeVisible();
   const wrong = await logInAs(admin, `--identity ${name}.key`);
   await page.goto(`${wrong.url}/sessions/${shown.CommandId}`);
   await page.getByRole("button", { name: "Replay" }).click();

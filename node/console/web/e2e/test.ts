@@ -1,7 +1,7 @@
 // The fixtures and checks that all specs share.
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { test as base, expect, type Page } from "@playwright/test";
+import { test as base, expect, type Locator, type Page } from "@playwright/test";
 import axe from "axe-core";
 import { type Program, Shell } from "./fleet";
 
@@ -67,6 +67,17 @@ export const test = base.extend<Fixtures, WorkerFixtures>({
 
 /** Returns the command line that the current view shows. */
 export const shownCommand = (page: Page) => page.locator(".page:visible > .command code").innerText();
+
+export const button = (page: Page | Locator, name: string) => page.getByRole("button", { name, exact: true });
+export const field = (page: Page | Locator, name: string) => page.getByLabel(name, { exact: true });
+export const rows = (page: Page, table: string) => page.getByRole("region", { name: table, exact: true }).locator("tbody tr");
+
+/** Presses a button, and then the one that confirms its dialog. */
+export async function confirm(page: Page, name: string, verb = name): Promise<void> {
+  await button(page, name).click();
+  await button(page.getByRole("dialog"), verb).click();
+  await expect(page.getByRole("dialog")).toHaveCount(0);
+}
 
 async function violations(page: Page, options: axe.RunOptions): Promise<string[]> {
   if (await page.evaluate(() => !("axe" in window))) await page.evaluate(axe.source);

@@ -1,11 +1,4 @@
-import type { Page } from "@playwright/test";
-import { expect, inspect, markup, shownCommand, test, unique } from "./test";
-
-async function confirm(page: Page, verb: string) {
-  await page.getByRole("button", { name: verb, exact: true }).click();
-  await page.getByRole("dialog").getByRole("button", { name: verb }).click();
-  await expect(page.getByRole("dialog")).toHaveCount(0);
-}
+import { confirm, expect, inspect, markup, shownCommand, test, unique } from "./test";
 
 test("a window is listed, run, stopped, paused and deleted", async ({ page, admin }) => {
   const name = unique("nightly");
@@ -20,8 +13,8 @@ test("a window is listed, run, stopped, paused and deleted", async ({ page, admi
     const row = page.getByRole("region", { name: "Windows" }).getByRole("row", { name });
     const listed = JSON.parse(await admin.run(`${await shownCommand(page)} -o json`)).Windows;
     const { Next, Frozen } = listed.find((w: { Name: string }) => w.Name === name);
-    const next = `${new Date((Next + 9 * 3600) * 1000).getUTCFullYear()}-01-01 02:00:00 GMT+9`;
-    await expect(row.getByRole("cell")).toHaveText([name, `Frozen by ${Frozen}`, "cron(0 2 1 1 ? *)", "Asia/Tokyo", next, "–"]);
+    const next = new RegExp(`${new Date(Next * 1000).getUTCFullYear()}-12-31 17:00 UTC$`);
+    await expect(row.getByRole("cell")).toHaveText([name, `Frozen by ${Frozen}`, "cron(0 2 1 1 ? *) (Asia/Tokyo)", next, "–"]);
     await expect(page.getByRole("region", { name: "Change freezes" }).getByRole("row", { name })).toContainText("Active");
     await inspect(page, "windows");
 
@@ -30,7 +23,7 @@ test("a window is listed, run, stopped, paused and deleted", async ({ page, admi
     await expect(page.getByText("node[16-18] (3 hosts)")).toBeVisible();
     const shown = JSON.parse(await admin.run(`${await shownCommand(page)} -o json`));
     await expect(page.getByRole("region", { name: "Next runs" }).locator("td:first-child")).toHaveText(
-      shown.Upcoming.map((o: { Start: string }) => `${o.Start.slice(0, 10)} 02:00:00 GMT+9`),
+      shown.Upcoming.map((o: { Start: string }) => new RegExp(`${new Date(o.Start).getUTCFullYear()}-12-31 17:00 UTC$`)),
     );
     const runs = page.getByRole("region", { name: "Runs", exact: true }).locator("tbody tr");
     await confirm(page, "Run now");
@@ -89,7 +82,7 @@ test("a role limits the windows, and one whose owner lost a permission cannot ru
   const team = unique("team");
   const other = unique("other");
   const limits = `--label role=db --prefix ${team}`;
-  const operator = await admin.operator(team, `--may SendCommand,DefineWindow ${limits}`);
+  const operator = await admin.operator(team, `--may SendCommand,DefineWindow,SignalExecution ${limits}`);
   await operator.run(`fleet window put ${team}-check --duration 1h --label role=db -- true`);
   await admin.run(`fleet window put ${other} --duration 1h --node node01 -- true`);
   try {
@@ -98,7 +91,7 @@ test("a role limits the windows, and one whose owner lost a permission cannot ru
     await expect(page.getByRole("region", { name: "Windows" }).getByRole("link")).toHaveText([`${team}-check`]);
     await page.getByRole("link", { name: `${team}-check` }).click();
     await expect(page.getByText("role=db (5 hosts)")).toBeVisible();
-    await admin.run(`fleet role put ${team} --may DefineWindow --prefix ${team}`);
+    await admin.run(`fleet role put ${team} --may DefineWindow,SignalExecution --prefix ${team}`);
     await expect(page.locator(".page-head .status")).toHaveText("Cannot run");
     await expect(page.getByText("the window cannot run:")).toContainText("SendCommand");
     expect(await admin.run(`fleet audit ls --kind denial --operator ${team} -o name`)).toBe("");

@@ -1,13 +1,11 @@
 // TestConsolePatching in scripts/lab prepares the hosts, and checks their packages afterwards.
 import type { Page } from "@playwright/test";
 import type { Shell } from "../fleet";
-import { expect, inspect, shownCommand, test } from "../test";
+import { button, expect, inspect, rows, shownCommand, test } from "../test";
 
 test.skip(!process.env.FLEET_LAB, "it changes packages, so it needs lab hosts");
 test.describe.configure({ mode: "serial" });
 
-const rows = (page: Page, table: string) => page.getByRole("region", { name: table, exact: true }).locator("tbody tr");
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 const runStatus = (page: Page) => page.locator(".page-head .status");
 
 /** While /root/hold exists, apt on host2 waits before it runs dpkg. */

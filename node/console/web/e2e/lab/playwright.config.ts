@@ -8,7 +8,7 @@ export default defineConfig({
   ...shared,
   testDir: ".",
   testIgnore: [],
-  outputDir: `${process.env.FLEET_E2E_DIR}/results`,
+  outputDir: `${process.env.SCREENSHOTS ?? process.env.FLEET_E2E_DIR}/results`,
   globalSetup: undefined,
   timeout: 600_000,
   expect: { timeout: 60_000 },

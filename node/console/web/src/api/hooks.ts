@@ -11,6 +11,8 @@ export interface Query<T> {
   reload(): void;
 }
 
+export const isRejection = (kind?: string) => kind === "denied" || kind === "unauthenticated";
+
 export interface QueryOptions {
   /** Seconds between calls while the tab is visible. */
   every?: number;
@@ -51,7 +53,7 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
         const gone = ["denied", "not found", "unauthenticated", "expired"].includes(problem.kind);
         if (!signal.aborted)
           setState((old) => ({ key, problem, data: !gone && (keep || old.key === key) ? old.data : undefined }));
-        if (problem.kind === "denied") return; // every repetition would add a denial to the audit trail
+        if (isRejection(problem.kind)) return; // every repetition would add a denial to the audit trail
       }
       if (!every || signal.aborted) return;
       timer = setTimeout(() => {

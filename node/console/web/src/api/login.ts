@@ -1,10 +1,15 @@
 import { Store } from "../store";
+import { actWith, usedLease } from "./access";
+import { discardSaved } from "./saved";
+import { zone } from "./zone";
 
 // localStorage is shared by the tabs of this origin and, unlike cookies, not with other ports.
 const key = "fleet.token";
 
 const reasonKey = "fleet.ended";
 
+/** The start of the last token. That console has the keys of the person's approved access. */
+export const consoleKey = "fleet.console";
 /** Set after a logout or a refused login, so that the provider does not log the same person in again unasked. */
 export const reauthenticateKey = "fleet.reauthenticate";
 
@@ -23,13 +28,30 @@ export const expiry = new Store(Number.POSITIVE_INFINITY);
 
 export const token = () => localStorage.getItem(key) ?? "";
 
+/** How often a request may reach another console behind the same load balancer. */
+export const maxMisses = 40;
+
 /** Sends a request, and follows what the response says about the session. */
-export async function post(route: string, bearer: string, body: unknown = {}, signal?: AbortSignal): Promise<Response> {
-  const init = { method: "POST", headers: { Authorization: `Bearer ${bearer}` }, body: JSON.stringify(body), signal };
-  const response = await fetch(`/api/${route}`, init).catch((e) => {
-    if (!signal?.aborted && Date.now() > expiry.value) rejected(bearer); // an idle console stops
-    throw e;
-  });
+export async function post(
+  route: string,
+  bearer: string,
+  body: unknown = {},
+  options: RequestInit = {},
+  tries = maxMisses,
+): Promise<Response> {
+  const headers = { Authorization: `Bearer ${bearer}`, "Fleet-Zone": zone.value, "Fleet-Lease": usedLease.value?.Name ?? "" };
+  const response = await fetch(`/api/${route}`, { ...options, method: "POST", headers, body: JSON.stringify(body) }).catch(
+    (e) => {
+      if (!options.signal?.aborted && Date.now() > expiry.value) rejected(bearer); // an idle console stops
+      throw e;
+    },
+  );
+  if (response.status === 409 && tries > 1) {
+    await response.body?.cancel();
+    await new Promise((resolve) => setTimeout(resolve, Math.random() * 20)); // breaks a lockstep with other requests
+    return post(route, bearer, body, options, tries - 1);
+  }
+  if (response.status === 409) rejected(bearer, "The console that had your session was restarted, or cannot be reached.");
   if (response.status === 401) rejected(bearer, (await response.clone().json()).Message);
   const idle = response.headers.get("Fleet-Idle");
   if (idle) expiry.set(Date.now() + Number(idle) * 1000);
@@ -61,6 +83,7 @@ export async function keepToken(next: string): Promise<void> {
   const old = token();
   localStorage.removeItem(reasonKey);
   localStorage.setItem(key, next);
+  localStorage.setItem(consoleKey, next.replace(/\..*/, "."));
   if (old) await post("logout", old).catch(() => undefined); // otherwise it ends when it is idle
 }
 
@@ -94,3 +117,8 @@ for (const type of ["keydown", "pointerdown", "wheel", "input"]) {
     { capture: true, passive: true },
   );
 }
+
+login.subscribe((state) => {
+  if (state === "logged out") discardSaved();
+  if (state !== "in") actWith(null);
+});

@@ -1,5 +1,5 @@
 // Logs in to a shared console. The routes are in node/console/signon.go.
-import { keepToken, post, reauthenticateKey, shared } from "./login";
+import { consoleKey, keepToken, post, reauthenticateKey, shared } from "./login";
 import { disconnected, Problem } from "./problem";
 
 export interface Provider {
@@ -16,9 +16,12 @@ const attemptKey = "fleet.attempt";
 /** Why the login that the provider redirected to has failed. */
 export let redirectProblem: Problem | undefined;
 
-async function ask<T>(route: string, body: object): Promise<T> {
+/** Calls the given console or else, if it can, the one that was used last. */
+async function ask<T>(route: string, body: object, console?: string): Promise<T> {
   try {
-    const response = await post(`sso.${route}`, "", body);
+    const last = route === "providers" ? null : localStorage.getItem(consoleKey);
+    let response = await post(`sso.${route}`, console ?? last ?? "", body, {}, console ? undefined : 8);
+    if (response.status === 409 && !console) response = await post(`sso.${route}`, "", body);
     const result = await response.json();
     if (!response.ok) throw Problem.of(result);
     return result;
@@ -32,8 +35,8 @@ export const listProviders = () => ask<Provider[]>("providers", {});
 /** Leaves for the provider's login page. */
 export async function startSignOn(Provider: string): Promise<void> {
   const Reauthenticate = localStorage.getItem(reauthenticateKey) !== null;
-  const { URL, Handle } = await ask<{ URL: string; Handle: string }>("start", { Provider, Reauthenticate });
-  sessionStorage.setItem(attemptKey, JSON.stringify({ Handle, view: location.href }));
+  const { URL, ...attempt } = await ask<{ URL: string; Handle: string; Console: string }>("start", { Provider, Reauthenticate });
+  sessionStorage.setItem(attemptKey, JSON.stringify({ ...attempt, view: location.href }));
   location.assign(URL);
 }
 
@@ -41,11 +44,11 @@ export async function startSignOn(Provider: string): Promise<void> {
 export async function finishSignOn(): Promise<void> {
   if (!shared || location.pathname !== "/sso/callback") return;
   const Query = location.search;
-  const { Handle = "", view = "/" } = JSON.parse(sessionStorage.getItem(attemptKey) ?? "{}");
+  const { Handle = "", Console, view = "/" } = JSON.parse(sessionStorage.getItem(attemptKey) ?? "{}");
   sessionStorage.removeItem(attemptKey);
   history.replaceState(null, "", view);
   try {
-    await keepToken((await ask<{ Token: string }>("finish", { Handle, Query })).Token);
+    await keepToken((await ask<{ Token: string }>("finish", { Handle, Query }, Console)).Token);
     localStorage.removeItem(reauthenticateKey);
   } catch (e) {
     localStorage.setItem(reauthenticateKey, "true");

@@ -2,10 +2,10 @@ import "./frame.css";
 import { Menu } from "lucide-preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { LocationProvider, useLocation } from "preact-iso";
-import { useQuery } from "../api/hooks";
+import { usedLease } from "../api/access";
 import { login, shared } from "../api/login";
 import { Problem } from "../api/problem";
-import { fleetStatus } from "../api/status";
+import { zone } from "../api/zone";
 import { Terminals } from "../pages/terminals";
 import { useStore } from "../store";
 import { Failure } from "../ui/states";
@@ -14,6 +14,7 @@ import { LoggedOut } from "./LoggedOut";
 import { Shortcuts } from "./Shortcuts";
 import { Sidebar } from "./Sidebar";
 import { SignOn } from "./SignOn";
+import { useStatus } from "./status";
 import { AreaView } from "./views";
 
 export function App() {
@@ -27,10 +28,11 @@ export function App() {
 
 function Frame() {
   const { path, wasPush } = useLocation() as ReturnType<typeof useLocation> & { wasPush: boolean };
-  const status = useQuery("status", {}, { every: 5 });
+  const lease = useStore(usedLease)?.Name ?? "";
+  const status = useStatus(lease);
+  const timeZone = useStore(zone);
   const [menu, setMenu] = useState(false);
   const main = useRef<HTMLElement>(null);
-  useEffect(() => fleetStatus.set(status.data), [status.data]);
 
   // A hidden tab does not poll, and must not keep showing the fleet after the login has expired.
   const until = status.data?.Until;
@@ -64,7 +66,7 @@ function Frame() {
       <Sidebar status={status} />
       <main ref={main} tabIndex={-1}>
         <Banners status={status} />
-        <View key={path} path={path} />
+        <View key={`${path} ${lease} ${timeZone}`} path={path} />
         <Terminals />
       </main>
       <Shortcuts />

@@ -1,14 +1,17 @@
+import { useEffect } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { Status } from "../../api.gen";
+import { access, actWith, usedLease } from "../api/access";
 import { type Query, useNow } from "../api/hooks";
 import { expiry } from "../api/login";
 import { Problem } from "../api/problem";
 import { useStore } from "../store";
-import { Failure, Notice } from "../ui/states";
+import { announcement } from "../ui/outcome";
+import { Failure, Notice, Warnings } from "../ui/states";
 import { date } from "../ui/text";
+import { href } from "../ui/url";
 
-const takesTimes = ["/audit", "/commands", "/sessions"];
-const countsHosts = ["/", "/hosts", "/patching", "/compliance", "/query"];
+const countsHosts = ["/", "/hosts", "/patching", "/compliance", "/query", "/cves", "/hardening"];
 
 /** Shows what affects every view. */
 export function Banners({ status: { data, problem, reload } }: { status: Query<Status> }) {
@@ -30,14 +33,46 @@ export function Banners({ status: { data, problem, reload } }: { status: Query<S
       )}
       <IdleWarning />
       {data?.Until && <ExpiryWarning until={data.Until} />}
-      {data && takesTimes.includes(path) && data.Zone !== -60 * new Date().getTimezoneOffset() && (
-        <p class="muted">
-          Times that you type are in the time zone of the console's machine, not of this browser. To be exact, add the zone:{" "}
-          <code>{date(3600 * Math.floor(Date.now() / 3_600_000))}</code>
-        </p>
-      )}
-      {data?.Scope && countsHosts.includes(path) && <p class="muted">You see only hosts {data.Scope}.</p>}
+      <UsedLease />
+      <Announcement path={path} />
+      {data?.Access?.Scope && countsHosts.includes(path) && <p class="muted">You see only hosts {data.Access.Scope}.</p>}
     </div>
+  );
+}
+
+function UsedLease() {
+  const [lease, held] = [useStore(usedLease), useStore(access)?.Leases];
+  const now = useNow(5);
+  if (!lease) return null;
+  const until = held?.find((l) => l.Role === lease.Role)?.Until ?? lease.Until; // a renewal takes over
+  return (
+    <Notice tone={until * 1000 - now < 300_000 ? "warn" : "info"}>
+      <p>
+        This tab uses only role <b>{lease.Role}</b>, until {date(until)}.{" "}
+        <a href={href(["access"], { role: lease.Role })}>Renew</a>{" "}
+        <button type="button" class="link" onClick={() => actWith(null)}>
+          Use my own permissions
+        </button>
+      </p>
+    </Notice>
+  );
+}
+
+function Announcement({ path }: { path: string }) {
+  const last = useStore(announcement);
+  useEffect(() => {
+    if (announcement.value?.path !== path) announcement.set(undefined);
+  }, [path]);
+  if (last?.path !== path) return null;
+  return (
+    <>
+      <Notice tone="info">
+        {[last.text, ...(last.outcome?.Notes ?? [])].map((text) => (
+          <p key={text}>{text}</p>
+        ))}
+      </Notice>
+      <Warnings warnings={last.outcome?.Warnings} />
+    </>
   );
 }
 

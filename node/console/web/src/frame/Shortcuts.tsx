@@ -2,7 +2,7 @@ import { useEffect } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import { Store, useStore } from "../store";
 import { Dialog } from "../ui/forms";
-import { areas } from "./views";
+import { useAreas } from "./views";
 
 export const showShortcuts = new Store(false);
 
@@ -15,6 +15,7 @@ const general = [
 /** Handles the keyboard shortcuts, and lists them on request. */
 export function Shortcuts() {
   const { route } = useLocation();
+  const areas = useAreas();
   useEffect(() => {
     let previous = "";
     const onKey = (e: KeyboardEvent) => {
@@ -36,7 +37,7 @@ export function Shortcuts() {
     };
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
-  }, [route]);
+  }, [route, areas.map((a) => a.id).join()]);
 
   if (!useStore(showShortcuts)) return null;
   return (

@@ -5,16 +5,19 @@ import { useLocation } from "preact-iso";
 import type { Status as FleetStatus } from "../../api.gen";
 import type { Query } from "../api/hooks";
 import { logOut, shared } from "../api/login";
-import { ApprovalCount } from "../pages/approvals/count";
+import { ApprovalCount, useApprovalCount } from "../pages/approvals/count";
 import { TerminalCount } from "../pages/terminals";
 import { date } from "../ui/text";
 import { Status } from "../ui/values";
 import logo from "./logo.svg";
 import { showShortcuts } from "./Shortcuts";
-import { areaOf, areas } from "./views";
+import { areaOf, useAreas } from "./views";
+import { ZoneButton } from "./ZoneButton";
 
 export function Sidebar({ status }: { status: Query<FleetStatus> }) {
   const current = areaOf(useLocation().path);
+  const areas = useAreas();
+  const waiting = useApprovalCount();
   return (
     <aside class="sidebar">
       <a class="brand" href="/">
@@ -29,7 +32,7 @@ export function Sidebar({ status }: { status: Query<FleetStatus> }) {
               <a.icon />
               {a.title}
               {a.id === "terminals" && <TerminalCount />}
-              {a.id === "approvals" && <ApprovalCount />}
+              {a.id === "approvals" && <ApprovalCount waiting={waiting} />}
             </a>
           </Fragment>
         ))}
@@ -39,6 +42,7 @@ export function Sidebar({ status }: { status: Query<FleetStatus> }) {
         {status.data?.Until && <Person name={status.data.Operator} until={status.data.Until} />}
         <div class="row">
           {!shared && <strong title="Operator">{status.data?.Operator}</strong>}
+          <ZoneButton />
           <ThemeButton />
           <button type="button" class="icon" title="Keyboard shortcuts" onClick={() => showShortcuts.set(true)}>
             <Keyboard />

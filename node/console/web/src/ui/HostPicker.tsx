@@ -5,16 +5,21 @@ import { Notes } from "./states";
 import { commaList, count, flag, type Word } from "./text";
 import { useParamField, useParams } from "./url";
 
+/** Splits labels at spaces outside quotes, and at a comma that another label follows. */
+export const splitLabels = (typed: string): string[] =>
+  (
+    typed
+      .replace(/\s*(!?=)\s*/g, "$1")
+      .replace(/("[^"]*")|,\s*(?=[^\s,="]+=)/g, (_, quoted) => quoted ?? " ")
+      .match(/(?:[^\s"]|"[^"]*"?)+/g) ?? []
+  ).map((word) => word.replaceAll('"', ""));
+
 /** Returns the selection in the URL's parameters node, label and exclude; null if there is none. */
 export function useSelection(): Selection | null {
   const [params] = useParams();
   const text = (name: string) => params.get(name)?.trim() ?? "";
   const set = (name: string) => commaList(text(name));
-  const labels = (
-    text("label")
-      .replace(/\s*(!?=)\s*/g, "$1")
-      .match(/(?:[^\s"]|"[^"]*"?)+/g) ?? []
-  ).map((word) => word.replaceAll('"', ""));
+  const labels = splitLabels(text("label"));
   return set("node") || labels.length ? { Node: set("node"), Labels: labels, Exclude: set("exclude") } : null;
 }
 

@@ -1,6 +1,6 @@
-import { Check, Copy } from "lucide-preact";
+import { Check, Copy, Terminal } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { shared } from "../api/login";
 import { fleetStatus } from "../api/status";
 import { useStore } from "../store";
@@ -22,6 +22,7 @@ export function Page({ title, command, parent, status, actions, children }: Page
   useEffect(() => {
     document.title = visible([title, fleet, "fleet"].filter(Boolean).join(" · "));
   }, [title, fleet]);
+  const [cli, setCli] = useState(false);
   return (
     <div class="page">
       <header class="page-head">
@@ -34,22 +35,40 @@ export function Page({ title, command, parent, status, actions, children }: Page
           <h1>{title}</h1>
           {status}
         </div>
-        {actions && <div class="row">{actions}</div>}
+        <div class="row">
+          {actions}
+          <button type="button" class="icon" title="Show the CLI command" aria-expanded={cli} onClick={() => setCli(!cli)}>
+            <Terminal />
+          </button>
+        </div>
       </header>
-      <Command words={command} />
+      <CommandLine line={commandLine(["fleet", command])} hidden={!cli} />
       {children}
     </div>
   );
 }
 
-/** Shows a fleet command line with a button that copies it. */
+/** Offers the fleet command that does the same. */
 export function Command({ words }: { words: Word }) {
-  const line = commandLine(["fleet", words]);
+  const [open, setOpen] = useState(false);
+  return (
+    <div class="cli">
+      <button type="button" class="link" aria-expanded={open} onClick={() => setOpen(!open)}>
+        CLI command
+      </button>
+      <CommandLine line={commandLine(["fleet", words])} hidden={!open} />
+    </div>
+  );
+}
+
+/** Shows a command line with a button that copies it. */
+export function CommandLine({ line, label, hidden }: { line: string; label?: string; hidden?: boolean }) {
   return (
     <figure
       class="command"
-      aria-label="Equivalent command"
-      title={shared ? "To run it, first log in with: fleet login --sso" : undefined}
+      aria-label={label ?? "Equivalent command"}
+      title={shared && !label ? "To run it, first log in with: fleet login --sso" : undefined}
+      hidden={hidden}
     >
       {/* A flag is never broken at its hyphens. */}
       <code tabIndex={0}>{line.split(/(--[a-z-]{0,24})/).map((part, i) => (i % 2 ? <span key={i}>{part}</span> : part))}</code>
@@ -120,9 +139,19 @@ export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
   );
 }
 
-/** Shows output or a script. */
-export const Output = ({ text }: { text: string }) => (
-  <pre class="output" tabIndex={0}>
-    {text}
-  </pre>
-);
+/** Shows output or a script. With follow, it stays scrolled to the end until the user scrolls up. */
+export function Output({ text, follow }: { text: string; follow?: boolean }) {
+  const ref = useRef<HTMLPreElement>(null);
+  const atEnd = useRef(true);
+  useLayoutEffect(() => {
+    if (follow && atEnd.current) ref.current?.scrollTo({ top: ref.current.scrollHeight });
+  }, [text, follow]);
+  const onScroll = ({ currentTarget: pre }: { currentTarget: HTMLElement }) => {
+    atEnd.current = pre.scrollHeight - pre.scrollTop - pre.clientHeight < 20;
+  };
+  return (
+    <pre class="output" tabIndex={0} ref={ref} onScroll={onScroll}>
+      {text}
+    </pre>
+  );
+}

@@ -3,6 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
 import type { Problem } from "../api/problem";
 import { Failure } from "./states";
+import { usePage, useParams } from "./url";
 
 /** Keeps browsers from changing, storing or uploading what is typed. */
 export const verbatim = { spellcheck: false, autocomplete: "off", autocapitalize: "off" } as const;
@@ -14,6 +15,7 @@ interface FieldProps {
   help?: ComponentChildren;
   placeholder?: string;
   required?: boolean;
+  type?: "time" | "datetime-local";
   /** Makes it a text area. */
   rows?: number;
   /** Makes it a list of values, or of values and their titles. */
@@ -21,7 +23,7 @@ interface FieldProps {
   suggestions?: readonly string[] | null;
 }
 
-export function Field({ label, value, onChange, help, placeholder, required, rows, options, suggestions }: FieldProps) {
+export function Field({ label, value, onChange, help, placeholder, required, type, rows, options, suggestions }: FieldProps) {
   const id = useId();
   const control = {
     id,
@@ -47,7 +49,7 @@ export function Field({ label, value, onChange, help, placeholder, required, row
       ) : rows ? (
         <textarea {...control} {...verbatim} rows={rows} placeholder={placeholder} />
       ) : (
-        <input {...control} {...verbatim} type="text" placeholder={placeholder} list={`${id}-list`} />
+        <input {...control} {...verbatim} type={type ?? "text"} placeholder={placeholder} list={`${id}-list`} />
       )}
       {suggestions && (
         <datalist id={`${id}-list`}>
@@ -81,6 +83,44 @@ export function SearchBox(p: { label: string; placeholder?: string; value: strin
         onKeyDown={toResults}
       />
     </label>
+  );
+}
+
+/** Returns a search box for the parameter q, and the request for its page. */
+export function useSearch(label: string) {
+  const [params, setParams] = useParams();
+  const Text = params.get("q") ?? "";
+  return {
+    request: { Text, Page: usePage() },
+    box: <SearchBox label={label} value={Text} onChange={(q) => setParams({ q, page: "" })} />,
+  };
+}
+
+export const Check = (p: { label: string; checked: boolean; onChange(checked: boolean): void }) => (
+  <label class="check">
+    <input type="checkbox" checked={p.checked} onChange={(e) => p.onChange(e.currentTarget.checked)} />
+    {p.label}
+  </label>
+);
+
+/** Chooses any number of values, in the order of the options. */
+export function Checks(p: {
+  label: string;
+  values: readonly string[];
+  options: readonly (readonly [value: string, title: string])[];
+  onChange(values: string[]): void;
+}) {
+  const toggle = (value: string, on: boolean) =>
+    p.onChange(
+      [...new Set([...p.options.map(([v]) => v), ...p.values])].filter((v) => (v === value ? on : p.values.includes(v))),
+    );
+  return (
+    <fieldset class="checks">
+      <legend>{p.label}</legend>
+      {p.options.map(([value, title]) => (
+        <Check key={value} label={title} checked={p.values.includes(value)} onChange={(on) => toggle(value, on)} />
+      ))}
+    </fieldset>
   );
 }
 

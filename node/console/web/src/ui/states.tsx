@@ -1,10 +1,13 @@
 import { CircleAlert, Info, Lock, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { FleetWarning } from "../../api.gen";
+import { usedLease } from "../api/access";
 import type { Query } from "../api/hooks";
 import type { Problem } from "../api/problem";
 import { Command } from "./Page";
 import { number } from "./text";
+import { href } from "./url";
+import { plain } from "./words";
 
 /** Renders a query's data, or that it is loading, was denied or has failed. */
 export function Load<T>({ query, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
@@ -43,14 +46,25 @@ const titles: Record<string, string> = {
 export function Failure({ problem, retry, outdated }: { problem?: Problem; retry?: () => void; outdated?: boolean }) {
   if (!problem) return null;
   const denied = problem.kind === "denied";
+  const lease = usedLease.value;
+  const role = denied && problem.hint?.match(/(?:access request|--request) ([\w.-]+)/)?.[1];
   return (
     <div class={`notice ${denied ? "warn" : "bad"}`} role="alert">
       {denied ? <Lock /> : <CircleAlert />}
       <div>
         <strong>{titles[problem.kind] ?? "The request failed"}</strong>
-        <p>{problem.message}</p>
-        {problem.hint && <p>{problem.hint}</p>}
-        {denied && !problem.hint && <p>An administrator can add this to your roles. To see them, run fleet whoami.</p>}
+        <p>{plain(problem.message)}</p>
+        {role ? (
+          <p>
+            <a href={href(["access"], { role })}>Request or use role {role}</a>
+          </p>
+        ) : (
+          problem.hint && <p>{plain(problem.hint)}</p>
+        )}
+        {denied && lease && <p>This tab uses only role {lease.Role}. Your own permissions may allow this.</p>}
+        {denied && !lease && !problem.hint && !/lease cannot|requires a key/.test(problem.message) && (
+          <p>An administrator can add this to your roles.</p>
+        )}
         {outdated && <p>The data below is from an earlier request.</p>}
       </div>
       {retry && problem.kind !== "invalid" && (
@@ -77,7 +91,7 @@ export function Notes({ notes }: { notes?: readonly string[] | null }) {
   return (
     <Notice>
       {notes.map((note) => (
-        <p key={note}>{note}</p>
+        <p key={note}>{plain(note)}</p>
       ))}
     </Notice>
   );

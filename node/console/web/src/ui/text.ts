@@ -1,4 +1,5 @@
 import { options } from "preact";
+import { zone } from "../api/zone";
 
 // Control characters, and invisible ones that reorder or hide text.
 const hostile = /[^\P{Cc}\n\t]|[\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff\u{e0000}-\u{e007f}]/gu;
@@ -46,11 +47,17 @@ export function duration(seconds: number): string {
   return seconds < 172800 ? `${Math.round(seconds / 3600)}h` : `${Math.round(seconds / 86400)}d`;
 }
 
-/** Formats seconds since the epoch in the browser's time zone, or in the given one. */
-export function date(instant: number, timeZone?: string): string {
-  const at = new Date(instant * 1000);
-  const zone = new Intl.DateTimeFormat("en", { timeZone, timeZoneName: "shortOffset" }).formatToParts(at).at(-1)?.value;
-  return `${at.toLocaleString("sv", { timeZone })} ${zone?.replace(/^GMT(\+0)?$/, "UTC")}`;
+/** Formats seconds since the epoch in the user's time zone. A day starts with the weekday, and has no seconds. */
+export function date(instant: number, day = false): string {
+  const [at, timeZone] = [new Date(instant * 1000), zone.value];
+  const parts = new Intl.DateTimeFormat("en", { timeZone, timeZoneName: "shortOffset", weekday: "short" }).formatToParts(at);
+  const time = at.toLocaleString("sv", { timeZone });
+  return `${day ? `${parts[0]?.value} ${time.slice(0, -3)}` : time} ${parts.at(-1)?.value.replace(/^GMT(\+0)?$/, "UTC")}`;
+}
+
+export function size(bytes: number): string {
+  const power = Math.min(5, Math.floor(Math.log2(bytes || 1) / 10));
+  return `${Number((bytes / 1024 ** power).toFixed(1))} ${["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
 }
 
 /** A word of a command line. Words that are false or undefined are left out. */

@@ -70,3 +70,7 @@ export function Labels({ labels }: { labels?: Record<string, string> }) {
 export function HostLink({ name, id }: { name: string; id?: string }) {
   return <a href={href(["hosts", id || name])}>{name || id}</a>;
 }
+
+/** Says how a host takes part in the quorum. It is empty for most. */
+export const quorumRole = ({ Leader, Role = "agent" }: { Leader?: boolean; Role?: string }) =>
+  Leader ? "Leader" : Role === "agent" ? "" : sentence(Role);

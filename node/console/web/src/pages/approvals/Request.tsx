@@ -10,7 +10,7 @@ import { Status, Time } from "../../ui/values";
 import { runHref } from "../runbooks/parts";
 import { ActionButton } from "../windows/ActionButton";
 import { recount } from "./count";
-import { approvers, progress, purpose } from "./parts";
+import { approvers, Outcome, progress, purpose } from "./parts";
 import { differences, SubjectCards } from "./Subject";
 
 export function RequestPage({ id }: { id: string }) {
@@ -30,12 +30,6 @@ export function RequestPage({ id }: { id: string }) {
       <Load query={query}>{(request) => <Request request={request} onAnswer={answered} />}</Load>
     </Page>
   );
-}
-
-function Outcome({ request: r }: { request: ApprovalDetail }) {
-  if (r.Approval.Waiting) return <Status value="Waiting" />;
-  if (r.Approval.Answers?.some((a) => !a.Approved)) return <Status value="Denied" />;
-  return r.Missing === 0 ? <Status value="Approved" tone="good" /> : <Status value="Not approved" tone="warn" />;
 }
 
 /** A subject with the digest of its bytes. */

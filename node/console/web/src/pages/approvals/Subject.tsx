@@ -1,9 +1,11 @@
 // Shows everything that an approval permits. Nothing is cut, folded or scrolled out of view.
+
 import type { FleetAccessRule, FleetPlannedCommand, FleetPlannedDefinition, FleetSubject } from "../../../api.gen";
 import { Exact, Values } from "../../ui/Exact";
 import { Card, Facts } from "../../ui/Page";
 import { Notice } from "../../ui/states";
 import { count } from "../../ui/text";
+import { capitalized, permissionWords } from "../../ui/words";
 import { approvers } from "./parts";
 
 const titleOf = (d: FleetPlannedDefinition) => `${d.Type} ${d.Name}`;
@@ -125,7 +127,7 @@ function Rule({
     <div class="stack subject-part">
       <Facts
         facts={{
-          Operations: Operations?.join(", "),
+          Permissions: Operations && capitalized(Operations.map(permissionWords).join(", ")),
           Hosts: labels.length ? `${labels.join(" and ")}, ${Voters ? "including" : "except"} voters` : "All, including voters",
           Accounts: Accounts?.join(", ") ?? "Any",
           "Only tunnels to": Tunnels?.join(", "),

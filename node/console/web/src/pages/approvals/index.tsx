@@ -1,11 +1,11 @@
 import type { ApprovalRow } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
-import { Page } from "../../ui/Page";
+import { Card, Page } from "../../ui/Page";
 import { Cut, Empty, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { href } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
-import { progress, purpose } from "./parts";
+import { Outcome, progress, purpose } from "./parts";
 import { RequestPage } from "./Request";
 
 export const Approvals = ({ path: [id] }: { path: string[] }) => (id ? <RequestPage id={id} /> : <RequestList />);
@@ -22,7 +22,15 @@ const columns: Column<ApprovalRow>[] = [
   { title: "Expires", class: "wide", cell: (r) => <Time at={r.Approval.Expires} /> },
 ];
 
+const pastColumns: Column<ApprovalRow>[] = [
+  ...columns.slice(0, 3),
+  { title: "Outcome", cell: (r) => <Outcome request={r} /> },
+  { title: "Answered by", class: "wide wrap", cell: (r) => r.Approval.Answers?.map((a) => a.Person).join(", ") },
+  { title: "Time", class: "wide", cell: (r) => <Time at={r.Due} /> },
+];
+
 function RequestList() {
+  const past = useQuery("approvals.history", {}, { every: 10 });
   const list = useQuery("approvals.list", {}, { every: 3 });
   return (
     <Page title="Approvals" command="approve">
@@ -44,6 +52,23 @@ function RequestList() {
           </>
         )}
       </Load>
+      <Card title="History">
+        <Load query={past}>
+          {({ Requests, Total }) => (
+            <>
+              <Table
+                label="History"
+                rows={Requests}
+                columns={pastColumns}
+                rowKey={(r) => r.ID}
+                pageSize={20}
+                empty={<Empty title="No earlier requests" />}
+              />
+              <Cut shown={Requests} total={Total} noun="requests" />
+            </>
+          )}
+        </Load>
+      </Card>
     </Page>
   );
 }

@@ -1,4 +1,5 @@
 import type { ApprovalRow, FleetApprovers } from "../../../api.gen";
+import { Status } from "../../ui/values";
 
 /** Says what a request is for. */
 export function purpose({ Type, Name, Role }: Pick<ApprovalRow, "Type" | "Name" | "Role">): string {
@@ -10,3 +11,10 @@ export const approvers = ({ Required, From }: FleetApprovers) => `${Required} of
 
 export const progress = ({ Approval: { Approvers }, Missing }: ApprovalRow) =>
   `${Approvers.Required - Missing} of ${Approvers.Required}`;
+
+export function Outcome({ request: r }: { request: ApprovalRow }) {
+  if (r.Approval.Waiting) return <Status value="Waiting" />;
+  if (r.Approval.Answers?.some((a) => !a.Approved)) return <Status value="Denied" />;
+  if (r.Missing > 0) return <Status value="Not approved" tone="warn" />;
+  return r.Type === "Access" && r.Status === "Failed" ? <Status value="Failed" /> : <Status value="Approved" tone="good" />;
+}

@@ -7,8 +7,10 @@ import { type Column, Table } from "../../ui/Table";
 import { number, operand } from "../../ui/text";
 import { href } from "../../ui/url";
 import { Status, sentence, Time } from "../../ui/values";
+import { EditButton } from "../edit/kinds";
+import { scheduleWords } from "../edit/schedule";
 import { ActionButton } from "../windows/ActionButton";
-import { HowToEdit, TaskInput } from "../windows/parts";
+import { TaskInput } from "../windows/parts";
 import { RunHistory, useRunLimit } from "../windows/RunHistory";
 import { AssociationState } from "./status";
 
@@ -22,7 +24,7 @@ export function AssociationPage({ name }: { name: string }) {
   return (
     <Page
       title={name}
-      parent={{ title: "Associations", href: "/associations" }}
+      parent={{ title: "Desired state", href: "/associations" }}
       command={["state", "show", operand(name)]}
       status={detail.data && <AssociationState association={detail.data} />}
       actions={detail.data && <Actions association={detail.data} onDone={reload} />}
@@ -31,7 +33,6 @@ export function AssociationPage({ name }: { name: string }) {
       {(detail.data || history.data) && (
         <RunHistory title="Rollouts" query={history} command={["state", "history", operand(name)]} />
       )}
-      {detail.data && <HowToEdit noun="state" name={name} />}
     </Page>
   );
 }
@@ -47,6 +48,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         title={`Roll out ${Name} now?`}
         disabled={a.Busy || Paused}
         route="associations.start"
+        needs="SignalExecution"
         request={{ Name, Version }}
         command={["state", "run", Name, "--detach"]}
         hosts={hosts}
@@ -58,6 +60,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         verb={Paused ? "Resume" : "Pause"}
         title={`${Paused ? "Resume" : "Pause"} ${Name}?`}
         route="associations.pause"
+        needs="DefineAssociation"
         request={{ Name, Paused: !Paused }}
         command={["state", Paused ? "resume" : "pause", Name]}
         hosts={hosts}
@@ -67,11 +70,13 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
           ? "Hosts apply the association again. Changes that were made during the pause are rolled out now."
           : "Hosts stop applying the association, and a rollout in progress is stopped. Offline hosts continue until they reconnect."}
       </ActionButton>
+      <EditButton kind="association" name={Name} />
       <ActionButton
         verb="Delete"
         title={`Delete ${Name}?`}
         danger
         route="associations.delete"
+        needs="DefineAssociation"
         request={{ Name }}
         command={["state", "rm", Name]}
         hosts={hosts}
@@ -137,7 +142,9 @@ function Details({ detail: d }: { detail: AssociationDetail }) {
           facts={{
             Action: d.Task.Action,
             Targets: d.Task.Targets,
-            Schedule: <code>{d.ScheduleText}</code>,
+            Schedule: d.ScheduleText.replace(/^(\w+\(.*?\)|boot|once)(?: ([^,]+))?/, (_, expression, zone) =>
+              scheduleWords(expression, zone),
+            ),
             "Rollout limits": d.Task.Limits,
             Severity: sentence(d.Severity),
             Owner: d.Owner,

@@ -1,10 +1,10 @@
 import type { AssociationOnHost, FleetNodeView } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
-import { Command } from "../../ui/Page";
 import { Empty, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { href } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
+import { NewButton } from "../edit/kinds";
 
 const columns: Column<AssociationOnHost>[] = [
   { title: "Name", cell: (a) => <a href={href(["associations", a.Name])}>{a.Name}</a> },
@@ -28,7 +28,7 @@ export function HostAssociations({ host }: { host: FleetNodeView }) {
           empty={
             <Empty title="This host has no associations that you can read">
               <p>An association keeps hosts in a desired state by applying a document on a schedule.</p>
-              <Command words={["state", "put", "NAME", "--node", host.Name, "--document", "DOCUMENT"]} />
+              <NewButton kind="association" />
             </Empty>
           }
         />

@@ -1,11 +1,13 @@
 import type { AssociationRow } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
-import { Command, Page } from "../../ui/Page";
+import { Page } from "../../ui/Page";
 import { Cut, Empty, Load, Warnings } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { number } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
 import { sentence } from "../../ui/values";
+import { NewButton } from "../edit/kinds";
+import { scheduleWords } from "../edit/schedule";
 import { AssociationPage } from "./Association";
 import { HostRuns } from "./HostRuns";
 import { AssociationState } from "./status";
@@ -24,16 +26,14 @@ const columns: Column<AssociationRow>[] = [
     class: status === "Failed" ? "number" : "number wide",
     cell: (a: AssociationRow) => (a.Hosts[status] ? <b>{number(a.Hosts[status])}</b> : <span class="muted">0</span>),
   })),
-  { title: "Schedule", class: "wide mono", cell: (a) => a.Schedule },
+  { title: "Schedule", class: "wide wrap", cell: (a) => scheduleWords(a.Schedule, a.ScheduleTimezone, a.ScheduleOffset) },
   { title: "Notes", class: "wide wrap", cell: (a) => a.Notes },
 ];
-
-const example = "state put ssh --all --document Fleet-Service Name=ssh State=running --check".split(" ");
 
 function AssociationList() {
   const query = useQuery("associations.list", {}, { every: 5 });
   return (
-    <Page title="Associations" command={["state", "ls"]}>
+    <Page title="Desired state" command={["state", "ls"]} actions={<NewButton kind="association" primary />}>
       <Load query={query}>
         {(list) => (
           <>
@@ -45,19 +45,11 @@ function AssociationList() {
               rowKey={(a) => a.Name}
               empty={
                 <Empty title="No associations that you can read">
-                  <p>
-                    An association keeps hosts in a desired state by applying a document on a schedule. Create one with the CLI:
-                  </p>
-                  <Command words={example} />
+                  <p>An association keeps hosts in a desired state by applying a document on a schedule. </p>
                 </Empty>
               }
             />
             <Cut shown={list.Associations} total={list.Total} noun="associations" />
-            {list.Total > 0 && (
-              <p class="muted">
-                Create and edit associations with <code>fleet state put</code>, or from Git with <code>fleet apply</code>.
-              </p>
-            )}
           </>
         )}
       </Load>

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { Choice, Field } from "../../ui/forms";
 import { sentence } from "../../ui/values";
+import { actionWords } from "../../ui/words";
 
 // Each has the name of its flag, also in the URL.
 const fields = [
@@ -9,7 +10,7 @@ const fields = [
   ["until", "Until", "monday 9:30"],
   ["operator", "Operator", ""],
   ["host", "Host", "db1, web[01-20]"],
-  ["action", "Action", "SendCommand"],
+  ["action", "Action", ""],
   ["outcome", "Outcome", "Failed"],
   ["target", "Target", "Name, path or ID"],
   ["address", "Client address", "10.1.0.0/16"],
@@ -28,10 +29,17 @@ interface Props {
 /** A search can read a year of lines, so typed text applies only when it is submitted. */
 export function Filters({ value, onChange, onRepeat }: Props) {
   const choices = useQuery("audit.choices", {}).data;
-  const suggestions: Record<string, string[] | null | undefined> = { action: choices?.Actions, outcome: choices?.Outcomes };
+  const suggestions: Record<string, string[] | null | undefined> = { outcome: choices?.Outcomes };
   const applied = JSON.stringify(fields.map(([name]) => value(name)));
   const [edits, setEdits] = useState<{ of: string; values: Record<string, string> }>();
   const draft = edits?.of === applied ? edits.values : {}; // following a link discards it
+  const actions = [
+    ["", "Any"] as const,
+    ...[...new Set([...(choices?.Actions ?? []), value("action")])]
+      .filter(Boolean)
+      .map((a) => [a, actionWords(a)] as const)
+      .sort((a, b) => a[1].localeCompare(b[1])),
+  ];
   const apply = (more: Record<string, string>) => {
     const changes = { ...draft, ...more };
     setEdits(undefined);
@@ -51,6 +59,7 @@ export function Filters({ value, onChange, onRepeat }: Props) {
             label={label}
             placeholder={placeholder}
             suggestions={suggestions[name]}
+            options={name === "action" ? actions : undefined}
             value={draft[name] ?? value(name)}
             onChange={(text) =>
               setEdits((old) => ({ of: applied, values: { ...(old?.of === applied && old.values), [name]: text } }))

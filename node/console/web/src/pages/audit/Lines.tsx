@@ -6,8 +6,12 @@ import { Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
 import { href, useParams } from "../../ui/url";
 import { HostLink, Status, Time } from "../../ui/values";
+import { actionWords, plain } from "../../ui/words";
 
 export const seconds = (time: string) => Date.parse(time) / 1000;
+
+const summary = ({ Action, Kind, Summary }: AuditLine) =>
+  Action === "EndCommand" ? Summary.replace("(not ", "(failed or not run: ") : Kind === "denial" ? plain(Summary) : Summary;
 
 const Outcome = ({ line }: { line: AuditLine }) =>
   line.Outcome ? <Status value={line.Outcome} tone={line.Kind === "denial" ? "bad" : undefined} /> : null;
@@ -40,7 +44,7 @@ export function Lines({ lines, empty }: { lines: AuditLine[] | null; empty: Comp
           },
           { title: "Time", class: "wide", cell: (line) => <Time at={seconds(line.Time)} absolute /> },
           { title: "Operator", class: "audit-name", cell: (line) => line.Who },
-          { title: "Action", class: "audit-name", cell: (line) => <Subject line={line}>{line.Action}</Subject> },
+          { title: "Action", class: "audit-name", cell: (line) => <Subject line={line}>{actionWords(line.Action)}</Subject> },
           {
             title: "Outcome",
             cell: (line) => (
@@ -49,7 +53,7 @@ export function Lines({ lines, empty }: { lines: AuditLine[] | null; empty: Comp
               </span>
             ),
           },
-          { title: "Details", class: "wide wrap", cell: (line) => line.Summary },
+          { title: "Details", class: "wide wrap", cell: summary },
         ]}
       />
       {selected && <Details line={selected} onClose={() => setParams({ line: "" })} />}
@@ -60,12 +64,13 @@ export function Lines({ lines, empty }: { lines: AuditLine[] | null; empty: Comp
 function Details({ line, onClose }: { line: AuditLine; onClose(): void }) {
   const { Who, Summary, Command, ...record } = line;
   return (
-    <Dialog title={`Line ${line.Seq}: ${line.Action}`} onClose={onClose}>
+    <Dialog title={`Line ${line.Seq}: ${actionWords(line.Action)}`} onClose={onClose}>
       <Facts
         facts={{
           Time: <Time at={seconds(line.Time)} absolute />,
           Observed: line.Observed && <Time at={seconds(line.Observed)} absolute />,
           Kind: line.Kind,
+          "Name in filters": <code>{line.Action}</code>,
           Outcome: line.Outcome && <Outcome line={line} />,
           Operator: line.Operator && <a href={href(["audit"], { operator: line.Operator })}>{Who}</a>,
           "Client address": line.Address,

@@ -1,8 +1,9 @@
 import { Ban, RotateCw } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import type { CommandRow, HostSet } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
-import { Confirm, verbatim } from "../../ui/forms";
+import { Confirm, SearchBox, verbatim } from "../../ui/forms";
 import { Targets } from "../../ui/HostPicker";
 import { Command, Facts, Output, Page } from "../../ui/Page";
 import { Load } from "../../ui/states";
@@ -10,8 +11,10 @@ import { operand, withPerson } from "../../ui/text";
 import { href, usePage, useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
 import { Preview, useSend } from "../run/send";
+import { DownloadButton } from "./DownloadButton";
 import { CommandStatus } from "./History";
 import { HostOutput } from "./HostOutput";
+import { Matches } from "./Matches";
 import { Progress, Results } from "./Results";
 import { useWatch } from "./watch";
 
@@ -22,12 +25,14 @@ export function CommandPage({ id: asked }: { id: string }) {
   const query = useQuery("commands.get", { ID: id }, { keep: true });
   const command = query.data;
   useEffect(() => setID((id) => command?.CommandId ?? id), [command]);
-  const watch = useWatch(command?.CommandId, usePage());
+  const host = params.get("host")?.trim() ?? "";
+  const search = params.get("q") ?? "";
+  const may = useMay();
+  const watch = useWatch(command?.CommandId, usePage(), host);
   const snapshot = watch.data;
   const counts = snapshot?.Counts;
   const [dialog, setDialog] = useState<"cancel" | "again" | "failed">();
   const close = () => setDialog(undefined);
-  const host = params.get("host")?.trim() ?? "";
   const stream = params.get("stream") === "stderr" ? "stderr" : "stdout";
   const status = counts ?? command;
   const cancelled = !!counts?.Status.startsWith("Cancel");
@@ -52,21 +57,23 @@ export function CommandPage({ id: asked }: { id: string }) {
         ) : (
           snapshot && (
             <>
-              {!snapshot.Counts.Ended && (
+              {!snapshot.Counts.Ended && may("SendCommand", "CancelCommand") && (
                 <button type="button" onClick={() => setDialog("cancel")}>
                   <Ban />
                   Cancel
                 </button>
               )}
-              {snapshot.FailureCount > 0 && (
+              {snapshot.FailureCount > 0 && may("SendCommand") && (
                 <button type="button" onClick={() => setDialog("failed")}>
                   Run again on failed hosts
                 </button>
               )}
-              <button type="button" onClick={() => setDialog("again")}>
-                <RotateCw />
-                Run again
-              </button>
+              {may("SendCommand") && (
+                <button type="button" onClick={() => setDialog("again")}>
+                  <RotateCw />
+                  Run again
+                </button>
+              )}
             </>
           )
         )
@@ -86,7 +93,13 @@ export function CommandPage({ id: asked }: { id: string }) {
               </header>
               <Progress snapshot={s} />
             </section>
-            {!host && <Results snapshot={s} />}
+            {!host && (
+              <div class="row">
+                <SearchBox label="Search the output" value={search} onChange={(q) => setParams({ q })} />
+                <DownloadButton request={{ ID: id }} file={`command-${id.slice(0, 8)}.txt`} disabled={!s.Counts.CompletedCount} />
+              </div>
+            )}
+            {!host && (search.trim() ? <Matches id={id} text={search.trim()} snapshot={s} /> : <Results snapshot={s} />)}
           </>
         )}
       </Load>
@@ -95,7 +108,7 @@ export function CommandPage({ id: asked }: { id: string }) {
           key={`${host} ${stream} ${command.CompletedCount === command.TargetCount || !!counts?.Ended}`}
           id={command.CommandId}
           host={host}
-          title={snapshot?.Groups?.find((g) => g.Example === host)?.Name || host}
+          title={[...(snapshot?.Groups ?? []), ...(snapshot?.Live ?? [])].find((g) => g.Example === host)?.Name || host}
           stream={stream}
           snapshot={snapshot}
         />

@@ -6,13 +6,11 @@ import { Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { number, withPerson } from "../../ui/text";
 import { href } from "../../ui/url";
-import { Status, Time, toneOf } from "../../ui/values";
+import { Status, Time } from "../../ui/values";
 
 export const defaultLimit = 20;
 
-export const CommandStatus = ({ of }: { of: { Status: string; StatusDetails: string } }) => (
-  <Status value={of.StatusDetails || of.Status} tone={toneOf(of.Status)} />
-);
+export const CommandStatus = ({ of }: { of: { Status: string } }) => <Status value={of.Status} />;
 
 const columns: Column<CommandRow>[] = [
   { title: "ID", class: "mono", cell: (c) => <a href={href(["commands", c.CommandId])}>{c.CommandId.slice(0, 8)}</a> },
@@ -27,8 +25,8 @@ const columns: Column<CommandRow>[] = [
       </>
     ),
   },
-  { title: "Done", class: "wide number", cell: (c) => `${number(c.CompletedCount)}/${number(c.TargetCount)}` },
-  { title: "Errors", class: "wide number", cell: (c) => number(c.ErrorCount) },
+  { title: "Finished", class: "wide number", cell: (c) => `${number(c.CompletedCount)}/${number(c.TargetCount)}` },
+  { title: "Failed", class: "wide number", cell: (c) => number(c.ErrorCount) },
   { title: "Operator", class: "wide", cell: (c) => withPerson(c) },
   { title: "Sent", class: "wide", cell: (c) => <Time at={c.RequestedDateTime} /> },
 ];

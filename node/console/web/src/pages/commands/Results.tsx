@@ -43,17 +43,13 @@ export function Progress({ snapshot: s }: { snapshot: CommandSnapshot }) {
           );
         })}
       </ul>
-      {s.LastLines && (
-        <section aria-label="Latest output">
-          <Output text={s.LastLines.map((l) => `${l.Host}: ${l.Line}`).join("\n")} />
-        </section>
-      )}
     </>
   );
 }
 
 export function Results({ snapshot: s }: { snapshot: CommandSnapshot }) {
   const [, setParams] = useParams();
+  const open = (g: CommandGroup) => (stream: string) => setParams({ host: g.Example, stream: stream === "stderr" && stream });
   const omitted = s.FailureCount - (s.Failures?.length ?? 0);
   return (
     <>
@@ -69,28 +65,52 @@ export function Results({ snapshot: s }: { snapshot: CommandSnapshot }) {
                 <p class="muted">{f.Remedy.replace("output above", "output below")}</p>
               </div>
             ))}
-            {omitted > 0 && <p>{count(omitted, "more reason")} not shown; the command above lists all.</p>}
+            {omitted > 0 && <p>{count(omitted, "more reason")} not shown; the CLI lists all.</p>}
           </Notice>
         </section>
       )}
       <Notes notes={s.Warnings?.map((w) => `${w.Set} succeeded with a warning: ${w.Reason}`)} />
+      {s.LiveProblem && <Notice>The output of running hosts cannot be read now: {s.LiveProblem.Message}</Notice>}
+      {s.Live && (
+        <section class="stack" aria-label="Live output">
+          {s.Live.map((g) => (
+            <Group key={g.Example} group={g} live onOpen={open(g)} />
+          ))}
+          {s.Unshown > 0 && (
+            <p class="muted">
+              No live output is shown for {count(s.Unshown, "other unfinished host")}. To watch one, enter its name above.
+            </p>
+          )}
+        </section>
+      )}
       {s.Groups?.map((g) => (
-        <Group key={g.Set} group={g} onOpen={(stream) => setParams({ host: g.Example, stream: stream === "stderr" && stream })} />
+        <Group key={g.Set} group={g} onOpen={open(g)} />
       ))}
       <ServerPager paging={s.Paging} />
     </>
   );
 }
 
-function Group({ group: g, onOpen }: { group: CommandGroup; onOpen(stream: string): void }) {
-  const stream = (name: string, { Text, Cut, Total }: CommandText) =>
+/** Shows the end of truncated output. */
+export const End = ({ of }: { of: Pick<CommandText, "End"> }) =>
+  of.End ? (
+    <>
+      <small class="muted">It ends with:</small>
+      <Output text={of.End} follow />
+    </>
+  ) : null;
+
+function Group({ group: g, live, onOpen }: { group: CommandGroup; live?: boolean; onOpen(stream: string): void }) {
+  const stream = (name: string, { Text, Cut, Total, End: end }: CommandText) =>
     Total > 0 && (
       <div class={`commands-${name}`}>
         {name === "stderr" && <small class="muted">stderr</small>}
-        <Output text={Text} />
+        <Output text={Text} follow={live} />
+        <End of={{ End: end }} />
         {Cut && (
           <button type="button" class="link" onClick={() => onOpen(name)}>
-            Truncated: show more or download {name} ({count(Total, "byte")})
+            {live ? `Show more of ${name}` : `Truncated: show the start and the end of ${name}, or download it`} (
+            {count(Total, "byte")})
           </button>
         )}
       </div>
@@ -106,7 +126,11 @@ function Group({ group: g, onOpen }: { group: CommandGroup; onOpen(stream: strin
           {g.Outcome === g.State ? look(g.State)[0] : g.Outcome}
         </Status>
       </header>
-      {g.OutputError ? <Notice>{g.OutputError}</Notice> : g.Stdout.Total + g.Stderr.Total === 0 && <p class="muted">No output</p>}
+      {g.OutputError ? (
+        <Notice>{g.OutputError}</Notice>
+      ) : (
+        g.Stdout.Total + g.Stderr.Total === 0 && <p class="muted">No output{live && " yet"}</p>
+      )}
       {stream("stdout", g.Stdout)}
       {stream("stderr", g.Stderr)}
     </section>

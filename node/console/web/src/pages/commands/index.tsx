@@ -1,4 +1,5 @@
 import { Play } from "lucide-preact";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Field } from "../../ui/forms";
 import { Command, Page } from "../../ui/Page";
@@ -25,6 +26,7 @@ function CommandList() {
   );
   const { field, apply, submit } = useFilters();
   const live = (name: string) => ({ ...field(name), onChange: (text: string) => apply({ [name]: text }) });
+  const may = useMay();
   const statuses = query.data?.Statuses ?? (Status ? [Status] : []);
   return (
     <Page
@@ -36,10 +38,12 @@ function CommandList() {
         Limit !== defaultLimit && ["--limit", String(Limit)],
       ]}
       actions={
-        <a class="button" href="/run">
-          <Play />
-          Run a command
-        </a>
+        may("SendCommand") && (
+          <a class="button" href="/run">
+            <Play />
+            Run a command
+          </a>
+        )
       }
     >
       <form class="filters" onSubmit={submit}>

@@ -1,14 +1,14 @@
 import { useEffect, useState } from "preact/hooks";
 import type { CommandSnapshot } from "../../../api.gen";
-import { openStream } from "../../api/client";
 import type { Query } from "../../api/hooks";
-import type { Problem } from "../../api/problem";
+import { disconnected, type Problem } from "../../api/problem";
+import { openStream } from "../../api/stream";
 
 const transient = ["disconnected", "no quorum", "unavailable", "unknown outcome"];
 const retryAfter = 2000;
 
 /** Follows a command. If the stream is lost, it keeps the last snapshot and reconnects. */
-export function useWatch(id: string | undefined, page: number): Query<CommandSnapshot> {
+export function useWatch(id: string | undefined, page: number, host: string): Query<CommandSnapshot> {
   const [state, setState] = useState<{ data?: CommandSnapshot; problem?: Problem }>({});
   const [attempt, setAttempt] = useState(0);
   const reload = () => setAttempt((n) => n + 1);
@@ -17,9 +17,10 @@ export function useWatch(id: string | undefined, page: number): Query<CommandSna
     let timer: ReturnType<typeof setTimeout> | undefined;
     const stream = openStream(
       "commands.watch",
-      { ID: id, Page: page },
+      { ID: id, Page: page, Host: host },
       {
         event: (data) => setState({ data }),
+        interrupted: (lost) => setState(({ data }) => ({ data, problem: lost ? disconnected() : undefined })),
         end(problem) {
           setState(({ data }) => ({ data, problem }));
           if (problem && transient.includes(problem.kind)) timer = setTimeout(() => setAttempt(attempt + 1), retryAfter);
@@ -30,6 +31,6 @@ export function useWatch(id: string | undefined, page: number): Query<CommandSna
       stream.close();
       clearTimeout(timer);
     };
-  }, [id, page, attempt]);
+  }, [id, page, host, attempt]);
   return { ...state, loading: !!id && !state.data && !state.problem, reload };
 }

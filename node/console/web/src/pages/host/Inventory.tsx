@@ -4,7 +4,7 @@ import { Choice, SearchBox } from "../../ui/forms";
 import { Command, Facts, Tabs } from "../../ui/Page";
 import { Empty, Load, Notes, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
-import { count, number, type Word } from "../../ui/text";
+import { count, date, number, type Word } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
 
@@ -124,13 +124,16 @@ function Rows({ name, table, search }: { name: string; table: HostTable; search:
   const columns = (table.Columns ?? [])
     .filter((c) => all.some((row) => row.has(c.Name)))
     .sort((a, b) => rank(a.Name) - rank(b.Name));
-  const title = (c: (typeof columns)[number]) => (c.Kind === "time" ? `${c.Name} (UTC)` : c.Name);
+  const shown = (c: (typeof columns)[number], row?: Map<string, string>) => {
+    const at = c.Kind === "time" && Date.parse(`${row?.get(c.Name)?.replace(" ", "T")}Z`);
+    return at ? date(at / 1000) : row?.get(c.Name);
+  };
   const matches = matcher(search);
   const rows = all.filter((row) => matches([...row.values()]));
   if (all.length === 1 && rows.length === 1 && !table.More) {
     return (
       <div class="card">
-        <Facts facts={Object.fromEntries(columns.map((c) => [title(c), rows[0]?.get(c.Name)]))} />
+        <Facts facts={Object.fromEntries(columns.map((c) => [c.Name, shown(c, rows[0])]))} />
       </div>
     );
   }
@@ -145,9 +148,9 @@ function Rows({ name, table, search }: { name: string; table: HostTable; search:
         rows={rows}
         empty={<Empty title={`None of ${count(all.length, "row")} matches`} />}
         columns={columns.map((c) => ({
-          title: title(c),
+          title: c.Name,
           class: c.Kind === "number" ? "number" : all.some((row) => (row.get(c.Name)?.length ?? 0) > 120) ? "wrap long" : "",
-          cell: (row: Map<string, string>) => row.get(c.Name),
+          cell: (row: Map<string, string>) => shown(c, row),
         }))}
       />
     </>

@@ -5,8 +5,8 @@ import { useStore } from "../../store";
 import { Card, Command, Facts } from "../../ui/Page";
 import { Empty, Load, Notes, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
-import { duration } from "../../ui/text";
-import { HostLink, Labels, Time } from "../../ui/values";
+import { duration, size as formatSize } from "../../ui/text";
+import { HostLink, Labels, quorumRole, Time } from "../../ui/values";
 
 export function Summary({ host }: { host: FleetNodeView }) {
   const { Removed: removed } = host;
@@ -25,7 +25,7 @@ export function Summary({ host }: { host: FleetNodeView }) {
             "Removed by": removed && (removed.Operator || "itself"),
             "Replaced by": link(removed?.ReplacedBy),
             Address: host.Address && <code>{host.Address}</code>,
-            Role: host.Leader ? "leader" : host.Role,
+            Quorum: quorumRole(host),
             "Last seen": !removed && (host.LastPing ? <Time at={host.LastPing} /> : "never"),
             Reach: host.Reach && (
               <>
@@ -66,11 +66,7 @@ function Warning({ host, code }: { host: FleetNodeView; code: string }) {
   );
 }
 
-function size(bytes?: string): string {
-  if (!bytes) return "";
-  const power = Math.min(5, Math.floor(Math.log2(Number(bytes) || 1) / 10));
-  return `${Number((Number(bytes) / 1024 ** power).toFixed(1))} ${["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
-}
+const size = (bytes?: string) => (bytes ? formatSize(Number(bytes)) : "");
 
 const joined = (separator: string, ...parts: (string | undefined)[]) => parts.filter(Boolean).join(separator);
 

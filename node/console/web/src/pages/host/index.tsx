@@ -2,6 +2,7 @@ import "./host.css";
 import { Play } from "lucide-preact";
 import type { ComponentType } from "preact";
 import type { FleetNodeView, HostMatches } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Card, Command, Page, Tabs } from "../../ui/Page";
 import { Empty, Failure, Load, Notice } from "../../ui/states";
@@ -13,6 +14,7 @@ import { HostAssociations } from "../associations/HostAssociations";
 import { HostCommands } from "../commands/HostCommands";
 import { HostCompliance } from "../compliance/HostCompliance";
 import { HostPatches } from "../patching/HostPatches";
+import { HostAccess } from "../people/HostAccess";
 import { HostSessions } from "../sessions/HostSessions";
 import { ConnectButton } from "../terminals";
 import { Inventory, inventoryCommand } from "./Inventory";
@@ -26,14 +28,17 @@ interface Tab {
   command(host: string, params: URLSearchParams): Word;
   /** The tab also applies to a removed host. */
   removed?: boolean;
+  /** The ability that it requires. */
+  needs?: string;
 }
 
 const tabs: readonly Tab[] = [
   { id: "", title: "Summary", view: Summary, command: (host) => ["node", "show", host], removed: true },
   { id: "inventory", title: "Inventory", view: Inventory, command: inventoryCommand },
   { id: "patches", title: "Patches", view: HostPatches, command: (host) => ["patch", "show", host] },
-  { id: "state", title: "State", view: HostAssociations, command: (host) => ["state", "ls", "--host", host] },
+  { id: "state", title: "Desired state", view: HostAssociations, command: (host) => ["state", "ls", "--host", host] },
   { id: "compliance", title: "Compliance", view: HostCompliance, command: () => ["compliance", "--evidence"] },
+  { id: "access", title: "Who can reach it", view: HostAccess, command: (host) => ["access", "who", host], needs: "ReadFleet" },
   { id: "history", title: "History", view: History, command: (host) => ["command", "ls", "--node", host], removed: true },
 ];
 
@@ -42,6 +47,7 @@ const tabHref = (id: string, tab: string) => href(tab ? ["hosts", id, tab] : ["h
 
 export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
   const [params] = useParams();
+  const may = useMay();
   const query = useQuery("host.find", { Host: word }, { every: 5 });
   const host = query.data?.Total === 1 ? query.data.Hosts?.[0] : undefined;
   if (!host) {
@@ -65,11 +71,13 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
       actions={
         !host.Removed && (
           <>
-            <a class="button" href={href(["run"], { node: id })}>
-              <Play />
-              Run
-            </a>
-            <ConnectButton name={host.Name} id={id} primary />
+            {may("SendCommand") && (
+              <a class="button" href={href(["run"], { node: id })}>
+                <Play />
+                Run
+              </a>
+            )}
+            <ConnectButton host={host} shells={query.data?.Shells} primary />
           </>
         )
       }
@@ -88,7 +96,11 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
           </p>
         </Notice>
       )}
-      <Tabs label="Host" current={tab?.id ?? tabID} tabs={available.map((t) => ({ ...t, href: tabHref(id, t.id) }))} />
+      <Tabs
+        label="Host"
+        current={tab?.id ?? tabID}
+        tabs={available.filter((t) => !t.needs || may(t.needs)).map((t) => ({ ...t, href: tabHref(id, t.id) }))}
+      />
       {tab ? (
         <tab.view key={id} host={host} />
       ) : (
@@ -127,9 +139,13 @@ function Namesakes({ name, found, tab }: { name: string; found: HostMatches; tab
 }
 
 function History({ host }: { host: FleetNodeView }) {
+  const may = useMay();
   return (
     <>
-      <Card title="Commands" actions={<a href={href(["audit"], { host: host.InstanceId })}>Audit trail of this host</a>}>
+      <Card
+        title="Commands"
+        actions={may("ReadFleet") && <a href={href(["audit"], { host: host.InstanceId })}>Audit trail of this host</a>}
+      >
         <HostCommands host={host} />
       </Card>
       <Card title="Sessions">

@@ -1,5 +1,6 @@
-import { Play } from "lucide-preact";
+import { Play, Plus } from "lucide-preact";
 import type { FleetNodeView } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Choice, SearchBox } from "../../ui/forms";
 import { Page } from "../../ui/Page";
@@ -7,7 +8,7 @@ import { Empty, Load, NoHosts, Notes } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { count, flag, number } from "../../ui/text";
 import { href, usePage, useParams } from "../../ui/url";
-import { HostLink, Labels, Status, sentence, Time } from "../../ui/values";
+import { HostLink, Labels, quorumRole, Status, sentence, Time } from "../../ui/values";
 import { Host } from "../host";
 import { ConnectButton } from "../terminals";
 
@@ -26,10 +27,9 @@ const columns: Column<FleetNodeView>[] = [
   },
   { title: "Labels", class: "wide wrap", cell: (n) => <Labels labels={n.Labels} /> },
   { title: "Address", class: "wide mono", cell: (n) => n.Address },
-  { title: "Role", class: "wide", cell: (n) => (n.Leader ? "leader" : n.Role) },
+  { title: "Quorum", class: "wide", cell: quorumRole },
   { title: "Version", class: "wide", cell: (n) => n.AgentVersion },
   { title: "Last seen", class: "wide", cell: (n) => <Time at={n.LastPing} /> },
-  { title: "Actions", class: "actions", cell: (n) => <ConnectButton name={n.Name} id={n.InstanceId} /> },
 ];
 
 function HostList() {
@@ -38,6 +38,7 @@ function HostList() {
   const page = usePage();
   const query = useQuery("hosts.search", { Text: text, Status: status, Page: page }, { every: 5, keep: true });
   const found = query.data;
+  const may = useMay();
   const counts = found?.Statuses ?? {};
   const statuses = ["Online", "ConnectionLost", "Unknown"].filter((s) => s !== "Unknown" || counts[s] || s === status);
   const current = found?.Set && !query.loading && !query.problem;
@@ -54,10 +55,20 @@ function HostList() {
       }
       command={["node", "ls", flag("--search", text.trim()), flag("--status", status)]}
       actions={
-        <a class="button" href={href(["run"], { node: current ? found.Set : "" })}>
-          <Play />
-          {current ? `Run on ${count(found.Paging.Total, "host")}` : "Run"}
-        </a>
+        <>
+          {may("CreateActivation") && (
+            <a class="button" href="/join">
+              <Plus />
+              Add a host
+            </a>
+          )}
+          {may("SendCommand") && (
+            <a class="button" href={href(["run"], { node: current ? found.Set : "" })}>
+              <Play />
+              {current ? `Run on ${count(found.Paging.Total, "host")}` : "Run"}
+            </a>
+          )}
+        </>
       }
     >
       <div class="row">
@@ -81,7 +92,10 @@ function HostList() {
             <Table
               label="Hosts"
               rows={p.Hosts}
-              columns={columns}
+              columns={[
+                ...columns,
+                { title: "Actions", class: "actions", cell: (n) => <ConnectButton host={n} shells={p.Shells} /> },
+              ]}
               rowKey={(n) => n.InstanceId}
               paging={p.Paging}
               empty={

@@ -1,4 +1,5 @@
 import { CircleCheck, CircleHelp, OctagonX, TriangleAlert } from "lucide-preact";
+import { useMay } from "../../api/access";
 import { Card } from "../../ui/Page";
 import { Loading, Notice } from "../../ui/states";
 import { number } from "../../ui/text";
@@ -16,7 +17,7 @@ const icons = {
 };
 
 /** Returns the names of the sources that could not be read, by cause. */
-function unread({ status, hosts, patches, compliance, associations, runs, commands }: Sources): [string, string[]][] {
+function unread({ status, hosts, patches, compliance, associations, runs, runbooks, commands }: Sources): [string, string[]][] {
   const causes = Object.entries({
     "the fleet's status": status?.Status ? undefined : status?.Problem?.Message,
     hosts: hosts.problem?.message,
@@ -24,6 +25,7 @@ function unread({ status, hosts, patches, compliance, associations, runs, comman
     rules: compliance.problem?.message,
     associations: associations.problem?.message,
     "window runs": runs.problem?.message,
+    runbooks: runbooks.problem?.message,
     commands:
       commands.problem?.message ??
       (commands.data?.More && !commands.data.Failed?.length ? "too many sessions failed; run fleet command ls" : undefined),
@@ -37,6 +39,7 @@ export function Attention({ sources }: { sources: Sources }) {
   const [params, setParams] = useParams();
   const { status, upcoming: _, ...queries } = sources;
   const [items, failures, all] = [concerns(sources), unread(sources), params.has("all")];
+  const may = useMay();
   const failed = Object.values(queries).some((q) => q.problem);
   const loading = (!status && !failed) || Object.values(queries).some((q) => q.loading);
   return (
@@ -69,7 +72,9 @@ export function Attention({ sources }: { sources: Sources }) {
                     </a>{" "}
                     <span class="muted detail">{c.detail}</span>
                   </div>
-                  <small class="muted">{c.remedy}</small>
+                  <small class="muted">
+                    {c.remedy} {c.fix && (!c.needs || may(c.needs)) && <a href={c.fix[1]}>{c.fix[0]}</a>}
+                  </small>
                 </div>
               </li>
             ))}
@@ -80,7 +85,7 @@ export function Attention({ sources }: { sources: Sources }) {
           <div class="all-clear good">
             <CircleCheck />
             <strong>{sources.hosts.data?.ReadsAll ? "All clear" : "All clear within your roles"}</strong>
-            <span class="muted">Hosts, patches, rules, associations, windows and commands report no problem.</span>
+            <span class="muted">Hosts, patches, rules, associations, windows, runbooks and commands report no problem.</span>
           </div>
         )}
       </div>

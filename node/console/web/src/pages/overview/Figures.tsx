@@ -65,7 +65,17 @@ export function Figures({ sources: { status, hosts, patches, compliance } }: { s
         href="/hosts"
         failure={failure}
         value={
-          s && share(s.Reachable, s.Voters - s.Reachable, 0, s.Leader ? `${s.LeaderName || "One of them"} leads` : "No leader")
+          s &&
+          share(
+            s.Reachable,
+            s.Voters - s.Reachable,
+            0,
+            s.Leader
+              ? /^(mi-|$)/.test(s.LeaderName ?? "")
+                ? "A leader is elected"
+                : `The leader is ${s.LeaderName}`
+              : "No leader",
+          )
         }
       />
       <Figure

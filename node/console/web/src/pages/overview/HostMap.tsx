@@ -17,6 +17,7 @@ const looks = {
   health: {
     Online: { tone: "good", title: "Online" },
     Warning: { tone: "warn", title: "Warnings" },
+    Failed: { tone: "warn", title: "Desired state failed" },
     ConnectionLost: { tone: "bad", title: "Offline" },
     Unknown: unknown,
   },
@@ -78,7 +79,13 @@ export function HostMap({ sources }: { sources: Sources }) {
           ) : verdicts?.loading ? (
             <Loading />
           ) : (
-            <Groups hosts={hosts} color={color} states={verdicts?.data?.States} label={label} />
+            <Groups
+              hosts={hosts}
+              color={color}
+              states={verdicts?.data?.States}
+              failed={sources.associations.data?.FailedOn}
+              label={label}
+            />
           )
         }
       </Load>
@@ -91,15 +98,18 @@ interface GroupsProps {
   color: Color;
   /** Host IDs by state, unless the colour is health. */
   states?: Record<string, string[] | null> | null;
+  /** The hosts on which an association has failed. */
+  failed?: string[] | null;
   label: string;
 }
 
-function arrange({ hosts, color, states, label }: GroupsProps) {
+function arrange({ hosts, color, states, failed, label }: GroupsProps) {
   const ids = hosts.IDs ?? [];
   const lookOf = new Map<string | undefined, Look>();
   for (const [state, look] of Object.entries(looks[color]))
     for (const id of (states ? states[state] : hosts.States?.[state]?.map((i) => ids[i])) ?? []) lookOf.set(id, look);
 
+  for (const id of failed ?? []) if (lookOf.get(id) === looks.health.Online) lookOf.set(id, looks.health.Failed);
   const legend = new Map<Look, number>(Object.values(looks[color]).map((look) => [look, 0]));
   const byValue = new Map<string, Cell[]>();
   for (const [i, id] of ids.entries()) {
@@ -120,7 +130,7 @@ function arrange({ hosts, color, states, label }: GroupsProps) {
 }
 
 function Groups(p: GroupsProps) {
-  const { groups, legend, total } = useMemo(() => arrange(p), [p.hosts, p.color, p.states, p.label]);
+  const { groups, legend, total } = useMemo(() => arrange(p), [p.hosts, p.color, p.states, p.failed, p.label]);
   return (
     <>
       <div class="map">

@@ -9,7 +9,7 @@ import type { Sources } from "./sources";
 
 export function Trends({ sources: { patches, compliance, status } }: { sources: Sources }) {
   const period = <small class="muted">{trendDays} days, UTC</small>;
-  const scope = status?.Scope ?? "";
+  const scope = status?.Access?.Scope ?? "";
   return (
     <>
       <Card title="Patch trend" actions={period}>
@@ -57,7 +57,7 @@ function Trend(p: { route: Parameters<typeof usePastDays>[0]; now: { Today: stri
       <Failure problem={past.problem} retry={past.reload} />
       <small class="axis muted">
         <span>{count(most, "host")}</span>
-        {days.some((d) => !total(d.tally)) && <span>Dots: no data</span>}
+        {days.some((d) => !total(d.tally)) && <span>A dot marks a day without data</span>}
       </small>
       <svg aria-hidden="true">
         <pattern id={stripes} class="bad" width="4" height="4" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">

@@ -5,6 +5,9 @@ import type { HostSet } from "../../../api.gen";
 import { commandLine, count, counts } from "../../ui/text";
 import { href, searchFor } from "../../ui/url";
 import { sentence, Time } from "../../ui/values";
+import { plain } from "../../ui/words";
+import { runHref } from "../runbooks/parts";
+import { fixOf } from "./fixes";
 import type { Sources } from "./sources";
 
 /** The most severe first. */
@@ -15,7 +18,10 @@ export interface Concern {
   title: string;
   href: string;
   detail?: ComponentChildren;
-  remedy: ComponentChildren;
+  remedy?: ComponentChildren;
+  /** The text and the URL of a link to the page that fixes it, and the ability that this requires. */
+  fix?: [string, string];
+  needs?: string;
 }
 
 const run = (text: string, ...words: string[]) => (
@@ -28,11 +34,12 @@ const run = (text: string, ...words: string[]) => (
 const about = (hosts: HostSet | undefined, c: Concern): Concern[] =>
   hosts?.Count ? [{ detail: hosts.Set, ...c, title: `${count(hosts.Count, "host")} ${c.title}` }] : [];
 
-function ofStatus({ status }: Sources): Concern[] {
+function ofStatus({ status, hosts }: Sources): Concern[] {
   const warnings = status?.Status?.Warnings ?? [];
   const all = warnings.map((w): Concern => {
     const level = w.Code === "NoQuorum" ? "outage" : "warn";
-    return { level, title: w.Message, href: "/hosts", remedy: w.Remedy };
+    const fix = fixOf(w, hosts.data?.Names ?? []);
+    return { level, title: plain(w.Message), href: fix[1], remedy: plain(w.Remedy ?? ""), fix };
   });
   if (status?.NoQuorum && !all.some((c) => c.level === "outage"))
     all.push({ level: "outage", title: "No quorum", href: "/hosts", remedy: run("Find the missing voters:", "quorum", "ls") });
@@ -68,32 +75,34 @@ function ofHosts({ hosts: { data }, status }: Sources): Concern[] {
 function ofPatches({ patches: { data } }: Sources): Concern[] {
   const { Critical, Reboot, NON_COMPLIANT, UNKNOWN } = data?.Sets ?? {};
   const link = (status: string) => href(["patching"], { status });
-  const install = (text: string, hosts?: HostSet) =>
-    run(text, "patch", "install", "--node", hosts?.Set && hosts.Set.length <= 40 ? hosts.Set : "HOSTS");
+  const act = (text: string, page: string, hosts?: HostSet): Pick<Concern, "fix" | "needs"> => ({
+    fix: [text, href(["patching", page], { node: hosts?.Cut ? "@*" : hosts?.Set })],
+    needs: "Patch",
+  });
   return [
     ...about(Critical, {
       level: "bad",
       title: "missing critical patches",
       href: link("NON_COMPLIANT"),
-      remedy: install("Install them:", Critical),
+      ...act("Install them", "plan", Critical),
     }),
     ...about(Reboot, {
       level: "warn",
       title: "waiting for a reboot",
       href: link("NON_COMPLIANT"),
-      remedy: install("Patch and reboot:", Reboot),
+      ...act("Patch and reboot", "plan", Reboot),
     }),
     ...about(NON_COMPLIANT, {
       level: "warn",
       title: "not fully patched",
       href: link("NON_COMPLIANT"),
-      remedy: run("See what is missing:", "patch", "status"),
+      ...act("Plan an installation", "plan", NON_COMPLIANT),
     }),
     ...about(UNKNOWN, {
       level: "none",
       title: "without a current patch scan",
       href: link("UNKNOWN"),
-      remedy: run("Scan them:", "patch", "scan"),
+      ...act("Scan them", "scan", UNKNOWN),
     }),
   ];
 }
@@ -117,19 +126,22 @@ function ofRules({ compliance: { data } }: Sources): Concern[] {
         level: ["CRITICAL", "HIGH"].includes(r.Severity) ? "bad" : "warn",
         title: `${r.NonCompliant.Count === 1 ? "violates" : "violate"} ${r.Rule}`,
         href: link("NON_COMPLIANT"),
-        remedy: run("Fix what the evidence shows:", "compliance", "--evidence"),
+        fix:
+          r.Rule === "fleet:exploited"
+            ? ["Fix the vulnerabilities", "/cves?only=exploited"]
+            : ["See why each host fails", link("NON_COMPLIANT")],
       });
     return about(r.Unknown, {
       level: "none",
       title: `without current data for ${r.Rule}`,
       href: link("UNKNOWN"),
-      remedy: run("See the reasons:", "compliance", "--evidence"),
+      fix: ["See the reasons", link("UNKNOWN")],
     });
   });
 }
 
 function ofAssociations({ associations: { data } }: Sources): Concern[] {
-  return (data ?? []).map(({ Name, Problem, Paused, Hosts: { Failed, Drifted, Unknown } }) => {
+  return (data?.Unhealthy ?? []).map(({ Name, Problem, Paused, Hosts: { Failed, Drifted, Unknown } }) => {
     const cases: [unknown, Concern["level"], string][] = [
       [Failed, "bad", `failed on ${count(Failed, "host")}`],
       [Drifted, "warn", `drifted on ${count(Drifted, "host")}`],
@@ -142,7 +154,7 @@ function ofAssociations({ associations: { data } }: Sources): Concern[] {
       title: `Association ${Name} ${what}`,
       href: href(["associations", Name]),
       detail: Problem,
-      remedy: run("Find the cause:", "state", "show", Name),
+      fix: ["See the cause, and run it again", href(["associations", Name])],
     };
   });
 }
@@ -157,7 +169,22 @@ function ofRuns({ runs: { data } }: Sources): Concern[] {
         <Time at={Due} />, {counts({ failed: h.Failed, offline: h.Offline, "not started": h.NotStarted }) || Reason}
       </>
     ),
-    remedy: run("Fix the cause, then:", "window", "run", Window),
+    fix: ["See the cause, and run it again", href(["windows", Window])],
+  }));
+}
+
+function ofRunbooks({ runbooks: { data } }: Sources): Concern[] {
+  return (data ?? []).map(({ ID, Name, Due, Summary }) => ({
+    level: "bad",
+    title: `Last run of runbook ${Name}: failed`,
+    href: runHref(ID),
+    detail: (
+      <>
+        <Time at={Due} />, {Summary}
+      </>
+    ),
+    fix: ["Start it again", href(["runbooks", Name])],
+    needs: "SignalExecution",
   }));
 }
 
@@ -174,12 +201,12 @@ function ofCommands({ commands: { data } }: Sources): Concern[] {
           <a href={href(["commands", newest.ID])}>{newest.Title}</a>, <Time at={newest.Sent} />
         </>
       ),
-      remedy: run("Read the output:", "command", "output", newest.ID.slice(0, 8)),
+      fix: ["Read the output", href(["commands", newest.ID])],
     },
   ];
 }
 
 export const concerns = (sources: Sources): Concern[] =>
-  [ofHosts, ofStatus, ofPatches, ofRules, ofAssociations, ofRuns, ofCommands]
+  [ofHosts, ofStatus, ofPatches, ofRules, ofAssociations, ofRuns, ofRunbooks, ofCommands]
     .flatMap((of) => of(sources))
     .sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));

@@ -17,6 +17,7 @@ export function useSources(label: string) {
     compliance: useQuery("overview.compliance", {}, { every }),
     associations: useQuery("overview.associations", {}, { every }),
     runs: useQuery("overview.runs", {}, { every: 30 }),
+    runbooks: useQuery("overview.runbooks", {}, { every: 30 }),
     commands: useQuery("overview.commands", {}, { every: 30 }),
     upcoming: useQuery("overview.upcoming", {}, { every: 30 }),
   };

@@ -58,7 +58,11 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
           label="Type"
           {...field("Type")}
           options={types}
-          help={secret ? "Encrypted. Reading it requires GetSecrets." : "Not encrypted. Use SecureString for passwords and keys."}
+          help={
+            secret
+              ? "Encrypted. Reading it requires permission to read secrets."
+              : "Not encrypted. Use SecureString for passwords and keys."
+          }
         />
       )}
       <ValueField {...field("Value")} secret={secret} optional={!!old?.Secret} />

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { FleetWarning, ParameterVersion } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { Confirm } from "../../ui/forms";
 import { Card, Command, Facts, Page } from "../../ui/Page";
@@ -46,6 +47,7 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
   const query = useQuery("parameters.describe", { Name: reference }, { every: 10 });
   const [editing, setEditing] = useState(false);
   const [deleting, setDeleting] = useState<ParameterVersion>();
+  const may = useMay();
   const newest = query.data?.Newest;
   return (
     <Page
@@ -53,7 +55,8 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
       parent={{ title: "Parameters", href: parentOf(p.name) }}
       command={["param", "show", operand(reference)]}
       actions={
-        newest && (
+        newest &&
+        may("DefineParameter") && (
           <>
             <button type="button" onClick={() => setEditing(true)}>
               Edit

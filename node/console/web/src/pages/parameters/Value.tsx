@@ -1,6 +1,7 @@
 import { Lock } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import type { ParameterVersion } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction } from "../../api/hooks";
 import { Card, Command, CopyButton, Output } from "../../ui/Page";
 import { Failure } from "../../ui/states";
@@ -37,6 +38,7 @@ function Secret({ version: { Name, Version } }: { version: ParameterVersion }) {
   const read = useAction("parameters.reveal");
   const [value, setValue] = useState<string>();
   const [copied, setCopied] = useState("");
+  const may = useMay();
   const hide = () => setValue(undefined);
   useEffect(() => {
     if (value === undefined) return;
@@ -65,17 +67,19 @@ function Secret({ version: { Name, Version } }: { version: ParameterVersion }) {
     <Card
       title="Value"
       actions={
-        <>
-          <span class="muted" role="status">
-            {copied}
-          </span>
-          <button type="button" onClick={value === undefined ? reveal : hide}>
-            {value === undefined ? "Reveal" : "Hide"}
-          </button>
-          <button type="button" onClick={copy}>
-            Copy
-          </button>
-        </>
+        may("GetSecrets") && (
+          <>
+            <span class="muted" role="status">
+              {copied}
+            </span>
+            <button type="button" onClick={value === undefined ? reveal : hide}>
+              {value === undefined ? "Reveal" : "Hide"}
+            </button>
+            <button type="button" onClick={copy}>
+              Copy
+            </button>
+          </>
+        )
       }
     >
       <Failure problem={read.problem} />

@@ -2,6 +2,7 @@ import { Folder, Plus } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { ParameterVersion } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { SearchBox } from "../../ui/forms";
 import { Command, Page } from "../../ui/Page";
@@ -49,6 +50,7 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
     { Path: path, Text: text, Page: page },
     { every: 10, delay: text ? 150 : 0, keep: true },
   );
+  const may = useMay();
   const [creating, setCreating] = useState(false);
   const link = (path: string) => href(["parameters"], { path, q: text });
 
@@ -62,10 +64,12 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
       }
       command={["param", "ls", path || undefined, flag("--search", text.trim())]}
       actions={
-        <button type="button" onClick={() => setCreating(true)}>
-          <Plus />
-          Create
-        </button>
+        may("DefineParameter") && (
+          <button type="button" onClick={() => setCreating(true)}>
+            <Plus />
+            Create
+          </button>
+        )
       }
     >
       <ChangeReport change={p.change} />

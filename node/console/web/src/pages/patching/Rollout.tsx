@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import type { FleetStepView, PatchRollout, PatchRolloutHost } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { useStore } from "../../store";
 import { Confirm } from "../../ui/forms";
@@ -11,6 +12,7 @@ import { href, usePage } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
 import { Changes, outcomes } from "./History";
 import { started } from "./Install";
+import { reportHref } from "./Reports";
 import { parent } from "./shared";
 
 const phase = (canaries?: boolean) => (canaries ? "Canaries" : "Hosts, then voters");
@@ -37,6 +39,7 @@ export function Rollout({ id }: { id: string }) {
   // Each call lists all hosts, so a large rollout is read less often.
   const interval = rollout?.Final ? 0 : 1 + Math.floor((rollout?.Paging.Total ?? 0) / 200);
   useEffect(() => setEvery(interval), [interval]);
+  const may = useMay();
   const own = useStore(started);
   return (
     <Page
@@ -44,7 +47,17 @@ export function Rollout({ id }: { id: string }) {
       parent={{ ...parent, href: "/patching/rollouts" }}
       command={["window", "show", operand(id)]}
       status={<span role="status">{rollout && <Status value={rollout.Run.Status} />}</span>}
-      actions={rollout && !rollout.Final && !rollout.Run.StoppedBy && <Stop rollout={rollout} onStopped={query.reload} />}
+      actions={
+        rollout?.Final ? (
+          <a class="button" href={reportHref(rollout.Run.ExecutionId)}>
+            Report
+          </a>
+        ) : (
+          rollout &&
+          !rollout.Run.StoppedBy &&
+          may("Patch", "SignalExecution") && <Stop rollout={rollout} onStopped={query.reload} />
+        )
+      }
     >
       <Notes notes={own?.ID === id ? own.Notes : null} />
       <Load query={query}>{(r) => <Progress rollout={r} />}</Load>

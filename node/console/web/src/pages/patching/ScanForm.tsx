@@ -1,9 +1,9 @@
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PatchEvent, PatchRemark, PatchResult, Selection, Streams } from "../../../api.gen";
-import { openStream, type Stream } from "../../api/client";
 import { useQuery } from "../../api/hooks";
 import type { Problem } from "../../api/problem";
+import { openStream, type Stream } from "../../api/stream";
 import { HostPicker, Targets } from "../../ui/HostPicker";
 import { Failure, Load, Notes } from "../../ui/states";
 import { Table } from "../../ui/Table";

@@ -95,7 +95,7 @@ export function ByHost() {
           <>
             <Notes notes={p.Notes} />
             {filtered && p.Matches.Cut && (
-              <Notice tone="info">Too many names match for a command line, so the command above shows all hosts.</Notice>
+              <Notice tone="info">Too many names match for a command line, so the CLI command shows all hosts.</Notice>
             )}
             <Table
               label="Patch status of hosts"

@@ -2,8 +2,10 @@ import { Page } from "../../ui/Page";
 import { Empty } from "../../ui/states";
 import { ChangeHistory, CommandHistory, Rollouts } from "./History";
 import { Plan } from "./Plan";
+import { Report, Reports } from "./Reports";
 import { Rollout } from "./Rollout";
 import { Scan } from "./Scan";
+import { Snapshots } from "./Snapshots";
 import { ByHost, ByPatch } from "./Status";
 import { parent } from "./shared";
 
@@ -13,12 +15,15 @@ const views = new Map([
   ["rollouts", Rollouts],
   ["history", CommandHistory],
   ["changes", ChangeHistory],
+  ["reports", Reports],
+  ["snapshots", Snapshots],
   ["scan", Scan],
   ["plan", Plan],
 ]);
 
 export function Patching({ path: [name = "", id] }: { path: string[] }) {
   if (name === "rollouts" && id) return <Rollout key={id} id={id} />;
+  if (name === "reports" && id) return <Report id={id} />;
   const View = views.get(name);
   if (View && !id) return <View />;
   return (

@@ -1,6 +1,7 @@
 import { ListChecks, ScanSearch } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { HostSet, PatchingSums, PatchRow } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { Page, Tabs } from "../../ui/Page";
 import type { Column } from "../../ui/Table";
 import { count, number, type Word } from "../../ui/text";
@@ -12,9 +13,11 @@ export const parent = { title: "Patching", href: "/patching" };
 const tabs = Object.entries({
   "": "Hosts",
   patches: "Patches",
+  reports: "Reports",
   rollouts: "Rollouts",
   history: "Commands",
   changes: "Package changes",
+  snapshots: "Snapshots",
 }).map(([id, title]) => ({ id, title, href: id ? `/patching/${id}` : "/patching" }));
 
 /** The frame of the tabs. node fills in the hosts of a scan or plan. */
@@ -27,18 +30,19 @@ export function PatchPage(p: { tab: string; command: Word; node?: string; childr
   );
 }
 
-export const PatchActions = ({ node }: { node: string }) => (
-  <>
-    <a class="button" href={href(["patching", "scan"], { node })}>
-      <ScanSearch />
-      Scan
-    </a>
-    <a class="button primary" href={href(["patching", "plan"], { node })}>
-      <ListChecks />
-      Plan and install
-    </a>
-  </>
-);
+export const PatchActions = ({ node }: { node: string }) =>
+  useMay()("Patch") && (
+    <>
+      <a class="button" href={href(["patching", "scan"], { node })}>
+        <ScanSearch />
+        Scan
+      </a>
+      <a class="button primary" href={href(["patching", "plan"], { node })}>
+        <ListChecks />
+        Plan and install
+      </a>
+    </>
+  );
 
 const shownOfSet = 120;
 

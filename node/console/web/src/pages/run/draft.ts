@@ -1,10 +1,11 @@
 import type { RunParameter } from "../../../api.gen";
 import { login, shared } from "../../api/login";
+import { readSaved, save } from "../../api/saved";
+import { fleetStatus } from "../../api/status";
 import { Store } from "../../store";
 
 /**
- * What is typed into the form, by field. It may contain secrets, and a link must not be
- * able to fill it in, so it is only in memory.
+ * What is typed into the form, by field. A link must not be able to fill it in, so it is not in the URL.
  */
 export const draft = new Store<ReadonlyMap<string, string>>(new Map());
 
@@ -15,11 +16,26 @@ export function edit(field: string, text: string): void {
   draft.set(new Map(draft.value).set(field, text));
   if (text.trim() && (field === "Script" || field.includes(" "))) unsent.add(field);
   else unsent.delete(field);
+  keep();
 }
+
+/** Keeps the form in the tab for as long as something in it is unsent. */
+const keep = () => save("run", unsent.size ? { typed: [...draft.value], fields: [...unsent] } : null);
+
+let restoredFor: string | undefined;
+fleetStatus.subscribe((status) => {
+  if (!status || status.Operator === restoredFor) return;
+  restoredFor = status.Operator;
+  const saved = readSaved<{ typed: [string, string][]; fields: string[] }>("run");
+  if (!saved || unsent.size) return keep();
+  draft.set(new Map(saved.typed));
+  for (const field of saved.fields) unsent.add(field);
+});
 
 /** Records that the script, or else the parameters of a document, were sent. */
 export function markSent(document: string): void {
   for (const field of unsent) if (document ? field.startsWith(`${document} `) : field === "Script") unsent.delete(field);
+  keep();
 }
 
 // The next person in this browser must not find it.
@@ -27,6 +43,7 @@ login.subscribe((state) => {
   if (!shared || state === "in") return;
   draft.set(new Map());
   unsent.clear();
+  restoredFor = undefined;
 });
 
 // The draft outlives its page, so the warning does too.

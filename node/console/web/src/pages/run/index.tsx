@@ -1,6 +1,7 @@
 import "./run.css";
 import { Play } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { access } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { useStore } from "../../store";
 import { Choice, Confirm } from "../../ui/forms";
@@ -21,7 +22,8 @@ export function Run(_: { path: string[] }) {
   const hosts = useSelection();
   const reference = params.get("document")?.trim() ?? "";
   const [name = "", version = ""] = reference.split(":");
-  const isScript = !reference && params.get("tab") !== "document";
+  const scripts = useStore(access)?.May?.includes("RunScripts") ?? true;
+  const isScript = scripts && !reference && params.get("tab") !== "document";
   const document = useQuery("run.document", reference ? { Reference: reference } : null);
 
   const option = (field: string) => typed.get(field)?.trim() ?? "";
@@ -69,15 +71,17 @@ export function Run(_: { path: string[] }) {
       <Card
         title="What to run"
         actions={
-          <Choice
-            label="Kind"
-            value={isScript ? "script" : "document"}
-            options={[
-              ["script", "Script"],
-              ["document", "Document"],
-            ]}
-            onChange={(tab) => setParams(tab === "script" ? { tab: "", document: "" } : { tab })}
-          />
+          scripts && (
+            <Choice
+              label="Kind"
+              value={isScript ? "script" : "document"}
+              options={[
+                ["script", "Script"],
+                ["document", "Document"],
+              ]}
+              onChange={(tab) => setParams(tab === "script" ? { tab: "", document: "" } : { tab })}
+            />
+          )
         }
       >
         {isScript ? (

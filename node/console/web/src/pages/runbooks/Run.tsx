@@ -7,7 +7,7 @@ import { Empty, Load, Notice } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { count, operand } from "../../ui/text";
 import { href } from "../../ui/url";
-import { Status, Time } from "../../ui/values";
+import { Status, sentence, Time } from "../../ui/values";
 import { approvers, progress } from "../approvals/parts";
 import { ActionButton } from "../windows/ActionButton";
 import { Elapsed, isOpen, runHref, starter } from "./parts";
@@ -47,6 +47,7 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         primary={PausedAt > 0}
         disabled={!PausedAt}
         route="runbooks.resume"
+        needs="SignalExecution DefineRunbook Request"
         request={{ ID, Step: PausedAt }}
         command={["runbook", "continue", ID]}
         onDone={onDone}
@@ -59,6 +60,7 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         danger
         disabled={!isOpen(Status) || !!StoppedBy}
         route="runbooks.stop"
+        needs="SignalExecution DefineRunbook Request"
         request={{ ID }}
         command={["runbook", "stop", ID]}
         onDone={onDone}
@@ -130,7 +132,7 @@ const columns: Column<RunbookStep>[] = [
       </>
     ),
   },
-  { title: "Action", class: "wide mono", cell: (s) => s.Action },
+  { title: "Action", class: "wide", cell: (s) => sentence(s.Action?.replace(/^\w+:/, "") ?? "") },
   { title: "Status", cell: (s) => <Status value={s.Status} /> },
   { title: "Duration", class: "number", cell: (s) => <Elapsed from={s.Started} to={s.Ended} status={s.Status} /> },
   { title: "Details", class: "wrap", cell: (s) => <StepDetails step={s} /> },

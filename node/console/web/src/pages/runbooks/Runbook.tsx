@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { RunbookDetail } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Field } from "../../ui/forms";
 import { Card, Command, Facts, Output, Page } from "../../ui/Page";
@@ -9,6 +10,7 @@ import { flag, operand } from "../../ui/text";
 import { useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
 import { approvers } from "../approvals/parts";
+import { EditButton } from "../edit/kinds";
 import { control } from "../run/DocumentForm";
 import { defaultText, parameterWords } from "../run/draft";
 import { Input } from "../run/Input";
@@ -23,19 +25,23 @@ export function RunbookPage({ name }: { name: string }) {
   const reference = version ? `${name}:${version}` : name;
   const detail = useQuery("runbooks.describe", { Reference: reference }, { every: 5, keep: true });
   const d = detail.data;
+  const may = useMay();
   return (
     <Page
       title={name}
       parent={{ title: "Runbooks", href: "/runbooks" }}
       command={["runbook", "show", operand(reference)]}
       status={d && <RunbookState runbook={d.State} />}
+      actions={d && <EditButton kind="runbook" name={name} />}
     >
       <Load query={detail}>
         {(d) => (
           <>
             <Notes notes={d.State.Problem ? [d.State.Problem] : null} />
             {d.Description && <p class="runbook-description">{d.Description}</p>}
-            <StartForm detail={d} version={version} loading={detail.loading} />
+            {may("SignalExecution", "DefineRunbook", "Request") && (
+              <StartForm detail={d} version={version} loading={detail.loading} />
+            )}
           </>
         )}
       </Load>

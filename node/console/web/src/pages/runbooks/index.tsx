@@ -1,10 +1,11 @@
 import type { FleetRunbookView } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
-import { Command, Page } from "../../ui/Page";
+import { Page } from "../../ui/Page";
 import { Cut, Empty, Load, Notes } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { href } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
+import { NewButton } from "../edit/kinds";
 import { RunbookState } from "./parts";
 import { RunPage } from "./Run";
 import { RunbookPage } from "./Runbook";
@@ -35,7 +36,7 @@ const columns: Column<FleetRunbookView>[] = [
 function RunbookList() {
   const list = useQuery("runbooks.list", {}, { every: 5 });
   return (
-    <Page title="Runbooks" command={["runbook", "ls"]}>
+    <Page title="Runbooks" command={["runbook", "ls"]} actions={<NewButton kind="runbook" />}>
       <Load query={list}>
         {({ Runbooks: all, Total }) => (
           <>
@@ -47,8 +48,7 @@ function RunbookList() {
               rowKey={(rb) => rb.Name}
               empty={
                 <Empty title="No runbooks that you can read">
-                  <p>A runbook runs commands, checks and approvals in order, on the voters. Store one with the CLI:</p>
-                  <Command words={["runbook", "put", "rolling-restart.yaml"]} />
+                  <p>A runbook runs commands, checks and approvals in order, on the voters. </p>
                 </Empty>
               }
             />

@@ -1,6 +1,7 @@
 import { Play, RotateCw } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { SessionsReplay, SessionsView } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction } from "../../api/hooks";
 import { shared } from "../../api/login";
 import { Card, Command } from "../../ui/Page";
@@ -10,6 +11,7 @@ import { Player } from "./Player";
 /** Offers the replay. Only a click fetches and decrypts the recording. */
 export function Recording({ session: s, hasIdentity }: { session: SessionsView; hasIdentity: boolean }) {
   const action = useAction("sessions.replay");
+  const may = useMay();
   const [loaded, setLoaded] = useState<{ replay: SessionsReplay; wasOpen: boolean }>();
   const load = async () => {
     const replay = await action.run({ ID: s.CommandId });
@@ -24,21 +26,15 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
         </Empty>
       </Card>
     );
-  if (shared)
-    return (
-      <Card title="Recording">
-        <Empty title="A shared console cannot decrypt recordings">
-          Replay it on your own machine, with an auditor's private key:
-          <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
-        </Empty>
-      </Card>
-    );
+  if (!may("ReplaySession")) return null;
   if (!hasIdentity)
     return (
       <Card title="Recording">
         <Empty title="The console has no key to decrypt recordings">
-          Restart it with an auditor's private key:
-          <Command words={["console", "--identity", "FILE"]} />
+          <p>
+            {shared ? "An administrator can start it" : "Restart it"} with an auditor's private key: <code>--identity FILE</code>
+          </p>
+          <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
         </Empty>
       </Card>
     );
@@ -48,10 +44,9 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
     s.Recorded === "partial" && "The host reports that some or all of this recording may be missing.",
     loaded?.wasOpen && "The session was still open when this recording was loaded.",
     replay && s.Ending === "unknown" && "The host has not reported how the session ended, so the end may be missing.",
-    replay?.Cut &&
-      "This recording is too large for the console, which shows only its beginning. The command below plays all of it.",
+    replay?.Cut && "This recording is too large for the console, which shows only its beginning.  The CLI plays all of it.",
     replay?.Damage && `The recording is incomplete: ${replay.Damage}`,
-    replay?.OtherTerminals && "Only the session's first terminal is shown. To export all, add --cast to the command below.",
+    replay?.OtherTerminals && "Only the session's first terminal is shown. To export all, add --cast to the CLI command.",
   ];
   return (
     <Card

@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import type { SessionDetail, SessionsView } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { Confirm } from "../../ui/forms";
 import { Card, Command, Facts, Output, Page } from "../../ui/Page";
@@ -22,6 +23,7 @@ export function Session({ name }: { name: string }) {
     if (s.Ended && s.Ending !== "unknown") setEvery(0);
   }, [s]);
   const [kill, setKill] = useState<"asking" | "sent">();
+  const may = useMay();
   const open = s && !s.Ended;
 
   return (
@@ -32,7 +34,8 @@ export function Session({ name }: { name: string }) {
       status={s && <Ending session={s} />}
       actions={
         open &&
-        !s.Emergency && (
+        !s.Emergency &&
+        may("CancelCommand", "StartSession") && (
           <button type="button" onClick={() => setKill("asking")}>
             Kill session
           </button>
@@ -95,7 +98,7 @@ function Details({ detail }: { detail: SessionDetail }) {
         )}
         {detail.Events > events.length && (
           <Notice>
-            These are the first {number(events.length)} of {number(detail.Events)} events. The command above lists all.
+            These are the first {number(events.length)} of {number(detail.Events)} events. The CLI lists all.
           </Notice>
         )}
       </Card>

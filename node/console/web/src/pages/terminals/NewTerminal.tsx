@@ -5,7 +5,11 @@ import { Card } from "../../ui/Page";
 import type { Params } from "../../ui/url";
 import type { Target } from "./tabs";
 
-export function NewTerminal(p: { target: Required<Omit<Target, "id">>; onChange(change: Params): void; onConnect(): void }) {
+export function NewTerminal(p: {
+  target: Required<Omit<Target, "id" | "lease">>;
+  onChange(change: Params): void;
+  onConnect(): void;
+}) {
   const { host, user, reason } = p.target;
   const found = useQuery("hosts.search", { Text: host.slice(host.lastIndexOf("@") + 1) }, { delay: 100, keep: true });
   const form = useRef<HTMLFormElement>(null);

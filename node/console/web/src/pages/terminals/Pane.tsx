@@ -1,5 +1,7 @@
 import { RotateCw } from "lucide-preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { access } from "../../api/access";
+import { useStore } from "../../store";
 import { Failure, Notice } from "../../ui/states";
 import { href } from "../../ui/url";
 import { endings } from "../sessions/endings";
@@ -15,6 +17,9 @@ export function Pane({ tab, visible }: { tab: Tab; visible: boolean }) {
   return (
     <section class="terminal-pane" aria-label={`Terminal ${tab.title}`} hidden={!visible}>
       {tab.state.phase === "ended" && <Ending tab={tab} />}
+      {tab.state.phase === "reconnecting" && (
+        <Notice>The connection is lost. The shell stays open for two minutes, and what you type is sent when it is back.</Notice>
+      )}
       {tab.state.inputRejected && (
         <Notice>
           Some input was not sent: it is larger than 16 MiB, or the host is not accepting input.{" "}
@@ -32,6 +37,9 @@ export function Pane({ tab, visible }: { tab: Tab; visible: boolean }) {
 
 function Ending({ tab }: { tab: Tab }) {
   const { code, problem, report, session, accounts } = tab.state;
+  const leases = useStore(access)?.Leases?.filter(
+    (l, i, all) => all.findIndex((o) => o.Role === l.Role) === i && l.Name !== tab.target.lease,
+  );
   const cause = endings[report?.Ending ?? ""];
   const others = session ? [] : (accounts ?? []).filter((a) => a !== tab.user);
   return (
@@ -44,6 +52,12 @@ function Ending({ tab }: { tab: Tab }) {
         <Notice tone="info">The shell exited with code {code}.</Notice>
       )}
       <div class="row">
+        {code === undefined &&
+          leases?.map((l) => (
+            <button key={l.Name} type="button" class="primary" onClick={() => tab.connect(undefined, l.Name)}>
+              Connect with role {l.Role}
+            </button>
+          ))}
         {others.map((account) => (
           <button key={account} type="button" class="primary" onClick={() => tab.connect(account)}>
             Connect as {account}

@@ -2,6 +2,8 @@ import "./terminals.css";
 import { Plus, SquareTerminal, X } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
+import type { FleetNodeView, HostPage } from "../../../api.gen";
+import { access, useMay } from "../../api/access";
 import { useStore } from "../../store";
 import { Confirm } from "../../ui/forms";
 import { Page } from "../../ui/Page";
@@ -15,18 +17,39 @@ import { closeAllTabs, closeTab, currentTab, openTab, type Tab, tabs } from "./t
 
 const isLive = (tab: Tab) => tab.state.phase !== "ended";
 
-/** Opens a shell with one click. */
-export function ConnectButton({ name, id, primary }: { name: string; id: string; primary?: boolean }) {
+/** Opens a shell with one click, with approved access if that is needed. Otherwise it offers to request that. */
+export function ConnectButton({
+  host,
+  shells,
+  primary,
+}: {
+  host: FleetNodeView;
+  shells?: HostPage["Shells"];
+  primary?: boolean;
+}) {
   const { route } = useLocation();
+  const [id, name] = [host.InstanceId, host.Name || host.InstanceId];
+  const { Allowed, Role } = shells?.[id] ?? { Allowed: true, Role: "" };
+  const lease = useStore(access)?.Leases?.find((l) => l.Role === Role)?.Name;
+  const may = useMay();
   const connect = () => {
     route("/terminals");
-    openTab({ host: name || id, id });
+    openTab({ host: name, id, lease });
   };
   return (
-    <button type="button" class={primary ? "primary" : undefined} aria-label={`Connect to ${name || id}`} onClick={connect}>
-      {primary && <SquareTerminal />}
-      Connect
-    </button>
+    <span class="row end">
+      {Role && !lease && (
+        <a class="button" aria-label={`Request access to ${name}`} href={href(["access"], { role: Role })}>
+          Request access
+        </a>
+      )}
+      {(lease || (Allowed && may("StartSession"))) && (
+        <button type="button" class={primary ? "primary" : undefined} aria-label={`Connect to ${name}`} onClick={connect}>
+          {primary && <SquareTerminal />}
+          Connect
+        </button>
+      )}
+    </span>
   );
 }
 
@@ -114,7 +137,7 @@ export function Terminals() {
   );
 }
 
-const phases = { connecting: "info", open: "good", "not responding": "warn", ended: "none" } as const;
+const phases = { connecting: "info", open: "good", "not responding": "warn", reconnecting: "warn", ended: "none" } as const;
 
 function TabBar({ all, shown, onShow }: { all: readonly Tab[]; shown?: Tab; onShow(tab: Tab): void }) {
   const [closing, setClosing] = useState<Tab>();

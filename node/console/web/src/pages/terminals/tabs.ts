@@ -1,7 +1,8 @@
 import type { Terminal } from "@xterm/xterm";
 import type { SessionsView, TerminalEvent, TerminalOpened } from "../../../api.gen";
-import { openStream, type Stream } from "../../api/client";
+import { access } from "../../api/access";
 import { disconnected, Problem } from "../../api/problem";
+import { openStream, type Stream } from "../../api/stream";
 import { Store } from "../../store";
 import { InputQueue } from "./input";
 import { bindKeys } from "./keys";
@@ -12,10 +13,12 @@ export interface Target {
   id?: string;
   user?: string;
   reason?: string;
+  /** The approved access to use, instead of that of the browser tab. */
+  lease?: string;
 }
 
 interface State {
-  phase: "connecting" | "open" | "not responding" | "ended";
+  phase: "connecting" | "open" | "not responding" | "reconnecting" | "ended";
   /** Those that the operator may use instead of root. */
   accounts?: string[];
   session?: TerminalOpened;
@@ -73,8 +76,11 @@ export class Tab {
   }
 
   /** Starts a new session below the output of the previous one. */
-  async connect(account?: string): Promise<void> {
+  async connect(account?: string, withLease?: string): Promise<void> {
     this.#stream?.close();
+    const lease = withLease ?? this.target.lease;
+    const held = access.value?.Leases?.some((l) => l.Name === lease);
+    this.target = { ...this.target, lease: held ? lease : undefined };
     if (account) this.target = { ...this.target, host: this.target.host.replace(/.*@/, ""), user: account };
     this.state = { phase: "connecting" };
     this.#update({});
@@ -97,8 +103,12 @@ export class Tab {
       {
         bytes: (bytes) => terminal.write(bytes, () => stream.send({ Shown: true })),
         event: (event) => this.#handle(event),
+        interrupted: (lost) =>
+          this.state.phase !== "ended" &&
+          this.#update({ phase: lost ? "reconnecting" : this.state.session ? "open" : "connecting" }),
         end: (problem) => this.state.phase !== "ended" && this.#update({ phase: "ended", problem }),
       },
+      this.target.lease,
     );
     this.#stream = stream;
     this.#input = new InputQueue(stream.send);

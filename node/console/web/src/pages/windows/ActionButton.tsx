@@ -1,16 +1,24 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { useMay } from "../../api/access";
 import type { Call, Request, Result } from "../../api/client";
 import { useAction, useQuery } from "../../api/hooks";
 import { Confirm } from "../../ui/forms";
 import { Targets } from "../../ui/HostPicker";
+import { Consequences, type Previewed, useConsequences } from "../../ui/outcome";
 import { Command } from "../../ui/Page";
 import { Load } from "../../ui/states";
 import type { Word } from "../../ui/text";
 
 interface Props<N extends Call> {
   verb: string;
+  /** The button's name, if the verb alone is ambiguous. */
+  label?: string;
   title: string;
+  /** The button is shown to those who have one of these abilities. The default is everyone. */
+  needs?: string;
+  /** Previews what the action stops or narrows. */
+  consequences?: N extends Previewed ? true : never;
   danger?: boolean;
   primary?: boolean;
   disabled?: boolean;
@@ -28,12 +36,15 @@ interface Props<N extends Call> {
 /** Calls a route after a confirmation. The page's polling does not change what an open dialog does. */
 export function ActionButton<N extends Call>(props: Props<N>) {
   const [asked, setAsked] = useState<Props<N>>();
+  const may = useMay();
+  if (props.needs && !may(...props.needs.split(" "))) return null;
   return (
     <>
       <button
         type="button"
         class={props.primary ? "primary" : undefined}
         disabled={props.disabled}
+        aria-label={props.label}
         onClick={() => setAsked(props)}
       >
         {props.verb}
@@ -46,6 +57,7 @@ export function ActionButton<N extends Call>(props: Props<N>) {
 function ActionDialog<N extends Call>(p: Props<N> & { onClose(): void }) {
   const action = useAction(p.route);
   const preview = useQuery(p.hosts?.[0] ?? "windows.preview", p.hosts ? { Name: p.hosts[1] } : null);
+  const consequences = useConsequences(p.route, p.consequences ? p.request : null);
   const [checked, setChecked] = useState(false);
   const confirm = async () => {
     const result = await action.run({ ...p.request, ...(checked && p.option?.request) });
@@ -58,12 +70,13 @@ function ActionDialog<N extends Call>(p: Props<N> & { onClose(): void }) {
       title={p.title}
       verb={p.verb}
       danger={p.danger}
-      action={{ ...action, busy: action.busy || preview.loading }}
+      action={{ ...action, busy: action.busy || preview.loading || consequences.loading }}
       onConfirm={confirm}
       onClose={p.onClose}
     >
       <p>{p.children}</p>
       <Load query={preview}>{(hosts) => <Targets preview={hosts} />}</Load>
+      <Consequences query={consequences} />
       {p.option && (
         <label class="row">
           <input type="checkbox" checked={checked} onChange={(e) => setChecked(e.currentTarget.checked)} />

@@ -6,6 +6,7 @@ import { type Column, Table } from "../../ui/Table";
 import { count, date, starterOf, type Word } from "../../ui/text";
 import { href, searchFor, useParams } from "../../ui/url";
 import { Status } from "../../ui/values";
+import { reportHref } from "../patching/Reports";
 import { runHref } from "../runbooks/parts";
 
 const [few, most] = [10, 200];
@@ -13,11 +14,12 @@ const [few, most] = [10, 200];
 /** Returns how many runs the URL asks for. */
 export const useRunLimit = () => (useParams()[0].has("older") ? most : few);
 
-function Result({ run }: { run: ExecutionRow }) {
+function Result({ run, report }: { run: ExecutionRow; report?: boolean }) {
   return (
     <>
       <div>{[run.Summary, run.StoppedBy && `stopped by ${run.StoppedBy}`].filter(Boolean).join("; ")}</div>
       <div class="row">
+        {report && run.Steps?.some((s) => s.Command) && <a href={reportHref(run.ID)}>Patch report</a>}
         {run.Failed && <a href={href(["hosts"], { q: searchFor(run.Failed) })}>Failed hosts</a>}
         {run.Offline && <a href={href(["hosts"], { q: searchFor(run.Offline) })}>Offline hosts</a>}
       </div>
@@ -47,19 +49,20 @@ interface Props {
   title: "Runs" | "Rollouts";
   query: Query<ExecutionList>;
   command: Word;
-  zone?: string;
+  /** Each run has a patch report. */
+  reports?: boolean;
 }
 
 /** Lists the runs of a window, or the rollouts of an association. */
-export function RunHistory({ title, query, command, zone }: Props) {
+export function RunHistory({ title, query, command, reports }: Props) {
   const [, setParams] = useParams();
   const limit = useRunLimit();
   const columns: Column<ExecutionRow>[] = [
-    { title: "Time", cell: (r) => date(r.Due, zone) },
+    { title: "Time", cell: (r) => date(r.Due) },
     { title: "Status", cell: (r) => <Status value={r.Status} /> },
     { title: "Version", class: "wide", cell: (r) => `${r.Version || "–"}${r.Activated ? ", activated" : ""}` },
     { title: "Started by", class: "wide", cell: (r) => starterOf(r) || "the schedule" },
-    { title: "Result", class: "wrap", cell: (r) => <Result run={r} /> },
+    { title: "Result", class: "wrap", cell: (r) => <Result run={r} report={reports} /> },
     { title: "Steps", class: "wrap", cell: (r) => <Steps run={r} /> },
   ];
   return (

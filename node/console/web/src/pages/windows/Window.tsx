@@ -6,11 +6,14 @@ import { Card, Facts, Page } from "../../ui/Page";
 import { Empty, Load, Warnings } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { count, date, operand } from "../../ui/text";
-import { Status, Time } from "../../ui/values";
+import { Time } from "../../ui/values";
+import { Obstacle } from "../edit";
+import { EditButton } from "../edit/kinds";
+import { scheduleWords } from "../edit/schedule";
 import { ActionButton } from "./ActionButton";
-import { HowToEdit, TaskInput } from "./parts";
+import { TaskInput } from "./parts";
 import { RunHistory, useRunLimit } from "./RunHistory";
-import { isRunning, WindowState, zoneOf } from "./schedule";
+import { isRunning, WindowState } from "./schedule";
 
 /** Returns what makes a window's details outdated when it changes. */
 const revision = (w?: FleetWindowView | null) =>
@@ -28,16 +31,20 @@ export function WindowPage({ name }: { name: string }) {
   return (
     <Page
       title={name}
-      parent={{ title: "Windows", href: "/windows" }}
+      parent={{ title: "Maintenance", href: "/windows" }}
       command={["window", "show", operand(name)]}
       status={state && <WindowState window={state} />}
       actions={state && detail.data && <Actions window={state} version={detail.data.Version} onDone={history.reload} />}
     >
       <Load query={detail}>{(d) => <Details detail={d} />}</Load>
       {(detail.data || history.data) && (
-        <RunHistory title="Runs" query={history} command={["window", "history", operand(name)]} zone={zoneOf(state)} />
+        <RunHistory
+          title="Runs"
+          query={history}
+          command={["window", "history", operand(name)]}
+          reports={detail.data?.Tasks?.some((t) => t.Action.startsWith("install patches"))}
+        />
       )}
-      {detail.data && <HowToEdit noun="window" name={name} />}
     </Page>
   );
 }
@@ -54,6 +61,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         title={`Run ${Name} now?`}
         disabled={isRunning(w)}
         route="windows.start"
+        needs="SignalExecution"
         request={{ Name, Version: version }}
         command={["window", "run", Name, "--detach"]}
         option={{ label: "Start even during a change freeze", request: { IgnoreFreeze: true }, flag: "--ignore-freeze" }}
@@ -61,7 +69,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         onDone={onDone}
       >
         The tasks run with the permissions of {w.Owner}, on the hosts below that those permissions cover. The schedule does not
-        change.
+        change. During a change freeze, the run is skipped unless you choose otherwise.
       </ActionButton>
       <ActionButton
         verb="Stop"
@@ -69,6 +77,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         danger
         disabled={!isRunning(w)}
         route="windows.stop"
+        needs="SignalExecution DefineWindow"
         request={{ Run: run }}
         command={["window", "stop", run]}
         hosts={hosts}
@@ -80,6 +89,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         verb={Paused ? "Resume" : "Pause"}
         title={`${Paused ? "Resume" : "Pause"} ${Name}?`}
         route="windows.pause"
+        needs="DefineWindow"
         request={{ Name, Paused: !Paused }}
         command={["window", Paused ? "resume" : "pause", Name]}
         hosts={hosts}
@@ -89,11 +99,13 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
           ? "Scheduled runs start again. Skipped runs are not repeated."
           : "Scheduled runs are skipped until you resume the window. A run in progress continues."}
       </ActionButton>
+      <EditButton kind="window" name={Name} />
       <ActionButton
         verb="Delete"
         title={`Delete ${Name}?`}
         danger
         route="windows.delete"
+        needs="DefineWindow"
         request={{ Name }}
         command={["window", "rm", Name]}
         hosts={hosts}
@@ -106,18 +118,9 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
 }
 
 function Details({ detail: d }: { detail: WindowDetail }) {
-  const at = (time: string) => date(Date.parse(time) / 1000, zoneOf(d));
   const upcoming: Column<WindowsOccurrence>[] = [
-    { title: "Start", cell: (o) => at(o.Start) },
-    {
-      title: "Skipped",
-      cell: (o) =>
-        (o.Paused || o.Frozen) && (
-          <Status value="" tone="warn">
-            {o.Paused ? "Paused" : `Frozen by ${o.Frozen}`}
-          </Status>
-        ),
-    },
+    { title: "Start", cell: (o) => date(Date.parse(o.Start) / 1000, true) },
+    { title: "Skipped", cell: (o) => <Obstacle run={o} /> },
   ];
   return (
     <>
@@ -127,9 +130,7 @@ function Details({ detail: d }: { detail: WindowDetail }) {
           {d.Description && <p>{d.Description}</p>}
           <Facts
             facts={{
-              Schedule: d.Schedule ? <code>{d.Schedule}</code> : "None: it runs on request",
-              "Time zone": d.Schedule && (d.ScheduleTimezone || "UTC"),
-              Offset: d.ScheduleOffset > 0 && count(d.ScheduleOffset, "day"),
+              Schedule: scheduleWords(d.Schedule, d.ScheduleTimezone, d.ScheduleOffset),
               "Start date": d.StartDate,
               "End date": d.EndDate,
               Duration: d.Duration,

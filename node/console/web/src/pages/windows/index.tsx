@@ -1,12 +1,15 @@
 import type { FleetWindowView, WindowFreeze } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
-import { Card, Command, Page } from "../../ui/Page";
+import { Card, Command, Page, Tabs } from "../../ui/Page";
 import { Cut, Empty, Load, Notes } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { date, number } from "../../ui/text";
-import { href } from "../../ui/url";
+import { href, useParams } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
-import { WindowState, zoneOf } from "./schedule";
+import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
+import { scheduleWords } from "../edit/schedule";
+import { Calendar } from "./Calendar";
+import { WindowState } from "./schedule";
 import { WindowPage } from "./Window";
 
 export const Windows = ({ path: [name] }: { path: string[] }) => (name ? <WindowPage name={name} /> : <WindowList />);
@@ -14,9 +17,8 @@ export const Windows = ({ path: [name] }: { path: string[] }) => (name ? <Window
 const columns: Column<FleetWindowView>[] = [
   { title: "Name", cell: (w) => <a href={href(["windows", w.Name])}>{w.Name}</a> },
   { title: "State", cell: (w) => <WindowState window={w} /> },
-  { title: "Schedule", class: "wide mono", cell: (w) => w.Schedule },
-  { title: "Time zone", class: "wide", cell: (w) => w.Schedule && (w.ScheduleTimezone || "UTC") },
-  { title: "Next run", class: "wide", cell: (w) => (w.Next && !w.Paused ? date(w.Next, zoneOf(w)) : <Time />) },
+  { title: "Schedule", class: "wide wrap", cell: (w) => scheduleWords(w.Schedule, w.ScheduleTimezone, w.ScheduleOffset) },
+  { title: "Next run", class: "wide", cell: (w) => (w.Next && !w.Paused && !w.Problem ? date(w.Next, true) : <Time />) },
   {
     title: "Last run",
     cell: (w) => (
@@ -28,25 +30,54 @@ const columns: Column<FleetWindowView>[] = [
   },
 ];
 
-const bound = (time?: string) => time && date(Date.parse(time) / 1000);
+const bound = (time?: string) => time && date(Date.parse(time) / 1000, true);
 
 const freezeColumns: Column<WindowFreeze>[] = [
-  { title: "Name", cell: (f) => f.Name },
+  {
+    title: "Name",
+    class: "wrap",
+    cell: (f) => (
+      <>
+        {f.Name}
+        <div class="muted clamped">{f.Description}</div>
+      </>
+    ),
+  },
   { title: "State", cell: (f) => <Status value={f.State} tone={f.State === "active" ? "warn" : "none"} /> },
-  { title: "Starts", class: "wide", cell: (f) => bound(f.Nearest?.From) },
+  { title: "Starts", class: "wide wrap", cell: (f) => bound(f.Nearest?.From) },
   { title: "Ends", class: "wrap", cell: (f) => bound(f.Nearest?.Until) },
   { title: "Periods", class: "wide number", cell: (f) => number(f.Periods) },
   { title: "Windows", class: "wide wrap", cell: (f) => f.Windows?.join(", ") || "all" },
-  { title: "Description", class: "wide wrap", cell: (f) => f.Description },
 ];
 
-const example = ["window", "put", "sunday", "--schedule", "cron(0 2 ? * SUN *)", "--duration", "3h", "--all", "--scan"];
+const tabs = [
+  { id: "", title: "Windows", href: "/windows" },
+  { id: "calendar", title: "Calendar", href: "/windows?view=calendar" },
+];
 
 function WindowList() {
-  const windows = useQuery("windows.list", {}, { every: 5 });
+  const calendar = useParams()[0].get("view") === "calendar";
+  const windows = useQuery("windows.list", calendar ? null : {}, { every: 5 });
   const freezes = useQuery("windows.freezes", {}, { every: 30 });
+  const actions = (f: WindowFreeze) => (
+    <span class="row end">
+      <EditButton kind="freeze" name={f.Name} />
+      <DeleteButton kind="freeze" name={f.Name} onDone={freezes.reload} />
+    </span>
+  );
   return (
-    <Page title="Windows" command={["window", "ls"]}>
+    <Page
+      title="Maintenance"
+      command={["window", calendar ? "next" : "ls"]}
+      actions={
+        <>
+          <NewButton kind="freeze" />
+          <NewButton kind="window" primary />
+        </>
+      }
+    >
+      <Tabs label="Maintenance" current={calendar ? "calendar" : ""} tabs={tabs} />
+      {calendar && <Calendar />}
       <Load query={windows}>
         {({ Windows: all, Total }) => (
           <>
@@ -58,17 +89,11 @@ function WindowList() {
               rowKey={(w) => w.Name}
               empty={
                 <Empty title="No maintenance windows that you can read">
-                  <p>A window patches hosts or runs commands on a schedule. Create one with the CLI:</p>
-                  <Command words={example} />
+                  <p>A window patches hosts or runs commands on a schedule. </p>
                 </Empty>
               }
             />
             <Cut shown={all} total={Total} noun="windows" />
-            {Total > 0 && (
-              <p class="muted">
-                Create and edit windows with <code>fleet window put</code>, or from Git with <code>fleet apply</code>.
-              </p>
-            )}
           </>
         )}
       </Load>
@@ -79,12 +104,11 @@ function WindowList() {
               <Table
                 label="Change freezes"
                 rows={Freezes}
-                columns={freezeColumns}
+                columns={[...freezeColumns, { title: "Actions", class: "actions", cell: actions }]}
                 rowKey={(f) => f.Name}
                 empty={
                   <Empty title="No change freezes that you can read">
                     <p>Windows do not start during a change freeze.</p>
-                    <Command words={["freeze", "put", "NAME", "--from", "DATE", "--until", "DATE"]} />
                   </Empty>
                 }
               />

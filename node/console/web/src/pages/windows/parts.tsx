@@ -1,6 +1,6 @@
 // What the pages of windows and associations share.
 import type { WindowTask } from "../../../api.gen";
-import { Card, Command, Facts, Output } from "../../ui/Page";
+import { Facts, Output } from "../../ui/Page";
 import "./windows.css";
 
 /** Shows what a task runs: its parameters and its script. */
@@ -24,14 +24,3 @@ export function TaskInput({ task }: { task: WindowTask }) {
     </>
   );
 }
-
-export const HowToEdit = ({ noun, name }: { noun: "window" | "state"; name: string }) => (
-  <Card title="Edit">
-    <p class="muted">
-      Save the output of the first command as {name}.yaml, edit it, and store it with the second. If you keep the file in Git,
-      change it there and run <code>fleet apply</code>.
-    </p>
-    <Command words={[noun, "show", name, "--content"]} />
-    <Command words={[noun, "put", "--file", `${name}.yaml`]} />
-  </Card>
-);

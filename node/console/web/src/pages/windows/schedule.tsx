@@ -1,18 +1,7 @@
 import type { FleetWindowView } from "../../../api.gen";
-import { date } from "../../ui/text";
+
 import { Status } from "../../ui/values";
 import { isOpen } from "../runbooks/parts";
-
-/** Returns a window's time zone, or UTC if the browser does not know it. Dates are always shown with their zone. */
-export function zoneOf(w?: FleetWindowView | null): string {
-  const zone = w?.ScheduleTimezone?.trim() || "UTC";
-  try {
-    date(0, zone);
-    return zone;
-  } catch {
-    return "UTC";
-  }
-}
 
 export const isRunning = (w: FleetWindowView) => !!w.Last && isOpen(w.Last.Status);
 

@@ -1,0 +1,77 @@
+package console
+
+// Join tokens, and the hosts that have joined with one.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/ssm"
+)
+
+var activationRoutes = []Route{
+	read("activations.list", listActivations), read("activations.hosts", listJoinedHosts),
+	action("activations.create", createActivation), action("activations.revoke", revokeActivation),
+}
+
+type activationList struct {
+	Activations []ssm.Activation // the usable ones, newest first
+	Total       int
+}
+
+func listActivations(ctx context.Context, c *caller, _ none) (activationList, error) {
+	all, err := access.Activations(ctx, c.api)
+	all = slices.DeleteFunc(all, func(a ssm.Activation) bool { return !access.Usable(a) })
+	slices.SortFunc(all, func(a, b ssm.Activation) int { return cmp.Compare(b.CreatedDate, a.CreatedDate) })
+	return activationList{first(all, maxDefinitions), len(all)}, err
+}
+
+type activationForm struct {
+	Name, Description, Lifetime string
+	Labels                      []string // KEY=VALUE
+	Limit                       int
+}
+
+type joinToken struct {
+	ID    fleet.ActivationID
+	Token string
+}
+
+func createActivation(ctx context.Context, c *caller, f activationForm) (t joinToken, err error) {
+	o := access.ActivationOptions{Limit: f.Limit, Name: strings.TrimSpace(f.Name), Description: strings.TrimSpace(f.Description)}
+	if o.Lifetime, err = operator.ParseDuration(f.Lifetime); err != nil {
+		return t, err
+	}
+	if o.Labels, err = access.ParseLabels(f.Labels); err != nil {
+		return t, err
+	}
+	if f.Limit < 1 || f.Limit > 1000 {
+		return t, operator.Usagef("the number of hosts must be 1 to 1000")
+	}
+	made, err := access.CreateActivation(ctx, c.api, o)
+	if err != nil {
+		return t, err
+	}
+	return joinToken{made.Token.Activation, made.Token.Encode()}, nil
+}
+
+type activationRef struct{ ID fleet.ActivationID }
+
+func listJoinedHosts(ctx context.Context, c *caller, req activationRef) (joined []fleet.NodeView, _ error) {
+	all, err := c.allHosts(ctx)
+	for _, n := range all {
+		if n.ActivationId == req.ID {
+			joined = append(joined, n)
+		}
+	}
+	return joined, err
+}
+
+func revokeActivation(ctx context.Context, c *caller, req activationRef) (none, error) {
+	return none{}, access.RevokeActivation(ctx, c.api, string(req.ID))
+}

@@ -1,0 +1,112 @@
+package console
+
+// The editor for windows, freezes, associations, notifications, documents, runbooks, roles and
+// identity providers.
+
+import (
+	"context"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/access"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/folders"
+	"fleet/node/operator/notifications"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/folder"
+)
+
+var draftRoutes = slices.Concat([]Route{
+	read("drafts.open", openDraft), read("drafts.owners", listOwners), action("drafts.preview", previewDraft), action("drafts.save", saveDraft),
+	read("documents.list", listDocuments), read("notifications.list", listNotifications), action("notifications.test", testNotification),
+}, previewed("drafts.remove", removeDefinition))
+
+type definitionRef struct{ Type, Name string }
+
+func openDraft(ctx context.Context, c *caller, req definitionRef) (*folders.Draft, error) {
+	return folders.OpenDraft(ctx, c.api, req.Type, req.Name)
+}
+
+func listOwners(ctx context.Context, c *caller, _ none) (names []fleet.OperatorName, _ error) {
+	all, err := access.Operators(ctx, c.api)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range all.Operators {
+		if o.Service {
+			names = append(names, o.Name)
+		}
+	}
+	return first(names, maxDefinitions), nil
+}
+
+type draftPreview struct {
+	Text        string   // the draft as YAML
+	Problem     *problem `json:",omitempty"` // why it cannot be saved
+	Unchanged   bool
+	Diff, Notes []string
+	Warnings    []fleet.Warning
+	Hosts       *targetPreview `json:",omitempty"`
+	Runs        []windows.Occurrence
+}
+
+func previewDraft(ctx context.Context, c *caller, d folders.Draft) (p draftPreview, err error) {
+	if p.Text, err = d.File(); err != nil {
+		return p, err
+	}
+	o, err := d.Preview(ctx, c.api, now(ctx))
+	if p.Problem = problemOf(err); err != nil {
+		return p, nil
+	}
+	p.Notes = first(o.Notes, pageSize)
+	p.Unchanged, p.Diff, p.Warnings, p.Runs = o.Unchanged, o.Diff, first(o.Warnings, pageSize), first(o.Runs, pageSize)
+	if o.Tasks != nil {
+		hosts, err := c.previewTasks(ctx, o.Tasks)
+		if err != nil {
+			p.Warnings = append(p.Warnings, fleet.Warning{Message: "cannot list the matching hosts: " + err.Error()})
+			return p, nil
+		}
+		p.Hosts = &hosts
+	}
+	return p, nil
+}
+
+func saveDraft(ctx context.Context, c *caller, d folders.Draft) (o outcome, err error) {
+	o.Warnings, err = d.Save(ctx, c.api)
+	return o, err
+}
+
+func removeDefinition(ctx context.Context, c *caller, req definitionRef) (outcome, error) {
+	return outcome{}, folders.RemoveOne(ctx, c.api, req.Type, req.Name)
+}
+
+type documentRow struct {
+	Name     string
+	Version  uint32
+	Operator fleet.OperatorName
+	Modified fleet.Instant
+}
+
+type documentPage struct {
+	Documents []documentRow
+	Paging    paging
+}
+
+func listDocuments(ctx context.Context, c *caller, req textSearch) (p documentPage, _ error) {
+	all, err := definitions.List(ctx, c.api, folder.Document)
+	all, p.Paging = pageOf(slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !req.matches(v.Name) }), req.Page, pageSize)
+	p.Documents = operator.Map(all, func(v fleet.DefinitionView) documentRow {
+		return documentRow{v.Name, v.Version, v.Operator, v.Modified}
+	})
+	return p, err
+}
+
+func listNotifications(ctx context.Context, c *caller, _ none) ([]fleet.NotificationView, error) {
+	return notifications.List(ctx, c.api)
+}
+
+func testNotification(ctx context.Context, c *caller, req definitionName) (o outcome, err error) {
+	o.Notes, err = notifications.Test(ctx, c.api, req.Name)
+	return o, err
+}

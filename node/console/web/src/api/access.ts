@@ -1,0 +1,27 @@
+// What the user may do. It decides what is shown; the voters enforce it.
+import type { ApprovalsLease, StatusAccess } from "../../api.gen";
+import { Store, useStore } from "../store";
+import { fleetStatus } from "./status";
+
+const key = "fleet.lease";
+
+/** The approved access with which this tab acts, instead of the user's own permissions. */
+export const usedLease = new Store<ApprovalsLease | null>(JSON.parse(sessionStorage.getItem(key) ?? "null"));
+
+export function actWith(lease: ApprovalsLease | null): void {
+  sessionStorage.setItem(key, JSON.stringify(lease));
+  usedLease.set(lease);
+}
+
+/** The last known access. It outlasts a lost quorum. */
+export const access = new Store<StatusAccess | undefined>(undefined);
+
+/**
+ * Returns a test for whether the user has any of some abilities (access.Abilities). If those cannot be
+ * read, everything is shown.
+ */
+export function useMay(): (...abilities: string[]) => boolean {
+  const [known, status] = [useStore(access), useStore(fleetStatus)];
+  return (...abilities) =>
+    known ? abilities.some((a) => (a === "Request" ? !!known.Requestable : known.May?.includes(a))) : !!status;
+}

@@ -1,0 +1,182 @@
+// The user's own temporary access: requesting, using and renewing it.
+import { useEffect, useState } from "preact/hooks";
+import type { FleetHeldRole, OwnAccess, OwnRequest } from "../../../api.gen";
+import { access, actWith, usedLease } from "../../api/access";
+import { useAction, useQuery } from "../../api/hooks";
+import { refreshStatus } from "../../api/status";
+import { useStore } from "../../store";
+import { Confirm, Field } from "../../ui/forms";
+import { Card, Command, Page } from "../../ui/Page";
+import { Cut, Empty, Load } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { date, flag, operand } from "../../ui/text";
+import { href, useParams } from "../../ui/url";
+import { Status, Time } from "../../ui/values";
+import { approvers, Outcome, progress, purpose } from "../approvals/parts";
+import { Rules } from "../people/Rules";
+import { ActionButton } from "../windows/ActionButton";
+
+const isActive = (r: OwnRequest) => r.Granted?.Status === "active";
+
+export function Access(_: { path: string[] }) {
+  const query = useQuery("access.list", {}, { every: 3 });
+  const active = query.data?.Requests?.filter(isActive).length;
+  useEffect(() => refreshStatus(), [active]);
+  return (
+    <Page title="My access" command={["access", "ls"]}>
+      <Load query={query}>{(own) => <Lists own={own} reload={query.reload} />}</Load>
+    </Page>
+  );
+}
+
+function Lists({ own: { Roles, Requests, Total }, reload }: { own: OwnAccess; reload(): void }) {
+  const [params, setParams] = useParams();
+  const asked = Roles?.find((r) => r.Name === params.get("role"));
+  const roles: Column<FleetHeldRole>[] = [
+    { title: "Role", cell: (r) => <b>{r.Name}</b> },
+    { title: "Allows", class: "wide wrap", cell: (r) => <Rules rules={r.Rules} /> },
+    { title: "Approvers", class: "wide wrap", cell: (r) => r.Approvers && approvers(r.Approvers) },
+    {
+      title: "Actions",
+      class: "actions",
+      cell: (r) => (
+        <button type="button" aria-label={`Request ${r.Name}`} onClick={() => setParams({ role: r.Name })}>
+          Request
+        </button>
+      ),
+    },
+  ];
+  const requests: Column<OwnRequest>[] = [
+    { title: "Request", class: "wrap", cell: (r) => <a href={href(["approvals", r.ID])}>{purpose(r)}</a> },
+    { title: "Status", class: "wrap", cell: (r) => <RequestStatus request={r} /> },
+    { title: "Reason", class: "wide wrap", cell: (r) => <span class="clamped">{r.Approval.Message}</span> },
+    { title: "Time", class: "wide", cell: (r) => <Time at={r.Due} /> },
+    { title: "Actions", class: "actions", cell: (r) => <Actions request={r} reload={reload} /> },
+  ];
+  const close = () => setParams({ role: "" });
+  return (
+    <>
+      <Card title="Roles that you can request">
+        <Table label="Roles" rows={Roles} columns={roles} empty={<Empty title="None of your roles needs an approval" />} />
+      </Card>
+      <Card title="Your requests">
+        <Table
+          label="Requests"
+          rows={Requests}
+          columns={requests}
+          rowKey={(r) => r.ID}
+          empty={<Empty title="No requests yet" />}
+        />
+        <Cut shown={Requests} total={Total} noun="requests" />
+      </Card>
+      {asked && (
+        <RequestForm
+          role={asked}
+          current={Requests?.find((r) => r.Role === asked.Name && isActive(r))}
+          onClose={close}
+          onSent={() => {
+            close();
+            reload();
+          }}
+        />
+      )}
+    </>
+  );
+}
+
+function RequestStatus({ request: r }: { request: OwnRequest }) {
+  if (r.Granted && isActive(r))
+    return (
+      <>
+        <Status value="Active" /> until {date(r.Granted.Until)}
+        {!r.HasKey && <div class="muted">Its key is in the CLI or in another console. To use it here, request it again.</div>}
+      </>
+    );
+  if (r.Type === "Access" && r.Status === "Success")
+    return (
+      <>
+        <Status value={r.Granted?.Status ?? "Ended"} tone="none" /> {r.Granted?.Reason}
+      </>
+    );
+  return (
+    <>
+      <Outcome request={r} />{" "}
+      <span class="muted">{r.Approval.Waiting ? `${progress(r)} approvals` : r.Reason?.replace(/^denied /, "")}</span>
+    </>
+  );
+}
+
+function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }) {
+  const [, setParams] = useParams();
+  const lease = useStore(access)?.Leases?.find((l) => l.Name === r.Lease);
+  const used = useStore(usedLease)?.Name === r.Lease;
+  if (r.Approval.Waiting)
+    return (
+      <ActionButton
+        verb="Withdraw"
+        title="Withdraw this request?"
+        route="access.withdraw"
+        request={{ ID: r.ID }}
+        command={["access", "withdraw", r.ID]}
+        onDone={reload}
+      >
+        The approvers can then no longer answer it.
+      </ActionButton>
+    );
+  if (!isActive(r)) return null;
+  return (
+    <span class="row end">
+      {lease && (
+        <button type="button" class={used ? undefined : "primary"} onClick={() => actWith(used ? null : lease)}>
+          {used ? "Stop using" : "Use"}
+        </button>
+      )}
+      <button type="button" onClick={() => setParams({ role: r.Role })}>
+        Renew
+      </button>
+      <ActionButton
+        verb="End"
+        title={`End your access to ${r.Role}?`}
+        danger
+        route="access.end"
+        request={{ Name: r.Lease }}
+        command={["lease", "rm", operand(r.Lease)]}
+        onDone={reload}
+      >
+        The terminals that use it are closed. To get it back, you need another approval.
+      </ActionButton>
+    </span>
+  );
+}
+
+function RequestForm(p: { role: FleetHeldRole; current?: OwnRequest; onSent(): void; onClose(): void }) {
+  const { Name: Role, MaxDuration, Approvers } = p.role;
+  const [Reason, setReason] = useState(p.current?.Approval.Message ?? "");
+  const [Duration, setDuration] = useState(/^[1-5]?\dm$|^\d+s$/.test(MaxDuration ?? "") ? (MaxDuration ?? "") : "1h");
+  const action = useAction("access.request");
+  const send = async () => (await action.run({ Role, Reason, Duration })) && p.onSent();
+  return (
+    <Confirm title={`Request role ${Role}`} verb="Request" action={action} onConfirm={send} onClose={p.onClose}>
+      <Rules rules={p.role.Rules} />
+      <Field
+        label="Reason"
+        required
+        value={Reason}
+        onChange={setReason}
+        help={Approvers && `For the approvers: ${approvers(Approvers)}`}
+      />
+      <Field
+        label="Duration"
+        required
+        value={Duration}
+        onChange={setDuration}
+        suggestions={["30m", "1h", "4h"]}
+        help={`From the approval${MaxDuration ? `, at most ${MaxDuration}` : ""}`}
+      />
+      {p.current?.Granted && (
+        <p>Terminals that are open now still close at {date(p.current.Granted.Until)}. New ones use the renewed access.</p>
+      )}
+      <Command words={["access", "request", operand(Role), flag("--until", Duration), flag("--reason", Reason)]} />
+    </Confirm>
+  );
+}

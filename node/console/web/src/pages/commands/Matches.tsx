@@ -1,0 +1,63 @@
+import type { CommandSnapshot } from "../../../api.gen";
+import { useQuery } from "../../api/hooks";
+import { Card } from "../../ui/Page";
+import { Empty, Load, Notes } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { count, number } from "../../ui/text";
+import { href } from "../../ui/url";
+
+interface Line {
+  hosts: string;
+  example: string;
+  stream: string;
+  place: string;
+  text: string;
+}
+
+/** Lists the lines that contain a text: in the stored output, and in the latest output of running hosts. */
+export function Matches({ id, text, snapshot: s }: { id: string; text: string; snapshot: CommandSnapshot }) {
+  const query = useQuery("commands.find", { ID: id, Text: text }, { delay: 300, every: s.Counts.Ended ? 0 : 5 });
+  const live = (s.Live ?? []).flatMap((g) =>
+    Object.entries({ stdout: g.Stdout, stderr: g.Stderr }).flatMap(([stream, { Text }]) =>
+      Text.split("\n")
+        .filter((line) => line.toLowerCase().includes(text.toLowerCase()))
+        .map((line): Line => ({ hosts: g.Set, example: g.Example, stream, place: "running", text: line })),
+    ),
+  );
+  const columns: Column<Line>[] = [
+    {
+      title: "Hosts",
+      cell: (l) => <a href={href(["commands", id], { host: l.example, stream: l.stream === "stderr" && l.stream })}>{l.hosts}</a>,
+    },
+    { title: "Line", class: "wide", cell: (l) => `${l.stream}, ${l.place}` },
+    { title: "Text", class: "wrap mono", cell: (l) => l.text },
+  ];
+  return (
+    <Card title="Matching lines">
+      <Load query={query}>
+        {({ Matches, More, Notes: notes }) => {
+          const stored = (Matches ?? []).map((m) => ({
+            hosts: m.Hosts.Set,
+            example: m.InstanceId,
+            stream: m.Stream,
+            place: m.Line ? number(m.Line) : "at the end",
+            text: m.Text,
+          }));
+          return (
+            <>
+              <Notes notes={notes} />
+              <Table
+                label="Matching lines"
+                rows={[...stored, ...live]}
+                columns={columns}
+                empty={<Empty title="No line matches" />}
+              />
+              {More && <p class="muted">These are the first {count(stored.length, "line")}. Download the output to see all.</p>}
+              {!s.Counts.Ended && <p class="muted">Of running hosts, only the output that this page shows is searched.</p>}
+            </>
+          );
+        }}
+      </Load>
+    </Card>
+  );
+}

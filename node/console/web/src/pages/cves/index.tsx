@@ -1,0 +1,175 @@
+import { RefreshCw } from "lucide-preact";
+import type { FleetVulnerability, VulnerabilityFinding, VulnerabilityPage } from "../../../api.gen";
+import { useMay } from "../../api/access";
+import { useQuery } from "../../api/hooks";
+import { Choice, useSearch } from "../../ui/forms";
+import { Card, Facts, Page } from "../../ui/Page";
+import { Cut, Empty, Load, Notes, Notice } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { count, counts, date, number, operand } from "../../ui/text";
+import { href, useParams } from "../../ui/url";
+import { Status } from "../../ui/values";
+import { Remarks } from "../patching/ScanForm";
+import { hostsColumn } from "../patching/shared";
+
+export const Vulnerabilities = ({ path: [id] }: { path: string[] }) => (id ? <Vulnerability id={id} /> : <List />);
+
+const Rating = ({ of: v }: { of: FleetVulnerability }) => (
+  <span class="row">
+    {v.Exploited && <Status value="Exploited" tone="bad" />}
+    <Status value={v.Severity || "Unrated"} />
+  </span>
+);
+
+const fixes = (v: FleetVulnerability) => counts({ ...v.ByStatus, accepted: v.Accepted });
+
+const columns: Column<FleetVulnerability>[] = [
+  { title: "Vulnerability", cell: (v) => <a href={href(["cves", v.CVE])}>{v.CVE}</a> },
+  { title: "Severity", cell: (v) => <Rating of={v} /> },
+  { title: "Hosts", class: "wide number", cell: (v) => number(v.Hosts) },
+  { title: "Status", class: "wide wrap", cell: fixes },
+  { title: "Packages", class: "wide wrap", cell: (v) => v.Packages?.join(", ") },
+  { title: "Summary", class: "wide wrap", cell: (v) => <span class="clamped">{v.Summary}</span> },
+];
+
+const Refresh = ({ onClick }: { onClick(): void }) => (
+  <button type="button" onClick={onClick}>
+    <RefreshCw />
+    Refresh
+  </button>
+);
+
+type BasisOf = Pick<VulnerabilityPage, "Hosts" | "DataUntil" | "Unknown" | "Unknowns" | "Warnings">;
+
+/** Says what the result rests on, and which hosts could not be assessed. */
+function Basis({ basis: b }: { basis: BasisOf }) {
+  const data = Object.entries(b.DataUntil ?? {}).map(([release, at]) => `${release} until ${date(at).slice(0, 10)}`);
+  return (
+    <>
+      <Remarks title={`${count(b.Unknowns, "host")} not fully assessed`} column="Reason" remarks={b.Unknown} />
+      <p class="muted">
+        {count(b.Hosts, "host")}. Advisory data: {data.join(", ") || "none"}. To update it, use <code>fleet cve import</code>.
+      </p>
+    </>
+  );
+}
+
+const filters = Object.entries({ "": "All", fixable: "Fixable", exploited: "Known exploited" });
+
+function List() {
+  const [params, setParams] = useParams();
+  const only = params.get("only") ?? "";
+  const { request, box } = useSearch("Search by CVE, package or summary");
+  const query = useQuery(
+    "cves.list",
+    { ...request, Exploited: only === "exploited", Fixable: only === "fixable" },
+    { delay: 300, keep: true },
+  );
+  return (
+    <Page
+      title="Vulnerabilities"
+      command={["cve", "ls", "--accepted", only === "fixable" && "--fixable", only === "exploited" && "--kev"]}
+      actions={<Refresh onClick={query.reload} />}
+    >
+      <div class="row">
+        {box}
+        <Choice label="Show" value={only} options={filters} onChange={(only) => setParams({ only, page: "" })} />
+      </div>
+      <Load query={query}>
+        {(p) => (
+          <>
+            <Notes notes={p.Warnings} />
+            <Table
+              label="Vulnerabilities"
+              rows={p.Vulnerabilities}
+              columns={columns}
+              rowKey={(v) => v.CVE}
+              paging={p.Paging}
+              empty={
+                <Empty
+                  title={p.Unknowns ? "None found, but some hosts could not be assessed" : "None found in the advisory data"}
+                />
+              }
+            />
+            <Basis basis={p} />
+          </>
+        )}
+      </Load>
+    </Page>
+  );
+}
+
+const findingColumns: Column<VulnerabilityFinding>[] = [
+  { ...hostsColumn, cell: (f) => hostsColumn.cell({ Hosts: f.Set }) },
+  { title: "Package", class: "wide", cell: (f) => f.Package },
+  { title: "Installed", class: "wide mono", cell: (f) => f.Version },
+  { title: "Fixed in", class: "wide mono", cell: (f) => f.FixedVersion },
+  {
+    title: "Status",
+    cell: (f) => <Status value={f.Accepted ? "Risk accepted" : f.Status} tone={f.Accepted ? "none" : "warn"} />,
+  },
+  {
+    title: "Details",
+    class: "wide wrap",
+    cell: (f) => [f.Advisory, f.Running && `restart: ${f.Running}`].filter(Boolean).join("; "),
+  },
+];
+
+function Vulnerability({ id }: { id: string }) {
+  const may = useMay();
+  const query = useQuery("cves.show", { ID: id }, { every: 30 });
+  const d = query.data;
+  const only = d?.Vulnerability.CVE;
+  const exact = may("OverrideBaseline");
+  return (
+    <Page
+      title={only || id}
+      parent={{ title: "Vulnerabilities", href: "/cves" }}
+      command={["cve", "show", operand(id)]}
+      status={d && <Rating of={d.Vulnerability} />}
+      actions={
+        <>
+          <Refresh onClick={query.reload} />
+          {!!d?.Fixable.Count && may("Patch") && (
+            <a
+              class="button primary"
+              href={href(["patching", "plan"], { node: d.Fixable.Cut ? "@*" : d.Fixable.Set, only: exact && only })}
+            >
+              {exact ? "Fix on" : "Patch"} {count(d.Fixable.Count, "host")}
+            </a>
+          )}
+        </>
+      }
+    >
+      <Load query={query}>
+        {({ Vulnerability: v, Findings, Total, ...basis }) => (
+          <>
+            <Notes notes={basis.Warnings} />
+            {!!basis.Fixable.Count && may("Patch") && !exact && (
+              <Notice tone="info">
+                Your roles allow only the patches that a baseline approves. Check that the plan has this fix.
+              </Notice>
+            )}
+            {!!v.ByStatus?.["still running"] && (
+              <Notice>
+                On some hosts the fix is installed, but the old code still runs. Restart the programs below, or reboot.
+              </Notice>
+            )}
+            <Card title="Exposure">
+              {v.Summary && <p>{v.Summary}</p>}
+              <Facts facts={{ "Affected hosts": v.Hosts, Status: fixes(v), "Accepted risk": v.Acceptance }} />
+              <Table
+                label="Affected hosts"
+                rows={Findings}
+                columns={findingColumns}
+                empty={<Empty title={basis.Unknowns ? "No assessed host is affected" : "No host is affected"} />}
+              />
+              <Cut shown={Findings} total={Total} noun="findings" />
+            </Card>
+            <Basis basis={basis} />
+          </>
+        )}
+      </Load>
+    </Page>
+  );
+}

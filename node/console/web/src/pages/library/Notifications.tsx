@@ -1,0 +1,79 @@
+import type { FleetNotificationView } from "../../../api.gen";
+import { useMay } from "../../api/access";
+import { useQuery } from "../../api/hooks";
+import { announce } from "../../ui/outcome";
+import { Page } from "../../ui/Page";
+import { Empty, Load, Notes } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { operand } from "../../ui/text";
+import { Status, Time } from "../../ui/values";
+import { destinations, eventTitles } from "../edit/forms";
+import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
+import { ActionButton } from "../windows/ActionButton";
+
+function Delivery({ of: n }: { of: FleetNotificationView }) {
+  if (n.Problem || n.FailingSince) return <Status value={n.Problem ? "Cannot send" : "Failing"} tone="bad" />;
+  return n.LastSent ? <Status value="Delivering" tone="good" /> : <Status value="Nothing sent yet" />;
+}
+
+export function Notifications(_: { path: string[] }) {
+  const may = useMay();
+  const query = useQuery("notifications.list", {}, { every: 5 });
+  const actions = ({ Name }: FleetNotificationView) => (
+    <span class="row end">
+      {may("DefineNotification") && (
+        <ActionButton
+          verb="Test"
+          label={`Test ${Name}`}
+          title={`Send a test event to ${Name}?`}
+          route="notifications.test"
+          request={{ Name }}
+          command={["notify", "test", operand(Name)]}
+          onDone={(outcome) => announce(`The destination of ${Name} accepted the test event.`, outcome)}
+        >
+          The leader sends it now, and reports the result.
+        </ActionButton>
+      )}
+      <EditButton kind="notification" name={Name} />
+      <DeleteButton kind="notification" name={Name} onDone={query.reload} />
+    </span>
+  );
+  const columns: Column<FleetNotificationView>[] = [
+    { title: "Name", cell: (n) => <b>{n.Name}</b> },
+    { title: "Status", class: "wide", cell: (n) => <Delivery of={n} /> },
+    { title: "Destination", class: "wide", cell: (n) => Object.keys(destinations).find((kind) => kind in n) },
+    {
+      title: "Events",
+      class: "wide wrap",
+      cell: (n) => [...(n.On ?? []).map((on) => eventTitles[on] ?? on), ...(n.Pattern ? ["A pattern"] : [])].join(", "),
+    },
+    { title: "Last sent", class: "wide", cell: (n) => <Time at={n.LastSent} /> },
+    { title: "Actions", class: "actions", cell: actions },
+  ];
+  return (
+    <Page title="Notifications" command={["notify", "ls"]} actions={<NewButton kind="notification" primary />}>
+      <Load query={query}>
+        {(all) => (
+          <>
+            <Notes
+              notes={all?.flatMap((n) =>
+                [n.Problem, n.Error, ...(n.Notes ?? [])].filter(Boolean).map((text) => `${n.Name}: ${text}`),
+              )}
+            />
+            <Table
+              label="Notifications"
+              rows={all}
+              columns={columns}
+              rowKey={(n) => n.Name}
+              empty={
+                <Empty title="No notifications that you can read">
+                  <p>A notification sends failures, reports and other events by mail, to a chat or to a webhook.</p>
+                </Empty>
+              }
+            />
+          </>
+        )}
+      </Load>
+    </Page>
+  );
+}

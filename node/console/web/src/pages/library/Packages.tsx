@@ -1,0 +1,91 @@
+import type { PackageRow } from "../../../api.gen";
+import { useMay } from "../../api/access";
+import { useQuery } from "../../api/hooks";
+import { Page } from "../../ui/Page";
+import { Empty, Load } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { operand, size } from "../../ui/text";
+import { href } from "../../ui/url";
+import { Status, Time } from "../../ui/values";
+import { edit } from "../run/draft";
+import { ActionButton } from "../windows/ActionButton";
+
+const installer = "AWS-ConfigureAWSPackage";
+
+/** Fills in the Run page, where the user chooses the hosts. */
+function prepare({ Name, Version }: PackageRow): void {
+  for (const [key, value] of Object.entries({ action: "Install", name: Name, version: Version }))
+    edit(`${installer} ${key}`, value);
+}
+
+export function Packages({ path: [name = ""] }: { path: string[] }) {
+  const may = useMay();
+  const query = useQuery("packages.list", { Name: name }, { every: 15 });
+  const actions = (p: PackageRow) => (
+    <span class="row end">
+      {!p.Default && may("DefinePackage") && (
+        <ActionButton
+          verb="Make default"
+          label={`Make default: ${p.Version}`}
+          title={`Make ${p.Version} the default version of ${p.Name}?`}
+          route="packages.setDefault"
+          consequences
+          request={{ Name: p.Name, Version: p.Version }}
+          command={["package", "default", operand(p.Name), operand(p.Version)]}
+          onDone={query.reload}
+        >
+          Hosts that install this package without naming a version get this one at their next run, without a canary.
+        </ActionButton>
+      )}
+      {may("InstallPackages") && (
+        <a
+          class="button"
+          aria-label={`Install ${p.Name} ${p.Version}`}
+          href={href(["run"], { document: installer })}
+          onClick={() => prepare(p)}
+        >
+          Install
+        </a>
+      )}
+    </span>
+  );
+  const columns: Column<PackageRow>[] = [
+    ...(name ? [] : [{ title: "Name", cell: (p: PackageRow) => <a href={href(["packages", p.Name])}>{p.Name}</a> }]),
+    { title: name ? "Version" : "Default version", cell: (p) => p.Version + (name && p.Default ? " (default)" : "") },
+    {
+      title: "Status",
+      class: "wide",
+      cell: (p) => <Status value={p.Status} tone={p.Status === "available" ? "good" : "warn"} />,
+    },
+    { title: "Platforms", class: "wide wrap", cell: (p) => p.Platforms?.join(", ").replace("_any", "any") },
+    { title: "Size", class: "wide number", cell: (p) => size(p.Size) },
+    { title: "Stored", class: "wide", cell: (p) => <Time at={p.Modified} /> },
+    { title: "By", class: "wide", cell: (p) => p.Operator },
+    { title: "Actions", class: "actions", cell: actions },
+  ];
+  return (
+    <Page
+      title={name || "Packages"}
+      parent={name ? { title: "Packages", href: "/packages" } : undefined}
+      command={["package", name ? ["show", operand(name)] : "ls"]}
+    >
+      <Load query={query}>
+        {(all) => (
+          <Table
+            label={name ? "Versions" : "Packages"}
+            rows={all}
+            columns={columns}
+            rowKey={(p) => `${p.Name} ${p.Version}`}
+            empty={
+              <Empty title="No software packages">
+                <p>
+                  A package is your own software with its install scripts. Upload one with <code>fleet package put</code>.
+                </p>
+              </Empty>
+            }
+          />
+        )}
+      </Load>
+    </Page>
+  );
+}

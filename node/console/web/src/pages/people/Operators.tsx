@@ -1,0 +1,160 @@
+import { Plus } from "lucide-preact";
+import { useState } from "preact/hooks";
+import type { FleetOperatorView } from "../../../api.gen";
+import { useMay } from "../../api/access";
+import { useAction, useQuery } from "../../api/hooks";
+import { Check, Checks, Confirm, Field, useSearch } from "../../ui/forms";
+import { announce, Consequences, useConsequences } from "../../ui/outcome";
+import { Command } from "../../ui/Page";
+import { Empty, Load } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { flag, operand } from "../../ui/text";
+import { href } from "../../ui/url";
+import { Time } from "../../ui/values";
+import { permissionWords } from "../../ui/words";
+import { ActionButton } from "../windows/ActionButton";
+import { PeoplePage } from "./frame";
+
+export function Operators() {
+  const may = useMay();
+  const { request, box } = useSearch("Search by name or role");
+  const query = useQuery("people.operators", request, { every: 10, keep: true });
+  const [editing, setEditing] = useState<FleetOperatorView | "new">();
+  const done = () => {
+    setEditing(undefined);
+    query.reload();
+  };
+  const actions = (o: FleetOperatorView) => (
+    <span class="row end">
+      {may("PutOperator") && (
+        <button type="button" aria-label={`Change roles of ${o.Name}`} onClick={() => setEditing(o)}>
+          Change roles
+        </button>
+      )}
+      {may("DeleteOperator") && (
+        <ActionButton
+          verb="Revoke"
+          label={`Revoke ${o.Name}`}
+          title={`Revoke ${o.Name}?`}
+          danger
+          route="people.remove"
+          consequences
+          request={{ Name: o.Name }}
+          command={["operator", "rm", operand(o.Name)]}
+          onDone={(outcome) => {
+            announce(`Revoked ${o.Name}.`, { ...outcome, Notes: outcome.Notes?.slice(1) ?? null });
+            done();
+          }}
+        >
+          Their key, leases and unused join tokens stop working at once. This cannot be undone.
+        </ActionButton>
+      )}
+    </span>
+  );
+  const columns: Column<FleetOperatorView>[] = [
+    { title: "Name", cell: (o) => (may("ReadFleet") ? <a href={href(["audit"], { operator: o.Name })}>{o.Name}</a> : o.Name) },
+    { title: "Kind", class: "wide", cell: (o) => (o.Service ? "Service account" : "Key") },
+    {
+      title: "Roles",
+      class: "wrap",
+      cell: (o) => o.Roles?.join(", ") ?? `May ${o.May?.map(permissionWords).join(", ") || "only read"}`,
+    },
+    { title: "Added", class: "wide", cell: (o) => <Time at={o.Created} /> },
+    { title: "Expires", class: "wide", cell: (o) => (o.Until ? <Time at={o.Until} /> : "Never") },
+    { title: "Actions", class: "actions", cell: actions },
+  ];
+  return (
+    <PeoplePage
+      tab=""
+      command={["operator", "ls"]}
+      actions={
+        may("PutOperator") && (
+          <button type="button" onClick={() => setEditing("new")}>
+            <Plus />
+            Add an operator
+          </button>
+        )
+      }
+    >
+      {box}
+      <Load query={query}>
+        {(p) => (
+          <Table
+            label="Operators"
+            rows={p.Operators}
+            columns={columns}
+            rowKey={(o) => o.Name}
+            paging={p.Paging}
+            empty={<Empty title="No operators match" />}
+          />
+        )}
+      </Load>
+      {editing === "new" && <Add onDone={done} onClose={() => setEditing(undefined)} />}
+      {editing && editing !== "new" && <SetRoles operator={editing} onDone={done} onClose={() => setEditing(undefined)} />}
+    </PeoplePage>
+  );
+}
+
+interface DialogProps {
+  onDone(): void;
+  onClose(): void;
+}
+
+function RolePicker(p: { values: string[]; onChange(roles: string[]): void }) {
+  const query = useQuery("people.roles", {});
+  return <Load query={query}>{(all) => <Checks label="Roles" {...p} options={(all ?? []).map((r) => [r.Name, r.Name])} />}</Load>;
+}
+
+function Add({ onDone, onClose }: DialogProps) {
+  const [form, setForm] = useState({ Name: "", PublicKey: "", Service: false, Roles: [] as string[] });
+  const set = (changes: Partial<typeof form>) => setForm({ ...form, ...changes });
+  const action = useAction("people.add");
+  const add = async () => (await action.run(form)) && onDone();
+  return (
+    <Confirm title="Add an operator" verb="Add" action={action} onConfirm={add} onClose={onClose}>
+      <p class="muted">People who use single sign-on need no operator: their groups give them roles.</p>
+      <Field label="Name" required value={form.Name} onChange={(Name) => set({ Name })} />
+      <Check label="A service account, which has no key" checked={form.Service} onChange={(Service) => set({ Service })} />
+      {!form.Service && (
+        <Field
+          label="Public key"
+          required
+          value={form.PublicKey}
+          onChange={(PublicKey) => set({ PublicKey })}
+          help="The key that fleet login prints on their machine, or an OpenSSH Ed25519 public key"
+        />
+      )}
+      <RolePicker values={form.Roles} onChange={(Roles) => set({ Roles })} />
+      <Command
+        words={[
+          "operator",
+          "add",
+          operand(form.Name.trim()),
+          form.Service ? "--service" : ["--key", "KEY"],
+          flag("--role", form.Roles),
+        ]}
+      />
+    </Confirm>
+  );
+}
+
+function SetRoles({ operator: { Name, ...o }, onDone, onClose }: DialogProps & { operator: FleetOperatorView }) {
+  const [Roles, setRoles] = useState(o.Roles ?? (o.May?.includes("*") ? ["admin"] : []));
+  const action = useAction("people.setRoles");
+  const preview = useConsequences("people.setRoles", Roles.length ? { Name, Roles } : null);
+  const change = async () => (await action.run({ Name, Roles })) && onDone();
+  return (
+    <Confirm
+      title={`Roles of ${Name}`}
+      verb="Save"
+      action={{ ...action, busy: action.busy || preview.loading }}
+      onConfirm={change}
+      onClose={onClose}
+    >
+      {!o.Roles && <p class="muted">The roles replace this operator's list of permissions.</p>}
+      <RolePicker values={Roles} onChange={setRoles} />
+      <Consequences query={preview} />
+      <Command words={["operator", "put", operand(Name), flag("--role", Roles)]} />
+    </Confirm>
+  );
+}

@@ -1,0 +1,167 @@
+import type { FleetLeaseView, ProviderRow, RoleRow } from "../../../api.gen";
+import { useMay } from "../../api/access";
+import { useQuery } from "../../api/hooks";
+import { Check, useSearch } from "../../ui/forms";
+import { announce } from "../../ui/outcome";
+import { Empty, Load, Warnings } from "../../ui/states";
+import { type Column, Table } from "../../ui/Table";
+import { number, operand } from "../../ui/text";
+import { href, useParams } from "../../ui/url";
+import { Status, Time } from "../../ui/values";
+import { capitalized, permissionWords } from "../../ui/words";
+import { approvers } from "../approvals/parts";
+import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
+import { ActionButton } from "../windows/ActionButton";
+import { PeoplePage } from "./frame";
+import { Operators } from "./Operators";
+import { Rules } from "./Rules";
+
+export function People({ path: [tab] }: { path: string[] }) {
+  if (tab === "logins") return <Logins />;
+  if (tab === "roles") return <Roles />;
+  return tab === "providers" ? <Providers /> : <Operators />;
+}
+
+function kindOf(l: FleetLeaseView) {
+  if (l.Login) return `Login through ${l.Login.Provider}`;
+  return l.Request ? <a href={href(["approvals", l.Request])}>Approved for {l.Parent}</a> : `Issued by ${l.Parent}`;
+}
+
+function Logins() {
+  const may = useMay();
+  const [params, setParams] = useParams();
+  const { request, box } = useSearch("Search by name or role");
+  const Ended = params.has("ended");
+  const query = useQuery("people.leases", { ...request, Ended }, { every: 5, keep: true });
+  const revoke = (l: FleetLeaseView) => (
+    <ActionButton
+      verb="Revoke"
+      label={`Revoke ${l.Name}`}
+      title={`Revoke ${l.Name}?`}
+      danger
+      route="people.revoke"
+      consequences
+      request={{ Name: l.Name }}
+      command={["lease", "rm", operand(l.Name)]}
+      onDone={(outcome) => {
+        announce(`${capitalized(outcome.Notes?.join("; ") ?? "")}.`);
+        query.reload();
+      }}
+    >
+      {l.Login
+        ? "All logins of this person end, with their terminals and approved access. They can log in again unless you disable their account at the provider."
+        : "Its key stops working, and its terminals are closed."}
+    </ActionButton>
+  );
+  const columns: Column<FleetLeaseView>[] = [
+    { title: "Name", class: "wrap", cell: (l) => l.Name },
+    { title: "Kind", class: "wide", cell: kindOf },
+    {
+      title: "Roles",
+      class: "wide wrap",
+      cell: (l) => l.Roles?.join(", ") ?? `May ${l.May?.map(permissionWords).join(", ") || "only read"}`,
+    },
+    {
+      title: "Status",
+      cell: (l) => (
+        <>
+          <Status value={l.Status} /> {l.Reason}
+        </>
+      ),
+    },
+    { title: "Began", class: "wide", cell: (l) => <Time at={l.Created} /> },
+    { title: "Ends", class: "wide", cell: (l) => <Time at={l.Until} /> },
+    {
+      title: "Actions",
+      class: "actions",
+      cell: (l) => may("RevokeLease") && ["active", "suspended"].includes(l.Status) && revoke(l),
+    },
+  ];
+  return (
+    <PeoplePage tab="logins" command={["lease", "ls"]}>
+      <div class="row">
+        {box}
+        <Check label="Include ended ones" checked={Ended} onChange={(on) => setParams({ ended: on && 1, page: "" })} />
+      </div>
+      <Load query={query}>
+        {(p) => (
+          <Table
+            label="Logins"
+            rows={p.Leases}
+            columns={columns}
+            rowKey={(l) => l.Key}
+            paging={p.Paging}
+            empty={<Empty title="No logins or temporary credentials" />}
+          />
+        )}
+      </Load>
+    </PeoplePage>
+  );
+}
+
+function Roles() {
+  const query = useQuery("people.roles", {}, { every: 10 });
+  const columns: Column<RoleRow>[] = [
+    { title: "Name", cell: (r) => <b>{r.Name}</b> },
+    { title: "Allows", class: "wrap", cell: (r) => (r.BuiltIn ? `${r.Description} (built in)` : <Rules rules={r.Rules} />) },
+    { title: "Approval", class: "wide wrap", cell: (r) => (r.Approvers ? approvers(r.Approvers) : "None") },
+    {
+      title: "Held by",
+      class: "wide wrap",
+      cell: (r) => [...(r.Holders ?? []), ...(r.Held > (r.Holders?.length ?? 0) ? [`${number(r.Held)} in all`] : [])].join(", "),
+    },
+    {
+      title: "Actions",
+      class: "actions",
+      cell: (r) =>
+        !r.BuiltIn && (
+          <span class="row end">
+            <EditButton kind="role" name={r.Name} />
+            <DeleteButton kind="role" name={r.Name} onDone={query.reload} />
+          </span>
+        ),
+    },
+  ];
+  return (
+    <PeoplePage tab="roles" command={["role", "ls"]} actions={<NewButton kind="role" />}>
+      <Load query={query}>
+        {(all) => <Table label="Roles" rows={all} columns={columns} rowKey={(r) => r.Name} empty={null} />}
+      </Load>
+    </PeoplePage>
+  );
+}
+
+const providerColumns: Column<ProviderRow>[] = [
+  { title: "Name", cell: (p) => <b>{p.Name}</b> },
+  { title: "Description", class: "wide wrap", cell: (p) => p.Description },
+  { title: "Roles of groups", class: "wrap", cell: (p) => p.Groups?.map((g) => `${g.Group}: ${g.Roles?.join(", ")}`).join("\n") },
+  { title: "Logins", class: "wide number", cell: (p) => number(p.ActiveLogins) },
+  { title: "Actions", class: "actions", cell: (p) => <EditButton kind="provider" name={p.Name} /> },
+];
+
+function Providers() {
+  const query = useQuery("people.providers", {}, { every: 10 });
+  return (
+    <PeoplePage tab="providers" command={["sso", "ls"]}>
+      <Load query={query}>
+        {(all) => (
+          <>
+            <Warnings warnings={all?.flatMap((p) => p.Warnings ?? [])} />
+            <Table
+              label="Identity providers"
+              rows={all}
+              columns={providerColumns}
+              empty={
+                <Empty title="No identity providers">
+                  <p>
+                    To set up single sign-on, use <code>fleet sso put</code>.
+                  </p>
+                </Empty>
+              }
+            />
+          </>
+        )}
+      </Load>
+    </PeoplePage>
+  );
+}

@@ -1,0 +1,75 @@
+// Plain words for the names that the API uses.
+import { sentence } from "./values";
+
+/** Each phrase completes "may". */
+const phrases: Record<string, string> = {
+  "*": "do everything",
+  AddTagsToResource: "set labels",
+  RemoveTagsFromResource: "remove labels",
+  ChangeAccessLabels: "change the labels that roles use",
+  SendCommand: "run commands",
+  CancelCommand: "cancel commands",
+  StartSession: "open sessions",
+  ReplaySession: "replay sessions",
+  CreateActivation: "create join tokens",
+  DeleteActivation: "revoke join tokens",
+  DeregisterManagedInstance: "remove hosts",
+  RenameNode: "rename hosts",
+  CreateOperator: "add operators",
+  PutOperator: "change operators",
+  DeleteOperator: "remove operators",
+  CreateLease: "issue temporary credentials",
+  RevokeLease: "revoke temporary credentials",
+  GetSecrets: "read secrets",
+  SignalExecution: "start and stop runs",
+  PutTarget: "save targets",
+  DeleteTarget: "delete saved targets",
+  PutProgram: "upload agent binaries",
+  ReadFleet: "read the fleet's configuration",
+  ReadHosts: "read hosts",
+  ActAs: "act as a service account",
+  DefineAssociation: "change desired state",
+  DefineAdvisories: "import advisories",
+  DefineRecordingPolicy: "change recording policies",
+  DefineHardeningContent: "change hardening content",
+};
+
+export function permissionWords(name: string): string {
+  const [operation = "", account] = name.split(":");
+  const words = sentence(operation).toLowerCase();
+  const phrase = phrases[operation] ?? (words.startsWith("define ") ? `${words.replace("define", "change")}s` : words);
+  return account ? `${phrase} as ${account}` : phrase;
+}
+
+export const capitalized = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** The actions in the audit trail that are not named like a permission. */
+const actions: Record<string, string> = {
+  SendCommand: "Run a command",
+  StartSession: "Open a session",
+  EndCommand: "Command ended",
+  EndSession: "Session ended",
+  SignalExecution: "Request, answer or stop a run",
+  Execution: "Run status",
+  ExecutionStep: "Step status",
+  AssociationStatus: "Desired state status",
+  Login: "Log in",
+};
+
+export const actionWords = (action: string) =>
+  actions[action] ?? capitalized(permissionWords(action).replace(/^(describe|get|list) /, "read "));
+
+const operation = `(${Object.keys(phrases).slice(1).join("|")}|Define[A-Z][A-Za-z]+)`;
+
+/** Replaces the names of permissions in a message from the fleet. */
+export const plain = (message: string) =>
+  message
+    .replace(
+      "name a service account with --owner",
+      "choose a service account as Owner. An administrator adds one under People, and lets your role act as it",
+    )
+    .replace(new RegExp(`\\b(may not|may only|may) ${operation}\\b`, "g"), (_, may, name) => `${may} ${permissionWords(name)}`)
+    .replace(
+      new RegExp(`\\b(requires|allows?|lacks|needs) (?:the permission )?${operation}\\b`, "g"),
+      (_, verb, name) => `${verb} ${verb.startsWith("allow") ? "you" : "permission"} to ${permissionWords(name)}`,
+    );
