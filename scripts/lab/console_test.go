@@ -4,12 +4,15 @@ package lab_test
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
+	"fleet/node/lib/sleep"
 	"fleet/scripts/lab"
 )
 
@@ -50,12 +53,23 @@ RejectedPatches: [lab-rejected]
 `)
 	p.desk.Fleet("baseline", "put", "/root/servers.yaml").OK()
 
-	// The specs expect a directory like that of "fleet dev".
-	dir := t.TempDir()
+	p.runSpec(web, p.desk, t.TempDir(), "patching")
+
+	for i, want := range []string{"held=1.1 plain=1.0 rejected=1.0 secure=1.1 ", "held=1.0 plain=1.1 rejected=1.1 secure=1.1 "} {
+		h := p.hosts[i]
+		if got := h.Sh(`dpkg --audit; dpkg-query -W -f '${Package}=${Version} ' 'lab-*' | sed s/lab-//g`).OK().Stdout; got != want {
+			t.Errorf("%s has %q, want %q", h.Name(), got, want)
+		}
+	}
+}
+
+// runSpec runs a browser spec on the network of a host. It makes dir look like a directory of "fleet dev".
+func (p *patches) runSpec(web string, beside *lab.Host, dir, spec string) {
+	t := p.t
 	const setUp = `set -e; cd "$1"; umask 077; mkdir bin fleet; ln -s "$2" bin/fleet; cat >fleet/credential
 echo 'export PATH="$HOME/bin:$PATH" FLEET_CREDENTIAL="$HOME/fleet/credential"' >fleet/env
 HOME=$1 bin/fleet backup keygen fleet/auditor.key`
-	p.desk.RunOnNetwork(lab.Input{Stdin: p.desk.ReadFile(credential)}, "sh", "-c", setUp, "sh", dir, lab.Build(t, false)).OK()
+	beside.RunOnNetwork(lab.Input{Stdin: p.desk.ReadFile(credential)}, "sh", "-c", setUp, "sh", dir, lab.Build(t, false)).OK()
 
 	env := []string{"FLEET_LAB=1", "FLEET_E2E_DIR=" + dir, "HOME=" + dir}
 	for _, name := range []string{"PATH", "CHROMIUM", "SCREENSHOTS"} {
@@ -63,13 +77,42 @@ HOME=$1 bin/fleet backup keygen fleet/auditor.key`
 			env = append(env, name+"="+value)
 		}
 	}
-	t.Log(p.desk.RunOnNetwork(lab.Input{Env: env, Limit: 15 * time.Minute},
-		web+"/node_modules/.bin/playwright", "test", "--config", web+"/e2e/lab/playwright.config.ts").OK().Stdout)
+	t.Log(beside.RunOnNetwork(lab.Input{Env: env, Limit: 15 * time.Minute},
+		web+"/node_modules/.bin/playwright", "test", "--config", web+"/e2e/lab/playwright.config.ts", spec+".spec").OK().Stdout)
+}
 
-	for i, want := range []string{"held=1.1 plain=1.0 rejected=1.0 secure=1.1 ", "held=1.0 plain=1.1 rejected=1.1 secure=1.1 "} {
-		h := p.hosts[i]
-		if got := h.Sh(`dpkg --audit; dpkg-query -W -f '${Package}=${Version} ' 'lab-*' | sed s/lab-//g`).OK().Stdout; got != want {
-			t.Errorf("%s has %q, want %q", h.Name(), got, want)
-		}
+// TestConsoleTeam runs node/console/web/e2e/lab/team.spec.ts beside the voter, where its identity provider is on loopback.
+func TestConsoleTeam(t *testing.T) {
+	t.Parallel()
+	web := requireBrowser(t)
+	lab.Require(t, "nginx")
+	if out, err := exec.CommandContext(t.Context(), "../sso/run.sh", "--install").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	p := newPatchesWithDisk(t, 512<<20, 3, 1, "lab-secure", "lab-plain")
+	voter, spare, dir := p.hosts[0], p.hosts[1:], t.TempDir()
+	voter.Sh("dpkg -r lab-plain").OK()
+	p.publish("updates")
+	p.desk.WriteFile("/root/osv.json", osvRecord("CVE-2099-0001", "lab-secure", "1.1")+osvRecord("CVE-2099-0002", "lab-plain", "1.1"))
+	p.desk.Fleet("cve", "import", "/root/osv.json").OK()
+
+	var joining sync.WaitGroup
+	defer joining.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	for _, h := range spare {
+		h.Fleet("leave", "--yes").OK()
+		joining.Go(func() {
+			for sleep.For(ctx, 100*time.Millisecond) {
+				if command, err := os.ReadFile(filepath.Join(dir, "join-"+h.Name())); err == nil {
+					h.RunIn(lab.Input{Stdin: string(command)}, "sh").OK()
+					return
+				}
+			}
+		})
+	}
+	p.runSpec(web, voter, dir, "team")
+	for _, h := range spare {
+		h.Sh(`dpkg-query -W -f '${Version} ' lab-plain lab-secure`).OK().Has(`^1\.1 1\.1 $`)
 	}
 }

@@ -45,12 +45,17 @@ type patches struct {
 // newPatches creates the fleet and installs the initial versions of the given packages.
 func newPatches(t testing.TB, hosts, voters int, packages ...string) *patches {
 	t.Helper()
+	return newPatchesWithDisk(t, 256<<20, hosts, voters, packages...)
+}
+
+func newPatchesWithDisk(t testing.TB, disk int64, hosts, voters int, packages ...string) *patches {
+	t.Helper()
 	lab.Require(t, "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
 	names := []string{"desk"}
 	for i := range hosts {
 		names = append(names, fmt.Sprintf("host%d", i+1))
 	}
-	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20})
+	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: disk})
 	p := &patches{t: t, lab: l, desk: l.Hosts()[0], hosts: l.Hosts()[1:]}
 	first := p.hosts[0]
 	first.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()

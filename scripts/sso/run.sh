@@ -7,14 +7,14 @@
 set -euo pipefail
 self=$(realpath "$0")
 root=${self%/scripts/sso/run.sh}
-export PATH=$root/bin/tools/node/bin:$PATH:/usr/sbin:/sbin CGO_ENABLED=${CGO_ENABLED:-0}
+export PATH=$root/bin/tools/node/bin:$PATH:/usr/sbin:/sbin:$root/bin/tools/nginx/usr/sbin CGO_ENABLED=${CGO_ENABLED:-0}
 
 if [ "${1-}" != --unshared ]; then
 	if ! [ "$root/scripts/sso/node_modules/.package-lock.json" -nt "$root/scripts/sso/package-lock.json" ]; then
 		(cd "$root/scripts/sso" && npm ci --silent) || { echo "cannot install the npm package oidc-provider" >&2; exit 1; }
 	fi
 	[ "${1-}" != --install ] || exit 0
-	for tool in openssl slapd samba ldapsearch ip; do
+	for tool in openssl slapd samba ldapsearch ip nginx haproxy; do
 		command -v "$tool" >/dev/null || { echo "$tool is missing; .ci/run lists the Debian packages" >&2; exit 1; }
 	done
 	[ $# -gt 0 ] || go -C "$root" mod download
