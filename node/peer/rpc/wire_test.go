@@ -178,6 +178,7 @@ func samples() []any {
 		&FixesResponse{Problem: "no data", Fixes: []Fix{{ID: "CVE-2024-6387", Source: "openssh", Fixed: "1:9.2p1-2+deb12u3"}}},
 		&PackageRequest{Name: "my-agent", Version: "1.0"},
 		&PackageResponse{Problem: "no package", Content: []byte("{}")},
+		&HeartbeatResponse{Level: 6},
 	}
 }
 
