@@ -13,10 +13,9 @@ const maxListingAge = 2 * time.Second
 // listingPresence caches the cluster view across the pages of a host list, because each fetch
 // transfers the heartbeats of all hosts regardless of page size.
 type listingPresence struct {
-	mu     sync.Mutex   // guards newest
-	newest *clusterView // never modified; the same for all callers
-
-	refreshing sync.Mutex // held while newest is replaced for callers who would reuse it
+	mu       sync.Mutex    // guards what follows
+	newest   *clusterView  // never modified; the same for all callers
+	fetching chan struct{} // closed when a fetch that others wait for has ended; nil if there is none
 }
 
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
@@ -31,20 +30,32 @@ func (l *listingPresence) forInventory(ctx context.Context, now time.Time, fetch
 	return l.get(ctx, now, fetch, func(s *clusterView) bool { return len(s.seen) > maxNodesPage })
 }
 
-func (l *listingPresence) last() *clusterView {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.newest
-}
-
 func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error), reuse func(*clusterView) bool) (*clusterView, error) {
-	if s := l.last(); s != nil && reuse(s) {
-		l.refreshing.Lock()
-		defer l.refreshing.Unlock()
-		if s = l.last(); now.Sub(s.now).Abs() <= maxListingAge {
-			return s, nil
+	l.mu.Lock()
+	reusable := l.newest != nil && reuse(l.newest)
+	current := func() bool { return reusable && now.Sub(l.newest.now).Abs() <= maxListingAge }
+	if other := l.fetching; other != nil && reusable && !current() { // wait only once, so that failures do not add up
+		l.mu.Unlock()
+		select {
+		case <-other:
+		case <-ctx.Done():
 		}
+		l.mu.Lock()
 	}
+	if current() {
+		defer l.mu.Unlock()
+		return l.newest, nil
+	}
+	if reusable && l.fetching == nil {
+		l.fetching = make(chan struct{})
+		defer func() {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			close(l.fetching)
+			l.fetching = nil
+		}()
+	}
+	l.mu.Unlock()
 	s, err := fetch(ctx)
 	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats
 		return s, err

@@ -2,8 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
@@ -58,5 +62,27 @@ func TestQueriesSharePresenceOnlyInALargeFleet(t *testing.T) {
 		if rounds != want {
 			t.Errorf("%d hosts: %d rounds, want %d", hosts, rounds, want)
 		}
+	}
+}
+
+func TestConcurrentRequestsShareAFetch(t *testing.T) {
+	for want, failure := range map[int64]error{1: nil, 5: errors.New("no quorum")} {
+		synctest.Test(t, func(t *testing.T) {
+			l, began := listingPresence{newest: new(clusterView)}, time.Now()
+			var fetches atomic.Int64
+			var requests sync.WaitGroup
+			for range 5 {
+				requests.Go(func() {
+					_, _ = l.forPage(t.Context(), "next", began, func(context.Context) (*clusterView, error) {
+						fetches.Add(1)
+						time.Sleep(time.Second)
+						return &clusterView{now: began}, failure
+					})
+				})
+			}
+			if requests.Wait(); fetches.Load() != want || time.Since(began) > 2*time.Second {
+				t.Errorf("with the error %v: %d fetches in %s, want %d in at most 2s", failure, fetches.Load(), time.Since(began), want)
+			}
+		})
 	}
 }
