@@ -103,13 +103,13 @@ func killSession(ctx context.Context, c *caller, req sessionName) (sessionKilled
 }
 
 func replaySession(ctx context.Context, c *caller, req struct{ ID fleet.CommandID }) (*sessions.Replay, error) {
-	const hint = "the console must be started with an auditor's private key: --identity FILE"
+	const hint = "the console must be started with an auditor's private key: --identity FILE, or --replay-key FILE for a shared console"
 	if len(c.cfg.Identities) == 0 {
 		return nil, operator.Usagef("the console has no key to decrypt recordings").WithHint(hint)
 	}
 	replay, err := sessions.LoadReplay(ctx, c.api, req.ID, c.cfg.Identities, maxSessionReplay)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, operator.Usagef("this recording is not encrypted to the key in --identity").WithHint(hint)
+		return nil, operator.Usagef("this recording is not encrypted to the console's key").WithHint(hint)
 	}
 	return replay, err
 }

@@ -37,7 +37,7 @@ A shared console never uses your default credential or FLEET_CREDENTIAL. It find
 fleet through --credential, the local agent, or --connect with --fleet. To check LDAP
 passwords, it needs the --credential of one of the provider's consoles, and must not run
 on a voter. Renewed certificates apply at once; with --install, they apply after
-"systemctl restart fleet-console", which logs everyone out. With --identity, everyone
+"systemctl restart fleet-console", which logs everyone out. With --replay-key, everyone
 whose roles allow ReplaySession can replay the recordings that are encrypted to that key.
 
 Examples:

@@ -32,6 +32,7 @@ func sharedConsoleFlags() []cli.Flag {
 		opt.TLSKey.Define("`FILE` with the certificate's private key in PEM"),
 		opt.URL.Define("the `URL` that people open, such as that of a reverse proxy (default: the certificate's first name, and the port)"),
 		opt.Fleet.Define("the fleet's `ID`, for --connect without a credential"),
+		opt.ReplayKey.Define("`FILE` with an auditor's private key, with which everyone who may replay sessions does so"),
 		opt.OnVoter.Define("check passwords even on a voter, which can then read them if it is compromised"),
 		opt.Install.Define("install, enable and start the shared console as the systemd service fleet-console"),
 		opt.Uninstall.Define("stop and remove that service"),
@@ -83,8 +84,8 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return err
 	}
-	if kit.Opt.Identity.IsSet(c) {
-		if cfg.Identities, err = backups.Identities(kit.Opt.Identity.Get(c)); err != nil {
+	if opt.ReplayKey.IsSet(c) {
+		if cfg.Identities, err = backups.Identities(opt.ReplayKey.Get(c)); err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,7 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
 func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
-	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink) {
+	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink, kit.Opt.Identity) {
 		if c.IsSet(name) {
 			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
 		}
@@ -226,8 +227,8 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 	if found.credential != nil {
 		spec.Files["credential"] = found.path
 	}
-	if kit.Opt.Identity.IsSet(c) {
-		spec.Files[kit.Opt.Identity.Name] = kit.Opt.Identity.Get(c)
+	if opt.ReplayKey.IsSet(c) {
+		spec.Files[opt.ReplayKey.Name] = opt.ReplayKey.Get(c)
 	}
 	for _, name := range kit.FlagNames(opt.URL, opt.IdleTimeout, opt.OnVoter) {
 		if c.IsSet(name) {

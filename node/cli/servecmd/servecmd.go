@@ -17,5 +17,5 @@ var opt = kit.Bind[struct {
 
 	Port kit.Int
 
-	Dir, Fleet, IdleTimeout, Listen, TLSCert, TLSKey, URL kit.String
+	Dir, Fleet, IdleTimeout, Listen, ReplayKey, TLSCert, TLSKey, URL kit.String
 }]()

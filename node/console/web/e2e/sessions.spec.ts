@@ -52,7 +52,7 @@ test("filters list the same sessions as the command that they show", async ({ pa
   const wrong = await logInAs(admin, `--identity ${name}.key`);
   await page.goto(`${wrong.url}/sessions/${shown.CommandId}`);
   await page.getByRole("button", { name: "Replay" }).click();
-  await expect(page.getByRole("alert")).toContainText("this recording is not encrypted to the key in --identity");
+  await expect(page.getByRole("alert")).toContainText("this recording is not encrypted to the console's key");
   await admin.run(`fleet operator rm ${name}; fleet role rm ${name}`);
 });
 

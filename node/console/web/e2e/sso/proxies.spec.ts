@@ -17,7 +17,7 @@ test("a terminal survives silence and a break, behind nginx and behind haproxy w
   const serve = async (port: number, url: string) => {
     const program =
       admin.start(`fleet console --listen 127.0.0.1:${port} --url ${url} --tls-cert ${tls}.pem --tls-key ${tls}.key \
-      --credential console.key --socket fleet/node02/fleet.sock --identity fleet/auditor.key`);
+      --credential console.key --socket fleet/node02/fleet.sock --replay-key fleet/auditor.key`);
     programs.push(program);
     await program.wrote(/serving the shared console/);
   };

@@ -32,7 +32,8 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
       <Card title="Recording">
         <Empty title="The console has no key to decrypt recordings">
           <p>
-            {shared ? "An administrator can start it" : "Restart it"} with an auditor's private key: <code>--identity FILE</code>
+            {shared ? "An administrator can start it" : "Restart it"} with an auditor's private key:{" "}
+            <code>{shared ? "--replay-key" : "--identity"} FILE</code>
           </p>
           <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
         </Empty>
