@@ -11,7 +11,6 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/authz"
-	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -67,7 +66,7 @@ func (c *call) decide(o *fleet.Operator, r policy.Request) *fleet.CheckAccessRes
 	switch {
 	case o.Over(c.cfg.Now().UnixNano()):
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}
-	case o.Parent != "" && policy.ScopeOf(r.Operation) == policy.Delegating && r.Operation != policy.ActAs && (o.Login == nil || r.Operation != ops.RevokeLease.Name):
+	case o.Parent != "" && policy.DeniedToLeases(r.Operation, o.Login != nil):
 		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}
 	case r.Operation == entry.DefineOperation+fleet.ProviderType && (o.Parent != "" || o.Until != 0):
 		return &fleet.CheckAccessResult{Reason: "only the key of an operator without an expiry can change identity providers"}

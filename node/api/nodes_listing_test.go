@@ -73,11 +73,14 @@ func TestConcurrentRequestsShareAFetch(t *testing.T) {
 			var requests sync.WaitGroup
 			for range 5 {
 				requests.Go(func() {
-					_, _ = l.forPage(t.Context(), "next", began, func(context.Context) (*clusterView, error) {
+					_, err := l.forPage(t.Context(), "next", began, func(context.Context) (*clusterView, error) {
 						fetches.Add(1)
 						time.Sleep(time.Second)
 						return &clusterView{now: began}, failure
 					})
+					if !errors.Is(err, failure) {
+						t.Errorf("got the error %v, want %v", err, failure)
+					}
 				})
 			}
 			if requests.Wait(); fetches.Load() != want || time.Since(began) > 2*time.Second {

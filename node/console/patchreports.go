@@ -16,7 +16,7 @@ var patchReportRoutes = []Route{
 }
 
 const (
-	patchRunsKept     = 31 * 24 * time.Hour
+	patchRunsKept     = 30 * 24 * time.Hour
 	maxPatchReportRow = 20 // items in each list of a host
 )
 

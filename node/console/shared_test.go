@@ -228,7 +228,7 @@ func readUntil(t *testing.T, conn *websocket.Conn, want string) (all string) {
 		if all += string(b); kind == websocket.MessageBinary {
 			_ = conn.Write(ctx, websocket.MessageText, []byte(`{"Shown":true}`))
 		} else if want == "" && (strings.HasPrefix(string(b), `{"Error":`) || string(b) == `{"Done":true}`) {
-			_ = conn.Close(websocket.StatusNormalClosure, "")
+			_ = conn.Close(websocket.StatusNormalClosure, "") // the console may close first
 			break
 		}
 	}

@@ -25,8 +25,7 @@ func Abilities(ctx context.Context, api *client.Client) (may, requestable []stri
 	p := policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
 	reads := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadDocuments, policy.ReadParameters}
 	may = slices.DeleteFunc(append(Grantable(), reads...), func(operation string) bool {
-		delegates := policy.ScopeOf(operation) == policy.Delegating && operation != policy.ActAs && (who.Login == nil || operation != ops.RevokeLease.Name)
-		return !p.Has(operation) || who.Parent != "" && delegates
+		return !p.Has(operation) || who.Parent != "" && policy.DeniedToLeases(operation, who.Login != nil)
 	})
 	if who.Parent == "" && who.Login == nil {
 		may = append(may, "Own")

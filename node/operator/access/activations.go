@@ -172,7 +172,7 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 // Usable reports whether a host can still join with an activation.
 func Usable(a ssm.Activation) bool { return !a.Expired && a.RegistrationsCount < a.RegistrationLimit }
 
-// RevokeActivation makes a join token invalid. Hosts that have joined with it stay.
+// RevokeActivation makes a join token invalid. Hosts that have already joined are not affected.
 func RevokeActivation(ctx context.Context, api *client.Client, id string) error {
 	return ops.DeleteActivation.Call(ctx, api, ssm.DeleteActivationRequest{ActivationId: id}, nil)
 }

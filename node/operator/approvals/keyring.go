@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -69,14 +70,24 @@ func (k *Keyring) add(cred identity.Credential) error {
 	}
 	old, _ := os.ReadDir(string(k.folder())) // it may not exist yet
 	for _, file := range old {
-		if info, err := file.Info(); err == nil && time.Since(info.ModTime()) > keyLife {
-			_ = os.Remove(k.folder().Path(file.Name())) // the next request tries again
+		if info, err := file.Info(); err != nil || !info.Mode().IsRegular() || time.Since(info.ModTime()) <= keyLife {
+			continue
+		}
+		path := k.folder().Path(file.Name())
+		if saved, err := identity.LoadCredential(path); err == nil && string(saved.Operator) == file.Name() && isLeaseKey(saved) {
+			_ = os.Remove(path) // the next request tries again
 		}
 	}
 	if err := os.MkdirAll(string(k.folder()), 0o700); err != nil {
 		return err
 	}
 	return identity.SaveCredential(k.folder().Path(string(cred.Operator)), cred)
+}
+
+// isLeaseKey reports whether a credential's name ends as leaseName derives it from the key.
+func isLeaseKey(cred identity.Credential) bool {
+	name := string(leaseName("a", "b", cred.Key.Public()))
+	return strings.HasSuffix(string(cred.Operator), name[strings.LastIndex(name, "-"):])
 }
 
 func (k *Keyring) remove(lease fleet.OperatorName) {

@@ -129,8 +129,8 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 	}
 	r, err := Compare(ctx, api, "", []*folder.Item{item}, Scope{}, true)
 	if err != nil {
-		if kind := fleet.KindOf(err); strings.Contains(err.Error(), item.File) {
-			err = fleet.Errorf(kind, "%s", d.unfiled(err.Error())).WithHint("%s", fleet.HintOf(err))
+		if text := d.unfiled(err.Error()); text != err.Error() {
+			err = fleet.Errorf(fleet.KindOf(err), "%s", text).WithHint("%s", d.unfiled(fleet.HintOf(err)))
 		}
 		return nil, err
 	}

@@ -400,3 +400,8 @@ func (one *permission) documentNames() string {
 	}
 	return "document " + strings.Join(names, " or ")
 }
+
+// DeniedToLeases reports whether no role gives a lease an operation. A login can still revoke leases.
+func DeniedToLeases(operation string, login bool) bool {
+	return ScopeOf(operation) == Delegating && operation != ActAs && (!login || operation != "RevokeLease")
+}

@@ -293,9 +293,7 @@ function RuleFields({ rule }: { rule: Part }) {
         onChange={(Operations) => rule.set({ Operations })}
       />
       {operations.includes("SendCommand") && !Documents && (
-        <p class="muted">
-          Whoever can run any command can also open sessions. To allow only some documents, list them in the YAML.
-        </p>
+        <p class="muted">Running any command also permits sessions. To allow only some documents, list them in the YAML.</p>
       )}
       <div class="fields">
         {" "}

@@ -134,7 +134,7 @@ function Tokens({ all, onRevoked }: { all: SsmActivation[] | null; onRevoked(): 
       command={["activation", "rm", a.ActivationId]}
       onDone={onRevoked}
     >
-      No more hosts can join with it. Those that have joined stay.
+      New hosts can no longer join with this token. Hosts that have already joined are not affected.
     </ActionButton>
   );
   const columns: Column<SsmActivation>[] = [

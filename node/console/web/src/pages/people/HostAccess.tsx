@@ -24,7 +24,7 @@ export function HostAccess({ host }: { host: FleetNodeView }) {
             label="Who can reach this host"
             rows={Access}
             columns={columns}
-            empty={<Empty title="Nobody can reach this host" />}
+            empty={<Empty title="No one has access to this host" />}
           />
           <Cut shown={Access} total={Total} noun="ways" />
           <p class="muted">
