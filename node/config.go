@@ -92,6 +92,8 @@ type Config struct {
 	Sync   func(*os.File) error
 	parts  func(node any) []namedPart // extra components, for tests
 	index  inventory.Index            // overrides the inventory index
+
+	hostsPerBeat int // see quiet.Config
 }
 
 // DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.

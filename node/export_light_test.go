@@ -3,12 +3,14 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"time"
 
 	"fleet/node/cluster/roster"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
+	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
@@ -31,16 +33,22 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 		return resp, nil
 	}))
 	progress := roster.NewView(time.Now) // tracks the download position without storing hosts
+	var sender quiet.Sender
+	digest := fleet.Sum(signed)
+	request := func(voter fleet.NodeID) *rpc.HeartbeatRequest {
+		trust := n.Trust()
+		return &rpc.HeartbeatRequest{
+			Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: progress.At(voter, n.Voters()), Boot: n.boot,
+			Keys: n.ringKeys.Wanted(), Inventory: &digest, Assignments: n.assignments.Digest(), Unpacks: true, Regular: slices.Contains(n.beats.Regular(), voter),
+		}
+	}
 	n.beats = presence.NewBeats(presence.BeatsConfig{
 		Self: n.ID(), Voters: n.Voters, Leader: progress.Leader, Clock: n.clock, Now: time.Now, Logger: n.Log("heartbeats"),
+		Excused: func(voter fleet.NodeID) bool { return sender.Excused(n.rpc, voter, request) },
 		Send: func(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-			trust := n.Trust()
-			req := &rpc.HeartbeatRequest{
-				Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: progress.At(voter, n.Voters()), Boot: n.boot,
-				Keys: n.ringKeys.Wanted(), Inventory: new(fleet.Sum(signed)), Assignments: n.assignments.Digest(), Unpacks: true,
-			}
+			req := request(voter)
 			rand.Read(req.Nonce[:])
-			resp, err := rpc.MethodHeartbeat.Call(ctx, n.rpc, rpc.QuorumHost(voter), req)
+			resp, err := sender.Send(ctx, n.rpc, voter, req)
 			if err != nil {
 				return time.Time{}, err
 			}

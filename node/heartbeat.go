@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
+	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 )
@@ -24,6 +25,8 @@ type heartbeats struct {
 	trustExchange *trustExchange
 	gossipRing    *gossipRing
 	statusReport  *statusReport
+
+	sender quiet.Sender
 }
 
 // Heartbeat sends a heartbeat to one voter and applies the updates in its response.
@@ -36,8 +39,14 @@ func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.T
 	return voterTime, err
 }
 
-func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-	trust, half := hb.trust.Load(), hb.member.Load()
+// Excused reports whether a voter needs no heartbeat now.
+func (hb *heartbeats) Excused(voter fleet.NodeID) bool {
+	return hb.gone.Load() == nil && hb.sender.Excused(hb.rpc, voter, func(voter fleet.NodeID) *rpc.HeartbeatRequest { return hb.request(voter, hb.member.Load()) })
+}
+
+// request returns a heartbeat without its nonce. half is nil unless this host is a quorum member.
+func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRequest {
+	trust := hb.trust.Load()
 	req := &rpc.HeartbeatRequest{
 		Version: hb.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: hb.view.At(voter, trust.VoterIDs()), Boot: hb.boot, Warnings: hb.warnings(),
 		Quorum:  hb.quorumRole.addedToRaft(half),
@@ -45,13 +54,20 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 		Keys:    hb.gossipRing.ringKeys.Wanted(),
 
 		Inventory: hb.inventory.Digest(), Assignments: hb.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
+		Regular: half == nil && slices.Contains(hb.beats.Regular(), voter),
 	}
 	if trust.Succession == nil && hb.program.Unconfirmed.Load() {
 		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
 	}
+	return req
+}
+
+func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
+	half := hb.member.Load()
+	req := hb.request(voter, half)
 	rand.Read(req.Nonce[:])
 	sent := hb.cfg.Now()
-	resp, err := rpc.MethodHeartbeat.Call(ctx, hb.rpc, rpc.QuorumHost(voter), req)
+	resp, err := hb.sender.Send(ctx, hb.rpc, voter, req)
 	if fleetErr, ok := errors.AsType[*fleet.Error](err); ok && fleetErr.Code == fleet.CodeNotOfQuorum {
 		// The peer is a former voter, and its trust.json lists the current ones.
 		return time.Time{}, errors.Join(err, hb.trustExchange.exchangeTrust(ctx, hb.rpc, rpc.Agent(voter)))

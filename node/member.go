@@ -50,22 +50,7 @@ func (m *member) issuing() (*enrol.Issuing, error) {
 
 // presence returns the heartbeat state and reachability of each host, as seen by this voter.
 func (m *member) presence() *rpc.PresenceResponse {
-	seen, now := m.n.seen.All(), m.n.cfg.Now()
-	resp := &rpc.PresenceResponse{Rows: make([]rpc.PresenceRow, 0, len(seen))}
-	add := func(row rpc.PresenceRow) {
-		reach := m.reach.Of(row.ID)
-		row.Reverse, row.Dial = reach.Reverse, uint8(reach.Dial)
-		resp.Rows = append(resp.Rows, row)
-	}
-	for id, s := range seen {
-		add(rpc.PresenceRow{ID: id, Associations: s.Associations, LastSeen: s.LastSeen.UnixNano(), Version: s.Version, Program: s.Program, Warnings: s.Warnings, Keys: s.Keys, Starts: uint32(m.n.seen.Starts(id, now)), Clones: m.n.seen.Clones(id, now)})
-	}
-	for _, id := range m.rpc.Reversed() { // a connected host may have sent heartbeats only to other voters
-		if _, heard := seen[id]; !heard {
-			add(rpc.PresenceRow{ID: id})
-		}
-	}
-	return resp
+	return m.n.seen.Export(m.n.cfg.Now(), m.rpc.Reversed(), m.reach.Of)
 }
 
 // Store returns this host's copy of the replicated state. The store can be replaced, so do not

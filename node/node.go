@@ -122,7 +122,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.clock, n.wallClocks = presence.NewClock(cfg.Now, voters), presence.NewClock(cfg.Now, voters)
 	n.beats = presence.NewBeats(presence.BeatsConfig{
 		Self: info.Node, Interval: cfg.Timing.Heartbeat, Voters: n.Voters, Leader: n.Leader,
-		Send: n.Heartbeat, Clock: n.clock, Now: cfg.Now, Logger: n.Log("heartbeats"),
+		Send: n.Heartbeat, Excused: n.Excused, Clock: n.clock, Now: cfg.Now, Logger: n.Log("heartbeats"),
 	})
 	if n.orders, err = orders.New(n, runcmd.Config{
 		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,

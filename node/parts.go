@@ -72,6 +72,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 	}
 	h.puller = inventory.NewPuller(h, index)
 	h.assigner = assignments.NewAssigner(h)
+	h.excuses = h.newExcuses()
 	scheduler, triggers := h.newScheduler()
 	return slices.Concat([]namedPart{
 		{"audit trail", h.audit},
@@ -85,6 +86,7 @@ func (h quorumHalf) quorumParts() []namedPart {
 		{"keyring", h.keyring},
 		{"gossip keys", h.gossipKeys},
 		{"reach", h.reach},
+		{"quiet hosts", h.excuses},
 		{"session routes", h.sessionRoutes},
 		{"session recordings", h.recordings},
 		{"facts", h.facts},

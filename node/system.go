@@ -38,6 +38,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/peer/presence"
+	"fleet/node/peer/quiet"
 	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
@@ -133,6 +134,7 @@ type member struct {
 	checks        *crosscheck.Checker
 	gossipKeys    *gossipkeys.Rotation
 	reach         *reach.Prober
+	excuses       *quiet.Voter
 	patchGate     *patchgate.Gate
 	stores        *filestore.Registry
 	facts         *facts.Facts

@@ -5,11 +5,14 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/wire"
 	"fleet/node/peer/presence"
+	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
+	"fleet/raftfsm/state"
 )
 
 // This file has the RPC handlers that only a quorum member serves.
@@ -33,7 +36,7 @@ func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rp
 
 // answerHeartbeat is a voter's side of a heartbeat.
 func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
-	store := m.fsm.Store()
+	finish, store := m.excuses.Begin(peer.Node, req), m.fsm.Store()
 	if store.Node(peer.Node) == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
 	}
@@ -51,7 +54,7 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 		Associations: req.Assignments != nil,
 	})
 	m.n.seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
-	m.puller.ObserveDigest(peer.Node, req.Inventory)
+	pulling := m.puller.ObserveDigest(peer.Node, req.Inventory)
 	stamp := m.Stamp()
 	resp := &rpc.HeartbeatResponse{
 		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
@@ -66,7 +69,36 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 	}
 	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
 	m.changes.Answer(store, req, resp)
+	assigned := req.Assignments == nil || resp.Assignments != nil && *resp.Assignments == *req.Assignments
+	finish(resp, !pulling && assigned && resp.Leader != "" && resp.Trust == nil && resp.Keys == nil && resp.ViewIndex == req.ViewIndex && resp.Clones == nil && resp.Starts < fleet.UnstableStarts)
 	return resp, nil
+}
+
+// newExcuses returns the part that excuses the hosts of a large fleet from unchanged heartbeats.
+func (m quorumHalf) newExcuses() *quiet.Voter {
+	return quiet.NewVoter(quiet.Config{
+		RPC: m.rpc, Seen: m.n.seen, Now: m.n.cfg.Now, HostsPerBeat: m.cfg.hostsPerBeat, News: m.heartbeatNews,
+		Hosts: func() int {
+			if store := m.Store(); store.Features() >= entry.QuietLevel && m.heartbeatInterval() == presence.DefaultInterval {
+				return store.NodeCount()
+			}
+			return 0
+		},
+	})
+}
+
+// heartbeatNews returns what all hosts learn from heartbeat responses. A field that is added to
+// the response belongs here, or in the condition for an excuse in answerHeartbeat.
+func (m quorumHalf) heartbeatNews() any {
+	store := m.Store()
+	return struct {
+		trust    *identity.Trust
+		keys     *state.GossipKeys
+		hosts    uint64
+		leader   fleet.NodeID
+		level    uint32
+		nextRoot string
+	}{store.Trust(), store.GossipKeys(), m.changes.Newest(store), m.quorum.Leader(), store.Features(), string(wire.MustMarshal(m.n.nextRoot.Pending()))}
 }
 
 // handleLeave handles a request to leave the fleet. A host can remove only itself.
@@ -136,7 +168,12 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
 	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.rpc.Relay))
-	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) { return m.presence(), nil }))
+	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
+		if m.Store().Features() < entry.QuietLevel {
+			return m.presence().Ungrouped(), nil
+		}
+		return m.presence(), nil
+	}))
 }
 
 // appoint adds an operator with the root key.

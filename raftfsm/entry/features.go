@@ -38,6 +38,7 @@ const (
 
 	TailLevel        uint32 = 6 // results include the end of truncated output
 	DestinationLevel uint32 = 6 // the bucket, topic and log group of a command
+	QuietLevel       uint32 = 6 // the hosts of a large fleet omit unchanged heartbeats; voters exchange them in groups
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

@@ -26,7 +26,6 @@ import (
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/sleep"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/sso"
@@ -588,33 +587,4 @@ func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 		}
 	}
 	return ids, nil
-}
-
-// Presence merges the heartbeats that the reachable voters have received.
-func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
-	own := c.cfg.Presence()
-	all := make(map[fleet.NodeID]presence.Seen, len(own.Rows))
-	merge := func(voter fleet.NodeID, resp *rpc.PresenceResponse) {
-		reach := map[fleet.NodeID]presence.Reach{} // Merge copies it
-		for _, row := range resp.Rows {
-			reach[voter] = presence.Reach{Reverse: row.Reverse, Dial: presence.Dial(row.Dial)}
-			s := presence.Seen{Associations: row.Associations, Version: row.Version, Program: row.Program, Warnings: row.Warnings, Keys: row.Keys, Starts: int(row.Starts), Clones: row.Clones, Reach: reach}
-			if row.LastSeen != 0 {
-				s.LastSeen = time.Unix(0, row.LastSeen)
-			}
-			presence.Merge(all, row.ID, s)
-		}
-	}
-	merge(c.cfg.Self, own)
-	servers, err := c.cfg.Quorum.Servers()
-	if err != nil {
-		c.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
-		return all
-	}
-	for i, a := range askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) {
-		if a != nil {
-			merge(servers[i].ID, a)
-		}
-	}
-	return all
 }

@@ -65,6 +65,14 @@ func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rp
 	}
 }
 
+// Newest returns the index that a host has once Answer has no more changes for it.
+func (c *Changes) Newest(store *state.Store) uint64 {
+	if pages := c.current(store); len(pages) > 0 {
+		return pages[len(pages)-1].last()
+	}
+	return 0
+}
+
 func (c *Changes) current(store *state.Store) []*page {
 	c.mu.Lock()
 	defer c.mu.Unlock()

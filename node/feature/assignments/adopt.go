@@ -139,11 +139,11 @@ func (k *Reconciler) follow(ctx context.Context) {
 func (k *Reconciler) auditUnpolledVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now := k.host.Now()
-	if k.digest == association.Unused || now.Sub(k.confirmedLocked()) > warnAfter {
+	now, confirmed := k.host.Now(), k.confirmedLocked()
+	if k.digest == association.Unused || now.Sub(confirmed) > warnAfter {
 		return false
 	}
-	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool { return now.Sub(k.answered[v]) < warnAfter/4 })
+	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool { return confirmed.Sub(k.answered[v]) < warnAfter/4 })
 	for _, voter := range silent {
 		k.dissent[voter] = now
 	}

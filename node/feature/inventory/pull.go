@@ -51,10 +51,11 @@ func NewPuller(h Quorum, index Index) *Puller {
 	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, inFlight: map[fleet.NodeID]bool{}}
 }
 
-// ObserveDigest schedules a fetch if the digest in an enrolled host's heartbeat is new.
-func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) {
+// ObserveDigest schedules a fetch if the digest in an enrolled host's heartbeat is new, and
+// reports whether it was.
+func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) bool {
 	if digest == nil || digest.IsZero() || *digest == p.index.Holds(node) {
-		return
+		return false
 	}
 	p.mu.Lock()
 	p.wanted[node] = true
@@ -63,6 +64,7 @@ func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) {
 	case p.kick <- struct{}{}:
 	default: // all workers are already signaled
 	}
+	return true
 }
 
 // Run fetches until ctx ends.

@@ -18,9 +18,10 @@ type conn struct {
 
 	// Guarded by net.mu.
 	in            []segment
-	inSize        int   // bytes in the queue
-	err           error // why the end is unusable; nil while it is open
-	silent        bool  // the host went down without notifying the peer
+	inSize        int       // bytes in the queue
+	err           error     // why the end is unusable; nil while it is open
+	silent        bool      // the host went down without notifying the peer
+	failed        time.Time // when err was set
 	readDeadline  time.Time
 	writeDeadline time.Time
 	changed       chan struct{}
@@ -138,6 +139,22 @@ func (c *conn) write(b []byte) (int, error) {
 	}
 }
 
+// Silence returns how long keepalive probes would have gone unanswered, or false if this end is closed.
+func (c *conn) Silence() (time.Duration, bool) {
+	c.net.mu.Lock()
+	defer c.net.mu.Unlock()
+	var longest time.Duration
+	if c.peer.err != nil {
+		longest = time.Since(c.peer.failed)
+	}
+	for _, p := range []path{{c.local.Addr(), c.remote.Addr()}, {c.remote.Addr(), c.local.Addr()}} {
+		if since, cut := c.net.cuts[p]; cut {
+			longest = max(longest, time.Since(since))
+		}
+	}
+	return longest, c.err == nil
+}
+
 func (c *conn) pathOpenLocked() bool {
 	from, to := c.local.Addr(), c.remote.Addr()
 	return c.net.openLocked(from, to) && c.net.openLocked(to, from)
@@ -176,7 +193,7 @@ func (c *conn) failLocked(err error) {
 	if c.err != nil {
 		return
 	}
-	c.err = err
+	c.err, c.failed = err, time.Now()
 	delete(c.net.conns, c)
 	wakeLocked(&c.changed)
 	wakeLocked(&c.peer.changed)

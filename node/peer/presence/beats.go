@@ -24,6 +24,9 @@ type BeatsConfig struct {
 	// Send sends a heartbeat to one voter and returns the voter's time. It must return when ctx is done.
 	Send func(ctx context.Context, voter fleet.NodeID) (voterTime time.Time, err error)
 
+	// Excused reports whether a voter needs no heartbeat now (see package quiet). It may be nil.
+	Excused func(voter fleet.NodeID) bool
+
 	Clock  *Clock
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -58,7 +61,7 @@ func (b *Beats) Kick() {
 	}
 }
 
-// LastHeard is when a voter last answered; zero when none did.
+// LastHeard is when a voter last answered, or had excused this host and was reachable. It is zero for never.
 func (b *Beats) LastHeard() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -77,6 +80,11 @@ func (b *Beats) Run(ctx context.Context) error {
 			timer.Stop()
 			return nil
 		case <-timer.C:
+			if failures == 0 && b.excused() {
+				b.heard()
+				wait = jitter(b.cfg.Interval)
+				continue
+			}
 		case <-b.kick:
 			timer.Stop()
 		}
@@ -152,10 +160,25 @@ func (b *Beats) ask(ctx context.Context, voter fleet.NodeID) bool {
 		return false
 	}
 	b.cfg.Clock.Heard(voter, voterTime, sent)
+	b.heard()
+	return true
+}
+
+func (b *Beats) heard() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last = b.cfg.Now()
-	return true
+}
+
+// excused reports whether a round can be omitted.
+func (b *Beats) excused() bool {
+	return b.cfg.Excused != nil && b.cfg.Clock.lasting() && !slices.ContainsFunc(b.Regular(), func(v fleet.NodeID) bool { return !b.cfg.Excused(v) })
+}
+
+// Regular returns the voters that get this host's heartbeats while all of them answer.
+func (b *Beats) Regular() []fleet.NodeID {
+	order := b.order()
+	return order[:min(Wanted, len(order))]
 }
 
 // order lists the voters: the leader first, because results go there, then the others in a

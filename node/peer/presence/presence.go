@@ -75,6 +75,16 @@ func (t *Table) Record(node fleet.NodeID, s Seen) {
 	}
 }
 
+// Touch records that a host was reachable at a time, and had nothing new to report.
+func (t *Table) Touch(node fleet.NodeID, at time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s, ok := t.rows[node]; ok && at.After(s.LastSeen) {
+		s.LastSeen = at
+		t.rows[node] = s
+	}
+}
+
 // Get returns the entry of one host.
 func (t *Table) Get(node fleet.NodeID) (Seen, bool) {
 	t.mu.Lock()
@@ -98,27 +108,6 @@ func (t *Table) All() map[fleet.NodeID]Seen {
 	all := make(map[fleet.NodeID]Seen, len(t.rows))
 	maps.Copy(all, t.rows)
 	return all
-}
-
-// Merge adds an entry from another voter's table. The newer entry wins, but every voter's
-// Reach is kept.
-func Merge(into map[fleet.NodeID]Seen, node fleet.NodeID, s Seen) {
-	have := into[node]
-	reach, clones, starts := have.Reach, have.Clones, have.Starts
-	if clones == nil { // a voter may get heartbeats from only one of the clones
-		clones = s.Clones
-	}
-	if s.LastSeen.After(have.LastSeen) {
-		have = s
-	}
-	for voter, r := range s.Reach {
-		if reach == nil {
-			reach = map[fleet.NodeID]Reach{}
-		}
-		reach[voter] = r
-	}
-	have.Reach, have.Clones, have.Starts = reach, clones, max(starts, s.Starts)
-	into[node] = have
 }
 
 // Online reports whether a host sent a heartbeat within lost, or has a live connection to a

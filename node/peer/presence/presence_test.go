@@ -5,12 +5,14 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"reflect"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -182,14 +184,36 @@ func TestAnyTwoHonestVotersAreEnough(t *testing.T) {
 	}
 }
 
-func TestMergeKeepsTheNewer(t *testing.T) {
-	now := time.Now()
-	tab := NewTable(time.Minute)
-	tab.Record(v1, Seen{LastSeen: now, Version: "new"})
-	tab.Record(v1, Seen{LastSeen: now.Add(-time.Minute), Version: "old"})
-	all := tab.All()
-	Merge(all, v1, Seen{LastSeen: now.Add(-time.Hour), Version: "older"})
-	if got := all[v1].Version; got != "new" {
-		t.Errorf("got %q, want the newest", got)
+func TestMergedTables(t *testing.T) {
+	now, reverse := time.Unix(1790000000, 0), Reach{Reverse: true, Dial: DialOK}
+	first, second := NewTable(time.Minute), NewTable(time.Minute)
+	first.Record("a", Seen{LastSeen: now, Version: "new", Warnings: []string{"DiskFull"}})
+	first.Record("a", Seen{LastSeen: now.Add(-time.Minute), Version: "old"})
+	first.Record("b", Seen{LastSeen: now.Add(-time.Second), Version: "old"})
+	first.Record("c", Seen{LastSeen: now.Add(-2 * time.Second), Version: "old"})
+	second.Record("a", Seen{LastSeen: now.Add(-time.Hour), Version: "older"})
+	second.Record("b", Seen{LastSeen: now, Version: "new", Keys: 2, Associations: true})
+	for _, boot := range []string{"x", "y", "x", "y"} {
+		second.RecordInstance("a", boot, "address of "+boot, now)
+	}
+	both := map[fleet.NodeID]Reach{v1: {}, v2: reverse}
+	want := map[fleet.NodeID]Seen{
+		"a": {LastSeen: now, Version: "new", Warnings: []string{"DiskFull"}, Reach: both, Starts: 1, Clones: []string{"address of x", "address of y"}},
+		"b": {LastSeen: now, Version: "new", Keys: 2, Associations: true, Reach: both},
+		"c": {LastSeen: now.Add(-2 * time.Second), Version: "old", Reach: map[fleet.NodeID]Reach{v1: {}}},
+		"d": {Reach: map[fleet.NodeID]Reach{v2: reverse}},
+	}
+	one := first.Export(now, nil, func(fleet.NodeID) Reach { return Reach{} })
+	two := second.Export(now, []fleet.NodeID{"a", "b", "d"}, func(fleet.NodeID) Reach { return reverse })
+	if len(one.Groups) != 2 {
+		t.Errorf("%d groups, want b and c in one", len(one.Groups))
+	}
+	for _, tables := range [][2]*rpc.PresenceResponse{{one, two}, {one.Ungrouped(), two.Ungrouped()}} {
+		var m Merger
+		m.Add(v1, tables[0])
+		m.Add(v2, tables[1])
+		if got := m.Result(); !reflect.DeepEqual(got, want) {
+			t.Errorf("got  %+v\nwant %+v", got, want)
+		}
 	}
 }

@@ -84,6 +84,7 @@ type peerConn struct {
 	ready  chan struct{}    // closed when conn or err is set
 	conn   *http.ClientConn // set before ready is closed, with err nil
 	err    error
+	duplex *duplex // nil unless the host opened a duplex connection
 
 	// Guarded by Client.mu:
 	used    uint64 // Client.clock at the last use

@@ -14,6 +14,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -27,7 +28,8 @@ const (
 	segmentPart   segmentKind = 4 // part of a reply's frame
 	segmentReply  segmentKind = 5 // the last part of a reply's frame
 	segmentError  segmentKind = 6 // an error's frame
-	segmentPing   segmentKind = 7 // sent by the host and echoed by the voter
+	segmentPing   segmentKind = 7 // sent by the host and echoed by the voter; its number is duplex.quiet in seconds
+	segmentWake   segmentKind = 8 // sent by the voter on a quiet connection: see Link.Wake
 )
 
 const (
@@ -56,6 +58,9 @@ type duplex struct {
 	writing chan struct{} // semaphore that serializes writes
 	header  [segmentHeader]byte
 	unread  int // bytes left in the current segmentHTTP
+
+	quiet atomic.Int64 // time.Duration that is added to duplexPing and duplexSilence
+	wakes atomic.Uint32
 }
 
 func newDuplex(conn net.Conn, receive func(segmentKind, uint32, []byte) error, onClose func()) *duplex {
@@ -74,7 +79,7 @@ func (d *duplex) Read(p []byte) (int, error) {
 }
 
 func (d *duplex) readSegment() error {
-	if err := d.Conn.SetReadDeadline(time.Now().Add(duplexSilence)); err != nil {
+	if err := d.Conn.SetReadDeadline(time.Now().Add(duplexSilence + d.quietFor())); err != nil {
 		return err
 	}
 	if _, err := io.ReadFull(d.Conn, d.header[:]); err != nil {

@@ -45,11 +45,7 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 			delete(c.uplinks, to)
 		}
 	}))
-	u.ping = time.AfterFunc(time.Hour, func() {
-		if u.send(segmentPing, 0, nil) == nil {
-			u.ping.Reset(duplexPing)
-		}
-	})
+	u.ping = time.AfterFunc(time.Hour, u.sendPing)
 	u.ping.Reset(duplexPing) // set the real interval only now, because the callback reads u.ping
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,6 +54,12 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 		c.retireLocked(pc, false)
 	}
 	return u.duplex
+}
+
+func (u *uplink) sendPing() {
+	if extra := u.quietFor(); u.send(segmentPing, uint32(extra/time.Second), nil) == nil {
+		u.ping.Reset(duplexPing + extra)
+	}
 }
 
 // toVoter calls a quorum member over the duplex connection. It falls back to dialing if there
@@ -125,7 +127,7 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	}()
 	select {
 	case <-p.done:
-		u.ping.Reset(duplexPing - time.Since(began))
+		u.ping.Reset(duplexPing + u.quietFor() - time.Since(began))
 		return p, nil
 	case <-u.closed:
 		if !u.abandon(id) { // the reply came first
@@ -147,10 +149,14 @@ func (u *uplink) abandon(id uint32) bool {
 }
 
 func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
-	if kind == segmentPing {
+	switch kind {
+	case segmentPing:
 		return nil
-	}
-	if kind != segmentPart && kind != segmentReply && kind != segmentError {
+	case segmentWake:
+		u.wakes.Add(1)
+		return nil
+	case segmentPart, segmentReply, segmentError:
+	default:
 		return errSegment
 	}
 	u.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"fleet/node/identity"
 )
@@ -50,6 +51,7 @@ func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, pa
 	cancel, running := d.running[id]
 	switch {
 	case kind == segmentPing:
+		d.setQuiet(time.Duration(id) * time.Second)
 		if !d.pinged.Swap(true) {
 			go func() {
 				defer d.pinged.Store(false)

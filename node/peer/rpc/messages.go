@@ -47,6 +47,9 @@ type HeartbeatRequest struct {
 	Unpacks bool `msgpack:"z,omitempty"` // the caller supports HeartbeatResponse.PackedView
 
 	Level uint32 `msgpack:"f,omitempty"` // the highest feature level that the caller supports; 0 before release 0.4.0
+
+	// Regular is set if the responder is one of the caller's usual voters, and may excuse it from heartbeats.
+	Regular bool `msgpack:"rg,omitempty"`
 }
 
 // Validate checks the limits of the text.
@@ -94,6 +97,11 @@ type HeartbeatResponse struct {
 
 	// Level is the fleet's feature level. Releases before 0.4.0 omit it.
 	Level uint32 `msgpack:"fl,omitempty"`
+
+	// Quiet is how many seconds the caller may add to the interval between its pings. With Excused,
+	// it may omit unchanged heartbeats for as long. See package quiet.
+	Quiet   uint32 `msgpack:"qs,omitempty"`
+	Excused bool   `msgpack:"qe,omitempty"`
 }
 
 // GossipKeys are the gossip encryption keys. The first encrypts, and all decrypt.
@@ -899,43 +907,6 @@ func (r *RelayResponse) Err() error {
 		return nil
 	}
 	return r.Error.toError()
-}
-
-// PresenceResponse is a voter's heartbeat table.
-type PresenceResponse struct {
-	Rows []PresenceRow `msgpack:"r,omitempty"`
-}
-
-// PresenceRow is a voter's latest state for one host.
-type PresenceRow struct {
-	ID       fleet.NodeID `msgpack:"i"`
-	LastSeen int64        `msgpack:"t"` // by the voter's clock; 0 if there was no heartbeat yet
-	Version  string       `msgpack:"v,omitempty"`
-	Warnings []string     `msgpack:"w,omitempty"`
-	Clones   []string     `msgpack:"c,omitempty"` // addresses of the hosts that share this identity
-	Reverse  bool         `msgpack:"o,omitempty"` // the host keeps a connection open to the voter
-	Dial     uint8        `msgpack:"d,omitempty"` // presence.Dial
-	Program  fleet.Digest `msgpack:"p"`           // digest of the host's binary; zero if unknown
-	Keys     uint32       `msgpack:"k,omitempty"` // version of the gossip keys that the host holds
-	Starts   uint32       `msgpack:"s,omitempty"` // how often it was started in the last ten minutes
-
-	Associations bool `msgpack:"as,omitempty"` // the host's release supports associations
-}
-
-// Validate checks every row.
-func (r *PresenceResponse) Validate() error {
-	for i := range r.Rows {
-		if err := checkNode(r.Rows[i].ID); err != nil {
-			return err
-		}
-		if err := checkHostText(r.Rows[i].Version, r.Rows[i].Warnings); err != nil {
-			return err
-		}
-		if err := checkClones(r.Rows[i].Clones); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func checkNode(id fleet.NodeID) error {

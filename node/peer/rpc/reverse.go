@@ -81,12 +81,13 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 		return false
 	}
 	pc := &peerConn{target: Target{Node: node, Role: fleet.RoleAgent}, ready: make(chan struct{})}
+	pc.duplex, _ = conn.(*duplex)
 	c.all[pc] = struct{}{}
 	c.work.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
 		defer cancel()
 		back := c.back
-		if _, ok := conn.(*duplex); ok {
+		if pc.duplex != nil {
 			back = c.backDuplex
 		}
 		cc, err := back.NewClientConn(ctx, "http", "peer:1")
@@ -378,8 +379,8 @@ func (c *Client) Probe(ctx context.Context, node fleet.NodeID) error {
 	return conn.Close()
 }
 
-// ResetDialState clears the dial history of a host that is back online, since failures while
-// it was off are irrelevant.
+// ResetDialState clears the dial history of a host when it is out of date, for example because
+// the host was off.
 func (c *Client) ResetDialState(node fleet.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -179,6 +179,9 @@ func samples() []any {
 		&PackageRequest{Name: "my-agent", Version: "1.0"},
 		&PackageResponse{Problem: "no package", Content: []byte("{}")},
 		&HeartbeatResponse{Level: 6},
+		&HeartbeatRequest{Regular: true},
+		&HeartbeatResponse{Quiet: 90, Excused: true},
+		&PresenceResponse{Groups: []PresenceGroup{{Row: PresenceRow{Version: "1.2.3"}, IDs: []string{string(nodeA)}, LastSeen: []int64{1790000000000000000}}}},
 	}
 }
 
@@ -309,6 +312,7 @@ func TestValidate(t *testing.T) {
 		{"operator with a slash", &ForwardRequest{Operator: "a/b"}},
 		{"condition from a follower", &NoteRequest{Notes: []entry.Note{{Condition: "host/a"}}}},
 		{"presence of no node", &PresenceResponse{Rows: []PresenceRow{{}}}},
+		{"presence without a time", &PresenceResponse{Groups: []PresenceGroup{{IDs: []string{string(nodeA)}}}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			body := wire.MustMarshal(test.v)

@@ -1,0 +1,73 @@
+// Package quiet lets the hosts of a large fleet omit heartbeats that carry no news, so that a
+// voter's idle load does not grow with the fleet.
+//
+// If neither side has news, a voter excuses a host from heartbeats for up to rpc.MaxQuiet. The
+// excuse ends early if the host's report changes, if the connection closes, or if the voter wakes
+// the host because its response would now differ. The host then sends its next heartbeat on
+// schedule, so news spreads as fast as without excuses.
+//
+// Meanwhile, the voter counts each acknowledged TCP keepalive probe as a sign of life. That
+// detects a stopped agent, a lost machine and a lost network, but not an agent that hangs: such
+// a host stays online until its excuse ends.
+package quiet
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+)
+
+// Sender sends a host's heartbeats, and keeps its excuses. The zero value is ready to use.
+type Sender struct {
+	mu      sync.Mutex // guards excuses
+	excuses map[fleet.NodeID]excuse
+}
+
+type excuse struct {
+	link   rpc.Link
+	wakes  uint32       // link.Wakes before the heartbeat, because a wake can overtake the response
+	report fleet.Digest // what the heartbeat reported
+	until  time.Time
+}
+
+func reportOf(req *rpc.HeartbeatRequest) fleet.Digest {
+	same := *req
+	same.Nonce = [16]byte{}
+	return fleet.Sum(wire.MustMarshal(&same))
+}
+
+// Send sends a heartbeat.
+func (s *Sender) Send(ctx context.Context, c *rpc.Client, voter fleet.NodeID, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
+	link, sent := c.Uplink(voter), time.Now()
+	wakes := link.Wakes()
+	resp, err := rpc.MethodHeartbeat.Call(ctx, c, rpc.QuorumHost(voter), req)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.excuses, voter); err != nil || !req.Regular {
+		return resp, err
+	}
+	period := min(time.Duration(resp.Quiet)*time.Second, rpc.MaxQuiet)
+	if c.QuietUplinks(period); resp.Excused {
+		if s.excuses == nil {
+			s.excuses = map[fleet.NodeID]excuse{}
+		}
+		s.excuses[voter] = excuse{link, wakes, reportOf(req), sent.Add(period)}
+	}
+	return resp, nil
+}
+
+// Excused reports whether a voter can do without the heartbeat that request would return.
+func (s *Sender) Excused(c *rpc.Client, voter fleet.NodeID, request func(fleet.NodeID) *rpc.HeartbeatRequest) bool {
+	s.mu.Lock()
+	e, ok := s.excuses[voter]
+	s.mu.Unlock()
+	if !ok || !time.Now().Before(e.until) || c.Uplink(voter) != e.link || e.link.Wakes() != e.wakes {
+		return false
+	}
+	_, reachable := e.link.Check()
+	return reachable && reportOf(request(voter)) == e.report
+}

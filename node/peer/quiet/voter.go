@@ -1,0 +1,163 @@
+package quiet
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+)
+
+const (
+	// hostsPerBeat is the fleet size that gets a heartbeat from every host in every interval. A
+	// fleet of n times that size, from n = 2, excuses its hosts for n intervals.
+	hostsPerBeat = 1000
+
+	newsEvery = time.Second
+
+	// checkEvery is the interval between checks of the connections. With keepalive's 12 seconds, a
+	// reachable host was last seen about as recently as with heartbeats.
+	checkEvery = 5 * time.Second
+
+	// tick is the resolution of the kernel's timestamps. Rounding down by it keeps a sign of life
+	// older than any heartbeat that follows.
+	tick = 10 * time.Millisecond
+
+	// Hosts are woken in batches, to leave CPU time for Raft.
+	wakeBatch = 100
+	wakePause = 20 * time.Millisecond
+)
+
+// Config holds a Voter's dependencies.
+type Config struct {
+	RPC  *rpc.Client
+	Seen *presence.Table
+	Now  func() time.Time
+
+	// Hosts returns the size of the fleet, or 0 if hosts must not be excused.
+	Hosts func() int
+
+	// News returns a comparable value that changes when all hosts need a new heartbeat response.
+	News func() any
+
+	HostsPerBeat int // overrides hostsPerBeat, for tests
+}
+
+// Voter is the part of a voter that excuses hosts from heartbeats, and watches them meanwhile.
+type Voter struct {
+	cfg Config
+
+	mu      sync.Mutex // guards the fields below
+	era     uint64     // counts the changes of Config.News
+	excused map[fleet.NodeID]*absence
+}
+
+// absence is the time for which a connection stands in for heartbeats.
+type absence struct {
+	link  rpc.Link
+	until time.Time
+	woken bool
+}
+
+// NewVoter returns a Voter that has excused no hosts.
+func NewVoter(cfg Config) *Voter { return &Voter{cfg: cfg, excused: map[fleet.NodeID]*absence{}} }
+
+// Begin ends a host's excuse because its heartbeat has arrived. Call it before reading anything
+// for the response. The caller then passes the complete response to finish, with whether the host
+// was already up to date.
+func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func(resp *rpc.HeartbeatResponse, upToDate bool)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.excused, host)
+	era := v.era
+	return func(resp *rpc.HeartbeatResponse, upToDate bool) {
+		intervals := v.cfg.Hosts() / cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat)
+		if !req.Regular || intervals < 2 {
+			return
+		}
+		link := v.cfg.RPC.Downlink(host)
+		if _, watchable := link.Check(); !watchable {
+			return
+		}
+		period := min(time.Duration(intervals)*presence.DefaultInterval, rpc.MaxQuiet)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		resp.Quiet, resp.Excused = uint32(period/time.Second), upToDate && link.Quiet() && era == v.era
+		if resp.Excused {
+			v.excused[host] = &absence{link: link, until: time.Now().Add(period + presence.DefaultInterval)}
+		}
+	}
+}
+
+// Run wakes the excused hosts when there is news, and records that they are reachable.
+func (v *Voter) Run(ctx context.Context) error {
+	var news any
+	for checked := time.Now(); sleep.For(ctx, newsEvery); {
+		if now := v.news(); now != news {
+			news = now
+			for links := range slices.Chunk(v.recall(), wakeBatch) {
+				for _, link := range links {
+					link.Wake()
+				}
+				sleep.For(ctx, wakePause)
+			}
+		}
+		if time.Since(checked) >= checkEvery {
+			checked = time.Now()
+			v.check()
+		}
+	}
+	return nil
+}
+
+// news returns nil while the fleet is too small for excuses.
+func (v *Voter) news() any {
+	if v.cfg.Hosts() < 2*cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat) {
+		return nil
+	}
+	return v.cfg.News()
+}
+
+// recall ends all excuses at the hosts' next heartbeat, and returns the connections to wake.
+func (v *Voter) recall() (links []rpc.Link) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.era++
+	due := time.Now().Add(presence.DefaultInterval)
+	for _, a := range v.excused {
+		if !a.woken {
+			a.woken, links = true, append(links, a.link)
+		}
+		if due.Before(a.until) {
+			a.until = due
+		}
+	}
+	return links
+}
+
+// check records when each excused host was last reachable. It also checks the quiet connections
+// of the hosts whose heartbeats go to other voters, which closes the dead ones.
+func (v *Voter) check() {
+	for _, host := range v.cfg.RPC.Reversed() {
+		link := v.cfg.RPC.Downlink(host)
+		if !link.Quiet() {
+			continue
+		}
+		now := v.cfg.Now()
+		silence, ok := link.Check()
+		v.mu.Lock()
+		if a := v.excused[host]; ok && a != nil && a.link == link && time.Now().Before(a.until) {
+			v.cfg.Seen.Touch(host, now.Add(-silence-tick))
+		}
+		v.mu.Unlock()
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *absence) bool { return time.Now().After(a.until.Add(presence.DefaultInterval)) })
+}
