@@ -54,6 +54,7 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 func (m *member) tree() *dispatch.TreeConfig {
 	return &dispatch.TreeConfig{
 		Open: orders.Open(m.rpc), Fit: m.fitForTree, Direct: m.n.cfg.Direct,
+		Missed: m.rpc.ResetDialState, // the host may have become outbound-only, so probe it again
 		SignAck: func(index uint64, results []ticket.ResultID) []byte {
 			t := m.n.trust.Load()
 			return ticket.SignAck(m.key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})

@@ -85,7 +85,7 @@ func (v View) Shard(id fleet.CommandID, n uint32) []fleet.Invocation {
 	}
 	rows := make([]fleet.Invocation, min(uint64(len(c.Targets))-begin, fleet.ShardSize))
 	for i := range rows {
-		rows[i] = fleet.Invocation{Index: uint32(begin) + uint32(i), State: fleet.Pending, Code: -1}
+		rows[i] = pendingRow(uint32(begin) + uint32(i))
 	}
 	return rows
 }
@@ -95,22 +95,41 @@ func (v View) Shards() []*Shard { return all[Shard](v, "shards", "id") }
 
 // Invocation returns the row of one target of a command, or nil.
 func (v View) Invocation(id fleet.CommandID, index uint32) *fleet.Invocation {
-	rows := v.Shard(id, index/fleet.ShardSize)
-	if i := index % fleet.ShardSize; int(i) < len(rows) {
-		return &rows[i]
+	if s := first[Shard](v, "shards", "id", shardKey(id, index/fleet.ShardSize)); s != nil {
+		if i := index % fleet.ShardSize; int(i) < len(s.Rows) {
+			return &s.Rows[i]
+		}
+		return nil
+	}
+	if c := v.Command(id); c != nil && c.History == nil && int64(index) < int64(len(c.Targets)) {
+		return new(pendingRow(index))
 	}
 	return nil
 }
 
+// pendingRow is the row of a target whose shard is not stored yet.
+func pendingRow(index uint32) fleet.Invocation {
+	return fleet.Invocation{Index: index, State: fleet.Pending, Code: -1}
+}
+
 // Invocations returns a command's rows in target order, or none if it is archived.
-func (v View) Invocations(id fleet.CommandID) []fleet.Invocation {
+func (v View) Invocations(id fleet.CommandID) []fleet.Invocation { return v.AppendInvocations(nil, id) }
+
+// AppendInvocations is like Invocations, but appends the rows to a buffer.
+func (v View) AppendInvocations(rows []fleet.Invocation, id fleet.CommandID) []fleet.Invocation {
 	c := v.Command(id)
 	if c == nil || c.History != nil {
-		return nil
+		return rows
 	}
-	rows := make([]fleet.Invocation, 0, len(c.Targets))
-	for n := uint32(0); len(rows) < len(c.Targets); n++ {
-		rows = append(rows, v.Shard(id, n)...)
+	rows = slices.Grow(rows, len(c.Targets))
+	for begin := 0; begin < len(c.Targets); begin += fleet.ShardSize {
+		if s := first[Shard](v, "shards", "id", shardKey(id, uint32(begin/fleet.ShardSize))); s != nil {
+			rows = append(rows, s.Rows...)
+			continue
+		}
+		for i := begin; i < min(begin+fleet.ShardSize, len(c.Targets)); i++ {
+			rows = append(rows, pendingRow(uint32(i)))
+		}
 	}
 	return rows
 }

@@ -21,10 +21,11 @@ import (
 // follower is the leader's in-memory delivery state for one command. It is safe to lose.
 type follower struct {
 	d      *Dispatcher
-	ticket []byte       // encoded signed ticket
-	mint   uint32       // mint number of the ticket
-	trust  uint32       // version of the trust.json that the ticket was signed under
-	tree   *ticket.Tree // Merkle tree of the targets
+	ticket []byte             // encoded signed ticket
+	mint   uint32             // mint number of the ticket
+	trust  uint32             // version of the trust.json that the ticket was signed under
+	tree   *ticket.Tree       // Merkle tree of the targets
+	rows   []fleet.Invocation // buffer of step
 
 	backoff time.Duration // delay between attempts to get a ticket
 	next    time.Time     // time of the next attempt
@@ -165,7 +166,8 @@ const throttlePerTarget = 25 * time.Microsecond // pause per target
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
-	rows := store.Invocations(c.ID)
+	f.rows = store.AppendInvocations(f.rows[:0], c.ID)
+	rows := f.rows
 	var due [3][]uint32 // targets that are due, by kind of order
 	var again time.Time // when the next host is due
 	apart := func(fleet.NodeID) bool { return false }
@@ -470,6 +472,9 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	case answered && h.failedRelay != "": // the relay reported this host as unreachable
 		f.d.blame(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
 		h.failedRelay = ""
+		if missed := f.d.cfg.Tree.Missed; missed != nil {
+			missed(c.Targets[o.index])
+		}
 	}
 	if o.kind != h.kind {
 		return // superseded; setOrder has scheduled the next send

@@ -38,6 +38,9 @@ type TreeConfig struct {
 	// and protocol-compatible. Other hosts get direct delivery.
 	Fit func() func(node fleet.NodeID) bool
 
+	// Missed is called for a host that a relay could not reach, but the leader could. It may be nil.
+	Missed func(node fleet.NodeID)
+
 	// Direct is the largest number of targets that the leader delivers to without relays. Zero
 	// means MaxDirect.
 	Direct int

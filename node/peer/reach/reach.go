@@ -4,8 +4,9 @@
 // its result too, so that it stays out of gossip if it cannot answer probes.
 //
 // A host is probed when this voter becomes leader or first sees it, and then about every 15
-// minutes. Probes are at least probeSpacing apart; 10,000 hosts cost about 11 handshakes per
-// second. A failed probe is retried soon, because a single failure is inconclusive.
+// minutes. In a large fleet the interval is longer, so that the leader makes about two handshakes
+// per second. A failed probe is retried soon, because a single failure is inconclusive. A host
+// that a relay failed to reach is also probed soon.
 package reach
 
 import (
@@ -23,8 +24,9 @@ import (
 
 const (
 	probeInterval       = 15 * time.Minute
-	retryInterval       = 20 * time.Second // after the first failure
-	failedInterval      = 5 * time.Minute  // after repeated failures
+	intervalPerHost     = 500 * time.Millisecond // replaces probeInterval if the total is longer
+	retryInterval       = 20 * time.Second       // after the first failure
+	failedInterval      = 5 * time.Minute        // after repeated failures
 	probeSpacing        = 20 * time.Millisecond
 	maxConcurrentProbes = 8
 	scanInterval        = 5 * time.Second
@@ -58,8 +60,9 @@ func (p *Prober) Lead(ctx context.Context) {
 	defer dials.Wait()
 	slots := make(chan struct{}, maxConcurrentProbes)
 	for {
-		for _, row := range p.host.Store().Nodes() {
-			if !p.due(row.ID) {
+		rows := p.host.Store().Nodes()
+		for _, row := range rows {
+			if !p.due(row.ID, max(probeInterval, time.Duration(len(rows))*intervalPerHost)) {
 				continue
 			}
 			select {
@@ -84,7 +87,7 @@ func (p *Prober) Lead(ctx context.Context) {
 }
 
 // due reports whether a host is online and due for a probe.
-func (p *Prober) due(id fleet.NodeID) bool {
+func (p *Prober) due(id fleet.NodeID, interval time.Duration) bool {
 	if id == p.host.ID() {
 		return false
 	}
@@ -93,7 +96,7 @@ func (p *Prober) due(id fleet.NodeID) bool {
 		return false // the host appears to be offline
 	}
 	// Add per-host jitter, so that probes spread out over time.
-	wait := probeInterval - probeInterval/4*time.Duration(fleet.Sum([]byte(id))[0])/256
+	wait := interval - interval/4*time.Duration(fleet.Sum([]byte(id))[0])/256
 	switch {
 	case reach.Dialled.IsZero():
 		return true
