@@ -165,8 +165,8 @@ type bounded struct {
 func (b bounded) MatchString(s string) bool { return len(s) <= b.maxLen && b.pattern.MatchString(s) }
 
 var (
-	fleetIDPattern  = lazy(`^[0-9a-f]{32}$`)
-	nodeIDPattern   = lazy(`^mi-[0-9a-f]{17}$`)
+	fleetIDPattern = lazy(`^[0-9a-f]{32}$`)
+
 	uuidPattern     = lazy(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
 	operatorPattern = bounded{64, lazy(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]*$`)}
 	targetPattern   = bounded{64, lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
@@ -187,7 +187,7 @@ func ParseID(s string) (ID, error) {
 
 // ParseNodeID parses a node ID.
 func ParseNodeID(s string) (NodeID, error) {
-	if !nodeIDPattern.MatchString(s) {
+	if digits, ok := strings.CutPrefix(s, "mi-"); !ok || len(digits) != 17 || strings.Trim(digits, "0123456789abcdef") != "" {
 		return "", Errorf(Invalid, "invalid node ID %.64q: expected mi- followed by 17 hex digits", s)
 	}
 	return NodeID(s), nil

@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Errors of Check. Callers rarely tell them apart; tests do.
@@ -145,8 +147,9 @@ func checkValue(b []byte, depth int) ([]byte, error) {
 }
 
 func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
-	seen := make(map[string]struct{}, min(n, 64))
-	for range n {
+	var few [24][]byte // the text keys of a small map, which most are; comparing them allocates nothing
+	var seen map[string]struct{}
+	for i := range n {
 		kind, length, body, err := header(b)
 		if err != nil {
 			return nil, err
@@ -154,20 +157,29 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 		if length > uint64(len(body)) {
 			return nil, ErrTruncated
 		}
-		if kind != kindText && kind != kindInt {
-			return nil, ErrKey
-		}
 		// Strings and integers have several encodings, so compare decoded keys.
 		var key string
-		if kind == kindText {
-			key = "t" + string(body[:length])
-		} else {
-			key = intKey(b[0], body[:length])
-		}
-		if _, twice := seen[key]; twice {
+		switch text := body[:length]; {
+		case kind == kindInt:
+			key = intKey(b[0], text)
+		case kind != kindText:
 			return nil, ErrKey
+		case n > uint64(len(few)):
+			key = "t" + string(text)
+		case slices.ContainsFunc(few[:i], func(k []byte) bool { return k != nil && bytes.Equal(k, text) }):
+			return nil, ErrKey
+		default:
+			few[i] = text
 		}
-		seen[key] = struct{}{}
+		if key != "" {
+			if _, twice := seen[key]; twice {
+				return nil, ErrKey
+			}
+			if seen == nil {
+				seen = map[string]struct{}{}
+			}
+			seen[key] = struct{}{}
+		}
 		if b, err = checkValue(body[length:], depth); err != nil {
 			return nil, err
 		}
