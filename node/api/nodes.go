@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -134,12 +135,13 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if req.Removed {
 		all, req.Brief = removedNodes(c.scope), true // removed hosts have no live status
 	}
-	if len(req.Nodes) == 0 && !req.Removed {
-		all.list = store.Nodes // pageOfNodes leaves out the hidden ones
-	}
-	nodes, err := namedNodes(all, req.Nodes)
-	if err != nil {
-		return nil, err
+	nodes := store.NodesAfter // pageOfNodes leaves out the hidden ones
+	if len(req.Nodes) > 0 || req.Removed {
+		named, err := namedNodes(all, req.Nodes)
+		if err != nil {
+			return nil, err
+		}
+		nodes = func(string) iter.Seq[*fleet.Node] { return slices.Values(named) }
 	}
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
@@ -306,22 +308,16 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 		return nil, err
 	}
 	activations := &ssmview.Activations{View: store.View}
-	var kept []*fleet.Node
-	for _, n := range c.scope.nodes() {
+	var invalid error
+	page, next, err := c.scope.pageOfNodes(store.NodesAfter, req.NextToken, size, func(n *fleet.Node) bool {
 		keep := true
 		for _, f := range filters {
 			matches, err := s.matches(n, f, activations)
-			if err != nil {
-				return nil, err
-			}
-			keep = keep && matches
+			keep, invalid = keep && matches, cmp.Or(invalid, err)
 		}
-		if keep {
-			kept = append(kept, n)
-		}
-	}
-	page, next, err := pageOf(kept, nodeKey, req.NextToken, size)
-	if err != nil {
+		return keep
+	})
+	if err = cmp.Or(invalid, err); err != nil {
 		return nil, err
 	}
 	list := make([]ssm.InstanceInformation, 0, len(page))

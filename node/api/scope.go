@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -138,14 +139,15 @@ func (s *scope) visible(nodes []*fleet.Node) []*fleet.Node {
 func (s *scope) nodes() []*fleet.Node { return s.visible(s.store.Nodes()) }
 
 // pageOfNodes returns a page of the visible hosts that keep accepts. It tests only as many
-// as the page needs, so that listing all pages tests each host once.
-func (s *scope) pageOfNodes(nodes []*fleet.Node, token string, size int, keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
+// as the page needs, so that listing all pages tests each host once. nodes yields at least the
+// candidates whose IDs sort after its argument, in order.
+func (s *scope) pageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], token string, size int, keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
 	after, err := pageKey(token)
 	if err != nil {
 		return nil, "", err
 	}
 	var kept []*fleet.Node
-	for _, n := range nodes {
+	for n := range nodes(after) {
 		if string(n.ID) > after && (s.readable == nil || s.readable(n)) && keep(n) {
 			if kept = append(kept, n); len(kept) > size {
 				break

@@ -1,6 +1,9 @@
 package state
 
 import (
+	"fmt"
+	"iter"
+
 	"fleet/node/fleet"
 )
 
@@ -28,6 +31,21 @@ func (v View) NodeByKey(key fleet.PublicKey) *fleet.Node {
 
 // Nodes returns all nodes, sorted by ID.
 func (v View) Nodes() []*fleet.Node { return all[fleet.Node](v, "nodes", "id") }
+
+// NodesAfter yields the nodes whose IDs sort after a text, in that order.
+func (v View) NodesAfter(after string) iter.Seq[*fleet.Node] {
+	return func(yield func(*fleet.Node) bool) {
+		it, err := v.begin().LowerBound("nodes", "id", after)
+		if err != nil {
+			panic(fmt.Sprintf("read nodes: %v", err))
+		}
+		for row := it.Next(); row != nil; row = it.Next() {
+			if n := row.(*fleet.Node); string(n.ID) > after && !yield(n) {
+				return
+			}
+		}
+	}
+}
 
 // NodesByName returns the nodes with the given name, sorted by ID. Names are not unique.
 func (v View) NodesByName(name string) []*fleet.Node {
