@@ -5,15 +5,13 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"fleet/node/lib/lazyregexp"
 )
 
 var (
-	// needsQuotes adds semicolons and tabs to what encoding/csv quotes, because spreadsheets can
-	// split at those as well as at commas.
-	needsQuotes = lazyregexp.New(`[,;"\t\n]|^\pZ|^\\\.$`)
-
 	// innerFormula matches a formula after a separator inside a cell. Quoting does not prevent
 	// it: a spreadsheet that does not split at commas ignores the quotes that follow one.
 	innerFormula = lazyregexp.New(`(^|[;\t])([ "]*[=+@-])`)
@@ -22,13 +20,20 @@ var (
 	harmlessLine = lazyregexp.New(`^[^=(|!]*\n$`)
 )
 
+// needsQuotes adds semicolons and tabs to what encoding/csv quotes, because spreadsheets can
+// split at those as well as at commas.
+func needsQuotes(cell string) bool {
+	first, _ := utf8.DecodeRuneInString(cell)
+	return strings.ContainsAny(cell, ",;\"\t\n") || unicode.Is(unicode.Z, first) || cell == `\.`
+}
+
 // WriteCSV writes rows, with the CSVCell of each cell.
 func WriteCSV(w io.Writer, rows [][]string) error {
 	out := bufio.NewWriter(w)
 	for _, row := range rows {
 		cells := Map(row, CSVCell)
 		for i, cell := range cells {
-			if needsQuotes.MatchString(cell) {
+			if needsQuotes(cell) {
 				cells[i] = `"` + strings.ReplaceAll(cell, `"`, `""`) + `"`
 			}
 		}
@@ -46,6 +51,9 @@ func CSVCell(s string) string {
 	}
 	if t := strings.TrimLeft(s, " \t\n"); t != "" && strings.ContainsAny(t[:1], "=+-@") || strings.HasPrefix(s, "\t") {
 		s = "'" + s
+	}
+	if !strings.ContainsAny(s, ";\t\n\"") { // innerFormula cannot match
+		return s
 	}
 	var b strings.Builder
 	for line := range strings.Lines(s) {

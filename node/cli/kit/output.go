@@ -1,6 +1,8 @@
 package kit
 
 import (
+	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -140,8 +142,11 @@ func (t *Table) Write(w io.Writer) {
 			}
 		}
 	}
+	out := bufio.NewWriterSize(w, 32<<10)
+	defer out.Flush() //nolint:errcheck // Results keeps the error
+	var b bytes.Buffer
 	for _, row := range t.Rows {
-		var b strings.Builder
+		b.Reset()
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
@@ -152,7 +157,7 @@ func (t *Table) Write(w io.Writer) {
 		if r, ok := w.(*Results); ok && r.Width > 0 {
 			line = CutWidth(line, r.Width)
 		}
-		fmt.Fprintln(w, line)
+		fmt.Fprintln(out, line)
 	}
 }
 

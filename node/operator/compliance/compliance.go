@@ -283,7 +283,7 @@ func Patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 
 // patchHosts is the number of hosts whose patch lists are loaded in one batch. It bounds
 // memory use, unless keepRows is set.
-const patchHosts = 500
+const patchHosts = 1000
 
 func patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
 	const name, title, severity = PatchRule, PatchTitle, PatchSeverity
@@ -292,27 +292,31 @@ func patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
 		return nil, err
 	}
-	all, ids := p.Hosts, slices.Sorted(maps.Keys(p.Hosts))
 	var verdicts []Verdict
-	for first := 0; first == 0 || first < len(ids); first += patchHosts { // run at least once, so that Load can reject a day with no hosts
-		p.Hosts = map[fleet.NodeID]*patching.Host{}
-		for _, id := range ids[first:min(first+patchHosts, len(ids))] {
-			p.Hosts[id] = all[id]
-			delete(all, id)
+	p.Brief = true
+	err := p.Load(ctx, api, maxAge)
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), patchHosts) {
+		var lists map[fleet.NodeID][]patch.Patch
+		if err == nil {
+			lists, err = p.PatchLists(ctx, api, some)
 		}
-		if err := p.Load(ctx, api, maxAge); query.Rejected(err) {
-			s := newStanding(name, title, severity, nil)
-			return s, s.fail(ctx, api, at, err)
-		} else if err != nil {
-			return nil, err
-		}
-		for _, h := range p.Hosts {
+		for _, id := range some {
+			h := p.Hosts[id]
+			if delete(p.Hosts, id); h.Report != nil {
+				h.Report.Patches = lists[id]
+			}
 			v := PatchVerdict(h)
 			if !keepRows {
 				v.Rows = nil
 			}
 			verdicts = append(verdicts, v)
 		}
+	}
+	if query.Rejected(err) {
+		s := newStanding(name, title, severity, nil)
+		return s, s.fail(ctx, api, at, err)
+	} else if err != nil {
+		return nil, err
 	}
 	return newStanding(name, title, severity, verdicts), nil
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
@@ -19,6 +21,10 @@ import (
 )
 
 const baselineType = "Baseline"
+
+// patchListHosts is how many hosts' patches one query reads. With hundreds of patches on each
+// host, more would approach a query's limits of time and memory.
+const patchListHosts = 1000
 
 // AsOf is the time that the state is shown for.
 func (p *Set) AsOf() time.Time {
@@ -41,32 +47,45 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 		return noData
 	}
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), 500) {
-		ids := operator.Map(some, func(id fleet.NodeID) string { return query.Literal(string(id)) })
-		of := " WHERE node_id IN (" + strings.Join(ids, ", ") + ") ORDER BY node_id"
-		a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary"+of, p.At, func(row patch.Row) {
-			if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
-				if h.Report, h.Summary = row.Report(), row; past {
-					h.PatchGroup = row["PatchGroup"]
-				}
-				if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
-					h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
-				}
+	ids := slices.Sorted(maps.Keys(p.Hosts))
+	var patches map[fleet.NodeID][]patch.Patch
+	reads, reading := errgroup.WithContext(ctx)
+	if !p.Brief {
+		reads.Go(func() (err error) {
+			patches, err = p.PatchLists(reading, api, ids)
+			return err
+		})
+	}
+	reads.Go(func() error {
+		summaries := query.HostRows{Table: "patch_summary", At: p.At, Own: []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"}}
+		a, err := summaries.Each(reading, api, ids, func(id fleet.NodeID, row patch.Row) {
+			h := p.Hosts[id]
+			if h.Report, h.Summary = row.Report(), row; past {
+				h.PatchGroup = row["PatchGroup"]
 			}
-		}, some...)
+			if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
+				h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
+			}
+		})
 		if err != nil {
 			return err
 		}
 		if a.NoData {
 			return noData
 		}
-		if err := p.loadPatches(ctx, api, of, some); err != nil {
-			return err
-		}
-		for _, id := range some {
-			p.Hosts[id].Warnings = slices.Clone(a.Warnings)
+		for _, h := range p.Hosts {
+			h.Warnings = slices.Clone(a.Warnings)
 		}
 		p.markUnknown(a.Unknown)
+		return nil
+	})
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+	for id, list := range patches {
+		if r := p.Hosts[id].Report; r != nil { // otherwise the host was scanned after its summary was read
+			r.Patches = list
+		}
 	}
 	if !past { // which baselines applied on a past day is not stored
 		return p.checkBaselines(ctx, api, true)
@@ -90,16 +109,16 @@ func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 	}
 }
 
-func (p *Set) loadPatches(ctx context.Context, api *client.Client, of string, hosts []fleet.NodeID) error {
-	if p.Brief {
-		return nil
-	}
-	_, err := query.EachRow(ctx, api, "SELECT * FROM patch"+of+", Title", p.At, func(row patch.Row) {
-		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil && h.Report != nil { // otherwise the host was scanned after the summaries were read
-			h.Report.Patches = append(h.Report.Patches, row.Patch())
+// PatchLists returns the stored lists of patches of some hosts, which must be sorted.
+func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.NodeID) (map[fleet.NodeID][]patch.Patch, error) {
+	lists := map[fleet.NodeID][]patch.Patch{}
+	rows := query.HostRows{Table: "patch", OrderBy: "Title", At: p.At, Own: []string{"Since", "InstalledTime"}, RowsOnly: true}
+	for some := range slices.Chunk(hosts, patchListHosts) {
+		if _, err := rows.Each(ctx, api, some, func(id fleet.NodeID, row patch.Row) { lists[id] = append(lists[id], row.Patch()) }); err != nil {
+			return nil, err
 		}
-	}, hosts...)
-	return err
+	}
+	return lists, nil
 }
 
 // checkBaselines compares the baseline of each report with the one that its host has now.

@@ -42,17 +42,31 @@ func WriteCSV(w io.Writer, a *fleet.QueryInventoryResult) error {
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
 // at is a past day, or empty for now. only is as for Ask.
 func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patch.Row), only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
-	for rows := 0; ; {
-		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), At: at, MaxRows: 10_000, Only: only})
+	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, infallible(take))
+}
+
+func infallible(take func(patch.Row)) func(patch.Row) error {
+	return func(row patch.Row) error {
+		take(row)
+		return nil
+	}
+}
+
+func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest, take func(patch.Row) error) (*fleet.QueryInventoryResult, error) {
+	for sql, rows := req.Query, 0; ; {
+		req.Query, req.MaxRows = fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), 10_000
+		a, err := Ask(ctx, api, req)
 		if err != nil {
 			return nil, err
 		}
-		for _, cells := range Texts(a) {
-			row := patch.Row{}
+		for _, cells := range a.Rows {
+			row := make(patch.Row, len(a.Columns))
 			for i, column := range a.Columns {
-				row[column] = cells[i]
+				row[column] = operator.CellText(cells[i])
 			}
-			take(row)
+			if err := take(row); err != nil {
+				return nil, err
+			}
 		}
 		if rows += len(a.Rows); !a.More {
 			return a, nil

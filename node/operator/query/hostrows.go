@@ -1,0 +1,89 @@
+package query
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/patch"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+)
+
+const (
+	// maxListed is the most hosts that a query lists by ID. For more, it is faster to read the
+	// rows of other hosts too.
+	maxListed = 500
+
+	// maxOnly is the most IDs that are sent as QueryInventoryRequest.Only.
+	maxOnly = 2500
+)
+
+// HostRows is a query for all columns of a table, except the hosts' names and labels.
+type HostRows struct {
+	Table   string
+	OrderBy string   // orders the rows of each host; may be empty
+	Own     []string // the text columns that tend to differ between hosts
+	At      string   // a past day, or empty for now
+
+	RowsOnly bool // see QueryInventoryRequest
+}
+
+// Each passes the rows of hosts to take, and returns the last page of the result. hosts must be
+// sorted and not empty. For many hosts, the voter sends rows that differ only in Own once.
+func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID, take func(fleet.NodeID, patch.Row)) (*fleet.QueryInventoryResult, error) {
+	literal := func(id fleet.NodeID) string { return Literal(string(id)) }
+	req := fleet.QueryInventoryRequest{At: q.At, RowsOnly: q.RowsOnly}
+	if len(hosts) <= maxOnly {
+		req.Only = hosts
+	}
+	takeWanted := func(row patch.Row) {
+		id := fleet.NodeID(row["node_id"])
+		if _, wanted := slices.BinarySearch(hosts, id); wanted {
+			take(id, row)
+		}
+	}
+	order := strings.TrimPrefix(q.OrderBy+", ", ", ")
+	if len(hosts) <= maxListed {
+		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %snode_id", q.Table, strings.Join(operator.Map(hosts, literal), ", "), order)
+		return eachRow(ctx, api, req, infallible(takeWanted))
+	}
+	shape, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: hosts[:1], RowsOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	own, shared := []string{"node_id"}, []string{}
+	for _, column := range shape.Columns { // they depend on the voter's release
+		if slices.Contains(q.Own, column) {
+			own = append(own, column)
+		} else if column != "node" && column != "node_id" && column != "labels" {
+			shared = append(shared, column)
+		}
+	}
+	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
+	req.Query = fmt.Sprintf(`SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY json_array(%[2]s) ORDER BY %[6]sjson_array(%[2]s)`,
+		identifiers(own), identifiers(shared), q.Table, literal(hosts[0]), literal(hosts[len(hosts)-1]), order)
+	return eachRow(ctx, api, req, func(group patch.Row) error {
+		var members [][]string
+		if err := json.Unmarshal([]byte(group["hosts"]), &members); err != nil {
+			return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)
+		}
+		delete(group, "hosts")
+		for _, cells := range members {
+			row := maps.Clone(group)
+			for i := range min(len(own), len(cells)) {
+				row[own[i]] = cells[i]
+			}
+			takeWanted(row)
+		}
+		return nil
+	})
+}
+
+func identifiers(names []string) string {
+	return strings.Join(operator.Map(names, func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }), ", ")
+}
