@@ -5,8 +5,11 @@ import (
 	"time"
 )
 
+// KeepAliveIdle is the interval between keepalive probes while the peer answers them.
+const KeepAliveIdle = 12 * time.Second
+
 // keepAlive makes the kernel probe an idle connection, and close it after 27 s without a reply.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 12 * time.Second, Interval: 3 * time.Second, Count: 5}
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: KeepAliveIdle, Interval: 3 * time.Second, Count: 5}
 
 // KeepAlive turns on TCP keepalive, so that Silence stays short while the peer's machine is
 // reachable. It reports whether Silence works on this connection.

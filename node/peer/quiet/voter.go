@@ -12,6 +12,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/transport"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 
 	newsEvery = time.Second
 
-	// checkEvery is the interval between checks of the connections. With keepalive's 12 seconds, a
+	// checkEvery is the interval between checks of the connections. With transport.KeepAliveIdle, a
 	// reachable host was last seen about as recently as with heartbeats.
 	checkEvery = 5 * time.Second
 
@@ -98,6 +99,7 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 // Run wakes the excused hosts when there is news, and records that they are reachable.
 func (v *Voter) Run(ctx context.Context) error {
 	var news any
+	next := map[rpc.Link]time.Time{}
 	for checked := time.Now(); sleep.For(ctx, newsEvery); {
 		if now := v.news(); now != news {
 			news = now
@@ -110,7 +112,7 @@ func (v *Voter) Run(ctx context.Context) error {
 		}
 		if time.Since(checked) >= checkEvery {
 			checked = time.Now()
-			v.check()
+			v.check(next)
 		}
 	}
 	return nil
@@ -142,15 +144,18 @@ func (v *Voter) recall() (links []rpc.Link) {
 }
 
 // check records when each excused host was last reachable. It also checks the quiet connections
-// of the hosts whose heartbeats go to other voters, which closes the dead ones.
-func (v *Voter) check() {
-	for _, host := range v.cfg.RPC.Reversed() {
-		link := v.cfg.RPC.Downlink(host)
-		if !link.Quiet() {
+// of the hosts whose heartbeats go to other voters, which closes the dead ones. next has the time
+// at which a check can learn something new, because each costs a system call.
+func (v *Voter) check(next map[rpc.Link]time.Time) {
+	began := time.Now()
+	maps.DeleteFunc(next, func(_ rpc.Link, at time.Time) bool { return !began.Before(at) })
+	for host, link := range v.cfg.RPC.QuietDownlinks() {
+		if _, waiting := next[link]; waiting {
 			continue
 		}
 		now := v.cfg.Now()
 		silence, ok := link.Check()
+		next[link] = began.Add(transport.KeepAliveIdle - silence)
 		v.mu.Lock()
 		if a := v.excused[host]; ok && a != nil && a.link == link && time.Now().Before(a.until) {
 			v.cfg.Seen.Touch(host, now.Add(-silence-tick))
@@ -159,5 +164,5 @@ func (v *Voter) check() {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *absence) bool { return time.Now().After(a.until.Add(presence.DefaultInterval)) })
+	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *absence) bool { return began.After(a.until) })
 }

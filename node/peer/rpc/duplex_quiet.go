@@ -4,6 +4,9 @@ package rpc
 // other machine is reachable. Package quiet decides when to use it.
 
 import (
+	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -99,4 +102,18 @@ func (c *Client) Downlink(host fleet.NodeID) Link {
 		return Link{pc.duplex}
 	}
 	return Link{}
+}
+
+// QuietDownlinks yields the quiet connections of hosts to this voter.
+func (c *Client) QuietDownlinks() iter.Seq2[fleet.NodeID, Link] {
+	return func(yield func(fleet.NodeID, Link) bool) {
+		c.mu.Lock()
+		all := slices.Collect(maps.Values(c.reverse))
+		c.mu.Unlock()
+		for _, pc := range all {
+			if l := (Link{pc.duplex}); l.Quiet() && !yield(pc.target.Node, l) {
+				return
+			}
+		}
+	}
 }
