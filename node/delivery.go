@@ -64,8 +64,8 @@ func (m *member) tree() *dispatch.TreeConfig {
 
 // fitForTree returns a function that reports whether a host can be part of the relay tree. The
 // leader must be able to dial the host (so others presumably can), and gossip must not suspect
-// it. It must also have sent a recent heartbeat with this release and the latest trust.json,
-// or be connected to a new leader that has no heartbeat from it yet.
+// it. It must also be connected or have sent a recent heartbeat. Its last heartbeat, which a new
+// leader may lack, must show this release and the latest trust.json.
 func (m *member) fitForTree() func(fleet.NodeID) bool {
 	suspected := map[fleet.NodeID]bool{}
 	if ring := m.n.ringRef.Load(); ring != nil {
@@ -77,11 +77,13 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 	}
 	trust, now, late := m.n.trust.Load().Version, m.n.cfg.Now(), 3*m.n.heartbeatInterval()
 	return func(id fleet.NodeID) bool {
-		if m.n.direct.Load() || suspected[id] || m.reach.Of(id).Dial == presence.DialFailed {
+		reach := m.reach.Of(id)
+		if m.n.direct.Load() || suspected[id] || reach.Dial == presence.DialFailed {
 			return false
 		}
 		seen, heard := m.n.seen.Get(id)
-		return !heard && m.reach.Of(id).Reverse || seen.Version == m.n.cfg.Version && seen.Trust == trust && now.Sub(seen.LastSeen) <= late
+		current := seen.Version == m.n.cfg.Version && seen.Trust == trust
+		return reach.Reverse && (current || !heard) || current && now.Sub(seen.LastSeen) <= late
 	}
 }
 
