@@ -14,6 +14,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
+	"fleet/node/lib/heap"
 	"fleet/node/lib/logging"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/config"
@@ -185,6 +186,8 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 		defer ticker.Stop()
 		alive = ticker.C
 	}
+	trim := time.NewTicker(heap.TrimEvery)
+	defer trim.Stop()
 	ready := n.Ready()
 	for {
 		select {
@@ -197,6 +200,8 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 			// and the service manager kills the process, which logs all goroutine stacks.
 			n.LocalStatus()
 			logIfFailed(notify.Alive())
+		case <-trim.C:
+			heap.Trim()
 		case <-n.Restart():
 			log.Info("agent exiting to restart with the new binary", "node", n.ID())
 			return stop()

@@ -12,8 +12,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"runtime/debug"
-	"runtime/metrics"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +19,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/heap"
 	"fleet/node/peer/rpc"
 )
 
@@ -40,10 +39,6 @@ const (
 	// collectTime is the timeout for one collector.
 	collectTime = time.Minute
 )
-
-// largeHeap is the live heap size, in bytes, at which the agent stops forcing a GC after
-// collecting inventory. A busy voter reaches it, as do many hosts in one process.
-const largeHeap = 32 << 20
 
 // Host is the interface to the node whose inventory is collected.
 type Host interface {
@@ -250,12 +245,7 @@ func (i *Inventory) collect(ctx context.Context) {
 	for _, done := range waits {
 		close(done)
 	}
-	// Collecting allocates several times the memory of an idle agent, so return it to the OS. With
-	// a large heap, that is not worth a full GC.
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	if metrics.Read(live); live[0].Value.Uint64() < largeHeap {
-		debug.FreeOSMemory()
-	}
+	heap.Trim() // collecting allocates several times the memory of an idle agent
 }
 
 // publish stores the results, and signs a new report if they changed, the last report is old,
