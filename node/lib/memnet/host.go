@@ -149,7 +149,7 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	giveUp := time.Now().Add(synTimeout)
-	ready := time.Now().Add(2 * n.latency) // SYN and SYN-ACK
+	ready := time.Now().Add(2 * n.delayLocked(h.addr, to.Addr())) // SYN and SYN-ACK
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, err

@@ -38,15 +38,16 @@ const (
 // Network is a set of hosts that can reach each other. All methods may be
 // called from any goroutine.
 type Network struct {
-	mu      sync.Mutex // guards everything below and every host, stream and socket
-	rng     *rand.Rand
-	hosts   map[netip.Addr]*Host
-	conns   map[*conn]struct{}
-	cuts    map[path]time.Time // start time of each cut, per direction
-	latency time.Duration
-	loss    float64
-	stats   Stats
-	changed chan struct{} // closed and replaced when reachability or a listener changes
+	mu       sync.Mutex // guards everything below and every host, stream and socket
+	rng      *rand.Rand
+	hosts    map[netip.Addr]*Host
+	conns    map[*conn]struct{}
+	cuts     map[path]time.Time // start time of each cut, per direction
+	latency  time.Duration
+	distance map[netip.Addr]time.Duration
+	loss     float64
+	stats    Stats
+	changed  chan struct{} // closed and replaced when reachability or a listener changes
 }
 
 type path struct{ from, to netip.Addr }
@@ -64,11 +65,12 @@ type Stats struct {
 // packets are lost.
 func New(seed uint64) *Network {
 	return &Network{
-		rng:     rand.New(rand.NewPCG(seed, seed)),
-		hosts:   make(map[netip.Addr]*Host),
-		conns:   make(map[*conn]struct{}),
-		cuts:    make(map[path]time.Time),
-		changed: make(chan struct{}),
+		rng:      rand.New(rand.NewPCG(seed, seed)),
+		hosts:    make(map[netip.Addr]*Host),
+		conns:    make(map[*conn]struct{}),
+		cuts:     make(map[path]time.Time),
+		distance: make(map[netip.Addr]time.Duration),
+		changed:  make(chan struct{}),
 	}
 }
 
@@ -93,6 +95,20 @@ func (n *Network) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = d
+}
+
+// SetDistance adds a one-way delay between this host and all others.
+func (h *Host) SetDistance(d time.Duration) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.net.distance[h.addr] = d
+}
+
+func (n *Network) delayLocked(a, b netip.Addr) time.Duration {
+	if a == b {
+		return n.latency
+	}
+	return n.latency + n.distance[a] + n.distance[b]
 }
 
 // SetLoss sets the packet loss rate, from 0 to 1. Streams are unaffected.

@@ -101,7 +101,7 @@ func (n *Network) deliverLocked(from, to netip.AddrPort, b []byte) bool {
 	if s == nil || len(s.queue) >= packetQueue {
 		return false
 	}
-	s.queue = append(s.queue, packet{data: append([]byte(nil), b...), from: from, due: time.Now().Add(n.latency)})
+	s.queue = append(s.queue, packet{data: append([]byte(nil), b...), from: from, due: time.Now().Add(n.delayLocked(from.Addr(), to.Addr()))})
 	wakeLocked(&s.changed)
 	return true
 }

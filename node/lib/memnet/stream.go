@@ -162,7 +162,7 @@ func (c *conn) pathOpenLocked() bool {
 
 func (c *conn) sendLocked(s segment) {
 	_, s.held = c.net.cuts[path{c.local.Addr(), c.remote.Addr()}]
-	s.due = time.Now().Add(c.net.latency)
+	s.due = time.Now().Add(c.net.delayLocked(c.local.Addr(), c.remote.Addr()))
 	if k := len(c.peer.in); k > 0 && c.peer.in[k-1].due.After(s.due) {
 		s.due = c.peer.in[k-1].due // a stream keeps its order
 	}
