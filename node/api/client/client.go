@@ -114,6 +114,10 @@ type Options struct {
 	// Renewed, if set, is called before each request. It returns the key of the
 	// operator's latest login, or false to keep the current one.
 	Renewed func() (identity.PrivateKey, bool)
+
+	// Prefetch saves a round trip if the first call is a stale DescribeNodes with this request.
+	// Open sends it together with the authentication, if SeenTrust lists the host as a voter.
+	Prefetch *fleet.DescribeNodesRequest
 }
 
 // Client calls one fleet as one operator. It is safe for concurrent use.
@@ -121,6 +125,8 @@ type Client struct {
 	cred identity.Credential
 	opts Options
 	link atomic.Pointer[link]
+
+	prefetched atomic.Pointer[prefetched]
 
 	mu        sync.Mutex // guards the fields below
 	addresses []string   // most recently successful first
@@ -169,6 +175,9 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	// the connection.
 	ctx, cancel := context.WithTimeout(ctx, opts.Timeout)
 	defer cancel()
+	if body, err := encode(opts.Prefetch); opts.Prefetch != nil && err == nil {
+		ctx = context.WithValue(ctx, prefetchKey{}, body)
+	}
 	first, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -334,7 +343,8 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 		ctx, cancel = context.WithTimeout(parent, dialTimeout)
 		defer cancel()
 	}
-	w, err := greet(ctx, conn, proof)
+	req, early := c.prefetchRequest(ctx, conn)
+	w, answer, err := greet(ctx, conn, proof, req)
 	if err == nil {
 		err = c.verifyVoter(ctx, conn, w)
 	}
@@ -342,6 +352,10 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 		failed()
 		_ = conn.Close() // report the earlier error instead
 		return nil, nil, explainTimeout(err)
+	}
+	if answer != nil {
+		early.answer = answer
+		c.prefetched.Store(early)
 	}
 	c.recordTime(conn.Peer.Node, w.Time)
 	c.mu.Lock()
@@ -622,6 +636,9 @@ type request struct {
 }
 
 func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
+	if answer := c.takePrefetched(r); answer != nil {
+		return answer, nil
+	}
 	res, err := c.post(ctx, r)
 	if err != nil {
 		return nil, err
@@ -640,8 +657,7 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 	return answer, nil
 }
 
-// post sends one request and returns the response if its status is 2xx.
-func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
+func (c *Client) newRequest(ctx context.Context, r request) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+r.operation, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
@@ -656,6 +672,15 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	}
 	if r.proof != nil {
 		req.Header.Set(ProofHeader, base64.RawURLEncoding.EncodeToString(r.proof))
+	}
+	return req, nil
+}
+
+// post sends one request and returns the response if its status is 2xx.
+func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
+	req, err := c.newRequest(ctx, r)
+	if err != nil {
+		return nil, err
 	}
 	res, err := c.currentLink().http.Do(req)
 	if err != nil {

@@ -1,15 +1,20 @@
 package client
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"net/url"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
 )
@@ -70,32 +75,64 @@ func (c *Client) connectProof(ctx context.Context, conn *transport.Conn) ([]byte
 }
 
 // greet authenticates the operator and reads the host's Welcome. It returns a rejection as an error.
-func greet(ctx context.Context, conn *transport.Conn, proof []byte) (*Welcome, error) {
+// If req is not nil, it follows the proof at once, and answer is its response if it succeeds.
+func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Request) (_ *Welcome, answer []byte, _ error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
-			return nil, fmt.Errorf("set deadline: %w", err)
+			return nil, nil, fmt.Errorf("set deadline: %w", err)
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
 	defer stop()
-	if err := wire.WriteFrame(conn, proof); err != nil {
-		return nil, fmt.Errorf("authenticate: %w", err)
+	// Use one TLS record. If a host that rejects the proof left data unread, its reset could
+	// overtake the rejection.
+	out := bufio.NewWriter(conn)
+	err := wire.WriteFrame(out, proof)
+	if err == nil && req != nil {
+		err = req.Write(out)
+	}
+	if err = cmp.Or(err, out.Flush()); err != nil {
+		return nil, nil, fmt.Errorf("authenticate: %w", err)
 	}
 	var w Welcome
 	if err := wire.ReadMessage(conn, MaxPreamble, &w); err != nil {
-		return nil, fmt.Errorf("authenticate: %w", err)
+		return nil, nil, fmt.Errorf("authenticate: %w", err)
 	}
 	if !w.OK {
 		e := fleet.Errorf(w.Kind, "%s", w.Message)
 		if w.Hint != "" {
 			e = e.WithHint("%s", w.Hint)
 		}
-		return nil, e
+		return nil, nil, e
+	}
+	if req != nil {
+		status, body, err := readResponse(conn, req)
+		if err != nil {
+			return nil, nil, err
+		}
+		if status == http.StatusOK {
+			answer = body
+		}
 	}
 	if !stop() {
-		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
+		return nil, nil, ctx.Err() // the AfterFunc is already expiring the deadline
 	}
-	return &w, conn.SetDeadline(time.Time{})
+	return &w, answer, conn.SetDeadline(time.Time{})
+}
+
+// readResponse reads the response to a request that was written directly to a connection, which
+// remains usable.
+func readResponse(conn *transport.Conn, req *http.Request) (status int, body []byte, _ error) {
+	r := bufio.NewReader(bounded.Reader(conn, maxResponse))
+	res, err := http.ReadResponse(r, req)
+	if err != nil {
+		return 0, nil, err
+	}
+	body, err = io.ReadAll(res.Body)
+	if err = errors.Join(err, res.Body.Close()); err == nil && (res.Close || r.Buffered() > 0) {
+		err = fleet.Errorf(fleet.Unavailable, "the host closed the connection after its response")
+	}
+	return res.StatusCode, body, err
 }
 
 // newProof signs an operation on a body with the operator's key and a new nonce.

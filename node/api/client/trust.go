@@ -1,19 +1,15 @@
 package client
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
 	"fleet/node/trust/ops"
@@ -141,17 +137,9 @@ func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if err := req.Write(conn); err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
-	r := bufio.NewReader(bounded.Reader(conn, maxResponse))
-	res, err := http.ReadResponse(r, req)
+	status, b, err := readResponse(conn, req)
 	if err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
-	}
-	b, err := io.ReadAll(res.Body)
-	if err = errors.Join(err, res.Body.Close()); err != nil {
-		return nil, fmt.Errorf("ask for trust.json: %w", err)
-	}
-	if res.Close || r.Buffered() > 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "the host closed the connection after sending trust.json")
 	}
 	if !stop() {
 		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
@@ -159,8 +147,8 @@ func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	if res.StatusCode != http.StatusOK {
-		return nil, ParseError(res.StatusCode, b)
+	if status != http.StatusOK {
+		return nil, ParseError(status, b)
 	}
 	var answer fleet.GetTrustResult
 	if err := json.Unmarshal(b, &answer); err != nil {
