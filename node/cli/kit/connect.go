@@ -63,6 +63,11 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 
 // Connect loads the operator's credential and connects to a quorum member.
 func (e *Env) Connect(c *cli.Context) (*client.Client, error) {
+	return e.ConnectWith(c, func(identity.Credential, *client.Options) {})
+}
+
+// ConnectWith is like Connect, but calls prepare just before it dials.
+func (e *Env) ConnectWith(c *cli.Context, prepare func(identity.Credential, *client.Options)) (*client.Client, error) {
 	if err := CheckForm(c); err != nil && Opt.Output.IsSet(c) {
 		return nil, err
 	}
@@ -70,6 +75,7 @@ func (e *Env) Connect(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	prepare(cred, &opts)
 	api, err := credentials.Open(c.Context, cred, path, opts, e.Say)
 	if err != nil {
 		return nil, err
