@@ -98,7 +98,12 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 	defer c.hangUp()
 	for r := range requests {
 		started := c.command != nil
-		_ = r.Reply(c.request(r), nil) // the client may have left
+		ok := c.request(r)
+		_ = r.Reply(ok, nil)                                    // the client may have left
+		if !ok && !started && s.Framed && r.Type == "pty-req" { // the command is already on its way, and must not run without its terminal
+			c.abandon()
+			ssh.DiscardRequests(requests)
+		}
 		if !started && c.command != nil {
 			c.start() // after the reply, which must precede the channel's end
 		}

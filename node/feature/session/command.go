@@ -48,9 +48,7 @@ func (c *channel) start() {
 	}
 	if err := c.spawn(); err != nil {
 		c.notify(err.Error())
-		c.s.setResult(Result{Ending: Closed, Code: exitSession})
-		c.sendExit(login.Exit{Code: exitSession})
-		_ = c.Close() // the client may have left
+		c.abandon()
 		return
 	}
 	c.s.mu.Lock()
@@ -58,6 +56,13 @@ func (c *channel) start() {
 	c.s.mu.Unlock()
 	c.s.busy.Go(c.feed)
 	c.s.busy.Go(c.await)
+}
+
+// abandon closes a channel whose command cannot start.
+func (c *channel) abandon() {
+	c.s.setResult(Result{Ending: Closed, Code: exitSession})
+	c.sendExit(login.Exit{Code: exitSession})
+	_ = c.Close() // the client may have left
 }
 
 func (c *channel) spawn() (err error) {

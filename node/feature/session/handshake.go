@@ -17,11 +17,15 @@ import (
 // output was closed, and "ssh HOST yes | head -1" never returns.
 const serverVersion = "SSH-2.0-OpenSSH_compatible_fleet"
 
+// ClientVersion identifies fleet's client, for which the host limits the wait for output after
+// a command exits.
+const ClientVersion = "SSH-2.0-fleet"
+
 // isFleetClient recognizes fleet exec and fleet shell. Earlier releases send the SSH
 // library's default version.
 func isFleetClient(c ssh.ConnMetadata) bool {
 	version := string(c.ClientVersion())
-	return version == "SSH-2.0-fleet" || version == "SSH-2.0-Go"
+	return version == ClientVersion || version == "SSH-2.0-Go"
 }
 
 // handshake sets s.conn and s.login. The login runs during the key exchange.
@@ -49,8 +53,14 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 		},
 	}
 	server.AddHostKey(s.HostKey)
-	conn.SetDeadline(time.Now().Add(handshakeTimeout))
-	s.conn, channels, requests, err = ssh.NewServerConn(conn, server)
+	if s.Framed {
+		s.conn, channels, requests = startFramed(conn, true)
+		opened.Wait()
+		rejected = loginErr
+	} else {
+		conn.SetDeadline(time.Now().Add(handshakeTimeout))
+		s.conn, channels, requests, err = ssh.NewServerConn(conn, server)
+	}
 	if err == nil && rejected == nil {
 		return channels, requests, nil
 	}

@@ -106,7 +106,14 @@ func serveClient(t *testing.T, version string, change func(*Config)) *host {
 		}
 		h.served <- err
 	}()
-	h.client, err = ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{User: "anybody", ClientVersion: version, HostKeyCallback: ssh.FixedHostKey(signer.PublicKey())})
+	if c.Framed {
+		var conn net.Conn
+		if conn, err = net.Dial("tcp", l.Addr().String()); err == nil {
+			h.client = ssh.NewClient(NewFramedClient(conn))
+		}
+	} else {
+		h.client, err = ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{User: "anybody", ClientVersion: version, HostKeyCallback: ssh.FixedHostKey(signer.PublicKey())})
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

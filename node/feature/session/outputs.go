@@ -29,6 +29,7 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 	o.files = append(o.files, from)
 	o.copying.Go(func() {
 		buf := make([]byte, 64<<10)
+		enlarge := sync.OnceFunc(func() { enlargePipe(from) })
 		for left := maxBuffered; left >= 0; {
 			n, err := from.Read(buf)
 			if errors.Is(err, os.ErrDeadlineExceeded) { // outputs.limit set the deadline; still copy the buffered output
@@ -39,6 +40,9 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 			}
 			if err != nil {
 				return
+			}
+			if n == len(buf) {
+				enlarge()
 			}
 			o.reads.Add(1)
 			_, err = to.Write(buf[:n])

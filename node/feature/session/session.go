@@ -2,7 +2,7 @@
 //
 // The agent runs an SSH server over a connection that is already authenticated as the
 // session's operator, with a fixed account. Any SSH client works, and the host needs neither
-// sshd nor authorized keys.
+// sshd nor authorized keys. fleet exec and fleet shell use a lighter protocol; see frames.go.
 //
 // The agent only relays and records data. Shells, commands, files and forwarded connections
 // belong to a login of the account (package login), so a session can do only what the account
@@ -60,6 +60,7 @@ type Config struct {
 	Start process.Starter
 
 	HostKey ssh.Signer
+	Framed  bool // the client uses the framed protocol instead of SSH
 
 	// Record receives the plaintext recording, in whole lines. While a Write blocks, the user's
 	// output waits. An error ends the session, and a blocked Write must fail when Serve's context
@@ -99,7 +100,7 @@ type Config struct {
 // session is the state of a running session.
 type session struct {
 	Config
-	conn     *ssh.ServerConn
+	conn     ssh.Conn
 	login    *login.Login
 	over     context.Context         // canceled when the host ends the session, with the cause
 	ctx      context.Context         // ends with the connection

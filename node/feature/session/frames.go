@@ -1,0 +1,285 @@
+package session
+
+// The framed protocol carries one SSH session channel directly on the TLS connection, for
+// fleet exec and fleet shell. It omits SSH's handshake and second layer of encryption, and
+// its channel requests have no replies. Both ends implement the SSH library's interfaces,
+// so all other code is shared with SSH.
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// A frame is a kind byte, a 24-bit length and a payload.
+const (
+	frameData    = iota // stdin or stdout
+	frameStderr         // counts against the same window
+	frameCredit         // uint32: how many bytes the receiver has consumed
+	frameRequest        // a channel request: its type and payload, as two SSH strings
+	frameEOF            // no more data follows
+	frameClose          // the host has closed the channel; a client closes the connection instead
+	frameOpen           // the host's first frame: empty, or the reason for a rejection
+	framePing
+	framePong
+
+	maxFrame    = 256 << 10
+	frameWindow = 2 << 20 // limits unconsumed data, so that it never blocks other frames
+)
+
+type requestFrame struct{ Type, Payload string }
+
+// framedConn is either end of the framed protocol, as an ssh.Conn.
+type framedConn struct {
+	net.Conn
+	requests     chan *ssh.Request
+	opened       chan string
+	pings, pongs chan struct{}
+	done         chan struct{} // closed when the connection ends
+
+	writing sync.Mutex // guards out, and the order of frames
+	out     []byte
+
+	mu          sync.Mutex // guards all below
+	changed     sync.Cond
+	in          [2]bytes.Buffer // indexed by frameData and frameStderr
+	sent        int             // bytes that the peer has not credited
+	received    int             // bytes that this side has not credited
+	eof, closed bool
+}
+
+// NewFramedClient is like ssh.NewClientConn, for a host that has agreed to the framed protocol.
+func NewFramedClient(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
+	return startFramed(conn, false)
+}
+
+func startFramed(conn net.Conn, host bool) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
+	c := &framedConn{
+		Conn: conn, requests: make(chan *ssh.Request, 16), opened: make(chan string, 1),
+		pings: make(chan struct{}, 1), pongs: make(chan struct{}, 1), done: make(chan struct{}),
+	}
+	c.changed.L = &c.mu
+	channels, global := make(chan ssh.NewChannel, 1), make(chan *ssh.Request)
+	if host {
+		channels <- framedChannel{c, frameData}
+	}
+	go func() {
+		_ = c.receive() // as with SSH, any error is a disconnect
+		c.closeChannel()
+		close(channels)
+		close(global)
+		close(c.pings)
+		close(c.done)
+		_ = c.Close() // may be closed already
+	}()
+	go func() { // receive must not wait for a write, or both ends could deadlock
+		for range c.pings {
+			_ = c.send(framePong, nil) // receive detects a lost connection
+		}
+	}()
+	return c, channels, global
+}
+
+func (c *framedConn) send(kind byte, payload []byte) error {
+	if len(payload) > maxFrame {
+		return fmt.Errorf("the request is longer than %d bytes", maxFrame)
+	}
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	c.out = append(binary.BigEndian.AppendUint32(c.out[:0], uint32(kind)<<24|uint32(len(payload))), payload...)
+	_, err := c.Write(c.out)
+	return err
+}
+
+var errFrame = errors.New("invalid session frame")
+
+// receive handles frames until the connection ends. Only its goroutine sets c.closed.
+func (c *framedConn) receive() error {
+	header := make([]byte, 4)
+	var b []byte
+	for {
+		if _, err := io.ReadFull(c.Conn, header); err != nil {
+			return err
+		}
+		kind, n := header[0], int(binary.BigEndian.Uint32(header)&(1<<24-1))
+		if n > maxFrame {
+			return errFrame
+		}
+		b = slices.Grow(b[:0], n)[:n]
+		if _, err := io.ReadFull(c.Conn, b); err != nil {
+			return err
+		}
+		switch kind {
+		case frameRequest:
+			var r requestFrame
+			if err := ssh.Unmarshal(b, &r); err != nil {
+				return err
+			}
+			if !c.closed {
+				c.requests <- &ssh.Request{Type: r.Type, Payload: []byte(r.Payload)}
+			}
+		case frameClose:
+			c.closeChannel()
+		case frameOpen:
+			offer(c.opened, string(b))
+		case framePing:
+			offer(c.pings, struct{}{})
+		case framePong:
+			offer(c.pongs, struct{}{})
+		default:
+			if !c.receiveData(kind, b) {
+				return errFrame
+			}
+		}
+	}
+}
+
+func offer[T any](to chan<- T, v T) {
+	select {
+	case to <- v:
+	default:
+	}
+}
+
+// receiveData handles the frames of the data streams, and reports whether the frame is valid.
+func (c *framedConn) receiveData(kind byte, b []byte) bool {
+	defer c.changed.Broadcast()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case kind <= frameStderr && c.received+len(b) <= frameWindow:
+		c.received += len(b)
+		c.in[kind].Write(b)
+	case kind == frameCredit && len(b) == 4 && binary.BigEndian.Uint32(b) <= uint32(c.sent):
+		c.sent -= int(binary.BigEndian.Uint32(b))
+	case kind == frameEOF:
+		c.eof = true
+	default:
+		return false
+	}
+	return true
+}
+
+func (c *framedConn) closeChannel() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed {
+		close(c.requests)
+	}
+	c.eof, c.closed = true, true
+	c.changed.Broadcast()
+}
+
+func (*framedConn) User() string          { return "" }
+func (*framedConn) SessionID() []byte     { return nil }
+func (*framedConn) ClientVersion() []byte { return []byte(ClientVersion) }
+func (*framedConn) ServerVersion() []byte { return []byte(serverVersion) }
+
+func (c *framedConn) Wait() error {
+	<-c.done
+	return io.EOF
+}
+
+// SendRequest treats every global request as a keepalive, and waits for the reply.
+func (c *framedConn) SendRequest(string, bool, []byte) (bool, []byte, error) {
+	if err := c.send(framePing, nil); err != nil {
+		return false, nil, err
+	}
+	select {
+	case <-c.pongs:
+		return false, nil, nil
+	case <-c.done:
+		return false, nil, io.EOF
+	}
+}
+
+// OpenChannel waits for the host to open the session channel. Call it only once.
+func (c *framedConn) OpenChannel(kind string, _ []byte) (ssh.Channel, <-chan *ssh.Request, error) {
+	if kind != "session" {
+		return nil, nil, &ssh.OpenChannelError{Reason: ssh.UnknownChannelType}
+	}
+	select {
+	case reason := <-c.opened:
+		if reason != "" {
+			return nil, nil, &ssh.OpenChannelError{Reason: ssh.Prohibited, Message: reason}
+		}
+		return framedChannel{c, frameData}, c.requests, nil
+	case <-c.done:
+		if len(c.opened) > 0 {
+			return c.OpenChannel(kind, nil)
+		}
+		return nil, nil, io.EOF
+	}
+}
+
+// framedChannel is an ssh.NewChannel and an ssh.Channel, or the channel's stderr.
+type framedChannel struct {
+	conn *framedConn
+	kind byte
+}
+
+func (framedChannel) ChannelType() string      { return "session" }
+func (framedChannel) ExtraData() []byte        { return nil }
+func (ch framedChannel) Stderr() io.ReadWriter { return framedChannel{ch.conn, frameStderr} }
+func (ch framedChannel) CloseWrite() error     { return ch.conn.send(frameEOF, nil) }
+func (ch framedChannel) Close() error          { return ch.conn.send(frameClose, nil) }
+
+func (ch framedChannel) Accept() (ssh.Channel, <-chan *ssh.Request, error) {
+	_ = ch.conn.send(frameOpen, nil) // after a failure, the caller must still drain the requests
+	return ch, ch.conn.requests, nil
+}
+
+func (ch framedChannel) Reject(_ ssh.RejectionReason, message string) error {
+	go ssh.DiscardRequests(ch.conn.requests)
+	return ch.conn.send(frameOpen, []byte(message))
+}
+
+// SendRequest assumes success. The host closes the channel if an essential request fails.
+func (ch framedChannel) SendRequest(name string, _ bool, payload []byte) (bool, error) {
+	return true, ch.conn.send(frameRequest, ssh.Marshal(requestFrame{name, string(payload)}))
+}
+
+func (ch framedChannel) Read(b []byte) (int, error) {
+	c, in := ch.conn, &ch.conn.in[ch.kind]
+	c.mu.Lock()
+	for in.Len() == 0 && !c.eof {
+		c.changed.Wait()
+	}
+	n, err := in.Read(b)
+	consumed := c.received - c.in[frameData].Len() - c.in[frameStderr].Len()
+	if consumed < frameWindow/8 {
+		c.mu.Unlock()
+		return n, err
+	}
+	c.received -= consumed
+	c.mu.Unlock()
+	_ = c.send(frameCredit, binary.BigEndian.AppendUint32(nil, uint32(consumed))) // buffered data outlives the connection
+	return n, err
+}
+
+func (ch framedChannel) Write(b []byte) (written int, _ error) {
+	for c := ch.conn; written < len(b); {
+		c.mu.Lock()
+		for c.sent == frameWindow && !c.closed {
+			c.changed.Wait()
+		}
+		n, closed := min(len(b)-written, frameWindow-c.sent, maxFrame), c.closed
+		c.sent += n
+		c.mu.Unlock()
+		if closed {
+			return written, io.EOF
+		}
+		if err := c.send(ch.kind, b[written:written+n]); err != nil {
+			return written, err
+		}
+		written += n
+	}
+	return written, nil
+}
