@@ -23,8 +23,14 @@ type matcher struct {
 
 // meeting hands a connection to the step whose ticket names the same key.
 type meeting struct {
-	conn chan *transport.Conn
+	conn chan arrival
 	refs int // reference count; the meeting is deleted at zero
+}
+
+// arrival is an authenticated client connection.
+type arrival struct {
+	*transport.Conn
+	framed bool
 }
 
 func newMatcher() *matcher { return &matcher{meetings: map[fleet.PublicKey]*meeting{}} }
@@ -34,7 +40,7 @@ func (d *matcher) acquire(key fleet.PublicKey) (m *meeting, release func()) {
 	defer d.mu.Unlock()
 	m = d.meetings[key]
 	if m == nil {
-		m = &meeting{conn: make(chan *transport.Conn)}
+		m = &meeting{conn: make(chan arrival)}
 		d.meetings[key] = m
 	}
 	m.refs++
@@ -93,7 +99,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	m, release := d.acquire(h.Key)
 	defer release()
 	select {
-	case m.conn <- conn:
+	case m.conn <- arrival{conn, h.Framed}:
 		return nil
 	case <-time.After(matchTimeout):
 		return fleet.Errorf(fleet.Expired, "no ticket for the client's key arrived in time")
@@ -103,24 +109,26 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 }
 
 // admit waits for the connection that authenticates with key, sends the welcome, and returns
-// the connection. All further data belongs to the session.
-func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (*transport.Conn, error) {
+// the connection. All further data belongs to the session. It is framed if both sides set Framed.
+func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (arrival, error) {
 	m, release := d.acquire(key)
 	defer release()
 	select {
 	case conn := <-m.conn:
+		w.Framed = w.Framed && conn.framed
+		conn.framed = w.Framed
 		err := wire.WriteFrame(conn, wire.MustMarshal(w))
 		if err == nil {
 			err = conn.SetDeadline(time.Time{})
 		}
 		if err != nil {
 			_ = conn.Close() // the other error is the one that matters
-			return nil, fmt.Errorf("send the session greeting to the client: %w", err)
+			return arrival{}, fmt.Errorf("send the session greeting to the client: %w", err)
 		}
 		return conn, nil
 	case <-time.After(matchTimeout):
-		return nil, fleet.Errorf(fleet.Expired, "the client did not connect within %s", matchTimeout)
+		return arrival{}, fleet.Errorf(fleet.Expired, "the client did not connect within %s", matchTimeout)
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return arrival{}, context.Cause(ctx)
 	}
 }

@@ -111,7 +111,7 @@ func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (n
 	if err != nil {
 		return nil, err
 	}
-	return conn, nil
+	return conn.Conn, nil
 }
 
 // Plugins returns the plugin for the session action.
@@ -148,7 +148,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		return fleet.Errorf(fleet.Denied, "this host requires session recording, but no auditor key is configured").
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
-	conn, err := p.matcher.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal()})
+	conn, err := p.matcher.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true})
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	}()
 	c := r.config()
 	c.Account, c.Start, c.Idle, c.MaxDuration, c.Dismissed = t.Account, t.Start, o.Idle, o.MaxDuration, t.Dismissed
-	c.Warnings, c.Tunnels = warnings, t.Tunnels
+	c.Warnings, c.Tunnels, c.Framed = warnings, t.Tunnels, conn.framed
 	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 	defer r.transcribe(policy, &c)()
 	if len(policy.Auditors) > 0 {

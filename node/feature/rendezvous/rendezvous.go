@@ -51,13 +51,15 @@ const (
 // hello is the client's only frame before the session.
 type hello struct {
 	Key       fleet.PublicKey `msgpack:"k"`
-	Signature []byte          `msgpack:"s"` // Key's signature over the TLS channel binding
+	Signature []byte          `msgpack:"s"`           // Key's signature over the TLS channel binding
+	Framed    bool            `msgpack:"f,omitempty"` // offers the framed protocol of package session
 }
 
 // Welcome is the host's only frame before the session.
 type Welcome struct {
-	Ticket  []byte `msgpack:"t"` // ticket.Signed: the quorum's order for this session
-	HostKey []byte `msgpack:"h"` // the SSH host key, in SSH wire format
+	Ticket  []byte `msgpack:"t"`           // ticket.Signed: the quorum's order for this session
+	HostKey []byte `msgpack:"h"`           // the SSH host key, in SSH wire format
+	Framed  bool   `msgpack:"f,omitempty"` // the framed protocol follows instead of SSH
 }
 
 // binding returns the TLS channel binding, which ties a hello to one connection.
@@ -77,6 +79,7 @@ type Handshake struct {
 	Parameters fleet.Digest // as in the committed command
 	Account    string       // empty is root
 	Trust      *identity.Trust
+	Framed     bool // offer the framed protocol, which hosts before 0.4.0 ignore
 
 	Targets [32]byte // the ticket.Root of a command on several hosts; zero if Node is the only one
 }
@@ -87,7 +90,7 @@ func (v *Handshake) SendHello(conn *transport.Conn) error {
 	if err != nil {
 		return err
 	}
-	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound)}))
+	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound), Framed: v.Framed}))
 }
 
 // AwaitWelcome reads the host's welcome, and verifies that k voters signed its ticket for

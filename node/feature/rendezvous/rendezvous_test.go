@@ -182,7 +182,7 @@ func TestOnlyTicketedClientIsAdmitted(t *testing.T) {
 	in := make(chan entered, 1)
 	go func() {
 		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, w.voters...)})
-		in <- entered{conn, err}
+		in <- entered{conn.Conn, err}
 	}()
 
 	other, _ := w.handshake()
@@ -300,4 +300,24 @@ func claim(conn *transport.Conn, key fleet.PublicKey, signer identity.PrivateKey
 		return err
 	}
 	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: key, Signature: signer.Sign(identity.UseSession, bound)}))
+}
+
+// A side that runs 0.3.0 never sets Framed.
+func TestFramedNeedsBothSides(t *testing.T) {
+	w := newWorld(t)
+	d := w.serve(&w.cert)
+	for _, c := range []struct{ client, host bool }{{true, true}, {true, false}, {false, true}} {
+		v, command := w.handshake()
+		v.Framed = c.client
+		conn := must(w.dial())
+		testcheck.NoError(t, v.SendHello(conn))
+		admitted, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, w.voters...), Framed: c.host})
+		testcheck.NoError(t, err)
+		welcome, err := v.AwaitWelcome(conn)
+		testcheck.NoError(t, err)
+		if want := c.client && c.host; admitted.framed != want || welcome.Framed != want {
+			t.Errorf("%+v: framed on the host: %t, on the client: %t", c, admitted.framed, welcome.Framed)
+		}
+		testcheck.NoError(t, admitted.Close())
+	}
 }
