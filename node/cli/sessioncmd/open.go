@@ -2,13 +2,16 @@ package sessioncmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/sessions"
 )
@@ -34,7 +37,11 @@ func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, e
 
 // openSession connects to the quorum and opens a session on host.
 func (e *CLI) openSession(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
-	api, err := e.Connect(c)
+	ctx, cancel := context.WithCancel(c.Context)
+	defer cancel()
+	api, err := e.ConnectWith(c, func(cred identity.Credential, opts *client.Options) {
+		o.Prepare(ctx, cred, opts, host, e.CredentialDir())
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -32,6 +32,7 @@ func (e *CLI) inSession(c *cli.Context, p remoteProgram) error {
 	if err != nil {
 		return err
 	}
+	o.OneProgram = true
 	open := e.openSession
 	if kit.Opt.RootKey.IsSet(c) {
 		open = e.openEmergency

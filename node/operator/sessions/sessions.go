@@ -60,10 +60,16 @@ type Options struct {
 	// with the full name takes precedence.
 	Qualified bool
 
+	// OneProgram promises that the caller uses the connection only for Session.Client and one
+	// NewSession. The host may then skip SSH's handshake and encryption inside TLS.
+	OneProgram bool
+
 	Dial    transport.DialFunc
 	Now     func() time.Time
 	Waiting func(host string, limit time.Duration) // called once if the session is slow to start
 	Notes   func([]string)                         // called with warnings about the host, before the session starts
+
+	early *earlyDial // set by Prepare
 }
 
 // Session is an authenticated connection to a host's SSH server. The caller closes Conn.
@@ -77,6 +83,8 @@ type Session struct {
 	// Silent, if set before Client is called, is called with true when the host stops responding
 	// and with false when it resumes.
 	Silent func(bool)
+
+	framed bool // see Options.OneProgram
 }
 
 // Open opens a session on a host, given by its name, its ID or NAME.FLEET.
@@ -102,6 +110,9 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		err = cmp.Or(access.Check(need, node), err)
 	case err != nil && strings.Contains(err.Error(), policy.TunnelsParameter):
 		err = fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).WithHint("upgrade it: fleet upgrade --help")
+	}
+	if err == nil {
+		o.early.remember(node)
 	}
 	return s, err
 }
@@ -174,7 +185,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	}
 	v := &rendezvous.Handshake{
 		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
-		Account: user, Trust: api.Trust(),
+		Account: user, Trust: api.Trust(), Framed: o.OneProgram,
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -218,7 +229,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	if err != nil {
 		return nil, fmt.Errorf("invalid SSH host key: %w", err)
 	}
-	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey}, nil
+	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey, framed: w.Framed && o.OneProgram}, nil
 }
 
 // watchHost runs while a session is starting. It calls o.Waiting if the start is slow, and
@@ -240,10 +251,14 @@ func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet
 	}
 }
 
+func lookup(name string) fleet.DescribeNodesRequest {
+	return fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}
+}
+
 // hostNamed finds one host by name or ID, using a stale read.
 func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
 	var found fleet.DescribeNodesResult
-	if err := ops.DescribeNodes.CallStale(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}, &found); err != nil {
+	if err := ops.DescribeNodes.CallStale(ctx, api, lookup(name), &found); err != nil {
 		return nil, err
 	}
 	return targets.Only(found.Nodes, name)
@@ -256,6 +271,11 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 	defer cancel()
 	routes := []transport.DialFunc{o.Dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
 	conn, err := dialAnyRoute(ctx, len(routes), func(ctx context.Context, i int) (*transport.Conn, error) {
+		if i == 0 {
+			if conn := o.early.take(ctx, node); conn != nil {
+				return conn, nil
+			}
+		}
 		return transport.DialSession(ctx, routes[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
 	}, func(ctx context.Context) bool {
 		var now fleet.DescribeNodesResult

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 )
@@ -42,11 +43,7 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 			}
 		}
 	}()
-	conn, channels, requests, err := ssh.NewClientConn(watched, s.Host, &ssh.ClientConfig{
-		User: s.User, HostKeyCallback: ssh.FixedHostKey(s.HostKey),
-		ClientVersion: "SSH-2.0-fleet",                                                                                       // identifies fleet's client, for which the host limits the wait for output after a command exits
-		Config:        ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // SSH runs inside TLS
-	})
+	conn, channels, requests, err := s.handshake(watched)
 	if err != nil {
 		return nil, fmt.Errorf("SSH handshake with the host: %w", err)
 	}
@@ -58,6 +55,17 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 		}
 	}()
 	return ssh.NewClient(conn, channels, requests), nil
+}
+
+func (s *Session) handshake(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request, error) {
+	if s.framed {
+		c, channels, requests := session.NewFramedClient(conn)
+		return c, channels, requests, nil
+	}
+	return ssh.NewClientConn(conn, s.Host, &ssh.ClientConfig{
+		User: s.User, HostKeyCallback: ssh.FixedHostKey(s.HostKey), ClientVersion: session.ClientVersion,
+		Config: ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // SSH runs inside TLS
+	})
 }
 
 // watchedConn treats any received byte as a sign of life: on a slow link, the reply to
