@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -205,6 +206,9 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	raw, err := dialer(ctx, "tcp", addr)
 	if err != nil {
 		return nil, connectError(addr, err)
+	}
+	if to.proto == Session {
+		raw = readAheadConn{raw, bufio.NewReaderSize(raw, readAhead)}
 	}
 	var peer identity.Peer
 	cfg := &tls.Config{

@@ -28,6 +28,7 @@ const maxHello = 80 << 10
 // that they can be replayed.
 type helloConn struct {
 	net.Conn
+	batch batch
 
 	// Only the handshake's goroutine uses these.
 	kept   []byte
@@ -50,7 +51,7 @@ func (c *helloConn) Write(b []byte) (int, error) {
 	if c.mute {
 		return len(b), nil
 	}
-	return c.Conn.Write(b)
+	return c.batch.write(c.Conn, b)
 }
 
 // answer stops buffering once the handshake decides to serve the client locally.
