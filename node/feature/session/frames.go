@@ -264,6 +264,11 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// WriteTo makes io.Copy use a buffer that holds a whole frame.
+func (ch framedChannel) WriteTo(w io.Writer) (int64, error) {
+	return io.CopyBuffer(w, struct{ io.Reader }{ch}, make([]byte, maxFrame))
+}
+
 func (ch framedChannel) Write(b []byte) (written int, _ error) {
 	for c := ch.conn; written < len(b); {
 		c.mu.Lock()

@@ -29,7 +29,6 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 	o.files = append(o.files, from)
 	o.copying.Go(func() {
 		buf := make([]byte, 64<<10)
-		enlarge := sync.OnceFunc(func() { enlargePipe(from) })
 		for left := maxBuffered; left >= 0; {
 			n, err := from.Read(buf)
 			if errors.Is(err, os.ErrDeadlineExceeded) { // outputs.limit set the deadline; still copy the buffered output
@@ -41,13 +40,14 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 			if err != nil {
 				return
 			}
-			if n == len(buf) {
-				enlarge()
-			}
 			o.reads.Add(1)
 			_, err = to.Write(buf[:n])
 			if o.writes.Add(1); err != nil {
 				return
+			}
+			if n == len(buf) && n < maxFrame { // bulk output
+				buf = make([]byte, maxFrame)
+				enlargePipe(from)
 			}
 		}
 		o.cut.Store(true)
