@@ -4,22 +4,27 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
 )
 
 var (
-	scaleBinary = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
-	scaleHosts  = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
-	scaleLimit  = flag.Duration("scale-limit", 45*time.Minute, "its time limit for each size")
-	scaleHold   = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
+	scaleBinary   = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
+	scaleHosts    = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
+	scaleLimit    = flag.Duration("scale-limit", 45*time.Minute, "its time limit for each size")
+	scaleProfiles = flag.String("scale-profiles", "", "a directory for CPU profiles of its leader, which slow it down a little")
+	scaleHold     = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
 )
 
 // BenchmarkScale measures three real voters with thousands of lightweight hosts; docs/reference/performance.md
@@ -88,16 +93,17 @@ func (m *scaleRun) measure() {
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
 	// Wait for the newest hosts to download the host list, at 1,000 rows per heartbeat.
-	settled := time.Now().Add(time.Duration(m.hosts/1000+1) * presence.DefaultInterval)
+	settled := time.Now().Add(time.Duration(m.hosts/1000+3) * presence.DefaultInterval)
 	m.collectGarbage()
 	sleep.For(m.ctx, time.Until(settled))
-	idle := m.idle(leader, agent)
+	var idle float64
+	m.profiled("idle", leader, func() { idle = m.idle(leader, agent) })
 
-	wall, cpu = timed(leader, m.runOnAll)
+	m.profiled("first", leader, func() { wall, cpu = timed(leader, m.runOnAll) })
 	m.record("first command, s", wall)
 	m.record("first command, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 	m.collectGarbage()
-	wall, cpu = medians(leader, m.runOnAll)
+	m.profiled("later", leader, func() { wall, cpu = medians(leader, m.runOnAll) })
 	m.record("later commands, s", wall)
 	m.record("later commands, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 	m.record("the same without the idle load, ms", (cpu-idle*wall)*1000/float64(m.hosts))
@@ -119,7 +125,7 @@ func (m *scaleRun) measure() {
 
 func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
 	written, agentCPU := leader.proc("io", "wchar"), agent.cpu()
-	wall, cpu := timed(leader, func() { sleep.For(m.ctx, 2*presence.DefaultInterval) })
+	wall, cpu := timed(leader, func() { sleep.For(m.ctx, rpc.MaxQuiet+presence.DefaultInterval) })
 	m.record("idle leader, % of a core", 100*cpu/wall)
 	m.record("idle leader, written to sockets and files, kB/s", (leader.proc("io", "wchar")-written)/1000/wall)
 	m.record("idle leader, memory, MB", leader.proc("status", "VmRSS")*1024/1e6)
@@ -168,6 +174,24 @@ func (m *scaleRun) expect(count int, text string, args ...string) {
 	if out := m.must(args...); strings.Count(out, text) != count {
 		m.b.Fatalf("fleet %s: %q appears %d times, want %d:\n%.1000s", strings.Join(args, " "), text, strings.Count(out, text), count, out)
 	}
+}
+
+// profiled runs work, and with -scale-profiles profiles a process meanwhile, in slices of five seconds.
+func (m *scaleRun) profiled(name string, p *agentProcess, work func()) {
+	var done atomic.Bool
+	var profiler sync.WaitGroup
+	defer profiler.Wait()
+	defer done.Store(true)
+	profiler.Go(func() {
+		for i := 1; *scaleProfiles != "" && !done.Load(); i++ {
+			file := filepath.Join(*scaleProfiles, fmt.Sprintf("%d-%s-%d.pprof", m.hosts, name, i))
+			if _, err := m.cli("debug", "profile", "cpu", "--for", "5s", "--socket", p.socket(), "--file", file); err != nil {
+				m.b.Error(err)
+				return
+			}
+		}
+	})
+	work()
 }
 
 // timed returns the seconds that work takes, and all CPU time of a process during it.
