@@ -67,7 +67,7 @@ func measureRing(b *testing.B, n int, report func(name, format string, value flo
 	}
 	report("heap, just after joining", "%.1f MiB", heapMiB()-before)
 	report("first join, CPU of both hosts", "%.0f ms", first)
-	report("announcements after joining", "%.1f MB", float64(socket.sent.Load())/1e6)
+	report("announcements after joining", "%.1f KB", float64(socket.sent.Load())/1e3)
 
 	streamed := s.net.Stats().StreamBytes
 	report("state exchange, CPU of both hosts", "%.0f ms", cpuMillis(b, 1, func() {
@@ -87,15 +87,16 @@ func measureRing(b *testing.B, n int, report func(name, format string, value flo
 	report("rejoin and self-check, CPU", "%.1f ms", cpuMillis(b, 10, func() { r.missing(seeds); r.members.sample(checkAsks) }))
 	report("Members, CPU", "%.1f ms", cpuMillis(b, 10, func() { r.Members() }))
 
-	bytes, seconds := m.announcements()
+	announced, exchanged := m.massStart()
+	each, rate := m.forwarding()
 	report("model: exchange interval", "%.0f min", exchangeInterval(m.PushPullInterval, n).Minutes())
 	report("model: idle traffic", "%.1f KB/s", m.idle()/1e3)
 	report("model: a change reaches all", "%.1f s", m.spread())
 	report("model: all detect a failure", "%.0f s", m.detection())
-	report("model: announcements after a start", "%.1f MB", bytes/1e6)
-	report("model: their duration", "%.0f min", seconds/60)
-	report("model: all hosts after a mass start", "%.1f Gbit/s", 8*m.n*bytes/seconds/1e9)
-	report("model: changes that gossip can carry", "%.1f/s", m.n/seconds)
+	report("model: announcements in a mass start", "%.2f MB", announced/1e6)
+	report("model: state exchanges in a mass start", "%.2f MB", exchanged/1e6)
+	report("model: forwarding one change", "%.1f KB", each/1e3)
+	report("model: changes that gossip can carry", "%.1f/s", rate/each)
 }
 
 // startQuiet starts host i's ring, sized for n members. Probing is disabled, because synthetic
@@ -106,16 +107,9 @@ func startQuiet(s *sim, i, n int, gossip time.Duration) (*Ring, *countingSocket)
 	socket, records := &countingSocket{PacketConn: cfg.Packet, open: make(chan struct{})}, new(identity.SignedRecords)
 	cfg.Packet, cfg.MaxMembers = socket, max(n, DefaultMaxMembers)
 	cfg.Verify = func(raw []byte) (identity.NodeRecord, error) { return records.Verify(raw, s.trust, time.Now()) }
-	r, err := New(cfg)
-	testcheck.NoError(s.t, err)
-	testcheck.NoError(s.t, r.loadRecordLocked())
-	c := r.settings()
-	c.ProbeInterval, c.PushPullInterval, c.GossipInterval, c.GossipNodes = 0, 0, gossip, 30
-	r.list, err = memberlist.Create(c)
-	testcheck.NoError(s.t, err)
-	r.port.start()
-	s.t.Cleanup(func() { _ = r.Close() })
-	return r, socket
+	return s.startWith(cfg, func(_ *Ring, c *memberlist.Config) {
+		c.ProbeInterval, c.PushPullInterval, c.GossipInterval, c.GossipNodes = 0, 0, gossip, 30
+	}), socket
 }
 
 type countingSocket struct {

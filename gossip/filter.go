@@ -20,6 +20,7 @@ const (
 	msgDead         = 5
 	msgPushPull     = 6
 	msgCompound     = 7
+	msgUser         = 8
 	msgNack         = 11
 	msgCRC          = 12
 	msgError        = 13

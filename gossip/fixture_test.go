@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
@@ -33,6 +35,8 @@ type sim struct {
 	t      testing.TB
 	net    *memnet.Network
 	issuer identity.PrivateKey
+
+	unverified bool // skips the signature checks, which dominate the CPU time of large rings
 
 	mu      sync.Mutex // guards the fields below
 	trust   *identity.Trust
@@ -72,6 +76,9 @@ func (s *sim) record(i int, change func(*identity.NodeRecord)) []byte {
 }
 
 func (s *sim) verify(raw []byte) (identity.NodeRecord, error) {
+	if s.unverified {
+		return identity.ParseNodeRecord(raw)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return identity.VerifyNodeRecord(raw, s.trust, time.Now())
@@ -116,6 +123,21 @@ func (s *sim) start(i int, change func(*Config)) *Ring {
 	r, err := New(cfg)
 	testcheck.NoError(s.t, err)
 	testcheck.NoError(s.t, r.Start())
+	s.t.Cleanup(func() { _ = r.Close() })
+	return r
+}
+
+// startWith starts only the memberlist of a ring, with changed settings.
+func (s *sim) startWith(cfg Config, change func(*Ring, *memberlist.Config)) *Ring {
+	s.t.Helper()
+	r, err := New(cfg)
+	testcheck.NoError(s.t, err)
+	testcheck.NoError(s.t, r.loadRecordLocked())
+	c := r.settings()
+	change(r, c)
+	r.list, err = memberlist.Create(c)
+	testcheck.NoError(s.t, err)
+	r.port.start()
 	s.t.Cleanup(func() { _ = r.Close() })
 	return r
 }

@@ -24,6 +24,8 @@
 // from the ring (rejoin.go). It also asks other members whether they list it, which gossip
 // alone cannot reveal (selfcheck.go).
 //
+// A host does not announce the members that it learns in bulk from a state exchange (outbox.go).
+//
 // Packets are rate limited per source (sources.go), so a flood of forged packets is cheap to
 // drop and does not crowd out other sources.
 //
@@ -271,11 +273,13 @@ func (r *Ring) settings() *memberlist.Config {
 	c.Transport = r.port
 	c.ProtocolVersion = protocolVersion
 	c.DelegateProtocolMin, c.DelegateProtocolVersion, c.DelegateProtocolMax = 1, 1, 1
-	c.UDPBufferSize = PacketSize - sealOverhead
+	c.UDPBufferSize, c.RetransmitMult = batchSize, 0 // the outbox builds packets and retransmits
+
 	c.EnableCompression = false         // records are mostly signatures, which LZW makes larger
 	c.DeadNodeReclaimTime = time.Second // safe because members.admit prevents impersonation
 	c.HandoffQueueDepth = 4096
-	c.Delegate, c.Alive, c.Events, c.Conflict = r.members, r.members, r.members, r.members
+	c.Delegate = delegate{r.members, r.port.outbox}
+	c.Alive, c.Events, c.Conflict = r.members, r.members, r.members
 	c.Logger = log.New(newLogBridge(r.cfg.Logger), "", 0)
 	if r.cfg.Fast {
 		c.ProbeInterval, c.ProbeTimeout = 500*time.Millisecond, 200*time.Millisecond
@@ -440,10 +444,19 @@ func (r *Ring) Leave(ctx context.Context) error {
 		return nil
 	}
 	r.left = list
+	expired := time.After(timeout)
 	if err := list.Leave(timeout); err != nil {
 		return fmt.Errorf("leave gossip: %w", err)
 	}
-	return nil
+	if r.Alive() == 0 {
+		return nil
+	}
+	select {
+	case <-r.port.outbox.left:
+		return nil
+	case <-expired:
+		return errors.New("leave gossip: timed out broadcasting the leave message")
+	}
 }
 
 // end marks the ring as ended and returns its memberlist, if that was running.

@@ -115,6 +115,12 @@ func (m *members) alive(id fleet.NodeID) bool {
 	return r != nil && r.state == Alive
 }
 
+func (m *members) count() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.rows)
+}
+
 func (m *members) countAlive() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -353,9 +359,6 @@ func (m *members) NodeMeta(int) []byte {
 
 // NotifyMsg ignores user messages. Gossip is unreliable, so it carries only membership.
 func (m *members) NotifyMsg([]byte) {}
-
-// GetBroadcasts returns nil, because there are no user broadcasts.
-func (m *members) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState returns nil, because there is no user state.
 func (m *members) LocalState(bool) []byte { return nil }

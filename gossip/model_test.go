@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
 
@@ -23,15 +22,13 @@ type model struct {
 	probe, alive, state float64 // sizes in bytes of a ping plus its ack, an alive message, and one member in a state exchange
 }
 
-const packetOverhead = sealOverhead + 5 // 5 bytes for memberlist's checksum
-
 func newModel(s *sim, n int) model {
 	self, record := string(nodeID(1)), s.record(1, nil)
 	ping := encode(s.t, msgPing, pingMessage{1000, self, hostAddr(1).Addr().AsSlice(), hostAddr(1).Port(), self})
 	ack := encode(s.t, msgAck, map[string]any{"SeqNo": 1000, "Payload": nil})
 	return model{
-		Config: (&Ring{}).settings(), n: float64(n),
-		probe: float64(len(ping) + len(ack) + 2*packetOverhead),
+		Config: (&Ring{port: &port{}}).settings(), n: float64(n),
+		probe: float64(len(ping) + len(ack) + 2*sealOverhead),
 		alive: float64(len(encode(s.t, msgAlive, aliveAt(1, hostAddr(1), 1, record)))),
 		state: float64(len(pushPull(s.t, stateAt(1, stateAlive, 1, record))) - len(pushPull(s.t))),
 	}
@@ -45,7 +42,7 @@ func (m model) idle() float64 {
 
 // retransmits is how often each host sends each change.
 func (m model) retransmits() float64 {
-	return float64(m.RetransmitMult) * math.Ceil(math.Log10(m.n+1))
+	return float64(newOutbox("", nil).queue.RetransmitMult) * math.Ceil(math.Log10(m.n+1))
 }
 
 // spread returns the time until a change has reached every host. The number of informed hosts
@@ -61,14 +58,22 @@ func (m model) detection() float64 {
 	return (2+float64(m.SuspicionMult)*max(1, math.Log10(m.n)))*m.ProbeInterval.Seconds() + m.spread()
 }
 
-// announcements returns the size and duration of the burst of alive messages that a host sends
-// after startup, when memberlist rebroadcasts every newly learned member. These messages are
-// also piggybacked on pings and acks.
-func (m model) announcements() (bytes, seconds float64) {
-	messages := m.n * m.retransmits()
-	packets := messages / math.Floor(float64(m.UDPBufferSize-2)/(m.alive+2))
-	rate := float64(m.GossipNodes)/m.GossipInterval.Seconds() + 2/m.ProbeInterval.Seconds()
-	return messages*(m.alive+2) + packets*(packetOverhead+2), packets / rate
+// forwarding returns the bytes that a host sends to forward one announcement, and the bytes per
+// second that it can send. Announcements are also piggybacked on pings and acks.
+func (m model) forwarding() (bytes, rate float64) {
+	perPacket := math.Floor(packetRoom / (m.alive + 2))
+	packet := perPacket*(m.alive+2) + sealOverhead + 2
+	return m.retransmits() * packet / perPacket, packet * (float64(m.GossipNodes)/m.GossipInterval.Seconds() + 2/m.ProbeInterval.Seconds())
+}
+
+// massStart returns the bytes of announcements and of state exchanges that a host sends when all
+// hosts start at once. Gossip is saturated while the hosts join and their groups merge, unless
+// the ring is so small that it forwards every announcement sooner. The two logarithms, for the
+// seconds of merging and the number of full states, are fitted to simulations.
+func (m model) massStart() (announcements, exchanges float64) {
+	each, rate := m.forwarding()
+	seconds := startDelay(int(m.n), 1).Seconds() + math.Log2(m.n)
+	return min(m.n*each, seconds*rate), math.Log(m.n) / 2 * m.n * m.state
 }
 
 func TestModel(t *testing.T) { checkModel(t, 25) }
@@ -87,15 +92,19 @@ func checkModel(t *testing.T, n int) {
 			}
 		}
 		const span = 3 * time.Minute
+		s.unverified = true
 		rings := s.ring(n)
-		time.Sleep(span)
+		took := eventually(t, span, "all see all", func() bool { return allSee(rings, n) })
+		t.Logf("%d hosts are one ring after %s", n, took)
+		announced, exchanged := m.massStart()
+		compare("bytes of state exchanges in a mass start", float64(s.net.Stats().StreamBytes)/m.n, exchanged, 3)
+		time.Sleep(span - took)
 		started := s.net.Stats()
+		probes := m.probe * span.Seconds() / m.ProbeInterval.Seconds()
+		compare("bytes of announcements in a mass start", float64(started.PacketBytes)/m.n-probes, announced, 2)
 		time.Sleep(span)
 		idle := s.net.Stats()
-		probes := idle.PacketBytes - started.PacketBytes
-		announced, _ := m.announcements()
-		compare("bytes after a mass start", float64(started.PacketBytes-probes)/m.n, announced, 1.5)
-		compare("idle bytes/s", float64(probes+idle.StreamBytes-started.StreamBytes)/m.n/span.Seconds(), m.idle(), 1.3)
+		compare("idle bytes/s", float64(idle.PacketBytes-started.PacketBytes+idle.StreamBytes-started.StreamBytes)/m.n/span.Seconds(), m.idle(), 1.3)
 
 		// A host occasionally misses a message and waits for an exchange, so take medians.
 		var spreads, detections []float64
@@ -145,9 +154,9 @@ func (s *sim) populate(r *Ring, first, last int) {
 func TestRingHoldsAFullFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
-		unverified := func(c *Config) { c.Verify = identity.ParseNodeRecord } // saves seconds
-		s.populate(s.start(1, unverified), 3, fleet.MaxHosts)
-		r := s.start(2, unverified)
+		s.unverified = true
+		s.populate(s.start(1, nil), 3, fleet.MaxHosts)
+		r := s.start(2, nil)
 		_, err := r.Join(t.Context(), []Seed{seedOf(1)})
 		testcheck.NoError(t, err)
 		if got := r.Alive(); got != fleet.MaxHosts {

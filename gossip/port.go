@@ -37,6 +37,7 @@ type port struct {
 	cfg       Config
 	keys      atomic.Pointer[keyring]
 	filter    messageFilter
+	outbox    *outbox
 	counts    *counters
 	memberAt  func(netip.AddrPort) (fleet.NodeID, bool) // looks up a member by address
 	offenders offenders
@@ -98,7 +99,7 @@ func (t *joinTarget) dialError() error {
 
 func newPort(cfg Config, keys *keyring, counts *counters, members *members) *port {
 	p := &port{
-		cfg: cfg, counts: counts, memberAt: members.byAddr,
+		cfg: cfg, counts: counts, memberAt: members.byAddr, outbox: newOutbox(cfg.Self, members.count),
 		filter:  messageFilter{self: cfg.Self, refuse: func() { counts.claimsRefused.Add(1) }},
 		packets: make(chan *memberlist.Packet, packetBacklog),
 		inbound: make(chan net.Conn),
@@ -282,11 +283,12 @@ func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 	return time.Now(), err
 }
 
-// WriteToAddress is like WriteTo, but drops packets for blocked nodes, because a removed node
-// may still have the gossip key.
+// WriteToAddress passes a packet through the outbox and sends it. It drops packets for blocked
+// nodes, because a removed node may still have the gossip key.
 func (p *port) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
-	if p.blocked(fleet.NodeID(addr.Name)) {
-		return time.Now(), nil // looks like ordinary packet loss to memberlist
+	b, err := p.outbox.packet(b, fleet.NodeID(addr.Name))
+	if b == nil || p.blocked(fleet.NodeID(addr.Name)) {
+		return time.Now(), err // a blocked node looks like ordinary packet loss to memberlist
 	}
 	return p.WriteTo(b, addr.Addr)
 }

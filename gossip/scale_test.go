@@ -23,7 +23,7 @@ func TestScaleRings(t *testing.T) {
 	if os.Getenv("FLEET_SCALE") == "" {
 		t.Skip("rings of hundreds take minutes: make test-scale")
 	}
-	t.Run("model", func(t *testing.T) { checkModel(t, 200) })
+	t.Run("model", func(t *testing.T) { checkModel(t, 1000) })
 	for _, n := range []struct {
 		hosts int
 		cut   time.Duration

@@ -1,0 +1,162 @@
+package gossip
+
+import (
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/memberlist"
+
+	"fleet/node/fleet"
+)
+
+const (
+	// packetRoom is the space for messages in a compound packet, including their lengths.
+	packetRoom = PacketSize - sealOverhead - 2
+
+	// batchSize is the size of the packets that memberlist passes to the outbox. It must not fit
+	// more than 255 messages, the limit of a compound. The shortest broadcast takes 48 bytes.
+	batchSize = 12_000
+
+	// bulkSize is the size of the alive messages in one batch, about 60, above which they come
+	// from a state exchange. Gossip delivers about 24 between two batches at most, on average.
+	bulkSize = batchSize - PacketSize
+)
+
+// outbox retransmits broadcasts in place of memberlist.
+//
+// memberlist announces every member that is new to it, even if a state exchange just brought
+// thousands that the ring already knows, and its queue cannot be edited. It is therefore set to
+// send each broadcast only once, in large batches, which the outbox moves to its own queue. A
+// batch full of alive messages makes the outbox discard all announcements of other members.
+// Either the ring knows them already, or many hosts are starting or reconnecting and the rejoin
+// loop spreads them faster than gossip could. Suspicions and this host's own messages are kept.
+type outbox struct {
+	self fleet.NodeID
+	left chan struct{} // signaled after the last transmission of this host's leave message
+
+	mu          sync.Mutex // guards the fields below
+	queue       *memberlist.TransmitLimitedQueue
+	incarnation uint64 // of this host's newest message
+	bulk        bool   // whether the previous batch exceeded bulkSize
+}
+
+func newOutbox(self fleet.NodeID, members func() int) *outbox {
+	return &outbox{self: self, left: make(chan struct{}, 1), queue: &memberlist.TransmitLimitedQueue{
+		NumNodes: members, RetransmitMult: memberlist.DefaultLANConfig().RetransmitMult,
+	}}
+}
+
+// packet queues the broadcasts in a packet from memberlist. It returns the packet to send
+// instead, with the other messages and as many broadcasts as fit, or nil if there are none.
+func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
+	if b[0] == msgCRC {
+		b = b[5:] // encryption makes the checksum redundant
+	}
+	parts := [][]byte{b}
+	if b[0] == msgCompound {
+		var err error
+		if parts, err = splitCompound(b); err != nil {
+			return nil, err
+		}
+	}
+	if len(parts) == 2 && parts[0][0] == msgPing && parts[1][0] == msgSuspect && subject(parts[1]) == to {
+		return b, nil // a probe that notifies its target of a suspicion, not a broadcast
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var send [][]byte
+	room, announced := packetRoom, 0
+	for _, part := range parts {
+		switch part[0] {
+		case msgAlive:
+			announced += 2 + len(part)
+			o.addLocked(part)
+		case msgSuspect, msgDead:
+			o.addLocked(part)
+		case msgUser: // see GetBroadcasts
+		default:
+			send, room = append(send, part), room-2-len(part)
+		}
+	}
+	if announced > bulkSize || o.bulk { // the batch after a full one has the rest of the exchange
+		o.discardLocked()
+	}
+	o.bulk = announced > bulkSize
+	switch send = append(send, o.queue.GetBroadcasts(2, room)...); len(send) {
+	case 0:
+		return nil, nil
+	case 1:
+		return send[0], nil
+	}
+	return joinCompound(send), nil
+}
+
+// addLocked queues a message, which replaces any other about the same member.
+func (o *outbox) addLocked(message []byte) {
+	c, _, _ := packetShapes[message[0]].read(message[1:]) // memberlist encoded it
+	b := &broadcast{node: string(c.node), message: slices.Clone(message)}
+	if b.node == string(o.self) {
+		if c.incarnation < o.incarnation {
+			return // memberlist queues refutations separately, so a batch can have an older message last
+		}
+		o.incarnation = c.incarnation
+		if message[0] == msgDead {
+			b.done = o.left
+		}
+	}
+	o.queue.QueueBroadcast(b)
+}
+
+// discardLocked removes the alive messages about other members. The remaining messages start
+// their transmissions again, since the ring has grown.
+func (o *outbox) discardLocked() {
+	old := o.queue
+	o.queue = &memberlist.TransmitLimitedQueue{NumNodes: old.NumNodes, RetransmitMult: old.RetransmitMult}
+	for _, message := range old.GetBroadcasts(0, math.MaxInt) {
+		if message[0] != msgAlive || subject(message) == o.self {
+			o.addLocked(message)
+		}
+	}
+}
+
+// subject returns the member that a broadcast is about.
+func subject(message []byte) fleet.NodeID {
+	c, _, _ := packetShapes[message[0]].read(message[1:]) // memberlist encoded it
+	return fleet.NodeID(c.node)
+}
+
+// broadcast implements memberlist.NamedBroadcast.
+type broadcast struct {
+	node    string
+	message []byte
+	done    chan struct{} // may be nil
+}
+
+func (b *broadcast) Name() string                          { return b.node }
+func (b *broadcast) Message() []byte                       { return b.message }
+func (b *broadcast) Invalidates(memberlist.Broadcast) bool { return false } // the queue compares names instead
+
+func (b *broadcast) Finished() {
+	select {
+	case b.done <- struct{}{}:
+	default:
+	}
+}
+
+// delegate implements memberlist.Delegate.
+type delegate struct {
+	*members
+	*outbox
+}
+
+// GetBroadcasts returns an empty user message while broadcasts are queued, because memberlist
+// only gossips if it has something to send. The message never leaves this host.
+func (o *outbox) GetBroadcasts(int, int) [][]byte {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.queue.NumQueued() == 0 {
+		return nil
+	}
+	return [][]byte{nil}
+}
