@@ -67,13 +67,12 @@ func (m model) forwarding() (bytes, rate float64) {
 }
 
 // massStart returns the bytes of announcements and of state exchanges that a host sends when all
-// hosts start at once. Gossip is saturated while the hosts join and their groups merge, unless
-// the ring is so small that it forwards every announcement sooner. The two logarithms, for the
-// seconds of merging and the number of full states, are fitted to simulations.
+// hosts start at once. A small ring forwards every announcement. In a large one, gossip is
+// saturated only between the exchanges that empty the outbox. The two logarithms, for the seconds
+// of saturation and the number of full states, are fitted to simulations of up to 1,000 hosts.
 func (m model) massStart() (announcements, exchanges float64) {
 	each, rate := m.forwarding()
-	seconds := startDelay(int(m.n), 1).Seconds() + math.Log2(m.n)
-	return min(m.n*each, seconds*rate), math.Log(m.n) / 2 * m.n * m.state
+	return min(m.n*each, 2*math.Log(m.n)*rate), math.Log(m.n) / 2 * m.n * m.state
 }
 
 func TestModel(t *testing.T) { checkModel(t, 25) }

@@ -19,7 +19,7 @@ const (
 	batchSize = 12_000
 
 	// bulkSize is the size of the alive messages in one batch, about 60, above which they come
-	// from a state exchange. Gossip delivers about 24 between two batches at most, on average.
+	// from a state exchange. Even saturated gossip delivers only about 24 between two batches.
 	bulkSize = batchSize - PacketSize
 )
 
