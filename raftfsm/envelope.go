@@ -88,6 +88,9 @@ func rowLevel(row any) uint32 {
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Asked != "" }) {
 			level = entry.GuardLevel
 		}
+		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }) {
+			level = entry.RoundLevel
+		}
 		if row.LeftOut != nil {
 			level = entry.CoverageLevel
 		}

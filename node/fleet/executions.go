@@ -109,7 +109,8 @@ func (e *Execution) Step(id CommandID) *ExecutionStep {
 	return nil
 }
 
-// ExecutionStep is a task, its canaries, or one attempt of a runbook's step. It has at most one command.
+// ExecutionStep is a task, its canaries, one of its rounds, or one attempt of a runbook's step.
+// It has at most one command.
 type ExecutionStep struct {
 	Task     string          `msgpack:"t"`
 	Canaries bool            `msgpack:"y,omitempty"`
@@ -125,6 +126,10 @@ type ExecutionStep struct {
 	Withheld  int       `msgpack:"w,omitempty"`  // number of voters skipped because another voter was offline
 	Cancelled bool      `msgpack:"k,omitempty"`  // canceled at the cutoff, including on hosts where it was running
 	Turns     bool      `msgpack:"tu,omitempty"` // each host, even a single target, waits for the leader's release until NotAfter
+
+	// From feature level 6, a task whose hosts do not fit in one command runs in rounds.
+	Round int  `msgpack:"rn,omitempty"` // 1-based; 0 if the task needs no rounds
+	More  bool `msgpack:"mo,omitempty"` // hosts are left for another round
 
 	Children *Children `msgpack:"ch,omitempty"` // child runs; if set, Counts counts runs instead of hosts
 
@@ -324,6 +329,9 @@ type StepView struct {
 	CommandId CommandID       `json:"CommandId,omitempty"`
 	Started   Instant         `json:"Started,omitzero"`
 	Hosts     HostCounts      `json:"Hosts"`
+
+	// Round is set, from 1, if the hosts of the task do not fit in one command.
+	Round int `json:"Round,omitempty"`
 
 	CommandHidden bool `json:"CommandHidden,omitempty"` // the caller may not read the command or its output
 

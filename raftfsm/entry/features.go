@@ -34,6 +34,7 @@ const (
 	GuardLevel    uint32 = 6 // labels cannot end a recording; removed default labels and first approval subjects are stored
 	SinkLevel     uint32 = 6 // Teams, syslog framing and client certificates in notifications
 	ScheduleLevel uint32 = 6 // the cron expressions of schedule.Extended
+	RoundLevel    uint32 = 6 // derived commands and rollouts pack their hosts; a task that is too large for one command runs in rounds
 	QuoteLevel    uint32 = 6 // values with special characters in the single quotes of a document's script
 
 	TailLevel        uint32 = 6 // results include the end of truncated output

@@ -82,7 +82,7 @@ func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 		targets := []fleet.WindowTarget{*target}
 		r.noteLeftOut(targets, anyCommand)
 		hosts = r.selected(targets, anyCommand)
-		if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), checkSelected(target, hosts)); err != nil {
+		if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), r.checkSelected(target, hosts)); err != nil {
 			return err
 		}
 	}

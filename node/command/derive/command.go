@@ -4,7 +4,6 @@ package derive
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -54,10 +53,15 @@ func (r *run) start(task *fleet.WindowTask) {
 }
 
 func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
-	first := r.lastStep(task.Name) == nil
+	first, splits := r.lastStep(task.Name) == nil, r.Features() >= entry.RoundLevel
+	earlier := r.tally(task.Name)
 	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
 	// it twice.
 	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
+	if earlier.rounds > 0 {
+		step.Round = earlier.rounds + 1
+		id = fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(step.Round)))
+	}
 	pseudo := bind.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
 	if task.Runbook != "" {
 		hosts := r.remaining(task, anyCommand)
@@ -79,12 +83,17 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	hosts := r.remaining(task, b.need)
 	if r.association != nil {
 		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()
-		if !b.installs { // hosts that are left out would never install
+		if !b.installs && !splits { // hosts that are left out would never install
 			hosts = r.rolloutHosts(task, b, hosts, first)
 		}
 	}
-	if err := checkCount(hosts); err != nil && (first || len(hosts) > 0) {
-		return err
+	switch {
+	case first && len(hosts) == 0:
+		return errNoHosts
+	case !splits && len(hosts) > r.maxHosts():
+		return r.checkCount(hosts)
+	case stopRounds(step, earlier, len(hosts)):
+		return nil
 	}
 	if err := r.checkHosts(b, hosts); err != nil {
 		return err
@@ -105,18 +114,25 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if canaries != nil {
 		step.Canaries, hosts = len(canaries) < len(hosts), canaries
 	}
-	if step.Canaries { // the next step re-evaluates which voters to include
-		step.Withheld, step.Reason = 0, ""
-	}
 	b.req.Comment = r.comment(step)
 	limits := *task
 	if canaries != nil && r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
 		limits.MaxConcurrency = fleet.Unlimited
 	}
-	limit(&limits, b, canaries != nil, len(hosts))
-	command, err := r.commandFor(b, hosts)
+	limit(&limits, b, canaries != nil, earlier.hosts+len(hosts))
+	var command *entry.DerivedCommand
+	if all := len(hosts); splits && canaries == nil {
+		if hosts, command, err = r.nextRound(b, hosts, earlier); len(hosts) < all {
+			step.Round, step.More = earlier.rounds+1, true
+		}
+	} else {
+		command, err = r.commandFor(b, hosts)
+	}
 	if err != nil {
 		return err
+	}
+	if step.Canaries || step.More { // the next step re-evaluates which voters to include
+		step.Withheld, step.Reason = 0, ""
 	}
 	for i, n := range hosts {
 		if window.Delivery(task) == 0 && r.in.Offline(n.ID) {
@@ -263,14 +279,14 @@ func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
 	return nil
 }
 
-// commandFor completes a request for its hosts.
+// commandFor completes a copy of a request for its hosts.
 func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
-	req, ids, views := b.req, make([]string, len(hosts)), make([]fleet.NodeView, len(hosts))
+	if err := r.checkCount(hosts); err != nil {
+		return nil, err
+	}
+	req, ids, views := new(*b.req), make([]string, len(hosts)), make([]fleet.NodeView, len(hosts))
 	for i, n := range hosts {
 		ids[i], views[i] = string(n.ID), fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
-	}
-	if req.InstanceIds = ids; len(ids) > entry.MaxInstanceIDs {
-		req.InstanceIds, req.Targets = nil, []ssm.Target{{Key: "InstanceIds", Values: ids}}
 	}
 	if bind.NeedsBaselines(req) {
 		if r.e.Approved != nil && raftfsm.ChangedSince(r.View, "Baseline", r.e.Approved.Index) {
@@ -284,7 +300,7 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	if err != nil {
 		return nil, err
 	}
-	request, err := json.Marshal(req)
+	request, err := r.encode(*req, ids)
 	if err != nil {
 		return nil, err
 	}

@@ -119,10 +119,15 @@ const maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - 8<<10
 
 // checkSize rejects a step that has just been added, if the entry would be too large.
 func (r *run) checkSize() error {
-	record, command := len(wire.MustMarshal(&r.e)), 0
-	if r.command != nil {
-		command = len(r.command.Request) + len(r.command.Document) + 4*len(r.offline)
+	if r.command == nil {
+		return r.checkRoom(0)
 	}
+	return r.checkRoom(len(r.command.Request) + len(r.command.Document) + 4*len(r.offline))
+}
+
+// checkRoom checks that an entry can hold the record and a command of this many bytes.
+func (r *run) checkRoom(command int) error {
+	record := len(wire.MustMarshal(&r.e))
 	if limit := min(maxOpenRecord, entry.MaxSize-8<<10-command); record > limit {
 		return fleet.Errorf(fleet.TooLarge, "the record of its steps and targets has %d bytes; the limit is %d", record, limit)
 	}

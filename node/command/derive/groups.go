@@ -10,7 +10,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 )
 
 // addGroup replaces the Group of hosts with the IDs and labels of the saved target. As in
@@ -31,7 +30,7 @@ func (r *run) addGroup(hosts *runbook.Hosts) (err error) {
 	}
 	var unknown error
 	hosts.Labels = append(hosts.Labels, labels...)
-	hosts.Nodes, err = nodeset.Expand(saved.NodeSet, entry.MaxTargetNodes, nodeset.Fleet{Name: func(name string) string {
+	hosts.Nodes, err = nodeset.Expand(saved.NodeSet, r.maxHosts(), nodeset.Fleet{Name: func(name string) string {
 		n, err := r.hostNamed(name)
 		if unknown = cmp.Or(unknown, err); err != nil {
 			return name

@@ -11,7 +11,6 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -103,12 +102,12 @@ func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.No
 
 var errNoHosts = fleet.Errorf(fleet.NotFound, "no hosts match")
 
-func checkCount(hosts []*fleet.Node) error {
+func (r *run) checkCount(hosts []*fleet.Node) error {
 	switch {
 	case len(hosts) == 0:
 		return errNoHosts
-	case len(hosts) > entry.MaxTargetNodes:
-		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label", len(hosts), entry.MaxTargetNodes)
+	case len(hosts) > r.maxHosts():
+		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label", len(hosts), r.maxHosts())
 	}
 	return nil
 }

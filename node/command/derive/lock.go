@@ -43,7 +43,7 @@ func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 		ids = append(ids, n.ID)
 	}
 	slices.Sort(ids)
-	return ids, checkSelected(target, hosts)
+	return ids, r.checkSelected(target, hosts)
 }
 
 // pollLock ends step i if it can, and returns what keeps it from taking its lock.

@@ -150,7 +150,7 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 // qualify updates the last step of a patch installation with any work that its successful
 // hosts left incomplete.
 func (r *run) qualify(last *fleet.ExecutionStep) {
-	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries {
+	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries || last.More {
 		return
 	}
 	succeeded, incomplete, risks := 0, 0, 0
@@ -203,7 +203,7 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 		return t.Patch != fleet.PatchInstall && !r.installs() && (last == nil || !last.Installs)
 	})
 	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
-		if last := r.lastStep(t.Name); last != nil && !last.Canaries && last.Command != "" && last.Withheld == 0 {
+		if last := r.lastStep(t.Name); last != nil && !last.Canaries && !last.More && last.Command != "" && last.Withheld == 0 {
 			return nil
 		}
 		return slices.DeleteFunc(r.remaining(t, partialPermission(t)), func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp })

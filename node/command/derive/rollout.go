@@ -180,8 +180,8 @@ func checkUses(encoded []byte) error {
 	return nil
 }
 
-// rolloutHosts limits the hosts of a step to what one command can name, keeping the canaries.
-// The others apply the revision when it is active.
+// rolloutHosts limits the hosts of a step to what one command can name below entry.RoundLevel,
+// keeping the canaries. The others apply the revision when it is active.
 func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
 	var canaries []*fleet.Node
 	if first {
@@ -203,26 +203,22 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 // activate decides whether a rollout that ran to its end has passed.
 func (r *run) activate() {
 	task, last := &r.window.Tasks[0], r.lastStep(association.TaskName)
-	c := r.Command(last.Command)
-	switch {
+	switch all := r.tally(association.TaskName); {
 	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && (task.Canary > 0 || task.CanaryHosts != nil):
 		// All hosts were canaries, and one is reported unreachable. Only the leader vouches for that
 		// report, so it must not let the revision pass.
 		r.e.Status, r.e.Reason = fleet.ExecutionFailed, "a canary was unreachable"
 	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
 		r.e.Activated = true
-	case c == nil || last.Status != fleet.ExecutionFailed || last.Reason != "": // not activated; Reason is set for a failed canary or a forged result
-	case c.Count(fleet.Cancelled) > 0:
+	case all.hosts == 0 || all.status != fleet.ExecutionFailed || all.reason != "": // not activated; Reason is set for a failed canary or a forged result
+	case all.cancelled > 0:
 		r.e.Reason = "its command was cancelled"
 	case last == &r.e.Steps[0] && (task.Canary > 0 || task.CanaryHosts != nil):
 		r.e.Reason = "a canary did not succeed"
-	default:
-		_, allowed := c.Limits()
-		if last.Counts.Failed > allowed {
-			r.e.Reason = "more hosts failed than MaxErrors " + c.MaxErrors + " allows"
-		} else if last.Counts.NotStarted == 0 {
-			r.e.Activated, r.e.Reason = true, "the failures are within MaxErrors "+c.MaxErrors
-		}
+	case all.failed > all.allowed(all.hosts):
+		r.e.Reason = all.exceeded()
+	case !all.unstarted:
+		r.e.Activated, r.e.Reason = true, "the failures are within MaxErrors "+all.maxErrors
 	}
 }
 

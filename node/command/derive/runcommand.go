@@ -70,7 +70,7 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 	for _, text := range hosts.Nodes {
 		names := []string{text}
 		if nodeset.IsExpression(text) {
-			if names, err = nodeset.Expand(text, entry.MaxTargetNodes, nodeset.Fleet{}); err != nil {
+			if names, err = nodeset.Expand(text, r.maxHosts(), nodeset.Fleet{}); err != nil {
 				return nil, err
 			}
 		}
@@ -79,8 +79,8 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 			if err != nil {
 				return nil, err
 			}
-			if target.InstanceIds = append(target.InstanceIds, n.ID); len(target.InstanceIds) > entry.MaxTargetNodes {
-				return nil, fleet.Errorf(fleet.TooLarge, "its hosts exceed the limit of %d", entry.MaxTargetNodes)
+			if target.InstanceIds = append(target.InstanceIds, n.ID); len(target.InstanceIds) > r.maxHosts() {
+				return nil, fleet.Errorf(fleet.TooLarge, "its hosts exceed the limit of %d", r.maxHosts())
 			}
 		}
 	}
@@ -91,9 +91,9 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 }
 
 // checkSelected is like checkCount, but its error lists the labels that matched nothing.
-func checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
+func (r *run) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
 	if len(hosts) > 0 || len(target.Labels) == 0 {
-		return checkCount(hosts)
+		return r.checkCount(hosts)
 	}
 	var labels []string
 	for _, l := range target.Labels {
@@ -132,7 +132,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 	targets := []fleet.WindowTarget{*target}
 	r.noteLeftOut(targets, b.need)
 	hosts := r.selected(targets, b.need)
-	if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), checkSelected(target, hosts), r.checkHosts(b, hosts)); err != nil {
+	if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), r.checkSelected(target, hosts), r.checkHosts(b, hosts)); err != nil {
 		return err
 	}
 	text := cmp.Or(c.Comment, "runbook "+r.e.Name+": "+s.Name)

@@ -75,7 +75,7 @@ func (r *run) lastStep(task string) *fleet.ExecutionStep {
 // waits reports whether a task has a step left to start.
 func (r *run) waits(task string) bool {
 	last := r.lastStep(task)
-	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess
+	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess || last.More && last.Status.Final()
 }
 
 // blockedBy returns the earlier task that blocks task because it is running or did not
@@ -94,7 +94,8 @@ func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 // online, and on at least one.
 func (r *run) passed(last *fleet.ExecutionStep) bool {
 	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Task == last.Task && s.Counts.Succeeded > 0 })
-	return ran && (last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete)
+	status := cmp.Or(r.tally(last.Task).status, last.Status)
+	return ran && (status == fleet.ExecutionSuccess || status == fleet.ExecutionIncomplete)
 }
 
 // complete reports whether no task is left to start, and none was cancelled.
@@ -163,7 +164,7 @@ func (r *run) settle(all bool) {
 		case broke:
 			step.Status = fleet.ExecutionFailed
 			if c.Count(fleet.Terminated) > 0 {
-				step.Reason = "more hosts failed than MaxErrors " + c.MaxErrors + " allows"
+				step.Reason = r.tally(step.Task).exceeded()
 			}
 		case cancelled > 0 && !step.Cancelled:
 			step.Status = fleet.ExecutionCancelled
@@ -202,7 +203,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 		}
 	}
 	for _, task := range r.tasks() {
-		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.Command == "" && last.Children == nil || last.Withheld > 0 {
+		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.More || last.Command == "" && last.Children == nil || last.Withheld > 0 {
 			for _, n := range r.remaining(&task, partialPermission(&task)) {
 				hosts.set(n.ID, notStarted)
 			}
@@ -218,6 +219,9 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 			continue
 		}
 		step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionCancelled}
+		if earlier := r.tally(task.Name).rounds; earlier > 0 {
+			step.Round = earlier + 1
+		}
 		switch blocker := r.blockedBy(&task); {
 		case r.e.Halted:
 		case blocker != nil && r.lastStep(blocker.Name).Status != fleet.ExecutionCutOff:
@@ -242,7 +246,7 @@ func (r *run) explain(status fleet.ExecutionStatus) string {
 	var parts []string
 	for _, step := range r.e.Steps {
 		switch {
-		case step.Status != status:
+		case step.Status != status, step.More && step.Reason == "" && r.tally(step.Task).reason != "":
 		case r.association != nil:
 			return step.Reason
 		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):
@@ -251,5 +255,5 @@ func (r *run) explain(status fleet.ExecutionStatus) string {
 			parts = append(parts, "task "+step.Task+" failed")
 		}
 	}
-	return strings.Join(parts, "; ")
+	return strings.Join(slices.Compact(parts), "; ") // rounds can repeat a reason
 }
