@@ -100,7 +100,7 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 			step.Counts = derive.Progress(s.store.View, step).Counts
 		}
 		v := fleet.StepView{
-			Task: step.Task, Canaries: step.Canaries, Status: step.Status, Reason: step.Reason, CommandId: step.Command,
+			Task: step.Task, Canaries: step.Canaries, Round: step.Round, Status: step.Status, Reason: step.Reason, CommandId: step.Command,
 			Started: fleet.InstantOf(step.Started), Hosts: step.Counts, Ended: fleet.InstantOf(step.Ended), Deadline: fleet.InstantOf(step.Deadline),
 		}
 		if cmd := s.store.Command(step.Command); cmd != nil {

@@ -182,10 +182,17 @@ func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResul
 	d := &model.GetMaintenanceWindowExecutionTaskResult{WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), Type: t.taskType()}
 	status, summary := fleet.ExecutionPending, ""
 	for _, step := range t.steps {
-		if status = step.Status; step.Canaries && status == fleet.ExecutionSuccess {
+		switch {
+		case step.Canaries && step.Status == fleet.ExecutionSuccess:
 			status = fleet.ExecutionInProgress // another step follows
+		case step.Round > 1 && step.Status.Final() && (step.Status == fleet.ExecutionSuccess || status == fleet.ExecutionFailed):
+			// The worse status of an earlier round stays.
+		default:
+			status = step.Status
 		}
-		if summary != "" {
+		if step.Round > 1 {
+			summary += fmt.Sprintf("; round %d: ", step.Round)
+		} else if summary != "" {
 			summary = "canaries: " + summary + "; others: "
 		}
 		summary += windows.StepSummary(&step)

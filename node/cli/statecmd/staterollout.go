@@ -104,7 +104,7 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 				if s.Canaries {
 					return "canaries"
 				}
-				return "hosts"
+				return windows.StepName(&fleet.StepView{Task: "hosts", Round: s.Round})
 			})
 		},
 	})

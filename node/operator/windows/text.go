@@ -65,6 +65,9 @@ func StepName(s *fleet.StepView) string {
 	if s.Canaries {
 		return s.Task + " (canaries)"
 	}
+	if s.Round > 0 {
+		return fmt.Sprintf("%s (round %d)", s.Task, s.Round)
+	}
 	return s.Task
 }
 
