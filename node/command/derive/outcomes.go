@@ -10,6 +10,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ticket"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -52,6 +53,18 @@ func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int)
 		o.set(c.Targets[row.Index], to)
 	}
 	return forged, doubtful
+}
+
+// recall is verify for a step that may have ended. If that step counted every success, their
+// signatures are not verified again: those of a large window would outlast the leader's request.
+func (r *run) recall(o outcomes, i int, c *fleet.Command) {
+	if step := &r.e.Steps[i]; r.Features() < entry.RoundLevel || c.Open() || step.Counts.Succeeded != c.Count(fleet.Success) {
+		r.verify(o, i, c)
+		return
+	}
+	for _, row := range r.Invocations(c.ID) {
+		o.set(c.Targets[row.Index], outcomeOf(&row))
+	}
 }
 
 func outcomeOf(row *fleet.Invocation) outcome {

@@ -193,7 +193,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 	hosts := outcomes{}
 	for i := range r.e.Steps {
 		if c := r.Command(r.e.Steps[i].Command); c != nil {
-			r.verify(hosts, i, c)
+			r.recall(hosts, i, c)
 		}
 		hosts.addChildren(r.View, &r.e, i)
 	}
