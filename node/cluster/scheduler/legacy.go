@@ -16,11 +16,11 @@ import (
 const maxPatchOutput = 4 << 20
 
 // doubtful reports whether a host's patch command may have failed despite reporting success.
-// Hosts on the leader's release are trusted without reading their output. Unreadable output
-// counts as doubtful.
+// Hosts on the leader's release, or on 0.3.0 or later, are trusted without reading their output.
+// Unreadable output counts as doubtful.
 func (h *hostView) doubtful(c *fleet.Command, row *fleet.Invocation) bool {
 	id := c.Targets[row.Index]
-	if h.seen(id).Version == h.host.Version() {
+	if seen := h.seen(id); seen.Associations || seen.Version == h.host.Version() { // 0.3.0 added associations
 		return false
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, outputTimeout)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -38,14 +37,16 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	for _, id := range req.Offline {
 		offline[id] = true
 	}
+	doubtful := make(map[uint32]bool, len(req.Doubtful))
+	for _, key := range req.Doubtful {
+		doubtful[key] = true
+	}
 	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot(), req, derive.Input{
-		Like:    s.voterLike(ctx, req),
-		Offline: func(id fleet.NodeID) bool { return offline[id] },
-		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool {
-			return slices.Contains(req.Doubtful, key)
-		},
+		Like:     s.voterLike(ctx, req),
+		Offline:  func(id fleet.NodeID) bool { return offline[id] },
+		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool { return doubtful[key] },
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
-			if slices.Contains(req.Doubtful, key) {
+			if doubtful[key] {
 				return nil, derive.ErrOutputLost
 			}
 			return stdout(ctx, s.host, c, row)
