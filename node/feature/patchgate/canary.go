@@ -59,9 +59,31 @@ func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen boo
 	return run, watch, chosen
 }
 
+// canaryRun holds the results of canaries for a command.
+type canaryRun struct {
+	key    string
+	watch  int
+	chosen bool
+}
+
+// canariesOf caches canaries, which parses all host IDs of a rollout and is needed for each host.
+func (g *Gate) canariesOf(v state.View, id fleet.CommandID) (run string, watch int, chosen bool) {
+	g.parsing.Lock()
+	defer g.parsing.Unlock()
+	c, known := g.canaryRuns[id]
+	if !known {
+		if g.canaryRuns == nil || len(g.canaryRuns) >= maxParsed {
+			g.canaryRuns = map[fleet.CommandID]canaryRun{}
+		}
+		c.key, c.watch, c.chosen = canaries(v, v.Command(id))
+		g.canaryRuns[id] = c
+	}
+	return c.key, c.watch, c.chosen
+}
+
 // tryOut decides whether a host may install some versions, and for how long it watches them.
 func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.PatchBeginResponse {
-	run, watch, chosen := canaries(v, v.Command(t.command))
+	run, watch, chosen := g.canariesOf(v, t.command)
 	resp := new(rpc.PatchBeginResponse)
 	if run == "" {
 		return resp

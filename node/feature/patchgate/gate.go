@@ -53,8 +53,9 @@ type Gate struct {
 	unreachable map[fleet.NodeID]time.Time // when hosts last failed to answer
 	trials      map[string]*trials         // by run
 
-	parsing sync.Mutex // guards:
-	parsed  map[fleet.CommandID]bool
+	parsing    sync.Mutex // guards:
+	parsed     map[fleet.CommandID]bool
+	canaryRuns map[fleet.CommandID]canaryRun
 
 	asking    sync.Mutex // guards:
 	asked     time.Time

@@ -35,7 +35,7 @@ func (g *Gate) installs(store state.View, c *fleet.Command) bool {
 	return err != nil || slices.Contains(params["Operation"], fleet.PatchInstall)
 }
 
-// maxParsed bounds Gate.parsed, which is emptied when it is full.
+// maxParsed bounds Gate.parsed and Gate.canaryRuns, which are emptied when they are full.
 const maxParsed = 4096
 
 // hasPatchStep parses the command's document and reports whether it has a patch step. A text
