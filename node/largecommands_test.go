@@ -12,14 +12,67 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/operator/executions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
+
+// fillFleet enrolls hosts in a patch group that has a baseline, until the fleet is full.
+func fillFleet(t *testing.T, api *client.Client, store *state.Store) {
+	_, err := api.Define(t.Context(), "Baseline", []client.Change{{
+		DefineItem: fleet.DefineItem{Name: "web"}, Content: []byte(`{"OperatingSystem":"DEBIAN","PatchGroups":["web"],"ApprovedPatches":["curl"]}`),
+	}})
+	testcheck.NoError(t, err)
+	txn, labels := store.Write(), map[string]string{definition.PatchGroup: "web"}
+	for i := txn.NodeCount(); i < fleet.MaxHosts; i++ {
+		txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: labels})
+	}
+	txn.Commit()
+}
+
+// The hosts are offline, so each round ends as soon as it starts.
+func TestDetachedPatchingOfAFullFleet(t *testing.T) {
+	testcheck.Long(t)
+	for _, level := range []uint32{entry.RoundLevel - 1, entry.RoundLevel} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newSimulationWith(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": level}})
+			defer b.stopAll()
+			ctx, api, store := t.Context(), b.client(), b.nodes["n1"].member.Load().fsm.Store()
+			b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
+			time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
+			fillFleet(t, api, store)
+			hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
+			testcheck.NoError(t, err)
+			set, limits := patching.NewSet(hosts.Nodes, time.Now()), rollout.Options{AtOnce: rollout.Portion{N: 10, Percent: true}}
+			plan, err := set.Plan(ctx, api, limits)
+			testcheck.NoError(t, err)
+			install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
+			testcheck.NoError(t, err)
+			id, err := install.Detach(ctx, api, plan, limits)
+			if level < entry.RoundLevel {
+				testcheck.Error(t, err, fleet.TooLarge, "the IDs of its 10099 hosts total")
+				return
+			}
+			testcheck.NoError(t, err)
+			ended, err := executions.Wait(ctx, api, id, func(*fleet.ExecutionView, error) {})
+			testcheck.NoError(t, err)
+			var got []string
+			for _, step := range ended.Steps {
+				got = append(got, fmt.Sprint(windows.StepName(&step), " ", step.Hosts.Offline))
+			}
+			if want := "patch (round 1) 4096, patch (round 2) 4096, patch (round 3) 1907"; strings.Join(got, ", ") != want {
+				t.Errorf("steps %q, want %s", got, want)
+			}
+		})
+	}
+}
 
 // The hosts are enrolled but have no agents, so this test only checks that the leader accepts
 // each command.
@@ -32,15 +85,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		_, err := api.Define(ctx, "Baseline", []client.Change{{
-			DefineItem: fleet.DefineItem{Name: "web"}, Content: []byte(`{"OperatingSystem":"DEBIAN","PatchGroups":["web"],"ApprovedPatches":["curl"]}`),
-		}})
-		testcheck.NoError(t, err)
-		txn, labels := store.Write(), map[string]string{definition.PatchGroup: "web"}
-		for i := txn.NodeCount(); i < fleet.MaxHosts; i++ {
-			txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: labels})
-		}
-		txn.Commit()
+		fillFleet(t, api, store)
 
 		rows, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM node", MaxRows: fleet.MaxHosts})
 		if err != nil || rows.More || len(rows.Rows) != fleet.MaxHosts {

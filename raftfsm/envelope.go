@@ -78,6 +78,9 @@ func rowLevel(row any) uint32 {
 		if _, action, _ := strings.Cut(row.Object, "/"); row.Kind == entry.KindSignal && action == fleet.SignalForceStop {
 			level = entry.RunbookLevel
 		}
+		if row.Kind == entry.KindSignal && entry.NeedsRoundLevel(row.Request) {
+			level = entry.RoundLevel
+		}
 	case *state.Execution:
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }) {
 			level = entry.RunbookLevel

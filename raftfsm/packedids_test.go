@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"bytes"
+	"encoding/base64"
 	"slices"
 	"testing"
 
@@ -31,6 +32,31 @@ func TestPackedIDs(t *testing.T) {
 	}
 	for _, bad := range [][]byte{golden[:8], bytes.Repeat([]byte{0x10}, 9), bytes.Repeat(golden, fleet.MaxHosts+1)} {
 		testcheck.Error(t, w.apply(send(2, bad)).Err, fleet.Invalid, "PackedInstanceIds")
+	}
+	_, err = restore(snapshotOf(t, w.fsm))
+	testcheck.NoError(t, err)
+}
+
+func TestPackedRollout(t *testing.T) {
+	w := fullWorld(t)
+	host := w.fsm.Store().Nodes()[1].ID
+	packed, err := entry.PackIDs([]string{string(host)})
+	testcheck.NoError(t, err)
+	start := func() *entry.Signal {
+		return w.signal(entry.SignalV1{
+			Action: fleet.SignalStart, Type: fleet.RolloutType, PackedInstanceIds: base64.StdEncoding.EncodeToString(packed),
+			Content: string(windowContent(w, "", func(content *fleet.Window) { content.Targets = nil })),
+		})
+	}
+	w.refused(start(), fleet.Invalid)
+	w.level()
+	id := w.must(start()).(string)
+	if view := checkEnvelope(t, w.fsm, entry.RoleLevel).Store(); view.Signal(id, fleet.SignalStart) != nil || view.Execution(id) != nil {
+		t.Error("the view for release 0.3.0 has a rollout that it cannot parse")
+	}
+	w.must(w.derived(id, ""))
+	if got := w.fsm.Store().Command(w.fsm.Store().Execution(id).Steps[0].Command).Targets; !slices.Equal(got, []fleet.NodeID{host}) {
+		t.Errorf("targets %v, want %s", got, host)
 	}
 	_, err = restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)

@@ -24,6 +24,9 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if req.Action == fleet.SignalForceStop && s.Features() < entry.RunbookLevel {
 		return "", entry.ErrPatchLevel
 	}
+	if s.Features() < entry.RoundLevel && entry.NeedsRoundLevel(e.Request) {
+		return "", entry.ErrPackedRollout
+	}
 	if req.Action == fleet.SignalStop || req.Action == fleet.SignalForceStop {
 		return req.ExecutionId, s.stopExecution(req.ExecutionId, req.Action, e, by)
 	}

@@ -235,6 +235,11 @@ type SignalExecutionRequest struct {
 	Content      string `json:"Content,omitempty"`
 	IgnoreFreeze bool   `json:"IgnoreFreeze,omitempty"`
 
+	// PackedInstanceIds adds a target to the window of a rollout, for more hosts than Content can
+	// list. It holds 9 bytes for each host, in base64: a zero and the ID's hex digits. It requires
+	// release 0.4.0 on all voters.
+	PackedInstanceIds string `json:"PackedInstanceIds,omitempty"`
+
 	// To start a runbook, set Type, Name, Version and Content: a RunbookInput in JSON. To ask for
 	// a lease, set Type to AccessType, Role, Comment and Content: an AccessRequest in JSON.
 	Version uint32 `json:"Version,omitempty"`

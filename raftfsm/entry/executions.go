@@ -165,6 +165,10 @@ type SignalV1 struct {
 	ExecutionId  string `json:"ExecutionId,omitempty"`
 	Step         int    `json:"Step,omitempty"`
 	SHA256       string `json:"SHA256,omitempty"`
+
+	// PackedInstanceIds adds a target to the window of a rollout: the result of PackIDs, in base64.
+	// It needs RoundLevel.
+	PackedInstanceIds string `json:"PackedInstanceIds,omitempty"`
 }
 
 // ParseSignal reads the request of a Signal.
@@ -210,8 +214,10 @@ func (r *SignalV1) checkStart() error {
 	case SignalV1{Action: r.Action, Type: fleet.WindowType, Name: r.Name, IgnoreFreeze: r.IgnoreFreeze},
 		SignalV1{Action: r.Action, Type: fleet.AssociationType, Name: r.Name}:
 		return name
-	case SignalV1{Action: r.Action, Type: fleet.RolloutType, Content: r.Content, Role: r.Role, Comment: r.Comment},
-		SignalV1{Action: r.Action, Type: fleet.AccessType, Content: r.Content, Role: r.Role, Comment: r.Comment}:
+	case SignalV1{Action: r.Action, Type: fleet.RolloutType, Content: r.Content, Role: r.Role, Comment: r.Comment, PackedInstanceIds: r.PackedInstanceIds}:
+		_, hosts := r.Hosts()
+		return cmp.Or(content, role, hosts)
+	case SignalV1{Action: r.Action, Type: fleet.AccessType, Content: r.Content, Role: r.Role, Comment: r.Comment}:
 		return cmp.Or(content, role)
 	case SignalV1{Action: r.Action, Type: fleet.RunbookType, Name: r.Name, Version: r.Version, Content: r.Content, Role: r.Role, Comment: r.Comment}:
 		return cmp.Or(name, content, role)

@@ -66,14 +66,18 @@ func FuzzParseDerived(f *testing.F) {
 
 func FuzzParseSignal(f *testing.F) {
 	for request, valid := range map[string]bool{
-		`{"Action":"Start","Type":"Window","Name":"nightly","IgnoreFreeze":true}`: true,
-		`{"Action":"Start","Type":"Rollout","Content":"{}"}`:                      true,
-		`{"Action":"Stop","ExecutionId":"` + testID + `"}`:                        true,
-		`{"Action":"Start","Type":"Rollout","Content":"{}","Name":"nightly"}`:     false,
-		`{"Action":"Start","Type":"Window","Name":"nightly","Content":"{}"}`:      false,
-		`{"Action":"Start","Type":"Window","Name":"a/b"}`:                         false,
-		`{"Action":"Start","Type":"Rollout"}`:                                     false,
-		`{"Action":"Stop","ExecutionId":"6f1d2c3b"}`:                              false,
+		`{"Action":"Start","Type":"Window","Name":"nightly","IgnoreFreeze":true}`:                true,
+		`{"Action":"Start","Type":"Rollout","Content":"{}"}`:                                     true,
+		`{"Action":"Stop","ExecutionId":"` + testID + `"}`:                                       true,
+		`{"Action":"Start","Type":"Rollout","Content":"{}","Name":"nightly"}`:                    false,
+		`{"Action":"Start","Type":"Window","Name":"nightly","Content":"{}"}`:                     false,
+		`{"Action":"Start","Type":"Window","Name":"a/b"}`:                                        false,
+		`{"Action":"Start","Type":"Rollout","Content":"{}","PackedInstanceIds":"DwEjRWeJq83v"}`:  true,
+		`{"Action":"Start","Type":"Rollout","Content":"{}","PackedInstanceIds":"DwEj"}`:          false,
+		`{"Action":"Start","Type":"Rollout","Content":"{}","PackedInstanceIds":"*"}`:             false,
+		`{"Action":"Start","Type":"Window","Name":"nightly","PackedInstanceIds":"DwEjRWeJq83v"}`: false,
+		`{"Action":"Start","Type":"Rollout"}`:                                                    false,
+		`{"Action":"Stop","ExecutionId":"6f1d2c3b"}`:                                             false,
 	} {
 		if _, err := ParseSignal([]byte(request)); (err == nil) != valid {
 			f.Errorf("%s: %v", request, err)

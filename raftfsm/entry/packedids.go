@@ -1,7 +1,9 @@
 package entry
 
 import (
+	"encoding/base64"
 	"encoding/hex"
+	"encoding/json"
 	"slices"
 
 	"fleet/node/fleet"
@@ -33,17 +35,48 @@ func (r *SendCommandV1) unpackIDs() error {
 	if r.PackedInstanceIds == nil {
 		return nil
 	}
-	if n := len(r.PackedInstanceIds); n == 0 || n%packedIDSize != 0 || n > fleet.MaxHosts*packedIDSize {
-		return invalidf("InvalidTarget", "PackedInstanceIds must have 1 to %d IDs of %d bytes", fleet.MaxHosts, packedIDSize)
-	}
-	ids := make([]string, 0, len(r.PackedInstanceIds)/packedIDSize)
-	for id := range slices.Chunk(r.PackedInstanceIds, packedIDSize) {
-		digits := hex.EncodeToString(id)
-		if digits[0] != '0' {
-			return invalidf("InvalidTarget", "invalid ID %s in PackedInstanceIds: expected a leading 0", digits)
-		}
-		ids = append(ids, nodeIDPrefix+digits[1:])
+	ids, err := unpack(r.PackedInstanceIds)
+	if err != nil {
+		return err
 	}
 	r.Targets, r.PackedInstanceIds = append([]fleet.Target{{Key: "InstanceIds", Values: ids}}, r.Targets...), nil
 	return nil
+}
+
+// Hosts returns the IDs in PackedInstanceIds, or nil if it is empty.
+func (r *SignalV1) Hosts() ([]string, error) {
+	if r.PackedInstanceIds == "" {
+		return nil, nil
+	}
+	packed, err := base64.StdEncoding.DecodeString(r.PackedInstanceIds)
+	if err != nil {
+		return nil, invalidf("InvalidTarget", "PackedInstanceIds is not valid base64")
+	}
+	return unpack(packed)
+}
+
+// ErrPackedRollout rejects a SignalV1 for which NeedsRoundLevel is true. Like the error of older
+// voters, it names the field.
+var ErrPackedRollout = fleet.Errorf(fleet.Invalid, "PackedInstanceIds requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+
+// NeedsRoundLevel reports whether a SignalV1 has the field that voters below RoundLevel reject.
+// They reject it even if its value is empty.
+func NeedsRoundLevel(request []byte) bool {
+	var fields struct{ PackedInstanceIds json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.PackedInstanceIds != nil
+}
+
+func unpack(packed []byte) ([]string, error) {
+	if n := len(packed); n == 0 || n%packedIDSize != 0 || n > fleet.MaxHosts*packedIDSize {
+		return nil, invalidf("InvalidTarget", "PackedInstanceIds must have 1 to %d IDs of %d bytes", fleet.MaxHosts, packedIDSize)
+	}
+	ids := make([]string, 0, len(packed)/packedIDSize)
+	for id := range slices.Chunk(packed, packedIDSize) {
+		digits := hex.EncodeToString(id)
+		if digits[0] != '0' {
+			return nil, invalidf("InvalidTarget", "invalid ID %s in PackedInstanceIds: expected a leading 0", digits)
+		}
+		ids = append(ids, nodeIDPrefix+digits[1:])
+	}
+	return ids, nil
 }

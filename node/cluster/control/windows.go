@@ -73,6 +73,9 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
+	if c.cfg.FSM.Store().Features() < entry.RoundLevel && entry.NeedsRoundLevel(body) {
+		return nil, entry.ErrPackedRollout
+	}
 	if err := c.checkSignal(ctx, req, body, proof); err != nil {
 		return nil, err
 	}

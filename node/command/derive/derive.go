@@ -194,10 +194,12 @@ func (r *run) resume(row *state.Execution) {
 // load reads the tasks and the owner of an execution.
 func (r *run) load() {
 	var content []byte
+	var hosts []string
 	if version := r.SourceOf(&r.e); version != nil {
 		content = r.DefinedContent(version.Content)
 	} else if req := r.startSignal(); req != nil {
 		content = []byte(req.Content)
+		hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
 	}
 	switch {
 	case r.owner != nil: // inherited from the parent run
@@ -216,7 +218,7 @@ func (r *run) load() {
 	case fleet.AccessType:
 		return
 	}
-	w, err := window.Parse(content)
+	w, err := window.ParseFor(content, hosts)
 	if r.broken = cmp.Or(r.broken, err); err == nil {
 		r.window = w
 	}

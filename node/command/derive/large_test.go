@@ -1,6 +1,7 @@
 package derive
 
 import (
+	"encoding/base64"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -256,6 +258,34 @@ func TestRounds(t *testing.T) {
 	}
 }
 
+func TestApprovedRolloutOnAFullFleet(t *testing.T) {
+	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
+	w.role("patch", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.SendCommand}}}, Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1}})
+	w.operator("wes", "patch")
+	var ids []string
+	for _, n := range w.view().Nodes() {
+		if n.Name != "c" {
+			ids = append(ids, string(n.ID))
+		}
+	}
+	packed, err := entry.PackIDs(ids)
+	testcheck.NoError(t, err)
+	req := entry.SignalV1{
+		Action: fleet.SignalStart, Type: fleet.RolloutType, Role: "patch", Comment: "monthly", PackedInstanceIds: base64.StdEncoding.EncodeToString(packed),
+		Content: string(w.json(fleet.Window{Duration: "24h", Tasks: []task{{Name: "patch", Patch: fleet.PatchInstall, CanaryHosts: new(named("a"))}}})),
+	}
+	testcheck.Error(t, w.try("wes", req), fleet.Invalid, "PackedInstanceIds requires release 0.4.0")
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
+	testcheck.NoError(t, w.try("wes", req))
+	if subject := w.approval().Subject; !strings.Contains(subject, `"HostCount":10099`) {
+		t.Errorf("the approvers see %.300s", subject)
+	}
+	w.approve("ada")
+	w.endRounds(0, 0, 0, 0)
+	w.wantRounds("Incomplete: 1 Success, 4096 Incomplete, 4096 Incomplete, 1906 Incomplete", "")
+	w.wantHosts(fleet.HostCounts{Succeeded: 3, Offline: fleet.MaxHosts - 4})
+}
+
 func TestRunbookStepOnAFullFleet(t *testing.T) {
 	w := newLargeWorld(t, entry.RoundLevel)
 	w.runbook("ada", "{name: all, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Targets: [{Key: InstanceIds, Values: ['*']}], Parameters: {commands: [date]}}}")
@@ -294,4 +324,17 @@ func webHosts(w *world, n int) (ids []fleet.NodeID) {
 		}
 	}
 	return ids
+}
+
+func TestSuccessesAreVerifiedOnce(t *testing.T) {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
+	w.put("ada", task{Patch: fleet.PatchScan, Targets: targets{named("a")}}, task{Priority: 1, Targets: targets{named("b", "c")}})
+	w.tick(time.Hour)
+	w.succeed()
+	w.doubtful = "a" // only a second verification would notice
+	w.must(w.result(w.command(), "b", "v", fleet.Success))
+	w.succeed()
+	w.want("Failed: t1[a] Success, t2[bc] Failed", fleet.ReasonForged)
+	w.wantHosts(fleet.HostCounts{Succeeded: 2, Failed: 1})
 }

@@ -2,8 +2,10 @@ package patching
 
 import (
 	"context"
+	"encoding/base64"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -15,6 +17,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
 )
 
 // The watch times that the voters use for a task without WatchServices.
@@ -28,7 +31,7 @@ const taskName = "patch"
 
 // Detach hands a whole plan to the voters, and returns the ID of the run. Hosts that are
 // offline take part, so that the run reports them.
-func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (string, error) {
+func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (id string, _ error) {
 	task := fleet.WindowTask{Name: taskName, Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
 	for _, name := range []string{"Operation", "Format"} { // the task sets Operation, and its output should be human-readable
 		delete(task.Parameters, name)
@@ -44,18 +47,39 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	}
 	task.Targets = []fleet.WindowTarget{{InstanceIds: hostIDs(hosts)}}
 	task.MaxConcurrency, task.MaxErrors = plan.Limits(limits)
-	if err := i.addFirstSeen(ctx, api, &task); err != nil {
+	err := i.addFirstSeen(ctx, api, &task)
+	if err == nil {
+		id, err = i.start(ctx, api, task, len(hosts), nil)
+	}
+	if fleet.KindOf(err) != fleet.TooLarge || len(hosts) < minSplit {
+		return id, err
+	}
+	// Voters that accept packed IDs also split a command that is too large.
+	tooLarge := err
+	packed, err := entry.PackIDs(operator.Map(hosts, func(h rollout.Host) string { return string(h.ID) }))
+	if err != nil {
 		return "", err
 	}
+	task.Targets = nil
+	id, err = i.start(ctx, api, task, len(hosts), packed)
+	if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid && strings.Contains(err.Error(), "PackedInstanceIds") {
+		return "", tooLarge
+	}
+	return id, err
+}
+
+func (i *Installation) start(ctx context.Context, api *client.Client, task fleet.WindowTask, hosts int, packed []byte) (string, error) {
 	content, err := window.Encode(&fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}})
 	if err != nil {
 		return "", err
 	}
 	if len(content) > document.MaxContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the rollout's scripts, baseline, approval dates and %d host IDs total %s; the limit is %s",
-			len(hosts), operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).WithHint("select fewer hosts, or omit --detach")
+			hosts, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).WithHint("select fewer hosts, or omit --detach")
 	}
-	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(content), Role: i.Role, Comment: i.Reason})
+	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
+		Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(content), PackedInstanceIds: base64.StdEncoding.EncodeToString(packed), Role: i.Role, Comment: i.Reason,
+	})
 }
 
 func hostIDs(hosts []rollout.Host) []fleet.NodeID {

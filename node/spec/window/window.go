@@ -44,10 +44,20 @@ func Encode[T fleet.Window | fleet.Freeze](v *T) ([]byte, error) { return json.M
 
 // Parse reads and validates the stored form of a window, except for its schedule, which
 // CalendarOf validates. Errors name the field.
-func Parse(content []byte) (*fleet.Window, error) {
+func Parse(content []byte) (*fleet.Window, error) { return ParseFor(content, nil) }
+
+// ParseFor is like Parse, but adds a target with the IDs in hosts, unless that is empty.
+func ParseFor(content []byte, hosts []string) (*fleet.Window, error) {
 	w := new(fleet.Window)
 	if err := decode(content, w); err != nil {
 		return nil, err
+	}
+	if len(hosts) > 0 {
+		ids := make([]fleet.NodeID, len(hosts))
+		for i, id := range hosts {
+			ids[i] = fleet.NodeID(id)
+		}
+		w.Targets = append(w.Targets, fleet.WindowTarget{InstanceIds: ids})
 	}
 	return w, Check(w)
 }
