@@ -84,7 +84,7 @@ func showRunbookRun(ctx context.Context, c *caller, req executionID) (runbookRun
 	for i, s := range e.Steps {
 		step := executionStepOf(s)
 		step.Name = runbooks.StepName(&fleet.StepView{Task: s.Task, Canaries: s.Canaries, Round: s.Round, Iteration: s.Iteration}) // the page adds the attempt
-		if s.Status.Final() || s.Offline != nil {                                                                  // otherwise the page writes the summary, to use the browser's time zone
+		if s.Status.Final() || s.Offline != nil {                                                                                  // otherwise the page writes the summary, to use the browser's time zone
 			step.Summary = runbooks.StepSummary(e, i)
 		}
 		r.Steps = append(r.Steps, runbookStep{step, s.Action, s.Runbook, s.Attempt, s.Started, s.Ended, s.Deadline, s.Outputs})
