@@ -24,8 +24,9 @@ const (
 	QuerySyntax       Cause = "QuerySyntax"
 	SessionRevoked    Cause = "SessionRevoked"
 	SessionKilled     Cause = "SessionKilled"
-	SessionExpired    Cause = "SessionExpired" // access ended without a revocation
-	LeaseOutdated     Cause = "LeaseOutdated"  // a lease is suspended although its holder lost nothing
+	SessionExpired    Cause = "SessionExpired"    // access ended without a revocation
+	LeaseOutdated     Cause = "LeaseOutdated"     // a lease is suspended although its holder lost nothing
+	PackedUnsupported Cause = "PackedUnsupported" // some voters cannot read the packed hosts of a rollout
 
 	// Only release 0.2.0 has these.
 	GrantNeedsPath    Cause = "GrantNeedsPath"
@@ -47,6 +48,7 @@ var releasedWording = map[Cause][]string{
 	QuerySyntax:       {"syntax error"},
 	SessionRevoked:    {"may no longer open sessions as", "may open no sessions any more as"},
 	SessionKilled:     {"the session was killed"},
+	PackedUnsupported: {`unknown key "PackedInstanceIds"`},
 	GrantNeedsPath:    {"it is for a path, which begins with /"},
 	OwnersUnsupported: {"or one that begins with fleet:"},
 }

@@ -55,9 +55,9 @@ func (r *SignalV1) Hosts() ([]string, error) {
 	return unpack(packed)
 }
 
-// ErrPackedRollout rejects a SignalV1 for which NeedsRoundLevel is true. Like the error of older
-// voters, it names the field.
-var ErrPackedRollout = fleet.Errorf(fleet.Invalid, "PackedInstanceIds requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+// ErrPackedRollout rejects a SignalV1 for which NeedsRoundLevel is true.
+var ErrPackedRollout = fleet.Errorf(fleet.Invalid, "PackedInstanceIds requires release 0.4.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help").Because(fleet.PackedUnsupported)
 
 // NeedsRoundLevel reports whether a SignalV1 has the field that voters below RoundLevel reject.
 // They reject it even if its value is empty.

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -62,7 +61,7 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	}
 	task.Targets = nil
 	id, err = i.start(ctx, api, task, len(hosts), packed)
-	if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid && strings.Contains(err.Error(), "PackedInstanceIds") {
+	if fleet.KindOf(err) == fleet.TooLarge || fleet.PackedUnsupported.In(err) {
 		return "", tooLarge
 	}
 	return id, err
