@@ -34,7 +34,7 @@ var statuses = map[fleet.Kind]int{
 // internal, and its text is only logged.
 func public(err error) *fleet.Error {
 	if e, ok := errors.AsType[*fleet.Error](err); ok {
-		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter}
+		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter, Cause: fleet.CauseOf(err)}
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return fleet.Errorf(fleet.Unavailable, "the request timed out on the host")
