@@ -35,6 +35,7 @@ type follower struct {
 	redelivered bool    // redelivery to the staged hosts has been attempted
 	hosts       map[uint32]*host
 	busy        int // deliveries in flight
+	missed      int // hosts that only the leader could reach
 	outcomes    chan outcome
 	wg          sync.WaitGroup // delivery goroutines
 }
@@ -472,8 +473,8 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	case answered && h.failedRelay != "": // the relay reported this host as unreachable
 		f.d.blame(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
 		h.failedRelay = ""
-		if missed := f.d.cfg.Tree.Missed; missed != nil {
-			missed(c.Targets[o.index])
+		if f.missed++; f.missed <= maxMissed && f.d.cfg.Tree.Missed != nil {
+			f.d.cfg.Tree.Missed(c.Targets[o.index])
 		}
 	}
 	if o.kind != h.kind {

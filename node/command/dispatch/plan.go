@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"math"
 	"slices"
+	"sort"
 	"strconv"
 	"time"
 
@@ -29,10 +30,20 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	}
 	// Consecutive targets share a relay, so that their results share log entries.
 	items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
-	branches := make([][]rpc.CarryItem, int(math.Ceil(math.Sqrt(float64(n)))))
-	for i := range branches {
-		b := hashOrder(created, items[i*n/len(branches):(i+1)*n/len(branches)])
-		b[0].Below, branches[i] = uint32(len(b)-1), b
+	// If items has most of the targets, split by target index. A few hosts that are left out then
+	// do not move the others to new relays.
+	span, place := n, func(i int) int { return i }
+	if all := int(items[n-1].Index) + 1; all <= n+n/4 {
+		span, place = all, func(i int) int { return int(items[i].Index) }
+	}
+	count, begin := int(math.Ceil(math.Sqrt(float64(span)))), 0
+	var branches [][]rpc.CarryItem
+	for i := range count {
+		end := sort.Search(n, func(j int) bool { return place(j) >= (i+1)*span/count })
+		if b := hashOrder(created, items[begin:end]); len(b) > 0 {
+			b[0].Below, branches = uint32(len(b)-1), append(branches, b)
+		}
+		begin = end
 	}
 	return branches
 }

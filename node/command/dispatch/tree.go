@@ -25,6 +25,10 @@ const (
 	// such a failure.
 	maxLate = 3
 
+	// maxMissed limits the calls of TreeConfig.Missed for one command. If relays miss more hosts,
+	// they are overloaded, and probes would add to that.
+	maxMissed = 16
+
 	// lastAcks is how long a tree stays up after its command ends, to deliver the final
 	// acknowledgements. Without them every host would report again.
 	lastAcks = 500 * time.Millisecond

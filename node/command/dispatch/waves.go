@@ -21,17 +21,23 @@ const (
 	maxWindow = 1024
 )
 
-// startBranches starts a branch whenever the window has room. Whatever happens, all
-// branches start within half of the time that is left for delivery.
+var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule")
+
+// startBranches starts a branch whenever the window has room, on a schedule that ends after half
+// of the time that is left for delivery. A branch that misses its turn gets direct delivery:
+// another relay would open new connections to hosts that are already overloaded.
 func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
 	began, period := time.Now(), time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now())/2
 	for i, branch := range plan {
 		late := time.After(time.Until(began.Add(period / time.Duration(len(plan)) * time.Duration(i))))
-		for waiting := true; waiting && k.windowFull(); {
+		for len(branch) > 0 && k.windowFull() {
 			select {
 			case <-k.answered:
 			case <-late:
-				waiting = false
+				for _, item := range branch {
+					k.first(item.Index, outcome{err: errBehind})
+				}
+				branch = nil
 			case <-ctx.Done():
 				return
 			}

@@ -1,10 +1,12 @@
 package dispatch
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 )
 
@@ -26,6 +28,15 @@ func TestLargeCommand(t *testing.T) {
 			t.Errorf("%d hosts at once, %d direct deliveries, %d entries", f.peak, direct, entries)
 		}
 	})
+	simulateForest(t, "the leader takes over from relays that fall behind", hosts, func(t *testing.T, f *forest) {
+		for _, h := range f.hosts {
+			h.setFaults(faults{dials: 4500 * time.Millisecond})
+		}
+		f.finish(f.sendWith(1, func(r *entry.SendCommandV1) { r.TimeoutSeconds = entry.MinTimeoutSeconds }), fleet.Success)
+		if _, direct := f.sent(); direct < branch || direct+carried(f) != hosts || len(f.d.Blamed()) > 0 {
+			t.Errorf("%d direct and %d relayed deliveries; blamed %v", direct, carried(f), f.d.Blamed())
+		}
+	})
 	simulateForest(t, "a long command still runs everywhere at once", hosts, func(t *testing.T, f *forest) {
 		f.takes = 2 * time.Second
 		f.finish(f.send(1), fleet.Success)
@@ -45,4 +56,29 @@ func TestLargeCommand(t *testing.T) {
 			t.Errorf("%d hosts received the command", n)
 		}
 	})
+}
+
+func TestRelaysStayWhenHostsAreLeftOut(t *testing.T) {
+	var items []rpc.CarryItem
+	for i := range uint32(900) {
+		items = append(items, rpc.CarryItem{Node: fleet.NodeID(fmt.Sprint("host", i)), Index: i})
+	}
+	relays := func(items []rpc.CarryItem) map[fleet.NodeID]fleet.NodeID {
+		of := map[fleet.NodeID]fleet.NodeID{}
+		for _, branch := range Plan(time.Unix(0, 0), items, MaxDirect) {
+			for _, item := range branch {
+				of[item.Node] = branch[0].Node
+			}
+		}
+		return of
+	}
+	before, after, moved := relays(items), relays(items[70:]), 0
+	for host, relay := range after {
+		if before[host] != relay {
+			moved++
+		}
+	}
+	if len(after) != 830 || moved > 20 {
+		t.Errorf("%d of %d hosts have a new relay", moved, len(after))
+	}
 }
