@@ -159,22 +159,32 @@ func HasAny(n fleet.NodeView, filters []fleet.LabelFilter) bool {
 // heartbeatGrace is how late a heartbeat may be before a strict check counts it as missed.
 const heartbeatGrace = 5 * time.Second
 
+// maxLookups is how many hosts one request can name. Each request makes the voters exchange all
+// heartbeats, so it is cheaper to list the fleet than to name more hosts.
+const maxLookups = 1000
+
 // Offline returns those of the hosts that are offline. If strict, one missed heartbeat
 // is enough.
 func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]string, strict bool) (map[fleet.NodeID]fleet.NodeView, error) {
 	found := map[fleet.NodeID]fleet.NodeView{}
-	for ids := range slices.Chunk(slices.Sorted(maps.Keys(hosts)), 1000) {
-		req := fleet.DescribeNodesRequest{}
-		req.Nodes = operator.Map(ids, func(id fleet.NodeID) string { return string(id) })
-		var page fleet.DescribeNodesResult
-		if err := ops.DescribeNodes.Call(ctx, api, req, &page); err != nil {
-			return nil, err
-		}
-		for _, n := range page.Nodes {
-			missedHeartbeat := api.Time().Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
-			if n.PingStatus != fleet.PingOnline || strict && missedHeartbeat {
-				found[n.InstanceId] = n
-			}
+	var req fleet.DescribeNodesRequest
+	switch {
+	case len(hosts) == 0:
+		return found, nil
+	case len(hosts) <= maxLookups:
+		req.Nodes = operator.Map(slices.Sorted(maps.Keys(hosts)), func(id fleet.NodeID) string { return string(id) })
+	case !strict:
+		req.PingStatus = []string{fleet.PingConnectionLost, fleet.PingUnknown}
+	}
+	asked := api.Time()
+	nodes, err := Describe(ctx, api, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range nodes {
+		missedHeartbeat := asked.Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
+		if _, wanted := hosts[n.InstanceId]; wanted && (n.PingStatus != fleet.PingOnline || strict && missedHeartbeat) {
+			found[n.InstanceId] = n
 		}
 	}
 	return found, nil
