@@ -10,6 +10,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
 
@@ -97,9 +98,11 @@ func TestQuietHosts(t *testing.T) {
 	run("news arrives within one interval", nil, func(t *testing.T, b *simulation) {
 		n := b.nodes["n4"]
 		b.awaitExcuse("n4")
-		c := b.client()
+		c, removed := b.client(), b.id("n6")
 		b.labelWeb(c, "n5")
+		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(removed)}, nil)
 		c.Close()
+		b.wait(beat, "n4 learns of a removal", func() bool { return n.view.IsRemoved(removed) })
 		b.wait(beat, "n4 learns of a label", func() bool {
 			rows, _ := n.view.List()
 			return slices.ContainsFunc(rows, func(r rpc.ViewRow) bool { return r.Labels["role"] == "web" })

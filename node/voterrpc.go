@@ -68,9 +68,9 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 		resp.Trust = trust.Raw()
 	}
 	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
-	m.changes.Answer(store, req, resp)
+	listed := m.changes.Answer(store, req, resp)
 	assigned := req.Assignments == nil || resp.Assignments != nil && *resp.Assignments == *req.Assignments
-	finish(resp, !pulling && assigned && resp.Leader != "" && resp.Trust == nil && resp.Keys == nil && resp.ViewIndex == req.ViewIndex && resp.Clones == nil && resp.Starts < fleet.UnstableStarts)
+	finish(resp, listed && !pulling && assigned && resp.Leader != "" && resp.Trust == nil && resp.Keys == nil && resp.Clones == nil && resp.Starts < fleet.UnstableStarts)
 	return resp, nil
 }
 
@@ -87,18 +87,18 @@ func (m quorumHalf) newExcuses() *quiet.Voter {
 	})
 }
 
-// heartbeatNews returns what all hosts learn from heartbeat responses. A field that is added to
-// the response belongs here, or in the condition for an excuse in answerHeartbeat.
+// heartbeatNews returns what all hosts must learn from heartbeat responses without delay. New
+// and changed hosts can wait, because gossip spreads their addresses.
 func (m quorumHalf) heartbeatNews() any {
 	store := m.Store()
 	return struct {
 		trust    *identity.Trust
 		keys     *state.GossipKeys
-		hosts    uint64
+		removal  uint64
 		leader   fleet.NodeID
 		level    uint32
 		nextRoot string
-	}{store.Trust(), store.GossipKeys(), m.changes.Newest(store), m.quorum.Leader(), store.Features(), string(wire.MustMarshal(m.n.nextRoot.Pending()))}
+	}{store.Trust(), store.GossipKeys(), m.changes.LastRemoval(store), m.quorum.Leader(), store.Features(), string(wire.MustMarshal(m.n.nextRoot.Pending()))}
 }
 
 // handleLeave handles a request to leave the fleet. A host can remove only itself.

@@ -42,15 +42,17 @@ type Changes struct {
 type page struct {
 	rows    []rpc.ViewRow
 	indexes []uint64
+	removal uint64          // index of the last row that is a removal, or 0
 	packed  []func() []byte // packed encodings, starting at each multiple of maxPlain
 }
 
 func (p *page) last() uint64 { return p.indexes[len(p.indexes)-1] }
 
-// Answer adds the next changes to a heartbeat's response.
-func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) {
+// Answer adds the next changes to a heartbeat's response, and reports whether they are the last.
+func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) (complete bool) {
 	resp.ViewIndex = req.ViewIndex
-	for _, p := range c.current(store) {
+	pages := c.current(store)
+	for i, p := range pages {
 		if p.last() <= req.ViewIndex {
 			continue
 		}
@@ -61,16 +63,17 @@ func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rp
 		} else {
 			resp.View = rows
 		}
-		return
+		return i == len(pages)-1
 	}
+	return true
 }
 
-// Newest returns the index that a host has once Answer has no more changes for it.
-func (c *Changes) Newest(store *state.Store) uint64 {
-	if pages := c.current(store); len(pages) > 0 {
-		return pages[len(pages)-1].last()
+// LastRemoval returns the index of the newest removal that Answer reports, or 0.
+func (c *Changes) LastRemoval(store *state.Store) (index uint64) {
+	for _, p := range c.current(store) {
+		index = max(index, p.removal)
 	}
-	return 0
+	return index
 }
 
 func (c *Changes) current(store *state.Store) []*page {
@@ -113,7 +116,9 @@ func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (page
 		p := new(page)
 		for size := 0; len(changes) > 0 && (len(p.rows) < maxView && size < maxViewBytes || changes[0].index == p.last()); changes = changes[1:] {
 			p.rows, p.indexes = append(p.rows, changes[0].row), append(p.indexes, changes[0].index)
-			size += sizeOf(changes[0].row)
+			if size += sizeOf(changes[0].row); changes[0].row.Removed {
+				p.removal = changes[0].index
+			}
 		}
 		for from := 0; from < len(p.rows); from += maxPlain {
 			p.packed = append(p.packed, sync.OnceValue(func() []byte { return rpc.PackView(p.rows[from:]) }))

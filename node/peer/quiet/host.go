@@ -3,8 +3,8 @@
 //
 // If neither side has news, a voter excuses a host from heartbeats for up to rpc.MaxQuiet. The
 // excuse ends early if the host's report changes, if the connection closes, or if the voter wakes
-// the host because its response would now differ. The host then sends its next heartbeat on
-// schedule, so news spreads as fast as without excuses.
+// the host because it has urgent news. The host then sends its next heartbeat on
+// schedule, so such news spreads as fast as without excuses.
 //
 // Meanwhile, the voter counts each acknowledged TCP keepalive probe as a sign of life. That
 // detects a stopped agent, a lost machine and a lost network, but not an agent that hangs: such
@@ -36,7 +36,7 @@ type excuse struct {
 
 func reportOf(req *rpc.HeartbeatRequest) fleet.Digest {
 	same := *req
-	same.Nonce = [16]byte{}
+	same.Nonce, same.ViewIndex = [16]byte{}, 0
 	return fleet.Sum(wire.MustMarshal(&same))
 }
 
