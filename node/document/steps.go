@@ -15,6 +15,11 @@ func StepsOf(d *Document, parameters map[string][]string, platform string, actio
 	return stepsOf(d, parameters, CarriedBy(parameters), platform, actions)
 }
 
+// MayRun reports whether StepsOf can find one of the actions, without resolving parameters.
+func (d *Document) MayRun(actions ...string) bool {
+	return slices.ContainsFunc(d.Steps, func(s Step) bool { return s.runsDocument() || slices.Contains(actions, s.Action) })
+}
+
 func stepsOf(d *Document, parameters map[string][]string, find Find, platform string, actions []string) (found []Step, err error) {
 	steps, _, err := Resolve(d, parameters, find)
 	if err != nil {

@@ -32,7 +32,8 @@ const (
 func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
 	var values wire.StringMap
 	var steps []document.Step
-	if doc, err := r.documents.parse(content); err == nil && (len(parameters) == 0 || wire.Unmarshal(parameters, &values) == nil) {
+	if doc, err := r.documents.parse(content); err == nil && doc.MayRun(definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3) &&
+		(len(parameters) == 0 || wire.Unmarshal(parameters, &values) == nil) {
 		steps, _ = definition.PatchSteps(doc, values) //nolint:errcheck // the step reports it
 	}
 	switch {

@@ -21,7 +21,7 @@ func OSRelease(text string) map[string]string {
 		}
 		switch n := len(value); {
 		case n >= 2 && value[0] == '"' && value[n-1] == '"':
-			values[name] = strings.NewReplacer(`\"`, `"`, `\$`, `$`, "\\`", "`", `\\`, `\`).Replace(value[1 : n-1])
+			values[name] = unescapeQuoted.Replace(value[1 : n-1])
 		case n >= 2 && value[0] == '\'' && value[n-1] == '\'':
 			values[name] = value[1 : n-1]
 		default:
@@ -30,6 +30,8 @@ func OSRelease(text string) map[string]string {
 	}
 	return values
 }
+
+var unescapeQuoted = strings.NewReplacer(`\"`, `"`, `\$`, `$`, "\\`", "`", `\\`, `\`)
 
 // Mount is a line of mountinfo.
 type Mount struct {
