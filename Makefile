@@ -221,7 +221,7 @@ test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPU
 	FLEET_OUTPUT_MB=$(or $(OUTPUT_MB),10240) $(GO) test -count=1 -timeout 60m -v -run '^TestAnyOutput$$' ./node/command/runcmd
 
 .PHONY: test-scale
-test-scale: ## simulate hundreds of gossip members and a day-long partition, and run long flood and model tests (about twenty minutes on 2 cores)
+test-scale: ## simulate 1,000 gossip members and a day-long partition, and run long flood and model tests (about half an hour on 2 cores)
 	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/command/dispatch ./raftfsm
 
 .PHONY: test-windows
@@ -284,7 +284,7 @@ bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven m
 	FLEET=$(BIN)/fleet $(GO) test -v -count=1 -tags idle -run '^TestIdle$$' -timeout 30m ./node/devfleet
 
 .PHONY: bench-scale
-bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, 20 GB of memory, 20 to 45 minutes on 2 cores)
+bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, the AWS CLI, 20 GB of memory, 30 to 60 minutes on 2 cores)
 	$(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime 1x -timeout 0 ./node -scale-binary $(or $(FLEET),$(BIN)/fleet) -scale-hosts '$(or $(HOSTS),1000 10000)'
 
 .PHONY: bench-rivals

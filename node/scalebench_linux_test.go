@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,7 +23,7 @@ import (
 var (
 	scaleBinary   = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
 	scaleHosts    = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
-	scaleLimit    = flag.Duration("scale-limit", 45*time.Minute, "its time limit for each size")
+	scaleLimit    = flag.Duration("scale-limit", time.Hour, "its time limit for each size")
 	scaleProfiles = flag.String("scale-profiles", "", "a directory for CPU profiles of its leader, which slow it down a little")
 	scaleHold     = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
 )
@@ -89,7 +90,8 @@ type scaleRun struct {
 func (m *scaleRun) measure() {
 	agent := m.enrol("agent", "join", "--token-file", m.token("agent", 1))
 	leader, elections := m.leader(), m.elections()
-	wall, cpu := timed(leader, func() { m.addHosts(m.hosts) })
+	var wall, cpu float64
+	m.profiled("enrolment", leader, func() { wall, cpu = timed(leader, func() { m.addHosts(m.hosts) }) })
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
 	// Wait for the newest hosts to download the host list, at 1,000 rows per heartbeat.
@@ -107,10 +109,15 @@ func (m *scaleRun) measure() {
 	m.record("later commands, s", wall)
 	m.record("later commands, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 	m.record("the same without the idle load, ms", (cpu-idle*wall)*1000/float64(m.hosts))
-	wall, _ = medians(leader, func() { m.expect(m.hosts+4, " Online ", "node", "ls") })
+	m.profiled("hosts", leader, func() { wall, _ = medians(leader, func() { m.expect(m.hosts+4, " Online ", "node", "ls") }) })
 	m.record("`node ls`, s", wall)
-	wall, _ = medians(leader, func() { m.expect(m.hosts-m.hosts/31, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
+	m.profiled("patches", leader, func() {
+		wall, _ = medians(leader, func() { m.expect(m.hosts-m.hosts/31, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
+	})
 	m.record("`patch status`, s", wall)
+	m.gateway(leader)
+	m.collectGarbage()
+	m.patchWindow(leader)
 
 	m.notePeak()
 	m.collectGarbage()
@@ -133,6 +140,40 @@ func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
 	m.record("idle agent, % of a core", 100*(agent.cpu()-agentCPU).Seconds()/wall)
 	m.record("idle agent, `RssAnon`, MiB", agent.proc("status", "RssAnon")/1024)
 	return cpu / wall
+}
+
+// gateway lists all hosts with the AWS CLI, which follows the pages.
+func (m *scaleRun) gateway(leader *agentProcess) {
+	if _, err := exec.LookPath("aws"); err != nil {
+		m.b.Error("the gateway is not measured:", err)
+		return
+	}
+	for _, list := range [][3]string{
+		{"ssm", "describe-instance-information", "InstanceInformationList[].InstanceId"},
+		{"ssm", "get-inventory", "Entities[].Id"},
+		{"ssm", "list-resource-compliance-summaries", "ResourceComplianceSummaryItems[].ResourceId"},
+		{"ec2", "describe-instances", "Reservations[].Instances[].InstanceId"},
+	} {
+		var wall float64
+		m.profiled(list[1], leader, func() {
+			wall, _ = timed(leader, func() {
+				m.expect(m.hosts+4, `"mi-`, "aws", "--", "aws", list[0], list[1], "--query", list[2], "--output", "json")
+			})
+		})
+		m.record(fmt.Sprintf("`aws %s %s`, s", list[0], list[1]), wall)
+	}
+}
+
+// patchWindow runs a window that installs patches on a tenth of the hosts at a time. Their
+// package managers are simulated, and finish at once.
+func (m *scaleRun) patchWindow(leader *agentProcess) {
+	m.must("window", "put", "patch", "--schedule", "rate(7 days)", "--duration", "3h", "--label", "role=light", "--patch", "--concurrency", "10%")
+	var wall, cpu float64
+	m.profiled("window", leader, func() {
+		wall, cpu = timed(leader, func() { m.expect(1, fmt.Sprintf(" %d succeeded\n", m.hosts), "window", "run", "patch") })
+	})
+	m.record("patch window, s", wall)
+	m.record("patch window, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 }
 
 func (m *scaleRun) failover(leader *agentProcess) {
@@ -160,19 +201,20 @@ func (m *scaleRun) notePeak() {
 // runOnAll runs a command on the lightweight hosts, and checks each one's own output.
 func (m *scaleRun) runOnAll() {
 	answered := map[string]bool{}
-	for line := range strings.Lines(m.must("run", "--label", "role=light", "--deliver-within", "5m", "--no-fold", "--", "hostname")) {
+	out, err := m.cli("run", "--label", "role=light", "--no-fold", "--", "hostname")
+	for line := range strings.Lines(out) {
 		if host, output, _ := strings.Cut(strings.TrimSpace(line), ": "); output == "answer of "+host {
 			answered[host] = true
 		}
 	}
-	if len(answered) != m.hosts {
-		m.b.Fatalf("%d of %d hosts answered", len(answered), m.hosts)
+	if len(answered) != m.hosts || err != nil {
+		m.b.Errorf("%d of %d hosts answered: %v", len(answered), m.hosts, err)
 	}
 }
 
 func (m *scaleRun) expect(count int, text string, args ...string) {
-	if out := m.must(args...); strings.Count(out, text) != count {
-		m.b.Fatalf("fleet %s: %q appears %d times, want %d:\n%.1000s", strings.Join(args, " "), text, strings.Count(out, text), count, out)
+	if out, err := m.cli(args...); strings.Count(out, text) != count || err != nil {
+		m.b.Errorf("fleet %s: %q appears %d times, want %d (%v):\n%.1000s", strings.Join(args, " "), text, strings.Count(out, text), count, err, out)
 	}
 }
 
