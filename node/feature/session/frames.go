@@ -24,7 +24,7 @@ const (
 	frameStderr         // counts against the same window
 	frameCredit         // uint32: how many bytes the receiver has consumed
 	frameRequest        // a channel request: its type and payload, as two SSH strings
-	frameEOF            // no more data follows
+	frameEOF            // end of the data
 	frameClose          // the host has closed the channel; a client closes the connection instead
 	frameOpen           // the host's first frame: empty, or the reason for a rejection
 	framePing

@@ -292,13 +292,26 @@ func patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
 		return nil, err
 	}
-	var verdicts []Verdict
+	verdicts, err := patchVerdicts(ctx, api, p, maxAge, keepRows)
+	if query.Rejected(err) {
+		s := newStanding(name, title, severity, nil)
+		return s, s.fail(ctx, api, at, err)
+	} else if err != nil {
+		return nil, err
+	}
+	return newStanding(name, title, severity, verdicts), nil
+}
+
+// patchVerdicts loads the hosts of p and returns their verdicts. It empties p to bound memory.
+func patchVerdicts(ctx context.Context, api *client.Client, p *patching.Set, maxAge patching.MaxAge, keepRows bool) (verdicts []Verdict, _ error) {
 	p.Brief = true
-	err := p.Load(ctx, api, maxAge)
+	if err := p.Load(ctx, api, maxAge); err != nil {
+		return nil, err
+	}
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), patchHosts) {
-		var lists map[fleet.NodeID][]patch.Patch
-		if err == nil {
-			lists, err = p.PatchLists(ctx, api, some)
+		lists, err := p.PatchLists(ctx, api, some)
+		if err != nil {
+			return nil, err
 		}
 		for _, id := range some {
 			h := p.Hosts[id]
@@ -312,13 +325,7 @@ func patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 			verdicts = append(verdicts, v)
 		}
 	}
-	if query.Rejected(err) {
-		s := newStanding(name, title, severity, nil)
-		return s, s.fail(ctx, api, at, err)
-	} else if err != nil {
-		return nil, err
-	}
-	return newStanding(name, title, severity, verdicts), nil
+	return verdicts, nil
 }
 
 // PatchVerdict returns the verdict of PatchRule for a host whose report and patches are loaded.

@@ -28,7 +28,7 @@ type HostRows struct {
 	Table   string
 	OrderBy string   // orders the rows of each host; may be empty
 	Own     []string // the text columns that tend to differ between hosts
-	At      string   // a past day, or empty for now
+	At      string   // a past day; empty means the present
 
 	RowsOnly bool // see QueryInventoryRequest
 }

@@ -56,18 +56,18 @@ type Voter struct {
 
 	mu      sync.Mutex // guards the fields below
 	era     uint64     // counts the changes of Config.News
-	excused map[fleet.NodeID]*absence
+	excused map[fleet.NodeID]*excuseRecord
 }
 
-// absence is the time for which a connection stands in for heartbeats.
-type absence struct {
+// excuseRecord is the time for which a connection replaces the heartbeats of a host.
+type excuseRecord struct {
 	link  rpc.Link
 	until time.Time
 	woken bool
 }
 
 // NewVoter returns a Voter that has excused no hosts.
-func NewVoter(cfg Config) *Voter { return &Voter{cfg: cfg, excused: map[fleet.NodeID]*absence{}} }
+func NewVoter(cfg Config) *Voter { return &Voter{cfg: cfg, excused: map[fleet.NodeID]*excuseRecord{}} }
 
 // Begin ends a host's excuse because its heartbeat has arrived. Call it before reading anything
 // for the response. The caller then passes the complete response to finish, with whether the host
@@ -91,7 +91,7 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 		defer v.mu.Unlock()
 		resp.Quiet, resp.Excused = uint32(period/time.Second), upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
-			v.excused[host] = &absence{link: link, until: time.Now().Add(period + presence.DefaultInterval)}
+			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + presence.DefaultInterval)}
 		}
 	}
 }
@@ -164,5 +164,5 @@ func (v *Voter) check(next map[rpc.Link]time.Time) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *absence) bool { return began.After(a.until) })
+	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *excuseRecord) bool { return began.After(a.until) })
 }
