@@ -33,22 +33,22 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// startGateway returns a function that sends a signed request to a new gateway.
-func startGateway(b *testing.B, connect func(context.Context) (*client.Client, error)) func(operation, body string) error {
+// startGateway returns a function that sends a signed request to a new gateway. result may be nil.
+func startGateway(t testing.TB, connect func(context.Context) (*client.Client, error)) func(operation, body string, result any) error {
 	key := &Key{ID: "KEY", Secret: "secret", Connect: connect}
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
-	testcheck.NoError(b, err)
+	testcheck.NoError(t, err)
 	served := make(chan error, 1)
 	go func() {
-		served <- Serve(b.Context(), l, Config{Key: func(string) (*Key, error) { return key, nil }, Log: log.New(io.Discard, "", 0)})
+		served <- Serve(t.Context(), l, Config{Key: func(string) (*Key, error) { return key, nil }, Log: log.New(io.Discard, "", 0)})
 	}()
-	b.Cleanup(func() { testcheck.NoError(b, <-served) })
+	t.Cleanup(func() { testcheck.NoError(t, <-served) })
 	signer := sigv4.New()
-	return func(operation, body string) error {
+	return func(operation, body string, result any) error {
 		r, _ := http.NewRequest(http.MethodPost, "http://"+l.Addr().String()+"/", strings.NewReader(body))
 		r.Header.Set("X-Amz-Target", awsjson.TargetPrefix+operation)
 		sum := sha256.Sum256([]byte(body))
-		testcheck.NoError(b, signer.SignRequest(&sigv4.SignRequestInput{
+		testcheck.NoError(t, signer.SignRequest(&sigv4.SignRequestInput{
 			Request: r, PayloadHash: sum[:], Service: "ssm", Region: "us-east-1", Credentials: credentials.Credentials{AccessKeyID: key.ID, SecretAccessKey: key.Secret},
 		}))
 		res, err := http.DefaultClient.Do(r)
@@ -60,7 +60,10 @@ func startGateway(b *testing.B, connect func(context.Context) (*client.Client, e
 		if res.StatusCode != http.StatusOK {
 			return fmt.Errorf("%s: %s", res.Status, text)
 		}
-		return err
+		if err != nil || result == nil {
+			return err
+		}
+		return json.Unmarshal(text, result)
 	}
 }
 
@@ -142,7 +145,7 @@ func compare(b *testing.B, host string, connect func(context.Context) (*client.C
 		b.Run(c.name, func(b *testing.B) {
 			var took [2][]time.Duration
 			for b.Loop() {
-				for i, call := range []func() error{c.native, func() error { return post(operation, c.body) }} {
+				for i, call := range []func() error{c.native, func() error { return post(operation, c.body, nil) }} {
 					if operation == "SendCommand" { // the previous command must not compete for the CPU
 						time.Sleep(50 * time.Millisecond)
 					}

@@ -41,6 +41,8 @@ type call struct {
 
 	header   http.Header // of the response
 	warnings []string
+
+	surveys *surveys // nil until survey is called
 }
 
 // has reports whether the request has a field, even an empty one.
@@ -85,11 +87,22 @@ func (c *call) pageSize() int {
 // page sorts items by a unique key, and returns the requested page and the token of the next.
 func page[T any](c *call, all []T, key func(*T) string) (_ []T, nextToken string, _ error) {
 	slices.SortFunc(all, func(a, b T) int { return strings.Compare(key(&a), key(&b)) })
-	listing := maps.Clone(c.fields)
-	token, _ := listing["NextToken"].(string)
-	delete(listing, "NextToken")
-	delete(listing, "MaxResults")
-	return awsjson.Page(all, key, c.op.Name+encode(listing), token, 0, c.pageSize())
+	items, nextToken, err := awsjson.Page(all, key, c.listing(), c.pageToken(), 0, c.pageSize())
+	c.passSurveys(nextToken)
+	return items, nextToken, err
+}
+
+// listing returns a text that is the same for all pages of a listing.
+func (c *call) listing() string {
+	fields := maps.Clone(c.fields)
+	delete(fields, "NextToken")
+	delete(fields, "MaxResults")
+	return c.op.Name + encode(fields)
+}
+
+func (c *call) pageToken() string {
+	token, _ := c.fields["NextToken"].(string)
+	return token
 }
 
 // newestFirst returns a key for page that orders by descending time.

@@ -52,7 +52,7 @@ func (c *call) complianceFilters(ctx context.Context, filters []model.Compliance
 	}
 	var types inventoryTypes
 	if len(ofInventory) > 0 {
-		if types, err = c.inventoryTypes(ctx, "", false); err != nil {
+		if types, err = survey(c, "types", func() (inventoryTypes, error) { return c.inventoryTypes(ctx, "", false) }); err != nil {
 			return nil, err
 		}
 	}

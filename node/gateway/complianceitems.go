@@ -66,24 +66,31 @@ func complianceExecution(at time.Time, id, typ string) *model.ComplianceExecutio
 // eachCompliance calls take with each host's compliance items until take returns false. It
 // visits hosts in ID order, starting at the given ID.
 func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool) error {
-	hosts, err := c.complianceHosts(ctx, f, from)
-	if err != nil || len(hosts) == 0 {
+	rest, err := c.complianceCandidates(ctx, f, from)
+	if err != nil || len(rest) == 0 {
 		return err
 	}
-	all := complianceByHost{}
-	if err := c.addComplianceStandings(ctx, f, hosts, all); err != nil {
+	standings, err := survey(c, "standings", func() ([]*compliance.Standing, error) { return c.complianceStandings(ctx, f) })
+	if err != nil {
 		return err
 	}
 	var custom []inventory.Type
 	if f.mayWantCustom() {
-		if custom, err = query.CustomTables(ctx, c.api, f.host); err != nil {
+		if custom, err = survey(c, "custom", func() ([]inventory.Type, error) { return query.CustomTables(ctx, c.api, f.host) }); err != nil {
 			return err
 		}
 	}
-	for size := c.pageSize() + 2; len(hosts) > 0; size = complianceBatch { // the first batch usually fills a page
-		batch := patching.NewSet(hosts[:min(size, len(hosts))], c.api.Time())
-		hosts = hosts[len(batch.Hosts):]
+	for size := c.pageSize() + 2; len(rest) > 0; size = complianceBatch { // the first batch usually fills a page
+		size = min(size, len(rest))
+		hosts, err := c.complianceHosts(ctx, f, rest[:size])
+		if rest = rest[size:]; err != nil {
+			return err
+		} else if len(hosts) == 0 {
+			continue
+		}
+		batch, all := patching.NewSet(hosts, c.api.Time()), complianceByHost{}
 		ids := slices.Sorted(maps.Keys(batch.Hosts))
+		all.addStandings(standings, batch)
 		if f.wants(compliancePatch) {
 			if err := batch.Load(ctx, c.api, patching.MaxAge{}); err != nil {
 				return err
@@ -101,24 +108,32 @@ func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fl
 			if !take(all[id]) {
 				return nil
 			}
-			delete(all, id)
 		}
 	}
 	return nil
 }
 
-func (c *call) complianceHosts(ctx context.Context, f *complianceFilters, from fleet.NodeID) (hosts []fleet.NodeView, _ error) {
-	var only []fleet.NodeID
-	where := f.hosts
+// complianceCandidates returns the sorted IDs of the hosts that a listing can include, starting at from.
+func (c *call) complianceCandidates(ctx context.Context, f *complianceFilters, from fleet.NodeID) ([]fleet.NodeID, error) {
 	if f.host != "" {
-		only = []fleet.NodeID{f.host}
-		where += " AND " + inventoryIDs(only)
+		hosts, err := c.complianceHosts(ctx, f, []fleet.NodeID{f.host})
+		return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
 	}
-	sql := "SELECT node_id, node, labels->>" + query.Literal(definition.PatchGroup) + " AS patch_group FROM node WHERE node_id >= " +
-		query.Literal(string(from)) + " AND " + where + " ORDER BY 1"
+	ids, err := c.surveyHosts(ctx, f.hosts)
+	if err == nil && len(ids) == 0 {
+		err = compliance.RequireHosts(ctx, c.api)
+	}
+	first, _ := slices.BinarySearch(ids, from)
+	return ids[first:], err
+}
+
+// complianceHosts returns those of the hosts that match the filters and that the caller may read.
+func (c *call) complianceHosts(ctx context.Context, f *complianceFilters, ids []fleet.NodeID) (hosts []fleet.NodeView, _ error) {
+	sql := "SELECT node_id, node, labels->>" + query.Literal(definition.PatchGroup) + " AS patch_group FROM node WHERE " +
+		inventoryIDs(ids) + " AND " + f.hosts + " ORDER BY 1"
 	_, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
 		hosts = append(hosts, fleet.NodeView{InstanceId: fleet.NodeID(row["node_id"]), Name: row["node"], Labels: map[string]string{definition.PatchGroup: row["patch_group"]}})
-	}, only...)
+	}, ids...)
 	switch {
 	case err != nil || len(hosts) > 0:
 	case f.host != "":
@@ -130,36 +145,40 @@ func (c *call) complianceHosts(ctx context.Context, f *complianceFilters, from f
 	return hosts, err
 }
 
-// addComplianceStandings adds rules and associations. A rule can compare hosts, so it always runs on all.
-func (c *call) addComplianceStandings(ctx context.Context, f *complianceFilters, hosts []fleet.NodeView, all complianceByHost) (err error) {
-	var rules, kept []*compliance.Standing
+// complianceStandings evaluates rules and associations. A rule can compare hosts, so it always runs on all.
+func (c *call) complianceStandings(ctx context.Context, f *complianceFilters) (all []*compliance.Standing, err error) {
 	if f.wants(complianceRule) {
-		if rules, err = compliance.AllRules(ctx, c.api, ""); err != nil {
-			return err
+		if all, err = compliance.AllRules(ctx, c.api, ""); err != nil {
+			return nil, err
 		}
 	}
-	if f.wants(complianceAssociation) {
-		if kept, err = compliance.AssociationsOf(ctx, c.api, f.host); err != nil {
-			return err
+	for _, s := range all {
+		for _, v := range s.Hosts {
+			if v.ID == "" {
+				c.warn("the rule " + s.Rule + " finds " + v.Name + ", which is not a host")
+			}
 		}
 	}
-	for _, n := range hosts {
-		all[n.InstanceId] = nil
+	if !f.wants(complianceAssociation) {
+		return all, nil
 	}
-	for _, s := range slices.Concat(rules, kept) {
+	associations, err := compliance.AssociationsOf(ctx, c.api, f.host)
+	return append(all, associations...), err
+}
+
+// addStandings adds the verdicts of rules and associations on some hosts.
+func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts *patching.Set) {
+	for _, s := range standings {
 		item := model.ComplianceItem{ComplianceType: complianceRule, Id: s.Rule, Title: s.Title, Severity: s.Severity}
 		if name := s.Association(); name != "" {
 			item.ComplianceType, item.Id, item.Details = complianceAssociation, associationKind.id(name), map[string]string{"DocumentName": s.Document}
 		}
 		for _, v := range s.Hosts {
-			if _, wanted := all[v.ID]; wanted {
+			if hosts.Hosts[v.ID] != nil {
 				all.add(item, v)
-			} else if v.ID == "" {
-				c.warn("the rule " + s.Rule + " finds " + v.Name + ", which is not a host")
 			}
 		}
 	}
-	return nil
 }
 
 // addPatches adds a compliance item for each of a host's patches. If none of them reflects the

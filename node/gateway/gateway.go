@@ -99,6 +99,7 @@ type Server struct {
 	objects  objectIndex
 	sessions *sessionTable
 	links    linkTable
+	surveys  surveyTable
 
 	// background counts the goroutines that outlive a request, and hijacked connections.
 	// They end with lifetime.

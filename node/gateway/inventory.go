@@ -133,7 +133,7 @@ func (c *call) warnOfInventory(answer *fleet.QueryInventoryResult) {
 }
 
 func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest) (*model.GetInventoryResult, error) {
-	types, err := c.inventoryTypes(ctx, "", false)
+	types, err := survey(c, "types", func() (inventoryTypes, error) { return c.inventoryTypes(ctx, "", false) })
 	if err != nil {
 		return nil, err
 	}
@@ -155,8 +155,7 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 	if err != nil {
 		return nil, err
 	}
-	hosts, err := c.readInventory(ctx, t, fmt.Sprintf("SELECT node_id FROM node WHERE node_id > %s AND %s ORDER BY 1 LIMIT %d",
-		query.Literal(string(inventoryPosition(req.NextToken))), selection.ofHosts(), c.pageSize()+1), "1")
+	hosts, err := c.inventoryPage(ctx, t, selection.ofHosts(), inventoryPosition(req.NextToken))
 	if err != nil {
 		return nil, err
 	}
@@ -170,6 +169,40 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 		result.Entities = append(result.Entities, entity)
 	}
 	return result, err
+}
+
+// inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
+// than a page of them, unless there are no more.
+func (c *call) inventoryPage(ctx context.Context, t *inventory.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
+	size := c.pageSize() + 1
+	if after == "" { // one request is enough, and its warnings cover the whole fleet
+		return c.readInventory(ctx, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")
+	}
+	ids, err := c.surveyHosts(ctx, where)
+	if err != nil {
+		return nil, err
+	}
+	first, listed := slices.BinarySearch(ids, after)
+	if listed {
+		first++
+	}
+	for batch := range slices.Chunk(ids[first:], size) {
+		found, err := c.readInventory(ctx, t, "SELECT node_id FROM node WHERE "+inventoryIDs(batch)+" AND "+where, "1", batch...)
+		if hosts = append(hosts, found...); err != nil || len(hosts) >= size {
+			return hosts, err
+		}
+	}
+	return hosts, nil
+}
+
+// surveyHosts returns the sorted IDs of the hosts that meet an SQL condition.
+func (c *call) surveyHosts(ctx context.Context, where string) ([]fleet.NodeID, error) {
+	return survey(c, "hosts", func() (ids []fleet.NodeID, err error) {
+		_, err = query.EachRow(ctx, c.api, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patch.Row) {
+			ids = append(ids, fleet.NodeID(row["node_id"]))
+		})
+		return ids, err
+	})
 }
 
 // inventoryPosition extracts from a pagination token the ID of the last host on the previous
