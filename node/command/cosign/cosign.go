@@ -52,7 +52,8 @@ type Config struct {
 
 // Signer signs and collects signatures.
 type Signer struct {
-	cfg Config
+	cfg   Config
+	roots rootCache
 
 	mu       sync.Mutex // guards refusals
 	refusals map[fleet.NodeID]error

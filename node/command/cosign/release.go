@@ -1,6 +1,8 @@
 package cosign
 
 import (
+	"sync"
+
 	"fleet/node/fleet"
 	"fleet/node/trust/ticket"
 )
@@ -28,9 +30,38 @@ func (s *Signer) Release(c *fleet.Command, released int64, indexes []uint32) ([]
 			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s was not released at that time, or can no longer start", index, c.ID)
 		}
 	}
-	b := ticket.SignRelease(key, ticket.ReleaseOf(c, trust.Fleet, trust.Epoch, released, indexes))
+	b := ticket.SignRelease(key, ticket.ReleaseOf(c, s.roots.of(c), trust.Fleet, trust.Epoch, released, indexes))
 	if b == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the start order for command %s", c.ID)
 	}
 	return b, nil
+}
+
+// maxRoots bounds a rootCache, which is emptied when it is full.
+const maxRoots = 256
+
+// rootCache holds the Merkle roots of commands, whose targets never change. A large command has
+// thousands of releases, and a root takes two hashes for each target.
+type rootCache struct {
+	mu    sync.Mutex // guards roots
+	roots map[rootKey][32]byte
+}
+
+type rootKey struct {
+	command fleet.CommandID
+	created int64
+}
+
+func (r *rootCache) of(c *fleet.Command) [32]byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	root, known := r.roots[rootKey{c.ID, c.Created}]
+	if !known {
+		if r.roots == nil || len(r.roots) >= maxRoots {
+			r.roots = map[rootKey][32]byte{}
+		}
+		root = ticket.Root(c.Targets)
+		r.roots[rootKey{c.ID, c.Created}] = root
+	}
+	return root
 }

@@ -36,7 +36,7 @@ func TestRelease(t *testing.T) {
 		if err == nil {
 			err = s.Verify(v.store.Trust())
 		}
-		if err != nil || !s.Covers(0) || !s.Covers(1) || s.Covers(2) || s.Released != at || s.StartBy != at+60*second || s.Signature.Key() != key('Q', 1).Public().ID() {
+		if err != nil || s.Root != ticket.Root(c.Targets) || !s.Covers(0) || !s.Covers(1) || s.Covers(2) || s.Released != at || s.StartBy != at+60*second || s.Signature.Key() != key('Q', 1).Public().ID() {
 			t.Errorf("release %+v, %v", s, err)
 		}
 		for name, indexes := range map[string][]uint32{
@@ -75,4 +75,14 @@ func TestRelease(t *testing.T) {
 		_, err = v.signer.Release(c, at, []uint32{0})
 		testcheck.Error(t, err, fleet.Unavailable, "not initialized")
 	})
+}
+
+func TestEachCommandHasItsOwnRoot(t *testing.T) {
+	var roots rootCache
+	for i := range 2 * maxRoots {
+		c := &fleet.Command{ID: command, Created: int64(i), Targets: []fleet.NodeID{node(3), node(4), node(5)}[i%3:]}
+		if want := ticket.Root(c.Targets); roots.of(c) != want || roots.of(c) != want || len(roots.roots) > maxRoots {
+			t.Fatalf("command %d has the root %x, want %x; %d roots are cached", i, roots.of(c), want, len(roots.roots))
+		}
+	}
 }

@@ -137,11 +137,20 @@ func (f *follower) carryRelease(store *state.Store, c *fleet.Command, indexes []
 			return &rpc.CarryDown{Release: signed}, err
 		})
 		if err != nil {
-			return nil, fmt.Errorf("release: %w", err)
+			return nil, releaseError(err)
 		}
 		direct = append(direct, rest...)
 	}
 	return direct, nil
+}
+
+// releaseError returns nil if a release was not signed because a row changed meanwhile. That
+// change starts another step.
+func releaseError(err error) error {
+	if fleet.KindOf(err) == fleet.Conflict {
+		return nil
+	}
+	return fmt.Errorf("release: %w", err)
 }
 
 // byTurn groups targets by the stamp at which they were released.
@@ -160,7 +169,7 @@ func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Com
 		for some := range slices.Chunk(all, ticket.MaxReleased) {
 			signed, err := f.d.cfg.SignRelease(c, released, some)
 			if err != nil {
-				return fmt.Errorf("release: %w", err)
+				return releaseError(err)
 			}
 			for _, index := range some {
 				req := &rpc.ReleaseRequest{Release: signed}

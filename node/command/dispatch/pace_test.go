@@ -354,7 +354,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 					if row.Stopped() {
 						t.Fatalf("seed %d: target %d is to begin after too many errors", seed, inv.Index)
 					}
-					inFlight = append(inFlight, message{to: int(inv.Index), order: ticket.ReleaseOf(row, fleetID, 0, inv.Released, []uint32{inv.Index})})
+					inFlight = append(inFlight, message{to: int(inv.Index), order: ticket.ReleaseOf(row, ticket.Root(row.Targets), fleetID, 0, inv.Released, []uint32{inv.Index})})
 				case wanted && inv.State == fleet.Released:
 					inFlight = append(inFlight, message{to: int(inv.Index), stop: true})
 				}

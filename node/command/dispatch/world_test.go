@@ -265,7 +265,7 @@ func (w *world) config() Config {
 		},
 		SignRelease: func(c *fleet.Command, released int64, indexes []uint32) ([]byte, error) {
 			trust := w.store().Trust()
-			return ticket.SignRelease(key('Q', 0), ticket.ReleaseOf(c, trust.Fleet, trust.Epoch, released, indexes)), nil
+			return ticket.SignRelease(key('Q', 0), ticket.ReleaseOf(c, ticket.Root(c.Targets), trust.Fleet, trust.Epoch, released, indexes)), nil
 		},
 		Release: func(_ context.Context, to fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			w.mu.Lock()

@@ -47,11 +47,11 @@ type Release struct {
 }
 
 // ReleaseOf returns the Release for the targets at indexes (ascending), which were released at
-// the given stamp.
-func ReleaseOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, released int64, indexes []uint32) *Release {
+// the given stamp. root is the Root of all targets.
+func ReleaseOf(c *fleet.Command, root [32]byte, fleetID fleet.ID, epoch uint32, released int64, indexes []uint32) *Release {
 	return &Release{
 		Version: ReleaseVersion, Fleet: fleetID, Epoch: epoch, Command: c.ID, Attempt: c.Attempt,
-		Targets: uint32(len(c.Targets)), Root: Root(c.Targets),
+		Targets: uint32(len(c.Targets)), Root: root,
 		Released: released, StartBy: c.StartBy(released), Indexes: indexes,
 	}
 }

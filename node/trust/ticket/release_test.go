@@ -23,7 +23,7 @@ func stagedCommand() *fleet.Command {
 
 func testRelease(indexes ...uint32) *Release {
 	c := stagedCommand()
-	return ReleaseOf(c, testFleet, 3, c.Created+5, indexes)
+	return ReleaseOf(c, Root(c.Targets), testFleet, 3, c.Created+5, indexes)
 }
 
 func TestReleaseOf(t *testing.T) {
@@ -35,7 +35,7 @@ func TestReleaseOf(t *testing.T) {
 	if got := testRelease(1, 4); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := ReleaseOf(c, testFleet, 3, c.NotAfter-5, []uint32{1}); got.StartBy != c.NotAfter {
+	if got := ReleaseOf(c, Root(c.Targets), testFleet, 3, c.NotAfter-5, []uint32{1}); got.StartBy != c.NotAfter {
 		t.Errorf("released at the end, it is to start by %d; want %d", got.StartBy, c.NotAfter)
 	}
 	base := testRelease(1, 4).Bytes()
