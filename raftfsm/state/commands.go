@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -117,21 +118,39 @@ func (v View) Invocations(id fleet.CommandID) []fleet.Invocation { return v.Appe
 
 // AppendInvocations is like Invocations, but appends the rows to a buffer.
 func (v View) AppendInvocations(rows []fleet.Invocation, id fleet.CommandID) []fleet.Invocation {
-	c := v.Command(id)
-	if c == nil || c.History != nil {
-		return rows
+	if c := v.Command(id); c != nil && c.History == nil {
+		rows = slices.Grow(rows, len(c.Targets))
 	}
-	rows = slices.Grow(rows, len(c.Targets))
-	for begin := 0; begin < len(c.Targets); begin += fleet.ShardSize {
-		if s := first[Shard](v, "shards", "id", shardKey(id, uint32(begin/fleet.ShardSize))); s != nil {
-			rows = append(rows, s.Rows...)
-			continue
-		}
-		for i := begin; i < min(begin+fleet.ShardSize, len(c.Targets)); i++ {
-			rows = append(rows, pendingRow(uint32(i)))
-		}
+	for row := range v.EachInvocation(id) {
+		rows = append(rows, *row)
 	}
 	return rows
+}
+
+// EachInvocation yields the rows of Invocations without copying them. The caller must not keep or modify them.
+func (v View) EachInvocation(id fleet.CommandID) iter.Seq[*fleet.Invocation] {
+	return func(yield func(*fleet.Invocation) bool) {
+		c := v.Command(id)
+		if c == nil || c.History != nil {
+			return
+		}
+		var pending fleet.Invocation
+		for begin := 0; begin < len(c.Targets); begin += fleet.ShardSize {
+			if s := first[Shard](v, "shards", "id", shardKey(id, uint32(begin/fleet.ShardSize))); s != nil {
+				for i := range s.Rows {
+					if !yield(&s.Rows[i]) {
+						return
+					}
+				}
+				continue
+			}
+			for i := begin; i < min(begin+fleet.ShardSize, len(c.Targets)); i++ {
+				if pending = pendingRow(uint32(i)); !yield(&pending) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // TargetIndex returns a node's index in a command's targets.

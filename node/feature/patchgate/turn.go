@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -77,23 +78,29 @@ func (t turn) has(store state.View) fleet.NodeID {
 	return t.node
 }
 
-// openRows returns the unfinished targets of a command in patch order: other hosts,
-// then voters, then the leader. In any other order, the first host of a cluster
-// could be a voter that waits for the hosts behind it.
-func openRows(store state.View, c *fleet.Command, voters []fleet.NodeID, leader fleet.NodeID) []fleet.Invocation {
-	var others, followers, last []fleet.Invocation
-	for _, row := range store.Invocations(c.ID) {
-		switch id := c.Targets[row.Index]; {
-		case row.State.Final():
-		case id == leader:
-			last = append(last, row)
-		case slices.Contains(voters, id):
-			followers = append(followers, row)
-		default:
-			others = append(others, row)
+// openTargets yields the unfinished targets of a command, and whether each has begun, in patch
+// order: other hosts, then voters, then the leader. In any other order, the first host of a
+// cluster could be a voter that waits for the hosts behind it.
+func openTargets(store state.View, c *fleet.Command, voters []fleet.NodeID, leader fleet.NodeID) iter.Seq2[fleet.NodeID, bool] {
+	return func(yield func(fleet.NodeID, bool) bool) {
+		var followers, last []fleet.Invocation
+		for row := range store.EachInvocation(c.ID) {
+			switch id := c.Targets[row.Index]; {
+			case row.State.Final():
+			case id == leader:
+				last = append(last, *row)
+			case slices.Contains(voters, id):
+				followers = append(followers, *row)
+			case !yield(id, row.State.Holds()):
+				return
+			}
+		}
+		for _, row := range append(followers, last...) {
+			if !yield(c.Targets[row.Index], row.State.Holds()) {
+				return
+			}
 		}
 	}
-	return slices.Concat(others, followers, last)
 }
 
 // A decision holds the state of all open installations, for deciding which targets of one
@@ -150,8 +157,7 @@ func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
 			continue
 		}
 		before := cmp.Or(cmp.Compare(o.Created, c.Created), cmp.Compare(o.ID, c.ID)) < 0
-		for _, row := range openRows(v, o, d.voters, g.host.ID()) {
-			id, begun := o.Targets[row.Index], row.State.Holds()
+		for id, begun := range openTargets(v, o, d.voters, g.host.ID()) {
 			switch {
 			case o.ID != c.ID || !begun && g.blocked[target{o.ID, id}]:
 			case slices.Contains(d.voters, id):
@@ -161,12 +167,14 @@ func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
 			}
 			if begun {
 				d.installing[id] = o.ID
+			} else if o.Staged() {
+				continue // it waits for its turn
 			}
 			for _, cluster := range d.clusters(id) {
 				switch {
 				case begun:
 					d.busy[cluster] = id
-				case !o.Staged() && (before || o.ID == c.ID || c.Staged()) && d.first[cluster] == "" && !g.blocked[target{o.ID, id}]:
+				case (before || o.ID == c.ID || c.Staged()) && d.first[cluster] == "" && !g.blocked[target{o.ID, id}]:
 					d.first[cluster] = id
 				}
 			}
