@@ -118,6 +118,20 @@ func TestQuietHosts(t *testing.T) {
 		next := b.id(b.awaitLeader(old))
 		b.wait(beat+5*time.Second, "n4 learns of the new leader", func() bool { return n.Leader() == next })
 	})
+	run("new gossip keys and a new trust.json end an excuse", nil, func(t *testing.T, b *simulation) {
+		n, c := b.nodes["n4"], b.client()
+		defer c.Close()
+		b.awaitExcuse("n4")
+		keys := len(b.keysOf("n4"))
+		b.mustCall(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
+		b.wait(beat, "n4 has the new gossip key", func() bool { return len(b.keysOf("n4")) > keys })
+
+		time.Sleep(5 * time.Minute) // the rotation ends
+		b.awaitExcuse("n4")
+		change, since := b.replaceVoter(c, "n3", "n5", false), time.Now()
+		b.mustChange(c, change)
+		b.wait(beat, "n4 reports with the new trust.json", func() bool { return n.Trust().HasVoter(b.id("n5")) && b.answered("n4").After(since) })
+	})
 	run("a lost host goes offline as soon as with heartbeats", nil, func(t *testing.T, b *simulation) {
 		for name, lose := range map[string]func(string){"n4": b.crash, "n5": func(name string) { b.net.Isolate(b.hosts[name]) }} {
 			id := b.id(name)
