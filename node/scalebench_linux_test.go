@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -115,7 +116,9 @@ func (m *scaleRun) measure() {
 		wall, _ = medians(leader, func() { m.expect(m.hosts-m.hosts/31, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
 	})
 	m.record("`patch status`, s", wall)
+	thaw := m.freeze(agent)
 	m.gateway(leader)
+	thaw()
 	m.collectGarbage()
 	m.patchWindow(leader)
 
@@ -140,6 +143,26 @@ func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
 	m.record("idle agent, % of a core", 100*(agent.cpu()-agentCPU).Seconds()/wall)
 	m.record("idle agent, `RssAnon`, MiB", agent.proc("status", "RssAnon")/1024)
 	return cpu / wall
+}
+
+// freeze stops an agent's process, whose kernel still answers keepalive probes. thaw waits until
+// the agent has been shown as offline, and continues it.
+func (m *scaleRun) freeze(agent *agentProcess) (thaw func()) {
+	testcheck.NoError(m.b, agent.cmd.Process.Signal(syscall.SIGSTOP))
+	frozen, took := time.Now(), make(chan time.Duration, 1)
+	go func() {
+		for sleep.For(m.ctx, 5*time.Second) {
+			if out, _ := m.cli("node", "ls", "agent"); strings.Contains(out, "ConnectionLost") {
+				break
+			}
+		}
+		took <- time.Since(frozen)
+	}()
+	return func() {
+		m.record("agent frozen: until it is shown as offline, s", (<-took).Seconds())
+		testcheck.NoError(m.b, agent.cmd.Process.Signal(syscall.SIGCONT))
+		m.await(time.Second, 1, " Online ", "node", "ls", "agent")
+	}
 }
 
 // gateway lists all hosts with the AWS CLI, which follows the pages.
