@@ -89,6 +89,7 @@ func (c *channel) spawn() (err error) {
 			_ = own(ours[i], c.s.Account)
 		}
 		ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
+		cmd.HangUp, cmd.Input = isFleetClient(c.s.conn), ours[0] // Ctrl-C stops a fleet exec
 	}
 	if cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command); err != nil {
 		return err
@@ -116,7 +117,19 @@ func (c *channel) feed() {
 			from.record = &packets{see: cmd.files.request}
 		}
 	}
-	_, _ = io.Copy(cmd.stdin, from) // a command may stop reading
+	_, err := io.Copy(cmd.stdin, from) // a command may stop reading
+	if cmd.HangUp && err == nil && c.isOpen() {
+		cmd.process.EndInput()
+	}
+}
+
+// isOpen tells the end of the client's input from a disconnect, because both read as io.EOF.
+func (c *channel) isOpen() bool {
+	if framed, ok := c.Channel.(framedChannel); ok {
+		return !framed.conn.isClosed()
+	}
+	_, err := c.SendRequest("keepalive@openssh.com", true, nil)
+	return err == nil
 }
 
 // await closes the channel once the command has exited and its output has been sent.
@@ -140,6 +153,7 @@ func (c *channel) await() {
 		if c.terminal != nil {
 			c.terminal.drain(&cmd.outputs, drained)
 		} else if closeFiles(cmd.stdin); isFleetClient(c.s.conn) {
+			cmd.process.EndInput()
 			cmd.outputs.limit(drained, execSilence, execDrain)
 		}
 	}
@@ -180,13 +194,11 @@ func (c *channel) sendExit(e login.Exit) {
 }
 
 // hangUp lets go of the command when its channel is closed. As with sshd, the kernel
-// sends SIGHUP if there is a terminal; otherwise only the pipes are closed.
+// sends SIGHUP if there is a terminal; otherwise only the pipes are closed, unless
+// Command.HangUp is set.
 func (c *channel) hangUp() {
 	close(c.closed)
 	if cmd := c.command; cmd != nil && cmd.process != nil {
-		if c.terminal == nil && isFleetClient(c.s.conn) { // Ctrl-C stops a fleet exec
-			_ = cmd.process.Signal("HUP") // the login may have ended
-		}
 		cmd.process.Release()
 		_ = cmd.stdin.SetWriteDeadline(time.Now().Add(flushTimeout)) // may be closed
 		closeFiles(cmd.outputs.files...)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 func running(pid int) bool {
@@ -87,5 +89,40 @@ func TestEndings(t *testing.T) {
 				t.Errorf("the detached process survived: %t", survived)
 			}
 		})
+	}
+}
+
+// A command must not take a lost session for the end of its input, and then use half a file.
+func TestCutInputIsNotComplete(t *testing.T) {
+	for name, cut := range map[string]func(*host, *recordingOver, io.Writer){
+		"disconnect": func(h *host, _ *recordingOver, _ io.Writer) { h.client.Close() },
+		"stop":       func(h *host, _ *recordingOver, _ io.Writer) { h.kill(errors.New("stopping")) },
+		"unrecorded": func(_ *host, r *recordingOver, in io.Writer) { r.Store(true); fmt.Fprintln(in, "more") },
+	} {
+		for _, framed := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s-framed-%t", name, framed), func(t *testing.T) {
+				t.Parallel()
+				var recording recordingOver
+				h := serve(t, func(c *Config) { c.Framed, c.Record = framed, &recording })
+				s, dir := h.session(t), t.TempDir()
+				in, err := s.StdinPipe()
+				testcheck.NoError(t, err)
+				testcheck.NoError(t, s.Start("cd "+dir+"; echo $$ $PPID >pids; cat >part && : >done"))
+				fmt.Fprintln(in, "half")
+				eventually(t, "the first half", func() bool { b, _ := os.ReadFile(dir + "/part"); return len(b) > 0 })
+				pids, err := os.ReadFile(dir + "/pids")
+				testcheck.NoError(t, err)
+				var shell, login int
+				fmt.Sscan(string(pids), &shell, &login)
+				testcheck.NoError(t, syscall.Kill(login, syscall.SIGSTOP)) // the hangup is late
+				cut(h, &recording, in)
+				time.Sleep(200 * time.Millisecond)
+				testcheck.NoError(t, syscall.Kill(login, syscall.SIGCONT))
+				eventually(t, "the shell to exit", func() bool { return !running(shell) })
+				if _, err := os.Stat(dir + "/done"); err == nil {
+					t.Error("the command saw the end of its input")
+				}
+			})
+		}
 	}
 }

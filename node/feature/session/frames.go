@@ -177,6 +177,12 @@ func (c *framedConn) closeChannel() {
 	c.changed.Broadcast()
 }
 
+func (c *framedConn) isClosed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closed
+}
+
 func (*framedConn) User() string          { return "" }
 func (*framedConn) SessionID() []byte     { return nil }
 func (*framedConn) ClientVersion() []byte { return []byte(ClientVersion) }

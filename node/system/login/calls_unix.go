@@ -92,11 +92,35 @@ type Process struct{ call net.Conn }
 // Start starts a command in a new process session. The caller closes its own copies of
 // c.Stdio, and calls Release.
 func (l *Login) Start(ctx context.Context, c Command) (*Process, error) {
-	call, _, err := l.call(ctx, request{Command: &c}, c.Stdio[:]...)
+	files := c.Stdio[:]
+	if c.HangUp {
+		input, err := duplicate(c.Input)
+		if err != nil {
+			return nil, err
+		}
+		defer input.Close()
+		files = append(files, input)
+	}
+	call, _, err := l.call(ctx, request{Command: &c}, files...)
 	if err != nil {
 		return nil, err
 	}
 	return &Process{call}, nil
+}
+
+// duplicate returns a copy of f that sendFiles leaves in non-blocking mode.
+func duplicate(f *os.File) (*os.File, error) {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	var copied int
+	var failed error
+	err = raw.Control(func(fd uintptr) { copied, failed = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
+	if err = errors.Join(err, failed); err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(copied), f.Name()), nil
 }
 
 // Wait waits for the process to exit. It fails after Release, or if the login has ended.
@@ -117,5 +141,8 @@ func (p *Process) Signal(name string) error {
 	return send(p.call, name)
 }
 
-// Release stops watching the process, which keeps running.
+// EndInput closes the login process's copy of Command.Input.
+func (p *Process) EndInput() { _ = p.Signal(endOfInput) } // the login may have ended
+
+// Release stops watching the process. See Command.HangUp.
 func (p *Process) Release() { _ = p.call.Close() }

@@ -84,12 +84,24 @@ func (c *children) signal(call net.Conn, sig syscall.Signal) {
 }
 
 // run starts a command and passes on signals until the agent closes the call.
-func (c *children) run(call net.Conn, cmd *Command, stdio []*os.File) error {
+func (c *children) run(call net.Conn, cmd *Command, files []*os.File) error {
+	stdio := files[:min(len(files), len(cmd.Stdio))]
+	input := files[len(stdio):] // the caller closes it
+	if cmd.HangUp && len(input) == 0 {
+		return syscall.EMFILE
+	}
 	if err := c.start(call, cmd, stdio); err != nil {
 		return err
 	}
 	for name := ""; wire.ReadMessage(call, maxReply, &name) == nil; {
-		c.signal(call, unix.SignalNum("SIG"+name))
+		if name == endOfInput {
+			closeAll(input)
+		} else {
+			c.signal(call, unix.SignalNum("SIG"+name))
+		}
+	}
+	if cmd.HangUp {
+		c.signal(call, syscall.SIGHUP)
 	}
 	return nil
 }

@@ -34,6 +34,12 @@ type Command struct {
 	Stdio    [3]*os.File `msgpack:"-"`
 	Terminal bool        // Stdio is a terminal, which becomes the controlling one
 
+	// HangUp sends SIGHUP to the command if it outlives Process.Release or the agent. Input must then
+	// be the other end of the pipe Stdio[0]. The login process keeps that open until after the signal
+	// or Process.EndInput, so that the command cannot mistake a disconnect for the end of its input.
+	HangUp bool
+	Input  *os.File `msgpack:"-"`
+
 	// Windows only; see process.Attachment.
 	Line    string           `msgpack:"-"`
 	Console *process.Console `msgpack:"-"`

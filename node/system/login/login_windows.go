@@ -118,6 +118,9 @@ func (p *Process) Wait() (Exit, error) {
 	return p.exit, p.err
 }
 
+// EndInput does nothing, because only the agent has the input.
+func (*Process) EndInput() {}
+
 // Signal kills the command for the signals that ask a process to stop.
 func (p *Process) Signal(name string) error {
 	if !slices.Contains([]string{"INT", "KILL", "QUIT", "TERM"}, name) {

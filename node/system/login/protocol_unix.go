@@ -14,9 +14,9 @@ import (
 
 // The login process's standard input is a control socket, to which it writes one byte
 // when it is ready. For each call the agent sends it a new socket, along with the
-// command's standard streams. That socket carries a request and a reply, followed by:
+// command's standard streams and Input. That socket carries a request and a reply, followed by:
 //
-//	Command  signal names from the agent, and an Exit from the login process
+//	Command  signal names and endOfInput from the agent, and an Exit from the login process
 //	dial     the connection
 //	Listen   the listener; its socket file is removed when the agent closes the call
 //
@@ -33,7 +33,9 @@ type (
 const (
 	maxRequest = 16 << 20
 	maxReply   = 8 << 10
-	maxFiles   = 4 // in one message
+	maxFiles   = 5 // in one message
+
+	endOfInput = "EOF"
 )
 
 func send(conn net.Conn, v any) error { return wire.WriteFrame(conn, wire.MustMarshal(v)) }
