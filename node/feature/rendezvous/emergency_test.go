@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/hex"
+	"errors"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -157,6 +158,20 @@ func TestOnlyRevocationKills(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRemovalEndsSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inFleet, leave := context.WithCancel(t.Context())
+		ctx, end := NewPart(&testHost{inFleet: inFleet}, Policy{}).sessionContext(t.Context())
+		defer end(nil)
+		time.Sleep(time.Hour)
+		leave()
+		left := time.Now()
+		if <-ctx.Done(); !errors.Is(context.Cause(ctx), errRemoved) || time.Since(left) != leaveGrace {
+			t.Errorf("the session ended %s after the removal: %v", time.Since(left), context.Cause(ctx))
+		}
+	})
 }
 
 func TestSourceAndEventLimit(t *testing.T) {

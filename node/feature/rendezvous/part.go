@@ -22,6 +22,7 @@ import (
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
 	"fleet/node/system/process"
@@ -191,11 +192,18 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	}}, c)
 }
 
-var errStopping = errors.New("the agent of this host is stopping")
+var (
+	errStopping = errors.New("the agent of this host is stopping")
+	errRemoved  = errors.New("this host is no longer in the fleet")
+)
+
+// leaveGrace is how long a session outlasts its host's membership, so that "fleet leave" can finish in it.
+const leaveGrace = 5 * time.Second
 
 // sessionContext returns a context that is cancelled when the step's context is. The cause is
 // session.Kill if an operator cancelled the command, and otherwise errStopping, which only
-// hangs up the session.
+// hangs up the session. It also ends when the host is removed, because voters can then no longer
+// revoke the session.
 func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
 	stop := context.AfterFunc(step, func() {
@@ -204,8 +212,14 @@ func (p *Part) sessionContext(step context.Context) (context.Context, context.Ca
 		}
 		end(errStopping)
 	})
+	stopWatching := context.AfterFunc(p.host.InFleet(), func() {
+		if sleep.For(ctx, leaveGrace) {
+			end(errRemoved)
+		}
+	})
 	return ctx, func(cause error) {
 		stop()
+		stopWatching()
 		end(cause)
 	}
 }
