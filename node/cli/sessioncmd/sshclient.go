@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"strings"
+	"syscall"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
@@ -130,10 +132,33 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 		return fmt.Errorf("start the program: %w", err)
 	}
 	go func() {
-		_, _ = io.Copy(stdin, in) // the program may exit before its input ends
+		source := &inputReader{from: in}
+		_, _ = io.Copy(stdin, source)      // the program may exit before its input ends
+		if source.err != nil && !e.InTTY { // a background job cannot read its terminal
+			abort(fmt.Errorf("read stdin: %w", source.err))
+			return
+		}
 		_ = stdin.Close()
 	}()
 	return s.Wait()
+}
+
+// inputReader notes an error that cuts the input short.
+type inputReader struct {
+	from  io.Reader
+	begun bool
+	err   error
+}
+
+func (r *inputReader) Read(b []byte) (int, error) {
+	n, err := r.from.Read(b)
+	r.begun = r.begun || n > 0
+	// nohup and some service managers provide a stdin that cannot be read, which means no input.
+	absent := !r.begun && (errors.Is(err, syscall.EBADF) || runtime.GOOS == "windows")
+	if err != nil && !errors.Is(err, io.EOF) && !absent {
+		r.err = err
+	}
+	return n, err
 }
 
 // abortingWriter ends the session when local output fails. Otherwise the remote program

@@ -3,11 +3,14 @@ package sessioncmd
 import (
 	"bytes"
 	"crypto/ed25519"
+	"errors"
 	"io"
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -31,7 +34,7 @@ func (w *lossyWriter) Write(b []byte) (int, error) {
 }
 
 // runAgainst runs a shell against an in-memory SSH server.
-func runAgainst(t *testing.T, serve func(ssh.NewChannel, *lossyWriter)) (code int, stderr string) {
+func runAgainst(t *testing.T, stdin io.Reader, serve func(ssh.NewChannel, *lossyWriter)) (code int, stderr string) {
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	if err != nil {
 		t.Fatal(err)
@@ -54,13 +57,13 @@ func runAgainst(t *testing.T, serve func(ssh.NewChannel, *lossyWriter)) (code in
 		serve(<-channels, link)
 	}()
 	var out bytes.Buffer
-	e := &CLI{&kit.Env{In: strings.NewReader(""), Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}}
+	e := &CLI{&kit.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}}
 	err = e.runRemote(t.Context(), &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
 	return e.Fail(e.sessionExit(t.Context(), err)), out.String()
 }
 
 func TestRejectedLogin(t *testing.T) {
-	code, stderr := runAgainst(t, func(n ssh.NewChannel, _ *lossyWriter) { _ = n.Reject(ssh.Prohibited, "the account has expired") })
+	code, stderr := runAgainst(t, strings.NewReader(""), func(n ssh.NewChannel, _ *lossyWriter) { _ = n.Reject(ssh.Prohibited, "the account has expired") })
 	if code != 255 || stderr != "error: the account has expired\n" {
 		t.Errorf("exit %d, %q", code, stderr)
 	}
@@ -69,7 +72,7 @@ func TestRejectedLogin(t *testing.T) {
 func TestKeepaliveNoticesDeadHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut := time.Now().Add(time.Hour) // an idle session must stay open until the connection is cut
-		code, stderr := runAgainst(t, func(_ ssh.NewChannel, link *lossyWriter) {
+		code, stderr := runAgainst(t, strings.NewReader(""), func(_ ssh.NewChannel, link *lossyWriter) {
 			time.Sleep(time.Until(cut))
 			link.cut.Store(true)
 		})
@@ -77,4 +80,29 @@ func TestKeepaliveNoticesDeadHost(t *testing.T) {
 			t.Errorf("exit %d, %q, %s after the cut", code, stderr, after)
 		}
 	})
+}
+
+func TestUnreadableInput(t *testing.T) {
+	for name, c := range map[string]struct {
+		stdin  io.Reader
+		stderr string
+	}{
+		"nohup": {iotest.ErrReader(syscall.EBADF), ""},
+		"cut":   {io.MultiReader(strings.NewReader("half"), iotest.ErrReader(errors.New("disk failed"))), "error: read stdin: disk failed\n"},
+	} {
+		code, stderr := runAgainst(t, c.stdin, func(n ssh.NewChannel, _ *lossyWriter) {
+			ch, requests, _ := n.Accept()
+			go func() {
+				for r := range requests {
+					_ = r.Reply(true, nil)
+				}
+			}()
+			_, _ = io.Copy(io.Discard, ch)
+			_, _ = ch.SendRequest("exit-status", false, make([]byte, 4))
+			_ = ch.Close()
+		})
+		if stderr != c.stderr || (code == 0) != (c.stderr == "") {
+			t.Errorf("%s: exit %d, %q", name, code, stderr)
+		}
+	}
 }

@@ -38,6 +38,9 @@ func (o *Options) Prepare(ctx context.Context, cred identity.Credential, opts *c
 	}
 	sum := fleet.Sum(fmt.Appendf(nil, "%s %s", cred.Fleet, host))
 	e := &earlyDial{file: filepath.Join(dir, ".hosts", fmt.Sprintf("%x", sum[:16])), conn: make(chan *transport.Conn)}
+	if info, err := os.Stat(e.file); err == nil && !info.Mode().IsRegular() { // a FIFO would block
+		return
+	}
 	o.early = e
 	cached, _ := os.ReadFile(e.file) // missing before the first session
 	if _, err := fmt.Sscan(string(cached), &e.node, &e.address); err != nil {

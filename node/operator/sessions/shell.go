@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"strings"
 	"time"
 
@@ -134,7 +135,7 @@ func Explain(err error) error {
 	if refused, ok := errors.AsType[*ssh.OpenChannelError](err); ok && refused.Message != "" {
 		return errors.New(refused.Message)
 	}
-	if errors.As(err, new(*ssh.ExitMissingError)) {
+	if errors.As(err, new(*ssh.ExitMissingError)) || errors.Is(err, net.ErrClosed) {
 		return fleet.Errorf(fleet.Unavailable, "the session was disconnected")
 	}
 	return err
