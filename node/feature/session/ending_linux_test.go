@@ -115,6 +115,10 @@ func TestCutInputIsNotComplete(t *testing.T) {
 				var shell, login int
 				fmt.Sscan(string(pids), &shell, &login)
 				testcheck.NoError(t, syscall.Kill(login, syscall.SIGSTOP)) // the hangup is late
+				eventually(t, "the login process to stop", func() bool {
+					stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", login))
+					return strings.Contains(string(stat), ") T ")
+				})
 				cut(h, &recording, in)
 				time.Sleep(200 * time.Millisecond)
 				testcheck.NoError(t, syscall.Kill(login, syscall.SIGCONT))
