@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/urfave/cli/v2"
 
@@ -65,6 +68,9 @@ func (e *CLI) leave(c *cli.Context) error {
 			return err
 		}
 	}
+	hangups := make(chan os.Signal, 1) // leaving hangs up a session that runs this, and the service must still be disabled
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
 	e.Sent = true
 	finished := e.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})

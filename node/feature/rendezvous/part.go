@@ -197,7 +197,7 @@ var (
 	errRemoved  = errors.New("this host is no longer in the fleet")
 )
 
-// leaveGrace is how long a session outlasts its host's membership, so that "fleet leave" can finish in it.
+// leaveGrace is how long a session outlasts its host's membership, so that a stopping agent can give its own reason first.
 const leaveGrace = 5 * time.Second
 
 // sessionContext returns a context that is cancelled when the step's context is. The cause is
