@@ -25,7 +25,6 @@ func TestCommandCancel(t *testing.T) {
 	}
 	id := strings.TrimSpace(w.stdout.String())
 	awaitMany(t, filepath.Join(dir, "mi-*"), 3)
-	const quiet = `^(waiting for the hosts to confirm.*\n)?$` // a busy machine takes long enough for that line
 	for _, step := range []struct {
 		args     []string
 		code     int
@@ -33,11 +32,11 @@ func TestCommandCancel(t *testing.T) {
 	}{
 		{[]string{"--node", "node04"}, 1, ``, `host "node04" not found`},
 		{[]string{"--node", ""}, 64, ``, `--node is empty`},
-		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, quiet},
-		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, quiet},
+		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, `^$`},
+		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, `^$`},
 		{[]string{"--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
-		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, quiet},
-		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, quiet},
+		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, `^$`},
+		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, `^$`},
 	} {
 		if code := w.run(t, append([]string{"command", "cancel", id}, step.args...)...); code != step.code {
 			t.Errorf("%q: exit %d, want %d", step.args, code, step.code)

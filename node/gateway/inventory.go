@@ -172,7 +172,7 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 }
 
 // inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
-// than a page of them, unless there are no more.
+// than a page of them, except on the last page.
 func (c *call) inventoryPage(ctx context.Context, t *inventory.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
 	size := c.pageSize() + 1
 	if after == "" { // one request is enough, and its warnings cover the whole fleet

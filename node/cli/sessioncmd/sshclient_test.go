@@ -91,6 +91,7 @@ func TestUnreadableInput(t *testing.T) {
 		"cut":   {io.MultiReader(strings.NewReader("half"), iotest.ErrReader(errors.New("disk failed"))), "error: read stdin: disk failed\n"},
 	} {
 		code, stderr := runAgainst(t, c.stdin, func(n ssh.NewChannel, _ *lossyWriter) {
+			// The client may hang up at any point, so errors are ignored. Its result is checked below.
 			ch, requests, _ := n.Accept()
 			go func() {
 				for r := range requests {
