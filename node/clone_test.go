@@ -23,7 +23,12 @@ func (b *simulation) clone(name string, edit func(*enrol.Machine)) {
 	for _, key := range keys {
 		testcheck.NoError(b.t, os.Chmod(key, 0o600)) // CopyFS widens modes
 	}
-	dir, _, err := enrol.OpenDir(b.data("copy"))
+	b.editMachine("copy", edit)
+}
+
+func (b *simulation) editMachine(name string, edit func(*enrol.Machine)) {
+	b.t.Helper()
+	dir, _, err := enrol.OpenDir(b.data(name))
 	testcheck.NoError(b.t, err)
 	m := dir.Machine()
 	edit(&m)

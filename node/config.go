@@ -93,7 +93,8 @@ type Config struct {
 	parts  func(node any) []namedPart // extra components, for tests
 	index  inventory.Index            // overrides the inventory index
 
-	hostsPerBeat int // see quiet.Config
+	hostsPerBeat int        // see quiet.Config
+	bootSystem   bootSystem // nil is the real one
 }
 
 // DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.

@@ -127,6 +127,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if n.orders, err = orders.New(n, runcmd.Config{
 		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,
 		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret, Rollout: n.assignments.Rollout, Guard: rebootGuard{n.system},
+		Boot:      n.bootSystem().BootID,
 		KeepTails: func() bool { return n.lastReply.Load().level >= entry.TailLevel },
 	}, journal.Hooks{At: cfg.At, Sync: cfg.Sync}); err != nil {
 		return nil, err

@@ -8,10 +8,30 @@ import (
 
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/system/process"
 )
 
 // quorumWait is how long a voter's reboot waits for the other voters.
 const quorumWait = 30 * time.Minute
+
+// A bootSystem is what a host asks its operating system about reboots.
+type bootSystem interface {
+	BootID() (string, error)
+	CheckBootable(ctx context.Context) error
+	Inhibitors(ctx context.Context) string
+}
+
+type realBootSystem struct{ *patch.Part }
+
+func (realBootSystem) BootID() (string, error)               { return process.BootID() }
+func (realBootSystem) Inhibitors(ctx context.Context) string { return patch.Inhibitors(ctx) }
+
+func (sys *system) bootSystem() bootSystem {
+	if sys.cfg.bootSystem != nil {
+		return sys.cfg.bootSystem
+	}
+	return realBootSystem{sys.patches}
+}
 
 // rebootGuard checks every reboot that a command or association asks for.
 type rebootGuard struct{ *system }
@@ -19,10 +39,10 @@ type rebootGuard struct{ *system }
 func (g rebootGuard) Abandon() { g.rebooting.Store(false) }
 
 func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait string, err error) {
-	if err := g.patches.CheckBootable(ctx); err != nil {
+	if err := g.bootSystem().CheckBootable(ctx); err != nil {
 		return "", err
 	}
-	if holders := patch.Inhibitors(ctx); holders != "" && waited < g.cfg.InhibitorWait {
+	if holders := g.bootSystem().Inhibitors(ctx); holders != "" && waited < g.cfg.InhibitorWait {
 		g.Abandon()
 		return "the shutdown inhibitor of " + holders, nil
 	} else if holders != "" {

@@ -65,6 +65,8 @@ type simulationOptions struct {
 	follow bool              // hosts detect their own addresses instead of having them configured
 	parts  func(*Node) []namedPart
 	config func(name string, c *Config) // modifies each host's Config; may be nil
+
+	newDisk func(dir string) // prepares each data directory; may be nil
 }
 
 const (
@@ -91,6 +93,9 @@ func newSimulationWith(t *testing.T, voters, agents int, o simulationOptions) *s
 	for i := range voters + agents {
 		name := fmt.Sprintf("n%d", i+1)
 		b.hosts[name] = b.net.Host(fmt.Sprintf("10.0.0.%d", i+1))
+		if o.newDisk != nil {
+			o.newDisk(b.data(name))
+		}
 	}
 	init, err := enrol.Init(ctx, enrol.InitOptions{
 		DataDir: b.data("n1"), Name: "bubble", RootKeyPath: filepath.Join(b.dir, "root.key"), NodeName: "n1", Advertise: b.addr("n1"),

@@ -98,6 +98,12 @@ func (i *Inventory) Add(c Collector) {
 	i.own = append(i.own, &collector{typ: c.Type(), collect: c.Collect, packages: true})
 }
 
+// Keep removes all collectors but those of some types, so that a simulated host does not report
+// the machine that it runs on. Call it before Run.
+func (i *Inventory) Keep(types ...string) {
+	i.own = slices.DeleteFunc(i.own, func(c *collector) bool { return !slices.Contains(types, c.typ) })
+}
+
 // Refresh schedules a collection of the given types, or of all types if none is given.
 func (i *Inventory) Refresh(types ...string) {
 	i.mu.Lock()

@@ -34,6 +34,9 @@ type Host interface {
 // Part is the agent's background work for patching. It completes installations that a crash
 // interrupted, and reports patch state in the inventory.
 type Part struct {
+	// Listen serves a snapshot to a worker. A simulation, which cannot use sockets, replaces it.
+	Listen func(socket string, serve pkgshare.Serve) (stop func() error, err error)
+
 	host      Host
 	restarts  bool
 	inventory *inventory.Inventory
@@ -43,7 +46,7 @@ type Part struct {
 
 // New returns the Part for h. restarts allows a step to reboot the host.
 func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool) *Part {
-	p := &Part{host: h, restarts: restarts, inventory: i, files: files, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
+	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, inventory: i, files: files, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
 	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})

@@ -82,7 +82,7 @@ func (p *Part) UseSnapshot(ctx context.Context, t *runcmd.Task, name string) (s 
 		return s, func() error { return nil }, nil
 	}
 	server := &snapshotServer{files: p.files, sets: s.Sets, temporary: filepath.Join(t.DirPath, "stored-file")}
-	stop, err = pkgshare.Listen(filepath.Join(t.DirPath, socketFile), server.serve)
+	stop, err = p.Listen(filepath.Join(t.DirPath, socketFile), server.serve)
 	return s, stop, err
 }
 

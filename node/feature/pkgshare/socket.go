@@ -43,8 +43,11 @@ func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err err
 	})
 }
 
+// Serve writes the answer to a request.
+type Serve func(context.Context, Peer, Request, io.Writer) error
+
 // Listen is like Agent.Listen, with a function that writes the answers.
-func Listen(socket string, serve func(context.Context, Peer, Request, io.Writer) error) (stop func() error, err error) {
+func Listen(socket string, serve Serve) (stop func() error, err error) {
 	if err := rmtree.All(socket); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,211 @@
+package node
+
+// The year simulation runs months of mixed operations and faults, and compares the fleet with a
+// model. This file generates, runs and shortens the lists of steps; see docs/internals/reliability.md.
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"fleet/node/lib/testcheck"
+)
+
+// A yearStep is an action and its arguments, such as "crash n2". A step that does not apply is
+// skipped, so any part of a list of steps is valid too.
+type yearStep []string
+
+const stepsPerSeed = 120
+
+func parseSteps(text string) (steps []yearStep) {
+	for one := range strings.SplitSeq(text, ";") {
+		if words := strings.Fields(one); len(words) > 0 {
+			steps = append(steps, words)
+		}
+	}
+	return steps
+}
+
+func formatSteps(steps []yearStep) string {
+	var all []string
+	for _, s := range steps {
+		all = append(all, strings.Join(s, " "))
+	}
+	return strings.Join(all, "; ")
+}
+
+// stepsOf generates the steps of a seed. Each seed omits a quarter of the actions, so that
+// the others meet more often.
+func stepsOf(seed uint64) (steps []yearStep) {
+	r := rand.New(rand.NewPCG(seed, 1))
+	var menu []action
+	for _, a := range slices.Concat(operations, yearFaults, passing) {
+		if r.IntN(4) > 0 || a.always {
+			menu = append(menu, slices.Repeat([]action{a}, a.weight)...)
+		}
+	}
+	if r.IntN(4) == 0 {
+		steps = append(steps, yearStep{previousRelease})
+	}
+	for len(steps) < stepsPerSeed {
+		a := menu[r.IntN(len(menu))]
+		s := yearStep{a.name}
+		for _, choices := range strings.Fields(a.arguments) {
+			all := strings.Split(choices, "|")
+			s = append(s, all[r.IntN(len(all))])
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+const childVariable = "FLEET_YEAR_STEPS"
+
+// TestYearProcess is the child process of play.
+func TestYearProcess(t *testing.T) {
+	text, isChild := os.LookupEnv(childVariable)
+	if !isChild {
+		t.Skip("only TestYear runs this")
+	}
+	synctest.Test(t, func(t *testing.T) { runYear(t, parseSteps(text)) })
+}
+
+// play runs steps in a process of their own, so that its memory and files can be counted. In its
+// mount namespace, each host has a disk that can be filled.
+func play(t *testing.T, steps []yearStep) (output string, passed bool) {
+	t.Helper()
+	self, err := os.Executable()
+	testcheck.NoError(t, err)
+	own := func(id int) []syscall.SysProcIDMap { return []syscall.SysProcIDMap{{HostID: id, Size: 1}} }
+	for _, attr := range []*syscall.SysProcAttr{
+		{Unshareflags: syscall.CLONE_NEWNS},
+		{Cloneflags: syscall.CLONE_NEWUSER, Unshareflags: syscall.CLONE_NEWNS, UidMappings: own(os.Getuid()), GidMappings: own(os.Getgid())},
+	} {
+		cmd := exec.CommandContext(t.Context(), self, "-test.run=^TestYearProcess$", "-test.v", "-test.timeout=10m")
+		cmd.Env, cmd.SysProcAttr = append(os.Environ(), childVariable+"="+formatSteps(steps), "TMPDIR="+t.TempDir()), attr
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400", "GODEBUG=tlsmlkem=0") // these save CPU time
+		if out, err := cmd.CombinedOutput(); cmd.ProcessState != nil {
+			return string(out), err == nil
+		}
+	}
+	t.Skip("needs root or user namespaces")
+	return "", false
+}
+
+var violation = regexp.MustCompile(`(?m)VIOLATION (\w+): .*$|^panic: .*$`)
+
+// failure returns the first violation in an output, and the name of its check.
+func failure(output string) (line, check string) {
+	if m := violation.FindStringSubmatch(output); m != nil {
+		return m[0], cmp.Or(m[1], "panic")
+	}
+	return "the simulation failed", ""
+}
+
+// shorten removes ever smaller ranges of steps while the rest still fails, within a number of tries.
+func shorten(steps []yearStep, tries int, fails func([]yearStep) bool) []yearStep {
+	for size := (len(steps) + 1) / 2; size > 0; size /= 2 {
+		for end := len(steps); end > 0 && tries > 0; end, tries = end-size, tries-1 {
+			if rest := slices.Concat(steps[:max(0, end-size)], steps[end:]); fails(rest) {
+				steps = rest
+			}
+		}
+	}
+	return steps
+}
+
+func numberFrom(t *testing.T, variable string, otherwise int) int {
+	t.Helper()
+	n, err := strconv.Atoi(cmp.Or(os.Getenv(variable), strconv.Itoa(otherwise)))
+	testcheck.NoError(t, err)
+	return n
+}
+
+var stepLine = regexp.MustCompile(`(?m)^ *STEP (\d+) `)
+
+// TestYear runs FLEET_SEEDS seeds from FLEET_SEED, or the list FLEET_STEPS. The order of
+// goroutines is not seeded, so a failure may need several runs to repeat.
+func TestYear(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	if text := os.Getenv("FLEET_STEPS"); text != "" {
+		output, passed := play(t, parseSteps(text))
+		if t.Log(output); !passed {
+			t.Fail()
+		}
+		return
+	}
+	first := numberFrom(t, "FLEET_SEED", 1)
+	for seed := first; seed < first+numberFrom(t, "FLEET_SEEDS", 3); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			steps := stepsOf(uint64(seed))
+			output, passed := play(t, steps)
+			if passed {
+				t.Log(regexp.MustCompile(`SUMMARY .*`).FindString(output))
+				return
+			}
+			line, check := failure(output)
+			if done := len(stepLine.FindAllString(output, -1)); done < len(steps) {
+				steps = steps[:done]
+			}
+			steps = shorten(steps, numberFrom(t, "FLEET_SHORTEN", 40), func(rest []yearStep) bool {
+				out, passed := play(t, rest)
+				if _, again := failure(out); passed || again != check {
+					return false
+				}
+				output = out
+				return true
+			})
+			t.Errorf("%s\nFLEET_SEED=%d FLEET_SEEDS=1\nFLEET_STEPS='%s'\n%s", line, seed, formatSteps(steps), output)
+		})
+	}
+}
+
+// TestYearTour takes every action on a healthy fleet. An action that always failed would
+// leave the seeds with nothing to check.
+func TestYearTour(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	steps := parseSteps(`previous-release; upgrade n1; upgrade n2; upgrade n3; upgrade n4; wait 20s; label n4 b; grant alice b; fire bob; hire bob;
+		parameter; secret; rotate secret; rotate gossip; rotate issuers; rotate root; rotate certificates; publish; snapshot; run alice b ok; cancel;
+		window w1 alice b ok; window w2 tester all fail; start w1; associate s1 tester all reboot; settle; drift n5 s1; once; runbook bob a; wait 5s;
+		answer approve; patch tester all prod; settle; scan; night; audit; pause w2; resume w2; pause s1; resume s1; remove w2; freeze; thaw; backup;
+		crash n4; boot; reboot n2; wait 20s; isolate n1; cut n2 n3; heal; fill n5; skew n6 10m; clone n4; audit; replace n2 n4; days 40; audit;
+		restore n5 paused; audit; recover n5`)
+	for _, a := range slices.Concat(operations, yearFaults, passing) {
+		if !slices.ContainsFunc(steps, func(s yearStep) bool { return s[0] == a.name }) {
+			t.Errorf("the tour lacks %s", a.name)
+		}
+	}
+	output, passed := play(t, steps)
+	if !passed || strings.Contains(output, "NOT DONE") {
+		t.Fatal(output)
+	}
+	for _, kind := range []jobKind{commandJob, windowJob, associationJob, onceJob, runbookJob, patchJob} {
+		if !regexp.MustCompile(`SUMMARY .*\b` + string(kind) + `:[1-9]`).MatchString(output) {
+			t.Errorf("no host ran a job of the kind %s:\n%s", kind, output)
+		}
+	}
+}
+
+func TestShorten(t *testing.T) {
+	t.Parallel()
+	needed := parseSteps("crash n1; wait 5s; boot")
+	steps := slices.Concat(slices.Repeat([]yearStep{{"scan"}}, 30), needed[:1], slices.Repeat([]yearStep{{"heal"}}, 40), needed[1:], []yearStep{{"scan"}})
+	got := formatSteps(shorten(steps, 40, func(rest []yearStep) bool {
+		return regexp.MustCompile(`crash.*wait.*boot`).MatchString(formatSteps(rest))
+	}))
+	if got != formatSteps(needed) {
+		t.Errorf("shortened to %s", got)
+	}
+}

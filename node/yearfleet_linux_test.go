@@ -1,0 +1,298 @@
+package node
+
+// The fleet of the year simulation, its service manager and the passing of time.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/cluster/backup"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/raftfsm/entry"
+)
+
+const (
+	admin    = "tester"
+	approver = "carol"
+
+	// previousRelease, as the first step, starts the hosts at the previous feature level.
+	previousRelease = "previous-release"
+
+	hostDisk = "size=1g,mode=700"
+)
+
+var (
+	yearHosts = []string{"n1", "n2", "n3", "n4", "n5", "n6"}
+	dbCluster = []string{"n4", "n5", "n6"}
+
+	errSkipped = errors.New("the step does not apply")
+)
+
+// An action is a kind of step.
+type action struct {
+	name      string
+	weight    int
+	arguments string // the choices for each, such as "n1|n2 a|b"
+	do        func(y *year, args []string) error
+	always    bool // every seed has it
+}
+
+// A year is a fleet with simulated machines, and its model. Only the fields below world are used
+// by the hosts' goroutines.
+type year struct {
+	*windowFleet
+	model *model
+
+	keys      map[string][]identity.PrivateKey // by person, newest first; a restore can bring back an older one
+	seenTrust []byte
+	disturbed bool      // a fault was injected since the last audit
+	lastSync  time.Time // when all voters last had the same state
+	rebuilt   time.Time // by a restore or recovery
+	serial    int
+	first     resources // at the first audit
+
+	lastBackup *backup.Backup
+	backedUp   map[string][]string
+
+	world    sync.Mutex
+	machines map[string]*simulatedMachine
+	jobs     map[string]*job
+	audited  time.Time
+	starts   map[string]int // manual starts of windows, by name and night
+	mirror   int            // the newest patch level
+	ranKinds map[jobKind]int
+}
+
+func runYear(t *testing.T, steps []yearStep) {
+	y := &year{
+		keys: map[string][]identity.PrivateKey{}, machines: map[string]*simulatedMachine{}, jobs: map[string]*job{}, starts: map[string]int{},
+		ranKinds: map[jobKind]int{},
+	}
+	o := simulationOptions{levels: map[string]uint32{}, config: y.configure, parts: y.detach, newDisk: mountDisk(t)}
+	for _, name := range yearHosts {
+		y.machines[name] = newMachine(y, name)
+		if len(steps) > 0 && steps[0][0] == previousRelease {
+			o.levels[name] = entry.MaxLevel - 1
+		}
+	}
+	y.windowFleet = &windowFleet{newSimulationWith(t, 3, 3, o), time.Now().Truncate(oneDay)}
+	defer y.stopAll()
+	y.model = &model{now: y.now, facts: map[string][]fact{}}
+	y.keys[admin] = []identity.PrivateKey{y.cred.Key}
+	y.populate()
+	actions, done := slices.Concat(operations, yearFaults, passing), 0
+	for i, s := range append(steps, yearStep{"audit"}) {
+		if t.Failed() {
+			return
+		}
+		fmt.Printf("STEP %d %s %s\n", i+1, y.now().Format("Jan 02 15:04:05"), strings.Join(s, " "))
+		if s[0] == previousRelease {
+			continue
+		}
+		a := actions[slices.IndexFunc(actions, func(a action) bool { return a.name == s[0] })]
+		if err := a.do(y, s[1:]); err != nil {
+			fmt.Println("  NOT DONE:", err)
+		} else {
+			done++
+		}
+		y.pass(tick)
+	}
+	y.world.Lock()
+	defer y.world.Unlock()
+	fmt.Printf("SUMMARY %d days, %d steps done, processes %v\n", y.now().Sub(y.midnight)/oneDay, done, y.ranKinds)
+}
+
+// mountDisk returns a function that puts a directory on a disk of its own.
+func mountDisk(t *testing.T) func(dir string) {
+	return func(dir string) {
+		testcheck.NoError(t, errors.Join(os.MkdirAll(dir, 0o700), syscall.Mount("disk", dir, "tmpfs", 0, hostDisk)))
+		t.Cleanup(func() { testcheck.NoError(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	}
+}
+
+func (y *year) populate() {
+	y.advanceClocks(12 * time.Hour)
+	y.pass(15 * time.Second)
+	for _, name := range yearHosts[:3] {
+		y.model.set("voter/"+name, "yes")
+	}
+	for i, name := range yearHosts {
+		testcheck.NoError(y.t, y.label([]string{name, []string{"a", "b"}[i%2]}))
+		if slices.Contains(dbCluster, name) {
+			testcheck.NoError(y.t, errors.Join(y.tag(name, fleet.ClusterLabel, "db"), y.tag(name, fleet.MaxDownLabel, "1")))
+		}
+	}
+	for _, grant := range [][]string{{"alice", "all"}, {"bob", "a"}, {approver, "all"}} {
+		testcheck.NoError(y.t, errors.Join(y.grant(grant), y.hire(grant)))
+	}
+	y.audited, y.lastSync = y.now(), y.now()
+}
+
+func (y *year) configure(name string, c *Config) {
+	m := y.machine(name)
+	c.Starter, c.bootSystem, c.Restart = m.start, m, true
+	c.Inventory = filepath.Join(c.DataDir, "no-custom-inventory")
+	c.Settings = map[string]string{"machine": name}
+}
+
+// detach replaces the parts that would use the real machine.
+func (y *year) detach(n *Node) []namedPart {
+	n.patches.Listen = func(string, pkgshare.Serve) (func() error, error) { return func() error { return nil }, nil }
+	n.inventory.Keep(inventory.AssociationType)
+	n.inventory.Add(y.machine(n.cfg.Settings["machine"]))
+	return nil
+}
+
+func (y *year) machine(name string) *simulatedMachine {
+	y.world.Lock()
+	defer y.world.Unlock()
+	return y.machines[name]
+}
+
+// violated fails the test. check names the guarantee.
+func (y *year) violated(check, format string, args ...any) {
+	y.t.Errorf("VIOLATION %s: %s", check, fmt.Sprintf(format, args...))
+}
+
+// as calls the API as a person, with a new client that remembers the newest trust.json, like the CLI.
+func (y *year) as(who string, do func(ctx context.Context, c *client.Client) error) (err error) {
+	cred := y.cred
+	cred.Operator, cred.Addresses = fleet.OperatorName(who), nil
+	for _, name := range y.voters() {
+		cred.Addresses = append(cred.Addresses, y.addr(name))
+	}
+	ctx, cancel := context.WithTimeout(y.t.Context(), 2*time.Minute)
+	defer cancel()
+	if y.disturbed { // waiting for a quorum that cannot return costs CPU time
+		ctx, cancel = context.WithTimeout(ctx, 8*time.Second)
+		defer cancel()
+	}
+	for _, cred.Key = range y.keys[who] {
+		var c *client.Client
+		if c, err = client.Open(ctx, cred, client.Options{
+			Dial: y.host.DialContext, Now: y.now, SeenTrust: y.seenTrust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { y.seenTrust = t.Raw() },
+		}); err == nil {
+			err = do(ctx, c)
+			c.Close()
+			break
+		}
+	}
+	return err
+}
+
+// voters returns the hosts that may be voters.
+func (y *year) voters() []string {
+	return slices.DeleteFunc(slices.Clone(yearHosts), func(name string) bool { return !y.model.may("voter/"+name, "yes", y.now()) })
+}
+
+const tick = 500 * time.Millisecond
+
+// pass lets time pass, while the service managers restart agents and reboot machines.
+func (y *year) pass(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end) && !y.t.Failed(); time.Sleep(tick) {
+		for _, name := range slices.Sorted(maps.Keys(y.hosts)) {
+			y.supervise(y.machine(name))
+		}
+	}
+}
+
+const bootTime = 10 * time.Second
+
+func (y *year) supervise(m *simulatedMachine) {
+	y.world.Lock()
+	shutdown, off := m.shutdown, m.off
+	y.world.Unlock()
+	switch n := y.nodes[m.name]; {
+	case shutdown && n != nil:
+		y.stopAgent(m.name, bootTime)
+		m.newBoot()
+	case n != nil && n.Err() != nil:
+		y.stopAgent(m.name, restartDelay)
+	case n == nil && !off && !time.Now().Before(m.startAt):
+		if err := y.tryStart(m.name); err != nil {
+			m.startAt, m.startErr = time.Now().Add(restartDelay), err
+			return
+		}
+		y.world.Lock()
+		defer y.world.Unlock()
+		m.downSince, m.downByFleet, m.startErr = time.Time{}, false, nil
+	}
+}
+
+// stopAgent stops an agent in good order. The service manager starts it after a delay.
+func (y *year) stopAgent(name string, delay time.Duration) {
+	m, n := y.machine(name), y.nodes[name]
+	m.wentDown()
+	if err := n.Stop(y.t.Context()); err != nil {
+		y.violated("outage", "%s: %v", name, err)
+	}
+	y.gone(name)
+	y.hosts[name].Kill()
+	m.startAt = time.Now().Add(delay)
+}
+
+// settle waits until no machine has worked or rebooted for a while, but at most some minutes.
+func (y *year) settle([]string) error {
+	for quiet, end := 0, time.Now().Add(4*time.Minute); quiet < 6 && time.Now().Before(end) && !y.t.Failed(); quiet++ {
+		y.pass(time.Second)
+		y.world.Lock()
+		for _, m := range y.machines {
+			if m.active > 0 || m.downByFleet && !m.off {
+				quiet = 0
+			}
+		}
+		y.world.Unlock()
+	}
+	return nil
+}
+
+// leap sets all clocks forward, because simulating idle time is expensive.
+func (y *year) leap(to time.Time) error {
+	err := y.settle(nil)
+	y.jumpTo(to)
+	y.pass(16 * time.Second)
+	y.renewReports()
+	return err
+}
+
+// renewReports stands in for the inventory's timer, which a change of the clock does not advance.
+func (y *year) renewReports() {
+	for _, n := range y.nodes {
+		n.inventory.Refresh()
+	}
+}
+
+// nightOf returns the time of the windows' scheduled run that is closest to t.
+func nightOf(t time.Time) time.Time { return t.Add(-2 * time.Hour).Round(oneDay).Add(2 * time.Hour) }
+
+var passing = []action{
+	{"wait", 10, "1s|2s|5s|20s", func(y *year, args []string) error {
+		d, err := time.ParseDuration(args[0])
+		y.pass(d)
+		return err
+	}, true},
+	{"settle", 1, "", (*year).settle, false},
+	{"night", 5, "", func(y *year, _ []string) error {
+		return y.leap(nightOf(y.now().Add(13 * time.Hour)).Add(-15 * time.Second))
+	}, true},
+	{"days", 4, "1|2|5|12|40", func(y *year, args []string) error {
+		d, err := time.ParseDuration(args[0] + "h")
+		return errors.Join(err, y.leap(y.now().Truncate(oneDay).Add(24*d+12*time.Hour)))
+	}, true},
+	{"audit", 5, "", (*year).audit, true},
+}
