@@ -21,6 +21,7 @@ func TestAptUnusableSources(t *testing.T) {
 		"misspelled component": {func(h *aptHost) { h.sh("sed -i 's/main$/mian/' etc/apt/sources.list.d/main-security.list") }, "mian"},
 		"no sources":           {func(h *aptHost) { h.sh("rm etc/apt/sources.list.d/*") }, "no package source"},
 		"no security suite":    {func(h *aptHost) { h.sh("rm etc/apt/sources.list.d/main-security.list") }, "no source identifies security updates"},
+		"empty security suite": {func(h *aptHost) { h.publish("main-security", "Label: Old\n") }, "an empty suite does not count"},
 		"security suite of a vendor": {func(h *aptHost) {
 			h.sh("rm etc/apt/sources.list.d/main-security.list")
 			h.publish("vendor-security", "Origin: Vendor\n", "agent 1")
@@ -44,6 +45,15 @@ func TestAptUnusableSources(t *testing.T) {
 			wantUnknown(t, r, c.want)
 		})
 	}
+}
+
+func TestAptFixInUnreadSource(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "ssl 1.0")
+	h.security("ssl 1.1")
+	h.scan("")
+	h.sh("rm -r mirror var/lib/apt/lists/*_*")
+	same(t, "states", states(h.scan("")), "Missing ssl.all 1.0 -> 1.1 Security: the sources could not be read")
 }
 
 func TestAptExpiredRelease(t *testing.T) {

@@ -69,6 +69,7 @@ const (
 	heldReason         = "held on this host"
 	pinnedReason       = "pinned on this host"
 	unavailable        = "no source offers the fixed version"
+	sourcesUnread      = "the sources could not be read"
 	rejected           = "rejected"
 	unapproved         = "not approved"
 	Unlisted           = "not in the list of this installation"

@@ -111,7 +111,7 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	if pending == 0 {
 		sources = f.sources
 	}
-	return append(doubts, fmt.Sprintf("no source identifies security updates in %[1]s (pending updates: %[2]d); mirror the security suite or advisories, "+
+	return append(doubts, fmt.Sprintf("no source identifies security updates in %[1]s (pending updates: %[2]d); mirror the security suite or advisories (an empty suite does not count), "+
 		"or approve all updates there: keep the security rules and add the baseline rule {Repository: %[1]s, EnableNonSecurity: true}", sourceNames(sources), pending))
 }
 

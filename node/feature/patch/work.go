@@ -340,6 +340,11 @@ func (w *worker) scan(ctx context.Context) error {
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)
 	}
+	for i, p := range w.r.Patches {
+		if p.Reason == unavailable && w.saved.Refresh != "" {
+			w.r.Patches[i].Reason = sourcesUnread
+		}
+	}
 	if why := w.r.Snapshot.expired(now()); why != "" {
 		doubts = append(doubts, why)
 	}
