@@ -127,16 +127,20 @@ func testPackageInterruptions(h *resourceHost) {
 func testServices(h *resourceHost) {
 	const sleeps, installs = "[Service]\nExecStart=/bin/sleep infinity\n", "[Install]\nWantedBy=multi-user.target\n"
 	for name, text := range map[string]string{
-		"app.service":     sleeps + installs + "Alias=other.service\n",
-		"each@.service":   sleeps + installs,
-		"static.service":  sleeps,
-		"listens.service": sleeps,
-		"listens.socket":  "[Socket]\nListenStream=/run/listens\n",
-		"once.service":    "[Service]\nType=oneshot\nExecStart=/bin/true\n",
-		"dies.service":    "[Service]\nExecStart=/bin/false\n",
-		"loops.service":   "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/false\nRestart=always\nRestartSec=0.5\n",
-		"limited.service": "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=1\n[Service]\nExecStart=/bin/false\nRestart=always\n",
-		"skipped.service": "[Unit]\nConditionPathExists=/nowhere\n" + sleeps,
+		"app.service":      sleeps + installs + "Alias=other.service\n",
+		"each@.service":    sleeps + installs,
+		"static.service":   sleeps,
+		"listens.service":  sleeps,
+		"listens.socket":   "[Socket]\nListenStream=/run/listens\n",
+		"indirect.service": "[Unit]\nRequires=indirect.socket\n" + sleeps + "[Install]\nAlso=indirect.socket\n",
+		"indirect.socket":  "[Socket]\nListenStream=/run/indirect\n[Install]\nWantedBy=sockets.target\n",
+		"timed.service":    sleeps,
+		"timed.timer":      "[Timer]\nOnCalendar=yearly\n[Install]\nWantedBy=timers.target\n",
+		"once.service":     "[Service]\nType=oneshot\nExecStart=/bin/true\n",
+		"dies.service":     "[Service]\nExecStart=/bin/false\n",
+		"loops.service":    "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/false\nRestart=always\nRestartSec=0.5\n",
+		"limited.service":  "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=1\n[Service]\nExecStart=/bin/false\nRestart=always\n",
+		"skipped.service":  "[Unit]\nConditionPathExists=/nowhere\n" + sleeps,
 	} {
 		h.WriteFile("/etc/systemd/system/"+name, text)
 	}
@@ -149,6 +153,12 @@ func testServices(h *resourceHost) {
 	h.Sh("systemctl is-active app; systemctl is-enabled app").Has("^inactive\ndisabled\n$")
 	h.changes("Service Name=each@one State=running Enabled=True", `service each@one: enable`)
 	h.changes("Service Name=listens State=stopped", `service listens: stop listens.socket$`)
+	h.changes("Service Name=indirect Enabled=True", `service indirect: enable indirect.socket \(was disabled\)$`)
+	h.changes("Service Name=indirect Enabled=False", `service indirect: disable indirect.socket \(was enabled\)$`)
+	h.Sh("systemctl start timed.timer").OK()
+	h.fails("Service Name=timed Enabled=True", "is static")
+	h.Sh("systemctl enable timed.timer").OK()
+	h.unchanged("Service Name=timed Enabled=True")
 	h.WriteFile("/etc/systemd/system/limited.service", "[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=1\n"+sleeps)
 	h.changes("Service Name=limited", `service limited: start \(was failed`)
 

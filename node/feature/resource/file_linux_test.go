@@ -237,6 +237,26 @@ func TestFileKeepsAttributes(t *testing.T) {
 	}
 }
 
+func TestFileInSharedDirectory(t *testing.T) {
+	r := newFileRig(t)
+	r.sh("mkdir team; chgrp 50 team; chmod 2770 team")
+	r.converges(ensureFile, rigInputs{"path": r.path("team/a/b"), "state": "directory"}, r.tree)
+	r.converges(ensureFile, rigInputs{"path": r.path("team/a/b/f"), "content": "x"}, r.tree)
+	r.want("team/a/b/f", "-rw-r--r-- 0:50 x")
+
+	// user::rwx group::rwx other::---
+	acl := "\x02\x00\x00\x00" + "\x01\x00\x07\x00\xff\xff\xff\xff" + "\x04\x00\x07\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
+	if err := unix.Setxattr(r.path("team"), "system.posix_acl_default", []byte(acl), 0); err != nil {
+		t.Skipf("this file system lacks ACLs: %v", err)
+	}
+	for mode, warns := range map[string]bool{"": true, "660": false} {
+		got := r.run(t.Context(), ensureFile, rigInputs{"path": r.path("team/f" + mode), "content": "x", "mode": mode})
+		if got.State != fleet.Success || strings.Contains(got.stderr, "overrides the default ACL") != warns {
+			t.Errorf("mode %q: %+v", mode, got)
+		}
+	}
+}
+
 // withService installs a systemctl whose service rejects the content "bad". The returned function
 // reads what the service has loaded.
 func (r fileRig) withService(state string) func() string {

@@ -100,6 +100,9 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 	if c.replace && f.kind == unix.S_IFREG {
 		s.printDiff(e, f.bytes, own)
 	}
+	if e.kind() == 0 && f.kind != unix.S_IFLNK && f.want.mode < 0 && !f.secret && e.inheritsACL() {
+		fmt.Fprintf(s.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.mode)
+	}
 	return s.change(strings.Join(c.what, ", "), func() error {
 		if s.file.guarded() && (e.movable || e.exposed()) { // that user could prevent the rollback
 			return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
@@ -127,9 +130,9 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 	case f.kind == 0:
 		return fileChange{what: []string{"remove"}}, nil
 	case has == 0:
-		return fileChange{[]string{"create"}, true, f.initialPermissions()}, nil
+		return fileChange{[]string{"create"}, true, f.initialPermissions(e)}, nil
 	case has == unix.S_IFLNK && f.bytes != nil:
-		return fileChange{[]string{"replace the symbolic link with a file"}, true, f.initialPermissions()}, nil
+		return fileChange{[]string{"replace the symbolic link with a file"}, true, f.initialPermissions(e)}, nil
 	case has != f.kind:
 		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
 	case f.secret && f.want.uid == -1 && !trusted(e.stat.Uid) && e.exposed() && e.stat.Uid != e.dirStat.Uid:
@@ -164,7 +167,7 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 	return c, err
 }
 
-func (f *fileSpec) initialPermissions() permissions {
+func (f *fileSpec) initialPermissions(e *entry) permissions {
 	p := f.want
 	switch {
 	case p.mode >= 0:
@@ -172,7 +175,9 @@ func (f *fileSpec) initialPermissions() permissions {
 		p.mode = 0o700
 	case f.secret:
 		p.mode = 0o600
-	case f.kind == unix.S_IFDIR || f.executable:
+	case f.kind == unix.S_IFDIR:
+		p.mode = e.directoryMode()
+	case f.executable:
 		p.mode = 0o755
 	default:
 		p.mode = 0o644

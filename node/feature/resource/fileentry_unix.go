@@ -65,7 +65,7 @@ func openEntry(path string, parents bool) (*entry, error) {
 		err = e.load()
 		e.hidden = e.hidden || e.dirStat.Mode&0o001 == 0
 		if err == nil && len(rest) > 0 && parents && e.kind() == 0 {
-			err = e.mkdir(permissions{-1, -1, 0o755})
+			err = e.mkdir(permissions{-1, -1, e.directoryMode()})
 		}
 		switch {
 		case err != nil, len(rest) == 0, e.kind() == unix.S_IFDIR:
@@ -175,6 +175,14 @@ func (p permissions) apply(f *os.File) error {
 		return fmt.Errorf("set the mode: %w", err)
 	}
 	return nil
+}
+
+// directoryMode is the default for a new directory. As with mkdir, it inherits the setgid bit.
+func (e *entry) directoryMode() int { return 0o755 | int(e.dirStat.Mode&unix.S_ISGID) }
+
+func (e *entry) inheritsACL() bool {
+	_, err := unix.Fgetxattr(fd(e.dir), "system.posix_acl_default", nil)
+	return err == nil
 }
 
 func (e *entry) mkdir(p permissions) error {

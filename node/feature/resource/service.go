@@ -3,6 +3,7 @@ package resource
 // The fleet:service action, for systemd.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,8 +152,14 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		}
 		return v.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
 	case "static", "indirect", "generated", "transient":
+		if also := readInstall(id)["Also"]; state == "indirect" && len(also) > 0 {
+			return v.setOthersEnabled(ctx, also, want)
+		}
 		// Such a unit cannot be enabled directly, so it counts as enabled if another unit starts it.
-		starters := strings.Fields(v.unit["WantedBy"] + " " + v.unit["RequiredBy"] + " " + v.unit["TriggeredBy"])
+		starters := slices.DeleteFunc(strings.Fields(v.unit["WantedBy"]+" "+v.unit["RequiredBy"]+" "+v.unit["TriggeredBy"]), func(name string) bool {
+			state, _ := v.manager().EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
+			return state == "disabled" || state == "masked"
+		})
 		switch {
 		case want == (len(starters) > 0):
 			return nil
@@ -182,6 +189,27 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		verb = []string{"enable"}
 	}
 	return v.change(fmt.Sprintf("%s (was %s)", verb[0], state), func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
+}
+
+// setOthersEnabled changes the units that stand in for an indirect one, as systemctl does.
+func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
+	verb, wrong := "disable", "enabled"
+	if want {
+		verb, wrong = "enable", "disabled"
+	}
+	for _, name := range names {
+		switch state, err := v.manager().EnabledState(ctx, name); {
+		case want && (state == "" || state == "masked" || state == "not-found"):
+			return v.wrap(errors.Join(fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing")), err))
+		case state == wrong && name == agentUnit && !want:
+			return v.wrap(errOwnService)
+		case state == wrong:
+			if err := v.change(fmt.Sprintf("%s %s (was %s)", verb, name, state), func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // stop also stops the unit's sockets, since the next connection would start it again.

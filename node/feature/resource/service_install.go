@@ -13,9 +13,19 @@ import (
 // installDirs are the directories of units that can be enabled, by priority. Links go in the first.
 var installDirs = []string{"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
 
-// missingLinks returns the links that enabling a unit would add. It reads the unit's files,
-// because systemd does not report the section.
+// missingLinks returns the links that enabling a unit would add.
 func missingLinks(id string) []string {
+	return slices.DeleteFunc(readInstall(id).links(id), func(link string) bool {
+		_, err := os.Lstat(path.Join(installDirs[0], link))
+		return err == nil
+	})
+}
+
+// installSettings has the names that each key of the section lists.
+type installSettings map[string][]string
+
+// readInstall reads the unit's files, because systemd does not report the section.
+func readInstall(id string) installSettings {
 	names := []string{id}
 	if prefix, _, ok := strings.Cut(id, "@"); ok {
 		names = append(names, prefix+"@"+path.Ext(id))
@@ -33,17 +43,17 @@ func missingLinks(id string) []string {
 		more, _ := os.ReadFile(file) // systemd skips a dangling link too
 		text = slices.Concat(text, []byte("\n\n[Unit]\n"), more)
 	}
-	return slices.DeleteFunc(installLinks(id, string(text)), func(link string) bool {
-		_, err := os.Lstat(path.Join(installDirs[0], link))
-		return err == nil
-	})
+	return parseInstall(id, string(text))
 }
 
-// installLinks returns the links for WantedBy, RequiredBy and Alias. It omits names with a
-// specifier other than %i, and the aliases of templates.
-func installLinks(id, text string) (links []string) {
+func instanceOf(id string) string {
 	_, instance, _ := strings.Cut(strings.TrimSuffix(id, path.Ext(id)), "@")
-	values, section, continued := map[string][]string{}, "", ""
+	return instance
+}
+
+// parseInstall omits names with a specifier other than %i.
+func parseInstall(id, text string) installSettings {
+	values, section, continued := installSettings{}, "", ""
 	for line := range strings.Lines(text + "\n\n") {
 		if line = strings.TrimSpace(line); strings.IndexAny(line, "#;") == 0 {
 			continue
@@ -59,13 +69,21 @@ func installLinks(id, text string) (links []string) {
 		case value == "":
 			delete(values, key)
 		default:
-			values[key] = append(values[key], strings.Fields(strings.ReplaceAll(value, "%i", instance))...)
+			for name := range strings.FieldsSeq(strings.ReplaceAll(value, "%i", instanceOf(id))) {
+				if name = strings.Trim(name, `"'`); path.Ext(name) != "" && !strings.ContainsAny(name, "%/") {
+					values[key] = append(values[key], name)
+				}
+			}
 		}
 	}
+	return values
+}
+
+// links returns the links for WantedBy, RequiredBy and Alias, except the aliases of templates.
+func (values installSettings) links(id string) (links []string) {
 	for key, suffix := range map[string]string{"WantedBy": ".wants/" + id, "RequiredBy": ".requires/" + id, "Alias": ""} {
 		for _, name := range values[key] {
-			name = strings.Trim(name, `"'`)
-			if path.Ext(name) != "" && !strings.ContainsAny(name, "%/") && (key != "Alias" || instance == "" && name != id) {
+			if key != "Alias" || instanceOf(id) == "" && name != id {
 				links = append(links, name+suffix)
 			}
 		}

@@ -28,7 +28,7 @@ func TestServiceUnit(t *testing.T) {
 const installSection = "[Unit]\nWantedBy=no.target\n[Install]\nWantedBy=old.target\nWantedBy=\nWantedBy = a.target \\\n# comment\n b@%i.target %H.target\nAlias=c@.service"
 
 func TestInstallLinks(t *testing.T) {
-	if got := strings.Join(installLinks("x@1.service", installSection), " "); got != "a.target.wants/x@1.service b@1.target.wants/x@1.service" {
+	if got := strings.Join(parseInstall("x@1.service", installSection).links("x@1.service"), " "); got != "a.target.wants/x@1.service b@1.target.wants/x@1.service" {
 		t.Error(got)
 	}
 }
@@ -36,7 +36,7 @@ func TestInstallLinks(t *testing.T) {
 func FuzzInstallLinks(f *testing.F) {
 	f.Add(installSection)
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, link := range installLinks("x.service", text) {
+		for _, link := range parseInstall("x.service", text).links("x.service") {
 			if strings.Contains(strings.TrimSuffix(link, "/x.service"), "/") {
 				t.Errorf("%q is not in the unit directory", link)
 			}

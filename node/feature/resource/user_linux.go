@@ -17,6 +17,9 @@ import (
 	"unicode"
 
 	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
@@ -259,15 +262,37 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 		args = append(args, "-U")
 	}
 	if u.unlock && expired {
-		args = append(args, "-e", "")
+		args = append(args, "-e", s.earlierExpiry(u.name))
 	}
 	switch {
 	case len(args) > 0:
 		return u.change(ctx, s, "unlock", "usermod", args...)
 	case u.lock && !(marked && expired):
+		if !expired && !s.check {
+			if err := s.keepExpiry(u.name, shadow[fieldExpires]); err != nil {
+				return fmt.Errorf("%s: record the expiry date: %w", s.subject, err)
+			}
+		}
 		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
 	}
 	return nil
+}
+
+// expiryFile holds the expiry day that an account had before it was locked.
+func (s *step) expiryFile(name string) string {
+	return filepath.Join(s.guard.host.File("locked-users"), fleet.Sum([]byte(name)).String())
+}
+
+func (s *step) keepExpiry(name, day string) error {
+	if day == "" {
+		return rmtree.All(s.expiryFile(name))
+	}
+	return cmp.Or(os.MkdirAll(filepath.Dir(s.expiryFile(name)), 0o700), private.Replace(s.expiryFile(name), []byte(day), 0o600))
+}
+
+func (s *step) earlierExpiry(name string) string {
+	day, _ := os.ReadFile(s.expiryFile(name)) // absent if it had none
+	return string(day)
 }
 
 // mayInstallLater reports whether a later step of the document could install the shell.

@@ -87,6 +87,10 @@ func TestUser(t *testing.T) {
 	set(rigInputs{"locked": "False"})
 	r.wantRecord("shadow", "ann", fieldPassword, "$y$j9T$salt$second")
 	r.wantRecord("shadow", "ann", fieldExpires, "")
+	r.sh(`sed -i '/^ann:/s/:[^:]*:$/:18262:/' etc/shadow`)
+	set(rigInputs{"locked": true})
+	set(rigInputs{"locked": false})
+	r.wantRecord("shadow", "ann", fieldExpires, "18262")
 
 	set(rigInputs{"authorizedKeys": testPublicKey(2)})
 	set(rigInputs{"authorizedKeys": "restrict " + testPublicKey(1)})
