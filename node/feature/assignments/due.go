@@ -3,6 +3,7 @@ package assignments
 // This file computes when an association runs next.
 
 import (
+	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -78,8 +79,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
 	case s.Schedule.Recurs() && last.Revision != s.Revision:
 		return s.now, "the host is undoing a change that was not activated"
-	case own.ended().After(s.now.Add(lateAfter)) && (own.Retry || s.Schedule.Recurs()):
-		return s.now, "" // the clock was set back
+	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
+		return s.afterClockChange(own), ""
 	case s.Schedule.Recurs():
 		next = s.timetable.Next(s.host, s.Name, own.ended())
 	}
@@ -90,6 +91,19 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		unknown = "a scheduled run is overdue"
 	}
 	return next, unknown
+}
+
+// inFuture reports whether the clock was set back after a run.
+func (s *situation) inFuture(r *run) bool { return r.ended().After(s.now.Add(lateAfter)) }
+
+// afterClockChange plans from the last run that is not in the future.
+func (s *situation) afterClockChange(own *run) time.Time {
+	for _, r := range slices.Backward(s.record.Runs) {
+		if !own.Retry && r.Revision == s.Revision && !r.open() && !s.inFuture(&r) {
+			return s.timetable.Next(s.host, s.Name, r.ended())
+		}
+	}
+	return s.now
 }
 
 // missedInstall returns why the last installation that the voters started on this host is not
@@ -108,7 +122,7 @@ func (s *situation) missedInstall(own *run) string {
 
 // suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.
 func (s *situation) suspendedUntil(last *run) time.Time {
-	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || last.ended().After(s.now.Add(lateAfter)) {
+	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || s.inFuture(last) {
 		return time.Time{}
 	}
 	if last.Epoch < s.epoch { // a restored fleet does not continue that rollout

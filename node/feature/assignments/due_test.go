@@ -43,6 +43,7 @@ func TestPlan(t *testing.T) {
 		"slightly late":       {runs: []run{own(-m)}, change: func(s *situation) { s.now = noon.Add(36 * m) }, next: 30*m + spread},
 		"clock set forward":   {runs: []run{own(-48 * h)}, next: -48*h + 30*m + spread, unknown: "overdue"},
 		"clock set back":      {runs: []run{own(48 * h)}},
+		"clock corrected":     {runs: []run{own(-m), own(48 * h)}, next: 30*m + spread},
 		"clock slightly back": {runs: []run{own(5 * m)}, next: 30*m + spread},
 		"retry":               {runs: []run{retried}, next: retryAfter - m},
 		"paused":              {runs: []run{own(-h)}, change: func(s *situation) { s.Paused = true }, next: never, unknown: "paused"},
