@@ -494,7 +494,8 @@ func (c *Control) countVoters(view QuorumView) (voters, reachable int, unreachab
 
 func noMajority(voters, reachable int, unreachable []string) error {
 	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(unreachable, ", ")).
-		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s", voters/2+1, strings.Join(unreachable, ", "))
+		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s; "+
+			"if they are lost or damaged, see fleet quorum recover --help", voters/2+1, strings.Join(unreachable, ", "))
 }
 
 // QuorumView is this host's view of the quorum.

@@ -72,5 +72,6 @@ func (c *Checker) FleetWarnings() []fleet.Warning {
 // ReplaceText returns the remedy for a voter whose store cannot be trusted.
 func ReplaceText(name string) string {
 	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE; "+
-		"if you have no spare host, remove it and a second voter (fleet quorum remove), then add both again (fleet quorum add)", name)
+		"if you have no spare host, remove it and a second voter (fleet quorum remove), then add both again (fleet quorum add); "+
+		"if no majority of the voters can work, run fleet quorum recover on a healthy one", name)
 }
