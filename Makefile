@@ -140,7 +140,7 @@ test-all: ## everything that .ci/run leaves out, with one summary (root; several
 	@scripts/suites.sh $(SUITES)
 
 SUITES ?= 'test-scripts TESTFLAGS=-processes' test-long test-lab test-systems 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
-	test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
+	test-year test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
 
 .PHONY: test-long
 test-long: ## the tests that "make test" skips or shortens
@@ -214,6 +214,11 @@ corpus: ## at a release: keep samples of its wire formats and stored data under 
 .PHONY: test-planted
 test-planted: ## mutation tests: build with one deliberate bug at a time and check that a test finds it
 	GO="$(GO)" scripts/planted.sh
+	GO="$(GO)" scripts/planted-year.sh
+
+.PHONY: test-year
+test-year: ## simulate months of mixed operations and faults (SEEDS=200 from SEED=1; about half an hour on 2 cores)
+	@FLEET_SEED=$(SEED) FLEET_SEEDS=$(or $(SEEDS),200) $(GOTEST) only -timeout 3h -v -run '^TestYear$$' ./node
 
 .PHONY: test-process
 test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPUT_MB=10240 of output
