@@ -31,6 +31,9 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 			}
 			return resp, err
 		},
+		Query: func(ctx context.Context, node fleet.NodeID, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
+			return rpc.MethodQueryCommand.Call(ctx, m.rpc, rpc.Agent(node), req)
+		},
 		SignCancel: m.signer.Cancel,
 		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			return rpc.MethodCancel.Call(ctx, m.rpc, rpc.Agent(node), req)

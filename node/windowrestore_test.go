@@ -2,11 +2,15 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -226,6 +230,85 @@ func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 		}
 		if met := f.reached(command, "n2"); len(met) > 0 {
 			f.t.Errorf("the host received the command: %v", met)
+		}
+	})
+}
+
+// The restored host becomes the voter, so another host would be the canary.
+func TestRestoreDoesNotRepeatCanaryTask(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
+		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
+		f.approach(1)
+		b, _ := f.backup()
+		id := f.runID("w", 1)
+		f.expect(id, fleet.ExecutionSuccess, "")
+		f.crash("n1")
+		f.restore(b, "n2")
+		f.expect(id, fleet.ExecutionFailed, "hosts may have run this task already")
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if len(f.runs) != 3 {
+			f.t.Errorf("the three hosts ran %v", f.runs)
+		}
+	})
+}
+
+func TestRestoreCollectsResults(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		c := f.client()
+		id := f.mustSend(c)
+		c.Close()
+		f.until("both hosts accept", func() bool { return f.nodes["n1"].CommittedState().Command(id).Count(fleet.InProgress) == 2 })
+		b, _ := f.backup()
+		f.await(id)
+		time.Sleep(5 * time.Second)
+		f.crash("n1")
+		f.restore(b, "n2")
+		f.start("n1")
+		f.wait(2*time.Minute, "both results return", func() bool { return f.nodes["n2"].CommittedState().Command(id).Count(fleet.Success) == 2 })
+	})
+}
+
+func TestWatchContinuesAfterRestore(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		var got, want []string
+		put := func(names ...string) {
+			for _, name := range names {
+				f.put(name, hourlyWindow())
+			}
+			want = append(want, names...)
+		}
+		b, _ := f.backup()
+		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
+		watcher := f.client()
+		defer watcher.Close()
+		ctx, cancel := context.WithCancel(f.t.Context())
+		var watching sync.WaitGroup
+		watching.Go(func() {
+			if err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true, On: []string{"audit"}}, func(batch *client.EventBatch) error {
+				for _, e := range batch.Events {
+					got = append(got, regexp.MustCompile(`\b(lost|new)\d`).FindAllString(e.Summary(), 1)...)
+				}
+				return nil
+			}); ctx.Err() == nil {
+				f.t.Errorf("the watch ended: %v", err)
+			}
+		})
+		time.Sleep(time.Second)
+		put("lost1", "lost2", "lost3")
+		time.Sleep(time.Second)
+		f.crash("n1")
+		f.restore(b, "n2")
+		put("new1", "new2", "new3", "new4")
+		time.Sleep(40 * time.Second)
+		cancel()
+		if watching.Wait(); !slices.Equal(got, want) {
+			f.t.Errorf("got %v, want %v", got, want)
 		}
 	})
 }

@@ -245,6 +245,8 @@ func (i *inspection) resultOf(j *job) (succeeded []string, ended bool, _ error) 
 		at := slices.IndexFunc(d.CommandInvocations, func(inv ssm.CommandInvocation) bool { return inv.InstanceName == host })
 		if at >= 0 && d.CommandInvocations[at].Status == "Success" {
 			succeeded = append(succeeded, host)
+		} else if at >= 0 && d.CommandInvocations[at].Status == "InProgress" && i.healthy && i.succeeded(host, func(r *jobRun) bool { return r.job == j }) {
+			i.complain("due", "%+v has succeeded on %s, but is still in progress", *j, host)
 		} else if at < 0 && i.covers(j, host, j.sent) {
 			i.violated("due", "%+v leaves out %s", *j, host)
 		}

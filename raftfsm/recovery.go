@@ -23,13 +23,14 @@ func (s *step) recover(r *entry.Recovery) error {
 			s.PutDelivery(&moved)
 		}
 	}
+	s.setCondition(&head, &entry.Note{Condition: state.RestoreCondition, Value: fmt.Sprint(s.Trust().Epoch)})
 	if r.Pause {
 		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition}) // clear any earlier pause, so that the new one gets the current time
 		if !s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition, Value: state.AutomationPaused}) {
 			return fleet.Errorf(fleet.TooLarge, "cannot pause automation: the state has %d conditions", head.Conditions)
 		}
-		s.PutAudit(head)
 	}
+	s.PutAudit(head)
 	a := fleet.Activity{
 		Kind: fleet.AuditChange, Action: fleet.ActionRecover, Outcome: fleet.OutcomeSuccess, Operator: fleet.RootOperator, Target: r.Backup,
 		Hosts: AuditHosts(s.View, s.Trust().VoterIDs()...), Detail: detail{"LastChange": auditTime(s.LastStamp()), "AutomationPaused": fmt.Sprint(s.PausedSince() != 0)},

@@ -240,7 +240,7 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 // send writes a batch with the position at which the client can resume. At position 0 it marks
 // the batch as the last, because resuming from 0 would restart the list.
 func (s *eventStream) send(batch client.EventBatch) error {
-	batch.Next, batch.End = s.next, batch.End || s.next == 0
+	batch.Next, batch.Epoch, batch.End = s.next, s.scope.store.Trust().Epoch, batch.End || s.next == 0
 	text, err := json.Marshal(batch)
 	if err != nil {
 		return fmt.Errorf("encode events: %w", err)

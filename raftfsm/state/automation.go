@@ -9,6 +9,16 @@ const (
 	AutomationResumed   = "resumed"
 )
 
+// RestoreCondition has the number of the epoch that the last restore or recovery started.
+const RestoreCondition = "restore"
+
+// PredatesRestore reports whether something that began at a stamp may have progressed further
+// in the state that a restore or recovery has lost.
+func (v View) PredatesRestore(stamp int64) bool {
+	c := v.Condition(RestoreCondition)
+	return c != nil && stamp <= c.Since
+}
+
 // PausedSince returns the time of the restore that paused automation, or 0 if automation is
 // not paused.
 func (v View) PausedSince() int64 { return v.automationSince(AutomationPaused) }

@@ -2,9 +2,11 @@ package client
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -20,6 +22,7 @@ type EventBatch struct {
 	Events  []fleet.Event `json:"Events,omitempty"`  // all from one audit line
 	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have, or cannot confirm
 	Next    uint64        `json:"Next"`              // the audit line at which the stream continues
+	Epoch   uint32        `json:"Epoch,omitempty"`   // in which Next is valid; absent before release 0.4.0
 	End     bool          `json:"End,omitempty"`
 	Error   *ErrorBody    `json:"Error,omitempty"` // ends the stream
 }
@@ -52,6 +55,27 @@ func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
 	return g.shortest
 }
 
+var errNewEpoch = fleet.Errorf(fleet.Unavailable, "the fleet was restored")
+
+// watchPosition lets a watch continue after a restore, which reuses the numbers of lost audit lines.
+type watchPosition struct {
+	epoch uint32
+	since fleet.Instant   // the second of the last event
+	seen  map[string]bool // the IDs of that second's events
+}
+
+// pass removes the events that were seen before from a batch, and notes the others.
+func (p *watchPosition) pass(b *EventBatch) {
+	b.Events = slices.DeleteFunc(b.Events, func(e fleet.Event) bool { return p.seen[e.ID] })
+	for _, e := range b.Events {
+		if at, err := time.Parse(time.RFC3339, e.Time); err == nil && fleet.InstantOf(at.UnixNano()) != p.since {
+			p.since = fleet.InstantOf(at.UnixNano())
+			clear(p.seen)
+		}
+		p.seen[e.ID] = true
+	}
+}
+
 // Events calls each for every batch until the list ends, each fails or ctx is done. A stream
 // that breaks continues on another voter, without a gap or a duplicate. Lines are reported as
 // missing only after other voters were asked.
@@ -59,8 +83,17 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 	var failed error                              // any error from the callback
 	backoff, lastGood := firstBackoff, time.Now() // monotonic time, not fleet time
 	var missing eventGap
+	at := watchPosition{since: cmp.Or(req.Since, fleet.InstantOf(c.opts.Now().UnixNano())), seen: map[string]bool{}}
 	for {
 		err := c.eventStream(ctx, req, func(b *EventBatch) error {
+			if req.Follow {
+				restored := at.epoch != 0 && b.Epoch > at.epoch
+				if at.epoch = max(at.epoch, b.Epoch); restored {
+					req.Next, req.Since, lastGood = 0, at.since, time.Now()
+					return errNewEpoch
+				}
+				at.pass(b)
+			}
 			sent := b
 			if b.Missing > 0 {
 				if b = missing.add(c, req.Next, b); b == nil {

@@ -131,6 +131,9 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if err != nil {
 		return err
 	}
+	if (step.Round > 0 || first && (task.Canary > 0 || task.CanaryHosts != nil)) && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
+		return errMayRepeat
+	}
 	if step.Canaries || step.More { // the next step re-evaluates which voters to include
 		step.Withheld, step.Reason = 0, ""
 	}
@@ -142,6 +145,15 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	r.command, step.Turns = command, r.takesTurns(b, hosts)
 	step.Command, step.Digest, step.Installs, step.NotAfter = id, command.Digest(), b.installs, r.in.Stamp+r.e.StartBy-r.in.Time
 	return nil
+}
+
+// errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
+// differently than in the lost run, and would not recognize the task under another ID.
+var errMayRepeat = fleet.Errorf(fleet.Conflict, "the fleet was restored, and hosts may have run this task already; start it again if they have not")
+
+// repeatable reports whether a second run of a task does no harm.
+func (r *run) repeatable(b *bound) bool {
+	return b.installs || r.association != nil && r.association.Schedule != fleet.ScheduleOnce
 }
 
 func (r *run) comment(step *fleet.ExecutionStep) string {

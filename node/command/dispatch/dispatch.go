@@ -68,6 +68,9 @@ type Config struct {
 
 	Deliver func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error)
 
+	// Query asks a host for the state of a command.
+	Query func(ctx context.Context, node fleet.NodeID, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error)
+
 	// SignCancel signs a cancellation for the targets at indexes, or for all targets.
 	SignCancel func(c *fleet.Command, indexes []uint32) ([]byte, error)
 	Cancel     func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)

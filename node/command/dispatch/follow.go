@@ -27,6 +27,8 @@ type follower struct {
 	tree   *ticket.Tree       // Merkle tree of the targets
 	rows   []fleet.Invocation // buffer of step
 
+	restored bool // the command predates a restore
+
 	backoff time.Duration // delay between attempts to get a ticket
 	next    time.Time     // time of the next attempt
 	turnAt  time.Time     // when to release the next targets; zero if none are ready
@@ -60,16 +62,17 @@ type host struct {
 	backoff     time.Duration
 }
 
-// order is the kind of request sent to a host: deliver, release or cancel.
+// order is the kind of request sent to a host.
 type order uint8
 
 const (
 	orderDeliver order = iota
 	orderRelease
 	orderCancel
+	orderQuery // asks for a result that a restore may have lost; the host does not send it twice
 )
 
-func (o order) String() string { return [...]string{"deliver", "release", "cancel"}[o] }
+func (o order) String() string { return [...]string{"deliver", "release", "cancel", "query"}[o] }
 
 // outcome is the result of sending one order.
 type outcome struct {
@@ -167,9 +170,9 @@ const throttlePerTarget = 25 * time.Microsecond // pause per target
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
-	f.rows = store.AppendInvocations(f.rows[:0], c.ID)
+	f.rows, f.restored = store.AppendInvocations(f.rows[:0], c.ID), store.PredatesRestore(c.Created)
 	rows := f.rows
-	var due [3][]uint32 // targets that are due, by kind of order
+	var due [4][]uint32 // targets that are due, by kind of order
 	var again time.Time // when the next host is due
 	apart := func(fleet.NodeID) bool { return false }
 	if !c.Staged() { // staged commands check this when targets are released
@@ -251,6 +254,11 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 			return min(wait, time.Second), err
 		}
 	}
+	for _, index := range room(due[orderQuery]) {
+		f.send(ctx, outcome{index: index, kind: orderQuery}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+			return f.d.cfg.Query(ctx, c.Targets[index], &rpc.QueryCommandRequest{Command: c.ID, Attempt: c.Attempt})
+		})
+	}
 	waiting := f.waiting(c, rows)
 	if len(due[orderDeliver])+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
@@ -288,6 +296,8 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 			return orderDeliver, true
 		}
 		return orderRelease, true
+	case fleet.InProgress:
+		return orderQuery, f.restored
 	case fleet.CancelPending, fleet.CancelInProgress:
 		return orderCancel, true
 	case fleet.Terminated, fleet.DeliveryTimedOut:
