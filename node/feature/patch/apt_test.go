@@ -1,6 +1,9 @@
 package patch
 
 import (
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +57,21 @@ func TestAptFixInUnreadSource(t *testing.T) {
 	h.scan("")
 	h.sh("rm -r mirror var/lib/apt/lists/*_*")
 	same(t, "states", states(h.scan("")), "Missing ssl.all 1.0 -> 1.1 Security: the sources could not be read")
+}
+
+func TestDaemonOfAPackageKeepsItsOutput(t *testing.T) {
+	t.Parallel()
+	tools := &tools{log: io.Discard, workdir: t.TempDir()}
+	const daemon = `for i in $(seq 200); do test -e go && break; sleep 0.1; done; echo 1; sleep 0.2; echo 2; echo 3 >&2; touch alive`
+	testcheck.NoError(t, tools.once(t.Context(), "/bin/sh", "-c", "("+daemon+") &"))
+	testcheck.NoError(t, os.WriteFile(filepath.Join(tools.workdir, "go"), nil, 0o600))
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		if _, err := os.Stat(filepath.Join(tools.workdir, "alive")); err == nil {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatal("the daemon died")
+		}
+	}
 }
 
 func TestAptExpiredRelease(t *testing.T) {

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/mail"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/snapshot"
@@ -121,7 +123,18 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 	if err := im.refresh(ctx); err != nil {
 		return unreachable(err)
 	}
-	return nil
+	return x.noteExpired()
+}
+
+// noteExpired reports expired indexes, which apt accepts if any of the hosts has turned its check off.
+func (x *Export) noteExpired() error {
+	paths, err := filepath.Glob(x.dir + "/lists/*Release")
+	for _, path := range paths {
+		if until, err := mail.ParseDate(fields(string(readSmall(path)))["Valid-Until"]); err == nil && now().After(until) {
+			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", strings.ReplaceAll(filepath.Base(path), "_", "/"), until.UTC().Format(time.DateOnly))
+		}
+	}
+	return err
 }
 
 // imitateApt also saves the system's lists, under the names that they have on its hosts.

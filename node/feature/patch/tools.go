@@ -138,6 +138,7 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	out, errs, exit, err := process.Output(ctx, process.Spec{
 		Args: slices.Concat([]string{program}, t.options[args[0]], args[1:]), Env: slices.Concat(env, t.env), Mark: os.Getenv(process.MarkVariable),
 		Stdout: log, Stderr: log, Grace: time.Minute, Dir: t.workdir,
+		KeepReading: true, // a package's script can start a daemon without redirecting its output
 	}, process.Capture{Stdout: limit, Stderr: 16 * maxError, StderrTail: true})
 	what := filepath.Base(program)
 	switch {

@@ -74,7 +74,10 @@ func (p *Set) Patches(states ...patch.State) []*Missing {
 			continue
 		}
 		for _, one := range h.Report.Of(states...) {
-			key := strings.Join([]string{one.Name, one.Offered, string(one.State), one.Reason}, "\n")
+			if one.State == patch.InstalledRejects {
+				one.Offered = "" // the state is that of the installed version
+			}
+			key := strings.Join([]string{one.Name, cmp.Or(one.Offered, one.Version), string(one.State), one.Reason}, "\n")
 			if by[key] == nil {
 				by[key] = &Missing{Patch: one}
 			}

@@ -117,6 +117,10 @@ type Spec struct {
 	// DefaultDrain. If DrainLimit is longer, each write restarts Drain, up to DrainLimit in total.
 	Drain, DrainLimit time.Duration
 
+	// KeepReading discards what descendants write after Drain, instead of letting them get SIGPIPE.
+	// Windows, and a child with a keeper, ignore it.
+	KeepReading bool `msgpack:"-"`
+
 	Limits Limits
 
 	// SpareDaemons lets background processes keep running even if the child reached Limits.Tasks.
@@ -450,6 +454,9 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 			pump.interrupt()
 		}
 		<-pump.done
+		if p.exit.Held && p.spec.KeepReading {
+			discardRest(pump.r)
+		}
 		p.exit.Output = cmp.Or(p.exit.Output, pump.err)
 	}
 	p.closePipes()

@@ -184,6 +184,15 @@ func reader(f *os.File) io.Reader {
 	return f
 }
 
+// discardRest starts a process that outlives this one, and reads a pipe until its writers close it.
+func discardRest(pipe *os.File) {
+	cmd := exec.Command("/bin/cat")
+	cmd.Stdin, cmd.Dir, cmd.SysProcAttr = pipe, "/", &syscall.SysProcAttr{Setsid: true}
+	if cmd.Start() == nil { // otherwise the writers get SIGPIPE
+		go cmd.Wait() //nolint:errcheck // it only reaps the process
+	}
+}
+
 // outputPipe creates the pipe for one output stream.
 func outputPipe() (r, w *os.File, err error) { return os.Pipe() }
 

@@ -146,6 +146,9 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 
 func exitCode(state *os.ProcessState) (code, signal int) { return state.ExitCode(), 0 }
 
+// discardRest does nothing, because Windows has no SIGPIPE.
+func discardRest(*os.File) {}
+
 // outputPipe is like os.Pipe, but its read end supports deadlines. A read from an anonymous
 // pipe cannot be interrupted, so a grandchild could block it forever. Only SYSTEM,
 // Administrators and the owner can open the pipe.
