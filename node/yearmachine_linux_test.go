@@ -205,7 +205,9 @@ func (m *simulatedMachine) begin(token, command string) *jobRun {
 	if !y.model.permits(possibly, j.who, m.host, since) {
 		y.violated("permission", "%s ran %+v, whose owner may not use that host", m.name, *j)
 	}
-	if n := len(y.runsOn(m.host, same)); n >= limit {
+	if limit == 0 {
+		y.violated("permission", "%s ran %+v, which is paused, frozen, not due or not approved", m.name, *j)
+	} else if n := len(y.runsOn(m.host, same)); n >= limit {
 		y.violated("twice", "%s has run %+v %d times, but may do so %d times", m.name, *j, n+1, limit)
 	}
 	m.runs = append(m.runs, &jobRun{job: j, command: command, began: now, boot: m.boot})

@@ -3,7 +3,7 @@
 # runs seeds until that check fails. A bug is a build tag of planted.sh, or one edit of a file.
 #
 #   scripts/planted-year.sh              all
-#   scripts/planted-year.sh twice ...    some
+#   scripts/planted-year.sh lost ...     some
 set -euo pipefail
 cd "$(dirname "$0")/.."
 GO=${GO:-go}
@@ -11,11 +11,11 @@ SEEDS=60
 
 # check | what is wrong | tag or file | sed command
 BUGS='
-twice  | the journal is not synced                 | planted_nofsync
-untrue | an interrupted association run is in sync | node/feature/assignments/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
-lost   | acknowledges before it is committed       | planted_ackbeforecommit
-second | a voter reboots while another is down     | node/reboot.go                     | s/-len(names) > len(voters)/-len(names) >= len(voters)/
-due    | a missed window counts as skipped         | node/command/derive/derive.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
+permission | a paused window runs                      | node/command/derive/derive.go      | s/case r.Paused(fleet.WindowType, r.e.Name):/case false:/
+untrue     | an interrupted association run is in sync | node/feature/assignments/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
+lost       | acknowledges before it is committed       | planted_ackbeforecommit
+second     | a voter reboots while another is down     | node/reboot.go                     | s/-len(names) > len(voters)/-len(names) >= len(voters)/
+due        | a missed window counts as skipped         | node/command/derive/derive.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
 '
 
 work=$(mktemp -d)
