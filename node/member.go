@@ -183,6 +183,32 @@ func (m *member) OtherVoters() []fleet.NodeID {
 	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.info.Node })
 }
 
+// takeOverTime bounds one attempt of takeOver.
+const takeOverTime = 30 * time.Second
+
+// takeOver copies the audit trail and the archived results from the other voters. It fails only
+// if it runs out of time while it makes progress, so that a broken voter can still be replaced.
+func (m *member) takeOver(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
+	defer cancel()
+	store, err := m.control.Read(ctx, false)
+	if err != nil {
+		return err
+	}
+	stored := func() int64 { return m.audit.Used() + m.histories.Used() }
+	before := stored()
+	m.audit.Complete(ctx)
+	for _, c := range store.Commands(0, "") {
+		if c.History != nil && !m.histories.Has(c.History.Digest) && ctx.Err() == nil {
+			_ = m.FetchHistory(ctx, c) // no reachable voter has it, so none takes it away
+		}
+	}
+	if ctx.Err() != nil && stored() > before+1<<16 {
+		return fleet.Errorf(fleet.Unavailable, "%s is still copying the audit trail and command results from the other voters", m.n.Name()).WithHint("run the command again")
+	}
+	return nil
+}
+
 // applied asks another quorum member for its applied index.
 func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
 	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.Empty{})

@@ -185,3 +185,24 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		wantIntact("n6")
 	})
 }
+
+func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		c := f.client()
+		id := f.mustSend(c)
+		c.Close()
+		f.await(id)
+		f.growTrail(audit.SegmentLines + 10)
+		f.advanceClocks(entry.SealedAfter)
+		f.wait(3*time.Minute, "the command is archived", func() bool { return f.nodes["n1"].CommittedState().Command(id).History != nil })
+		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
+		f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n1", "n2", false) })
+		f.crash("n1")
+		if !f.nodes["n2"].member.Load().histories.Has(f.nodes["n2"].CommittedState().Command(id).History.Digest) {
+			f.t.Error("the new voter lacks the archived results")
+		}
+		f.awaitSameTrail(1, "n2")
+	})
+}

@@ -167,6 +167,7 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
 		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
+	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) { return &rpc.Empty{}, m.takeOver(ctx) }))
 	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.rpc.Relay))
 	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
 		if m.Store().Features() < entry.QuietLevel {

@@ -52,7 +52,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
 		Self: m.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: m.blobs,
-		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.broadcastTrust,
+		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.broadcastTrust, TakeOver: m.takeOver,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return copies.Send(ctx, m.rpc, m.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},

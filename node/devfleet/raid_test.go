@@ -327,6 +327,7 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodReassign.Name:      {{"plain", harmless, unary(rpc.MethodReassign, always(rpc.Empty{}))}},
 		rpc.MethodHeld.Name:          {{"plain", harmless, unary(rpc.MethodHeld, always(rpc.Empty{}))}},
 		rpc.MethodNextRoot.Name:      {{"plain", harmless, unary(rpc.MethodNextRoot, always(rpc.Empty{}))}},
+		rpc.MethodTakeOver.Name:      {{"plain", harmless, unary(rpc.MethodTakeOver, always(rpc.Empty{}))}},
 		rpc.MethodRuns.Name:          {{"plain", harmless, unary(rpc.MethodRuns, always(rpc.RunsRequest{Name: "web"}))}},
 		rpc.MethodDialBack.Name:      {{"to itself", harmless, unary(rpc.MethodDialBack, always(rpc.Empty{}))}},
 		rpc.MethodForward.Name:       forwards(),

@@ -48,6 +48,8 @@ type Maintainer struct {
 	log       *slog.Logger
 	retention time.Duration
 
+	requests chan chan struct{} // from Complete; each is closed after a pass
+
 	// Only k.maintain uses the next two fields.
 	lacking  map[uint64]time.Time // by segment: when fetching last left it incomplete
 	verified bool                 // the newest segment was found to match the state
@@ -58,7 +60,7 @@ type Maintainer struct {
 // New returns a Maintainer for the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Maintainer {
 	log := h.Log("audit")
-	return &Maintainer{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, lacking: map[uint64]time.Time{}}
+	return &Maintainer{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, requests: make(chan chan struct{}), lacking: map[uint64]time.Time{}}
 }
 
 // Run writes, completes and trims the trail until ctx is done.
@@ -91,6 +93,7 @@ func (k *Maintainer) write(ctx context.Context) {
 
 func (k *Maintainer) maintain(ctx context.Context) {
 	store, retry := k.host.Store(), fillRetry
+	var request chan struct{}
 	for ctx.Err() == nil {
 		if current := k.host.Store(); current != store { // a snapshot may have skipped lines
 			store, k.verified = current, false
@@ -103,6 +106,10 @@ func (k *Maintainer) maintain(ctx context.Context) {
 		} else {
 			pause, retry = retry, min(2*retry, maintainEvery)
 		}
+		if request != nil {
+			close(request)
+			request = nil
+		}
 		k.noteRepairs()
 		if err := k.trim(); err != nil {
 			k.log.Warn("cannot delete old audit lines", "err", err)
@@ -112,8 +119,23 @@ func (k *Maintainer) maintain(ctx context.Context) {
 		case <-ctx.Done():
 		case <-timer.C:
 		case <-store.Abandoned():
+		case request = <-k.requests:
+			clear(k.lacking)
 		}
 		timer.Stop()
+	}
+}
+
+// Complete copies the missing lines from the other voters now, and waits for that.
+func (k *Maintainer) Complete(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case k.requests <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
 }
 

@@ -77,6 +77,9 @@ type Config struct {
 	// the hosts may know no other voter. It must return within seconds.
 	Farewell func(ctx context.Context)
 
+	// TakeOver copies to this host what the other voters store outside the log.
+	TakeOver func(ctx context.Context) error
+
 	// Clock returns nil while this host's clock agrees with the other voters'. Log timestamps
 	// never decrease, so one entry from a leader whose clock is days ahead would make all signed
 	// requests look expired for days.

@@ -360,6 +360,9 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 		}
 	}
 	if next.Version != store.Trust().Version {
+		if err := c.secureFiles(ctx, store.Trust(), next); err != nil {
+			return err
+		}
 		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
 		// leader fails.
 		if _, err := c.propose(ctx, &entry.Trust{Stamp: c.cfg.Now().UnixNano(), Trust: next.Raw()}); err != nil {

@@ -161,6 +161,7 @@ var (
 	MethodGetDetails    = unary[MissingBlobs, CopyDetailsRequest]("GetDetails", fromQuorum, 64<<10, MaxDetails+64<<10, 16, 2*time.Second)
 	MethodMissingBlobs  = unary[MissingBlobs, MissingBlobs]("MissingBlobs", fromQuorum, 64<<10, 64<<10, 2, 10*time.Second)
 	MethodMakeHistory   = unary[MakeHistoryRequest, Empty]("MakeHistory", fromQuorum, 1<<10, 1<<10, 2, 30*time.Second)
+	MethodTakeOver      = unary[Empty, Empty]("TakeOver", fromQuorum, 1<<10, 1<<10, 2, time.Minute)
 	MethodInventories   = unary[InventoriesRequest, InventoriesResponse]("Inventories", fromQuorum, 4<<10, MaxInventory+4<<10, 2, 90*time.Second)
 	MethodNote          = unary[NoteRequest, Empty]("Note", fromQuorum, 256<<10, 1<<10, 2, 15*time.Second)
 	MethodAuditLines    = unary[AuditLinesRequest, AuditLinesResponse]("AuditLines", fromQuorum, 1<<10, 30<<20, 2, time.Minute)

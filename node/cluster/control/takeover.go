@@ -1,0 +1,28 @@
+package control
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+)
+
+// secureFiles has a future voter copy the files that only a leaving voter may have. New voters
+// otherwise do that in the background, which a second change can overtake.
+func (c *Control) secureFiles(ctx context.Context, now, next *identity.Trust) error {
+	leaving := slices.DeleteFunc(now.VoterIDs(), next.HasVoter)
+	if !slices.Contains(slices.Collect(maps.Values(c.reachability(ctx, leaving))), true) {
+		return nil
+	}
+	if next.HasVoter(c.cfg.Self) {
+		return c.cfg.TakeOver(ctx)
+	}
+	_, err := rpc.MethodTakeOver.Call(ctx, c.cfg.RPC, rpc.QuorumHost(next.Voters[0].Node), &rpc.Empty{})
+	if fleet.UnknownMethod.In(err) {
+		return nil
+	}
+	return err
+}
