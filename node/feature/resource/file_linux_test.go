@@ -237,6 +237,14 @@ func TestFileKeepsAttributes(t *testing.T) {
 	}
 }
 
+func TestFileWarnsAboutHardLinks(t *testing.T) {
+	r := newFileRig(t)
+	r.sh("echo old >f; ln f g")
+	if got := r.run(t.Context(), ensureFile, rigInputs{"path": r.path("f"), "content": "new"}); !strings.Contains(got.stderr, "has other hard links") {
+		t.Errorf("no warning: %+v", got)
+	}
+}
+
 func TestFileInSharedDirectory(t *testing.T) {
 	r := newFileRig(t)
 	r.sh("mkdir team; chgrp 50 team; chmod 2770 team")

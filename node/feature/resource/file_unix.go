@@ -100,6 +100,9 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 	if c.replace && f.kind == unix.S_IFREG {
 		s.printDiff(e, f.bytes, own)
 	}
+	if c.replace && e.kind() == unix.S_IFREG && e.stat.Nlink > 1 {
+		fmt.Fprintf(s.Stderr, "warning: %s has other hard links, which keep the old content\n", f.path)
+	}
 	if e.kind() == 0 && f.kind != unix.S_IFLNK && f.want.mode < 0 && !f.secret && e.inheritsACL() {
 		fmt.Fprintf(s.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.mode)
 	}

@@ -121,6 +121,9 @@ func ensureUser(ctx context.Context, s *step) error {
 			err = u.change(ctx, s, "create", "useradd", args...)
 		}
 	case len(args) > 0:
+		if u.uid != "" && u.uid != account[fieldID] {
+			fmt.Fprintf(s.Stderr, "warning: the files of %s outside its home directory keep the user ID %s; find them with: find / -xdev -uid %[2]s\n", u.name, account[fieldID])
+		}
 		err = u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
 	}
 	if err != nil {

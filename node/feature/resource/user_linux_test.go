@@ -92,6 +92,10 @@ func TestUser(t *testing.T) {
 	set(rigInputs{"locked": false})
 	r.wantRecord("shadow", "ann", fieldExpires, "18262")
 
+	if got := r.run(t.Context(), ensureUser, rigInputs{"name": "ann", "uid": "1501", "check": true}); !strings.Contains(got.stderr, "keep the user ID 1500") {
+		t.Errorf("no warning about the old ID: %+v", got)
+	}
+
 	set(rigInputs{"authorizedKeys": testPublicKey(2)})
 	set(rigInputs{"authorizedKeys": "restrict " + testPublicKey(1)})
 	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:50 "+testPublicKey(2)+"\nrestrict "+testPublicKey(1)+"\n")
