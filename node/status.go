@@ -175,7 +175,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	where := func(id fleet.NodeID) string {
 		return strings.Join(sr.addressBook.addresses(id)[:min(1, len(sr.addressBook.addresses(id)))], "")
 	}
-	return append(ws, sr.heard.Warnings(sr.Voters(), sr.nameOf, where, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())...)
+	return append(ws, sr.heard.Warnings(sr.Voters(), sr.Trust().Epoch > 1, sr.nameOf, where, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())...)
 }
 
 // pathExists reports false only if path is known not to exist.

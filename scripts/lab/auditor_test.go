@@ -75,6 +75,8 @@ fleet lease create bi --role db-tunnel --until 1h --new bi.key`).OK()
 	ssh.WaitLog("your roles allow only tunnels to localhost:8000")
 	f.as("bi", "! ssh -F ssh.config db1.acme touch /root/intruder && ! scp -F ssh.config ssh.config db1.acme:/root/intruder").OK()
 	f.wantFile("/root/intruder")
+	f.as("boss", "fleet revoke bi 2>&1").OK()
+	ssh.WaitLog("your access has ended")
 }
 
 func expiry(f *teams) {

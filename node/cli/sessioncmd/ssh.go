@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -127,10 +128,30 @@ func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	}
 	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
 	defer stop()
+	left := make(chan struct{})
 	go func() { // runs until the process exits: a pipe read cannot be interrupted
+		defer close(left)
 		_, _ = io.Copy(v.Conn, e.In) // ssh may exit at any time
 		_ = v.Conn.Close()
 	}()
 	_, _ = io.Copy(e.Out, v.Conn) // ssh itself reports an unclean disconnect
+	select {
+	case <-left:
+	case <-c.Context.Done():
+	case <-time.After(200 * time.Millisecond):
+		e.explainHangup(c)
+	}
 	return nil
+}
+
+// explainHangup reports access that has ended. The host cannot say so to "ssh -N", which opens no channel.
+func (e *CLI) explainHangup(c *cli.Context) {
+	var cancel context.CancelFunc
+	c.Context, cancel = context.WithTimeout(c.Context, 3*time.Second)
+	defer cancel()
+	if api, err := e.Connect(c); err == nil {
+		api.Close()
+	} else if fleet.KindOf(err) == fleet.Denied {
+		fmt.Fprintf(e.Err, "fleet: your access has ended: %s\r\n", kit.EscapeCell(err.Error()))
+	}
 }

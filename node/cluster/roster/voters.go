@@ -88,7 +88,7 @@ const failureTTLBeats = 4
 
 // Warnings reports unreachable voters and version skew. name and addressOf resolve a voter's
 // name and address.
-func (t *Voters) Warnings(voters []fleet.NodeID, name, addressOf func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
+func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
 	rows := t.current(voters)
 	// Only versions from the latest round of heartbeats count. A round asks two voters,
 	// so the others may have been upgraded since they last answered.
@@ -108,14 +108,18 @@ func (t *Voters) Warnings(voters []fleet.NodeID, name, addressOf func(fleet.Node
 			versions = append(versions, row.version)
 		}
 	}
-	return slices.Concat(unreachableWarning(unreached, len(voters)), skewWarning(mine, versions))
+	return slices.Concat(unreachableWarning(unreached, len(voters), restored), skewWarning(mine, versions))
 }
 
-func unreachableWarning(unreached []string, voters int) []fleet.Warning {
+func unreachableWarning(unreached []string, voters int, restored bool) []fleet.Warning {
 	if len(unreached) == 0 {
 		return nil
 	}
-	return []fleet.Warning{warning.VotersUnreachable.With(len(unreached), voters, strings.Join(unreached, ", "))}
+	kind := warning.VotersUnreachable
+	if restored && len(unreached) == voters {
+		kind = warning.RestoredVotersUnreachable
+	}
+	return []fleet.Warning{kind.With(len(unreached), voters, strings.Join(unreached, ", "))}
 }
 
 func skewWarning(mine string, voters []string) []fleet.Warning {

@@ -33,10 +33,13 @@ func TestSkewWarning(t *testing.T) {
 }
 
 func TestUnreachableWarning(t *testing.T) {
-	if ws := unreachableWarning(nil, 3); ws != nil {
+	if ws := unreachableWarning(nil, 3, false); ws != nil {
 		t.Errorf("all answer: %+v", ws)
 	}
-	ws := unreachableWarning([]string{"host2 10.0.0.2:7790"}, 3)
+	if ws := unreachableWarning([]string{"host2"}, 1, true); !strings.Contains(ws[0].Remedy, "join it again") {
+		t.Errorf("after a restore: %v", ws)
+	}
+	ws := unreachableWarning([]string{"host2 10.0.0.2:7790"}, 3, true)
 	if len(ws) != 1 || ws[0].Code != warning.VotersUnreachable.Code || ws[0].Message != "this host cannot reach 1 of 3 voters: host2 10.0.0.2:7790" ||
 		!strings.Contains(ws[0].Remedy, "fleet doctor") {
 		t.Errorf("%+v", ws)
@@ -93,7 +96,7 @@ func TestSkewWarningEndsWithTheUpgrade(t *testing.T) {
 			tracker.RecordVersion(id, version, now.Add(time.Duration(i)*time.Second))
 		}
 		name := func(id fleet.NodeID) string { return string(id) }
-		return tracker.Warnings(voters, name, name, "2.0.0", now, interval)
+		return tracker.Warnings(voters, false, name, name, "2.0.0", now, interval)
 	}
 	if ws := round("1.0.0", "a", "c"); len(ws) != 1 {
 		t.Errorf("before the voters are upgraded: %+v", ws)

@@ -79,7 +79,7 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 }
 
 func (s *session) onlyTunnels() string {
-	return "your roles allow only tunnels to " + strings.Join(s.Tunnels, " or ")
+	return "as " + s.Account.Name + ", your roles allow only tunnels to " + strings.Join(s.Tunnels, " or ")
 }
 
 // rejectShell answers a request for a shell, command or file transfer in a session for tunnels.

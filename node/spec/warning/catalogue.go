@@ -254,6 +254,8 @@ var (
 		"quorum member {host} is unreachable", "start fleet on {host}, or check its network connection")
 	VotersUnreachable = define("VotersUnreachable", Problem, "The host cannot reach some voters",
 		"this host cannot reach {count} of {total} voters: {voters}", "check that fleet is running on those voters, and test the connection with: fleet doctor IP:PORT")
+	RestoredVotersUnreachable = VotersUnreachable.variant("this host cannot reach {count} of {total} voters: {voters}",
+		"check that fleet is running on those voters; if this host joined after the backup that they were restored from, run fleet uninstall --purge and join it again")
 	WarningsUnknown = define("WarningsUnknown", Problem, "The fleet's warnings cannot be read",
 		"the warnings of the fleet are unknown: {cause}", "fleet status")
 	WindowCannotRun = define("WindowCannotRun", Problem, "A window cannot run",
