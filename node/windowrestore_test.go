@@ -288,11 +288,15 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 		watcher := f.client()
 		defer watcher.Close()
 		ctx, cancel := context.WithCancel(f.t.Context())
+		restored := make(chan struct{})
 		var watching sync.WaitGroup
 		watching.Go(func() {
 			if err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true, On: []string{"audit"}}, func(batch *client.EventBatch) error {
 				for _, e := range batch.Events {
 					got = append(got, regexp.MustCompile(`\b(lost|new)\d`).FindAllString(e.Summary(), 1)...)
+				}
+				if len(got) == 3 {
+					<-restored // the new trail grows past the watch's position
 				}
 				return nil
 			}); ctx.Err() == nil {
@@ -305,6 +309,7 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 		f.crash("n1")
 		f.restore(b, "n2")
 		put("new1", "new2", "new3", "new4")
+		close(restored)
 		time.Sleep(40 * time.Second)
 		cancel()
 		if watching.Wait(); !slices.Equal(got, want) {

@@ -56,14 +56,19 @@ func stepsOf(seed uint64) (steps []yearStep) {
 	if r.IntN(4) == 0 {
 		steps = append(steps, yearStep{previousRelease})
 	}
-	for len(steps) < stepsPerSeed {
-		a := menu[r.IntN(len(menu))]
-		s := yearStep{a.name}
-		for _, choices := range strings.Fields(a.arguments) {
+	add := func(pattern string) {
+		var s yearStep
+		for choices := range strings.FieldsSeq(pattern) {
 			all := strings.Split(choices, "|")
 			s = append(s, all[r.IntN(len(all))])
 		}
 		steps = append(steps, s)
+	}
+	add("window w1 alice " + anyZone + " ok|reboot|patch") // so that early faults meet some standing work
+	add("associate s1 alice " + anyZone + " ok|slow")
+	for len(steps) < stepsPerSeed {
+		a := menu[r.IntN(len(menu))]
+		add(a.name + " " + a.arguments)
 	}
 	return steps
 }

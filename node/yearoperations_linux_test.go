@@ -40,7 +40,7 @@ const (
 	anyHost   = "n1|n2|n3|n4|n5|n6"
 	anyPerson = "tester|alice|bob"
 	anyZone   = "a|b|all"
-	anyWork   = "w1|w2|s1|s2"
+	anyWork   = "w1|w1|w2|s1|s1|s2"
 
 	associationInterval = 6 * time.Hour
 )
@@ -53,7 +53,7 @@ var operations = []action{
 	{name: "associate", weight: 5, arguments: "s1|s2 " + anyPerson + " " + anyZone + " ok|ok|fail|slow|reboot", do: (*year).associate},
 	{name: "once", weight: 1, do: (*year).once},
 	{name: "drift", weight: 2, arguments: anyHost + " s1|s2", do: (*year).drift},
-	{name: "pause", weight: 1, arguments: anyWork, do: func(y *year, args []string) error { return y.setPaused(args[0], "yes") }},
+	{name: "pause", weight: 3, arguments: anyWork, do: func(y *year, args []string) error { return y.setPaused(args[0], "yes") }},
 	{name: "resume", weight: 2, arguments: anyWork, do: func(y *year, args []string) error { return y.setPaused(args[0], "") }},
 	{name: "remove", weight: 1, arguments: anyWork, do: (*year).removeWork},
 	{name: "freeze", weight: 1, do: (*year).freeze},
