@@ -9,6 +9,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
 )
@@ -170,6 +172,35 @@ func TestAssociationRunsNeverOverlap(t *testing.T) {
 			f.t.Errorf("version 1 ran %d times, want 3", n)
 		}
 	})
+}
+
+func TestWaitingRolloutIsWithdrawn(t *testing.T) {
+	t.Parallel()
+	for name, withdraw := range map[string]func(*stateFleet){
+		"paused": func(f *stateFleet) { f.pause("a", true) },
+		"removed": func(f *stateFleet) {
+			c := f.client()
+			defer c.Close()
+			_, err := definitions.Remove(f.t.Context(), c, fleet.AssociationType, []string{"a"})
+			testcheck.NoError(f.t, err)
+		},
+		"replaced": func(f *stateFleet) { f.associate("a", everyHost("a 3", "rate(1 minute)")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withState(t, 1, 0, simulationOptions{}, func(f *stateFleet) {
+				f.setRunTime(40 * time.Second)
+				f.activate("a", everyHost("a 1", "rate(1 minute)"))
+				f.wait(5*time.Minute, "a scheduled run starts", func() bool { return f.count("n1", "a 1") == 2 })
+				f.associate("a", everyHost("a 2", "rate(1 minute)"))
+				time.Sleep(5 * time.Second)
+				withdraw(f)
+				time.Sleep(time.Minute)
+				if f.count("n1", "a 2") > 0 {
+					f.t.Error("the withdrawn version ran")
+				}
+			})
+		})
+	}
 }
 
 func TestRolloutSurvivesTheLeader(t *testing.T) {

@@ -238,6 +238,7 @@ func byAgent() map[string][]attack {
 			})}},
 		rpc.MethodAssignments.Name: {{"its own", harmless, unary(rpc.MethodAssignments, always(rpc.Empty{}))}},
 		rpc.MethodOwnRecord.Name:   {{"its own", harmless, unary(rpc.MethodOwnRecord, always(rpc.Empty{}))}},
+		rpc.MethodWithdrawn.Name:   {{"of no command", harmless, unary(rpc.MethodWithdrawn, always(rpc.WithdrawnRequest{}))}},
 		rpc.MethodOnceRuns.Name:    {{"its own", harmless, unary(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
 		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {
 			resp, err := rpc.MethodJobs.Call(ctx, r.rpc, at.to, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})

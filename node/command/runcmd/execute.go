@@ -215,8 +215,8 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 // run runs a started command, resuming from past if it is not nil, and journals the result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
 	observer := r.observerOf(running, j)
-	if observer != nil && observer.Skip != "" {
-		r.finish(ctx, e, Outcome{State: fleet.Success, Reason: observer.Skip}, &Detail{})
+	if observer != nil && observer.Skip.Reason != "" {
+		r.finish(ctx, e, observer.Skip, &Detail{})
 		r.removeDirs(e.Key)
 		return
 	}

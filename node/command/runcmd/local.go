@@ -38,9 +38,9 @@ type Observer struct {
 	// Done receives the outcome. It is not called if the run is left to resume after an agent restart.
 	Done func(Outcome)
 
-	// Skip, if set, is the reason to report a rollout's command as successful without running it.
+	// Skip, if it has a reason, is the outcome to report without running a rollout's command.
 	// The other fields are then unused.
-	Skip string
+	Skip Outcome
 }
 
 // Local is a local run. It is not journaled, so the caller must persist its state.

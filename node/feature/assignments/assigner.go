@@ -166,6 +166,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 		return &rpc.AssignmentsResponse{List: list.Encode(), Applied: applied}, nil
 	})
 	rpc.MethodOwnRecord.Handle(s, a.ownRecord)
+	rpc.MethodWithdrawn.Handle(s, a.withdrawn)
 	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)
 		if err != nil {

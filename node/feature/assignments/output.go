@@ -126,6 +126,8 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
+	case outcome.State == fleet.Failed && o.play.failed != "" && o.Changed:
+		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed + "; without force_handlers, Ansible skips the handlers of earlier changes for good"
 	case outcome.State == fleet.Failed && o.play.failed != "":
 		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed
 	case outcome.State == fleet.Failed && outcome.Reason == "":

@@ -208,12 +208,22 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 // Rollout implements runcmd.Config.Rollout. It waits until no other run of the association is open.
 func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
 	mark, ok := association.MarkOf(values)
-	if !ok || !k.acquire(ctx, mark.Name) {
+	if !ok {
 		return nil
+	}
+	waited, ok := k.acquire(ctx, mark.Name)
+	if !ok {
+		return nil
+	}
+	if waited {
+		if reason := k.withdrawn(ctx, t.Command); reason != "" {
+			k.release(mark.Name)
+			return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Cancelled, Reason: "not started: " + reason}}
+		}
 	}
 	if k.ranBeforeRestore(t, mark, parameters) {
 		k.release(mark.Name)
-		return &runcmd.Observer{Skip: "the host ran this job before the restore"}
+		return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Success, Reason: "the host ran this job before the restore"}}
 	}
 	r := run{
 		AssociationRun: fleet.AssociationRun{CommandId: t.Command, Rollout: true, Version: mark.Version, Started: fleet.InstantOf(k.host.Now().UnixNano())},
@@ -229,8 +239,8 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	}))
 }
 
-func (k *Reconciler) acquire(ctx context.Context, name string) bool {
-	for {
+func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool) {
+	for ; ; waited = true {
 		k.mu.Lock()
 		other := k.busy[name]
 		if other == nil {
@@ -238,12 +248,12 @@ func (k *Reconciler) acquire(ctx context.Context, name string) bool {
 		}
 		k.mu.Unlock()
 		if other == nil {
-			return true
+			return waited, true
 		}
 		select {
 		case <-other.ended:
 		case <-ctx.Done():
-			return false
+			return true, false
 		}
 	}
 }

@@ -56,3 +56,13 @@ type OwnRecord struct {
 	Name   string            `msgpack:"n"`
 	Labels map[string]string `msgpack:"l,omitempty"`
 }
+
+// WithdrawnRequest asks whether the rollout that sent a command to the caller should still run.
+type WithdrawnRequest struct {
+	Command fleet.CommandID `msgpack:"c"`
+}
+
+// WithdrawnResponse says why the command must not start. Reason is empty if it may.
+type WithdrawnResponse struct {
+	Reason string `msgpack:"r,omitempty"`
+}

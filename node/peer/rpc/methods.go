@@ -79,6 +79,7 @@ var (
 	MethodAssignments = unary[Empty, AssignmentsResponse]("Assignments", fromAgents, 1<<10, 1<<20+1<<10, 2, 5*time.Second)
 	MethodJobs        = unary[JobsRequest, JobsResponse]("Jobs", fromAgents, 32<<10, MaxJobs+16<<10, 1, 2*time.Minute)
 	MethodOwnRecord   = unary[Empty, OwnRecord]("OwnRecord", fromAgents, 1<<10, 128<<10, 2, 5*time.Second)
+	MethodWithdrawn   = unary[WithdrawnRequest, WithdrawnResponse]("Withdrawn", fromAgents, 1<<10, 1<<10, 4, 5*time.Second)
 	MethodOnceRuns    = unary[OnceRunsRequest, OnceRunsResponse]("OnceRuns", fromAgents, MaxOnceRuns, 2<<10, 4, 5*time.Second)
 
 	// Forwarded by a host for its local root user; authorized by the root key's signature.

@@ -134,6 +134,8 @@ func samples() []any {
 		&JobsResponse{Jobs: [][]byte{[]byte("job")}},
 		&OnceRunsRequest{Receipts: [][]byte{[]byte("receipt")}, Drop: []string{"db"}, Name: "web", Revision: "revision"},
 		&OnceRunsResponse{Receipt: []byte("receipt")},
+		&WithdrawnRequest{Command: "command"},
+		&WithdrawnResponse{Reason: "the association was paused"},
 		&OwnRecord{Epoch: 2, Index: 7, Name: "web1", Labels: map[string]string{"role": "web"}},
 		&HeartbeatRequest{Level: 6},
 		&HeartbeatResponse{NextRoot: &fleet.RootKeyConfirmation{Key: "key", Due: 1795300000, Approval: []byte("approval")}},
