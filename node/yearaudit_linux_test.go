@@ -310,7 +310,7 @@ func (i *inspection) checkNight(j *job, due time.Time, history []fleet.Execution
 		if i.healthy && i.now().Sub(due) > 3*time.Hour {
 			i.complain("due", "a run of window %s has not ended: %+v", j.name, *r)
 		}
-	case r.Status == fleet.ExecutionSkipped && (held || strings.Contains(r.Reason, "still")):
+	case r.Status == fleet.ExecutionSkipped && (held || strings.Contains(r.Reason, "it overlaps run")):
 	case i.healthy && !slices.Contains(i.failures, r.ExecutionId) && !i.warns(j.name) && !i.rebuilt.After(due):
 		i.complain("due", "nobody was told about %+v", *r)
 	}

@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/voters"
+	"fleet/raftfsm/entry"
 )
 
 var yearFaults = []action{
@@ -177,7 +178,10 @@ func (y *year) startClone(args []string) error {
 	defer y.world.Unlock()
 	original, m := y.machines[args[0]], newMachine(y, "copy")
 	m.host, m.level, m.summary, m.files = original.host, original.level, original.summary, maps.Clone(original.files)
-	y.machines["copy"] = m
+	for _, r := range original.runs { // the copy continues what the disk has left to do
+		m.runs = append(m.runs, &jobRun{job: r.job, command: r.command, began: r.began, boot: -1, rebooting: r.rebooting})
+	}
+	y.machines["copy"], m.drained = m, original.drained
 	return nil
 }
 
@@ -236,7 +240,9 @@ func (y *year) rebuild(on string, begin func() error) error {
 	}
 	for _, name := range yearHosts {
 		y.model.set("voter/"+name, map[bool]string{true: "yes"}[name == on])
-		delete(y.levels, name)
+		if delete(y.levels, name); y.nodes[name] != nil && y.nodes[name].level() < entry.MaxLevel {
+			y.stopAgent(name, 0)
+		}
 	}
 	y.world.Lock()
 	y.machines[on].off, y.rebuilt = false, y.now()

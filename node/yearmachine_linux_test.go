@@ -54,7 +54,7 @@ type jobRun struct {
 	job       *job
 	command   string
 	began     time.Time
-	boot      int
+	boot      int // -1 if a clone has inherited the run
 	rebooting bool
 	succeeded bool
 }
@@ -219,7 +219,7 @@ func (m *simulatedMachine) begin(token, command string) *jobRun {
 func (y *year) runsOn(host string, match func(*jobRun) bool) (runs []*jobRun) {
 	for _, m := range y.machines {
 		for _, r := range m.runs {
-			if m.host == host && match(r) {
+			if m.host == host && match(r) && (r.boot >= 0 || r.succeeded) {
 				runs = append(runs, r)
 			}
 		}

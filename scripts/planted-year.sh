@@ -11,7 +11,7 @@ SEEDS=60
 
 # check | what is wrong | tag or file | sed command
 BUGS='
-permission | a paused window runs                      | node/command/derive/derive.go      | s/case r.Paused(fleet.WindowType, r.e.Name):/case false:/
+permission | a host runs a paused association          | node/feature/assignments/due.go    | s/case s.Paused:/case false:/
 untrue     | an interrupted association run is in sync | node/feature/assignments/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
 lost       | acknowledges before it is committed       | planted_ackbeforecommit
 second     | a voter reboots while another is down     | node/reboot.go                     | s/-len(names) > len(voters)/-len(names) >= len(voters)/
