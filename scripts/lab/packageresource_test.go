@@ -136,6 +136,8 @@ func testServices(h *resourceHost) {
 		"indirect.socket":  "[Socket]\nListenStream=/run/indirect\n[Install]\nWantedBy=sockets.target\n",
 		"timed.service":    sleeps,
 		"timed.timer":      "[Timer]\nOnCalendar=yearly\n[Install]\nWantedBy=timers.target\n",
+		"slow.service":     "[Service]\nType=oneshot\nExecStart=/bin/sleep 600\n",
+		"waits.service":    "[Unit]\nAfter=slow.service\n" + sleeps,
 		"once.service":     "[Service]\nType=oneshot\nExecStart=/bin/true\n",
 		"dies.service":     "[Service]\nExecStart=/bin/false\n",
 		"loops.service":    "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/false\nRestart=always\nRestartSec=0.5\n",
@@ -155,7 +157,9 @@ func testServices(h *resourceHost) {
 	h.changes("Service Name=listens State=stopped", `service listens: stop listens.socket$`)
 	h.changes("Service Name=indirect Enabled=True", `service indirect: enable indirect.socket \(was disabled\)$`)
 	h.changes("Service Name=indirect Enabled=False", `service indirect: disable indirect.socket \(was enabled\)$`)
-	h.Sh("systemctl start timed.timer").OK()
+	h.Sh("systemctl start --no-block slow; systemctl start --no-block waits").OK()
+	h.changes("Service Name=waits State=stopped", `service waits: stop \(was waiting to start\)$`)
+	h.Sh("systemctl stop slow; systemctl start timed.timer").OK()
 	h.fails("Service Name=timed Enabled=True", "is static")
 	h.Sh("systemctl enable timed.timer").OK()
 	h.unchanged("Service Name=timed Enabled=True")

@@ -35,7 +35,7 @@ func (s *step) manager() service.Client { return s.read }
 
 func showUnit(ctx context.Context, s *step, name string) (service.Unit, error) {
 	u, err := s.manager().Show(ctx, "Id,LoadState,ActiveState,SubState,Result,Type,RemainAfterExit,NRestarts,"+
-		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf", name)
+		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf,Job", name)
 	if err == nil && (u["Id"] == "" || u["ActiveState"] == "") {
 		err = fmt.Errorf("systemctl reported no state for %s", name)
 	}
@@ -228,10 +228,23 @@ func (v *unitStep) stop(ctx context.Context) error {
 			}
 		}
 	}
+	was := v.unit.String()
 	if v.unit.Stopped() {
-		return nil
+		if !v.queued(ctx, "start") {
+			return nil
+		}
+		was = "waiting to start"
 	}
-	return v.change(fmt.Sprintf("stop (was %s)", v.unit), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
+	return v.change(fmt.Sprintf("stop (was %s)", was), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
+}
+
+// queued reports whether systemd has a job of a type for the unit, which waits for other units.
+func (v *unitStep) queued(ctx context.Context, typ string) bool {
+	if v.unit["Job"] == "" {
+		return false
+	}
+	jobs, err := v.read(ctx, "systemctl", "list-jobs", "--no-legend", "--", v.unit["Id"])
+	return err != nil || slices.Contains(strings.Fields(jobs), typ)
 }
 
 func (v *unitStep) start(ctx context.Context) error {
@@ -242,7 +255,7 @@ func (v *unitStep) start(ctx context.Context) error {
 			return v.wrap(err)
 		}
 	}
-	if v.unit.Running() {
+	if v.unit.Running() && !v.queued(ctx, "stop") {
 		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
 			return v.wrap(v.staysUp(ctx))
 		}
