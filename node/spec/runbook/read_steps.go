@@ -165,6 +165,7 @@ func (r *reader) link() {
 		} else if s.OnCancel != nil && slices.Contains([]string{ActionApprove, ActionPause, ActionSleep, ActionLoop}, s.OnCancel.Action) {
 			r.Fail(at.Key("onCancel"), "cannot lead to an %s step, because a cancelled run must end promptly", s.OnCancel.Action)
 		}
+		r.checkLoopFailure(at, s)
 		r.checkCleanup(at, s)
 		source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
 		if s.Action != ActionBranch || s.Inputs["Default"] == nil || s.Continue {
@@ -183,6 +184,14 @@ func (r *reader) link() {
 			s.Unreachable = true
 			r.Warn(r.sources[s].at, "unreachable: no step leads to it")
 		}
+	}
+}
+
+// checkLoopFailure warns of a step that aborts the run although its loop has an onFailure. As in
+// SSM, that applies only to the loop's own errors. Loops are linked before their steps.
+func (r *reader) checkLoopFailure(at document.Spot, s *Step) {
+	if loop := s.Loop; loop != nil && (loop.OnFailure != nil || loop.Continue) && s.OnFailure == nil && !s.Continue {
+		r.Warn(at, "if it fails, the run ends without the onFailure of loop %s; set onFailure on this step", loop.Name)
 	}
 }
 
