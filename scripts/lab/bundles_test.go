@@ -278,6 +278,9 @@ func TestBundleDnf(t *testing.T) {
 		t.Error("the request has a password")
 	}
 	r.out(1, "create /media/a --request room.req --key carrier.key").Has("inside").Has("--skip")
+	r.outside.Sh(`find /srv -name 'lab-extra-lib*.rpm' -exec mv {} {}.gone ';'`).OK()
+	r.out(1, "create /media/a --request room.req --key carrier.key --skip inside --add lab-extra").Has("lab-extra-lib.*404")
+	r.outside.Sh(`for f in $(find /srv -name '*.gone'); do mv $f ${f%.gone}; done`).OK()
 	r.disk("/media/a", "--skip inside --add lab-extra")
 	r.fleet(0, "bundle import /media/a --name dec")
 	r.fleet(0, "snapshot show dec --packages").Has(`^PACKAGE.*\nlab-app.noarch +2-1 .*\nlab-app.noarch +2.1-1 .*\nlab-extra-lib.*\nlab-extra.*\nlab-kernel-2.*\nlab-kernel.*\nnode.noarch +1.2-1.module .*\n$`)

@@ -136,7 +136,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	for _, id := range d.ids {
 		paths := d.cached(id)
 		if len(paths) != 1 {
-			return nil, fmt.Errorf("repository %s has no current metadata; scan again", id)
+			return nil, fmt.Errorf("repository %s has no current metadata; scan again, and if that does not help, repair or disable it", id)
 		}
 		priority, err := strconv.Atoi(config[[2]string{id, "priority"}])
 		if err != nil {

@@ -84,3 +84,16 @@ func TestDnfAmazonRelease(t *testing.T) {
 	h.write("/etc/dnf/vars/releasever", "9\n")
 	wantOwnRelease("pinned to 9")
 }
+
+func TestDnfLockedDependent(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newRPMHost(t, "ID=ol\nVERSION_ID=8.10\n", `
+		host base 1-1
+		host locked 1-1; Requires: base = 1
+		updates base 3-1; fix Critical CVE-2020-1
+		updates locked 3-1; Requires: base = 3; fix Critical CVE-2020-1`)
+	h.write("/plugins/versionlock.py", lockPlugin)
+	r, _ := h.run(Order{Operation: Install}, "")
+	wantPart(t, r.Problem(), "whose own update is locked")
+}

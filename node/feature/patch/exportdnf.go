@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/spec/snapshot"
 )
@@ -192,8 +193,16 @@ func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all
 	return all, nil
 }
 
+// failedDownload matches the cause that dnf prints, on stdout only.
+var failedDownload = lazyregexp.New(`(?m)^\[(MIRROR|FAILED)\] .*\S`)
+
 func (im *dnfImitation) download(ctx context.Context, versions []target, dir string) error {
-	err := im.do(ctx, im.command(append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)...)...)
+	output, err := im.capture(func() error {
+		return im.do(ctx, im.command(append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)...)...)
+	})
+	if cause := failedDownload.FindString(output); err != nil && cause != "" {
+		return errors.New(cause)
+	}
 	if failedWith(err, "No such command") {
 		return errors.New("dnf has no download command; install dnf-plugins-core")
 	}

@@ -320,6 +320,9 @@ func (w *worker) permit(s *Step, asked bool) error {
 	case s.Action == Remove && slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name }) && !bootCritical(t.name):
 		s.Reason = "the run added it"
 	case s.Action == Remove && s.Reason == "" && !named(w.o.Removable, t, nil):
+		if slices.ContainsFunc(f.updates[t.id()], func(u update) bool { return u.hold == heldReason || u.hold == pinnedReason }) {
+			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s", s, t.name)
+		}
 		return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.name)
 	case s.Action == Remove:
 		s.Reason = cmp.Or(s.Reason, "conflict")
