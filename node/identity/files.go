@@ -133,7 +133,7 @@ func saveError(what, path string, err error) error {
 	}
 	if errno.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Conflict, "cannot write %s file %s: the disk is full", what, path).
-			WithHint("free some space and run the command again; retrying a join does not count against the activation's limit again")
+			WithHint("free some space and run the command again")
 	}
 	// Replace the error, which names a temporary file that the user would not recognize.
 	if dir := filepath.Dir(path); errors.Is(err, fs.ErrNotExist) {

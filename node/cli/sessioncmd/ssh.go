@@ -130,8 +130,9 @@ func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	defer stop()
 	left := make(chan struct{})
 	go func() { // runs until the process exits: a pipe read cannot be interrupted
-		defer close(left)
-		_, _ = io.Copy(v.Conn, e.In) // ssh may exit at any time
+		if _, err := io.Copy(v.Conn, e.In); err == nil { // ssh may exit at any time
+			close(left)
+		}
 		_ = v.Conn.Close()
 	}()
 	_, _ = io.Copy(e.Out, v.Conn) // ssh itself reports an unclean disconnect
@@ -151,7 +152,7 @@ func (e *CLI) explainHangup(c *cli.Context) {
 	defer cancel()
 	if api, err := e.Connect(c); err == nil {
 		api.Close()
-	} else if fleet.KindOf(err) == fleet.Denied {
+	} else if fleet.KindOf(err) == fleet.Unauthenticated {
 		fmt.Fprintf(e.Err, "fleet: your access has ended: %s\r\n", kit.EscapeCell(err.Error()))
 	}
 }

@@ -421,7 +421,7 @@ func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 func (d *Dir) writeError(name string, err error) error {
 	if errno.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Conflict, "write %s: the disk containing %s is full", name, d.path).
-			WithHint("free some space and run the command again; retrying a join does not count against the activation's limit")
+			WithHint("free some space and run the command again")
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)

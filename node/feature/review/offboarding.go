@@ -183,8 +183,12 @@ func visitedHosts(v state.View, person fleet.OperatorName) []string {
 	for _, c := range v.OpenCommands() {
 		open[c.ID] = true
 	}
+	var since int64 // an earlier operator may have had the name
+	if o := v.Operator(person); o != nil {
+		since = o.Created
+	}
 	for _, c := range v.Commands(0, "") {
-		if c.DocumentName == entry.SessionDocument && !open[c.ID] && v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
+		if c.DocumentName == entry.SessionDocument && c.Created >= since && !open[c.ID] && v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
 			hosts[v.Host(c.Targets[0]).Name] = true
 		}
 	}
