@@ -217,7 +217,7 @@ test-planted: ## mutation tests: build with one deliberate bug at a time and che
 	GO="$(GO)" scripts/planted-year.sh
 
 .PHONY: test-year
-test-year: ## simulate months of mixed operations and faults (SEEDS=200 from SEED=1; about half an hour on 2 cores)
+test-year: ## simulate months of mixed operations and faults (SEEDS=200 from SEED=1; about 40 minutes on 2 cores)
 	@FLEET_SEED=$(SEED) FLEET_SEEDS=$(or $(SEEDS),200) $(GOTEST) only -timeout 3h -v -run '^TestYear$$' ./node
 
 .PHONY: test-process
