@@ -108,7 +108,10 @@ type rpmLocation struct {
 }
 
 func (l rpmLocation) below(dir string) (string, error) {
-	if !filepath.IsLocal(l.Href) || l.Base != "" || strings.ContainsAny(l.Href, ":%") {
+	if l.Base != "" {
+		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q", l.Href, withoutUser(l.Base))
+	}
+	if !filepath.IsLocal(l.Href) || strings.ContainsAny(l.Href, ":%") {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
 	}
 	return filepath.Join(dir, l.Href), nil

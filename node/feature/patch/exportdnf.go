@@ -185,7 +185,7 @@ func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all
 		for _, repomd := range im.cached(id) {
 			some, err := locateRPMs(ctx, im.root, repomd, wanted)
 			if err != nil {
-				return nil, err
+				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
 			}
 			all = append(all, some...)
 		}

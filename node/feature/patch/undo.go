@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"fleet/node/lib/lazyregexp"
 )
 
 // An undo is an installation that restores the package versions from before earlier patch
@@ -104,6 +106,11 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 		}
 	}
 	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+	if taken := w.takenOver(ctx, plan); len(taken) > 0 {
+		maps.Copy(w.failures, taken)
+		plan.Steps = []Step{}
+		patches = w.feasible(ctx, slices.DeleteFunc(patches, func(p Patch) bool { return taken[p.Name] != "" }), w.planner(ctx, plan))
+	}
 	for _, p := range wanted {
 		if why := w.failures[p.Name]; why != "" {
 			keep(p.Name, p.Version, p.Offered, why)
@@ -116,11 +123,39 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 	return plan, patches
 }
 
+var debRelation = lazyregexp.New(`([a-z0-9.+-]+)(?::\S+)?(?: \(([<=>]+) ([^)]+)\))?`)
+
+// takenOver explains, by package, the downgrades that dpkg would report as done without restoring
+// all files, because an added package that stays has taken them over.
+func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
+	taken := map[string]string{}
+	for _, added := range plan.Added {
+		if w.find("dpkg-query") == "" || slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == added.Name }) {
+			continue
+		}
+		replaces, _ := w.read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.target())) //nolint:errcheck // it fails for an rpm
+		for _, m := range debRelation.FindAllStringSubmatch(replaces, -1) {
+			for _, s := range plan.Steps {
+				if s.Action == Downgrade && s.target().name == m[1] && (m[2] == "" || strings.Contains(m[2], []string{"<", "=", ">"}[1+cmp.Compare(w.found.compare(s.To, m[3]), 0)])) {
+					taken[s.Name] = fmt.Sprintf("%s, which the run added, has taken over some of its files; downgrade and remove them by hand", added.Name)
+				}
+			}
+		}
+	}
+	return taken
+}
+
 // undoProblem names the first planned downgrade that did not happen.
 func (w *worker) undoProblem() error {
 	for _, s := range cmp.Or(w.r.Plan, new(Plan)).Steps {
 		if s.Action == Downgrade && !has(w.found.packages, s.target()) {
-			return fmt.Errorf("cannot %s: %s", s, cmp.Or(w.failures[s.Name], "not completed"))
+			why := cmp.Or(w.failures[s.Name], "not completed")
+			for _, added := range w.r.Plan.Added {
+				if strings.Contains(why, "also in package "+added.target().name+" ") {
+					why += "; the run added that package, so remove it and undo again"
+				}
+			}
+			return fmt.Errorf("cannot %s: %s", s, why)
 		}
 	}
 	return nil

@@ -82,3 +82,19 @@ func TestUndoWithMissingFiles(t *testing.T) {
 		t.Errorf("the cause is wrong: %s", report)
 	}
 }
+
+func TestUndoOfMovedFiles(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	old := []string{"tool 1; File: /usr/bin/tool", "split 1; File: /usr/bin/split", "app 1; File: /usr/bin/app", "plain 1"}
+	h := newAptHost(t, old...)
+	h.publish("main", "", old...)
+	h.security("tool 2; Depends: tool-bin", "tool-bin 2; File: /usr/bin/tool; Replaces: other, tool (<< 2)",
+		"split 2; Depends: split-bin", "split-bin 2; File: /usr/bin/split; Replaces: split (<< 2); Breaks: split (<< 2)",
+		"plain 2; Depends: plain-bin", "plain-bin 2; Replaces: plain (<< 1)")
+	h.run(Order{Operation: Install, Command: "bad"}, "")
+	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
+	same(t, "plan", planned(plan), "downgrade plain.all 2 -> 1, remove split-bin.all 2, downgrade split.all 2 -> 1")
+	same(t, "result", done.Problem()+done.remark(true).Left, "tool.all was not undone")
+	wantPart(t, plan.Plan.Kept[0].Reason, "tool-bin.all, which the run added, has taken over")
+}

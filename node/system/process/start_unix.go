@@ -186,7 +186,7 @@ func reader(f *os.File) io.Reader {
 
 // discardRest starts a process that outlives this one, and reads a pipe until its writers close it.
 func discardRest(pipe *os.File) {
-	cmd := exec.Command("/bin/cat")
+	cmd := exec.Command("/bin/cat") //nolint:noctx // it must outlive the caller
 	cmd.Stdin, cmd.Dir, cmd.SysProcAttr = pipe, "/", &syscall.SysProcAttr{Setsid: true}
 	if cmd.Start() == nil { // otherwise the writers get SIGPIPE
 		go cmd.Wait() //nolint:errcheck // it only reaps the process
