@@ -401,7 +401,7 @@ func (c *call) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r row, 
 	}
 	for i := range f.detail.Steps {
 		step := &f.detail.Steps[i]
-		stdout, _, err := c.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput)
+		stdout, _, err := c.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1) // so that joinOutput sees a cut
 		stderr, _, err2 := c.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
 		output := joinOutput(stdout, stderr)
 		if err != nil || err2 != nil {

@@ -458,6 +458,13 @@ func TestGetCommandInvocation(t *testing.T) {
 	if one.ExecutionElapsedTime != "PT1.000S" || one.ExecutionStartDateTime != "2026-07-07T12:00:00.000Z" || one.PluginName != "runShellScript" {
 		t.Errorf("got %+v", one)
 	}
+	for _, stdout := range []string{strings.Repeat("o", 3000), strings.Repeat("\xff", 20000)} {
+		f.setOutput(3, stdout, "")
+		list := ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(nodeID(3)), Details: true})
+		if output := list.CommandInvocations[0].CommandPlugins[0].Output; !strings.HasSuffix(output, cutMarkStdout) {
+			t.Errorf("%d bytes of stdout are cut to %d without a marker", len(stdout), len(output))
+		}
+	}
 	two := get(2)
 	if two.Status != "Pending" || two.ResponseCode != -1 || two.ExecutionStartDateTime != "" {
 		t.Errorf("pending: got %+v", two)

@@ -71,7 +71,7 @@ func (c *call) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.Stre
 	if err != nil {
 		return "", false, err
 	}
-	text, cut := firstRunes(strings.ToValidUTF8(string(b), string(utf8.RuneError)), limit)
+	text, cut := firstRunes(string([]rune(string(b))), limit) // each invalid byte becomes U+FFFD
 	return text, cut || uint64(len(b)) < s.Total, nil
 }
 
