@@ -110,6 +110,9 @@ func ensureUser(ctx context.Context, s *step) error {
 			return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.subject, u.shell)
 		}
 	}
+	if err := u.checkNewHome(s, account); err != nil {
+		return err
+	}
 	if err := u.leaveGroups(ctx, s, account); err != nil {
 		return err
 	}
@@ -136,6 +139,23 @@ func ensureUser(ctx context.Context, s *step) error {
 		return err
 	}
 	return u.ensureKeys(ctx, s, account)
+}
+
+// checkNewHome guards against a change to a home directory that is missing, which would lock out
+// the account's SSH keys. In check mode, an earlier step may be about to create it.
+func (u *userSpec) checkNewHome(s *step, account []string) error {
+	if account == nil || u.home == "" || u.home == filepath.Clean(account[fieldHome]) {
+		return nil
+	}
+	if _, err := os.Stat(u.home); !errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	_, err := os.Stat(filepath.Join(account[fieldHome], ".ssh/authorized_keys"))
+	if (len(u.keys) > 0 || err == nil) && !s.check {
+		return fmt.Errorf("%s: not changed, because its SSH keys would stop working: the new home directory %s does not exist; create or move it first", s.subject, u.home)
+	}
+	fmt.Fprintf(s.Stderr, "warning: the new home directory %s does not exist\n", u.home)
+	return nil
 }
 
 func (u *userSpec) change(ctx context.Context, s *step, what, program string, args ...string) error {

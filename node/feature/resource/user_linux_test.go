@@ -75,6 +75,8 @@ func TestUser(t *testing.T) {
 	r.want("home/ann/.ssh", "drwx------ 1500:1500 ")
 	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:1500 "+testPublicKey(1)+" laptop\n")
 
+	r.refuses(ensureUser, rigInputs{"name": "ann", "home": r.path("home/new")}, "its SSH keys would stop working", r.tree)
+
 	set(rigInputs{"groups": []any{"51, web"}, "group": "ops", "shell": "/bin/false"})
 	r.wantRecord("group", "ops", fieldMembers, "ann")
 	r.wantRecord("group", "web", fieldMembers, "ann")
