@@ -317,3 +317,20 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 		}
 	})
 }
+
+func TestRunThatARestoreLost(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+		w := hourlyWindow()
+		w.Schedule = nightly
+		f.put("w", w)
+		b, _ := f.backup()
+		f.crash("n1")
+		f.jumpTo(f.hour(12))
+		f.restore(b, "n2")
+		f.wait(2*time.Minute, "the run is recorded", func() bool { return len(f.history("w")) > 0 })
+		if run := f.history("w")[0]; run.Status != fleet.ExecutionMissed || !strings.Contains(run.Reason, "it may have run") {
+			f.t.Errorf("the run is %s: %s", run.Status, run.Reason)
+		}
+	})
+}

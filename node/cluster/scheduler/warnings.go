@@ -133,9 +133,10 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	s.mu.Lock()
 	obstacles := maps.Clone(s.obstacles)
 	s.mu.Unlock()
+	overdue = slices.DeleteFunc(overdue, func(j job) bool { return obstacles[j].err != nil })
 	maps.DeleteFunc(obstacles, func(_ job, o obstacle) bool { return time.Since(o.since) < stuckAfter || errors.Is(o.err, errSettling) })
 	for _, j := range overdue { // only the leader knows the reason
-		if j.window != "" && obstacles[j].err == nil {
+		if j.window != "" {
 			obstacles[j] = obstacle{err: errors.New("its scheduled time has passed; run fleet status on the leader for the reason")}
 		}
 	}

@@ -353,7 +353,11 @@ func earlier(runs int) string {
 }
 
 func (r *run) miss(runs int) {
-	r.decline(fleet.ExecutionMissed, "it could not start in time"+earlier(runs)+": "+cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed"))
+	reason := "it could not start in time" + earlier(runs) + ": " + cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
+	if r.PredatesRestore(r.e.Due) {
+		reason = "the fleet was restored, so it may have run without a record" + earlier(runs) + "; check the hosts before you repeat it"
+	}
+	r.decline(fleet.ExecutionMissed, reason)
 }
 
 // begin starts an execution, unless something prevents it.
