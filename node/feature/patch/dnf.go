@@ -241,10 +241,9 @@ func (d *dnf) apply(ctx context.Context, req request, downloadOnly bool) error {
 	return d.once(ctx, args...)
 }
 
-// repair removes the old versions that an interrupted upgrade left beside the new ones.
-// rpm does it, because "dnf remove --duplicates" may also change other packages.
-func (d *dnf) repair(ctx context.Context, installed []pkg) error {
-	var old []target
+// leftBehind returns the old versions that an interrupted upgrade, or a failed %preun script,
+// left beside the new ones.
+func (d *dnf) leftBehind(ctx context.Context, installed []pkg) (old []target, _ error) {
 	for _, p := range installed {
 		if slices.ContainsFunc(installed, func(q pkg) bool {
 			return q.name == p.name && q.arch == p.arch && pkgversion.RPM(q.version, p.version) > 0 && !q.installed.Before(p.installed)
@@ -253,12 +252,31 @@ func (d *dnf) repair(ctx context.Context, installed []pkg) error {
 		}
 	}
 	if len(old) == 0 {
-		return nil
+		return nil, nil
 	}
 	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
-	old = slices.DeleteFunc(old, func(t target) bool {
+	return slices.DeleteFunc(old, func(t target) bool {
 		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t })
-	})
+	}), err
+}
+
+// markDuplicates marks the packages whose upgrade has left the old version installed.
+func (d *dnf) markDuplicates(ctx context.Context, installed []pkg) error {
+	old, err := d.leftBehind(ctx, installed)
+	for _, t := range old {
+		for i, p := range installed {
+			if p.samePackage(t) {
+				installed[i].broken = "its earlier version is still installed; if an installation cannot remove it, run: rpm -e --nopreun " + rpmLabels([]target{t})[0]
+			}
+		}
+	}
+	return err
+}
+
+// repair removes what leftBehind returns. rpm does it, because "dnf remove --duplicates" may
+// also change other packages.
+func (d *dnf) repair(ctx context.Context, installed []pkg) error {
+	old, err := d.leftBehind(ctx, installed)
 	if err != nil || len(old) == 0 {
 		return err
 	}

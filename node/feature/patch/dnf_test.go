@@ -97,3 +97,16 @@ func TestDnfLockedDependent(t *testing.T) {
 	r, _ := h.run(Order{Operation: Install}, "")
 	wantPart(t, r.Problem(), "whose own update is locked")
 }
+
+func TestDnfOldVersionStays(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newRPMHost(t, "ID=ol\nVERSION_ID=8.10\n", `
+		host app 1-1; preun error("no")
+		updates app 2-1; fix Critical CVE-2020-1`)
+	r, _ := h.run(Order{Operation: Install}, "")
+	wantPart(t, r.Problem(), "app")
+	wantPart(t, states(h.scan("")), "rpm -e --nopreun app-1-1.noarch")
+	h.sh("rpm -e --nopreun app-1-1.noarch")
+	same(t, "compliant", h.scan("").Compliant(), true)
+}

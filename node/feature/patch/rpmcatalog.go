@@ -52,6 +52,11 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d, isDnf := m.frontend.(*dnf); isDnf && m.described == "" {
+		if err := d.markDuplicates(ctx, packages); err != nil {
+			return nil, err
+		}
+	}
 	c.vendors = vendors
 	if err := c.index(packages); err != nil {
 		return nil, err

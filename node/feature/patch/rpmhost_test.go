@@ -29,7 +29,7 @@ type rpmHost struct {
 
 // newRPMHost builds packages from lines of "PLACES NAME VERSION[; TAG]...". A place is a
 // repository, "host" (installed) or "pruned" (only in the advisories of updates). A tag is
-// a line of the spec file, "native", "post LUA", or "fix SEVERITY CVE".
+// a line of the spec file, "native", "post LUA", "preun LUA", or "fix SEVERITY CVE".
 func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	t.Helper()
 	h, tool := &rpmHost{suse: osRelease == suseLinux}, "dnf"
@@ -71,6 +71,8 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 				fixed = strings.Fields(rest)
 			} else if lua, ok := strings.CutPrefix(tag, "post "); ok {
 				post = "%post -n " + p.name + " -p <lua>\n" + lua + "\n"
+			} else if lua, ok := strings.CutPrefix(tag, "preun "); ok {
+				post = "%preun -n " + p.name + " -p <lua>\n" + lua + "\n"
 			} else if tag == "native" {
 				p.arch = h.arch
 			} else {
