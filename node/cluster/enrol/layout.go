@@ -37,7 +37,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 	`hardening/([\w.-]+\.(json|xml|running)|` + digestName + `(\.partial)?)`,
 	`once-runs/mi-[0-9a-f]{17}`,
 	`packages/[0-9a-f]{16}/`,
-	`(partials|reloads|secret-files|loaded-files|locked-users)/` + digestName,
+	`(partials|reloads|secret-files|loaded-files|account-notes)/` + digestName,
 	`patch/((state|finish|published)\.json|has-snapshot|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
 	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
 	`stored/((set-)?` + digestName + `(\.partial)?|\.fleet-partial-[0-9a-f]{24}~)`,
@@ -48,7 +48,7 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|secret-files|loaded-files|locked-users|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|secret-files|loaded-files|account-notes|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)

@@ -130,6 +130,16 @@ touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outsid
 	r.fails("more than 1000", tree+", purge: true")
 }
 
+func TestTreesShareADirectory(t *testing.T) {
+	r := newSiteRig(t, "mkdir -p one/sub one/empty two/sub etc/sub; touch one/a one/sub/b two/c two/sub/d etc/sub/extra")
+	r.succeeds("tree path: @, source: one", "tree path: @, source: two, purge: true")
+	for _, name := range []string{"a", "sub/b", "c", "sub/d"} {
+		r.want("etc/"+name, "-rw-r--r-- 0:0 ")
+	}
+	r.want("etc/empty", "drwxr-xr-x 0:0 ")
+	r.want("etc/sub/extra", "absent")
+}
+
 // Planning removes nothing, so this can use a mount that every Linux host has.
 func TestPurgeRefusesMounts(t *testing.T) {
 	r := newSiteRig(t, "")

@@ -104,6 +104,7 @@ func (p *purger) plan(specs []fileSpec) error {
 	for _, other := range p.Siblings.Steps {
 		if file, ok := other.Inputs["path"].(string); ok && actions.All[other.Action].ChangesFiles() {
 			p.others = append(p.others, path.Clean(strings.TrimSpace(file)))
+			p.spareSources(other, p.others[len(p.others)-1])
 		}
 	}
 	root, err := filepath.EvalSymlinks(p.file.path)
@@ -125,6 +126,22 @@ func (p *purger) plan(specs []fileSpec) error {
 	}
 	_, err = p.visit(p.file.path, &p.extra)
 	return err
+}
+
+// spareSources keeps the files of another tree, which may share directories with this one.
+func (p *purger) spareSources(other *document.Step, root string) {
+	if other == p.Step || other.Action != document.ActionTree {
+		return
+	}
+	for _, source := range other.Sources {
+		switch file := path.Join(root, source.Path); {
+		case p.wanted[file] != 0:
+		case source.Type == document.SourceDirectory:
+			p.wanted[file] = unix.S_IFDIR
+		default:
+			p.others = append(p.others, file)
+		}
+	}
 }
 
 // vital matches the files without which you could lose access to the host.

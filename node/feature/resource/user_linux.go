@@ -17,9 +17,6 @@ import (
 	"unicode"
 
 	"fleet/node/document"
-	"fleet/node/fleet"
-	"fleet/node/lib/private"
-	"fleet/node/lib/rmtree"
 	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
@@ -103,7 +100,7 @@ func ensureUser(ctx context.Context, s *step) error {
 	case u.absent && account == nil:
 		return nil
 	case u.absent:
-		return u.change(ctx, s, "remove", "userdel")
+		return u.remove(ctx, s)
 	}
 	if len(u.keys) > 0 && u.shell != "" && !s.check && !s.mayInstallLater() {
 		if _, err := os.Stat(u.shell); err != nil {
@@ -120,7 +117,7 @@ func ensureUser(ctx context.Context, s *step) error {
 	switch {
 	case err != nil:
 	case account == nil:
-		if args, err = u.creationOptions(args); err == nil {
+		if args, err = u.creationOptions(s, args); err == nil {
 			err = u.change(ctx, s, "create", "useradd", args...)
 		}
 	case len(args) > 0:
@@ -238,7 +235,7 @@ func (u *userSpec) leaveGroups(ctx context.Context, s *step, account []string) e
 	return nil
 }
 
-func (u *userSpec) creationOptions(args []string) ([]string, error) {
+func (u *userSpec) creationOptions(s *step, args []string) ([]string, error) {
 	if u.system {
 		args = append(args, "-r")
 	}
@@ -248,8 +245,27 @@ func (u *userSpec) creationOptions(args []string) ([]string, error) {
 	group, err := localRecord("group", fieldName, u.name)
 	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
 		args = append(args, "-g", group[fieldID])
+		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
 	}
-	return args, err
+	if err != nil || s.check {
+		return args, err
+	}
+	if group == nil {
+		return args, s.noteAccount(earlierGroup, u.name, "")
+	}
+	return args, s.noteAccount(earlierGroup, u.name, group[fieldID])
+}
+
+// remove restores a group of the user's name that existed before the user. userdel deletes it.
+func (u *userSpec) remove(ctx context.Context, s *step) error {
+	if err := u.change(ctx, s, "remove", "userdel"); err != nil || s.check {
+		return err
+	}
+	group, err := localRecord("group", fieldName, u.name)
+	if gid := s.accountNote(earlierGroup, u.name); err == nil && group == nil && gid != "" {
+		_, err = s.read(ctx, "groupadd", "-o", "-g", gid, "--", u.name)
+	}
+	return cmp.Or(err, s.noteAccount(earlierGroup, u.name, ""), s.noteAccount(earlierExpiry, u.name, ""))
 }
 
 // ensurePassword sets the password hash and the lock.
@@ -285,37 +301,20 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 		args = append(args, "-U")
 	}
 	if u.unlock && expired {
-		args = append(args, "-e", s.earlierExpiry(u.name))
+		args = append(args, "-e", s.accountNote(earlierExpiry, u.name))
 	}
 	switch {
 	case len(args) > 0:
 		return u.change(ctx, s, "unlock", "usermod", args...)
 	case u.lock && !(marked && expired):
 		if !expired && !s.check {
-			if err := s.keepExpiry(u.name, shadow[fieldExpires]); err != nil {
+			if err := s.noteAccount(earlierExpiry, u.name, shadow[fieldExpires]); err != nil {
 				return fmt.Errorf("%s: record the expiry date: %w", s.subject, err)
 			}
 		}
 		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
 	}
 	return nil
-}
-
-// expiryFile holds the expiry day that an account had before it was locked.
-func (s *step) expiryFile(name string) string {
-	return filepath.Join(s.guard.host.File("locked-users"), fleet.Sum([]byte(name)).String())
-}
-
-func (s *step) keepExpiry(name, day string) error {
-	if day == "" {
-		return rmtree.All(s.expiryFile(name))
-	}
-	return cmp.Or(os.MkdirAll(filepath.Dir(s.expiryFile(name)), 0o700), private.Replace(s.expiryFile(name), []byte(day), 0o600))
-}
-
-func (s *step) earlierExpiry(name string) string {
-	day, _ := os.ReadFile(s.expiryFile(name)) // absent if it had none
-	return string(day)
 }
 
 // mayInstallLater reports whether a later step of the document could install the shell.

@@ -116,6 +116,8 @@ func TestUser(t *testing.T) {
 	set(rigInputs{"name": "web", "locked": false, "removeGroups": "ops"})
 	r.wantRecord("shadow", "web", fieldPassword, "*")
 	r.wantRecord("group", "ops", fieldMembers, "")
+	set(rigInputs{"name": "web", "state": "absent"})
+	r.wantRecord("group", "web", fieldID, "51")
 }
 
 func TestGroup(t *testing.T) {

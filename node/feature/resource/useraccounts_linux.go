@@ -3,11 +3,16 @@ package resource
 // The host's account databases.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/rmtree"
 )
 
 // accountDir holds passwd, shadow and group. Tests replace it.
@@ -76,4 +81,28 @@ func (s *step) lookUpID(ctx context.Context, database, name string) (int, error)
 		return 0, fmt.Errorf("%s: %.64q has an invalid ID", database, name)
 	}
 	return id, nil
+}
+
+// What the host remembers about an account, to restore it later.
+const (
+	earlierExpiry = "expiry" // the expiry day before it was locked
+	earlierGroup  = "group"  // the ID of the group of its name, if that existed before it
+)
+
+func (s *step) accountNoteFile(kind, name string) string {
+	return filepath.Join(s.guard.host.File("account-notes"), fleet.Sum([]byte(kind+":"+name)).String())
+}
+
+// noteAccount stores a note, or removes it if value is empty.
+func (s *step) noteAccount(kind, name, value string) error {
+	file := s.accountNoteFile(kind, name)
+	if value == "" {
+		return rmtree.All(file)
+	}
+	return cmp.Or(os.MkdirAll(filepath.Dir(file), 0o700), private.Replace(file, []byte(value), 0o600))
+}
+
+func (s *step) accountNote(kind, name string) string {
+	value, _ := os.ReadFile(s.accountNoteFile(kind, name)) // absent if there is none
+	return string(value)
 }
