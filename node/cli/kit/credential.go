@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
-	"slices"
 	"strings"
 
 	"filippo.io/age"
@@ -159,9 +158,6 @@ func (e *Env) EnrolledHere() bool {
 	if err != nil {
 		return true // a broken configuration still indicates an agent
 	}
-	if _, err := os.Stat(cfg.DataDir); err != nil {
-		return false
-	}
-	entries, err := os.ReadDir(cfg.DataDir) // an unused mount point is empty, and only root can read one that is in use
-	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	_, err = os.Stat(cfg.DataDir)
+	return err == nil
 }
