@@ -77,7 +77,7 @@ func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
 		}
 		text := cmp.Or(strings.Join(labels, ","), "no labels")
 		if now, ok := known[n.ID]; !ok && len(current) > 0 {
-			text = "BACK: it was removed after the backup; " + text
+			text = "BACK: it was removed after the backup, and must join again if it has noticed; " + text
 		} else if ok && !maps.Equal(now.Labels, n.Labels) {
 			text = "CHANGED to " + text
 		}
