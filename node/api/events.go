@@ -26,8 +26,9 @@ type eventStream struct {
 	hosts        map[fleet.NodeID]bool
 	since, until string // in the time format of audit lines; empty for no limit
 
-	next uint64    // sequence number of the next audit line to read
-	beat time.Time // when the stream last confirmed that it is current
+	epoch uint32    // of the line numbers
+	next  uint64    // sequence number of the next audit line to read
+	beat  time.Time // when the stream last confirmed that it is current
 }
 
 func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err error) {
@@ -53,7 +54,7 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
 	}
 	c.w.Header().Set("Content-Type", "application/x-ndjson")
-	s.beat = time.Now()
+	s.beat, s.epoch = time.Now(), s.scope.store.Trust().Epoch
 	if req.Follow {
 		err = s.follow(ctx, req)
 	} else {
@@ -240,7 +241,7 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 // send writes a batch with the position at which the client can resume. At position 0 it marks
 // the batch as the last, because resuming from 0 would restart the list.
 func (s *eventStream) send(batch client.EventBatch) error {
-	batch.Next, batch.Epoch, batch.End = s.next, s.scope.store.Trust().Epoch, batch.End || s.next == 0
+	batch.Next, batch.Epoch, batch.End = s.next, s.epoch, batch.End || s.next == 0
 	text, err := json.Marshal(batch)
 	if err != nil {
 		return fmt.Errorf("encode events: %w", err)

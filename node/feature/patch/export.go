@@ -140,7 +140,7 @@ func (x *Export) note(format string, args ...any) {
 
 // unreachable adds the remedies to an error about a repository.
 func unreachable(err error) error {
-	if strings.Contains(err.Error(), "401  Unauthorized") {
+	if failedWith(err, "401  Unauthorized") {
 		err = fmt.Errorf("%w; put the password in /etc/apt/auth.conf.d on this machine, because one in a source's URL is not used", err)
 	}
 	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", withoutUser(err.Error())).
