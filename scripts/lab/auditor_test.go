@@ -69,7 +69,6 @@ func tunnels(f *teams) {
 fleet lease create bi --role db-tunnel --until 1h --new bi.key`).OK()
 	f.as("bi", "fleet ssh-config >ssh.config").OK()
 	ssh := f.desk.Start("env", "FLEET_CREDENTIAL=/root/bi.key", "ssh", "-F", "/root/ssh.config", "-N", "-L", "9000:localhost:8000", "-L", "9001:localhost:7790", "db1.acme")
-	defer ssh.Stop()
 	waitUntil(f.lab, f.desk, "curl -sf http://localhost:9000/")
 	f.desk.Sh("! curl -s http://localhost:9001/").OK()
 	ssh.WaitLog("your roles allow only tunnels to localhost:8000")
