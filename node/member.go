@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"slices"
+	"syscall"
 	"time"
 
 	"fleet/node/cluster/audit"
@@ -12,6 +13,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/errno"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
@@ -187,7 +189,7 @@ func (m *member) OtherVoters() []fleet.NodeID {
 const takeOverTime = 30 * time.Second
 
 // takeOver copies the audit trail and the archived results from the other voters. It fails only
-// if it runs out of time while it makes progress, so that a broken voter can still be replaced.
+// if this host cannot store results, or runs out of time while it makes progress, so that a broken voter can still be replaced.
 func (m *member) takeOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
 	defer cancel()
@@ -199,8 +201,14 @@ func (m *member) takeOver(ctx context.Context) error {
 	before := stored()
 	m.audit.Complete(ctx)
 	for _, c := range store.Commands(0, "") {
-		if c.History != nil && !m.histories.Has(c.History.Digest) && ctx.Err() == nil {
-			_ = m.FetchHistory(ctx, c) // no reachable voter has it, so none takes it away
+		if c.History == nil || m.histories.Has(c.History.Digest) || ctx.Err() != nil {
+			continue
+		}
+		if err := m.FetchHistory(ctx, c); errno.Is(err, syscall.ENOSPC, syscall.EIO, syscall.EROFS) {
+			return fleet.Errorf(fleet.Conflict, "%s cannot store the results of command %s, because its disk is full or faulty", m.n.Name(), c.ID).
+				WithHint("free space on that host or repair its disk, then run the command again")
+		} else if err != nil { // an archive that is already lost must not block the change
+			m.n.Log("archive").Warn("failed to copy archived command results before a voter leaves", "command", c.ID, "err", err)
 		}
 	}
 	if ctx.Err() != nil && stored() > before+1<<16 {

@@ -270,7 +270,7 @@ func (y *year) leap(to time.Time) error {
 	return err
 }
 
-// renewReports stands in for the inventory's timer, which a change of the clock does not advance.
+// renewReports replaces the inventory's timer, which a change of the clock does not advance.
 func (y *year) renewReports() {
 	for _, n := range y.nodes {
 		n.inventory.Refresh()

@@ -227,7 +227,7 @@ func (y *year) runsOn(host string, match func(*jobRun) bool) (runs []*jobRun) {
 	return runs
 }
 
-// patch stands in for the patch worker. It asks the leader for its permit and keeps the
+// patch simulates the patch worker. It asks the leader for its permit and keeps the
 // state file as the real one does. The script of --before is the job's token.
 func (m *simulatedMachine) patch(ctx context.Context, spec process.Spec, order []byte) (process.Exit, error) {
 	var o patch.Order

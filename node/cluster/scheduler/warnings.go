@@ -133,7 +133,7 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	s.mu.Lock()
 	obstacles := maps.Clone(s.obstacles)
 	s.mu.Unlock()
-	overdue = slices.DeleteFunc(overdue, func(j job) bool { return obstacles[j].err != nil })
+	overdue = slices.DeleteFunc(slices.Clone(overdue), func(j job) bool { return obstacles[j].err != nil })
 	maps.DeleteFunc(obstacles, func(_ job, o obstacle) bool { return time.Since(o.since) < stuckAfter || errors.Is(o.err, errSettling) })
 	for _, j := range overdue { // only the leader knows the reason
 		if j.window != "" {

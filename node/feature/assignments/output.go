@@ -127,7 +127,7 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 	defer o.mu.Unlock()
 	switch {
 	case outcome.State == fleet.Failed && o.play.failed != "" && o.Changed:
-		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed + "; without force_handlers, Ansible skips the handlers of earlier changes for good"
+		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed + "; without force_handlers, Ansible never runs the handlers of the earlier changes"
 	case outcome.State == fleet.Failed && o.play.failed != "":
 		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed
 	case outcome.State == fleet.Failed && outcome.Reason == "":

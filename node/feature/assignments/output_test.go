@@ -34,7 +34,7 @@ func TestOutput(t *testing.T) {
 		"Ansible":              {stdout: play, status: fleet.SyncCorrected, changes: "Ansible tasks: 2"},
 		"Ansible check":        {stdout: play, check: "True", status: fleet.SyncDrifted, changes: "Ansible tasks: 2"},
 		"Ansible task":         {stdout: tasks + "0", check: "True", status: fleet.SyncDrifted, changes: copied},
-		"Ansible failure":      {stdout: tasks + "1", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "Ansible task failed: Reload; without force_handlers, Ansible skips the handlers of earlier changes for good"},
+		"Ansible failure":      {stdout: tasks + "1", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "Ansible task failed: Reload; without force_handlers, Ansible never runs the handlers of the earlier changes"},
 		"ignored failure":      {stdout: tasks + "0", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "exit code 2"},
 		"Ansible in sync":      {stdout: "localhost : ok=3 changed=0 unreachable=0\n", status: fleet.SyncInSync},
 		"exit code":            {stdout: "changed: a\n", outcome: runcmd.Outcome{State: fleet.Failed, Code: 3}, status: fleet.SyncFailed, changes: "a", reason: "exit code 3"},

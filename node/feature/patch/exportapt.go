@@ -122,7 +122,7 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 	x.Progress("downloading apt's indexes")
 	if err := im.refresh(ctx); err != nil {
 		for _, l := range all.Lists {
-			if l.Mirror != "" && strings.Contains(err.Error(), strings.TrimRight(l.Mirror, "/")) {
+			if l.Mirror != "" && failedWith(err, strings.TrimRight(l.Mirror, "/")) {
 				return unreachable(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
 			}
 		}

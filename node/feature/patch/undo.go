@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/definition"
 )
 
 // An undo is an installation that restores the package versions from before earlier patch
@@ -130,10 +131,15 @@ var debRelation = lazyregexp.New(`([a-z0-9.+-]+)(?::\S+)?(?: \(([<=>]+) ([^)]+)\
 func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 	taken := map[string]string{}
 	for _, added := range plan.Added {
-		if w.find("dpkg-query") == "" || slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == added.Name }) {
+		if !definition.UsesApt(w.baseline.OperatingSystem) || slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == added.Name }) {
 			continue
 		}
-		replaces, _ := w.read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.target())) //nolint:errcheck // it fails for an rpm
+		replaces, err := w.read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.target()))
+		for _, s := range plan.Steps {
+			if err != nil && s.Action == Downgrade {
+				taken[s.Name] = fmt.Sprintf("cannot check whether %s has taken over its files: %v", added.Name, err)
+			}
+		}
 		for _, m := range debRelation.FindAllStringSubmatch(replaces, -1) {
 			for _, s := range plan.Steps {
 				if s.Action == Downgrade && s.target().name == m[1] && (m[2] == "" || strings.Contains(m[2], []string{"<", "=", ">"}[1+cmp.Compare(w.found.compare(s.To, m[3]), 0)])) {

@@ -191,7 +191,7 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 	return v.change(fmt.Sprintf("%s (was %s)", verb[0], state), func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
 }
 
-// setOthersEnabled changes the units that stand in for an indirect one, as systemctl does.
+// setOthersEnabled changes the units that an indirect unit lists in Also, as systemctl does.
 func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
 	verb, wrong := "disable", "enabled"
 	if want {
