@@ -43,7 +43,9 @@ func TestCommandOutlivesTheAgent(t *testing.T) {
 				}
 			}},
 		"the host is started anew": {state: fleet.Interrupted, ran: "a ",
-			between: func(_ *testing.T, h *host, _ string) { h.cfg.Boot = func() (string, error) { return "another", nil } }},
+			between: func(_ *testing.T, h *host, _ string) { h.cfg.Boot = func() (string, error) { return "another", nil } },
+			// The keeper survives this simulated reboot. If its script ended, it would write to the directory that the agent is removing.
+			then: func(*testing.T, *host) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
