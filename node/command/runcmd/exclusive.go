@@ -43,7 +43,7 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 	}
 	for {
 		r.mu.Lock()
-		others := len(r.running) - 1
+		others := len(r.running) - 1 - r.yieldingLocked() // an installation that waits for the caller would never end
 		if others == r.attendedLocked() && !r.attendedBlocked {
 			r.attendedBlocked = true
 			close(r.dismissed)

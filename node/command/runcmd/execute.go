@@ -97,6 +97,10 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	leftover, spared := "", e.Starts > 0 && e.Cancel == nil
 	if e.Starts > 0 {
 		if err == nil && e.Cancel == nil {
+			if r.hasOnlyYielded(k) {
+				r.run(ctx, running, &e, j, nil)
+				return
+			}
 			past, ok := r.loadProgress(k)
 			if ok && past.Again != nil {
 				var ended bool
@@ -289,7 +293,9 @@ func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *p
 	var path string
 	var err error
 	if past == nil {
-		err = r.awaitUnattended(ctx, k)
+		if left, err = r.awaitUnattended(ctx, e); left {
+			return nil, nil, true
+		}
 	}
 	if err == nil {
 		dir, path, err = r.makeDir(k, j.account, past != nil)
@@ -525,7 +531,7 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (d
 
 // removeDirs removes a command's files from the work directory.
 func (r *Runner) removeDirs(k journal.Key) {
-	for _, name := range []string{dirName(k), r.keepName(k), restartName(k)} {
+	for _, name := range []string{dirName(k), r.keepName(k), restartName(k), yieldingName(k)} {
 		if name == "" {
 			continue
 		}

@@ -166,6 +166,9 @@ func (r *Runner) keptDirs() (names []string) {
 		if _, err := r.dir.Lstat(restartName(e.Key)); err == nil && e.Finished == nil && e.Cancel == nil {
 			names = append(names, restartName(e.Key), dirName(e.Key))
 		}
+		if e.Finished == nil {
+			names = append(names, yieldingName(e.Key))
+		}
 	}
 	return slices.Clip(names)
 }

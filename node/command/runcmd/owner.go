@@ -2,16 +2,20 @@ package runcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/system/process"
 )
 
 // A patch installation owns its host until it has a result, across reboots. Patch commands,
@@ -55,37 +59,89 @@ func (r *Runner) ownerLocked() fleet.CommandID {
 	return ""
 }
 
-// awaitUnattended makes a patch installation wait for unattended work that was already running
-// when it started.
-func (r *Runner) awaitUnattended(ctx context.Context, k journal.Key) error {
-	defer r.setWaiting(k, "")
-	for deadline := time.Now().Add(drainTimeout); ; {
-		other := r.yieldsTo(k)
-		if other == "" {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("nothing was installed: %s was still running after %s", other, drainTimeout)
-		}
-		if r.setWaiting(k, "waiting for "+other); !sleep.For(ctx, retryDelay) {
-			return nil // the first step reports the stop
-		}
-	}
+// yieldingName is the file that marks an installation that has started, but has only waited.
+// The next agent can start it again, also after a reboot.
+func yieldingName(k journal.Key) string { return restartName(k) + "-yielding" }
+
+func (r *Runner) hasOnlyYielded(k journal.Key) bool {
+	_, err := r.dir.Lstat(yieldingName(k))
+	return err == nil
 }
 
-func (r *Runner) yieldsTo(owner journal.Key) string {
+// awaitUnattended makes a patch installation wait for unattended work that was already running
+// when it started. That work may reboot the host or replace the agent; left then reports that the
+// next agent continues to wait.
+func (r *Runner) awaitUnattended(ctx context.Context, e *journal.Entry) (left bool, err error) {
+	k := e.Key
+	if !r.hasOnlyYielded(k) {
+		r.mu.Lock()
+		first := r.yieldsToLocked(k)
+		r.mu.Unlock()
+		if first == "" {
+			return false, nil
+		}
+		if err := r.writeSafely(yieldingName(k), nil); err != nil {
+			return false, fmt.Errorf("nothing was installed: %w", err)
+		}
+	}
+	defer r.setWaiting(k, "")
+	other, waited := "a reboot or agent restart", max(0, r.cfg.Now().Sub(time.Unix(0, e.Started)))
+	for deadline := time.Now().Add(drainTimeout - waited); time.Now().Before(deadline); {
+		if other = r.yield(k); other != "" {
+			if r.setWaiting(k, "waiting for "+other); sleep.For(ctx, retryDelay) {
+				continue
+			}
+		}
+		if errors.Is(context.Cause(ctx), process.ErrDetached) {
+			return true, nil
+		}
+		return false, errors.Join(r.dir.Remove(yieldingName(k)), private.SyncRoot(r.dir)) // the first step reports any other stop
+	}
+	return false, fmt.Errorf("nothing was installed: %s had not ended after %s", other, drainTimeout)
+}
+
+// yield returns what an installation waits for, or "", and lets that work become exclusive.
+func (r *Runner) yield(k journal.Key) string {
+	resuming, _ := fs.Glob(r.dir.FS(), localPrefix+"*.restart") //nolint:errcheck // the pattern is valid
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for k := range r.running {
-		switch {
-		case r.known[owner].claim != claimOwns:
-		case k.Attempt == localAttempt:
-			return "an association"
-		case r.known[k].claim == claimYields:
+	other := r.yieldsToLocked(k)
+	if other == "" && len(resuming) > 0 {
+		other = "an association"
+	}
+	q := r.known[k]
+	q.yielding = other != ""
+	if r.known[k] = q; r.exclusiveWake != nil {
+		signal(r.exclusiveWake)
+	}
+	return other
+}
+
+func (r *Runner) yieldsToLocked(owner journal.Key) string {
+	if r.known[owner].claim != claimOwns {
+		return ""
+	}
+	for k, q := range r.known {
+		if q.claim == claimYields && (q.runs || r.running[k] != nil) {
 			return "command " + string(k.Command)
 		}
 	}
+	for k := range r.running {
+		if k.Attempt == localAttempt {
+			return "an association"
+		}
+	}
 	return ""
+}
+
+// yieldingLocked returns the number of installations that cannot begin before other running work ends.
+func (r *Runner) yieldingLocked() (n int) {
+	for k := range r.running {
+		if r.known[k].yielding && r.yieldsToLocked(k) != "" {
+			n++
+		}
+	}
+	return n
 }
 
 func (r *Runner) setWaiting(k journal.Key, why string) {

@@ -91,3 +91,60 @@ func TestRefusedRebootEndsTheInstallation(t *testing.T) {
 		t.Errorf("%s; abandoned %v", results[0].Reason, guard.abandoned.Load())
 	}
 }
+
+// rebootingScan is a scan that asks for one reboot when it is told to. It records what has ended.
+type rebootingScan struct {
+	transaction
+	reboot chan struct{}
+	ended  chan any
+}
+
+func (p *rebootingScan) Run(_ context.Context, t *Task) Outcome {
+	operation := t.Step.Inputs["operation"]
+	if operation == fleet.PatchScan && p.runs.Add(1) == 1 {
+		<-p.reboot
+		return Outcome{State: fleet.Failed, Code: exitReboot}
+	}
+	p.ended <- operation
+	return Outcome{State: fleet.Success}
+}
+
+// The installation waits for the scan, so the scan's reboot must not wait for the installation.
+func TestRebootBeforeWaitingInstallation(t *testing.T) {
+	t.Parallel()
+	for downtime, want := range map[time.Duration]fleet.InvocationState{0: fleet.Success, drainTimeout: fleet.Failed} {
+		w, dir := newWorld(time.Now().Round(0)), t.TempDir()
+		p, rebooted := &rebootingScan{reboot: make(chan struct{}), ended: make(chan any, 2)}, new(atomic.Bool)
+		boot := func(id string, later time.Duration) *host {
+			h := w.newHost(t, dir, func(cfg *Config) {
+				cfg.Restart, cfg.Plugins = true, Plugins{definition.PatchAction: p}
+				cfg.Boot = func() (string, error) { return id, nil }
+				cfg.Now = func() time.Time { return time.Now().Add(later) }
+				cfg.Starter = func(context.Context, process.Spec) (process.Exit, error) {
+					rebooted.Store(true)
+					return process.Exit{}, nil
+				}
+			})
+			h.start()
+			return h
+		}
+		h := boot("first", 0)
+		h.deliver(t, w.patch(1, fleet.PatchScan))
+		until(t, "the scan runs", func() bool { return p.runs.Load() == 1 })
+		h.deliver(t, w.patch(2, fleet.PatchInstall))
+		until(t, "the installation waits", func() bool { waiting, _ := h.Pending(commandID(2)); return waiting != "" })
+		close(p.reboot)
+		until(t, "the host reboots", rebooted.Load)
+		h.halt(t)
+
+		results, _ := boot("second", downtime).reports(t, 2)
+		for _, r := range results {
+			if r.Command == commandID(1) && r.State != fleet.Success || r.Command == commandID(2) && r.State != want {
+				t.Errorf("after %s: %+v", downtime, r)
+			}
+		}
+		if first, installed := <-p.ended, len(p.ended) == 1; first != fleet.PatchScan || installed != (want == fleet.Success) {
+			t.Errorf("after %s: %s ended first; installed: %v", downtime, first, installed)
+		}
+	}
+}

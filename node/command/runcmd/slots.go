@@ -31,6 +31,7 @@ type queued struct {
 	runs     bool               // started by an earlier agent, so it needs no slot
 	attended bool               // serves a connected client
 	claim    claim
+	yielding bool   // see awaitUnattended
 	waiting  string // see Pending
 }
 
