@@ -7,6 +7,7 @@ import (
 	"os"
 	"testing"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/raftfsm/entry"
 )
@@ -73,4 +74,62 @@ func (w *world) cronBackup(cli, file string, needsNewer bool) {
 	} else {
 		check(w.t, err)
 	}
+}
+
+// TestBackupsOfEachRelease populates a fleet of each release, which backs itself up. This tree
+// must show the same data after a direct upgrade, and after a restore on an empty machine.
+func TestBackupsOfEachRelease(t *testing.T) {
+	testcheck.Longest(t)
+	t.Parallel()
+	this := Build(t, "../..", "this")
+	for release := range commits {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, map[string]string{"previous": Binary(t, release), "this": this})
+			lines := w.populateRelease(release)
+			want, file, h := w.outputs("previous", lines...), w.path("old.backup"), w.hosts[0]
+			w.mustFleet("previous", "backup", "create", file, "--recipient", w.recipient, "--with-keys", "--data-dir", h.data())
+			for _, h := range w.hosts {
+				h.stop()
+			}
+			for _, h := range w.hosts {
+				h.start("this")
+			}
+			w.await("the feature level of this version", func() bool { return h.serves() && w.level() == entry.MaxLevel })
+			w.same("after the upgrade", want, w.outputs("previous", lines...))
+			for _, h := range w.hosts[:3] {
+				h.stop()
+			}
+			check(t, os.RemoveAll(h.data()))
+			w.mustFleet("this", "backup", "restore", file, "--identity", w.path("backup.key"), "--root-key", w.path("root.key"), "--data-dir", h.data(), "--yes")
+			h.start("this")
+			w.await(h.name+" to lead", h.ready)
+			w.same("after the restore", want, w.outputs("previous", lines...))
+			if out, err := w.fleetAs("runner", "this", "run", "h4", "--", "echo", "back"); string(out) != "back\n" {
+				t.Errorf("an operator of the release ran a command on a surviving host, and got %q: %v", out, err)
+			}
+		})
+	}
+}
+
+// populateRelease stores what a release supports, and returns the command lines that print it.
+func (w *world) populateRelease(release string) []string {
+	lines := []string{
+		"node ls -o name", "node ls --label role=web -o name", "operator ls -o json", "target ls -o json", "backup schedule ls -o name",
+		"command ls -o name", "activation ls -o name",
+	}
+	if release == "0.1.0" {
+		w.populateLevel3()
+	} else {
+		w.populate()
+		lines = append(lines, "document show old", "param get /web/password", "param grant ls -o json")
+	}
+	if release == "0.3.0" {
+		w.populateLevel5()
+		lines = append(lines, "role ls -o json", "lease ls -o json", "window history nightly -o json", "freeze ls -o json", "state ls -o name",
+			"runbook history nap -o json", "notify ls -o name", "session recording ls -o json")
+	}
+	w.mustFleet("previous", "target", "put", "pair", "--node", "h1", "--node", "h4")
+	w.mustFleet("previous", "activation", "create", "--token-file", w.path("unused.token"))
+	return lines
 }

@@ -24,15 +24,32 @@ var oldOperators = map[string]string{
 	"keeper": "GetSecrets,DefineParameter,StartSession",
 }
 
-// populate stores data with the previous version.
-func (w *world) populate() {
+// populateLevel3 stores what release 0.1.0 supports, with the previous version.
+func (w *world) populateLevel3() {
 	w.recipient = strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", w.path("backup.key"))))
+	check(w.t, os.Mkdir(w.path("backups"), 0o700))
+	for _, line := range []string{
+		"operator add runner --may " + oldOperators["runner"] + " --new " + w.path("runner"),
+		"node label h3 role=web",
+		"node label h4 role=web",
+		"backup schedule put nightly --directory " + w.path("backups") + " --recipient " + w.recipient,
+		"run h4 -- true",
+	} {
+		w.mustFleet("previous", strings.Fields(line)...)
+	}
+}
+
+// populate adds what release 0.2.0 introduced.
+func (w *world) populate() {
+	w.populateLevel3()
 	check(w.t, os.WriteFile(w.path("old.yaml"), []byte(`schemaVersion: "2.2"
 mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["echo old"]}}]
 `), 0o600))
 	check(w.t, os.WriteFile(w.path("secret"), []byte("test value"), 0o600))
-	check(w.t, os.Mkdir(w.path("backups"), 0o700))
 	for name, may := range oldOperators {
+		if name == "runner" {
+			continue
+		}
 		cli := "previous"
 		if strings.Contains(may, ":") { // the previous release's voters accept StartSession:USER, but its CLI does not
 			cli = "this"
@@ -40,11 +57,9 @@ mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["ech
 		w.mustFleet(cli, "operator", "add", name, "--new", w.path(name), "--may", may)
 	}
 	for _, args := range [][]string{
-		{"node", "label", "h[3-4]", "role=web"},
 		{"document", "put", w.path("old.yaml")},
 		{"param", "put", "/web/password", "--secret", "--file", w.path("secret")},
 		{"param", "grant", "put", "/web/", "--label", "role=web"},
-		{"backup", "schedule", "put", "nightly", "--directory", w.path("backups"), "--recipient", w.recipient},
 		{"run", "h4", "--document", "old"},
 	} {
 		w.mustFleet("previous", args...)
