@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"slices"
-	"syscall"
 	"time"
 
 	"fleet/node/cluster/audit"
@@ -13,7 +12,6 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/errno"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
@@ -185,38 +183,6 @@ func (m *member) OtherVoters() []fleet.NodeID {
 	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.info.Node })
 }
 
-// takeOverTime bounds one attempt of takeOver.
-const takeOverTime = 30 * time.Second
-
-// takeOver copies the audit trail and the archived results from the other voters. It fails only
-// if this host cannot store results, or runs out of time while it makes progress, so that a broken voter can still be replaced.
-func (m *member) takeOver(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
-	defer cancel()
-	store, err := m.control.Read(ctx, false)
-	if err != nil {
-		return err
-	}
-	stored := func() int64 { return m.audit.Used() + m.histories.Used() }
-	before := stored()
-	m.audit.Complete(ctx)
-	for _, c := range store.Commands(0, "") {
-		if c.History == nil || m.histories.Has(c.History.Digest) || ctx.Err() != nil {
-			continue
-		}
-		if err := m.FetchHistory(ctx, c); errno.Is(err, syscall.ENOSPC, syscall.EIO, syscall.EROFS) {
-			return fleet.Errorf(fleet.Conflict, "%s cannot store the results of command %s, because its disk is full or faulty", m.n.Name(), c.ID).
-				WithHint("free space on that host or repair its disk, then run the command again")
-		} else if err != nil { // an archive that is already lost must not block the change
-			m.n.Log("archive").Warn("failed to copy archived command results before a voter leaves", "command", c.ID, "err", err)
-		}
-	}
-	if ctx.Err() != nil && stored() > before+1<<16 {
-		return fleet.Errorf(fleet.Unavailable, "%s is still copying the audit trail and command results from the other voters", m.n.Name()).WithHint("run the command again")
-	}
-	return nil
-}
-
 // applied asks another quorum member for its applied index.
 func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
 	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.Empty{})
@@ -256,10 +222,14 @@ func (m *member) followIssuer(trust *identity.Trust) error {
 
 // staysUp reports whether another voter answers and is not about to reboot.
 func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
+	resp, err := m.askVoter(ctx, id)
+	return err == nil && !resp.Rebooting
+}
+
+func (m *member) askVoter(ctx context.Context, id fleet.NodeID) (*rpc.AppliedResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
-	return err == nil && !resp.Rebooting
+	return rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
 }
 
 // expires returns when the quorum certificate expires, or zero if this host has none.

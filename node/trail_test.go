@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -204,5 +205,36 @@ func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
 			f.t.Error("the new voter lacks the archived results")
 		}
 		f.awaitSameTrail(1, "n2")
+	})
+}
+
+func TestTakeOverNeedsEveryVoterThatIsUp(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		c := f.client()
+		id := f.mustSend(c)
+		c.Close()
+		f.await(id)
+		f.advanceClocks(entry.SealedAfter)
+		time.Sleep(3 * time.Minute)
+		followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return f.id(name) == f.nodes["n1"].member.Load().quorum.Leader() })
+		m, leaving := f.nodes[followers[0]].member.Load(), followers[1]
+		archive := m.Store().Command(id).History.Digest
+		for name, n := range f.nodes {
+			if name != leaving {
+				testcheck.NoError(f.t, n.member.Load().histories.Remove(archive))
+			}
+		}
+		f.net.Isolate(f.hosts[leaving])
+		if err := m.copyFiles(f.t.Context(), m.OtherVoters()); err == nil || !strings.Contains(err.Error(), "results from "+leaving) {
+			f.t.Errorf("with a voter that stopped answering: %v", err)
+		}
+		testcheck.NoError(f.t, m.takeOver(f.t.Context())) // it is known to be offline
+		f.net.HealAll()
+		time.Sleep(10 * time.Second)
+		if err := m.takeOver(f.t.Context()); err != nil || !m.histories.Has(archive) {
+			f.t.Errorf("the archive was not copied: %v", err)
+		}
 	})
 }

@@ -21,22 +21,21 @@ const refetchInterval = time.Hour
 type fillPass struct {
 	head        state.Audit
 	voters      []fleet.NodeID // voters that have not failed in this pass
-	unreachable bool
+	unreachable []fleet.NodeID
 	copied      int
 	start       uint64 // the earliest line that an answering voter keeps
 }
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
-// against the one after it. It reports false if an unreachable voter may have more.
-func (k *Maintainer) fill(ctx context.Context) (done bool) {
+// against the one after it. It returns the unreachable voters that may have more.
+func (k *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 	f := &fillPass{head: k.host.Store().Audit(), voters: slices.Clone(k.host.OtherVoters())}
 	if f.head.Seq == 0 {
-		return true
+		return nil
 	}
 	newest, last := locate(f.head.Seq)
 	oldest, _ := locate(k.Start())
 	segments := k.Segments()
-	done = true
 	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
 		n := next - 1
 		switch own := k.file(n); {
@@ -51,7 +50,7 @@ func (k *Maintainer) fill(ctx context.Context) (done bool) {
 		whole, err := k.fillSegment(ctx, f, n)
 		if err != nil {
 			k.setErr(err)
-			return true // after a disk error, copies from other voters could not be stored either
+			return nil // after a disk error, copies from other voters could not be stored either
 		}
 		if f.copied > before {
 			delete(k.lacking, n-1) // the previous segment's last line may be verifiable now
@@ -59,8 +58,8 @@ func (k *Maintainer) fill(ctx context.Context) (done bool) {
 		switch {
 		case whole:
 			k.verified = k.verified || n == newest
-		case f.unreachable:
-			done = false
+		case len(f.unreachable) > 0:
+			missed = f.unreachable
 		default:
 			k.lacking[n] = time.Now()
 		}
@@ -72,7 +71,7 @@ func (k *Maintainer) fill(ctx context.Context) (done bool) {
 		}
 	}
 	// Lines that every other voter has deleted do not count as missing.
-	if !f.unreachable && f.start > k.Start() && f.start == k.firstHeld(ctx) {
+	if len(f.unreachable) == 0 && f.start > k.Start() && f.start == k.firstHeld(ctx) {
 		if err := k.StartAt(f.start); err != nil {
 			k.log.Warn("cannot record where the audit trail starts", "err", err)
 		}
@@ -89,7 +88,7 @@ func (k *Maintainer) fill(ctx context.Context) (done bool) {
 			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Lines": fmt.Sprint(f.copied)},
 		})
 	}
-	return done
+	return missed
 }
 
 // firstHeld returns the first line that this voter has, or 0.
@@ -122,7 +121,7 @@ func (k *Maintainer) fillSegment(ctx context.Context, f *fillPass, n uint64) (wh
 		}
 		resp, callErr := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if callErr != nil {
-			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), true
+			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), append(f.unreachable, voter)
 			continue
 		}
 		f.start = min(cmp.Or(f.start, math.MaxUint64), max(resp.Start, 1))

@@ -48,7 +48,7 @@ type Maintainer struct {
 	log       *slog.Logger
 	retention time.Duration
 
-	requests chan chan struct{} // from Complete; each is closed after a pass
+	requests chan chan []fleet.NodeID // from Complete; each gets the result of a pass
 
 	// Only k.maintain uses the next two fields.
 	lacking  map[uint64]time.Time // by segment: when fetching last left it incomplete
@@ -60,7 +60,7 @@ type Maintainer struct {
 // New returns a Maintainer for the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Maintainer {
 	log := h.Log("audit")
-	return &Maintainer{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, requests: make(chan chan struct{}), lacking: map[uint64]time.Time{}}
+	return &Maintainer{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, requests: make(chan chan []fleet.NodeID), lacking: map[uint64]time.Time{}}
 }
 
 // Run writes, completes and trims the trail until ctx is done.
@@ -93,7 +93,7 @@ func (k *Maintainer) write(ctx context.Context) {
 
 func (k *Maintainer) maintain(ctx context.Context) {
 	store, retry := k.host.Store(), fillRetry
-	var request chan struct{}
+	var request chan []fleet.NodeID
 	for ctx.Err() == nil {
 		if current := k.host.Store(); current != store { // a snapshot may have skipped lines
 			store, k.verified = current, false
@@ -101,13 +101,14 @@ func (k *Maintainer) maintain(ctx context.Context) {
 		}
 		k.scan()
 		pause := maintainEvery
-		if k.fill(ctx) {
+		missed := k.fill(ctx)
+		if len(missed) == 0 {
 			retry = fillRetry
 		} else {
 			pause, retry = retry, min(2*retry, maintainEvery)
 		}
 		if request != nil {
-			close(request)
+			request <- missed
 			request = nil
 		}
 		k.noteRepairs()
@@ -126,17 +127,19 @@ func (k *Maintainer) maintain(ctx context.Context) {
 	}
 }
 
-// Complete copies the missing lines from the other voters now, and waits for that.
-func (k *Maintainer) Complete(ctx context.Context) {
-	done := make(chan struct{})
+// Complete copies the missing lines from the other voters now. It returns the unreachable
+// voters that may have more, unless ctx ends first.
+func (k *Maintainer) Complete(ctx context.Context) (missed []fleet.NodeID) {
+	done := make(chan []fleet.NodeID, 1)
 	select {
 	case k.requests <- done:
 	case <-ctx.Done():
 	}
 	select {
-	case <-done:
+	case missed = <-done:
 	case <-ctx.Done():
 	}
+	return missed
 }
 
 // room is the trail's share of the disk budget. It does not shrink with the free space: filling

@@ -8,7 +8,13 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/system/blob"
 )
+
+// CopyHistory fetches a command's archived results from one voter.
+func (c *Control) CopyHistory(ctx context.Context, cmd *fleet.Command, from fleet.NodeID) error {
+	return c.fetch(ctx, c.cfg.Histories, (*blob.Store).Create, rpc.QuorumHost(from), cmd.History.Digest, func() {})
+}
 
 // secureFiles has a future voter copy the files that only a leaving voter may have. New voters
 // otherwise do that in the background, which a second change can overtake.

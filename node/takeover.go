@@ -1,0 +1,69 @@
+package node
+
+// Before a voter leaves, a remaining one copies what the voters store outside the log.
+
+import (
+	"context"
+	"slices"
+	"syscall"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/errno"
+)
+
+// takeOverTime bounds one attempt of takeOver.
+const takeOverTime = 30 * time.Second
+
+// takeOver copies the audit trail and the archived results from the voters that are up. An
+// offline voter must not block its own replacement.
+func (m *member) takeOver(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
+	defer cancel()
+	up := slices.DeleteFunc(slices.Clone(m.OtherVoters()), func(id fleet.NodeID) bool {
+		_, err := m.askVoter(ctx, id)
+		return err != nil && id != m.quorum.Leader()
+	})
+	return m.copyFiles(ctx, up)
+}
+
+// copyFiles fails unless this host has stored all that the given voters can read.
+func (m *member) copyFiles(ctx context.Context, from []fleet.NodeID) error {
+	store, err := m.control.Read(ctx, false)
+	if err != nil {
+		return err
+	}
+	unwritable := func(err error) error {
+		return fleet.Errorf(fleet.Conflict, "%s cannot store the audit trail and command results: %v", m.n.Name(), err).
+			WithHint("free space on that host or repair its disk, then run the command again")
+	}
+	unfinished := func(source string) error {
+		return fleet.Errorf(fleet.Unavailable, "%s has not finished copying the audit trail and command results from %s", m.n.Name(), source).
+			WithHint("run the command again; to replace a faulty voter without its files, stop its agent first")
+	}
+	missed := m.audit.Complete(ctx)
+	if err := m.audit.Err(); err != nil {
+		return unwritable(err)
+	} else if ctx.Err() != nil {
+		return unfinished("the other voters")
+	}
+	for _, id := range from {
+		if slices.Contains(missed, id) {
+			return unfinished(store.NodeName(id))
+		}
+	}
+	for _, c := range store.Commands(0, "") {
+		for _, id := range from {
+			if c.History == nil || m.histories.Has(c.History.Digest) {
+				break
+			}
+			switch err := m.control.CopyHistory(ctx, c, id); {
+			case errno.Is(err, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS):
+				return unwritable(err)
+			case err != nil && fleet.KindOf(err) != fleet.NotFound && fleet.KindOf(err) != fleet.Corrupt: // a lost archive must not block the change
+				return unfinished(store.NodeName(id))
+			}
+		}
+	}
+	return nil
+}
