@@ -4,28 +4,34 @@ package lab_test
 
 import (
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
 )
 
 // TestAcceptanceScripts runs the scripts for Windows and macOS on Linux. Their portable checks
 // must pass, those that need the real system must fail, and they must clean up.
-// Lab hosts see pwsh only if it is installed below /usr/lib.
+// pwsh must be installed below /usr, or be conda's as in .ci/run.
 func TestAcceptanceScripts(t *testing.T) {
 	lab.Require(t, "pwsh")
 	pwsh, err := exec.LookPath("pwsh")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	l := lab.New(t, lab.Options{Hosts: 2, Systemd: true})
 	voter, host := l.Hosts()[0], l.Hosts()[1]
 	voter.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
 	host.WriteFile("/root/token", voter.Fleet("activation", "create", "--limit", "2").OK().Stdout)
 	host.WriteFile("/root/credential", voter.ReadFile("/root/.config/fleet/acme"))
 	host.Sh("chmod 600 /root/credential; cp $(command -v fleet) /root/fleet; ln /root/fleet /root/fleet.exe").OK()
+	if !host.HasFile(pwsh) { // lab hosts see only the machine's system directories
+		prefix := filepath.Dir(filepath.Dir(pwsh))
+		archive, err := exec.CommandContext(t.Context(), "tar", "-cC", prefix, ".").Output()
+		testcheck.NoError(t, err)
+		host.RunIn(lab.Input{Stdin: string(archive)}, "sh", "-c", `mkdir -p "$0" && tar -xC "$0"`, prefix).OK()
+	}
 	host.Run("sh", "-c", `command -v pwsh || printf '#!/bin/sh\nexec "%s" "$@"\n' "$0" | install /dev/stdin /usr/bin/pwsh`, pwsh).OK()
 
 	for _, c := range []struct{ shell, script, pass, fail string }{

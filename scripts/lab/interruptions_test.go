@@ -132,7 +132,7 @@ func TestRunExplainsItself(t *testing.T) {
 	live := first.Start("sh", "-c", "fleet run --all --live -- 'echo begun; sleep 600' >/root/log")
 	first.Start("fleet", "exec", far.Name(), "--", "sleep", "7102")
 	first.Sh(`fleet run --node host2 --shell bash -- 'exec > >(sleep 3; cat); echo result' 2>/dev/null`).OK().Has("^result\n")
-	first.Sh(`fleet run --node host2 -- 'sleep 600 &' >/dev/null`).OK().Has("still had its output open")
+	first.Sh(`fleet run --node host2 -- 'sleep 600 &' >/dev/null`).OK().Has("a background process kept the output open")
 	first.Sh(`fleet run --node host2 -o json -- 'sleep 600 &'`).OK().Has(`"OutputCut": \[`)
 	live.WaitLog(`no new output; waiting for host\[1-3\]`)
 
