@@ -18,12 +18,21 @@ fi
 count=$(wc -l <<<"$targets")
 echo "fuzz: $count targets, $fuzztime each"
 
-failed=()
-n=0
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+corpus=$("$go" env GOCACHE)/fuzz/fleet
+
+failed=() n=0 built=
 while read -r package target; do
 	n=$((n + 1))
 	echo "fuzz: [$n/$count] $package $target"
-	if ! "$go" test "$package" -run '^$' -fuzz "^${target}\$" -fuzztime "$fuzztime" -fuzzminimizetime 10x; then
+	# "go test -fuzz" would link the package again for each of its targets.
+	if [ "$built" != "$package" ]; then
+		"$go" test -c -vet=off -trimpath -fuzz . -o "$work/test" "$package"
+		built=$package
+	fi
+	if ! (cd "$package" && "$work/test" -test.run '^$' -test.fuzz "^${target}\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 10x \
+		-test.fuzzcachedir "$corpus/$package" </dev/null); then
 		failed+=("$package $target")
 	fi
 done <<<"$targets"
