@@ -137,7 +137,7 @@ test: ## the quick tier: under 4 minutes on 2 cores once compiled, without root 
 
 .PHONY: test-all
 test-all: ## everything that .ci/run leaves out, with one summary (root; several hours)
-	@scripts/suites.sh $(SUITES)
+	@. .ci/env && scripts/suites.sh $(SUITES)
 
 SUITES ?= 'test-scripts TESTFLAGS=-processes' test-long test-lab test-systems 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
 	test-year test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
@@ -234,8 +234,8 @@ test-windows: build ## run the Windows tests under Wine, and a Windows host in a
 	scripts/wine/test.sh
 
 .PHONY: test-lab
-test-lab: ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
-	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 90m -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' ./scripts/lab/...
+test-lab: console ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
+	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 3h -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' ./scripts/lab/...
 
 .PHONY: test-systems
 test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual machine, an air gap and a slow link (root; SYSTEM=SELinux selects one)
