@@ -147,8 +147,8 @@ func TestRecoveryPaused(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 7, false)
 	d.downgrade(6)
-	set := func(name, value string) string {
-		return fmt.Sprintf("fleet state put %s --node 'host[4-6]' --yes -- 'echo %s | tee -a /root/%[1]s.log >/etc/%[1]s'", name, value)
+	set := func(name, value string) string { // with rate(), a scheduled run could fall into the test
+		return fmt.Sprintf("fleet state put %s --node 'host[4-6]' --schedule 'cron(0 0 1 1 ? 2090)' --yes -- 'echo %s | tee -a /root/%[1]s.log >/etc/%[1]s'", name, value)
 	}
 	const secret = " | fleet param put /app/password --secret"
 	d.on(1, 0, set("motd", "old")+" && "+set("app", "old")+" && echo old"+secret+" && fleet param grant /app/ --all && fleet operator add mallory --admin --new /root/m")
