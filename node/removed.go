@@ -48,7 +48,7 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 			return nil
 		}
 		heard := d.beats.LastHeard()
-		if !heard.IsZero() && d.cfg.Now().Sub(heard) < 2*every {
+		if !heard.IsZero() && d.cfg.Now().Sub(heard).Abs() < 2*every { // simulated clocks are not monotonic
 			continue
 		}
 		d.trustExchange.seekTrust(ctx)
