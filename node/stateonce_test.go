@@ -139,3 +139,29 @@ func TestOnceThatARestoreBringsBack(t *testing.T) {
 		f.expectRows("edited", 1, fleet.SyncUnknown)
 	})
 }
+
+// The new voter is not the canary of the second rollout, so the hosts get other commands than in the first.
+func TestRestoreDoesNotRepeatLostRollout(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+		f.setRunTime(time.Minute)
+		f.crash("n2")
+		f.crash("n3")
+		time.Sleep(2 * time.Minute)
+		f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
+		time.Sleep(10 * time.Second)
+		b, _ := f.backup()
+		if f.count("", "a 1") > 0 {
+			f.t.Fatal("the rollout did not wait for a canary")
+		}
+		f.start("n2")
+		f.start("n3")
+		f.wait(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
+		f.crash("n1")
+		f.restore(b, f.applications("", "a 1")[0].host)
+		time.Sleep(6 * time.Minute)
+		if n2, n3 := f.count("n2", "a 1"), f.count("n3", "a 1"); n2 != 1 || n3 != 1 {
+			f.t.Errorf("n2 ran it %d times, and n3 %d times", n2, n3)
+		}
+	})
+}

@@ -27,6 +27,10 @@ type lostRun struct {
 	At  int64        `msgpack:"at"`
 }
 
+func (r *run) succeeded() bool {
+	return r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+}
+
 // markLost marks each successful "once" run whose revision was lost in a restore: the new list
 // has a later epoch and lacks that revision. The caller must hold k.disk.
 func (k *Reconciler) markLost(next *association.List) {
@@ -34,7 +38,7 @@ func (k *Reconciler) markLost(next *association.List) {
 		for _, a := range k.list.Assignments {
 			r, now := k.records[a.Name], next.Find(a.Name)
 			if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
-				(last.Status == fleet.SyncInSync || last.Status == fleet.SyncCorrected) && (now == nil || now.Revision != a.Revision) {
+				last.succeeded() && (now == nil || now.Revision != a.Revision) {
 				r.Lost = &lostRun{a.Job, k.host.Now().UnixNano()}
 				changed = append(changed, r)
 			}
@@ -64,9 +68,15 @@ func (k *Reconciler) inheritLost(name, revision string, version uint32, same fun
 	return true
 }
 
-// ranBeforeRestore is inheritLost for the command of a rollout.
+// ranBeforeRestore is inheritLost for the command of a rollout. It also recognizes a rollout that
+// starts again after a restore, before its revision became active.
 func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
 	k.mu.Lock()
+	last, active := k.records[mark.Name].last(), k.list.Find(mark.Name)
+	if last != nil && last.Rollout && last.Epoch < t.Epoch && last.Revision == mark.Revision && last.succeeded() && (active == nil || active.Revision != mark.Revision) {
+		k.mu.Unlock()
+		return true
+	}
 	next := &association.List{Epoch: t.Epoch, Assignments: slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
 		return a.Name == mark.Name && a.Revision != mark.Revision
 	})}
