@@ -238,3 +238,28 @@ func TestTakeOverNeedsEveryVoterThatIsUp(t *testing.T) {
 		}
 	})
 }
+
+// A voter that was away while results were archived could be the only survivor a moment later.
+func TestReturningVoterArchivesAtOnce(t *testing.T) {
+	t.Parallel()
+	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
+		time.Sleep(5 * time.Second)
+		c := f.client()
+		id := f.mustSend(c)
+		c.Close()
+		f.await(id)
+		time.Sleep(5 * time.Second)
+		f.crash("n3")
+		f.advanceClocks(entry.SealedAfter)
+		f.wait(3*time.Minute, "the command is archived", func() bool { return f.nodes["n1"].CommittedState().Command(id).History != nil })
+		f.start("n3")
+		f.wait(time.Minute, "n3 catches up", func() bool {
+			c := f.nodes["n3"].CommittedState().Command(id)
+			return c != nil && c.History != nil
+		})
+		time.Sleep(3 * time.Second)
+		if !f.nodes["n3"].member.Load().histories.Has(f.nodes["n3"].CommittedState().Command(id).History.Digest) {
+			f.t.Error("n3 has neither the rows nor the archive")
+		}
+	})
+}

@@ -30,6 +30,7 @@ type Host interface {
 	FetchHistory(ctx context.Context, c *fleet.Command) error // fetches from another voter
 	ForgetHistory()                                           // drops histories cached in memory
 	FSM() *raftfsm.FSM
+	Read(ctx context.Context) (*state.Store, error) // waits until the state is current
 	Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error)
 	Stamp() time.Time
 	Now() time.Time
@@ -39,6 +40,8 @@ type Host interface {
 const (
 	// Every is the interval between archive maintenance passes.
 	Every = time.Minute
+
+	catchUpRetry = 2 * time.Second // replaces Every while this voter is behind or cut off
 
 	sealTime = 30 * time.Second // timeout for archiving one command
 
@@ -154,13 +157,19 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 }
 
 // Run keeps the history store in sync with the state: it fetches missing histories and removes
-// unreferenced ones.
+// unreferenced ones. It judges only a current state, and does so soon after this voter returns.
 func (a *Archivist) Run(ctx context.Context) error {
 	k := &historySyncer{a: a, before: a.host.FSM().Store().Snapshot(), orphaned: map[fleet.Digest]time.Time{}, missing: map[fleet.Digest]time.Time{}}
 	for {
-		k.round(ctx)
-		a.host.ForgetHistory()
-		if !sleep.For(ctx, Every) {
+		pause := catchUpRetry
+		reading, cancel := context.WithTimeout(ctx, sealTime)
+		_, err := a.host.Read(reading)
+		if cancel(); err == nil {
+			k.round(ctx)
+			a.host.ForgetHistory()
+			pause = Every
+		}
+		if !sleep.For(ctx, pause) {
 			return nil
 		}
 	}

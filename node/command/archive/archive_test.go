@@ -34,6 +34,7 @@ func (v *voter) Histories() *blob.Store                             { return v.h
 func (v *voter) FetchHistory(context.Context, *fleet.Command) error { return nil }
 func (v *voter) ForgetHistory()                                     {}
 func (v *voter) FSM() *raftfsm.FSM                                  { return v.fsm }
+func (v *voter) Read(context.Context) (*state.Store, error)         { return v.fsm.Store(), nil }
 func (v *voter) Stamp() time.Time                                   { return v.Now() }
 func (v *voter) Log(string) *slog.Logger                            { return slog.New(slog.DiscardHandler) }
 
