@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/history"
 )
 
@@ -109,41 +110,38 @@ func needDisks(t *testing.T) {
 	}
 }
 
-// oftenSnapshots returns a build overlay that makes Raft snapshot and truncate its log every
-// few seconds.
-func oftenSnapshots(t *testing.T) string {
+// powerCutOverlay returns a build overlay in which Raft snapshots and truncates its log every few
+// seconds. Each start of an agent is also a new boot, as it is after a power cut: the progress of
+// commands is not synced, because it is valid only within one boot.
+func powerCutOverlay(t *testing.T) string {
 	t.Helper()
-	source, err := filepath.Abs("../../raftfsm/quorum/quorum.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := os.ReadFile(source)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := string(b)
-	for _, edit := range [][2]string{
-		{"snapshotThreshold = 8192", "snapshotThreshold = 16"},
-		{"snapshotInterval  = 2 * time.Minute", "snapshotInterval  = time.Second"},
-		{"trailingLogs      = 8192", "trailingLogs      = 8"},
+	dir, replace := t.TempDir(), map[string]string{}
+	for file, edits := range map[string][][2]string{
+		"raftfsm/quorum/quorum.go": {
+			{"snapshotThreshold = 8192", "snapshotThreshold = 16"},
+			{"snapshotInterval  = 2 * time.Minute", "snapshotInterval  = time.Second"},
+			{"trailingLogs      = 8192", "trailingLogs      = 8"},
+		},
+		"node/system/process/tree_linux.go": {{"return strings.TrimSpace(string(b)), nil", `return fmt.Sprintf("%.28s%08x", b, os.Getpid()), nil`}},
 	} {
-		if !strings.Contains(text, edit[0]) {
-			t.Fatalf("%s has no %q any more", source, edit[0])
+		source, err := filepath.Abs("../../" + file)
+		testcheck.NoError(t, err)
+		b, err := os.ReadFile(source)
+		testcheck.NoError(t, err)
+		text := string(b)
+		for _, edit := range edits {
+			if strings.Count(text, edit[0]) != 1 {
+				t.Fatalf("%s does not contain %q once", source, edit[0])
+			}
+			text = strings.Replace(text, edit[0], edit[1], 1)
 		}
-		text = strings.Replace(text, edit[0], edit[1], 1)
+		replace[source] = filepath.Join(dir, filepath.Base(file))
+		testcheck.NoError(t, os.WriteFile(replace[source], []byte(text), 0o600))
 	}
-	changed, overlay := filepath.Join(t.TempDir(), "quorum.go"), filepath.Join(t.TempDir(), "overlay.json")
-	if err := os.WriteFile(changed, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	b, err = json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(overlay, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return overlay
+	b, err := json.Marshal(map[string]map[string]string{"Replace": replace})
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "overlay.json"), b, 0o600))
+	return filepath.Join(dir, "overlay.json")
 }
 
 // waitHealthy waits until every voter participates again.
@@ -174,7 +172,7 @@ func (f *processes) waitHealthy(limit time.Duration) {
 func TestPowerCuts(t *testing.T) {
 	needDisks(t)
 	seed := seedOf(t)
-	f := prepare(t, 3, "-overlay", oftenSnapshots(t))
+	f := prepare(t, 3, "-overlay", powerCutOverlay(t))
 	d := f.mount(seed.Uint64())
 	f.bootstrap(3)
 	keys := history.Keys{Node: f.hosts[0].id, Labels: 12, Targets: 7}
