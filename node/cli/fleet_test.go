@@ -459,7 +459,7 @@ func TestDev(t *testing.T) {
 // Without a quorum, status and quorum ls still list the unreachable voters.
 func TestWithoutQuorum(t *testing.T) {
 	w, f := startFleet(t, 4, 3)
-	leader := f.Leader()
+	leader := f.AwaitLeader(t.Context())
 	for _, n := range f.Nodes()[:3] { // the fourth does not vote
 		if n != leader {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -29,6 +29,7 @@ import (
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/sleep"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 	"fleet/node/transport"
@@ -431,6 +432,15 @@ func (f *Fleet) Leader() *node.Node {
 		}
 	}
 	return nil
+}
+
+// AwaitLeader is Leader, but waits for an election to end. It returns nil if ctx ends first.
+func (f *Fleet) AwaitLeader(ctx context.Context) *node.Node {
+	for {
+		if n := f.Leader(); n != nil || !sleep.For(ctx, 10*time.Millisecond) {
+			return n
+		}
+	}
 }
 
 // WriteEnv atomically writes DIR/env, which has shell exports that point the CLI at this

@@ -62,7 +62,7 @@ func TestFlood(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc
 	}
-	leader, entries, heap := f.Leader(), applied(), memory()
+	leader, entries, heap := f.AwaitLeader(t.Context()), applied(), memory()
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var evil sync.WaitGroup

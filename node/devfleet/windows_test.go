@@ -22,7 +22,7 @@ func TestWaitSurvivesALeaderChange(t *testing.T) {
 		t.Skip("starts a whole fleet, and needs a POSIX shell")
 	}
 	f, gate := startFleet(t, 4, 3), filepath.Join(t.TempDir(), "gate")
-	leader := f.Leader()
+	leader := f.AwaitLeader(t.Context())
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	api, err := client.Open(ctx, f.Credential(), client.Options{})

@@ -78,7 +78,7 @@ func TestPagesSkipHostsThatWereRemovedSinceTheSurvey(t *testing.T) {
 			if pages == 2 { // remove more hosts than a page reads
 				kept := slices.Clone(ids[:2])
 				for i, id := range ids[2:] {
-					if i >= 4 || id == string(f.Leader().ID()) {
+					if i >= 4 || id == string(f.AwaitLeader(t.Context()).ID()) {
 						kept = append(kept, id)
 					} else {
 						testcheck.NoError(t, ops.DeregisterManagedInstance.Call(t.Context(), api, ssm.DeregisterManagedInstanceRequest{InstanceId: id}, nil))
