@@ -8,6 +8,7 @@
 set -uo pipefail
 
 logs=${SUITE_LOGS:-bin/logs}
+unset SUITE_LOGS # the test of this script must not overwrite the summary
 mkdir -p "$logs" && : >"$logs/summary" || exit
 
 # run "TARGET [VARIABLE=VALUE...]"
