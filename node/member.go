@@ -222,14 +222,10 @@ func (m *member) followIssuer(trust *identity.Trust) error {
 
 // staysUp reports whether another voter answers and is not about to reboot.
 func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
-	resp, err := m.askVoter(ctx, id)
-	return err == nil && !resp.Rebooting
-}
-
-func (m *member) askVoter(ctx context.Context, id fleet.NodeID) (*rpc.AppliedResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	return rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
+	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
+	return err == nil && !resp.Rebooting
 }
 
 // expires returns when the quorum certificate expires, or zero if this host has none.

@@ -20,11 +20,8 @@ const takeOverTime = 30 * time.Second
 func (m *member) takeOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
 	defer cancel()
-	up := slices.DeleteFunc(slices.Clone(m.OtherVoters()), func(id fleet.NodeID) bool {
-		_, err := m.askVoter(ctx, id)
-		return err != nil && id != m.quorum.Leader()
-	})
-	return m.copyFiles(ctx, up)
+	up := m.control.Reachability(ctx, m.OtherVoters())
+	return m.copyFiles(ctx, slices.DeleteFunc(slices.Clone(m.OtherVoters()), func(id fleet.NodeID) bool { return !up[id] && id != m.quorum.Leader() }))
 }
 
 // copyFiles fails unless this host has stored all that the given voters can read.

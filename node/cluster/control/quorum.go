@@ -201,7 +201,7 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 			to = append(to, v.Node)
 		}
 	}
-	reachable := c.reachability(ctx, to)
+	reachable := c.Reachability(ctx, to)
 	for _, id := range to {
 		if !reachable[id] {
 			continue
@@ -216,8 +216,8 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 	return nil // no future voter can take over yet; syncVoters transfers leadership later
 }
 
-// reachability reports which of the hosts respond.
-func (c *Control) reachability(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
+// Reachability reports which of the hosts respond.
+func (c *Control) Reachability(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	all := map[fleet.NodeID]bool{}
 	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
 		all[ids[i]] = resp != nil || ids[i] == c.cfg.Self
@@ -232,7 +232,7 @@ func (c *Control) checkMajority(ctx context.Context, next *identity.Trust, candi
 	if err != nil {
 		return err
 	}
-	reachable := c.reachability(ctx, now)
+	reachable := c.Reachability(ctx, now)
 	for _, cand := range candidates {
 		reachable[cand.InstanceId] = true
 	}
@@ -389,7 +389,7 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 	if len(todo) == 0 {
 		return nil
 	}
-	todo, risk := steps(now, trust, c.reachability(ctx, ask))
+	todo, risk := steps(now, trust, c.Reachability(ctx, ask))
 	if risk != nil {
 		c.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
 	}

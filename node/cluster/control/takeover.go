@@ -20,7 +20,7 @@ func (c *Control) CopyHistory(ctx context.Context, cmd *fleet.Command, from flee
 // otherwise do that in the background, which a second change can overtake.
 func (c *Control) secureFiles(ctx context.Context, now, next *identity.Trust) error {
 	leaving := slices.DeleteFunc(now.VoterIDs(), next.HasVoter)
-	if !slices.Contains(slices.Collect(maps.Values(c.reachability(ctx, leaving))), true) {
+	if !slices.Contains(slices.Collect(maps.Values(c.Reachability(ctx, leaving))), true) {
 		return nil
 	}
 	if next.HasVoter(c.cfg.Self) {

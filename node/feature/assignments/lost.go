@@ -74,7 +74,12 @@ func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, p
 	k.mu.Lock()
 	last, active := k.records[mark.Name].last(), k.list.Find(mark.Name)
 	if last != nil && last.Rollout && last.Epoch < t.Epoch && last.Revision == mark.Revision && last.succeeded() && (active == nil || active.Revision != mark.Revision) {
+		credited := *last
 		k.mu.Unlock()
+		credited.Epoch, credited.Sent = t.Epoch, t.Created // it counts for this rollout only
+		if err := k.store(mark.Name, credited); err != nil {
+			k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
+		}
 		return true
 	}
 	next := &association.List{Epoch: t.Epoch, Assignments: slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
