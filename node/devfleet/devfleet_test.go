@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -17,12 +18,17 @@ import (
 
 func startFleet(t *testing.T, nodes, quorum int) *Fleet {
 	t.Helper()
+	return startFleetWith(t, nodes, quorum, nil)
+}
+
+func startFleetWith(t *testing.T, nodes, quorum int, timing *node.Timing) *Fleet {
+	t.Helper()
 	level := slog.LevelWarn
 	if os.Getenv("FLEET_TEST_LOG") != "" {
 		level = slog.LevelDebug
 	}
 	f, err := Start(t.Context(), Options{
-		Dir: filepath.Join(t.TempDir(), "fleet"), Nodes: nodes, Quorum: quorum,
+		Dir: filepath.Join(t.TempDir(), "fleet"), Nodes: nodes, Quorum: quorum, Timing: timing,
 		Progress: func(line string) { t.Log(line) },
 		Logger:   slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})),
 	})

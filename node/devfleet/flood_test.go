@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -26,12 +27,14 @@ import (
 // bounded. On an otherwise idle machine (make test-scale), the leader must not change.
 func TestFlood(t *testing.T) {
 	testcheck.Long(t)
-	lasts := 4 * time.Second
+	// The flood shares the voters' process. Beside other tests, they wait longer for a processor
+	// than a short lease lasts.
+	lasts, timing := 4*time.Second, &node.Timing{Heartbeat: heartbeat, Crowded: true}
 	if os.Getenv("FLEET_SCALE") != "" {
-		lasts = time.Minute
+		lasts, timing = time.Minute, nil
 	}
 	const voters, agents = 3, 5
-	f := startFleet(t, voters+agents, voters)
+	f := startFleetWith(t, voters+agents, voters, timing)
 	s := &scene{Fleet: f, dir: t.TempDir()}
 	s.connect(t)
 	var honest []fleet.NodeID
