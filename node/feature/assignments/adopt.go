@@ -318,11 +318,11 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	for name, r := range k.records {
 		last := r.last()
 		awaited := last != nil && (last.Rollout || last.Inherited != 0) && previous.Find(name) == nil &&
-			k.host.Now().Sub(time.Unix(0, max(last.Started.Nanos(), last.Inherited))).Abs() < 2*association.RolloutTime
+			k.mayBeRecent(2*association.RolloutTime, last.Sent, last.Started.Nanos(), last.Inherited)
 		switch {
 		case last != nil && last.open():
 			keep = append(keep, recordFile(name), jobFile(last.Job))
-		case r.Lost != nil && k.host.Now().Sub(time.Unix(0, r.Lost.At)) < keepLost:
+		case r.Lost != nil && k.mayBeRecent(keepLost, r.Lost.At):
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
 		case k.list.Find(name) != nil || awaited:
 			keep = append(keep, recordFile(name))
@@ -331,4 +331,19 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 		}
 	}
 	return keep
+}
+
+// mayBeRecent reports whether one of the stamps is less than d from fleet time, or fleet time is
+// unknown. By the host's clock, a change of the time would drop a record and repeat its run.
+func (k *Reconciler) mayBeRecent(d time.Duration, stamps ...int64) bool {
+	now, known := k.host.FleetTime()
+	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < d })
+}
+
+// stamp returns the time for mayBeRecent: fleet time if it is known, or else the host's.
+func (k *Reconciler) stamp() int64 {
+	if now, known := k.host.FleetTime(); known {
+		return now.UnixNano()
+	}
+	return k.host.Now().UnixNano()
 }

@@ -39,7 +39,7 @@ func (k *Reconciler) markLost(next *association.List) {
 			r, now := k.records[a.Name], next.Find(a.Name)
 			if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
 				last.succeeded() && (now == nil || now.Revision != a.Revision) {
-				r.Lost = &lostRun{a.Job, k.host.Now().UnixNano()}
+				r.Lost = &lostRun{a.Job, k.stamp()}
 				changed = append(changed, r)
 			}
 		}
@@ -61,7 +61,7 @@ func (k *Reconciler) inheritLost(name, revision string, version uint32, same fun
 	if !same(job) {
 		return false
 	}
-	last.Revision, last.Version, last.Inherited = revision, version, k.host.Now().UnixNano()
+	last.Revision, last.Version, last.Inherited = revision, version, k.stamp()
 	if err := k.store(name, last); err != nil {
 		k.log.Warn("failed to record association run", "association", name, "err", err)
 	}
@@ -109,7 +109,7 @@ func (k *Reconciler) trackDropped(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {
 			if own := k.records[a.Name].lastOf(a.Revision); own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
-				r := &record{Format: recordFormat, Name: droppedPrefix + a.Name, Runs: []run{*own}, Lost: &lostRun{At: k.host.Now().UnixNano()}}
+				r := &record{Format: recordFormat, Name: droppedPrefix + a.Name, Runs: []run{*own}, Lost: &lostRun{At: k.stamp()}}
 				r.Runs[0].Output, changed = "", append(changed, r)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +40,7 @@ type world struct {
 	stop   func()
 	member context.Context //nolint:containedctx // it is the result of InFleet
 	leave  func()
+	skew   atomic.Int64 // how far the host's clock is ahead of fleet time
 
 	guard   sync.Mutex // guards what follows
 	lists   map[fleet.NodeID]*association.List
@@ -208,7 +210,7 @@ func (*world) ID() fleet.NodeID             { return testHost }
 func (*world) Fleet() fleet.ID              { return testFleet }
 func (*world) Trust() *identity.Trust       { return &identity.Trust{K: 2} }
 func (*world) Voters() []fleet.NodeID       { return testVoters }
-func (*world) Now() time.Time               { return time.Now() }
+func (w *world) Now() time.Time             { return time.Now().Add(time.Duration(w.skew.Load())) }
 func (*world) FleetTime() (time.Time, bool) { return time.Now(), true }
 func (*world) Log(string) *slog.Logger      { return slog.New(slog.DiscardHandler) }
 func (*world) SweepLocal([]fleet.CommandID) {}
