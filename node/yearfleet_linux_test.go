@@ -252,13 +252,21 @@ func (y *year) settle([]string) error {
 		y.pass(time.Second)
 		y.world.Lock()
 		for _, m := range y.machines {
-			if m.active > 0 || m.downByFleet && !m.off {
+			if m.active > 0 || m.downByFleet && !m.off || y.nodes[m.name] != nil && y.prepares(m.name) {
 				quiet = 0
 			}
 		}
 		y.world.Unlock()
 	}
 	return nil
+}
+
+// prepares reports whether a command has its directory on a host. A patch step then asks the
+// voters for its snapshot before it has a process, which takes a while on an isolated host.
+func (y *year) prepares(name string) bool {
+	entries, err := os.ReadDir(y.data(name + "/work"))
+	testcheck.NoError(y.t, err)
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.IsDir() && !strings.HasPrefix(e.Name(), "local-") })
 }
 
 // leap sets all clocks forward, because simulating idle time is expensive.
