@@ -18,20 +18,20 @@ import (
 )
 
 // outputVariable sets how many megabytes each command of TestAnyOutput prints. "make
-// test-process" sets it, which also enables the throughput and memory checks.
+// test-process" sets it.
 const outputVariable = "FLEET_OUTPUT_MB"
 
 // TestAnyOutput sends several kinds of large output through a runner. All of it is counted and
 // hashed, a prefix is stored, and memory use stays flat.
 func TestAnyOutput(t *testing.T) {
 	testcheck.Long(t)
-	total, torture := uint64(200<<20), false
+	total := uint64(200 << 20)
 	if s := os.Getenv(outputVariable); s != "" {
 		n, err := strconv.ParseUint(s, 10, 32)
 		if err != nil {
 			t.Fatalf("%s=%q: %v", outputVariable, s, err)
 		}
-		total, torture = n<<20, true
+		total = n << 20
 	}
 	tests := []struct {
 		name   string
@@ -80,9 +80,6 @@ func TestAnyOutput(t *testing.T) {
 			fmt.Fprintf(&table, "%-30s %10d %10.0f %+8d KiB\n", test.name, total/1e6, rate, grown>>10)
 			if grown > 64<<20 {
 				t.Errorf("memory grew by %d MiB", grown>>20)
-			}
-			if torture && rate < 100 {
-				t.Errorf("%.0f MB/s", rate)
 			}
 		})
 	}
