@@ -310,19 +310,19 @@ func (k *Reconciler) useLocked(list *association.List) {
 }
 
 // forgetLocked drops the records that the list no longer needs, and returns the files to keep.
-// A rollout can reach a host before the list does, so the record of a recent one stays.
+// A rollout reaches a host before the list does, so its record stays. After an outage of the
+// voters, the association can become active much later than RolloutTime.
 func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	for _, a := range k.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
 	}
 	for name, r := range k.records {
 		last := r.last()
-		awaited := last != nil && (last.Rollout || last.Inherited != 0) && previous.Find(name) == nil &&
-			k.mayBeRecent(2*association.RolloutTime, last.Sent, last.Started.Nanos(), last.Inherited)
+		awaited := last != nil && (last.Rollout || last.Inherited != 0) && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
 		switch {
 		case last != nil && last.open():
 			keep = append(keep, recordFile(name), jobFile(last.Job))
-		case r.Lost != nil && k.mayBeRecent(keepLost, r.Lost.At):
+		case r.Lost != nil && k.mayBeRecent(r.Lost.At):
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
 		case k.list.Find(name) != nil || awaited:
 			keep = append(keep, recordFile(name))
@@ -333,11 +333,11 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	return keep
 }
 
-// mayBeRecent reports whether one of the stamps is less than d from fleet time, or fleet time is
+// mayBeRecent reports whether one of the stamps is less than keepLost from fleet time, or fleet time is
 // unknown. By the host's clock, a change of the time would drop a record and repeat its run.
-func (k *Reconciler) mayBeRecent(d time.Duration, stamps ...int64) bool {
+func (k *Reconciler) mayBeRecent(stamps ...int64) bool {
 	now, known := k.host.FleetTime()
-	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < d })
+	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < keepLost })
 }
 
 // stamp returns the time for mayBeRecent: fleet time if it is known, or else the host's.

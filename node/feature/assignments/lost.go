@@ -17,7 +17,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// keepLost is how long a host waits for a lost association to be stored again.
+// keepLost is how long a host waits for a lost association to be stored again, or for the
+// association of a rollout to become active.
 const keepLost = 90 * 24 * time.Hour
 
 // lostRun marks a record whose last run belongs to a revision that is no longer assigned. The

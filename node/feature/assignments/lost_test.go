@@ -28,18 +28,22 @@ func (w *world) hasRecord(name string) bool {
 }
 
 // A host that forgot the run of a rollout would run a "once" association again when it becomes active.
-func TestRolloutSurvivesAClockChange(t *testing.T) {
-	const step = 100 * 24 * time.Hour
-	for name, skews := range map[string][2]time.Duration{"set forward": {0, step}, "set back": {0, -step}, "corrected": {-step, 0}} {
+func TestHostRemembersARollout(t *testing.T) {
+	const step, outage = 2 * keepLost, keepLost / 2
+	for name, c := range map[string]struct{ before, after, passed time.Duration }{
+		"clock set forward": {after: step}, "clock set back": {after: -step}, "clock corrected": {before: -step},
+		"long outage": {after: outage, passed: outage},
+	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
-				w.skew.Store(int64(skews[0]))
+				w.skew.Store(int64(c.before))
 				w.rollOut(w.assignment("setup", "a", fleet.ScheduleOnce), 1)
-				w.skew.Store(int64(skews[1]))
+				w.skew.Store(int64(c.after))
+				w.leap.Store(int64(c.passed))
 				if w.assign(w.assignment("other", "b", fleet.ScheduleBoot)); !w.hasRecord("setup") {
 					t.Fatal("the host forgot a rollout that is still in progress")
 				}
-				time.Sleep(2 * association.RolloutTime)
+				w.leap.Store(int64(keepLost))
 				if w.assign(); w.hasRecord("setup") {
 					t.Error("the host still has the record of an abandoned rollout")
 				}

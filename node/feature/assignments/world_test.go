@@ -40,7 +40,8 @@ type world struct {
 	stop   func()
 	member context.Context //nolint:containedctx // it is the result of InFleet
 	leave  func()
-	skew   atomic.Int64 // how far the host's clock is ahead of fleet time
+	skew   atomic.Int64 // added to the host's clock
+	leap   atomic.Int64 // added to fleet time
 
 	guard   sync.Mutex // guards what follows
 	lists   map[fleet.NodeID]*association.List
@@ -211,7 +212,10 @@ func (*world) Fleet() fleet.ID              { return testFleet }
 func (*world) Trust() *identity.Trust       { return &identity.Trust{K: 2} }
 func (*world) Voters() []fleet.NodeID       { return testVoters }
 func (w *world) Now() time.Time             { return time.Now().Add(time.Duration(w.skew.Load())) }
-func (*world) FleetTime() (time.Time, bool) { return time.Now(), true }
 func (*world) Log(string) *slog.Logger      { return slog.New(slog.DiscardHandler) }
 func (*world) SweepLocal([]fleet.CommandID) {}
 func (*world) Add(inventory.Collector)      {}
+
+func (w *world) FleetTime() (time.Time, bool) {
+	return time.Now().Add(time.Duration(w.leap.Load())), true
+}
