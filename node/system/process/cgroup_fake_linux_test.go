@@ -470,6 +470,7 @@ func TestParseMounts(t *testing.T) {
 func FuzzParseMounts(f *testing.F) {
 	f.Add("31 24 0:28 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n", "0::/a/b\n")
 	f.Add("35 31 0:32 /d\\040 /m\\134 rw shared:1 - cgroup cgroup rw,cpu,name=x\n", "3:cpu:/d /x\n")
+	f.Add("5 31 0:32 /d //m rw - cgroup cgroup cpu\n", "3:cpu:/other\n")
 	f.Fuzz(func(t *testing.T, mounts, own string) {
 		ours := parseOwnGroups([]byte(own))
 		for _, m := range parseMounts([]byte(mounts)) {

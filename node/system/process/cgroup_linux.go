@@ -503,7 +503,7 @@ func parseMounts(b []byte) (all []mount) {
 		if !ok || info.SuperOptions == "" || (info.Type != "cgroup" && info.Type != "cgroup2") {
 			continue
 		}
-		m := mount{v2: info.Type == "cgroup2", root: info.Root, point: info.Path}
+		m := mount{v2: info.Type == "cgroup2", root: info.Root, point: path.Clean(info.Path)}
 		if !m.v2 {
 			for _, opt := range strings.Split(info.SuperOptions, ",") {
 				name, value, _ := strings.Cut(opt, "=")
