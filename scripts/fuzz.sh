@@ -22,6 +22,14 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 corpus=$("$go" env GOCACHE)/fuzz/fleet
 
+fuzz() { # fuzz PACKAGE TARGET
+	(cd "$1" && "$work/test" -test.run '^$' -test.fuzz "^$2\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 10x \
+		-test.fuzzcachedir "$corpus/$1" </dev/null) | tee "$work/log"
+}
+
+# Before Go 1.27, the end of the fuzz time can itself be reported as a failure (go.dev/issue/75804).
+only_ran_out_of_time() { grep -qx ' *context deadline exceeded' "$work/log" && ! grep -q 'Failing input' "$work/log"; }
+
 failed=() n=0 built=
 while read -r package target; do
 	n=$((n + 1))
@@ -31,10 +39,7 @@ while read -r package target; do
 		"$go" test -c -vet=off -trimpath -fuzz . -o "$work/test" "$package"
 		built=$package
 	fi
-	if ! (cd "$package" && "$work/test" -test.run '^$' -test.fuzz "^${target}\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 10x \
-		-test.fuzzcachedir "$corpus/$package" </dev/null); then
-		failed+=("$package $target")
-	fi
+	fuzz "$package" "$target" || { only_ran_out_of_time && fuzz "$package" "$target"; } || failed+=("$package $target")
 done <<<"$targets"
 
 if [ ${#failed[@]} -gt 0 ]; then
