@@ -8,6 +8,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 GO=${GO:-go}
+export FLEET_KILLS=16 # half of the kills are power cuts, and only those find nofsync
 
 # tag | package | test | what is wrong
 BUGS='
@@ -23,7 +24,7 @@ nodedupe        | ./raftfsm           | TestRetriedRequestIsAppliedOnce         
 onesignature    | ./node/trust/ticket       | TestSignedVerify                             | one voter signs for two
 unsignedresult  | ./node/command/dispatch     | TestAccept                                   | the signature of a result is not checked
 nowaitdelay     | ./node/system/process      | TestAGrandchildThatHoldsStdoutDoesNotHoldWait | waits for whoever holds the pipe
-late            | ./node/command/runcmd       | TestLateInTheQueueIsDeliveryTimedOut         | a command starts after its time
+late            | ./node/command/runcmd       | TestSteer                                    | a command starts after its time
 ignoreio        | ./raftfsm/quorum    | TestStoreFails                               | an error of the disk is ignored
 '
 
@@ -50,7 +51,7 @@ while IFS='|' read -r tag package name what; do
 	elif run "planted_$tag" "$package" "$name"; then
 		verdict="NOT FOUND: $what"
 	elif ! grep -q -- '--- FAIL: \|^panic: test timed out\|^fatal error: ' "$log"; then
-		verdict="DOES NOT BUILD"
+		verdict="DOES NOT BUILD, OR CRASHES"
 	fi
 	printf '%-16s %-18s %-46s %s\n' "$tag" "$package" "$name" "$verdict"
 	case $verdict in
