@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing/synctest"
 	"time"
@@ -311,6 +312,9 @@ func (y *year) recoverQuorum(args []string) error {
 	return y.rebuild(args[0], func() error {
 		y.model.restore(y.model.save(y.lastSync))
 		_, err := y.recover(args[0], false)
+		if err != nil && strings.Contains(err.Error(), "this host is out of date") { // it missed a change of the voters
+			_, err = y.recover(args[0], true)
+		}
 		return err
 	})
 }
