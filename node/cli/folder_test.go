@@ -52,15 +52,18 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 	}
 	left := new(atomic.Int64)
 	left.Store(360_000) // the previews for limits and consequences, and about half of the changes
+	waiting, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
 	w.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if left.Load() < 0 {
+			giveUp() // --timeout could expire before the first change
 			return nil, errors.New("the cable is cut")
 		}
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return cutConn{conn, left}, err
 	}
 	delete(w.vars, "FLEET_SOCKET") // no fallback through the local agent
-	if code, _, _ := w.runOutput(t, "apply", dir, "--timeout", "5s"); code == kit.ExitDone {
+	if code := w.main(waiting, []string{"fleet", "apply", dir}); code == kit.ExitDone || left.Load() >= 0 {
 		t.Fatal("the connection was not dropped")
 	}
 	w.Dial = nil
