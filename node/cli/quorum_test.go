@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/cli/kit"
+	"fleet/node/devfleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
@@ -45,7 +47,8 @@ func TestRootKeyRemovedDuringRecovery(t *testing.T) {
 // offline. The error must name that host and suggest a command.
 func TestEligibleHostIsGone(t *testing.T) {
 	testcheck.Long(t)
-	w, f := startFleet(t, 4, 1)
+	// With short timeouts, a busy machine can depose the leader while voters are added.
+	w, f := startFleet(t, 4, 1, func(o *devfleet.Options) { o.Timing = &node.Timing{Heartbeat: 2 * time.Second, Crowded: true} })
 	add := func(name string) int {
 		return w.run(t, "quorum", "add", name, "--yes", "--root-key", f.RootKeyFile())
 	}
