@@ -51,7 +51,7 @@ func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *st
 		stop()
 		end := client.AuditEnd{End: result}
 		if err != nil {
-			if !c.w.began || ctx.Err() != nil {
+			if !c.w.began.Load() || ctx.Err() != nil {
 				return err
 			}
 			if fleet.KindOf(err) == fleet.Other {

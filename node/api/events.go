@@ -60,7 +60,7 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 	} else {
 		err = s.list(ctx, req)
 	}
-	if err != nil && ctx.Err() == nil && c.w.began {
+	if err != nil && ctx.Err() == nil && c.w.began.Load() {
 		if fleet.KindOf(err) == fleet.Other {
 			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 		}

@@ -48,7 +48,11 @@ type live struct {
 // liveHost is one target whose output is being sent.
 type liveHost struct {
 	stop context.CancelFunc // stops polling once the target has a result
-	end  row                // the result; set before stop is called
+
+	// The result, which is set before stop is called. The reporting loop builds the event,
+	// because each heartbeat replaces the caller's scope.
+	end   row
+	event *fleet.InvocationEvent
 }
 
 func newLive(w *watcher) *live {
@@ -97,7 +101,7 @@ func (l *live) update(ctx context.Context, store *state.Store, changed []row) (o
 			})
 		}
 		if final && h != nil {
-			h.end = r
+			h.end, h.event = r, l.w.event(store, r)
 			h.stop()
 		}
 		if !final || newest {
@@ -141,7 +145,7 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 	if ctx.Err() != nil || l.w.req.Live.Newest {
 		return nil
 	}
-	e := l.w.event(store, h.end)
+	e := h.event
 	if piece.Next.Step != math.MaxUint32 { // otherwise the client received all output before it reconnected
 		if err := l.sendRemaining(ctx, h.end, e, &piece); err != nil {
 			return err

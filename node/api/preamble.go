@@ -197,7 +197,7 @@ func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error
 // local state, so a revocation takes effect once this host has applied it.
 func (c *call) authorize(ctx context.Context) (err error) {
 	defer func() {
-		if err != nil && c.w.began { // audit the failure here: a stream that has started does not return its error
+		if err != nil && c.w.began.Load() { // audit the failure here: a stream that has started does not return its error
 			c.noteFailure(err)
 		}
 	}()

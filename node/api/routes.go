@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/api/client"
@@ -181,7 +182,7 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 		}
 		switch {
 		case err == nil:
-		case !tracked.began:
+		case !tracked.began.Load():
 			writeError(tracked, err)
 		default:
 			// Part of the response was already sent. Abort the connection, so that the client sees that it
@@ -290,15 +291,15 @@ func namesOf(body []byte) []string {
 // trackedWriter records whether the response has started.
 type trackedWriter struct {
 	http.ResponseWriter
-	began  bool
+	began  atomic.Bool
 	before func() // runs before the first byte
 }
 
 func (t *trackedWriter) begin() {
-	if !t.began && t.before != nil {
+	if !t.began.Load() && t.before != nil {
 		t.before()
 	}
-	t.began = true
+	t.began.Store(true)
 }
 
 func (t *trackedWriter) WriteHeader(status int) {

@@ -57,7 +57,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 		w.live = newLive(w)
 	}
 	err = w.follow(ctx, store)
-	if err != nil && ctx.Err() == nil && c.w.began {
+	if err != nil && ctx.Err() == nil && c.w.began.Load() {
 		if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
 			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
 		}
