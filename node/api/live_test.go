@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
 )
 
 // Output arrives completely and exactly once despite a dropped connection, an unreachable
@@ -136,6 +137,42 @@ func TestWatchLiveBackpressure(t *testing.T) {
 		if n != len(all) {
 			t.Errorf("%s: %d of %d bytes", host, n, len(all))
 		}
+	}
+}
+
+// Removing an operator ends their live output, and the server stops polling the host.
+func TestWatchLiveEndsOnRemoval(t *testing.T) {
+	f := newFixture(t)
+	f.fill(1)
+	polling, stopped := make(chan struct{}), make(chan struct{})
+	f.control.set(func(c *fakeControl) {
+		c.output = func(ctx context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
+			if req.From.Stdout == 0 {
+				return &rpc.ReadOutputResponse{Next: rpc.OutputPlace{Stdout: 6}, Stdout: []byte("hello\n"), Started: epoch.UnixNano()}, nil
+			}
+			close(polling)
+			<-ctx.Done()
+			close(stopped)
+			return nil, ctx.Err()
+		}
+	})
+	id := f.send(1, fleet.InProgress)
+	err := f.client().Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id, Live: &fleet.LiveOutput{}}, func(e fleet.WatchEvent) error {
+		if e.Output != nil {
+			<-polling
+			f.write(func(txn *state.Txn) {
+				txn.RevokeOperator(&state.FormerOperator{Operator: *txn.Operator(f.cred.Operator), Ended: 1, Index: 1})
+			})
+		}
+		return nil
+	})
+	if fleet.KindOf(err) != fleet.Unauthenticated {
+		t.Errorf("got %v, want unauthenticated", err)
+	}
+	select {
+	case <-stopped:
+	case <-time.After(time.Minute):
+		t.Error("the server still polls the host")
 	}
 }
 
