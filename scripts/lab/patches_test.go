@@ -286,18 +286,21 @@ func TestPatchRollout(t *testing.T) {
 			}
 		}
 	})
-	// A second command patches a host while its cluster peer is being patched.
+	// A second command patches a host while its cluster peer is being patched. It can wait for
+	// the rollout to patch both hosts, which may take longer than the default delivery time.
 	var other *lab.Proc
 	asking.Go(func() {
 		p.lab.Wait("host5 to begin", 5*time.Minute, func() bool { return p.hosts[4].Sh("test -e /root/times").Code == 0 })
-		other = p.desk.Start("fleet", "run", "host6", "--document", patch.Document, "Operation=Install", "RebootOption=NoReboot", "InstallOverrideList=lab-plain",
+		other = p.desk.Start("fleet", "run", "host6", "--deliver-within", "10m", "--document", patch.Document,
+			"Operation=Install", "RebootOption=NoReboot", "InstallOverrideList=lab-plain",
 			"Before=echo begin $(date +%s.%N) >>/root/times; sleep 5", "After=echo end $(date +%s.%N) >>/root/times")
 	})
 	good := p.do(0, install...)
 	close(stop)
 	asking.Wait()
+	defer func() { t.Logf("the other command:\n%s", other.Log()) }()
 	p.lab.Wait("the other command to end", time.Minute, func() bool { return !other.Running() })
-	t.Logf("%d queries succeeded during the rollout, the slowest in %s\n%s", answers, slowest, other.Log())
+	t.Logf("%d queries succeeded during the rollout, the slowest in %s", answers, slowest)
 	if good.Hosts.Compliant != n || answers == 0 {
 		t.Errorf("hosts: %+v", good.Hosts)
 	}
