@@ -33,8 +33,20 @@ keep node/trust/ticket $(cd node/trust/ticket/testdata && ls -- *.hex)
 
 # Stored data has no golden bytes. With FLEET_CORPUS set, TestCorpus first writes
 # a sample there with this tree's code.
+stored=(
+  node/cluster/backup
+  node/cluster/nextroot
+  node/feature/apps
+  node/feature/facts
+  node/feature/hardening
+  node/feature/installer
+  node/feature/patch
+  node/feature/recordings
+  node/feature/session
+  node/identity
+)
 if [ "$version" != unreleased ]; then
-  for package in node/cluster/backup node/feature/apps node/feature/facts node/feature/patch node/feature/recordings node/feature/session; do
+  for package in "${stored[@]}"; do
     mkdir -p "$package/testdata/corpus/$version"
     FLEET_CORPUS=testdata/corpus/$version "${GO:-go}" test -count=1 -run '^TestCorpus' "./$package"
   done
