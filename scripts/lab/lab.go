@@ -116,7 +116,7 @@ func Missing(tools ...string) string {
 	packages := map[string]string{
 		"ip": "iproute2", "tc": "iproute2", "nft": "nftables", "unshare": "util-linux", "nsenter": "util-linux",
 		"setpriv": "util-linux", "tmux": "tmux", "dpkg-deb": "dpkg", "apt-ftparchive": "apt-utils", "/usr/bin/python3": "python3", "needrestart": "needrestart", "dnf": "dnf", "rpmbuild": "rpm", "createrepo_c": "createrepo-c", "/lib/systemd/systemd": "systemd dbus",
-		"/usr/sbin/haproxy": "haproxy", "socat": "socat", "jq": "jq", "clush": "clustershell", "scp": "openssh-client", "/usr/sbin/sshd": "openssh-server",
+		"/usr/sbin/haproxy": "haproxy", "socat": "socat", "jq": "jq", "curl": "curl", "clush": "clustershell", "scp": "openssh-client", "/usr/sbin/sshd": "openssh-server",
 		"debootstrap": "debootstrap", "qemu-system-x86_64": "qemu-system-x86", "wirefilter": "vde-wirefilter", "dpipe": "vdeplug",
 	}
 	var lacks []string

@@ -1,0 +1,86 @@
+//go:build lab && linux
+
+package lab_test
+
+import (
+	"testing"
+
+	"fleet/scripts/lab"
+)
+
+// requestPage succeeds if the host's lab-db is in service.
+const requestPage = "curl --fail --silent --show-error --noproxy '*' http://localhost:5432/serving"
+
+// TestNightGoodThenBad runs one maintenance window on two nights, and undoes the second.
+// Throughout, the probe of newNight checks that no two members are down together.
+func TestNightGoodThenBad(t *testing.T) {
+	t.Parallel()
+	lab.Require(t, "curl")
+	n := newNight(t, 4, 1)
+
+	// The window allows three hosts at once, so only the cluster label keeps the members apart.
+	n.desk.WriteFile("/root/health", "echo health $FLEET_PATCH_PHASE >>/root/log\n"+requestPage+"\n")
+	n.window(hooks + " --health /root/health --concurrency 3")
+
+	n.goodNight()
+	n.badNight()
+	n.undoBadNight()
+}
+
+// goodNight installs lab-db 1.1 on all members, with a library that requires a reboot.
+func (n *night) goodNight() {
+	bootIDs := map[*lab.Host]string{}
+	for _, h := range n.db {
+		bootIDs[h] = h.ReadFile(bootID)
+	}
+
+	n.publish("db", "1.1")
+	n.publish("library", "1.1")
+	n.typed(0, "fleet window run night").Has("3 succeeded")
+
+	for _, h := range n.db {
+		wantServing(h, "1.1")
+		h.Sh("cat /root/log && rm /root/log").OK().Has("^health before\ndrain\nundrain Success\n(health after\n)+$")
+		if h.ReadFile(bootID) == bootIDs[h] {
+			n.t.Errorf("%s was not rebooted", h.Name())
+		}
+	}
+}
+
+// badNight offers lab-db 1.2, which must get no further than the canary.
+func (n *night) badNight() {
+	canary := n.db[0]
+	spared := n.db[1:]
+
+	// This version keeps running but serves the wrong folder, so only the health check can detect it.
+	n.publish("db", "1.2", "/usr/bin/python3 -m http.server -d /usr/share/lab-db 5432")
+	n.typed(2, "fleet window run night").Has(`1 failed \(host2\), 2 not started`)
+	n.typed(0, "fleet patch report").Has("the health check failed after the installation")
+
+	wantVersion(canary, "lab-db", "1.2")
+	canary.Run("systemctl", "is-active", "lab-db").OK()
+	canary.Sh(requestPage).Has("404")
+
+	for _, h := range spared {
+		h.Sh("test ! -e /root/log").OK() // no script has run
+		wantServing(h, "1.1")
+	}
+}
+
+// undoBadNight returns the canary to lab-db 1.1.
+func (n *night) undoBadNight() {
+	n.typed(0, "fleet patch undo $(fleet patch report -o name) --watch 2s --yes").Has(`downgrade +lab-db.all +1.2 +1.1`)
+	wantServing(n.db[0], "1.1")
+
+	// The undo put the bad version on hold, also on the members that it never reached.
+	n.typed(0, "fleet window run night").Has("3 not fully patched")
+	for _, h := range n.db {
+		wantServing(h, "1.1")
+	}
+}
+
+// wantServing checks that a member has a version of lab-db, and is in service.
+func wantServing(h *lab.Host, version string) {
+	wantVersion(h, "lab-db", version)
+	h.Sh(requestPage).OK()
+}
