@@ -4,9 +4,10 @@
 #
 #   scripts/planted-year.sh              all
 #   scripts/planted-year.sh lost ...     some
+#   scripts/planted-year.sh --check ...  only check that each bug applies and compiles, and that its check exists
 set -euo pipefail
 cd "$(dirname "$0")/.."
-GO=${GO:-go}
+. scripts/planted-lib.sh
 SEEDS=60
 
 # check | what is wrong | file | sed command
@@ -18,14 +19,38 @@ second     | a voter reboots while another is down     | node/reboot.go         
 due        | a missed window counts as skipped         | node/command/derive/derive.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
 '
 
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+# plant FILE COMMAND writes the overlay that replaces a file with its edited copy.
+plant() {
+	sed "$2" "$1" >"$work/changed.go" || return 1
+	if cmp -s "$1" "$work/changed.go"; then
+		echo "$2 does not change $1" >&2
+		return 1
+	fi
+	write_overlay "$work/overlay.json" "$1" "$work/changed.go"
+}
 
 build() { # build FILE COMMAND
-	sed "$2" "$1" >"$work/changed.go"
-	! cmp -s "$1" "$work/changed.go" || { echo "$2 does not change $1" >&2; return 1; }
-	printf '{"Replace": {"%s": "%s"}}\n' "$1" "$work/changed.go" >"$work/overlay.json"
+	plant "$1" "$2"
 	"$GO" test -c -vet=off -trimpath -overlay "$work/overlay.json" -o "$work/test" ./node
+}
+
+# check_bug CHECK FILE COMMAND fails with a message if the mutation test could not run as intended.
+check_bug() {
+	local check=$1 file=$2 command=$3
+	local bug_package
+	bug_package=./$(dirname "$file")
+
+	plant "$file" "$command" || return 1
+	if ! compile "$bug_package" -overlay "$work/overlay.json"; then
+		echo "$file does not compile with the bug"
+		return 1
+	fi
+
+	check_test ./node TestYear "$bug_package" || return 1
+	if ! tests_contain ./node "violated(\"$check\"," && ! tests_contain ./node "complain(\"$check\","; then
+		echo "TestYear has no check $check"
+		return 1
+	fi
 }
 
 search() { # search CHECK
@@ -40,12 +65,26 @@ search() { # search CHECK
 	return 1
 }
 
+check_only=false
+if [ "${1:-}" = --check ]; then
+	check_only=true
+	shift
+fi
+
 status=0
 while IFS='|' read -r check what file command; do
 	check=$(xargs <<<"$check")
-	if [ -z "$check" ] || [[ $# -gt 0 && " $* " != *" $check "* ]]; then continue; fi
+	file=$(xargs <<<"$file")
+	[ -n "$check" ] || continue
+	selected "$check" "$@" || continue
+
+	if $check_only; then
+		report "$check" check_bug "$check" "$file" "$command" || status=1
+		continue
+	fi
+
 	printf '%s:\n    ' "$(xargs <<<"$what")"
-	build "$(xargs <<<"$file")" "$command"
+	build "$file" "$command"
 	search "$check" || status=1
 done <<<"$BUGS"
 exit $status

@@ -5,9 +5,10 @@
 #
 #   scripts/planted.sh               all
 #   scripts/planted.sh nofsync ...   some
+#   scripts/planted.sh --check ...   only check that each bug compiles and applies, and that its test exists
 set -uo pipefail
 cd "$(dirname "$0")/.."
-GO=${GO:-go}
+. scripts/planted-lib.sh
 export FLEET_KILLS=16 # half of the kills are power cuts, and only those find nofsync
 
 # tag | package | test | what is wrong
@@ -28,23 +29,88 @@ late            | ./node/command/runcmd       | TestSteer                       
 ignoreio        | ./raftfsm/quorum    | TestStoreFails                               | an error of the disk is ignored
 '
 
+log=$work/log
+
+mapfile -t planted_files < <(find . \( -name .git -o -name node_modules -o -path ./bin \) -prune -o -name '*_planted.go' -print)
+
+# files_of TAG prints the files that hold a bug.
+files_of() {
+	grep -l -x "//go:build planted_$1" "${planted_files[@]}" </dev/null
+}
+
+# check_bug TAG PACKAGE TEST fails with a message if the mutation test could not run as intended.
+check_bug() {
+	local tag=$1 package=$2 test=$3
+	local files file bug_package
+
+	if ! files=$(files_of "$tag"); then
+		echo "no file has the tag planted_$tag"
+		return 1
+	fi
+
+	for file in $files; do
+		bug_package=$(dirname "$file")
+		if ! compile "$bug_package" -tags "planted_$tag"; then
+			echo "$file does not compile"
+			return 1
+		fi
+
+		# The tag excludes the correct code. If the package compiles without the bug as well,
+		# nothing uses what the bug replaces.
+		write_overlay "$work/overlay.json" "$file" ""
+		if compile "$bug_package" -tags "planted_$tag" -overlay "$work/overlay.json" 2>/dev/null; then
+			echo "$file is not wired in: $bug_package compiles without it"
+			return 1
+		fi
+
+		check_test "$package" "$test" "$bug_package" || return 1
+	done
+}
+
+# check_all [TAG...] checks the selected rows, and that every file has a row.
+check_all() {
+	local status=0 listed=""
+	local tag package test file
+
+	while IFS='| ' read -r tag package test _; do
+		[ -n "$tag" ] || continue
+		listed+=$(files_of "$tag")$'\n'
+
+		if selected "$tag" "$@"; then
+			report "$tag" check_bug "$tag" "$package" "$test" || status=1
+		fi
+	done <<<"$BUGS"
+
+	for file in "${planted_files[@]}"; do
+		if ! grep -q -x -F "$file" <<<"$listed"; then
+			echo "FAILED: $file has no row in scripts/planted.sh"
+			status=1
+		fi
+	done
+	return $status
+}
+
+if [ "${1:-}" = --check ]; then
+	shift
+	check_all "$@"
+	exit
+fi
+
 found=0 missed=0
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
 
 run() { # run TAGS PACKAGE TEST
 	# Each part of the name is anchored: Test/part means that part alone.
 	local pattern
 	pattern="^$(sed 's#/#$/^#g' <<<"$3")\$"
-	"$GO" test -vet=off -count=1 -timeout "$([ "$2" = ./node ] && echo 5m || echo 2m)" -tags "$1" -run "$pattern" "$2" >"$log" 2>&1
+	"$GO" test -trimpath -vet=off -count=1 -timeout "$([ "$2" = ./node ] && echo 5m || echo 2m)" -tags "$1" -run "$pattern" "$2" >"$log" 2>&1
 }
 
 printf '%-16s %-18s %-46s %s\n' BUG PACKAGE TEST RESULT
 while IFS='|' read -r tag package name what; do
 	tag=$(xargs <<<"$tag") package=$(xargs <<<"$package") name=$(xargs <<<"$name") what=$(xargs <<<"$what")
 	[ -n "$tag" ] || continue
-	if [ $# -gt 0 ] && [[ " $* " != *" $tag "* ]]; then continue; fi
-	[ -n "$(grep -rl --include='*_planted.go' "^//go:build planted_$tag\$" .)" ] || { echo "no file has the tag planted_$tag" >&2; exit 1; }
+	selected "$tag" "$@" || continue
+	files_of "$tag" >/dev/null || { echo "no file has the tag planted_$tag" >&2; exit 1; }
 	verdict="found: $what"
 	if ! run "" "$package" "$name" || grep -q 'no tests to run' "$log"; then
 		verdict="THE TEST FAILS WITHOUT THE BUG"
