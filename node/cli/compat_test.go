@@ -31,11 +31,7 @@ type correction struct {
 }
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
-var corrections = []correction{
-	{script: "audit-details", line: 44, text: `stdout 'GetSecrets +Success +\[fleet param put\] /adt/pw \(v\d+\)'`, reason: "a write was recorded as a read"},
-	{script: "document-ls", line: 11, text: `stdout '^AWS-RunPatchBaseline +1 of 3 +- +Scan for'`, reason: "the document has a fourth version; the default is still 1"},
-	{script: "patch-install-detach", line: 32, text: `stdout '"MaxConcurrency": "2"'`, reason: "50% counted the voter, so two hosts ran where the printed plan had one"},
-}
+var corrections = []correction{}
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 // The probe is a copy of this test binary on a host. It generates traffic for the network and
@@ -34,7 +35,9 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+
+	defer upgrade.RemoveBinaries()
+	m.Run()
 }
 
 func probe(args []string) error {

@@ -16,34 +16,50 @@ import (
 // release with the next feature level. Every backup must restore whole.
 func TestReleasedBackups(t *testing.T) {
 	t.Parallel()
-	const declaration = "MaxLevel  uint32 = "
-	this := Build(t, "../..", "this")
 	w := newWorld(t, map[string]string{
-		"0.2.0": Binary(t, "0.2.0"), "0.3.0": Binary(t, "0.3.0"), "previous": this, "this": this,
-		"next": buildChanged(t, "next", "raftfsm/entry/features.go", map[string]string{declaration: declaration + "1 + "}),
+		"0.2.0":    Binary(t, "0.2.0"),
+		"0.3.0":    Binary(t, "0.3.0"),
+		"0.4.0":    Binary(t, "0.4.0"),
+		"previous": thisBinary(t),
+		"this":     thisBinary(t),
+		"next":     nextLevelBinary(t),
 	})
-	levels := map[string]uint32{"0.2.0": 4, "0.3.0": 5, "this": entry.MaxLevel, "next": entry.MaxLevel + 1}
+	clients := []string{"0.2.0", "0.3.0", "0.4.0", "this"}
+	levels := map[string]uint32{"this": entry.MaxLevel, "next": entry.MaxLevel + 1}
+	for release, pinned := range releases {
+		levels[release] = pinned.level
+	}
+
 	w.populate()
 	w.populateLevel5()
+	w.populateLevel6()
 	w.mustFleet("this", "operator", "add", "cron", "--may", "CreateBackup", "--new", w.path("cron"))
-	want := w.definitions("this")
-	clients, h := []string{"0.2.0", "0.3.0", "this"}, w.hosts[0]
+	definitions := w.definitions("this")
+	level6Data := w.outputs("this", level6Listings...)
+
+	h := w.hosts[0]
 	for _, server := range []string{"this", "next"} {
 		if server == "next" {
 			h.stop()
 			h.start(server)
 			w.await("the next feature level", func() bool { return h.ready() && w.level() == levels[server] })
 		}
+
 		for _, cli := range clients {
-			w.cronBackup(cli, w.path(cli+"-of-"+server), cli == "this" && server == "next")
+			// Clients before 0.4.0 cannot tell that a backup holds more than they understand.
+			detectsNewer := levels[cli] >= releases["0.4.0"].level
+			fleetIsNewer := levels[cli] < levels[server]
+			w.cronBackup(cli, w.path(cli+"-of-"+server), detectsNewer && fleetIsNewer)
 		}
 		commands := w.outputs(server, "command ls -o json")
+
 		for _, cli := range clients {
 			t.Logf("restoring the backup that %s made at level %d", cli, levels[server])
 			for _, h := range w.hosts {
 				h.stop()
 			}
 			check(t, os.RemoveAll(h.data()))
+
 			restore := []string{"backup", "restore", w.path(cli + "-of-" + server), "--identity", w.path("backup.key"),
 				"--root-key", w.path("root.key"), "--data-dir", h.data(), "--yes"}
 			if levels[cli] < levels[server] {
@@ -53,7 +69,9 @@ func TestReleasedBackups(t *testing.T) {
 			w.mustFleet(server, restore...)
 			h.start(server)
 			w.await(h.name+" to lead", h.ready)
-			w.same("the backup of "+cli, want, w.definitions(server))
+
+			w.same("the backup of "+cli, definitions, w.definitions(server))
+			w.same("the backup of "+cli, level6Data, w.outputs(server, level6Listings...))
 			w.same("the backup of "+cli, commands, w.outputs(server, "command ls -o json"))
 		}
 	}
@@ -81,11 +99,10 @@ func (w *world) cronBackup(cli, file string, needsNewer bool) {
 func TestBackupsOfEachRelease(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
-	this := Build(t, "../..", "this")
-	for release := range commits {
+	for release := range releases {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, map[string]string{"previous": Binary(t, release), "this": this})
+			w := newWorld(t, map[string]string{"previous": Binary(t, release), "this": thisBinary(t)})
 			lines := w.populateRelease(release)
 			want, file, h := w.outputs("previous", lines...), w.path("old.backup"), w.hosts[0]
 			w.mustFleet("previous", "backup", "create", file, "--recipient", w.recipient, "--with-keys", "--data-dir", h.data())
@@ -118,17 +135,24 @@ func (w *world) populateRelease(release string) []string {
 		"node ls -o name", "node ls --label role=web -o name", "operator ls -o json", "target ls -o json", "backup schedule ls -o name",
 		"command ls -o name", "activation ls -o name",
 	}
-	if release == "0.1.0" {
+
+	level := releases[release].level
+	if level < 4 {
 		w.populateLevel3()
 	} else {
 		w.populate()
 		lines = append(lines, "document show old", "param get /web/password", "param grant ls -o json")
 	}
-	if release == "0.3.0" {
+	if level >= 5 {
 		w.populateLevel5()
 		lines = append(lines, "role ls -o json", "lease ls -o json", "window history nightly -o json", "freeze ls -o json", "state ls -o name",
 			"runbook history nap -o json", "notify ls -o name", "session recording ls -o json")
 	}
+	if level >= 6 {
+		w.populateLevel6()
+		lines = append(lines, level6Listings...)
+	}
+
 	w.mustFleet("previous", "target", "put", "pair", "--node", "h1", "--node", "h4")
 	w.mustFleet("previous", "activation", "create", "--token-file", w.path("unused.token"))
 	return lines

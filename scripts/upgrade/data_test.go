@@ -154,6 +154,16 @@ func (w *world) outputs(cli string, lines ...string) map[string]string {
 	return all
 }
 
+// outputsAt is outputs through one host, for a voter that the credential does not list.
+func (w *world) outputsAt(h *host, cli string, lines ...string) map[string]string {
+	all := map[string]string{}
+	for _, line := range lines {
+		args := append(strings.Fields(line), "--connect", h.addr)
+		all[line] = string(w.mustFleet(cli, args...))
+	}
+	return all
+}
+
 // definitions returns every file of "fleet export", and the replicated data that it leaves out.
 func (w *world) definitions(cli string) map[string]string {
 	all := w.outputs(cli, "node ls -o name", "operator ls -o json", "lease ls -o json", "param get /web/password", "backup schedule ls -o name",

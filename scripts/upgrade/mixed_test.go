@@ -22,14 +22,7 @@ import (
 // newMixedWorld starts a fleet of a release. This tree's voters take a snapshot every
 // few seconds, so that both versions start from snapshots and receive them.
 func newMixedWorld(t *testing.T, release string) *world {
-	return newWorld(t, map[string]string{
-		"previous": Binary(t, release),
-		"this": buildChanged(t, "this", "raftfsm/quorum/quorum.go", map[string]string{
-			"snapshotThreshold = 8192":            "snapshotThreshold = 1",
-			"snapshotInterval  = 2 * time.Minute": "snapshotInterval  = time.Second",
-			"trailingLogs      = 8192":            "trailingLogs      = 64",
-		}),
-	})
+	return newWorld(t, map[string]string{"previous": Binary(t, release), "this": snapshottingBinary(t)})
 }
 
 // upAndDown upgrades and downgrades the hosts ORDERS times, in the orders that SEED selects.
@@ -54,35 +47,66 @@ func (w *world) upAndDown() *rand.Rand {
 func TestMixedVersions(t *testing.T) {
 	t.Parallel()
 	w := newMixedWorld(t, Last)
-	node := w.nodeID("h4")
+	if got := string(w.mustFleet("previous", "version", "-o", "name")); got != Last+"\n" {
+		t.Fatalf("release %s reports the version %q", Last, got)
+	}
+
 	w.populate()
 	w.populateLevel5()
+	w.populateLevel6()
+	w.installPackage("previous", "changed: installed monitor 1.0")
+	level6Data := w.outputs("previous", level6Listings...)
+
+	restore := w.upgradeUnderLoad(w.oldHostRunsPreviews)
+
+	w.same("level 6 data after the upgrade", level6Data, w.outputs("previous", level6Listings...))
+	w.installPackage("this", "monitor 1.0 is already installed")
+	for cli := range w.binaries {
+		w.mustFleet(cli, "runbook", "run", "locking")
+	}
+
+	restore(w.hosts[3], "deploy")
+	w.same("level 6 data after the restore", level6Data, w.outputsAt(w.hosts[3], "previous", level6Listings...))
+}
+
+// TestUpgradeToLevel6 does the same from release 0.3.0, across feature level 6.
+func TestUpgradeToLevel6(t *testing.T) {
+	testcheck.Longest(t)
+	t.Parallel()
+	w := newMixedWorld(t, "0.3.0")
+	w.populate()
+	w.populateLevel5()
+
+	restore := w.upgradeUnderLoad(w.oldHostRefusesPreviews)
+	restore(w.hosts[3], "deploy")
+}
+
+// upgradeUnderLoad upgrades and downgrades a fleet that has the data of populateLevel5, and then
+// upgrades all of it. It calls withOldHost when only h4 still runs the previous version.
+// The returned function restores a backup that the previous version made; see backup.
+func (w *world) upgradeUnderLoad(withOldHost func()) (restore func(h *host, role string)) {
+	node := w.nodeID("h4")
 	permissions := w.permissions()
-	data, definitions, history := w.data(), w.definitions("previous"), w.history()
-	l := w.begin(node)
-	r := w.upAndDown()
-	restore := w.backup("previous")
-	w.exchange(r, w.hosts[:2], "this")
-	w.equalStates(l)
-	w.exchange(r, w.hosts[2:3], "this")
+	data := w.data()
+	definitions := w.definitions("previous")
+	history := w.history()
+
+	load := w.begin(node)
+	order := w.upAndDown()
+	restore = w.backup("previous")
+
+	// Voters of both versions must derive the same state from the log.
+	w.exchange(order, w.hosts[:2], "this")
+	w.equalStates(load)
+
+	w.exchange(order, w.hosts[2:3], "this")
 	w.await("the feature level of this version", func() bool { return w.level() == entry.MaxLevel })
 	w.mustFleet("this", "cp", w.path("old.yaml"), "h4:"+w.path("copy"))
-	look := fmt.Sprintf("schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: %q}}]", w.path("refused"))
-	if err := os.WriteFile(w.path("look.yaml"), []byte(look), 0o600); err != nil {
-		t.Fatal(err)
-	} else if out, err := w.fleet("this", "document", "put", w.path("look.yaml")); err != nil {
-		t.Fatalf("%s%v", out, err)
-	} else if out, err := w.fleet("this", "run", "h4", "--document", "look", "Check=True"); !strings.Contains(fmt.Sprintf("%s%v", out, err), "would change h4") {
-		t.Errorf("a check that the last release ignores was not refused: %s%v", out, err)
-	}
-	for _, flag := range []string{"--delete", "--dry-run"} {
-		out, err := w.fleet("this", "cp", flag, w.path("old.yaml"), "h4:"+w.path("refused"))
-		if _, absent := os.Stat(w.path("refused")); err == nil || absent == nil || !strings.Contains(fmt.Sprintf("%s%v", out, err), "fleet:copyV2") {
-			t.Errorf("a host of the last release did not refuse cp %s: %s%v", flag, out, err)
-		}
-	}
-	w.exchange(r, w.hosts[3:], "this")
-	l.judge(node)
+	withOldHost()
+
+	w.exchange(order, w.hosts[3:], "this")
+	load.judge(node)
+
 	w.same("data after the upgrade", data, w.data())
 	w.same("definitions after the upgrade", definitions, w.definitions("previous"))
 	w.same("history after the upgrade", history, w.history())
@@ -92,7 +116,7 @@ func TestMixedVersions(t *testing.T) {
 		w.mustFleet(cli, "window", "run", "nightly")
 		w.mustFleet(cli, "state", "run", "kept")
 	}
-	restore(w.hosts[3], "deploy")
+	return restore
 }
 
 // TestUpgradeToRoles does the same from release 0.2.0, across feature level 5.

@@ -12,51 +12,102 @@ import (
 )
 
 // Last is the newest release.
-const Last = "0.3.0"
+const Last = "0.4.0"
 
-var commits = map[string]string{
-	"0.1.0": "98d06d43ba4abd7876cfe773ca7ac7e14d3cc31c",
-	"0.2.0": "143d6b2dad37a55b478ff2afa6501e5199b24ef5",
-	"0.3.0": "4abf8fcaa40dc72edeac078cffbee5536bc357ba",
+// A pin describes a release.
+type pin struct {
+	commit  string
+	reports string // its version in "fleet version"; before 0.4.0, that is a commit
+	level   uint32 // the highest feature level that it supports
+}
+
+var releases = map[string]pin{
+	"0.1.0": {commit: "98d06d43ba4abd7876cfe773ca7ac7e14d3cc31c", reports: "98d06d43", level: 3},
+	"0.2.0": {commit: "143d6b2dad37a55b478ff2afa6501e5199b24ef5", reports: "143d6b2d", level: 4},
+	"0.3.0": {commit: "4abf8fcaa40dc72edeac078cffbee5536bc357ba", reports: "4abf8fca", level: 5},
+	"0.4.0": {commit: "a510006bbed695c1a7d67ffe7b612c3641db23b4", reports: "0.4.0", level: 6},
 }
 
 // Source unpacks the given paths of a release, or all of it, and returns the directory.
+// It fails the test if the release lacks one of the paths.
 func Source(t testing.TB, release string, paths ...string) string {
 	t.Helper()
-	commit := commits[release]
+	commit := releases[release].commit
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
 		t.Fatalf("cannot read commit %q of release %s (%v); in a shallow clone, run git fetch --unshallow", commit, release, err)
 	}
-	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
-	run(t, run(t, "", "git", "rev-parse", "--show-toplevel"), "git", append([]string{"archive", "-o", archive, commit}, paths...)...)
+
+	root := run(t, "", "git", "rev-parse", "--show-toplevel")
+	archive := filepath.Join(t.TempDir(), "source.tar")
+	run(t, root, "git", append([]string{"archive", "-o", archive, commit}, paths...)...)
+
+	dir := t.TempDir()
 	run(t, dir, "tar", "-xf", archive)
 	return dir
 }
 
-// Binary builds a release and returns the path. Like the original, it reports its commit as its version.
+// Binary builds a release and returns the path. It reports the same version as the original.
+//
+// All tests of a process share the file, so they must not change it. Call RemoveBinaries in TestMain.
 func Binary(t testing.TB, release string) string {
 	t.Helper()
-	return Build(t, Source(t, release), commits[release][:8])
+	return buildOnce(t, release, func(binary string) {
+		compile(t, Source(t, release), releases[release].reports, binary)
+	})
 }
 
-// building keeps parallel tests from compiling the same packages twice.
-var building sync.Mutex
+// built holds the binaries of this process.
+var built struct {
+	// The lock is held during a build, so that parallel tests do not compile the same packages twice.
+	sync.Mutex
+	dir string
+}
 
-// Build builds the source in dir and returns the binary's path.
-func Build(t testing.TB, dir, version string, flags ...string) string {
+// buildOnce returns the path of the binary with this name. If no test has built it yet,
+// it calls build with that path.
+func buildOnce(t testing.TB, name string, build func(binary string)) string {
 	t.Helper()
-	building.Lock()
-	defer building.Unlock()
-	binary := filepath.Join(t.TempDir(), "fleet")
+	built.Lock()
+	defer built.Unlock()
+
+	// t.TempDir would be removed while other tests still use the binary.
+	if built.dir == "" {
+		dir, err := os.MkdirTemp("", "fleet-binaries")
+		if err != nil {
+			t.Fatal(err)
+		}
+		built.dir = dir
+	}
+
+	binary := filepath.Join(built.dir, name, "fleet")
+	if _, err := os.Stat(binary); err != nil {
+		build(binary)
+	}
+	return binary
+}
+
+// RemoveBinaries deletes the binaries that this process has built.
+func RemoveBinaries() {
+	built.Lock()
+	defer built.Unlock()
+
+	_ = os.RemoveAll(built.dir) //nolint:errcheck // the tests have ended, and these are temporary files
+	built.dir = ""
+}
+
+// compile builds the source in dir into a binary that reports the given version.
+func compile(t testing.TB, dir, version, binary string, flags ...string) {
+	t.Helper()
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", binary}
 	run(t, dir, "go", append(args, flags...)...)
-	return binary
 }
 
 func run(t testing.TB, dir, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", cmd, err, out)

@@ -4,7 +4,6 @@ package upgrade
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,27 +25,6 @@ const (
 	patience = 3 * time.Minute
 	poll     = 100 * time.Millisecond
 )
-
-// buildChanged builds this tree with replacements in one of its files.
-func buildChanged(t *testing.T, version, file string, replacements map[string]string) string {
-	t.Helper()
-	source, err := filepath.Abs("../../" + file)
-	check(t, err)
-	b, err := os.ReadFile(source)
-	check(t, err)
-	for old, replacement := range replacements {
-		if !bytes.Contains(b, []byte(old)) {
-			t.Fatalf("%s does not contain %q", source, old)
-		}
-		b = bytes.Replace(b, []byte(old), []byte(replacement), 1)
-	}
-	changed, overlay := filepath.Join(t.TempDir(), "changed.go"), filepath.Join(t.TempDir(), "overlay.json")
-	check(t, os.WriteFile(changed, b, 0o600))
-	b, err = json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
-	check(t, err)
-	check(t, os.WriteFile(overlay, b, 0o600))
-	return Build(t, "../..", version, "-overlay", overlay)
-}
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -85,7 +63,7 @@ func (w *world) fleet(version string, args ...string) ([]byte, error) {
 // command is the CLI of a version, with a credential file in the fleet's directory.
 func (w *world) command(credential, version string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(w.t.Context(), w.binaries[version], args...)
-	cmd.Env = append(os.Environ(), "FLEET_CREDENTIAL="+filepath.Join(w.dir, credential), "HOME="+w.dir)
+	cmd.Env = append(os.Environ(), "FLEET_CREDENTIAL="+filepath.Join(w.dir, credential), "HOME="+w.dir, "XDG_CONFIG_HOME=")
 	return cmd
 }
 
