@@ -11,9 +11,10 @@ import (
 // requestPage succeeds if the host's lab-db is in service.
 const requestPage = "curl --fail --silent --show-error --noproxy '*' http://localhost:5432/serving"
 
-// TestNightGoodThenBad runs one maintenance window on two nights, and undoes the second.
+// TestNightUndoRestore runs one maintenance window on a good night and a bad one, undoes the bad
+// one, and then restores the fleet from a backup. The steps share a lab to keep the test cheap for CI.
 // Throughout, the probe of newNight checks that no two members are down together.
-func TestNightGoodThenBad(t *testing.T) {
+func TestNightUndoRestore(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "curl")
 	n := newNight(t, 4, 1)
@@ -25,6 +26,7 @@ func TestNightGoodThenBad(t *testing.T) {
 	n.goodNight()
 	n.badNight()
 	n.undoBadNight()
+	n.restoreOnSurvivor()
 }
 
 // goodNight installs lab-db 1.1 on all members, with a library that requires a reboot.
@@ -71,9 +73,39 @@ func (n *night) badNight() {
 func (n *night) undoBadNight() {
 	n.typed(0, "fleet patch undo $(fleet patch report -o name) --watch 2s --yes").Has(`downgrade +lab-db.all +1.2 +1.1`)
 	wantServing(n.db[0], "1.1")
+}
 
-	// The undo put the bad version on hold, also on the members that it never reached.
-	n.typed(0, "fleet window run night").Has("3 not fully patched")
+// restoreOnSurvivor loses the only voter, restores a backup on a host that survived, and lets the
+// old voter return. TestRecoveryOneFleet does this with three voters, and with concurrent writes.
+func (n *night) restoreOnSurvivor() {
+	oldVoter := n.hosts[0]
+	survivor := n.db[2]
+
+	oldVoter.Sh("fleet backup keygen /media/backup.key >/media/backup.pub").OK()
+	oldVoter.Sh("fleet backup create /media/acme.backup --recipients-file /media/backup.pub").OK()
+	for _, path := range []string{credential, lab.RootKey, "/media/backup.key", "/media/acme.backup"} {
+		oldVoter.CopyTo(survivor, path)
+	}
+
+	// From here on, the old voter's state differs from the backup.
+	n.typed(0, "fleet window rm night")
+	oldVoter.Run("systemctl", "stop", "fleet").OK()
+
+	survivor.Run("systemctl", "stop", "fleet").OK()
+	survivor.Sh(restore + " --pause-automation" + withRoot).OK()
+	survivor.Run("systemctl", "start", "fleet").OK()
+	n.until(survivor, "fleet run 'host[2-4]' --yes -- true && echo reached", "reached\n")
+
+	// The old voter is a quorum by itself, so it must step down instead of leading a second fleet.
+	oldVoter.Run("systemctl", "start", "fleet").OK()
+	n.until(oldVoter, "fleet status -o json", "Fenced")
+	n.until(survivor, "fleet run 'host[1-4]' --yes -- true && echo reached", "reached\n")
+
+	survivor.Fleet("status").OK().Has("automation is paused")
+	survivor.Fleet("backup", "resume", "--yes").OK()
+
+	// The window is back. It skips the bad version, which the undo put on hold on every member.
+	survivor.Fleet("window", "run", "night").OK().Has("3 not fully patched")
 	for _, h := range n.db {
 		wantServing(h, "1.1")
 	}
