@@ -9,6 +9,15 @@ go=${GO:-go}
 fuzztime=${FUZZTIME:-60s}
 only=${FUZZ:-.}
 
+if ! [[ $fuzztime =~ ^[1-9][0-9]*[smhx]$ ]]; then
+	echo "fuzz: invalid FUZZTIME '$fuzztime': expected a duration such as 10s, 5m or 1h, or a count such as 20000x" >&2
+	exit 1
+fi
+if ! command -v timeout >/dev/null; then
+	echo "fuzz: timeout is not installed: install coreutils" >&2
+	exit 1
+fi
+
 targets=$(grep -rEH --include='*_test.go' '^func Fuzz[A-Z_0-9]' . |
 	sed -E 's#^(.*)/[^/]+_test\.go:func (Fuzz[A-Za-z0-9_]*).*#\1 \2#' | sort -u | grep -E "$only" || true)
 if [ -z "$targets" ]; then
@@ -20,15 +29,41 @@ echo "fuzz: $count targets, $fuzztime each"
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+mkfifo "$work/output"
 corpus=$("$go" env GOCACHE)/fuzz/fleet
 
-fuzz() { # fuzz PACKAGE TARGET
-	(cd "$1" && "$work/test" -test.run '^$' -test.fuzz "^$2\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 10x \
-		-test.fuzzcachedir "$corpus/$1" </dev/null) | tee "$work/log"
+# Copies the fuzzer's output, and interrupts the fuzzer when its time is up. Before Go 1.27, the end
+# of a -fuzztime duration can be reported as a failure (go.dev/issue/75804). An interrupt is a clean
+# end that still reports any finding.
+interrupt_in_time() { # interrupt_in_time PID <OUTPUT
+	# Until its first progress line, the fuzzer may not handle the signal yet.
+	local line
+	while IFS= read -r line; do
+		printf '%s\n' "$line"
+		if [[ $line == 'fuzz: elapsed:'* ]]; then
+			break
+		fi
+	done
+
+	if ! timeout --foreground "$fuzztime" cat; then
+		kill -INT "$1"
+	fi
+	cat
 }
 
-# Before Go 1.27, the end of the fuzz time can itself be reported as a failure (go.dev/issue/75804).
-only_ran_out_of_time() { grep -qx ' *context deadline exceeded' "$work/log" && ! grep -q 'Failing input' "$work/log"; }
+fuzz() { # fuzz PACKAGE TARGET
+	local flags=(-test.run '^$' -test.fuzz "^$2\$" -test.fuzzminimizetime 10x -test.fuzzcachedir "$corpus/$1")
+
+	if [[ $fuzztime == *x ]]; then
+		(cd "$1" && "$work/test" "${flags[@]}" -test.fuzztime "$fuzztime" </dev/null)
+		return
+	fi
+
+	(cd "$1" && exec "$work/test" "${flags[@]}") </dev/null >"$work/output" 2>&1 &
+	local pid=$!
+	interrupt_in_time "$pid" <"$work/output"
+	wait "$pid"
+}
 
 failed=() n=0 built=
 while read -r package target; do
@@ -39,7 +74,7 @@ while read -r package target; do
 		"$go" test -c -vet=off -trimpath -fuzz . -o "$work/test" "$package"
 		built=$package
 	fi
-	fuzz "$package" "$target" || { only_ran_out_of_time && fuzz "$package" "$target"; } || failed+=("$package $target")
+	fuzz "$package" "$target" || failed+=("$package $target")
 done <<<"$targets"
 
 if [ ${#failed[@]} -gt 0 ]; then
