@@ -188,6 +188,9 @@ type Config struct {
 	// MaxConns limits operator connections. The default is 256.
 	MaxConns int
 
+	// hostsPage replaces associationHostsPage, so that a test needs less data to fill a page.
+	hostsPage int
+
 	// OperatorRate is the request rate limit per operator. The default is 200 per second, with a
 	// burst of 400.
 	OperatorRate quota.Rate
@@ -227,6 +230,7 @@ type Server struct {
 func NewServer(cfg Config) *Server {
 	cfg.Lost = cmp.Or(cfg.Lost, 3*presence.DefaultInterval)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
+	cfg.hostsPage = cmp.Or(cfg.hostsPage, associationHostsPage)
 	cfg.OperatorRate = cmp.Or(cfg.OperatorRate, operatorRate)
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now

@@ -160,7 +160,7 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 		return nil, err
 	}
 	firstName, afterID, _ := strings.Cut(after, " ")
-	room := associationHostsPage
+	room := c.cfg.hostsPage
 	for _, d := range all {
 		if d.Name < firstName || room < 0 {
 			continue

@@ -2,11 +2,14 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/command/derive"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
@@ -294,8 +297,8 @@ func BenchmarkAssociations(b *testing.B) {
 }
 
 // manyAssociations adds associations a0, a1 and so on, and new hosts that they target.
-func manyAssociations(t testing.TB, hosts, associations int, text string) *teams {
-	w := newTeams(t)
+func manyAssociations(t testing.TB, hosts, associations int, text string, change ...func(*Config)) *teams {
+	w := newTeams(t, change...)
 	var rows []inventory.Association
 	for i := range associations {
 		name := fmt.Sprint("a", i)
@@ -313,16 +316,48 @@ func manyAssociations(t testing.TB, hosts, associations int, text string) *teams
 }
 
 func TestAssociationPages(t *testing.T) {
-	const hosts, associations = 21, associationsPage + 1
-	api := manyAssociations(t, hosts, associations, strings.Repeat("<", 1000)).client()
+	const (
+		hosts        = 3
+		associations = associationsPage + 1
+		pageSize     = 256 << 10
+
+		// A page ends with the row that fills it, so it can exceed its size by that much.
+		largestRow = 8 << 10
+	)
+	if associationHostsPage+largestRow > client.MaxResponse {
+		t.Error("a full page is too large for clients")
+	}
+
+	// Like a real voter, this one keeps its catalog between requests, because it is slow to build.
+	var catalog atomic.Pointer[derive.Catalog]
+	escaped := strings.Repeat("<", 1000) // six times as long in JSON
+	w := manyAssociations(t, hosts, associations, escaped, func(cfg *Config) {
+		cfg.hostsPage = pageSize
+		cfg.Catalog = func(context.Context) (*derive.Catalog, error) { return catalog.Load(), nil }
+	})
+	catalog.Store(derive.NewCatalog(w.store.Snapshot().View, nil))
+	api := w.client()
+
 	views, err := api.Associations(t.Context(), "")
 	if err != nil || len(views) != associations+2 {
 		t.Errorf("%d associations, %v", len(views), err)
 	}
+
+	var encoded json.RawMessage
+	mustCall(t, api, "DescribeAssociationHosts", fleet.DescribeAssociationHostsRequest{}, &encoded)
+	if len(encoded) > pageSize+largestRow {
+		t.Errorf("a page of %d bytes takes %d in JSON", pageSize, len(encoded))
+	}
+
 	var first fleet.DescribeAssociationHostsResult
-	if mustCall(t, api, "DescribeAssociationHosts", fleet.DescribeAssociationHostsRequest{}, &first); first.NextToken == "" {
+	testcheck.NoError(t, json.Unmarshal(encoded, &first))
+	if first.NextToken == "" {
 		t.Error("one page holds all hosts")
 	}
+	if len(first.Hosts)%hosts == 0 {
+		t.Error("the page must end within an association, to test that the next one continues there")
+	}
+
 	all, err := api.AssociationHosts(t.Context(), fleet.DescribeAssociationHostsRequest{})
 	testcheck.NoError(t, err)
 	distinct := map[[2]string]bool{}

@@ -128,7 +128,7 @@ func (f *fixture) client(change ...func(*identity.Credential, *client.Options)) 
 }
 
 func (f *fixture) open(change ...func(*identity.Credential, *client.Options)) (*client.Client, error) {
-	cred, opts := f.cred, client.Options{Now: f.clock, Timeout: time.Minute}
+	cred, opts := f.cred, client.Options{Now: f.clock, Timeout: 5 * time.Second}
 	for _, ch := range change {
 		ch(&cred, &opts)
 	}

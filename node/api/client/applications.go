@@ -68,7 +68,7 @@ func (l *Local) callApplications(ctx context.Context, operation string, req, int
 		return 0, l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := bounded.Read(res.Body, maxResponse)
+	b, err := bounded.Read(res.Body, MaxResponse)
 	if err != nil {
 		return 0, fmt.Errorf("read response from %s: %w", l.socket, err)
 	}

@@ -68,6 +68,9 @@ const (
 	// PathPrefix comes before the name of the operation.
 	PathPrefix = "/v1/"
 
+	// MaxResponse is the size of the largest response that a client reads, in bytes.
+	MaxResponse = 8 << 20
+
 	dialTimeout      = 5 * time.Second        // per address
 	defaultTimeout   = 20 * time.Second       // per call, including retries
 	dialStagger      = 250 * time.Millisecond // delay before also dialing the next address
@@ -75,7 +78,6 @@ const (
 	firstBackoff     = 100 * time.Millisecond
 	longestBackoff   = 2 * time.Second
 	longestOperation = 3 * time.Minute // ChangeQuorum waits for log replication
-	maxResponse      = 8 << 20
 	maxQuorum        = 5
 	maxAddresses     = 16
 	maxError         = 64 << 10
@@ -644,9 +646,9 @@ func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 		return nil, err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	answer, err := bounded.Read(res.Body, maxResponse)
+	answer, err := bounded.Read(res.Body, MaxResponse)
 	if fleet.KindOf(err) == fleet.TooLarge {
-		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, maxResponse)
+		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, MaxResponse)
 	}
 	if err != nil && ctx.Err() != nil {
 		return nil, contextError(ctx, r)

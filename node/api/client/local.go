@@ -116,7 +116,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 	if res.StatusCode != http.StatusOK {
-		b, err := bounded.Read(res.Body, maxResponse)
+		b, err := bounded.Read(res.Body, MaxResponse)
 		if err != nil {
 			return fmt.Errorf("read response from %s: %w", l.socket, err)
 		}
@@ -180,7 +180,7 @@ func (l *Local) do(ctx context.Context, httpClient *http.Client, method, path st
 		return l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	b, err := bounded.Read(res.Body, maxResponse)
+	b, err := bounded.Read(res.Body, MaxResponse)
 	if err != nil {
 		return fmt.Errorf("read response from %s: %w", l.socket, err)
 	}

@@ -123,7 +123,7 @@ func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Re
 // readResponse reads the response to a request that was written directly to a connection, which
 // remains usable.
 func readResponse(conn *transport.Conn, req *http.Request) (status int, body []byte, _ error) {
-	r := bufio.NewReader(bounded.Reader(conn, maxResponse))
+	r := bufio.NewReader(bounded.Reader(conn, MaxResponse))
 	res, err := http.ReadResponse(r, req)
 	if err != nil {
 		return 0, nil, err

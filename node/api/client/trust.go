@@ -52,7 +52,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 			Trust   []byte `msgpack:"t"`
 		}{1, t.Raw()}
 		if conn.SetDeadline(time.Now().Add(time.Second)) == nil && wire.WriteFrame(conn, wire.MustMarshal(hello)) == nil {
-			_, _ = wire.ReadFrame(conn, maxResponse) // only waits until the host has read it
+			_, _ = wire.ReadFrame(conn, MaxResponse) // only waits until the host has read it
 		}
 		_ = conn.Close() // nothing more is sent
 	}
