@@ -27,6 +27,7 @@ const (
 	SessionExpired    Cause = "SessionExpired"    // access ended without a revocation
 	LeaseOutdated     Cause = "LeaseOutdated"     // a lease is suspended although its holder lost nothing
 	PackedUnsupported Cause = "PackedUnsupported" // some voters cannot read the packed hosts of a rollout
+	NewerObject       Cause = "NewerObject"       // this client cannot read an object that a newer release stored
 
 	// Only release 0.2.0 has these.
 	GrantNeedsPath    Cause = "GrantNeedsPath"

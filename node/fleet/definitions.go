@@ -204,6 +204,16 @@ type DescribeDefinitionsResult struct {
 	Definitions []DefinitionView `json:"Definitions"`
 	Missing     []string         `json:"Missing,omitempty"` // requested names that were not found
 	NextToken   string           `json:"NextToken,omitempty"`
+
+	// Unsupported is set on the first page of a listing, whichever type it lists.
+	Unsupported []UnsupportedDefinition `json:"Unsupported,omitempty"`
+}
+
+// UnsupportedDefinition is a stored definition whose type is newer than the caller.
+type UnsupportedDefinition struct {
+	Noun string `json:"Noun"`           // the type's name in messages
+	Kind string `json:"Kind,omitempty"` // the value of "kind:" in its file
+	Name string `json:"Name"`
 }
 
 // DefinitionView is one version of a definition.

@@ -398,6 +398,7 @@ type DescribeTargetsResult struct {
 }
 
 // TargetView is the definition of a saved target. Use DescribeNodes to find the nodes that it selects.
+// Clients refuse a saved target with a field that they do not know, so a new field needs omitempty.
 type TargetView struct {
 	Name        TargetName   `json:"Name"`
 	Description string       `json:"Description,omitempty"`
