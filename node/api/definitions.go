@@ -69,6 +69,11 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	if err := c.scope.checkPath(req.Type, req.Path); err != nil {
 		return nil, err
 	}
+
+	if level, known := c.callerLevel(); known && req.NextToken == "" {
+		result.Unsupported = unsupportedDefinitions(store, c.scope, level)
+	}
+
 	bytes := 0
 	for _, d := range store.Definitions(req.Type, req.Path, after, 0) {
 		v := d.Select("")

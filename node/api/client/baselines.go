@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -31,7 +32,12 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 			return err
 		}
 	}
-	return bind.Baselines(req, stored.Definitions, nodes)
+
+	// An unreadable baseline might apply to any host, so binding fails. Name the remedy.
+	if err := bind.Baselines(req, stored.Definitions, nodes); err != nil {
+		return cmp.Or(firstUnreadable("Baseline", stored.Definitions), err)
+	}
+	return nil
 }
 
 // bindBody applies BindBaselines and EncodeCommand to an encoded SendCommand request.

@@ -26,6 +26,8 @@ const (
 // Define changes definitions of one type. Changes that fit in one request are atomic. Larger
 // sets are sent as several requests in order, and a failure does not undo the earlier ones.
 // Define fails with fleet.Conflict if a definition has changed since the caller read it.
+// It fails with the cause fleet.NewerObject, and changes nothing, if it would replace a version
+// that this release cannot read.
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
 	ctx, err := c.Review(ctx, func(ctx context.Context) error {
 		_, err := c.Define(ctx, typ, changes)
@@ -34,6 +36,11 @@ func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fl
 	if err != nil {
 		return nil, err
 	}
+
+	if err := c.checkReplaced(ctx, typ, changes); err != nil {
+		return nil, err
+	}
+
 	var done []fleet.DefinedItem
 	for len(changes) > 0 {
 		var part defineBatch
