@@ -13,6 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/sso"
@@ -85,6 +86,8 @@ func providers(ctx context.Context, api *client.Client) iter.Seq2[string, *fleet
 		if err != nil {
 			return
 		}
+
+		definitions.NoteUnreadable(ctx, fleet.ProviderType, found.Definitions...)
 		for _, d := range found.Definitions {
 			if p, err := sso.Decode(d.Bytes()); err == nil && !yield(d.Name, p) {
 				return

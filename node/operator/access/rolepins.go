@@ -286,10 +286,14 @@ func StaleRoles(ctx context.Context, api *client.Client, documents []string, fil
 	if len(documents) == 0 {
 		return nil
 	}
+
+	ctx, omissions := operator.WithOmissions(ctx)
 	roles, err := Roles(ctx, api)
 	if err != nil {
 		return nil
 	}
+	warnings = omissions.Warnings() // these roles may be stale too
+
 	p := NewPinner(definitions.Store(ctx, api))
 	for _, role := range roles {
 		current := map[string]bool{} // whether any rule allows the current version, by document

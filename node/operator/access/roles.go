@@ -63,6 +63,12 @@ func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
 	if err != nil {
 		return nil, RolesUnsupported(err)
 	}
+
+	readable, err := definitions.Readable(ctx, fleet.RoleType, stored.Definitions)
+	if err != nil {
+		return nil, err
+	}
+
 	var roles []*Role
 	for _, name := range policy.BuiltInNames() {
 		role, err := builtInRole(name)
@@ -71,14 +77,23 @@ func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
 		}
 		roles = append(roles, role)
 	}
-	for i := range stored.Definitions {
-		role, err := DecodeRole(&stored.Definitions[i])
+	for i := range readable {
+		role, err := DecodeRole(&readable[i])
 		if err != nil {
 			return nil, err
 		}
 		roles = append(roles, role)
 	}
 	return roles, nil
+}
+
+// RoleNames returns the names of the roles that Roles lists, and of the unreadable ones.
+func RoleNames(ctx context.Context, api *client.Client) ([]string, error) {
+	stored, err := definitions.List(ctx, api, fleet.RoleType)
+	if err != nil {
+		return nil, RolesUnsupported(err)
+	}
+	return slices.Concat(policy.BuiltInNames(), definitions.Names(stored)), nil
 }
 
 // FindRole returns the role NAME or NAME:VERSION.

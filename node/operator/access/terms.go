@@ -18,7 +18,12 @@ import (
 // Uncapped warns about the operators whose own keys have a role with a MaxDuration, which does not
 // apply to them. An empty role or name matches all. It is best effort.
 func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.OperatorName) (warnings []fleet.Warning) {
+	ctx, omissions := operator.WithOmissions(ctx)
 	roles, _ := Roles(ctx, api)
+	if role == "" {
+		warnings = omissions.Warnings()
+	}
+
 	for _, r := range roles {
 		if r.MaxDuration == "" || r.Approvers != nil || role != "" && r.Name != role {
 			continue

@@ -17,6 +17,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
 	"fleet/node/spec/snapshot"
@@ -28,7 +29,10 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 	if err != nil {
 		return nil, err
 	}
-	stored, err := snapshots.Stored(ctx, api, fleet.BundleSignerType)
+
+	// An unreadable signer is not trusted, but the others still are.
+	listing, omissions := operator.WithOmissions(ctx)
+	stored, err := snapshots.Stored(listing, api, fleet.BundleSignerType)
 	if err == nil && len(stored) == 0 && api.Limited() { // a list omits what the caller may not read
 		_, err = definitions.Newest(ctx, api, fleet.BundleSignerType, false, "any")
 	}
@@ -41,7 +45,12 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 			keys = append(keys, s.Key)
 		}
 	}
-	return f, f.CheckSigner(keys, `compare it with the output of "fleet bundle key FILE" on the connected machine; if they match: fleet bundle signer put NAME KEY`)
+
+	untrusted := f.CheckSigner(keys, `compare it with the output of "fleet bundle key FILE" on the connected machine; if they match: fleet bundle signer put NAME KEY`)
+	if omitted := omissions.All(); untrusted != nil && len(omitted) > 0 {
+		return f, errors.Join(omitted[0].Err(), untrusted)
+	}
+	return f, untrusted
 }
 
 // Import is a verified bundle that can be stored.

@@ -112,7 +112,9 @@ func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.Def
 	}
 	for _, v := range rules {
 		s, err := Judge(ctx, api, at, v.Name, v.Bytes())
-		if s != nil && (query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge) {
+		if s == nil {
+			s, err = unreadableRule(ctx, api, at, &v, err)
+		} else if query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge {
 			err = s.fail(ctx, api, at, err) // the other rules can still be evaluated
 		}
 		if err != nil {
@@ -122,6 +124,20 @@ func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.Def
 		list = append(list, s)
 	}
 	return list, nil
+}
+
+// unreadableRule returns the standing of a stored rule that does not parse: every host is unknown.
+func unreadableRule(ctx context.Context, api *client.Client, at string, v *fleet.DefinitionView, parseErr error) (*Standing, error) {
+	unreadable := definition.Inspect(definition.RuleType, v)
+	if unreadable == nil {
+		return nil, parseErr
+	}
+	if err := operator.Omit(ctx, unreadable); err != nil {
+		return nil, err
+	}
+
+	s := newStanding(v.Name, "", "UNSPECIFIED", nil)
+	return s, s.fail(ctx, api, at, unreadable.Err())
 }
 
 // findings is the result of a rule's query.

@@ -34,7 +34,7 @@ type Data struct {
 
 // List returns the imported releases and those of the hosts.
 func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.Release]*Data, error) {
-	stored, err := definitions.All(ctx, api, fleet.AdvisoriesType)
+	stored, err := definitions.AllReadable(ctx, api, fleet.AdvisoriesType)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,8 @@ func CheckSecret(ctx context.Context, api *client.Client, name string) error {
 	switch kind := fleet.KindOf(err); {
 	case err == nil && !IsSecret(v.Attributes):
 		return fleet.Errorf(fleet.Conflict, "parameter %s is not a secret", v.Name).WithHint("remove it, and store it again with: fleet param put %s --secret", v.Name)
+	case fleet.NewerObject.In(err):
+		return err
 	case kind == fleet.NotFound, kind == fleet.Invalid:
 		return fleet.Errorf(fleet.NotFound, "there is no such parameter").
 			WithHint(`store the value with "fleet param put /PATH --secret", and specify that path; what you specified is not shown, in case it is the secret`)
@@ -60,8 +62,22 @@ func CheckSecret(ctx context.Context, api *client.Client, name string) error {
 }
 
 // Find finds one version for reading. As in SSM, a top-level parameter is
-// found with or without its leading slash.
+// found with or without its leading slash. If this release cannot read the version,
+// the error has the cause fleet.NewerObject.
 func Find(ctx context.Context, api *client.Client, typ string, asked string) (*fleet.DefinitionView, error) {
+	v, err := FindVerbatim(ctx, api, typ, asked)
+	if err != nil {
+		return nil, err
+	}
+
+	if unreadable := definition.Inspect(typ, v); unreadable != nil {
+		return nil, unreadable.Err()
+	}
+	return v, nil
+}
+
+// FindVerbatim is Find for a caller that does not decode the version, which may be unreadable.
+func FindVerbatim(ctx context.Context, api *client.Client, typ string, asked string) (*fleet.DefinitionView, error) {
 	return lookUp(ctx, api, typ, asked, typ == definition.Parameter)
 }
 

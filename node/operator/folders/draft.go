@@ -134,6 +134,11 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 		}
 		return nil, err
 	}
+
+	if len(r.Skipped) > 0 {
+		return nil, r.Skipped[0].Err()
+	}
+
 	switch what := definitions.TypeName(d.Type) + " " + d.Name; {
 	case len(r.Changes) == 0 && d.Version > 0, len(r.Changes) > 0 && r.Changes[0].From == d.Version:
 		return r, nil

@@ -26,6 +26,8 @@ type Edit struct {
 	Warnings      []fleet.Warning // about removals
 	PinWarnings   []fleet.Warning
 	Notes         []string
+
+	Skipped []definition.Unreadable // stored, but not exported; their files are not changed
 }
 
 // Place names an item and its file.
@@ -46,12 +48,23 @@ func (x *Edit) remove(item *folder.Item) {
 }
 
 // PlanExport plans to write the newest version of every definition except secrets to dir.
+// The caller must report Edit.Skipped.
 func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope) (*Edit, error) {
-	f, err := folder.Open(dir)
+	ofNewerTypes, err := api.UnsupportedDefinitions(ctx)
 	if err != nil {
 		return nil, err
 	}
+	f, err := folder.Open(dir, kindsOf(ofNewerTypes)...)
+	if err != nil {
+		return nil, err
+	}
+
 	x := &Edit{Folder: f}
+	for _, d := range ofNewerTypes {
+		x.Skipped = append(x.Skipped, definition.Unreadable{Noun: d.Noun, Name: d.Name, Reason: unsupportedReason})
+	}
+
+	inFleet := map[string]bool{} // by Item.Key
 	for _, typ := range definition.InFolders() {
 		have, err := storedOf(ctx, api, typ.Name, true)
 		if unsupported(typ.Name, err) {
@@ -64,6 +77,8 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 		if err != nil {
 			return nil, err
 		}
+
+		x.skipUnreadable(typ.Name, have, inFleet)
 		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
 			if v := have.newest[name]; !definitions.IsSecret(v.Attributes) {
 				item := &folder.Item{Type: typ.Name, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
@@ -72,12 +87,12 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 			}
 		}
 	}
-	exported := map[string]bool{}
+
 	for _, item := range x.Items {
-		exported[item.Key()] = true
+		inFleet[item.Key()] = true
 	}
 	for _, item := range f.Items {
-		if exported[item.Key()] {
+		if inFleet[item.Key()] {
 			continue
 		}
 		switch hidden, err := mayBeHidden(ctx, api, item); {

@@ -67,7 +67,7 @@ func Read(dir string) ([]*folder.Item, error) {
 	problems := []error{err}
 	for _, item := range items {
 		if err := check(item); err != nil {
-			problems = append(problems, fmt.Errorf("%s: %s: %w", filepath.Join(dir, item.File), item.Name, err))
+			problems = append(problems, fmt.Errorf("%s: %s: %w", filepath.Join(dir, item.File), item.Name, invalidItem{err}))
 		}
 	}
 	if err := errors.Join(problems...); err != nil {
@@ -86,6 +86,11 @@ type Plan struct {
 	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
+	// Skipped are the definitions that the plan would compare or prune if this release could
+	// read them. Unreadable are the others of the folder's types, which the plan does not need.
+	Skipped    []definition.Unreadable `json:"Skipped,omitempty"`
+	Unreadable []definition.Unreadable `json:"-"`
+
 	Failed       []fleet.Warning         `json:"-"` // about unchanged associations whose last rollout failed
 	Associations []string                `json:"-"` // those in the folder
 	States       []fleet.AssociationView `json:"-"` // of the stored associations, before Apply
@@ -98,7 +103,8 @@ type Plan struct {
 }
 
 // Compare plans the changes that make the fleet match the items of dir. With contents,
-// Change.Have includes the content.
+// Change.Have includes the content of a parameter too. The plan leaves unreadable definitions
+// as they are, so the caller must report Plan.Skipped.
 func Compare(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
 	byType := map[string][]*folder.Item{}
 	for _, item := range items {
@@ -110,7 +116,15 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		if !managed && !prune.on {
 			continue
 		}
-		have, err := storedOf(ctx, api, t.Name, (contents || isConverted(t.Name) || t.Name == folder.Document) && managed)
+
+		// Newer fields show in the content, except for parameters.
+		needsContents := contents || t.Name != definition.Parameter
+		have, err := storedOf(ctx, api, t.Name, needsContents && managed)
+		if err == nil && managed {
+			items = r.skipUnreadable(t, have, items, prune)
+			byType[t.Name] = slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != t.Name })
+		}
+
 		switch {
 		case unsupported(t.Name, err) && !managed:
 			continue
@@ -294,6 +308,7 @@ func (p Scope) covers(name string) bool {
 // stored holds the fleet's definitions of one type, by name.
 type stored struct {
 	newest, inUse map[string]fleet.DefinitionView
+	unreadable    map[string]definition.Unreadable // these are not in newest
 }
 
 func storedOf(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
@@ -307,6 +322,7 @@ func storedOf(ctx context.Context, api *client.Client, typ string, contents bool
 	}
 	s.newest, err = definitions.Newest(ctx, api, typ, contents, definitions.Names(all.Definitions)...)
 	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
+	s.setAsideUnreadable(typ)
 	return s, err
 }
 

@@ -49,7 +49,7 @@ func roleFile(name string, content []byte) ([]byte, error) {
 // changes. For a caller who may not change roles, it skips those that cannot be compared, and
 // keeps the others from being pruned.
 func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
-	if len(items) == 0 {
+	if len(items)+len(have.unreadable) == 0 { // the folder may have only unreadable roles
 		return nil, nil
 	}
 	mayDefine, err := access.May(ctx, api, defineRole, "")
@@ -66,6 +66,9 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		switch {
 		case !mayDefine && (!visible && api.Limited() || fleet.KindOf(err) == fleet.Denied):
 			skipped = append(skipped, item.Name)
+			continue
+		case fleet.NewerObject.In(err):
+			r.skipDependent(item, have, err)
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", item.File, err)

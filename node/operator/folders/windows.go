@@ -55,6 +55,8 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 		switch {
 		case !mayDefine(item.Name) && (api.Limited() && (!visible || err != nil) || fleet.KindOf(err) == fleet.Denied):
 			skipped = append(skipped, item.Name)
+		case fleet.NewerObject.In(err):
+			r.skipDependent(item, have, err)
 		case err != nil:
 			problems = append(problems, fmt.Errorf("%s: %w", item.File, err))
 		default:

@@ -8,7 +8,10 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
 
@@ -49,6 +52,15 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 		if !window.Covers(f.Windows, v.Name) {
 			continue
 		}
+
+		if unreadable := definition.Inspect(fleet.WindowType, v); unreadable != nil {
+			if err := operator.Omit(ctx, unreadable); err != nil {
+				return nil, err
+			}
+			add(v.Name, nil) // it matches, but its runs are unknown
+			continue
+		}
+
 		var calendar *window.Calendar
 		w, err := window.Parse(v.Bytes())
 		if err == nil {
@@ -72,10 +84,16 @@ func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, 
 		return err
 	}
 	for _, v := range found.Definitions {
-		a, err := association.Parse(v.Bytes())
-		if err != nil || !association.Installs(a) || !window.Covers(f.Windows, v.Name) {
+		if !window.Covers(f.Windows, v.Name) {
 			continue
 		}
+
+		definitions.NoteUnreadable(ctx, fleet.AssociationType, v)
+		a, err := association.Parse(v.Bytes())
+		if err != nil || !association.Installs(a) {
+			continue
+		}
+
 		last := v.Modified
 		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, 1)
 		if err != nil {

@@ -46,9 +46,15 @@ func List(ctx context.Context, api *client.Client) ([]*Freeze, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := make([]*Freeze, len(found.Definitions))
+
+	readable, err := definitions.Readable(ctx, fleet.FreezeType, found.Definitions)
+	if err != nil {
+		return nil, err
+	}
+
+	all := make([]*Freeze, len(readable))
 	for i := range all {
-		if all[i], err = fromView(&found.Definitions[i]); err != nil {
+		if all[i], err = fromView(&readable[i]); err != nil {
 			return nil, err
 		}
 	}

@@ -39,7 +39,7 @@ type Content struct {
 
 // Contents lists the stored files.
 func Contents(ctx context.Context, api *client.Client) ([]Content, error) {
-	stored, err := definitions.All(ctx, api, fleet.HardeningContentType)
+	stored, err := definitions.AllReadable(ctx, api, fleet.HardeningContentType)
 	all := []Content{}
 	for i := range stored {
 		c, err := scap.ParseContent(stored[i].Bytes())
@@ -225,7 +225,7 @@ func where(profile string) string {
 
 // Summaries returns the scans of some hosts, or of all.
 func Summaries(ctx context.Context, api *client.Client, profile string, hosts []fleet.NodeID) ([]Summary, error) {
-	if _, err := Contents(ctx, api); err != nil {
+	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
 		return nil, err
 	}
 	all, scanned := []Summary{}, map[fleet.NodeID]bool{}
@@ -266,7 +266,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 
 // Rules returns the rules that did not pass, or all rules. For several hosts, it counts the hosts of each result.
 func Rules(ctx context.Context, api *client.Client, profile string, all bool, hosts []fleet.NodeID) (*fleet.QueryInventoryResult, error) {
-	if _, err := Contents(ctx, api); err != nil {
+	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
 		return nil, err
 	}
 	condition := where(profile)

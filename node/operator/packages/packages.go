@@ -53,7 +53,7 @@ func Versions(ctx context.Context, api *client.Client, name string) ([]Version, 
 	if err != nil {
 		return nil, err
 	}
-	inUse, err := definitions.Find(ctx, api, fleet.PackageType, name)
+	inUse, err := definitions.FindVerbatim(ctx, api, fleet.PackageType, name)
 	if err != nil {
 		return nil, err
 	}
@@ -80,6 +80,12 @@ func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionV
 	if err != nil {
 		return nil, err
 	}
+
+	views, err = definitions.Readable(ctx, fleet.PackageType, views)
+	if err != nil {
+		return nil, err
+	}
+
 	all := []Version{}
 	for i := range views {
 		d := &views[i]

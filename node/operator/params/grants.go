@@ -78,7 +78,7 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		}
 		g, v := new(fleet.ReadGrant), newest[name]
 		if v.Version > 0 && !v.Removed {
-			if g, err = definition.ParseGrant(v.Bytes()); err != nil {
+			if g, err = parseForEdit(&v); err != nil {
 				return none, err
 			}
 		} else if reader == nil {
@@ -109,6 +109,14 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 			return none, err
 		}
 	}
+}
+
+// parseForEdit returns a stored grant that is about to be changed.
+func parseForEdit(v *fleet.DefinitionView) (*fleet.ReadGrant, error) {
+	if unreadable := definition.Inspect(fleet.GrantType, v); unreadable != nil {
+		return nil, unreadable.Err()
+	}
+	return definition.ParseGrant(v.Bytes())
 }
 
 // ServiceOwner returns the service account that owns a grant, or "" if its signer does.
@@ -148,7 +156,7 @@ func removal(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, erro
 	if reader == nil {
 		return change, nil
 	}
-	g, err := definition.ParseGrant(v.Bytes())
+	g, err := parseForEdit(v)
 	if err != nil {
 		return change, err
 	}
@@ -211,6 +219,11 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 	if err != nil {
 		return nil, nil, err
 	}
+	all.Definitions, err = definitions.Readable(ctx, fleet.GrantType, all.Definitions)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return nil, nil, err

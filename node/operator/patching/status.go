@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 )
@@ -127,6 +128,8 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	if err != nil {
 		return err
 	}
+	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
+
 	type claim struct{ system, group string }
 	assigned, unassigned := map[claim]string{}, map[string]bool{"BaselineOverride": true}
 	current := map[string]currentBaseline{}

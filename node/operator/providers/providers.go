@@ -53,11 +53,17 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 	if err != nil {
 		return nil, err
 	}
-	roles, err := access.Roles(ctx, api)
+	roles, err := access.RoleNames(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	for _, d := range found.Definitions {
+
+	readable, err := definitions.Readable(ctx, fleet.ProviderType, found.Definitions)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, d := range readable {
 		if d.Removed {
 			continue
 		}
@@ -79,10 +85,10 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 	return all, nil
 }
 
-func missingRoles(p *fleet.IdentityProvider, roles []*access.Role) (missing []string) {
+func missingRoles(p *fleet.IdentityProvider, roles []string) (missing []string) {
 	for _, g := range p.Groups {
 		for _, name := range g.Roles {
-			if !slices.Contains(missing, name) && !slices.ContainsFunc(roles, func(r *access.Role) bool { return r.Name == name }) {
+			if !slices.Contains(missing, name) && !slices.Contains(roles, name) {
 				missing = append(missing, name)
 			}
 		}

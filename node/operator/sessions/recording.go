@@ -36,9 +36,15 @@ func RecordingPolicies(ctx context.Context, api *client.Client) ([]*RecordingPol
 		}
 		return []*RecordingPolicy{}, err
 	}
-	all := make([]*RecordingPolicy, len(found.Definitions))
+
+	readable, err := definitions.Readable(ctx, fleet.RecordingPolicyType, found.Definitions)
+	if err != nil {
+		return nil, err
+	}
+
+	all := make([]*RecordingPolicy, len(readable))
 	for i := range all {
-		v := &found.Definitions[i]
+		v := &readable[i]
 		p, err := recording.Parse(v.Bytes())
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the recording policy %s: %w", v.Name, err)

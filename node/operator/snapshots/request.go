@@ -12,6 +12,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
@@ -78,6 +79,13 @@ func stdout(ctx context.Context, api *client.Client, id fleet.CommandID, i *flee
 }
 
 func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) error {
+	ctx, omissions := operator.WithOmissions(ctx)
+	defer func() {
+		for _, w := range omissions.Warnings() {
+			c.Warnings = append(c.Warnings, w.Message+"; "+w.Remedy)
+		}
+	}()
+
 	signers, err := Stored(ctx, api, fleet.BundleSignerType)
 	if err != nil {
 		return err

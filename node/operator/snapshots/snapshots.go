@@ -46,9 +46,9 @@ func (v *View) Complete() (ids []fleet.NodeID) {
 	return ids
 }
 
-// Stored returns the definitions of a type, with their contents.
+// Stored returns the readable definitions of a type, with their contents; see definitions.Readable.
 func Stored(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
-	all, err := definitions.All(ctx, api, typ)
+	all, err := definitions.AllReadable(ctx, api, typ)
 	if errors.Is(err, definitions.ErrOldVoters) {
 		err = definitions.ErrNoSnapshots
 	}

@@ -2,23 +2,74 @@ package targets
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/wire"
 	"fleet/node/operator"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
-// ListSaved returns the named saved targets, or all of them.
+// encodedTargets is fleet.DescribeTargetsResult before its targets are decoded.
+type encodedTargets struct {
+	Targets   []json.RawMessage
+	NextToken string
+}
+
+var describeEncoded = ops.Op[fleet.DescribeTargetsRequest, encodedTargets]{Operation: ops.DescribeTargets.Operation}
+
+// ListSaved returns all saved targets. It reports unreadable ones with operator.Omit.
+// With names, it returns only those, and fails if one is unreadable.
 func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]fleet.TargetView, error) {
+	all := []fleet.TargetView{}
 	req := fleet.DescribeTargetsRequest{Names: names}
-	return operator.List(ctx, api, ops.DescribeTargets, &req, &req.NextToken,
-		func(p *fleet.DescribeTargetsResult) ([]fleet.TargetView, string) { return p.Targets, p.NextToken })
+	for {
+		var page encodedTargets
+		if err := describeEncoded.Call(ctx, api, req, &page); err != nil {
+			return nil, err
+		}
+
+		for _, encoded := range page.Targets {
+			var t fleet.TargetView
+			if err := json.Unmarshal(encoded, &t); err != nil {
+				return nil, fmt.Errorf("response to %s: %w", ops.DescribeTargets.Name, err)
+			}
+
+			unreadable := inspectSaved(t.Name, encoded)
+			switch {
+			case unreadable == nil:
+				all = append(all, t)
+			case len(names) > 0:
+				return nil, unreadable.Err()
+			default:
+				if err := operator.Omit(ctx, unreadable); err != nil {
+					return nil, err
+				}
+			}
+		}
+
+		req.NextToken = page.NextToken
+		if req.NextToken == "" {
+			return all, nil
+		}
+	}
+}
+
+// inspectSaved returns nil unless a saved target has a field of a newer release. The client
+// resolves saved targets, so ignoring such a field could select the wrong hosts.
+func inspectSaved(name fleet.TargetName, encoded []byte) *definition.Unreadable {
+	if err := wire.StrictJSON(encoded, new(fleet.TargetView)); err != nil {
+		return &definition.Unreadable{Noun: "saved target", Name: string(name), Reason: err.Error()}
+	}
+	return nil
 }
 
 // FindSaved returns one saved target. If it does not exist, the error suggests a similar name.
@@ -89,7 +140,12 @@ func Save(ctx context.Context, api *client.Client, name fleet.TargetName, descri
 	if err != nil {
 		return nil, err
 	}
-	if old, err := ListSaved(ctx, api, string(name)); err == nil && reflect.DeepEqual(req, fleet.PutTargetRequest{
+
+	old, err := ListSaved(ctx, api, string(name))
+	if fleet.NewerObject.In(err) {
+		return nil, err
+	}
+	if err == nil && reflect.DeepEqual(req, fleet.PutTargetRequest{
 		Name: name, Description: old[0].Description, NodeSet: old[0].NodeSet, Targets: old[0].Targets,
 	}) {
 		m.Target = old[0]

@@ -12,9 +12,11 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
 
@@ -78,12 +80,25 @@ func readTimetable(ctx context.Context, api *client.Client, name string) (*timet
 	if err != nil {
 		return nil, err
 	}
+
+	definitions.NoteUnreadable(ctx, fleet.FreezeType, freezes.Definitions...)
 	t := &timetable{freezes: freezes.Definitions}
 	for _, v := range stored.Definitions {
 		i := slices.IndexFunc(states, func(s fleet.WindowView) bool { return s.Name == v.Name })
 		if i < 0 {
 			continue
 		}
+
+		if unreadable := definition.Inspect(fleet.WindowType, &v); unreadable != nil {
+			if v.Name == name {
+				return nil, unreadable.Err()
+			}
+			if name == "" {
+				operator.NoteUnreadable(ctx, unreadable)
+			}
+			continue
+		}
+
 		s := scheduled{WindowView: states[i]}
 		if err := s.parse(v.Bytes(), v.Attributes, v.Modified.Nanos()); err == nil {
 			t.windows = append(t.windows, s)

@@ -77,24 +77,38 @@ func (i *Item) Equal(j *Item) bool {
 
 // Read reads a folder, and reports the errors of all its files together. It ignores hidden
 // files and files that are not YAML, JSON or SQL. Symbolic links are followed.
-func Read(dir string) ([]*Item, error) { return readFolder(dir, false) }
+func Read(dir string) ([]*Item, error) {
+	f, err := ReadExcept(dir, nil)
+	return f.Items, err
+}
 
-func readFolder(dir string, lenient bool) ([]*Item, error) {
+// ReadExcept is Read, but ignores the files of some kinds that this release does not know.
+// The folder is never nil.
+func ReadExcept(dir string, newerKinds []string) (*Folder, error) {
+	return readFolder(dir, false, newerKinds)
+}
+
+func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) {
+	f := &Folder{Dir: dir}
 	info, err := os.Stat(dir)
 	if err != nil {
-		return nil, err
+		return f, err
 	}
 	if !info.IsDir() {
-		return nil, fmt.Errorf("%s is a file: specify the folder that contains it", dir)
+		return f, fmt.Errorf("%s is a file: specify the folder that contains it", dir)
 	}
 	files, err := definitionFiles(dir)
 	var (
-		items    []*Item
 		problems = []error{err}
 		places   = map[string]string{}
 	)
 	for _, file := range readFiles(dir, files, lenient) {
 		path := file.path
+		unknown, ok := errors.AsType[*UnknownKindError](file.err)
+		if ok && slices.Contains(newerKinds, strings.ToLower(unknown.Kind)) {
+			f.Ignored = append(f.Ignored, file.name)
+			continue
+		}
 		if file.err != nil {
 			problems = append(problems, fmt.Errorf("%s: %w", path, file.err))
 			continue
@@ -105,10 +119,10 @@ func readFolder(dir string, lenient bool) ([]*Item, error) {
 				continue
 			}
 			places[item.Key()] = path
-			items = append(items, item)
+			f.Items = append(f.Items, item)
 		}
 	}
-	return items, errors.Join(problems...)
+	return f, errors.Join(problems...)
 }
 
 func isDefinitionFile(path string) bool {

@@ -19,6 +19,16 @@ const (
 
 var errNoValue = errors.New("missing value")
 
+// UnknownKindError is the error for a file whose "kind:" this release does not know.
+type UnknownKindError struct {
+	Kind     string
+	position string
+}
+
+func (e *UnknownKindError) Error() string {
+	return fmt.Sprintf("%sunknown kind %.40q: expected parameters, grants, baseline, role, window, freeze, association, notification, recording or sso", e.position, e.Kind)
+}
+
 // parameters reads a file with parameters.
 func parameters(tree *value) ([]*Item, error) {
 	kind := get(tree, "kind")
@@ -26,7 +36,7 @@ func parameters(tree *value) ([]*Item, error) {
 		return nil, errors.New("unrecognized file: expected schemaVersion (for a document) or kind: " + kinds())
 	}
 	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
-		return nil, fmt.Errorf("%sunknown kind %.40q: expected parameters, grants, baseline, role, window, freeze, association, notification, recording or sso", at(kind), textOf(kind))
+		return nil, &UnknownKindError{Kind: textOf(kind), position: at(kind)}
 	}
 	var problems []error
 	for _, p := range tree.Pairs {

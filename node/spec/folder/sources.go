@@ -97,6 +97,7 @@ func (r *sourceReader) read(name string) error {
 
 // parsedFile is the result of reading one file of a folder.
 type parsedFile struct {
+	name  string // relative to the folder, as in Item.File
 	path  string
 	items []*Item
 	err   error
@@ -107,7 +108,7 @@ type parsedFile struct {
 func readFiles(dir string, files []string, lenient bool) (all []parsedFile) {
 	sources := map[string]bool{}
 	for _, file := range files {
-		f := parsedFile{path: filepath.Join(dir, filepath.FromSlash(file))}
+		f := parsedFile{name: file, path: filepath.Join(dir, filepath.FromSlash(file))}
 		if f.items, f.err = readFile(f.path, file); len(f.items) == 1 && f.items[0].Type == Document {
 			whole, paths, err := EmbedSources(f.path, f.items[0].Content)
 			if err == nil {

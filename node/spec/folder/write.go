@@ -21,18 +21,21 @@ import (
 type Folder struct {
 	Dir   string
 	Items []*Item // its definitions before the write
+
+	Ignored []string // files of a kind that only a newer release knows; they are never changed
 }
 
 // Open reads a folder for writing. One that does not exist yet is empty.
-func Open(dir string) (*Folder, error) {
+// newerKinds is as for ReadExcept.
+func Open(dir string, newerKinds ...string) (*Folder, error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return &Folder{Dir: dir}, nil
 	}
-	items, err := readFolder(dir, true)
+	f, err := readFolder(dir, true, newerKinds)
 	if err != nil {
 		return nil, err
 	}
-	return &Folder{dir, items}, nil
+	return f, nil
 }
 
 // Path returns the path of one of the folder's files.
@@ -65,6 +68,13 @@ func (f *Folder) Write(items, remove []*Item) (*Written, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	for _, file := range f.Ignored {
+		if taken := after[file]; len(taken) > 0 {
+			return nil, fmt.Errorf("cannot write %s: %s holds another definition; rename that file", taken[0].Name, file)
+		}
+	}
+
 	w := &Written{}
 	for _, file := range slices.Sorted(maps.Keys(after)) {
 		if same(before[file], after[file]) {

@@ -1,0 +1,119 @@
+package folders
+
+// This file keeps apply, diff and export away from what a newer release stored.
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+// invalidItem is the error for a definition in a folder that fails validation.
+type invalidItem struct{ error }
+
+func (e invalidItem) Unwrap() error { return e.error }
+
+// MayBeNewer reports whether an error from Read could come from files that a newer release
+// exported. Only the fleet can tell those from mistakes; see ReadAgainst.
+func MayBeNewer(err error) bool {
+	return errors.As(err, new(invalidItem)) || errors.As(err, new(*folder.UnknownKindError))
+}
+
+// ReadAgainst is Read for a folder that a newer release may have exported. It accepts an invalid
+// definition if the stored one is unreadable too, because Compare skips that. It also returns
+// the files that it ignored, because only the fleet knows their kind.
+func ReadAgainst(ctx context.Context, api *client.Client, dir string) ([]*folder.Item, []definition.Unreadable, error) {
+	unsupported, err := api.UnsupportedDefinitions(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	f, err := folder.ReadExcept(dir, kindsOf(unsupported))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for _, item := range f.Items {
+		invalid := check(item)
+		if invalid == nil {
+			continue
+		}
+
+		_, err := definitions.Find(ctx, api, item.Type, item.Name+":"+fleet.SelectNewest)
+		if !fleet.NewerObject.In(err) {
+			return nil, nil, invalid
+		}
+	}
+
+	var ignored []definition.Unreadable
+	for _, file := range f.Ignored {
+		ignored = append(ignored, definition.Unreadable{Noun: "file", Name: f.Path(file), Reason: unsupportedReason})
+	}
+	return f.Items, ignored, nil
+}
+
+const unsupportedReason = "this release does not support its type"
+
+// kindsOf returns the values of "kind:" in the files of definitions.
+func kindsOf(all []fleet.UnsupportedDefinition) (kinds []string) {
+	for _, d := range all {
+		if d.Kind != "" && !slices.Contains(kinds, d.Kind) {
+			kinds = append(kinds, d.Kind)
+		}
+	}
+	return kinds
+}
+
+// setAsideUnreadable moves the versions that this release cannot read from s.newest to
+// s.unreadable, so that nothing converts, replaces or prunes them.
+func (s *stored) setAsideUnreadable(typ string) {
+	s.unreadable = map[string]definition.Unreadable{}
+	for name, v := range s.newest {
+		if u := definition.Inspect(typ, &v); u != nil {
+			s.unreadable[name] = *u
+			delete(s.newest, name)
+		}
+	}
+}
+
+// skipUnreadable records the unreadable definitions of a type, and returns the folder's items
+// without them.
+func (r *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.Item, prune Scope) []*folder.Item {
+	for _, name := range slices.Sorted(maps.Keys(have.unreadable)) {
+		inFolder := find(items, t.Name, name) != nil
+		wouldPrune := prune.covers(name) && !t.HasFiles
+		if inFolder || wouldPrune {
+			r.Skipped = append(r.Skipped, have.unreadable[name])
+		} else {
+			r.Unreadable = append(r.Unreadable, have.unreadable[name])
+		}
+	}
+
+	return slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool {
+		_, unreadable := have.unreadable[item.Name]
+		return unreadable && item.Type == t.Name
+	})
+}
+
+// skipDependent leaves an item as it is in the fleet, because it refers to an unreadable
+// definition. cause is the error of its conversion.
+func (r *Plan) skipDependent(item *folder.Item, have *stored, cause error) {
+	delete(have.newest, item.Name) // or it would be pruned
+	r.Skipped = append(r.Skipped, definition.Unreadable{Noun: definitions.TypeName(item.Type), Name: item.Name, Reason: cause.Error()})
+}
+
+// skipUnreadable records the unreadable definitions of a type, and adds their keys to kept.
+func (x *Edit) skipUnreadable(typ string, have *stored, kept map[string]bool) {
+	for _, name := range slices.Sorted(maps.Keys(have.unreadable)) {
+		item := folder.Item{Type: typ, Name: name}
+		kept[item.Key()] = true
+		x.Skipped = append(x.Skipped, have.unreadable[name])
+	}
+}
