@@ -190,7 +190,8 @@ func (e *env) main(ctx context.Context, args []string) int {
 	out := &kit.Results{W: e.Out, Width: e.Width, OnBrokenPipe: cancel}
 	one := &env{new(*e.Env)}
 	one.Out = out
-	return one.Fail(out.Outcome(one.invoke(ctx, args)))
+	err := one.CheckComplete(one.invoke(ctx, args))
+	return one.Fail(out.Outcome(err))
 }
 
 func (e *env) invoke(ctx context.Context, args []string) error {

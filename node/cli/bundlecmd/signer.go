@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
 	"fleet/node/spec/snapshot"
@@ -58,7 +59,9 @@ func (e *CLI) signerPut(c *cli.Context) error {
 		return err
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		if _, err := snapshots.Stored(c.Context, api, fleet.BundleSignerType); err != nil {
+		// This only checks that the voters support signers, so an unreadable one does not matter.
+		listing, _ := operator.WithOmissions(c.Context)
+		if _, err := snapshots.Stored(listing, api, fleet.BundleSignerType); err != nil {
 			return err
 		}
 		item := definitions.NewVersion(c.Args().First(), snapshot.Encode(&snapshot.Signer{Key: key}), nil)

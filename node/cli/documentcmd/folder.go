@@ -21,6 +21,7 @@ import (
 	"fleet/node/operator/folders"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/providers"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
 
@@ -49,7 +50,8 @@ Examples:
   fleet apply infra/ --prune-path /app --confirm
 
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
-2 hosts failed (with --wait), 3 no quorum, 4 permission denied, 64 usage error`,
+2 hosts failed (with --wait), 3 no quorum, 4 permission denied,
+5 skipped definitions of a newer release, 64 usage error`,
 		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(), strictFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
@@ -81,7 +83,8 @@ func (e *CLI) DiffCommand() *cli.Command {
   fleet diff infra/ --prune-path /app -o name
 
 Exit codes: 0 no differences, 1 differences found, 2 request failed or --strict found a
-mistake, 3 no quorum, 4 permission denied, 64 usage error`,
+mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer release,
+64 usage error`,
 		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.diffError(e.withPlan(c, true, e.diff)) })
 }
@@ -95,7 +98,7 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 	if err != nil {
 		return err
 	}
-	items, err := folders.Read(c.Args().First())
+	items, ignored, err := e.readFolder(c)
 	if err != nil {
 		return err
 	}
@@ -104,6 +107,11 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 		if err != nil {
 			return err
 		}
+
+		found.Skipped = append(found.Skipped, ignored...)
+		e.WarningLines(operator.UnreadableWarnings(found.Unreadable))
+		e.ReportUnreadable(found.Skipped)
+
 		if err := found.CheckLimits(c.Context, api); err != nil && !diff {
 			return err
 		} else if err != nil {
@@ -121,6 +129,27 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 		}
 		return action(c, api, found)
 	})(c)
+}
+
+// readFolder reads the named folder. ignored are its files of types that only the fleet knows.
+func (e *CLI) readFolder(c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
+	dir := c.Args().First()
+	items, invalid := folders.Read(dir)
+	if !folders.MayBeNewer(invalid) {
+		return items, nil, invalid
+	}
+
+	sent := e.Sent
+	err := e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+		items, ignored, err = folders.ReadAgainst(c.Context, api, dir)
+		return err
+	})(c)
+	if err != nil {
+		// The fleet does not explain the problem, so it remains a usage error.
+		e.Sent = sent
+		return nil, nil, invalid
+	}
+	return items, ignored, nil
 }
 
 func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
@@ -183,6 +212,9 @@ func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 	if len(changes) == 0 {
 		total = "no changes"
 	}
+	if len(found.Skipped) > 0 {
+		total += "; " + kit.Count(len(found.Skipped), "definition") + " skipped"
+	}
 	if len(found.Pinned) > 0 {
 		total += "; " + kit.Count(len(found.Pinned), "definition") + " pinned to another version"
 	}
@@ -214,6 +246,9 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 		e.WarningLines(found.Obstacles(c.Context, api))
 		if _, err := api.Review(client.WithReviewer(c.Context, e.WarnOfConsequences), found.Rehearsal(api)); err != nil {
 			e.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
+		}
+		if len(found.Skipped) > 0 {
+			return kit.ExitError(kit.ExitPart) // there may be more differences
 		}
 		return kit.ExitError(kit.ExitFailed) // like diff(1)
 	}
@@ -274,7 +309,7 @@ Examples:
   fleet export infra/ --prune-path /app --confirm && git -C infra diff
 
 Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
-4 permission denied, 64 usage error`,
+4 permission denied, 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"), confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.Connected(e.exportFolder))
 }
@@ -292,6 +327,7 @@ func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
 		fmt.Fprintf(e.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
 	}
 	e.Notes(x.Notes)
+	e.ReportUnreadable(x.Skipped)
 	e.WarningLines(x.Warnings)
 	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
 	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {

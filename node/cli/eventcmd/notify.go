@@ -81,6 +81,10 @@ func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if err := definitions.InspectAll(c.Context, api, fleet.NotificationType); err != nil {
+		return err
+	}
+
 	t := kit.NewTable("NAME", "STATUS", "SENT", "LAST", "ON", "SINK")
 	var problems []fleet.Warning
 	for i := range all {
@@ -149,6 +153,12 @@ func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
+	// Decoding v dropped any newer fields, so check the stored form.
+	if _, err := definitions.Find(c.Context, api, fleet.NotificationType, v.Name); fleet.NewerObject.In(err) {
+		return err
+	}
+
 	if stored.Opt.Content.Get(c) {
 		_, err := e.Out.Write((&folder.NotificationFile{Name: v.Name, Notification: v.Notification}).Format())
 		return err

@@ -54,7 +54,9 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 			return err
 		}
 		defer api.Close()
-		if err = action(c, api); e.afterAction != nil && (err == nil || errors.As(err, new(ExitError))) {
+
+		err = e.withOmissions(c, func() error { return action(c, api) })
+		if e.afterAction != nil && (err == nil || errors.As(err, new(ExitError))) {
 			e.afterAction(api)
 		}
 		return err

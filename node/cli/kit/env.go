@@ -77,6 +77,7 @@ type Env struct {
 	unlocked    identity.PrivateKey     // see Unlock
 	offers      map[string]CompleteFunc // see Offer
 	afterAction func(*client.Client)    // see WithCoverage
+	incomplete  bool                    // see ReportUnreadable
 }
 
 // ProgramPath returns the path of this binary, with symlinks resolved.

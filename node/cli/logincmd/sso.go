@@ -139,14 +139,18 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 		}
 	}
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		found, err := providers.List(c.Context, api, names...)
+		listing, omissions := operator.WithOmissions(c.Context)
+		found, err := providers.List(listing, api, names...)
 		if err != nil {
 			return err
 		}
 		what := operator.Map(found, func(v providers.View) string {
 			return v.Name + " and end its " + kit.Count(v.ActiveLogins, "active login")
 		})
-		if len(found) > 0 && !kit.Opt.DryRun.Get(c) {
+		for _, unreadable := range omissions.All() {
+			what = append(what, unreadable.Name+" and end its active logins")
+		}
+		if len(what) > 0 && !kit.Opt.DryRun.Get(c) {
 			if err := e.ConfirmUnlessYes(c, "Delete identity provider "+strings.Join(what, ", and ")+"?"); err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/window"
 )
@@ -128,6 +129,10 @@ func (e *CLI) runbookLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if err := definitions.InspectAll(c.Context, api, fleet.RunbookType); err != nil {
+		return err
+	}
+
 	t := kit.NewTable("NAME", "VERSION", "STEPS", "TRIGGERS", "OWNER", "LAST", "DESCRIPTION")
 	var problems []fleet.Warning
 	for i := range all {

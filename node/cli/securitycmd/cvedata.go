@@ -178,7 +178,7 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
-	stored, err := definitions.All(c.Context, api, fleet.RiskAcceptanceType)
+	stored, err := definitions.AllReadable(c.Context, api, fleet.RiskAcceptanceType)
 	if err != nil {
 		return err
 	}

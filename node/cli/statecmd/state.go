@@ -135,6 +135,10 @@ func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if err := definitions.InspectAll(c.Context, api, fleet.AssociationType); err != nil {
+		return err
+	}
+
 	t, healthy := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES"), true
 	for _, v := range all {
 		t.Add(v.Name, syncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))

@@ -125,6 +125,8 @@ func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
 			return err
 		}
 	}
+
+	definitions.NoteUnreadable(c.Context, n.Type, all.Definitions...)
 	return e.printDefinitions(c, n, all)
 }
 
@@ -170,7 +172,10 @@ func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
 		v, err = n.BuiltIn(name)
 	} else {
 		err = e.Connected(func(c *cli.Context, api *client.Client) (err error) {
-			v, err = definitions.Find(c.Context, api, n.Type, name)
+			v, err = definitions.FindVerbatim(c.Context, api, n.Type, name)
+			if err == nil {
+				definitions.NoteUnreadable(c.Context, n.Type, *v)
+			}
 			return err
 		})(c)
 	}

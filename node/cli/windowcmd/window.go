@@ -143,6 +143,10 @@ func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if err := definitions.InspectAll(c.Context, api, fleet.WindowType); err != nil {
+		return err
+	}
+
 	t := kit.NewTable("NAME", "SCHEDULE", "DURATION", "OWNER", "NEXT", "LAST")
 	var problems []fleet.Warning
 	for _, w := range all {

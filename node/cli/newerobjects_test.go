@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+)
+
+// A voter of this release rejects unknown fields in the content, but stores unknown attributes.
+// So those stand for the newer fields here. node/operator/folders tests the content of each type.
+func TestObjectsOfANewerRelease(t *testing.T) {
+	w, f := startFleet(t, 1, 1)
+	api, err := client.Open(t.Context(), f.Credential(), client.Options{})
+	testcheck.NoError(t, err)
+	defer api.Close()
+
+	store := func(typ, name, content string, attributes map[string]string) {
+		t.Helper()
+		change := client.Change{DefineItem: fleet.DefineItem{Name: name, Attributes: attributes}, Content: []byte(content)}
+		_, err := api.Define(t.Context(), typ, []client.Change{change})
+		testcheck.NoError(t, err)
+	}
+	const freeze = `{"Periods":[{"From":"2099-01-01T00:00:00Z","Until":"2099-01-02T00:00:00Z"}]}`
+	future := map[string]string{"Future": "1"}
+	store(fleet.FreezeType, "known", freeze, nil)
+	store(fleet.FreezeType, "newer", freeze, future)
+
+	const named = `cannot read freeze newer: unknown attribute "Future"\n.*upgrade fleet on this machine`
+	w.check(t, kit.ExitPart, `^known\n$`, named, "freeze", "ls", "-o", "name")
+	w.check(t, kit.ExitFailed, `^$`, named, "freeze", "show", "newer")
+	w.check(t, kit.ExitDone, `known`, ``, "freeze", "show", "known")
+	w.check(t, kit.ExitFailed, `^$`, named, "freeze", "put", "newer", "--from", "2099-02-01", "--until", "2099-02-02")
+
+	dir := t.TempDir()
+	write := func(name, content string) {
+		t.Helper()
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "freezes", name), []byte(content), 0o600))
+	}
+	w.check(t, kit.ExitPart, `^[^\n]*known.yaml\n$`, named, "export", dir)
+
+	// Without a file, it matters only for pruning.
+	w.check(t, kit.ExitDone, `^$`, named, "diff", dir)
+	w.check(t, kit.ExitPart, `^$`, named, "diff", dir, "--prune")
+	w.check(t, kit.ExitPart, `^$`, named, "apply", dir, "--prune")
+
+	// A newer client has exported its file, and someone has added another freeze.
+	known, err := os.ReadFile(filepath.Join(dir, "freezes", "known.yaml"))
+	testcheck.NoError(t, err)
+	newerFile := string(known) + "Future: 1\n"
+	write("newer.yaml", newerFile)
+	write("added.yaml", string(known))
+	w.check(t, kit.ExitPart, `^added\n$`, named, "diff", dir, "-o", "name")
+	w.check(t, kit.ExitPart, ``, named, "apply", dir, "--dry-run")
+	w.check(t, kit.ExitPart, `^added\n$`, named, "apply", dir, "--prune", "-o", "name")
+	w.check(t, kit.ExitPart, `^$`, named, "export", dir, "--prune")
+	if got, err := os.ReadFile(filepath.Join(dir, "freezes", "newer.yaml")); string(got) != newerFile {
+		t.Errorf("its file after export: got %q, %v, want %q", got, err, newerFile)
+	}
+
+	// The same key is a mistake in the file of a definition that this release can read.
+	write("added.yaml", newerFile)
+	w.check(t, kit.ExitUsage, `^$`, `added.yaml.*unknown key "Future"`, "apply", dir)
+
+	// Pausing does not replace the content, but changing the owner would.
+	store(fleet.WindowType, "nightly", `{"Duration":"1h","Targets":[{"All":true}],"Tasks":[{"Name":"a","Script":"true"}]}`, future)
+	w.check(t, kit.ExitPart, `^nightly\n$`, `cannot read window nightly`, "window", "ls", "-o", "name")
+	w.check(t, kit.ExitDone, ``, ``, "window", "pause", "nightly")
+	w.check(t, kit.ExitFailed, `^$`, `cannot read window nightly`, "window", "put", "nightly", "--owner", "dev")
+
+	for typ, name := range map[string]string{fleet.FreezeType: "newer", fleet.WindowType: "nightly"} {
+		found, err := api.Definitions(t.Context(), fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}})
+		testcheck.NoError(t, err)
+		if len(found.Definitions) != 1 || found.Definitions[0].Newest != 1 {
+			t.Errorf("%s: got %+v, want its first version", name, found.Definitions)
+		}
+	}
+
+	w.check(t, kit.ExitDone, ``, ``, "freeze", "rm", "newer")
+	w.check(t, kit.ExitDone, `^added\nknown\n$`, `^$`, "freeze", "ls", "-o", "name")
+}
