@@ -32,7 +32,7 @@ func (s *Server) serveCall(route Route) func(http.ResponseWriter, *http.Request,
 		var result any
 		ctx, u, err := acting{r.Header.Get("Fleet-Zone"), r.Header.Get("Fleet-Lease")}.resolve(r.Context(), s.userOf(in), route)
 		if err == nil {
-			result, err = u.serve(ctx, route, body)
+			result, err = u.serveWithOmissions(ctx, route, body, w.Header())
 		}
 		s.reportIdle(w, in)
 		switch {

@@ -2,6 +2,7 @@ import { useEffect } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { Status } from "../../api.gen";
 import { access, actWith, usedLease } from "../api/access";
+import { omissions } from "../api/client";
 import { type Query, useNow } from "../api/hooks";
 import { expiry } from "../api/login";
 import { Problem } from "../api/problem";
@@ -34,6 +35,7 @@ export function Banners({ status: { data, problem, reload } }: { status: Query<S
       <IdleWarning />
       {data?.Until && <ExpiryWarning until={data.Until} />}
       <UsedLease />
+      <Omissions />
       <Announcement path={path} />
       {data?.Access?.Scope && countsHosts.includes(path) && <p class="muted">You see only hosts {data.Access.Scope}.</p>}
     </div>
@@ -55,6 +57,15 @@ function UsedLease() {
         </button>
       </p>
     </Notice>
+  );
+}
+
+function Omissions() {
+  const onPage = Object.values(useStore(omissions)).filter((o) => o.names && o.path === location.pathname);
+  const names = [...new Set(onPage.map((o) => o.names))];
+  if (names.length === 0) return null;
+  return (
+    <Notice>This page is incomplete. It cannot read what a newer release stored: {names.join(", ")}. Upgrade the console.</Notice>
   );
 }
 
