@@ -76,7 +76,7 @@ func newAssociationVersion() *associationVersion {
 func parseAssociationVersion(v *fleet.DefinitionView) (*associationVersion, error) {
 	a, err := association.Parse(v.Bytes())
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "cannot read version %d of association %s: %v", v.Version, v.Name, err)
+		return nil, associationKind.unreadable(v, err)
 	}
 	return &associationVersion{*a, v, annotation[associationExtras](v, associationAnnotation)}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -178,13 +179,17 @@ func (c *call) find(ctx context.Context, k *kind, id string) (*fleet.DefinitionV
 }
 
 // A change is what an operation does to a definition. Without Content, it creates no version.
-type change struct{ client.Change }
+type change struct {
+	client.Change
+	shapes map[string]reflect.Type // the Go types of the annotations from encodeAnnotation
+}
 
 // annotate sets an annotation to text, or to the JSON of another value. An empty value removes it.
 func (ch *change) annotate(key string, value any) {
 	text, isText := value.(string)
 	if !isText {
-		if text = encode(value); slices.Contains([]string{"null", "[]", "{}", "false"}, text) {
+		text = ch.encodeAnnotation(key, value)
+		if slices.Contains([]string{"null", "[]", "{}", "false"}, text) {
 			text = ""
 		}
 	}
@@ -325,8 +330,11 @@ func freeName(name string, taken []string) string {
 // version, or a placeholder with Removed set if there is none. Only changed annotations are
 // sent.
 func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f func(*fleet.DefinitionView, *change) error) (*fleet.DefinitionView, error) {
-	ch := &change{client.Change{DefineItem: fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}}}
+	ch := &change{Change: client.Change{DefineItem: fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}}}
 	if err := f(old, ch); err != nil {
+		return nil, err
+	}
+	if err := ch.checkAnnotations(k, old); err != nil {
 		return nil, err
 	}
 	if ch.Content != nil && k != parameterKind && len(c.warnings) > 0 {

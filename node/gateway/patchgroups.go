@@ -80,7 +80,7 @@ func (c *call) moveDefaultBaseline(ctx context.Context, all baselineList, chosen
 			if err := c.prepareCopy(ctx, &b); err != nil {
 				return false, err
 			}
-			ch := change{client.Change{DefineItem: fleet.DefineItem{Name: b.stored.Name, Expect: b.stored.Newest}}}
+			ch := change{Change: client.Change{DefineItem: fleet.DefineItem{Name: b.stored.Name, Expect: b.stored.Newest}}}
 			b.assign(&ch, b.PatchGroups, isDefault)
 			changes = append(changes, ch.Change)
 		}

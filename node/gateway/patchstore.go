@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -74,7 +73,7 @@ func (c *call) baselines(ctx context.Context) (baselineList, error) {
 	for _, v := range stored {
 		b, err := definition.ParseBaseline(v.Bytes())
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", v.Name, err)
+			return nil, baselineKind.unreadable(&v, err)
 		}
 		ungrouped := *b
 		ungrouped.PatchGroups = nil

@@ -37,7 +37,7 @@ func (w *storedWindow) id() string { return window.ID(w.stored.Name) }
 func parseStoredWindow(v *fleet.DefinitionView) (*storedWindow, error) {
 	content, err := window.Parse(v.Bytes())
 	if err != nil {
-		return nil, awsjson.Invalidf("cannot read window %s: %v", v.Name, err).WithHint("upgrade the gateway")
+		return nil, windowKind.unreadable(v, err)
 	}
 	w := &storedWindow{content, v}
 	for i := range w.Targets {

@@ -128,7 +128,8 @@ func (c *call) resolveWindowTarget(ctx context.Context, sent []ssm.Target) (flee
 // annotateWindowTarget stores what SSM has for a target and fleet lacks.
 func annotateWindowTarget(ch *change, t fleet.WindowTarget, to model.MaintenanceWindowTarget, part windowPart) {
 	part.Name, part.Description = to.Name, to.Description
-	ch.Annotations[windowTargetPrefix+t.Name] = encode(windowTargetNote{part, to.OwnerInformation, to.ResourceType, spellTargets(to.Targets, targetsOf(t))})
+	key := windowTargetPrefix + t.Name
+	ch.Annotations[key] = ch.encodeAnnotation(key, windowTargetNote{part, to.OwnerInformation, to.ResourceType, spellTargets(to.Targets, targetsOf(t))})
 }
 
 func (c *call) registerWindowTarget(ctx context.Context, req *model.RegisterTargetWithMaintenanceWindowRequest) (*model.RegisterTargetWithMaintenanceWindowResult, error) {

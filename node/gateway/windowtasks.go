@@ -158,7 +158,8 @@ func (c *call) setWindowTask(ctx context.Context, w *storedWindow, ch *change, t
 	t.Priority, t.MaxConcurrency, t.MaxErrors, t.CutoffBehavior = to.Priority, to.MaxConcurrency, to.MaxErrors, to.CutoffBehavior
 	note.Name, note.Description, note.ServiceRoleArn, note.Targets = to.Name, to.Description, to.ServiceRoleArn, spellTargets(to.Targets, w.taskTargets(t))
 	note.LoggingInfo = to.LoggingInfo
-	ch.Annotations[windowTaskPrefix+t.Name] = encode(note)
+	key := windowTaskPrefix + t.Name
+	ch.Annotations[key] = ch.encodeAnnotation(key, note)
 	run := *windowRunOf(to.TaskInvocationParameters)
 	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
 		c.warn("LoggingInfo has no effect on a task that runs a runbook")
