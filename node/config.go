@@ -93,6 +93,13 @@ type Config struct {
 	parts  func(node any) []namedPart // extra components, for tests
 	index  inventory.Index            // overrides the inventory index
 
+	// InventoryTypes, if not nil, are the only built-in types that the host collects. Tests set it
+	// so that they do not depend on the machine.
+	InventoryTypes []string
+
+	// PatchRoot is a directory that stands in for "/" when a test scans or patches the host.
+	PatchRoot string
+
 	hostsPerBeat int        // see quiet.Config
 	bootSystem   bootSystem // nil is the real one
 }

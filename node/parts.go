@@ -44,7 +44,7 @@ func (h *hostServices) hostParts() []namedPart {
 	h.assignments = assignments.New(h, h.inventory)
 	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
 	h.files = filestore.New(h)
-	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart)
+	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart, h.cfg.PatchRoot)
 	parts := []namedPart{
 		{"upgrade", h.program},
 		{"inventory", h.inventory},
@@ -60,6 +60,11 @@ func (h *hostServices) hostParts() []namedPart {
 	}
 	if h.cfg.Metrics != "" {
 		parts = append(parts, namedPart{"metrics", metrics.New(h, h.cfg.Metrics)})
+	}
+
+	// This comes last, because the parts add collectors of their own.
+	if h.cfg.InventoryTypes != nil {
+		h.inventory.Keep(h.cfg.InventoryTypes...)
 	}
 	return parts
 }

@@ -60,6 +60,9 @@ type Options struct {
 	// read from "inventory" in the node's data directory.
 	Inventory bool
 
+	InventoryTypes []string // see node.Config.InventoryTypes
+	PatchRoot      string   // see node.Config.PatchRoot; all nodes share it
+
 	// Progress, if not nil, receives progress messages.
 	Progress func(line string)
 }
@@ -237,6 +240,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		Socket: filepath.Join(f.dataDir(i), "fleet.sock"), Version: f.opts.Version, Starter: f.opts.Starter,
 		Logger: f.opts.Logger.With("host", nodeName(i)), Timing: *f.opts.Timing, AskFrom: f.opts.AskFrom,
 		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: rendezvous.Policy{Auditors: f.opts.Auditors},
+		InventoryTypes: f.opts.InventoryTypes, PatchRoot: f.opts.PatchRoot,
 	})
 	if err != nil {
 		return nil, errors.Join(err, port.close())

@@ -80,5 +80,5 @@ type PatchChange struct {
 	IDs          string    `help:"advisories and CVEs, comma-separated"`
 }
 
-// PackagesStamp changes whenever a package database of this host does.
-func PackagesStamp() string { return host{"/"}.packagesStamp() }
+// PackagesStamp changes whenever a package database under root does.
+func PackagesStamp(root string) string { return host{root}.packagesStamp() }

@@ -21,8 +21,8 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-func describeStep(ctx context.Context, t *runcmd.Task) error {
-	d, err := describe(ctx, &tools{log: io.Discard})
+func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
+	d, err := describe(ctx, &tools{log: io.Discard, root: p.root})
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type Order struct {
 	Dir      string       `json:"Dir"`      // directory of state.json
 	Restarts bool         `json:"Restarts"` // the agent may reboot this host
 
+	Root string `json:"Root,omitempty"` // empty except in tests; see New
+
 	Health  []string `json:"Health,omitempty"`  // lines of a script that must pass before and after
 	Undo    []string `json:"Undo,omitempty"`    // the commands whose changes are reverted
 	Hold    []string `json:"Hold,omitempty"`    // "name.arch version" to put on hold, as an undo does

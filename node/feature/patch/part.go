@@ -39,15 +39,19 @@ type Part struct {
 
 	host      Host
 	restarts  bool
+	root      string // see tools.root
 	inventory *inventory.Inventory
 	share     *pkgshare.Agent
 	files     *filestore.Store
 }
 
-// New returns the Part for h. restarts allows a step to reboot the host.
-func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool) *Part {
-	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, inventory: i, files: files, share: pkgshare.NewAgent(h, newShareServer(tools{}))}
-	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard}}})
+// New returns the Part for h. restarts allows a step to reboot the host. root is empty, except in
+// tests, where it is a directory with the host's package manager and its files.
+func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool, root string) *Part {
+	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files}
+	p.share = pkgshare.NewAgent(h, newShareServer(tools{root: root}))
+
+	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard, root: root}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
 	return p
@@ -62,7 +66,7 @@ func (p *Part) dir() string { return p.host.File(DirName) }
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{
 		Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p},
-		document.ActionDescribePackages: runcmd.RootAction(describeStep), document.ActionCreateSnapshot: runcmd.RootAction(p.createSnapshot),
+		document.ActionDescribePackages: runcmd.RootAction(p.describeStep), document.ActionCreateSnapshot: runcmd.RootAction(p.createSnapshot),
 	}
 }
 
@@ -121,7 +125,7 @@ func (p *Part) Run(ctx context.Context) error {
 // finish completes the open installation in a separate process.
 func (p *Part) finish(ctx context.Context) error {
 	path := filepath.Join(p.dir(), "finish.json")
-	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir()})
+	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root})
 	if err == nil {
 		err = os.WriteFile(path, b, 0o600)
 	}

@@ -61,6 +61,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	}
 	o.Command, o.Self, o.Dir, o.Restarts = string(t.Command), p.host.ID(), p.dir(), p.restarts
 	o.NoReboot = t.NoReboot
+	o.Root = p.root
 	if other := p.installing(); other != "" && other != t.Command { // the runner cannot detect patch steps in downloaded documents
 		return fail(fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other))
 	}

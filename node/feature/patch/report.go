@@ -105,7 +105,7 @@ func (p summary) Collect(ctx context.Context) (inventory.Content, error) {
 		return inventory.Rows([]inventory.PatchSummary{}), err
 	}
 	p.watch.windows = thisWindows()
-	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(), time.Now())
+	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.path("/")), time.Now())
 	return inventory.Rows([]inventory.PatchSummary{s.summary()}), nil
 }
 

@@ -77,7 +77,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	case o.JSON:
 		log = stderr
 	}
-	t := &tools{log: log, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile)), windows: thisWindows()}
+	t := &tools{log: log, root: o.Root, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile)), windows: thisWindows()}
 	if o.Timeout != 0 { // an older agent does not relay permit requests
 		t.permitted = permitter(filepath.Dir(path))
 	}
