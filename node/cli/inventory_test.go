@@ -3,7 +3,6 @@ package cli
 import (
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"fleet/node/cli/kit"
@@ -13,7 +12,13 @@ import (
 // A host's custom inventory, and any errors in it, are visible as soon as "inventory collect" returns.
 func TestInventoryCollect(t *testing.T) {
 	dir := ""
-	w, f := startFleet(t, 2, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
+	w, f := startFleet(t, 2, 1, func(o *devfleet.Options) {
+		dir = o.Dir
+		o.Inventory = true
+
+		// Reading a busy machine's packages, files and processes can take longer than the voter waits.
+		o.InventoryTypes = []string{"AWS:InstanceInformation"}
+	})
 	write := func(host, name, text string) {
 		t.Helper()
 		placeFile(t, filepath.Join(dir, host, "inventory", name), text)
@@ -22,20 +27,8 @@ func TestInventoryCollect(t *testing.T) {
 		t.Helper()
 		w.check(t, code, regexp.QuoteMeta(stdout), regexp.QuoteMeta(stderr), args...)
 	}
-	// On a busy machine, reading its packages can take longer than the voter waits.
-	collects := func(code int, stdout string, hosts ...string) {
-		t.Helper()
-		args := append([]string{"inventory", "collect"}, hosts...)
-		got, out, stderr := w.runOutput(t, args...)
-		for tries := 1; tries < 8 && strings.Contains(out, "no response within"); tries++ {
-			got, out, stderr = w.runOutput(t, args...)
-		}
-		if got != code || !strings.Contains(out, stdout) {
-			t.Errorf("fleet %v: exit %d, want %d and %q:\n%s%s", args, got, code, stdout, out, stderr)
-		}
-	}
 	write("node02", "rack.json", `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": 7}}`)
-	collects(kit.ExitDone, "node[01-02]  collected")
+	wants(kit.ExitDone, "node[01-02]  collected", "", "inventory", "collect")
 	wants(kit.ExitDone, "node02,B12,7", "", "query", "-o", "csv", "SELECT node, room, unit FROM custom_rack")
 	wants(kit.ExitDone, "custom_rack ", "", "query", "--schema")
 	wants(kit.ExitDone, "Room", "", "query", "--schema", "custom_rack")
@@ -49,7 +42,7 @@ mainSteps: [{name: os, action: "aws:assertAwsResourceProperty", inputs: {Service
 	wants(kit.ExitDone, "", "os: Success", "runbook", "run", "os")
 
 	write("node01", "room.json", "{\n\"SchemaVersion\": \"1.0\",\n\"TypeName\"; \"Custom:Room\"}")
-	collects(kit.ExitSome, "room.json: line 3", "node01")
+	wants(kit.ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
 	wants(kit.ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")
 
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
