@@ -49,10 +49,14 @@ import (
 //	bundle DIR PACKAGE...          writes a bundle without apt or dnf: see scriptBundle
 //	package DIR VERSION            writes a software package: see scriptPackage
 //	osv FILE RELEASE DAYS CVE...   writes advisories: see scriptOSV
+//	apthost NAME=VERSION...        switches to a new fleet with a confined apt: see scriptAptHost
+//	aptsuite SUITE NAME=VERSION... publishes packages for that fleet: see scriptAptSuite
+//	aptsign                        signs the published suites: see scriptAptSign
 //
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
 // and FLEET_* for that fleet. SCAP is a small data stream. The condition [console] holds if the
 // web console was built. [debian] holds on a numbered Debian release, whose number is in DEBIAN.
+// [apt] holds if apthost can run, and [gpg] if aptsign can.
 
 const scriptDir = "testdata/script"
 
@@ -149,27 +153,38 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 			return nil
 		},
 		Condition: func(name string) (bool, error) {
-			if name == "debian" {
+			switch name {
+			case "apt":
+				return hasTools(aptPrograms...)
+			case "gpg":
+				return hasTools(gpgPrograms...)
+			case "debian":
 				return debianRelease() != "", nil
-			} else if name != "console" {
-				return false, fmt.Errorf("unknown condition %q", name)
+			case "console":
+				_, err := console.Assets()
+				return err == nil, nil
 			}
-			_, err := console.Assets()
-			return err == nil, nil
+			return false, fmt.Errorf("unknown condition %q", name)
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits": scriptExits, "until": scriptUntil, "await": scriptAwait, "source": scriptSource, "capture": scriptCapture,
 			"idp": scriptProvider(t, &providers), "browser": scriptBrowser(&providers), "bundle": scriptBundle, "osv": scriptOSV, "package": scriptPackage,
+			"apthost": scriptAptHost(t), "aptsuite": scriptAptSuite, "aptsign": scriptAptSign,
 		},
 	})
 }
 
 // startScriptFleet starts a fleet with one voter, and returns the file of its exports.
-func startScriptFleet(t *testing.T, nodes int, inventory bool) (env string, _ error) {
+func startScriptFleet(t *testing.T, nodes int, inventory bool, edits ...func(*devfleet.Options)) (env string, _ error) {
 	dir := filepath.Join(shortDir(t), "f")
-	f, err := devfleet.Start(t.Context(), devfleet.Options{
+	opts := devfleet.Options{
 		Dir: dir, Nodes: nodes, Quorum: 1, Inventory: inventory, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
-	})
+	}
+	for _, edit := range edits {
+		edit(&opts)
+	}
+
+	f, err := devfleet.Start(t.Context(), opts)
 	if err != nil {
 		return "", err
 	}
