@@ -149,6 +149,7 @@ APT::Sandbox::User "root";
 APT::Architecture "amd64";
 APT::Architectures { "amd64"; };
 Acquire::Languages "none";
+DPkg::Inhibit-Shutdown "false";
 `
 
 // create writes a system that has no packages.
@@ -163,6 +164,10 @@ func (h aptHost) create() {
 	h.write("var/lib/dpkg/status", "")
 	h.write("apt.conf", fmt.Sprintf(aptConfig, h.root))
 
+	// dpkg always reads the machine's configuration, and starts its status loggers with the "sh" on
+	// the PATH. This one keeps them from running: needrestart's would write to /run.
+	h.write("no-loggers/sh", "#!/bin/sh\nexec cat >/dev/null\n")
+
 	// The agent finds only these wrappers, which confine the machine's programs to the directory.
 	options := map[string]string{
 		"dpkg":       "--root='" + h.root + "' --log=/dev/null --force-not-root,unsafe-io",
@@ -171,8 +176,12 @@ func (h aptHost) create() {
 	for _, name := range aptPrograms {
 		program, err := exec.LookPath(name)
 		h.ts.Check(err)
-		wrapper := fmt.Sprintf("#!/bin/sh\nAPT_CONFIG='%s' exec '%s' %s \"$@\"\n", h.path("apt.conf"), program, options[name])
-		h.write("usr/bin/"+name, wrapper)
+
+		env := fmt.Sprintf("APT_CONFIG='%s'", h.path("apt.conf"))
+		if name == "dpkg" {
+			env = fmt.Sprintf("PATH='%s':$PATH", h.path("no-loggers"))
+		}
+		h.write("usr/bin/"+name, fmt.Sprintf("#!/bin/sh\n%s exec '%s' %s \"$@\"\n", env, program, options[name]))
 	}
 }
 
