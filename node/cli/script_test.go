@@ -174,27 +174,30 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	})
 }
 
-// startScriptFleet starts a fleet with one voter, and returns the file of its exports.
-func startScriptFleet(t *testing.T, nodes int, inventory bool, edits ...func(*devfleet.Options)) (env string, _ error) {
-	dir := filepath.Join(shortDir(t), "f")
-	opts := devfleet.Options{
-		Dir: dir, Nodes: nodes, Quorum: 1, Inventory: inventory, Version: "1.2.3", Logger: slog.New(slog.DiscardHandler),
-	}
-	for _, edit := range edits {
-		edit(&opts)
-	}
+// startScriptFleet starts a fleet that runs until the test ends, and returns the file of its exports.
+func startScriptFleet(t *testing.T, nodes int, inventory bool) (env string, _ error) {
+	return startFleetUntil(t, t.Cleanup, devfleet.Options{Nodes: nodes, Inventory: inventory})
+}
+
+// startFleetUntil starts a fleet with one voter, and returns the file of its exports. It passes the
+// function that stops the fleet to atEnd.
+func startFleetUntil(t *testing.T, atEnd func(stop func()), opts devfleet.Options) (env string, _ error) {
+	opts.Dir = filepath.Join(shortDir(t), "f")
+	opts.Quorum = 1
+	opts.Version = "1.2.3"
+	opts.Logger = slog.New(slog.DiscardHandler)
 
 	f, err := devfleet.Start(t.Context(), opts)
 	if err != nil {
 		return "", err
 	}
-	t.Cleanup(func() {
+	atEnd(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		if err := f.Stop(ctx); err != nil {
 			t.Errorf("stop: %v", err)
 		}
-		checkLayout(t, dir)
+		checkLayout(t, opts.Dir)
 	})
 	return f.WriteEnv()
 }

@@ -82,11 +82,13 @@ func scriptAptHost(t *testing.T) func(*testscript.TestScript, bool, []string) {
 		files := host.publish("bookworm", args)
 		host.run(host.path("usr/bin/dpkg"), append([]string{"--install"}, files...)...)
 
-		env, err := startScriptFleet(t, 1, true, func(o *devfleet.Options) {
-			o.PatchRoot = host.root
+		env, err := startFleetUntil(t, ts.Defer, devfleet.Options{
+			Nodes:     1,
+			PatchRoot: host.root,
+			Inventory: true,
 
 			// The other types would describe this machine.
-			o.InventoryTypes = []string{"AWS:PatchSummary", "AWS:PatchCompliance", "Fleet:PatchChange"}
+			InventoryTypes: []string{"AWS:PatchSummary", "AWS:PatchCompliance", "Fleet:PatchChange"},
 		})
 		ts.Check(err)
 		scriptSource(ts, false, []string{env})
