@@ -3,16 +3,34 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"slices"
+	"sync/atomic"
 	"testing"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/runbook"
 )
 
-// A voter of this release rejects unknown fields in the content, but stores unknown attributes.
-// So those stand for the newer fields here. node/operator/folders tests the content of each type.
+// While voterIsNewer is set, the voters of this process store the freeze "newer" unchecked, as a
+// release that knows its fields would.
+var voterIsNewer atomic.Bool
+
+func init() {
+	i := slices.IndexFunc(definition.Types, func(t definition.Type) bool { return t.Name == fleet.FreezeType })
+	check := definition.Types[i].Check
+	definition.Types[i].Check = func(name string, content []byte, attributes map[string]string) error {
+		if name == "newer" && voterIsNewer.Load() {
+			return nil
+		}
+		return check(name, content, attributes)
+	}
+}
+
+// node/operator/folders tests each type. This tests what the commands print, and their exit codes.
 func TestObjectsOfANewerRelease(t *testing.T) {
 	w, f := startFleet(t, 1, 1)
 	api, err := client.Open(t.Context(), f.Credential(), client.Options{})
@@ -26,11 +44,12 @@ func TestObjectsOfANewerRelease(t *testing.T) {
 		testcheck.NoError(t, err)
 	}
 	const freeze = `{"Periods":[{"From":"2099-01-01T00:00:00Z","Until":"2099-01-02T00:00:00Z"}]}`
-	future := map[string]string{"Future": "1"}
-	store(fleet.FreezeType, "known", freeze, nil)
-	store(fleet.FreezeType, "newer", freeze, future)
+	store(fleet.FreezeType, "known", freeze, map[string]string{"Team": "a program's own attribute"})
+	voterIsNewer.Store(true)
+	store(fleet.FreezeType, "newer", `{"Future":1,`+freeze[1:], nil)
+	voterIsNewer.Store(false)
 
-	const named = `cannot read freeze newer: unknown attribute "Future"\n.*upgrade fleet on this machine`
+	const named = `cannot read freeze newer: .*Future.*\n.*upgrade fleet on this machine`
 	w.check(t, kit.ExitPart, `^known\n$`, named, "freeze", "ls", "-o", "name")
 	w.check(t, kit.ExitFailed, `^$`, named, "freeze", "show", "newer")
 	w.check(t, kit.ExitDone, `known`, ``, "freeze", "show", "known")
@@ -67,12 +86,14 @@ func TestObjectsOfANewerRelease(t *testing.T) {
 	w.check(t, kit.ExitUsage, `^$`, `added.yaml.*unknown key "Future"`, "apply", dir)
 
 	// Pausing does not replace the content, but changing the owner would.
-	store(fleet.WindowType, "nightly", `{"Duration":"1h","Targets":[{"All":true}],"Tasks":[{"Name":"a","Script":"true"}]}`, future)
-	w.check(t, kit.ExitPart, `^nightly\n$`, `cannot read window nightly`, "window", "ls", "-o", "name")
-	w.check(t, kit.ExitDone, ``, ``, "window", "pause", "nightly")
-	w.check(t, kit.ExitFailed, `^$`, `cannot read window nightly`, "window", "put", "nightly", "--owner", "dev")
+	const book = `{"schemaVersion":"0.3","mainSteps":[{"name":"a","action":"aws:sleep","inputs":{"Duration":"PT1S"}}]}`
+	store(fleet.RunbookType, "nightly", book, map[string]string{runbook.PinnedAttribute: `{"Document/a":{"Future":1}}`})
+	w.check(t, kit.ExitPart, `^nightly\n$`, `cannot read runbook nightly`, "runbook", "ls", "-o", "name")
+	w.check(t, kit.ExitDone, ``, ``, "runbook", "pause", "nightly")
+	w.check(t, kit.ExitDone, ``, ``, "operator", "add", "robot", "--service", "--role", "viewer")
+	w.check(t, kit.ExitFailed, `^$`, `cannot read runbook nightly`, "runbook", "put", "nightly", "--owner", "robot")
 
-	for typ, name := range map[string]string{fleet.FreezeType: "newer", fleet.WindowType: "nightly"} {
+	for typ, name := range map[string]string{fleet.FreezeType: "newer", fleet.RunbookType: "nightly"} {
 		found, err := api.Definitions(t.Context(), fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}})
 		testcheck.NoError(t, err)
 		if len(found.Definitions) != 1 || found.Definitions[0].Newest != 1 {

@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// inspectedPerRequest keeps a response with the largest contents below maxResponse.
+// inspectedPerRequest keeps a response with the largest contents below MaxResponse.
 const inspectedPerRequest = 16
 
 // checkReplaced fails if a change would replace a version that this release cannot read, and so

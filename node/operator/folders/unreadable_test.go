@@ -131,7 +131,7 @@ func typeSamples() map[string]typeSample {
 				return compliance.Rules(ctx, api, "", rules)
 			},
 		},
-		definition.Parameter:       {content: "1", newer: "2", attributes: map[string]string{"Future": "1"}},
+		definition.Parameter:       {content: "1", newer: "2", attributes: map[string]string{"fleet:future": "1"}},
 		definition.SessionDocument: {content: `{"schemaVersion":"1.0","sessionType":"Standard_Stream"}`, newer: `{"schemaVersion":"1.0","sessionType":"Future"}`},
 		fleet.GrantType: {
 			content: string((&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()),

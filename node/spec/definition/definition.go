@@ -36,10 +36,6 @@ type Type struct {
 	// Check returns nil, or an error of kind Invalid with all problems of one version.
 	Check func(name string, content []byte, attributes map[string]string) error
 
-	// Attributes are the keys that a version can have, besides the owner of an Owned type.
-	// Clients treat any other as a field of a newer release; see Inspect.
-	Attributes []string
-
 	Level  uint32 // minimum feature level; 0 if every release supports the type
 	Max    int    // how many a fleet can have; 0 is no limit
 	Labels Labels
@@ -72,10 +68,8 @@ func (l Labels) Allows(label string) bool {
 // Types lists all definition types in dependency order: a type follows the types that it refers to.
 var Types = []Type{
 	{Name: "Document", Noun: "document", Command: "document", Check: checkDocument, Labels: AnyLabels, Dir: "documents", Stage: 2},
-	{Name: Parameter, Noun: "parameter", Command: "param", Check: checkParameter, Labels: AnyLabels, Dir: "parameters", Stage: 1,
-		Attributes: []string{ParameterType, ParameterKey, ParameterDescription, ParameterPattern}},
-	{Name: fleet.GrantType, Noun: "grant", Command: "param grant", Check: checkGrant, Labels: AnyLabels, GrantsAccess: true, Dir: "grants", Stage: 2,
-		Attributes: []string{fleet.OwnerAttribute}},
+	{Name: Parameter, Noun: "parameter", Command: "param", Check: checkParameter, Labels: AnyLabels, Dir: "parameters", Stage: 1},
+	{Name: fleet.GrantType, Noun: "grant", Command: "param grant", Check: checkGrant, Labels: AnyLabels, GrantsAccess: true, Dir: "grants", Stage: 2},
 	{Name: "Baseline", Noun: "baseline", Command: "baseline", Check: checkBaseline, Labels: AnyLabels, Dir: "baselines", Stage: 2},
 	{Name: RuleType, Noun: "rule", Command: "rule", Check: checkRule, Labels: AnyLabels, Dir: "rules", Stage: 2},
 	{Name: fleet.BundleSignerType, Noun: "bundle signer", Command: "bundle signer", Check: parsedBy(snapshot.ParseSigner, snapshot.CheckName),
@@ -95,11 +89,9 @@ var Types = []Type{
 	{Name: fleet.RoleType, Noun: "role", Command: "role", Check: checkRole,
 		Level: 5, Labels: AnyLabels, GrantsAccess: true, Kind: "role", Dir: "roles", Stage: 3},
 	{Name: fleet.RunbookType, Noun: "runbook", Command: "runbook", Check: parsedBy(runbook.Parse, window.CheckName),
-		Level: 5, Max: runbook.MaxRunbooks, Labels: AnyLabels, Owned: true, Dir: "runbooks", Stage: 3,
-		Attributes: []string{runbook.HostAttribute, runbook.PinnedAttribute}},
+		Level: 5, Max: runbook.MaxRunbooks, Labels: AnyLabels, Owned: true, Dir: "runbooks", Stage: 3},
 	{Name: fleet.WindowType, Noun: "window", Command: "window", Check: parsedBy(window.Parse, window.CheckName),
-		Level: 5, Max: window.MaxWindows, Labels: OnlyPaused, Owned: true, Kind: "window", Dir: "windows", Stage: 4,
-		Attributes: []string{window.SinceAttribute}},
+		Level: 5, Max: window.MaxWindows, Labels: OnlyPaused, Owned: true, Kind: "window", Dir: "windows", Stage: 4},
 	{Name: fleet.FreezeType, Noun: "freeze", Command: "freeze", Check: parsedBy(window.ParseFreeze, window.CheckName),
 		Level: 5, Kind: "freeze", Dir: "freezes", Stage: 2},
 	{Name: fleet.AssociationType, Noun: "association", Command: "state", Check: parsedBy(association.Parse, window.CheckName),

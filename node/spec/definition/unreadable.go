@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
@@ -57,9 +58,9 @@ func Inspect(typ string, v *fleet.DefinitionView) *Unreadable {
 }
 
 func (t Type) checkStored(v *fleet.DefinitionView) error {
+	// Programs may store attributes of their own. Only the reserved prefix is left for new releases.
 	for _, key := range slices.Sorted(maps.Keys(v.Attributes)) {
-		isOwner := t.Owned && key == fleet.OwnerAttribute
-		if !isOwner && !slices.Contains(t.Attributes, key) {
+		if strings.HasPrefix(key, "fleet:") && key != fleet.OwnerAttribute {
 			return fmt.Errorf("unknown attribute %.64q", key)
 		}
 	}
@@ -69,7 +70,7 @@ func (t Type) checkStored(v *fleet.DefinitionView) error {
 		return checkStoredParameterType(v.Attributes[ParameterType])
 	}
 
-	if pins := v.Attributes[runbook.PinnedAttribute]; pins != "" {
+	if pins := v.Attributes[runbook.PinnedAttribute]; t.Name == fleet.RunbookType && pins != "" {
 		if err := wire.StrictJSON([]byte(pins), new(runbook.Pins)); err != nil {
 			return fmt.Errorf("attribute %s: %w", runbook.PinnedAttribute, err)
 		}
