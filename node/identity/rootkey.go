@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
+	"fleet/node/lib/passphrase"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 )
@@ -54,12 +55,9 @@ type rootKeyFile struct {
 	Inherited []byte `json:"inherited,omitempty"` // only in version 2 (successor keys)
 }
 
-// scryptWork is the base-2 logarithm of the scrypt work factor: about one second per guess.
-// Files with a much higher factor are rejected, since they would stall the reader.
-const (
-	scryptWork    = 18
-	scryptMaxWork = 20
-)
+// scryptMaxWork is the highest work factor that is read. A much higher one than
+// passphrase.DefaultWork would stall the reader.
+const scryptMaxWork = 20
 
 // CreateRootKeyFile writes a new root key file with mode 0600; it never overwrites. With an
 // empty passphrase the key is stored unencrypted, which is an error on a file system that does
@@ -218,12 +216,11 @@ func rootKeyError(path string, err error) error {
 	return fleet.Errorf(fleet.Corrupt, "root key file %s: %w", path, err)
 }
 
-func encryptSeed(secret, passphrase []byte) (string, error) {
-	to, err := age.NewScryptRecipient(string(passphrase))
+func encryptSeed(secret, phrase []byte) (string, error) {
+	to, err := passphrase.Recipient(phrase)
 	if err != nil {
 		return "", err
 	}
-	to.SetWorkFactor(scryptWork)
 	var out strings.Builder
 	armored := armor.NewWriter(&out)
 	w, err := age.Encrypt(armored, to)

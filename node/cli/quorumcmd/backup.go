@@ -17,6 +17,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
+	"fleet/node/lib/passphrase"
 	"fleet/node/operator/backups"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
@@ -224,9 +225,6 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 	return all, err
 }
 
-// PassphraseWork is age's default scrypt cost, as a power of two. The quick tests lower it.
-var PassphraseWork = 18
-
 // recipients returns the recipients given by flags, or else one derived from a passphrase.
 func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
@@ -236,11 +234,10 @@ func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := age.NewScryptRecipient(string(phrase))
+	r, err := passphrase.Recipient(phrase)
 	if err != nil {
 		return nil, fmt.Errorf("passphrase: %w", err)
 	}
-	r.SetWorkFactor(PassphraseWork)
 	return []age.Recipient{r}, nil
 }
 
