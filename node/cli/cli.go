@@ -24,25 +24,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"fleet/node/cli/accesscmd"
-	"fleet/node/cli/bundlecmd"
-	"fleet/node/cli/commandcmd"
-	"fleet/node/cli/documentcmd"
-	"fleet/node/cli/eventcmd"
 	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/logincmd"
-	"fleet/node/cli/nodecmd"
-	"fleet/node/cli/packagecmd"
-	"fleet/node/cli/patchcmd"
-	"fleet/node/cli/querycmd"
-	"fleet/node/cli/quorumcmd"
-	"fleet/node/cli/runbookcmd"
-	"fleet/node/cli/securitycmd"
-	"fleet/node/cli/servecmd"
-	"fleet/node/cli/sessioncmd"
-	"fleet/node/cli/statecmd"
-	"fleet/node/cli/windowcmd"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/session"
 	"fleet/node/feature/upgrade"
@@ -103,60 +86,6 @@ func homeDir() string {
 	return ""
 }
 
-// commands returns the command tree, in the order shown in help.
-func (e *env) commands() []*cli.Command {
-	e.OfferCommon()
-	return e.withStandingWork("", []*cli.Command{
-		commandcmd.On(e.Env).RunCommand(),
-		sessioncmd.On(e.Env).ShellCommand(), sessioncmd.On(e.Env).ExecCommand(), commandcmd.On(e.Env).CpCommand(), sessioncmd.On(e.Env).SSHConfigCommand(), sessioncmd.On(e.Env).SSHProxyCommand(),
-		querycmd.On(e.Env).QueryCommand(), querycmd.On(e.Env).ComplianceCommand(),
-		accesscmd.On(e.Env).ApproveCommand(), accesscmd.On(e.Env).DenyCommand(),
-		hostcmd.On(e.Env).StatusCommand(), eventcmd.On(e.Env).CoverageCommand(), servecmd.On(e.Env).ConsoleCommand(), servecmd.On(e.Env).AWSCommand(),
-		kit.Interruptible(documentcmd.On(e.Env).ApplyCommand()), kit.Interruptible(documentcmd.On(e.Env).DiffCommand()), kit.Interruptible(documentcmd.On(e.Env).ExportFolderCommand()), kit.Interruptible(documentcmd.On(e.Env).ImportCommand()),
-
-		hostcmd.On(e.Env).InitCommand(),
-		hostcmd.On(e.Env).JoinCommand(),
-		hostcmd.On(e.Env).AgentCommand(),
-		hostcmd.On(e.Env).LeaveCommand(),
-		hostcmd.On(e.Env).DoctorCommand(),
-		hostcmd.On(e.Env).ConfigCommand(),
-		hostcmd.On(e.Env).UninstallCommand(),
-		hostcmd.On(e.Env).UpgradeCommand(),
-		hostcmd.On(e.Env).DebugCommand(),
-		hostcmd.On(e.Env).DevCommand(),
-		hostcmd.On(e.Env).VersionCommand(),
-
-		logincmd.On(e.Env).LoginCommand(),
-		logincmd.On(e.Env).LogoutCommand(),
-		logincmd.On(e.Env).WhoamiCommand(),
-		logincmd.On(e.Env).ContextCommand(),
-		e.completionCommand(),
-		e.manCommand(),
-
-		nodecmd.On(e.Env).NodeCommand(),
-		kit.Interruptible(accesscmd.On(e.Env).RoleCommand()),
-		accesscmd.On(e.Env).OperatorCommand(),
-		logincmd.On(e.Env).SSOCommand(), accesscmd.On(e.Env).LeaseCommand(), accesscmd.On(e.Env).AccessCommand(), servecmd.On(e.Env).GatewayCommand(),
-		nodecmd.On(e.Env).ActivationCommand(),
-		quorumcmd.On(e.Env).QuorumCommand(),
-		quorumcmd.On(e.Env).GossipKeyCommand(), quorumcmd.On(e.Env).SecretKeyCommand(),
-		quorumcmd.On(e.Env).CACommand(),
-		quorumcmd.On(e.Env).RootKeyCommand(),
-		e.revokeCommand(),
-		commandcmd.On(e.Env).CommandCommand(), sessioncmd.On(e.Env).SessionCommand(), nodecmd.On(e.Env).TargetCommand(),
-		kit.Interruptible(documentcmd.On(e.Env).DocumentCommand()), documentcmd.On(e.Env).ParamCommand(),
-		kit.Interruptible(windowcmd.On(e.Env).FreezeCommand()),
-		querycmd.On(e.Env).InventoryCommand(), kit.Interruptible(querycmd.On(e.Env).RuleCommand()),
-		kit.Interruptible(patchcmd.On(e.Env).BaselineCommand()), patchcmd.On(e.Env).PatchCommand(),
-		kit.Interruptible(bundlecmd.On(e.Env).SnapshotCommand()), kit.Interruptible(bundlecmd.On(e.Env).BundleCommand()),
-		packagecmd.On(e.Env).PackageCommand(),
-		securitycmd.On(e.Env).CVECommand(), securitycmd.On(e.Env).HardeningCommand(),
-		windowcmd.On(e.Env).WindowCommand(), statecmd.On(e.Env).StateCommand(), runbookcmd.On(e.Env).RunbookCommand(),
-		eventcmd.On(e.Env).AuditCommand(), eventcmd.On(e.Env).EventCommand(), eventcmd.On(e.Env).NotifyCommand(), eventcmd.On(e.Env).WarningCommand(),
-		quorumcmd.On(e.Env).BackupCommand(),
-	})
-}
-
 func (e *env) main(ctx context.Context, args []string) int {
 	if len(args) > 1 && args[1] == kit.CompleteCommand {
 		e.Complete(ctx, e.commands(), args[2:])
@@ -195,9 +124,11 @@ func (e *env) main(ctx context.Context, args []string) int {
 }
 
 func (e *env) invoke(ctx context.Context, args []string) error {
-	tree := e.commands()
+	words := args[min(1, len(args)):]
+	tree := e.commandsFor(words)
+
 	e.Notes(dashNotes(args))
-	line, err := arrange(tree, args[min(1, len(args)):])
+	line, err := arrange(tree, words)
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,10 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
-
-	"fleet/node/cli/kit"
 )
 
 // previewed lists the commands that can stop or narrow standing work, by noun.
@@ -22,10 +21,11 @@ var covering = map[string]string{
 
 // withStandingWork adds previews and coverage to the commands of a noun, and to those below them.
 func (e *env) withStandingWork(noun string, commands []*cli.Command) []*cli.Command {
-	for verb := range strings.FieldsSeq(previewed[noun]) {
-		e.Previewed(kit.Find(commands, verb))
-	}
+	previewedVerbs := strings.Fields(previewed[noun])
 	for _, cmd := range commands {
+		if slices.Contains(previewedVerbs, cmd.Name) {
+			e.Previewed(cmd)
+		}
 		if typ := covering[noun]; typ != "" && (cmd.Name == "ls" || cmd.Name == "show") {
 			e.WithCoverage(cmd, typ)
 		}

@@ -40,11 +40,26 @@ func FindFlag(path, below []*cli.Command, name string) cli.Flag {
 
 func FlagOf(c *cli.Command, name string) cli.Flag {
 	for _, f := range c.Flags {
-		if slices.Contains(f.Names(), name) {
+		if hasName(f, name) {
 			return f
 		}
 	}
 	return nil
+}
+
+// hasName avoids Flag.Names for the common types, because it runs a regular expression on each
+// name. Every start of fleet searches thousands of flags.
+func hasName(flag cli.Flag, name string) bool {
+	switch f := flag.(type) {
+	case *cli.BoolFlag:
+		return f.Name == name || slices.Contains(f.Aliases, name)
+	case *cli.StringFlag:
+		return f.Name == name || slices.Contains(f.Aliases, name)
+	case *cli.StringSliceFlag:
+		return f.Name == name || slices.Contains(f.Aliases, name)
+	default:
+		return slices.Contains(f.Names(), name)
+	}
 }
 
 func Names(commands []*cli.Command) []string {

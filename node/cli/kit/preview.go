@@ -23,7 +23,7 @@ var errDryRun = errors.New("dry run")
 // first. It must not change anything else before its first request.
 func (e *Env) Previewed(cmd *cli.Command) {
 	if FlagOf(cmd, Opt.DryRun.Name) == nil {
-		at := max(0, slices.IndexFunc(cmd.Flags, func(f cli.Flag) bool { return f.Names()[0] == Opt.Credential.Name }))
+		at := max(0, slices.IndexFunc(cmd.Flags, func(f cli.Flag) bool { return hasName(f, Opt.Credential.Name) }))
 		cmd.Flags = slices.Insert(slices.Clip(cmd.Flags), at, Opt.DryRun.Define("only show the standing work that this would stop or narrow"))
 	}
 	action := cmd.Action
