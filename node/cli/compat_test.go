@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -42,7 +43,7 @@ var remoteStderr = map[string][]string{
 // TestReleasedScripts runs the CLI scripts of the last release against this tree.
 // Exit codes, stdout and effects must be unchanged, except for corrections. Wording
 // on stderr and in help is not compared. Line numbers in failures are those of the
-// released script.
+// released script. Without -processes, it omits the scripts that this tree still has unchanged.
 func TestReleasedScripts(t *testing.T) {
 	if !*runReleased {
 		t.Skip("pass -released to run the released scripts")
@@ -50,23 +51,78 @@ func TestReleasedScripts(t *testing.T) {
 	// Some scripts run an example from the manual, which must be the released one too.
 	source := upgrade.Source(t, upgrade.Last, "docs", "node/cli/"+scriptDir)
 	dir, docs := filepath.Join(source, "node/cli", scriptDir), filepath.Join(source, "docs")
-	scripts, err := filepath.Glob(filepath.Join(dir, "*.txtar"))
-	testcheck.NoError(t, err)
+	scripts := scriptsIn(t, dir)
 	for _, c := range corrections {
 		if !slices.Contains(scripts, filepath.Join(dir, c.script+".txtar")) {
 			t.Errorf("stale correction: the release has no script %q", c.script)
 		}
 	}
+
+	var selected []string
 	for _, file := range scripts {
-		archive, err := txtar.ParseFile(file)
-		testcheck.NoError(t, err)
-		commands, err := promisedLines(strings.TrimSuffix(filepath.Base(file), ".txtar"), string(archive.Comment), corrections)
+		archive := readScript(t, file)
+		commands, err := promisedLines(scriptName(file), string(archive.Comment), corrections)
 		testcheck.NoError(t, err)
 		archive.Comment = []byte(strings.ReplaceAll(commands, "$DOCS", filepath.ToSlash(docs)))
-		testcheck.NoError(t, os.WriteFile(file, txtar.Format(archive), 0o600))
+
+		if *ownProcesses || !currentScriptCovers(t, scriptName(file), archive) {
+			writeScript(t, file, archive)
+			selected = append(selected, file)
+		}
 	}
-	t.Logf("%d scripts of release %s", len(scripts), upgrade.Last)
-	runScripts(t, dir, false)
+
+	t.Logf("release %s has %d scripts, of which %d run", upgrade.Last, len(scripts), len(selected))
+	if len(selected) > 0 {
+		runScripts(t, selected)
+	}
+}
+
+// currentScriptCovers reports whether this tree's script of the same name makes the same promises
+// as a released one, so that running both would prove nothing more.
+func currentScriptCovers(t *testing.T, name string, released *txtar.Archive) bool {
+	file := filepath.Join(scriptDir, name+".txtar")
+	if _, err := os.Stat(file); err != nil {
+		return false
+	}
+	current := readScript(t, file)
+	commands, err := promisedLines(name, string(current.Comment), nil)
+	testcheck.NoError(t, err)
+
+	sameCommands := slices.Equal(statementsOf(commands), statementsOf(string(released.Comment)))
+	return sameCommands && reflect.DeepEqual(current.Files, released.Files)
+}
+
+// statementsOf returns the lines of a script that are neither blank nor comments.
+func statementsOf(commands string) []string {
+	return slices.DeleteFunc(strings.Split(commands, "\n"), func(line string) bool {
+		return line == "" || strings.HasPrefix(line, "#")
+	})
+}
+
+func TestCurrentScriptCovers(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change func(released *txtar.Archive)
+		want   bool
+	}{
+		{"unchanged", func(*txtar.Archive) {}, true},
+		{"another comment", func(a *txtar.Archive) { a.Comment = append(a.Comment, "# why\n"...) }, true},
+		{"another check", func(a *txtar.Archive) { a.Comment = append(a.Comment, "stdout more\n"...) }, false},
+		{"another file", func(a *txtar.Archive) { a.Files = append(a.Files, txtar.File{Name: "more"}) }, false},
+	} {
+		released := readScript(t, filepath.Join(scriptDir, "version.txtar"))
+		commands, err := promisedLines("version", string(released.Comment), nil)
+		testcheck.NoError(t, err)
+		released.Comment = []byte(commands)
+		c.change(released)
+
+		if got := currentScriptCovers(t, "version", released); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+	if currentScriptCovers(t, "removed", new(txtar.Archive)) {
+		t.Error("a script that was removed counts as covered")
+	}
 }
 
 var (

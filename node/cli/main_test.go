@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/session"
+	"fleet/node/lib/passphrase"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -31,7 +32,8 @@ func TestMain(m *testing.M) {
 		*path = noRoot + *path
 	}
 	kit.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
-	hostcmd.DevInventory = os.Getenv(noInventory) == ""
+	hostcmd.AdjustDev = adjustDev
+	passphrase.Work = 10
 	main := func(args []string) int {
 		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
 	}

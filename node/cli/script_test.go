@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"github.com/rogpeppe/go-internal/txtar"
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/kit"
@@ -63,16 +64,69 @@ const scriptDir = "testdata/script"
 var ownProcesses = flag.Bool("processes", false, "start a process for every command of the CLI scripts")
 
 func TestScripts(t *testing.T) {
-	if !*ownProcesses && !*update {
-		runScripts(t, workerScripts(t), true)
-	} else {
-		runScripts(t, scriptDir, false)
-	}
+	quick, _ := splitScripts(t)
+	runScripts(t, quick)
 }
 
-// runScripts runs the scripts in dir against a new fleet.
-func runScripts(t *testing.T, dir string, useWorkers bool) {
+func TestScenarioScripts(t *testing.T) {
+	testcheck.Long(t)
+	_, scenarios := splitScripts(t)
+	runScripts(t, scenarios)
+}
+
+// splitScripts separates the script of each command from the scenarios, which have other names.
+func splitScripts(t *testing.T) (quick, scenarios []string) {
+	ofCommand := map[string]bool{}
+	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) {
+		ofCommand[strings.Join(commandWords(path), "-")] = true
+	})
+
+	for _, file := range scriptsIn(t, scriptDir) {
+		if ofCommand[scriptName(file)] {
+			quick = append(quick, file)
+		} else {
+			scenarios = append(scenarios, file)
+		}
+	}
+	return quick, scenarios
+}
+
+func scriptsIn(t *testing.T, dir string) []string {
+	files, err := filepath.Glob(filepath.Join(dir, "*.txtar"))
+	testcheck.NoError(t, err)
+	return files
+}
+
+// scriptName is "node-ls" for testdata/script/node-ls.txtar.
+func scriptName(file string) string {
+	return strings.TrimSuffix(filepath.Base(file), ".txtar")
+}
+
+func readScript(t *testing.T, file string) *txtar.Archive {
+	archive, err := txtar.ParseFile(file)
+	testcheck.NoError(t, err)
+	return archive
+}
+
+func writeScript(t *testing.T, file string, archive *txtar.Archive) {
+	testcheck.NoError(t, os.WriteFile(file, txtar.Format(archive), 0o600))
+}
+
+// runScripts runs scripts against a new fleet.
+func runScripts(t *testing.T, files []string) {
 	t.Parallel()
+	texts := map[string]string{}
+	for _, file := range files {
+		texts[scriptName(file)] = string(txtar.Format(readScript(t, file)))
+	}
+
+	// -update must write to the originals.
+	var workers *workerPool
+	if !*ownProcesses && !*update {
+		workers = newWorkerPool(t)
+		files = forWorkers(t, files)
+	}
+
 	env, err := startScriptFleet(t, 3, false)
 	if err != nil {
 		t.Fatal(err)
@@ -85,6 +139,9 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	testcheck.ChildInput(t, filepath.Join(docs, "configure/configuration-as-code.md"))
+	scap := testcheck.ChildInput(t, "../spec/scap/testdata/ds.xml")
+
 	// Serializes the operator scripts: some add administrators, and others assume that "dev" is
 	// the only one.
 	var administrators sync.Mutex
@@ -92,16 +149,16 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 	security := map[string]*sync.Mutex{"cve": {}, "hardening": {}}
 	var providers sync.Map // *oidctest.Server by issuer
 	testscript.Run(t, testscript.Params{
-		Dir: dir, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
+		Files: files, UpdateScripts: *update, RequireExplicitExec: true, RequireUniqueNames: true,
 		Setup: func(e *testscript.Env) error {
 			if strings.HasPrefix(filepath.Base(e.WorkDir), "script-operator-") {
 				administrators.Lock()
 				e.Defer(administrators.Unlock)
 			}
-			if useWorkers {
-				if err := useWorker(e); err != nil {
-					return err
-				}
+			text := texts[strings.TrimPrefix(filepath.Base(e.WorkDir), "script-")]
+			if workers != nil {
+				e.Values[workerPoolKey{}] = workers
+				omitUnusedWork(e, text)
 			}
 			env := env
 			var err error
@@ -109,10 +166,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 			case strings.HasPrefix(name, "script-sso-") || name == "script-login-sso":
 				env, err = signOnEnv()
 			case strings.HasPrefix(name, "script-bundle-") || strings.HasPrefix(name, "script-snapshot-"):
-				var text []byte
-				if text, err = os.ReadFile(filepath.Join(dir, strings.TrimPrefix(name, "script-")+".txtar")); err != nil {
-					return err
-				} else if strings.Contains(string(text), "fleet bundle signer") {
+				if strings.Contains(text, "fleet bundle signer") {
 					snapshots.Lock()
 					e.Defer(snapshots.Unlock)
 				}
@@ -121,7 +175,7 @@ func runScripts(t *testing.T, dir string, useWorkers bool) {
 				noun := security[strings.Split(name, "-")[1]]
 				noun.Lock()
 				e.Defer(noun.Unlock)
-				e.Setenv("SCAP", filepath.Join(docs, "../node/spec/scap/testdata/ds.xml"))
+				e.Setenv("SCAP", scap)
 				e.Setenv("DEBIAN", debianRelease())
 				env, err = securityEnv()
 			case strings.HasPrefix(name, "script-package-"):

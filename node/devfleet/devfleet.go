@@ -62,6 +62,7 @@ type Options struct {
 
 	InventoryTypes []string // see node.Config.InventoryTypes
 	PatchRoot      string   // see node.Config.PatchRoot; all nodes share it
+	Program        string   // see node.Config.Program
 
 	// Progress, if not nil, receives progress messages.
 	Progress func(line string)
@@ -240,7 +241,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		Socket: filepath.Join(f.dataDir(i), "fleet.sock"), Version: f.opts.Version, Starter: f.opts.Starter,
 		Logger: f.opts.Logger.With("host", nodeName(i)), Timing: *f.opts.Timing, AskFrom: f.opts.AskFrom,
 		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: rendezvous.Policy{Auditors: f.opts.Auditors},
-		InventoryTypes: f.opts.InventoryTypes, PatchRoot: f.opts.PatchRoot,
+		InventoryTypes: f.opts.InventoryTypes, PatchRoot: f.opts.PatchRoot, Program: f.opts.Program,
 	})
 	if err != nil {
 		return nil, errors.Join(err, port.close())

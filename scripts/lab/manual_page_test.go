@@ -236,7 +236,8 @@ func TestManualNotation(t *testing.T) {
 	for _, p := range manualPages(t) {
 		steps, notRun = steps+len(p.steps), notRun+p.notRun
 		for _, name := range p.runBy {
-			_, err := os.Stat("../../node/cli/testdata/script/" + strings.TrimPrefix(name, "TestScripts/") + ".txtar")
+			script := strings.TrimPrefix(strings.TrimPrefix(name, "TestScripts/"), "TestScenarioScripts/")
+			_, err := os.Stat("../../node/cli/testdata/script/" + script + ".txtar")
 			if err != nil && !strings.Contains(string(tests), "\nfunc "+name+"(t *testing.T)") {
 				t.Errorf("%s: %s is neither a lab test nor a CLI script", p.path, name)
 			}

@@ -19,8 +19,8 @@ import (
 	"fleet/node/system/process"
 )
 
-// DevInventory is false in tests that do not need each host to inventory the whole machine.
-var DevInventory = true
+// AdjustDev lets tests turn off what they do not need in "fleet dev".
+var AdjustDev = func(*devfleet.Options) {}
 
 // forkerFrom is the fleet size at which "fleet dev" starts to use process.UseForker. With that
 // many hosts in one process, their open files make forking slow.
@@ -83,11 +83,13 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		}
 		defer stop()
 	}
-	f, err := devfleet.Start(c.Context, devfleet.Options{
-		Dir: dir, Nodes: opt.Nodes.Get(c), Quorum: voters, Version: e.Version, Logger: log, Inventory: DevInventory, Auditors: []age.Recipient{auditor.Recipient()},
+	options := devfleet.Options{
+		Dir: dir, Nodes: opt.Nodes.Get(c), Quorum: voters, Version: e.Version, Logger: log, Inventory: true, Auditors: []age.Recipient{auditor.Recipient()},
 		Parameters: e.Getenv("FLEET_PARAMETERS"),
 		Progress:   func(line string) { fmt.Fprintln(e.Err, line) },
-	})
+	}
+	AdjustDev(&options)
+	f, err := devfleet.Start(c.Context, options)
 	if err != nil {
 		return err
 	}

@@ -37,6 +37,18 @@ func Golden(t testing.TB, name string, got []byte) {
 	}
 }
 
+// ChildInput returns the absolute path of a file that only a child process reads. Go's test cache
+// cannot see that, and would report a stale pass after the file changes, so this reads it too.
+func ChildInput(t testing.TB, name string) string {
+	t.Helper()
+	_, err := os.ReadFile(name)
+	NoError(t, err)
+
+	path, err := filepath.Abs(name)
+	NoError(t, err)
+	return path
+}
+
 // HexLines formats bytes for a golden file that a person can compare.
 func HexLines(b []byte) (out []byte) {
 	for line := range slices.Chunk(b, 32) {
