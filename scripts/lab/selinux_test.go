@@ -9,31 +9,53 @@ import (
 	"fleet/scripts/lab"
 )
 
-// TestSystemSELinux runs the scenario in a virtual machine with SELinux enforcing. Patching
-// installs a kernel and reboots into it.
-func TestSystemSELinux(t *testing.T) {
+// The scenario runs in two virtual machines, because emulation makes each half take many minutes.
+func TestSystemSELinuxSessions(t *testing.T) {
 	t.Parallel()
+	s := newSELinuxSystem(t)
+
+	s.sh("mv /usr/sbin/semodule /usr/sbin/semodule.away").OK()
+	if !s.step("join", s.join) || !s.step("without the module", s.withoutModule) {
+		return
+	}
+
+	s.step("contexts", s.contexts)
+	s.step("labels", s.labels)
+	s.step("command", s.command)
+	s.step("session", s.session)
+	s.step("desired state", s.desiredState)
+	s.step("upgrade", s.upgrade)
+}
+
+// Patching installs a kernel and reboots into it.
+func TestSystemSELinuxPatching(t *testing.T) {
+	t.Parallel()
+	s := newSELinuxSystem(t)
+	before := s.sh("uname -r").OK().Stdout
+	if !s.step("join", s.join) {
+		return
+	}
+
+	s.step("patch", s.patch)
+	s.step("new kernel", func() {
+		after := s.fleet("run", "vm", "--", "uname -r; getenforce").OK().Has("Enforcing").Stdout
+		s.t.Logf("before: %safter: %s", before, after)
+		if strings.Contains(after, strings.TrimSpace(before)) {
+			s.t.Error("the kernel has not changed; build the bed again when it has a security update")
+		}
+	})
+	s.step("session after the reboot", func() { s.sameAsSSH("kim", "id") })
+}
+
+// newSELinuxSystem starts a virtual machine with SELinux enforcing, and copies fleet to it.
+func newSELinuxSystem(t *testing.T) *system {
 	bed := lab.Bed(t, "selinux")
 	s := newSystem(t, "vm", "")
 	s.lab.StartVM(bed, s.desk)
 	s.sh("getenforce").OK().Has("Enforcing")
 	s.desk.RunIn(slow, "sh", "-c", "ssh vm 'cat >/usr/local/bin/fleet; chmod 755 /usr/local/bin/fleet' </usr/local/bin/fleet").OK()
-	kernel := s.sh("uname -r").OK().Stdout
 	s.sh("loginctl enable-linger root").OK() // starting root's service manager can take longer than its login may
-	s.sh("mv /usr/sbin/semodule /usr/sbin/semodule.away").OK()
-	if !s.step("join", s.join) || !s.step("without the module", s.withoutModule) {
-		return
-	}
-	s.step("contexts", s.contexts)
-	s.step("labels", s.labels)
-	s.manage()
-	s.step("upgrade", s.upgrade)
-	s.step("new kernel", func() {
-		now := s.fleet("run", "vm", "--", "uname -r; getenforce").OK().Has("Enforcing").Stdout
-		if s.t.Logf("before: %safter: %s", kernel, now); strings.Contains(now, strings.TrimSpace(kernel)) {
-			s.t.Error("the kernel has not changed; build the bed again when it has a security update")
-		}
-	})
+	return s
 }
 
 // withoutModule covers a host that was upgraded from a release without the policy module.
