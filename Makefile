@@ -132,15 +132,20 @@ demo: build ## start five nodes on loopback with sample data (DEMO_ONCE=1 runs t
 GOTEST = GO="$(GO)" scripts/gotest.sh
 
 .PHONY: test
-test: ## the quick tier: under 4 minutes on 2 cores once compiled, without root (TESTFLAGS=-v)
+test: ## the quick tier, without root; skips packages that passed unchanged (TEST_CACHE=0 runs all; TESTFLAGS=-v)
 	@$(GOTEST) quick $(TESTFLAGS)
 
-.PHONY: test-all
-test-all: ## everything that .ci/run leaves out, with one summary (root; several hours)
-	@. .ci/env && scripts/suites.sh $(SUITES)
+.PHONY: test-cpu
+test-cpu: ## the CPU time of each quick test of one package (PACKAGE=./node/api)
+	@$(GOTEST) each $(or $(PACKAGE),$(error specify a package, such as PACKAGE=./node/api)) $(TESTFLAGS)
 
-SUITES ?= 'test-scripts TESTFLAGS=-processes' test-long test-lab test-systems 'test-upgrade ORDERS=3' test-race test-faults test-faults-disks test-process test-scale \
-	test-year test-planted test-windows cross 'packages CHECK=1 OUT=bin/dist' 'fuzz FUZZTIME=10s'
+.PHONY: test-all
+test-all: ## the jobs that .ci/run leaves out and that have not passed at this commit (root; hours; JOBS="long lab-1" selects some)
+	@. .ci/env && scripts/jobs.sh run $(JOBS)
+
+.PHONY: test-all-status
+test-all-status: ## list the jobs of test-all, each with its latest result and commit
+	@scripts/jobs.sh status
 
 .PHONY: test-long
 test-long: ## the tests that "make test" skips or shortens
@@ -148,15 +153,21 @@ test-long: ## the tests that "make test" skips or shortens
 
 .PHONY: test-scripts
 test-scripts: ## only the CLI scripts (TESTFLAGS=-processes starts a process for every command)
-	@$(GOTEST) only -run '^TestScripts$$' ./node/cli $(TESTFLAGS)
+	@$(GOTEST) only -run '^Test(Scenario)?Scripts$$' ./node/cli $(TESTFLAGS)
 
 .PHONY: test-released
-test-released: ## run the last release's CLI scripts against this tree
-	@$(GOTEST) only -run '^TestReleasedScripts$$' $(TESTFLAGS) ./node/cli -released
+test-released: ## run the last release's CLI scripts that differ from this tree's (TESTFLAGS=-processes runs all)
+	@$(GOTEST) only -run '^TestReleasedScripts$$' ./node/cli -released $(TESTFLAGS)
 
 .PHONY: test-race
-test-race: ## test everything under the race detector (needs a C compiler)
-	@$(GOTEST) race -timeout 90m $(TESTFLAGS) ./...
+test-race: ## test under the race detector (needs a C compiler; PACKAGES=./... SHARD=1/5)
+	@$(GOTEST) race -timeout 90m $(TESTFLAGS) $(or $(PACKAGES),./...)
+
+.PHONY: test-race-rest
+test-race-rest: ## the same for the packages that have no race job of their own in scripts/jobs.txt
+	@$(GOTEST) race -timeout 90m $(TESTFLAGS) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(RACE_JOB_PACKAGES))")
+
+RACE_JOB_PACKAGES = $(shell sed -n 's/.* test-race PACKAGES=\([^ ]*\).*/\1/p' scripts/jobs.txt)
 
 .PHONY: test-race-ci
 test-race-ci: ## test raftfsm and the command, peer and cluster packages under the race detector
@@ -204,7 +215,7 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 	FLEET_MINUTES=$(or $(MINUTES),10) $(FAULTS_TEST) -tags 'faults disks' -run 'Disk$$|^TestPowerCuts$$|^TestPausedVoter$$' ./scripts/faults
 
 .PHONY: test-upgrade
-test-upgrade: ## run released binaries beside this tree: upgrades, downgrades and backups (ORDERS=1 SEED=1)
+test-upgrade: ## run released binaries and library examples beside this tree: upgrades, downgrades and backups (ORDERS=1 SEED=1)
 	@$(GOTEST) only -tags upgrade $(TESTFLAGS) ./scripts/upgrade
 
 .PHONY: corpus
@@ -212,9 +223,20 @@ corpus: ## at a release: keep samples of its wire formats and stored data under 
 	scripts/upgrade/corpus.sh $(VERSION)
 
 .PHONY: test-planted
-test-planted: ## mutation tests: build with one deliberate bug at a time and check that a test finds it
+test-planted: test-planted-units test-planted-year ## mutation tests: build with one deliberate bug at a time and check that a test finds it
+
+.PHONY: test-planted-units
+test-planted-units: ## only the bugs that a named test must find
 	GO="$(GO)" scripts/planted.sh
+
+.PHONY: test-planted-year
+test-planted-year: ## only the bugs that the year simulation must find
 	GO="$(GO)" scripts/planted-year.sh
+
+.PHONY: check-planted
+check-planted: ## check that every deliberate bug still applies and compiles, without running tests
+	GO="$(GO)" scripts/planted.sh --check
+	GO="$(GO)" scripts/planted-year.sh --check
 
 .PHONY: test-year
 test-year: ## simulate months of mixed operations and faults (SEEDS=200 from SEED=1; about 40 minutes on 2 cores)
@@ -233,21 +255,24 @@ test-scale: ## simulate 1,000 gossip members and a day-long partition, and run l
 test-windows: build ## run the Windows tests under Wine, and a Windows host in a Linux fleet
 	scripts/wine/test.sh
 
+# The lab's hosts keep their files in TMPDIR, and are too large for memory.
+LAB_TEST = LAB=1 TMPDIR=$(or $(TMPDIR),/tmp) $(GOTEST) only -tags lab
+
 .PHONY: test-lab
-test-lab: console ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults)
-	LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 3h -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' ./scripts/lab/...
+test-lab: console ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFaults or SHARD=1/4)
+	@$(LAB_TEST) -timeout 3h -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-systems
 test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual machine, an air gap and a slow link (root; SYSTEM=SELinux selects one)
-	LAB=1 $(GO) test -v -vet=off -count=1 -tags lab -timeout 3h -parallel 2 -run '^TestSystem$(SYSTEM)' ./scripts/lab
+	@$(LAB_TEST) -v -timeout 3h -parallel 2 -run '^TestSystem$(SYSTEM)' ./scripts/lab
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
 # and starts at once. The others cover what needs such a host and is not in the manual.
-LAB_CI_TESTS := SystemDebian13|Readme|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|Resources|RecoveryEmptyMachine
-LAB_CI_RUN    = LAB_HOSTS=8 LAB=1 $(GO) test -vet=off -count=1 -tags lab -timeout 30m $(TESTFLAGS) ./scripts/lab
+LAB_CI_TESTS := SystemDebian13|Readme|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|Resources|RecoveryEmptyMachine|NightUndoRestore
+LAB_CI_RUN    = LAB_HOSTS=8 $(LAB_TEST) -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci
-test-lab-ci: ## the lab tests that CI runs: the README, the manual, packages and more (root)
+test-lab-ci: ## the lab tests that CI runs: the README, the manual, patch nights, a restore and more (root)
 	$(LAB_CI_RUN) -run '^TestManual$$' & manual=$$!; \
 	$(LAB_CI_RUN) -parallel 2 -run '^Test($(LAB_CI_TESTS))$$'; \
 	rest=$$?; wait $$manual && exit $$rest
@@ -257,7 +282,7 @@ lab-clean: ## remove what an interrupted lab left behind
 	scripts/lab/clean.sh --dead
 
 .PHONY: fuzz
-fuzz: ## run every fuzz target for FUZZTIME (default 60s each)
+fuzz: ## run every fuzz target for FUZZTIME (default 60s each; SHARD=1/3)
 	GO="$(GO)" FUZZTIME="$(FUZZTIME)" scripts/fuzz.sh
 
 .PHONY: bench

@@ -260,7 +260,7 @@ func checkLink(root fs.FS, name, text, link string) error {
 }
 
 func TestDocumentsMatchTheCode(t *testing.T) {
-	files, err := read(".")
+	files, err := thisModule()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -66,7 +67,7 @@ var (
 	// Packages that may start processes. node/system/process runs commands, node/system/login a
 	// session's processes, node/system/browser the user's browser, and node/gateway the command of
 	// "fleet aws". The lab starts fleet itself and is not part of the binary.
-	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "node/system/browser", "node/gateway"}
+	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "scripts/testtime", "node/system/browser", "node/gateway"}
 
 	// Packages that may open sockets. node/system/service notifies and queries systemd,
 	// node/system/process asks it for a scope, and node/cluster/metrics serves Prometheus.
@@ -131,6 +132,9 @@ func localName(spec *ast.ImportSpec, p string) string {
 	}
 	return strings.TrimPrefix(base, "go-")
 }
+
+// thisModule parses the source once for all tests, which must not change the result.
+var thisModule = sync.OnceValues(func() (tree, error) { return read(".") })
 
 // read parses the module at root.
 func read(root string) (tree, error) {
@@ -493,7 +497,7 @@ var rules = []rule{
 }
 
 func TestArchitecture(t *testing.T) {
-	files, err := read(".")
+	files, err := thisModule()
 	if err != nil {
 		t.Fatal(err)
 	}

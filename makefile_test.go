@@ -9,14 +9,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/lib/testcheck"
 )
 
 // TestInstallIsNeverStale runs "make install" on a small tree whose binary is a script.
 func TestInstallIsNeverStale(t *testing.T) {
-	makefile, err := filepath.Abs("Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
+	makefile := testcheck.ChildInput(t, "Makefile")
 	const (
 		old      = "#!/bin/sh\necho old\n"
 		compiler = "#!/bin/sh\nprintf '#!/bin/sh\\necho new\\n' >bin/fleet\n"
@@ -58,10 +57,7 @@ func TestInstallIsNeverStale(t *testing.T) {
 
 // TestBuildWithoutNode runs "make build" on a small tree, with a PATH that has no Node.js.
 func TestBuildWithoutNode(t *testing.T) {
-	makefile, err := filepath.Abs("Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
+	makefile := testcheck.ChildInput(t, "Makefile")
 	const page = "node/console/assets/page/index.html"
 	for _, c := range []struct {
 		name, console, newer, want string
@@ -104,10 +100,7 @@ func TestBuildWithoutNode(t *testing.T) {
 
 // A failed suite fails the run, also in the background, and does not stop the others.
 func TestSuitesReportEveryResult(t *testing.T) {
-	script, err := filepath.Abs("scripts/suites.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
+	script := testcheck.ChildInput(t, "scripts/suites.sh")
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "Makefile"), []byte("good:\n\ttrue\nbad:\n\t$(or $(RUN),false)\n"), 0o644); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ const catalogueDir = "node/spec/warning"
 // TestWarningsGetTheirValues checks that each call to With passes one value per placeholder,
 // and that every warning with a code is defined in the catalog.
 func TestWarningsGetTheirValues(t *testing.T) {
-	sources, err := read(".")
+	sources, err := thisModule()
 	testcheck.NoError(t, err)
 	texts, calls := map[string]string{}, map[*ast.CallExpr]*source{}
 	sources.code(func(s *source) {

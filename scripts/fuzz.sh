@@ -2,6 +2,7 @@
 # Runs every fuzz target of the module for FUZZTIME (default 60s) each. The
 # targets are found by name, so that a new one needs no entry anywhere.
 # FUZZ='regexp' limits the run to matching "package FuzzName" lines.
+# SHARD=2/3 runs the second of three parts of the targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,6 +21,7 @@ fi
 
 targets=$(grep -rEH --include='*_test.go' '^func Fuzz[A-Z_0-9]' . |
 	sed -E 's#^(.*)/[^/]+_test\.go:func (Fuzz[A-Za-z0-9_]*).*#\1 \2#' | sort -u | grep -E "$only" || true)
+targets=$(scripts/shard.sh "${SHARD:-1/1}" <<<"$targets")
 if [ -z "$targets" ]; then
 	echo "fuzz: no target matches '$only'" >&2
 	exit 1

@@ -13,11 +13,16 @@ mkdir -p "$logs" && : >"$logs/summary" || exit
 
 # run "TARGET [VARIABLE=VALUE...]"
 run() {
-	local words began=$SECONDS result=passed
+	local words began=$SECONDS result=passed cpu TIMEFORMAT='%0U + %0S'
 	read -r -a words <<<"$1"
 	printf '\n### %s\n' "$1"
-	"${MAKE:-make}" --no-print-directory "${words[@]}" </dev/null 2>&1 | tee "$logs/${words[0]}.log" || result=FAILED
-	printf '%s %5d s  %s\n' $result $((SECONDS - began)) "$1" >>"$logs/summary"
+
+	local log=$logs/${words[0]}.log
+	{ time "${MAKE:-make}" --no-print-directory "${words[@]}" </dev/null 2>&1 | tee "$log"; } 2>"$log.cpu" || result=FAILED
+	cpu=$(($(<"$log.cpu"))) # user plus system time
+	rm "$log.cpu"
+
+	printf '%s %5d s %5d CPU s  %s\n' $result $((SECONDS - began)) $cpu "$1" >>"$logs/summary"
 }
 
 total=0
@@ -36,7 +41,7 @@ for group; do
 done
 
 # Repeat the failures, because CI systems often keep only the end of a long log.
-while read -r result _ _ target _; do
+while read -r result _ _ _ _ _ target _; do
 	[ "$result" = FAILED ] || continue
 	printf '\n### failures of %s\n' "$target"
 	{ grep -A 15 -e '^ *--- FAIL' -e '^panic:' "$logs/$target.log" || tail -n 40 "$logs/$target.log"; } | cut -c 1-300 | sed 60q

@@ -30,7 +30,10 @@ func promtool(t *testing.T, args ...string) {
 	}
 }
 
-func TestAlerts(t *testing.T) { promtool(t, "test", "rules", "testdata/alerts_test.yml") }
+func TestAlerts(t *testing.T) {
+	testcheck.ChildInput(t, rulesFile)
+	promtool(t, "test", "rules", testcheck.ChildInput(t, "testdata/alerts_test.yml"))
+}
 
 func TestDashboardQueries(t *testing.T) {
 	content, err := os.ReadFile(dashboardFile)
