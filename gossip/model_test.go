@@ -75,7 +75,10 @@ func (m model) massStart() (announcements, exchanges float64) {
 	return min(m.n*each, 2*math.Log(m.n)*rate), math.Log(m.n) / 2 * m.n * m.state
 }
 
-func TestModel(t *testing.T) { checkModel(t, 25) }
+func TestModel(t *testing.T) {
+	testcheck.Long(t)
+	checkModel(t, 25)
+}
 
 // checkModel compares the model with n real rings in virtual time. memberlist's
 // randomness has no seed, so single events get more tolerance than averages.
@@ -151,6 +154,7 @@ func (s *sim) populate(r *Ring, first, last int) {
 }
 
 func TestRingHoldsAFullFleet(t *testing.T) {
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		s.unverified = true

@@ -107,6 +107,7 @@ func (c *checked) start(n int, change func(i int, cfg *Config)) []*Ring {
 // Only the self-check detects this. After renewing its record, the host must rejoin within a
 // minute.
 func TestOlderRecordIsNoticed(t *testing.T) {
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t)
 		c := &checked{s: s, rings: map[fleet.NodeID]*Ring{}}

@@ -74,6 +74,7 @@ func (b *simulation) newPrincipal(name string, register func(public []byte)) *cl
 }
 
 func TestSessionEndsWithItsPermission(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	const leaseTime, limit = 5 * time.Minute, 30 * time.Second
 	type scene struct {

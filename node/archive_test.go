@@ -36,6 +36,7 @@ func (b *simulation) archivedOn(name string, id fleet.CommandID) bool {
 // TestEndedCommandsAreArchived checks that an hour after a command ends, its rows are archived
 // on every voter, including one that was down, and that API results do not change.
 func TestEndedCommandsAreArchived(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)

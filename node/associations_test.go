@@ -16,6 +16,7 @@ import (
 )
 
 func TestAssociationRollsOutAndRecurs(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		f.expectRuns("the rollout is the first run", "a 1", 1, func() {
@@ -139,6 +140,7 @@ func TestAssociationPauseAndRemoval(t *testing.T) {
 }
 
 func TestAssociationsWithoutQuorum(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))
@@ -204,6 +206,7 @@ func TestWaitingRolloutIsWithdrawn(t *testing.T) {
 }
 
 func TestRolloutSurvivesTheLeader(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 3, 2, simulationOptions{}, func(f *stateFleet) {
 		f.expectRuns("rollout", "a 1", 1, func() {
@@ -225,6 +228,7 @@ func TestRolloutSurvivesTheLeader(t *testing.T) {
 
 // TestAssociationsAfterRestore restores a backup that is older than the lists of the hosts.
 func TestAssociationsAfterRestore(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", nightly))

@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -271,6 +272,7 @@ func TestCancelWhileAHostIsDown(t *testing.T) {
 // TestCancelUnderFaults cancels at random times while leaders, hosts and messages are lost,
 // and checks the invariants of each invocation.
 func TestCancelUnderFaults(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	inSimulation(t, 3, 3, func(t *testing.T, b *simulation, _ *client.Client) {
 		seen := map[fleet.InvocationState]int{}

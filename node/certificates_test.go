@@ -16,6 +16,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/ssm"
 	"fleet/node/transport"
@@ -49,6 +50,7 @@ func (b *simulation) later(off time.Duration) (*client.Client, func() time.Time)
 // Agent certificates must renew automatically, status must name the affected voters, and one
 // command must renew them.
 func TestQuorumRenew(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)
@@ -195,6 +197,7 @@ func TestIssuerDue(t *testing.T) {
 // close within 30 seconds and new ones must fail. Hosts with certificates from that voter must
 // renew automatically.
 func TestRevocation(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 2)

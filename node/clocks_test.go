@@ -249,6 +249,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 // TestFoundedYearsAhead corrects the clocks of a fleet that was created two years in the
 // future. Clients must get an error with the command that fixes it.
 func TestFoundedYearsAhead(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 1, 1)
@@ -282,6 +283,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 // A voter that is still replaying its log has a different fleet time from the others. That
 // must not cause a clock warning on hosts.
 func TestVotersDifferInFleetTime(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)
@@ -313,6 +315,7 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 
 // With three different clocks, an election cannot help. n1 and the operator have the right time.
 func TestVotersWithDifferentClocks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, leader := range []string{"n1", "n2", "n3"} {
 		synctest.Test(t, func(t *testing.T) {

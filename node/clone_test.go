@@ -126,6 +126,7 @@ func TestCopyReplacesTheOriginal(t *testing.T) {
 
 // A whole fleet that moves to another hypervisor must not mistake itself for its copies.
 func TestAllMachinesChange(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)

@@ -12,6 +12,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/warning"
 	"fleet/node/system/process"
 )
@@ -72,6 +73,7 @@ func (b *simulation) outputs(id fleet.CommandID) []fleet.Digest {
 // result is acknowledged, even if one voter is down or the leader dies between commit and
 // acknowledgment.
 func TestOutputIsOnTwoVoters(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for name, disturb := range map[string]func(b *simulation, leader string) (leaderDies bool){
 		"all voters": func(*simulation, string) bool { return false },
@@ -137,6 +139,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 // TestOutputOnOneVoter checks that results are still committed and acknowledged if no other
 // voter accepts a copy. Status must warn, and the copies must be made later.
 func TestOutputOnOneVoter(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newVerboseFleet(t)

@@ -97,6 +97,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 }
 
 func TestWatchContinuesOnAnotherVoter(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 0)

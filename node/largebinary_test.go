@@ -75,6 +75,7 @@ func TestLargeBinary(t *testing.T) {
 
 // An upload that two voters cannot store fails without retries, and again when repeated.
 func TestBinaryOverDiskBudget(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for want, roomy := range map[string]string{"has no room for a binary": "", "no second voter can store": "n1"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -100,6 +100,7 @@ func (f *loginFleet) askOthers(req rpc.LoginRequest, want string) {
 // TestLogins runs in real time, so it must not be parallel: the simulations in this package
 // never wait, and would delay its network I/O until its timeouts expire.
 func TestLogins(t *testing.T) {
+	testcheck.Long(t)
 	f := newLoginFleet(t)
 	run := func(name string, test func(t *testing.T)) {
 		t.Run(name, func(t *testing.T) { f.t = t; test(t) })

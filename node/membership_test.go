@@ -175,6 +175,7 @@ func (b *simulation) connectedTo(name string, peer fleet.NodeID, role fleet.Role
 // TestQuorumRemove removes two of five voters, including the leader, and then two of three.
 // The fleet must keep its quorum, and the removed voters must keep running as agents.
 func TestQuorumRemove(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 5, 1)
@@ -340,6 +341,7 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 // TestQuorumRemoveIsFinishedByTheNextLeader crashes the leader right after it commits a
 // trust.json that removes two voters.
 func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 5, 0)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
@@ -19,6 +20,7 @@ func (c *failedReports) Write(line []byte) (int, error) {
 }
 
 func TestOrphanedResultIsNotRetried(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, cause := range []string{"removal", "restore"} {
 		t.Run(cause, func(t *testing.T) {

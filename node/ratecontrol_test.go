@@ -176,6 +176,7 @@ func TestPacedThroughLeaderChanges(t *testing.T) {
 // TestPacedErrorsThroughLeaderChanges removes the leader after the first host fails. The next
 // leader must not release any more hosts.
 func TestPacedErrorsThroughLeaderChanges(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := seeded(t)
 	inSimulation(t, 3, 3, func(t *testing.T, b *simulation, _ *client.Client) {
@@ -208,6 +209,7 @@ func TestPacedErrorsThroughLeaderChanges(t *testing.T) {
 // unstarted command runs once and a started one does not run again. The host keeps its
 // concurrency slot meanwhile.
 func TestPacedAgentDies(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	inSimulation(t, 1, 3, func(t *testing.T, b *simulation, c *client.Client) {
 		const victim = "n3"

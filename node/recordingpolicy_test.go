@@ -15,6 +15,7 @@ import (
 )
 
 func TestRecordingPolicy(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
 		c, voters := f.client(), []string{"n1", "n2", "n3"}

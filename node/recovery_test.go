@@ -39,6 +39,7 @@ func (f *windowFleet) pinnedClient(seen []byte, addresses ...string) (*client.Cl
 }
 
 func TestLostVotersAreFenced(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, by := range []string{"a host at their start", "a host", "the new voter", "a client"} {
 		t.Run(by, func(t *testing.T) {
@@ -110,6 +111,7 @@ func TestRestoredTwice(t *testing.T) {
 // TestRestoredTrail restores a scheduled backup that was taken while a notification still had
 // undelivered audit lines.
 func TestRestoredTrail(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Connection", "close") // an open connection would stop virtual time
@@ -192,6 +194,7 @@ func (f *windowFleet) rootChange() *rootkeys.Change {
 
 // TestRootKeyChanges rotates twice and then replaces a lost key, while n5 is off for months.
 func TestRootKeyChanges(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)
@@ -275,6 +278,7 @@ func TestRestartedVoterKnowsItsState(t *testing.T) {
 // A new voter must not sign until a voter other than the leader confirms its state, even after
 // a restart.
 func TestNewVoterNeedsSecondOpinion(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)

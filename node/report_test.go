@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestResultsBypassAnUnreachableLeader checks that a host soon reports its result through
 // another voter when its leader stops responding.
 func TestResultsBypassAnUnreachableLeader(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)

@@ -56,6 +56,7 @@ func (f *windowFleet) approveAs(c *client.Client, id string) {
 // The leader crashes in every step: as soon as the step is in the log, while its host works, and
 // when its host has just finished.
 func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, delay := range []time.Duration{0, runTime / 2, runTime} {
 		t.Run(delay.String(), func(t *testing.T) {
@@ -163,6 +164,7 @@ func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 }
 
 func TestWaitingRunOutlivesItsVoters(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
 		f.define(fleet.RunbookType, RunbookOf("r", "{name: hold, action: 'aws:pause'}", ShellStep("then", "n5", "true")))

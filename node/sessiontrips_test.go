@@ -63,6 +63,7 @@ func (b *simulation) execOn(host, cache string, seen *identity.Trust, oneProgram
 // TestSessionRoundTrips counts the round trips from the first packet to a command's result, in
 // virtual time.
 func TestSessionRoundTrips(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	const trip = 600 * time.Millisecond
 	for _, c := range []struct {

@@ -620,6 +620,7 @@ func TestAgentCrashes(t *testing.T) {
 // committed. The next leader must promote the new voters: the operator cannot retry, because
 // trust.json already lists them.
 func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 1, 2)
@@ -702,6 +703,7 @@ func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 // Log timestamps never decrease, so a single commit would make all signed requests appear
 // expired for days.
 func TestLeaderWithAWrongClockCommitsNothing(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)

@@ -19,6 +19,7 @@ import (
 // TestAssociationInstallsPatches follows an association through four nights. The patch worker is a
 // fake process, so an installation is recorded like a script.
 func TestAssociationInstallsPatches(t *testing.T) {
+	testcheck.Long(t)
 	var f *stateFleet
 	o := simulationOptions{config: func(host string, c *Config) {
 		other := c.Starter

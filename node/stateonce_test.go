@@ -29,6 +29,7 @@ func (f *stateFleet) loseRuns(host, pattern string) {
 }
 
 func TestOnceSurvivesLostRecord(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", fleet.ScheduleOnce))
@@ -60,6 +61,7 @@ func TestOnceSurvivesLostRecord(t *testing.T) {
 }
 
 func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.setRunTime(time.Minute)
@@ -90,6 +92,7 @@ func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 }
 
 func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 3, simulationOptions{}, func(f *stateFleet) {
 		b, _ := f.backup()
@@ -121,6 +124,7 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 }
 
 func TestOnceThatARestoreBringsBack(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.activate("removed", everyHost("removed 1", fleet.ScheduleOnce))
@@ -142,6 +146,7 @@ func TestOnceThatARestoreBringsBack(t *testing.T) {
 
 // The new voter is not the canary of the second rollout, so the hosts get other commands than in the first.
 func TestRestoreDoesNotRepeatLostRollout(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
 		f.setRunTime(time.Minute)

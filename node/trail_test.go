@@ -117,6 +117,7 @@ func TestTrailAfterCatchingUpBySnapshot(t *testing.T) {
 }
 
 func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 3, simulationOptions{}, func(f *windowFleet) {
 		t, c := f.t, f.client()
@@ -188,6 +189,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 }
 
 func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)
@@ -209,6 +211,7 @@ func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
 }
 
 func TestTakeOverNeedsEveryVoterThatIsUp(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		time.Sleep(5 * time.Second)

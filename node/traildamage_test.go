@@ -18,6 +18,7 @@ import (
 )
 
 func TestEventsFromADamagedVoter(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		t := f.t

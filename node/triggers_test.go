@@ -126,6 +126,7 @@ func (f *triggerFleet) replaceLeader() {
 }
 
 func TestTriggersStartRunbooks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withTriggers(t, func(t *testing.T, f *triggerFleet) {
 		f.sendScript("n5", "bad before the runbook")

@@ -404,6 +404,7 @@ func TestUpgradedOnAFullDisk(t *testing.T) {
 // TestUnconfirmedUpgrade checks that the feature level does not rise while a voter's upgrade
 // can be rolled back, because the previous binary could not read the log.
 func TestUnconfirmedUpgrade(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	level := func(b *simulation, name string) uint32 {
 		if m := b.nodes[name].member.Load(); m != nil {

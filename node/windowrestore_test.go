@@ -79,6 +79,7 @@ func (f *windowFleet) changeVoters(plan func(*client.Client) *fleet.ChangeQuorum
 // TestWindowsAfterRestore restores a backup that is older than what the hosts have run. The
 // backup also holds a run of a removed window that a former voter signed.
 func TestWindowsAfterRestore(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	for _, when := range []string{"before a run", "during a run"} {
 		t.Run(when, func(t *testing.T) {

@@ -45,6 +45,7 @@ func TestWindowStopAndCutoff(t *testing.T) {
 }
 
 func TestWindowWithOfflineHost(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
 		t := f.t
@@ -133,6 +134,7 @@ func TestWindowAfterASilence(t *testing.T) {
 }
 
 func TestWindowWithLeaderClockAhead(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
 		t := f.t

@@ -20,7 +20,7 @@ func principal(who string) (fleet.OperatorName, identity.PrivateKey) {
 	if who == "ada" {
 		return "ada", operatorKey
 	}
-	return fleet.OperatorName(name), identity.KeyFromSeed(fleet.Sum([]byte(who)))
+	return fleet.OperatorName(name), keyFromSeed(fleet.Sum([]byte(who)))
 }
 
 func nameAndKey(who string) (name, publicKey string) {

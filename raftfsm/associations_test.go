@@ -199,6 +199,7 @@ func TestAssociationPermissions(t *testing.T) {
 }
 
 func TestAssociationsRestoreAtEveryEntry(t *testing.T) {
+	testcheck.Long(t)
 	w := newAssociation(t)
 	from := len(w.log)
 	w.pass(w.beginRollout())

@@ -242,7 +242,7 @@ func TestExecutionLines(t *testing.T) {
 
 // TestTrailIsDeterministic replays random logs on a replica that often restarts from a snapshot.
 func TestTrailIsDeterministic(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range testcheck.Size[uint64](1, 4) {
 		l := &accessLog{world: newWorld(t), Rand: rand.New(rand.NewPCG(seed, 3)), hosts: 5, activations: 1, operators: []string{"op0"}}
 		l.quick = true
 		trail := l.keepTrail()

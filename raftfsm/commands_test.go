@@ -236,6 +236,7 @@ func TestExpire(t *testing.T) {
 // TestResultsAgainstModel compares Apply with a reference model, in which a row moves only
 // forward from Pending to InProgress to a final state.
 func TestResultsAgainstModel(t *testing.T) {
+	testcheck.Long(t)
 	const hosts = 600 // three shards
 	w := newWorld(t)
 	w.quick = true

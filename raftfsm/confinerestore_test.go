@@ -66,6 +66,7 @@ func (w *world) forgeLease(change func(*state.Lease)) {
 // Each snapshot goes to a replica that has the state after setUp, and to an empty one.
 // The cases marked undetected are the known limits of the verification.
 func TestForgedAccess(t *testing.T) {
+	testcheck.Long(t)
 	const (
 		undetected = ""
 		outside    = "only on hosts with role=web"

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -247,6 +248,7 @@ func TestUses(t *testing.T) {
 
 // A compromised voter's snapshot must not contain unsigned definitions.
 func TestForgedDefinitionSnapshots(t *testing.T) {
+	testcheck.Long(t)
 	w := fullWorld(t)
 	b := snapshotOf(t, w.fsm)
 	row := func(name string, change func(d *fleet.Definition)) func(string, []byte) [][]byte {

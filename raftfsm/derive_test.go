@@ -360,6 +360,7 @@ func TestRecordUnderFormerTrustIsOnlyHistory(t *testing.T) {
 }
 
 func TestRetentionOfExecutions(t *testing.T) {
+	testcheck.Long(t)
 	w := newWorld(t)
 	w.quick = true
 	w.level()

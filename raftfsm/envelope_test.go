@@ -99,6 +99,7 @@ func TestEnvelopeWithInconsistentView(t *testing.T) {
 }
 
 func TestEnvelopeChunks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	f := fullWorld(t).fsm
 	txn := f.Store().Write()

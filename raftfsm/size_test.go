@@ -10,6 +10,7 @@ import (
 )
 
 func TestFullFleet(t *testing.T) {
+	testcheck.Long(t)
 	w := newWorld(t)
 	w.hosts(4)
 	txn := w.fsm.Store().Write()

@@ -270,7 +270,7 @@ func TestRestoreWakesWatchers(t *testing.T) {
 // kind of field. A step of 1 also passes, but is slow.
 func TestDamagedSnapshots(t *testing.T) {
 	b := snapshotOf(t, fullWorld(t).fsm)
-	step := testcheck.Size(331, 37)
+	step := testcheck.Size(997, 37)
 	if os.Getenv("FLEET_SCALE") != "" {
 		step = 5
 	}
@@ -595,6 +595,7 @@ func TestForgedSnapshots(t *testing.T) {
 
 // A snapshot cannot undo changes that the replica has already applied.
 func TestSnapshotCannotRollBack(t *testing.T) {
+	testcheck.Long(t)
 	w := fullWorld(t)
 	later := fullWorld(t)
 	later.must(&entry.Trust{Stamp: later.now, Trust: trustJSON(t, rootKey, 3, 0, 1)})

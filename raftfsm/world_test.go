@@ -26,9 +26,11 @@ const (
 	document = `{"schemaVersion":"2.2","mainSteps":[]}`
 )
 
+var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
+
 // key returns the deterministic test key number n of a kind.
 func key(kind byte, n int) identity.PrivateKey {
-	return identity.KeyFromSeed([32]byte{kind, byte(n), byte(n >> 8), byte(n >> 16)})
+	return keyFromSeed([32]byte{kind, byte(n), byte(n >> 8), byte(n >> 16)})
 }
 
 var (

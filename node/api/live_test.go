@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
@@ -82,6 +83,7 @@ func TestWatchLive(t *testing.T) {
 // chunk per host, plus what the connection buffers. When the reader resumes, it gets
 // everything in order.
 func TestWatchLiveBackpressure(t *testing.T) {
+	testcheck.Long(t)
 	f := newFixture(t)
 	const hosts = 100
 	f.fill(hosts)

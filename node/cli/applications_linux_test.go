@@ -97,6 +97,7 @@ const propagationDelay = 100 * time.Millisecond
 // TestApplicationStartsWithoutQuorum stops two of three voters. A program on a host with a
 // grant must still start with its parameters, and their age must be reported.
 func TestApplicationStartsWithoutQuorum(t *testing.T) {
+	testcheck.Long(t)
 	w, f := startFleet(t, 4, 3)
 	for _, args := range [][]string{{"param", "put", "/app/url=http://db1"}, {"param", "grant", "/app", "--all"}} {
 		if code := w.run(t, args...); code != kit.ExitDone {

@@ -26,6 +26,7 @@ const (
 // then rotates the logs, kills the agent with a core-dumping signal and restarts it. The
 // plaintext must not appear in any file, log, backup, core dump or process list.
 func TestCanary(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	dir := shortDir(t)
 	at := func(name string) string { return filepath.Join(dir, name) }

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator"
 )
 
@@ -112,6 +113,7 @@ func (w *world) id(t *testing.T, name string) string {
 const hostileScript = `printf 'plain\n=cmd|calc\n\033]0;owned\007 match\n\377\n'; echo 'err match' >&2`
 
 func TestCommandVerbs(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 3, 1)
 	dir := shortDir(t)
 

@@ -9,12 +9,14 @@ import (
 
 	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 )
 
 func TestComplianceEvidence(t *testing.T) {
+	testcheck.Long(t)
 	dir := ""
 	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
 	run := func(code int, pattern string, args ...string) string {

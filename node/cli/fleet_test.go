@@ -73,6 +73,7 @@ func shortDir(t *testing.T) string {
 }
 
 func TestVerbs(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 3, 1)
 	var command string // ID of the most recent command
 	steps := []struct {
@@ -316,6 +317,7 @@ func TestRunAsksBeforeMany(t *testing.T) {
 
 // A new user's first steps: init one host, join two more, and make them voters.
 func TestFirstHour(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	dir := shortDir(t)
 	w := newWorld(t)

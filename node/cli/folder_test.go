@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fleet/node/cli/kit"
+	"fleet/node/lib/testcheck"
 )
 
 // runOutput runs a command line and returns its exit code and output.
@@ -38,6 +39,7 @@ func (c cutConn) Write(b []byte) (int, error) {
 // Repeating an interrupted apply makes the fleet match the folder. An export then reproduces
 // the folder byte for byte.
 func TestApplyResumesAfterDisconnect(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 1, 1)
 	const files = 500
 	dir := filepath.Join(shortDir(t), "infra")

@@ -76,6 +76,7 @@ func TestInputLimits(t *testing.T) {
 }
 
 func TestQueryLimits(t *testing.T) {
+	testcheck.Long(t)
 	memcap.Run(t, func(t *testing.T) {
 		// The memory cap allows only one large query at a time. The leader evaluates the rules three
 		// heartbeats after it starts, so a long heartbeat keeps it from doing so during the test.

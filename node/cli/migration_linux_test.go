@@ -55,6 +55,7 @@ json.dump({p["Name"]: base64.b64encode((p["Type"] + " " + p["Value"]).encode()).
 // export through import, apply, export, "param env" and the AWS SDK. FLEET_SEED
 // selects other values.
 func TestValuesSurviveMigration(t *testing.T) {
+	testcheck.Long(t)
 	address := testcheck.FreeAddress(t)
 	w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) { o.Parameters = address })
 	seed, _ := strconv.ParseUint(os.Getenv("FLEET_SEED"), 10, 64)

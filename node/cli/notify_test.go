@@ -15,10 +15,12 @@ import (
 
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // TestNotify follows a webhook through results, an outage and its recovery.
 func TestNotify(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 2, 1)
 	var down atomic.Bool
 	received := make(chan fleet.Event, 100)

@@ -11,12 +11,14 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/feature/patch"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/patching"
 )
 
 // The hosts have results in the form of 0.2.0, which needs no package manager to read.
 // The lab's TestPatchEvidence does the same with real scans.
 func TestPatchStatus(t *testing.T) {
+	testcheck.Long(t)
 	dir := ""
 	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
 	run := func(code int, pattern string, args ...string) {

@@ -273,6 +273,7 @@ func assertSecretAbsent(t *testing.T, dir, secret string) {
 
 // TestRestoreWithKeys restores a lost voter's identity on an empty machine.
 func TestRestoreWithKeys(t *testing.T) {
+	testcheck.Long(t)
 	w, h := newWorld(t), newHosts(t)
 	w.Now = time.Now
 	w.vars["HOME"] = w.Home

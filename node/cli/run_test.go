@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/cli/sending"
 	"fleet/node/devfleet"
+	"fleet/node/lib/testcheck"
 )
 
 // Arguments, stdin and script files reach the hosts intact.
@@ -109,6 +110,7 @@ func TestRunPassesInputIntact(t *testing.T) {
 
 // All commands accept the same host syntax, including host list files.
 func TestHostSyntaxIsConsistent(t *testing.T) {
+	testcheck.Long(t)
 	w, _ := startFleet(t, 4, 1, func(o *devfleet.Options) { o.AskFrom = 3 })
 	file := filepath.Join(t.TempDir(), "hosts.txt")
 	for _, kept := range []string{

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/lib/testcheck"
 )
 
 // terminal is an interactive program on a pseudo-terminal.
@@ -170,6 +172,7 @@ func (x *terminal) complete(line string) string {
 
 // Completion works in real shells on a pseudo-terminal.
 func TestShellsComplete(t *testing.T) {
+	testcheck.Long(t)
 	socket := testAgent(t)
 	for _, s := range realShells {
 		t.Run(s.name, func(t *testing.T) {

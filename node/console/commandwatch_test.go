@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/run"
 )
 
 func TestCommandSnapshotIsBounded(t *testing.T) {
+	testcheck.Long(t)
 	const hosts = 10000
 	w := &commandWatcher{answers: run.NewAnswers(""), live: new(run.Live)}
 	for n := range hosts {

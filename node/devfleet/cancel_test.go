@@ -20,6 +20,7 @@ import (
 // leave their session. No process may survive, and a watcher must see Cancelling and Cancelled
 // for every host.
 func TestCancelARealTree(t *testing.T) {
+	testcheck.Long(t)
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("looks for processes in /proc")
 	}

@@ -37,6 +37,7 @@ func (c countedConn) Write(b []byte) (int, error) {
 
 // FLEET_PACKAGE_MB=200 runs this test with a package of that size on 21 hosts.
 func TestSoftwarePackage(t *testing.T) {
+	testcheck.Long(t)
 	size, nodes := int64(2e6), 4
 	if mb, err := strconv.ParseInt(cmp.Or(os.Getenv("FLEET_PACKAGE_MB"), "0"), 10, 32); err != nil {
 		t.Fatal(err)

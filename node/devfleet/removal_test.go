@@ -19,6 +19,7 @@ import (
 // TestRemovedHost removes a host while it runs a command. The command ends, all hosts reject
 // the removed one, it reports its removal, and its key cannot enroll again.
 func TestRemovedHost(t *testing.T) {
+	testcheck.Long(t)
 	f := startFleet(t, 5, 3)
 	s := &scene{Fleet: f, dir: t.TempDir()}
 	s.connect(t)

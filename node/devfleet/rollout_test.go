@@ -17,6 +17,7 @@ import (
 // TestRollout tests "run --concurrency 2 --max-errors 1" on seven hosts, whose scripts log
 // their start and end to a shared file.
 func TestRollout(t *testing.T) {
+	testcheck.Long(t)
 	f := startFleet(t, 7, 3)
 	c, err := client.Open(t.Context(), f.Credential(), client.Options{})
 	testcheck.NoError(t, err)

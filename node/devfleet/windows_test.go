@@ -18,6 +18,7 @@ import (
 
 // A client that follows a run keeps following it when the leader stops between two tasks.
 func TestWaitSurvivesALeaderChange(t *testing.T) {
+	testcheck.Long(t)
 	if runtime.GOOS == "windows" {
 		t.Skip("starts a whole fleet, and needs a POSIX shell")
 	}

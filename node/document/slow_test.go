@@ -13,6 +13,7 @@ import (
 // Any 64 KiB of YAML is parsed or rejected within a second on an idle machine. Without the
 // limits, some inputs took a minute.
 func TestNoContentIsSlow(t *testing.T) {
+	testcheck.Long(t)
 	const manyLines = 4000
 	fill := func(s string) string { return strings.Repeat(s, MaxContent/len(s)) }
 	staircase := func() string {

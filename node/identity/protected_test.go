@@ -39,6 +39,7 @@ func savedCredential(t *testing.T, c Credential) []byte {
 }
 
 func TestCredentialWithPassphrase(t *testing.T) {
+	testcheck.Long(t)
 	w := newWorld(t, 1)
 	plain := testCredential(w)
 	golden := goldenOnce(t, "credential-passphrase.json", func() []byte {

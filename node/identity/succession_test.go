@@ -108,6 +108,7 @@ func TestFormerRootCertifiesNoOne(t *testing.T) {
 }
 
 func TestSuccessionLimit(t *testing.T) {
+	testcheck.Long(t)
 	l := lineage{t}
 	current := l.trust(0, nil, 2, 3)
 	for n := range byte(99) {

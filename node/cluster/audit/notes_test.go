@@ -106,6 +106,7 @@ func TestCountedReadsKeepTheirClients(t *testing.T) {
 }
 
 func TestWaitingNotesAreBounded(t *testing.T) {
+	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		h, dir := newFakeHost(t, hourlyLines(1, "ada")), t.TempDir()
 		h.setQuorum(false)

@@ -72,6 +72,7 @@ func warnsOfDamage(k *Maintainer) bool {
 }
 
 func TestDamageIsRepairedAndReported(t *testing.T) {
+	testcheck.Long(t)
 	lines := hourlyLines(2100, "ada")
 	for name, c := range map[string]struct {
 		segment uint64

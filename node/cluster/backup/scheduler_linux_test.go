@@ -13,6 +13,7 @@ import (
 // Backups leave free space for the Raft log, which may share the disk. They never delete an
 // old backup to make room, and resume once space is available.
 func TestSchedulerFullDisk(t *testing.T) {
+	testcheck.Long(t)
 	simulate(t, func(k *testVoter) {
 		if err := syscall.Mount("fleet-test", k.dir, "tmpfs", 0, "size=12m,mode=700"); err != nil {
 			k.t.Skipf("needs a small disk: %v", err)

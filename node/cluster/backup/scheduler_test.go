@@ -257,6 +257,7 @@ func TestSchedulerClockJumps(t *testing.T) {
 
 // A truncated, emptied or deleted backup is re-created without pruning good ones.
 func TestSchedulerCorruptFiles(t *testing.T) {
+	testcheck.Long(t)
 	simulate(t, func(k *testVoter) {
 		k.schedule("nightly", nightly, nil)
 		k.pass(2*day + time.Minute)
@@ -457,6 +458,7 @@ func TestSchedulerInvalidSchedules(t *testing.T) {
 
 // Several schedules are due at once in one directory, and one of them hangs.
 func TestSchedulerManySchedules(t *testing.T) {
+	testcheck.Long(t)
 	simulate(t, func(k *testVoter) {
 		for _, name := range []string{"a", "a-b", "b"} {
 			k.schedule(name, nightly, nil)

@@ -788,6 +788,7 @@ func TestServerIsBusy(t *testing.T) {
 
 // More hosts join at once from one address than a quorum member accepts concurrently.
 func TestManyConcurrentJoins(t *testing.T) {
+	testcheck.Long(t)
 	simulate(t, "", func(t *testing.T, w *world) {
 		const hosts = 2 * maxFromOne
 		var turn sync.Mutex

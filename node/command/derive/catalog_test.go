@@ -80,6 +80,7 @@ func TestActiveRolloutIsNeverRetired(t *testing.T) {
 // A host rejects a list that looks older than its own, and would keep running changed or
 // removed associations.
 func TestHonestListsAreNeverOlder(t *testing.T) {
+	testcheck.Long(t)
 	watch := func(w *world) func() {
 		held := map[string][]*association.List{}
 		return func() {

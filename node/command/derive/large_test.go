@@ -131,6 +131,7 @@ func (w *world) wantEachHostOnce(systems ...string) {
 }
 
 func TestWindowOnAFullFleet(t *testing.T) {
+	testcheck.Long(t)
 	for name, c := range map[string]struct {
 		task    task
 		systems []string
@@ -162,6 +163,7 @@ func TestWindowOnAFullFleet(t *testing.T) {
 }
 
 func TestRounds(t *testing.T) {
+	testcheck.Long(t)
 	install := func(w *world, maxErrors string) {
 		w.put("ada", task{Patch: fleet.PatchInstall, MaxErrors: maxErrors, StopOnFailure: true}, task{Priority: 1, Targets: targets{named("a")}})
 		w.tick(time.Hour)
@@ -259,6 +261,7 @@ func TestRounds(t *testing.T) {
 }
 
 func TestApprovedRolloutOnAFullFleet(t *testing.T) {
+	testcheck.Long(t)
 	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
 	w.role("patch", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.SendCommand}}}, Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1}})
 	w.operator("wes", "patch")
@@ -294,6 +297,7 @@ func TestRunbookStepOnAFullFleet(t *testing.T) {
 
 // The carried patch document holds the baselines, and has a lower limit than a request.
 func TestRoundsOfANestedPatchDocument(t *testing.T) {
+	testcheck.Long(t)
 	w := newLargeWorld(t, entry.RoundLevel, "DEBIAN")
 	w.define("ada", "Document", "nightly", `{"schemaVersion":"2.2","mainSteps":[{"name":"patch","action":"aws:runDocument",
 		"inputs":{"documentType":"SSMDocument","documentPath":"AWS-RunPatchBaseline","documentParameters":{"Operation":"Scan"}}}]}`)

@@ -130,6 +130,7 @@ func TestLeaderCannotSkipCanaries(t *testing.T) {
 
 // Version 1 is active, and the canary of version 2 is running.
 func TestOnlyAPassedRolloutChangesLists(t *testing.T) {
+	testcheck.Long(t)
 	const unchanged, changed = allKeep1, "a2 b2 c2 v2"
 	second := func(kept string, then func(*world)) func(*world) {
 		return func(w *world) {
@@ -255,6 +256,7 @@ func TestCancelledRolloutDoesNotPassWithinMaxErrors(t *testing.T) {
 }
 
 func TestChangedDefinitionsAreRolledOut(t *testing.T) {
+	testcheck.Long(t)
 	// The lists keep the old value during a rollout and after a failed one.
 	rolledOut := func(prepare func(*world) desired, change func(*world), before, after string) func(*world) {
 		return func(w *world) {

@@ -61,6 +61,7 @@ func onLabel(value string, operations ...string) fleet.AccessRole {
 }
 
 func TestOrderOfRunbookSteps(t *testing.T) {
+	testcheck.Long(t)
 	loop := "{name: each, action: 'aws:loop', inputs: {Iterators: [a, b], Steps: [" +
 		shell("one", "{{ each.CurrentIteratorValue }}", "echo {{ each.CurrentIteration }}", "onFailure: 'step:undo'", "onCancel: 'step:undo'") + "]}, isEnd: true}"
 	scenarios(t, map[string]func(*world){

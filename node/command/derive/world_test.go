@@ -25,7 +25,9 @@ import (
 
 var founded = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func key(name string) identity.PrivateKey { return identity.KeyFromSeed(fleet.Sum([]byte(name))) }
+var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
+
+func key(name string) identity.PrivateKey { return keyFromSeed(fleet.Sum([]byte(name))) }
 
 func nodeID(host string) fleet.NodeID { return fleet.NodeIDOf(key(host).Public()) }
 

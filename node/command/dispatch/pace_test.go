@@ -276,7 +276,8 @@ func (m *model) check() {
 // return. At most MaxConcurrency hosts may run at once, none twice or without a release, and
 // every row must end.
 func TestPaceAgainstModel(t *testing.T) {
-	runs := testcheck.Size[uint64](50, 300)
+	testcheck.Long(t)
+	runs := uint64(300)
 	if os.Getenv("FLEET_SCALE") != "" {
 		runs = 5000
 	}

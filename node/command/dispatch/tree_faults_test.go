@@ -65,6 +65,7 @@ func TestLeadershipIsLostWhileHostsAnswer(t *testing.T) {
 
 // Relays are neither blamed nor excluded for faults that are not theirs.
 func TestInnocentRelays(t *testing.T) {
+	testcheck.Long(t)
 	// This happens when the binary is upgraded or a connection reaches its maximum age.
 	simulateForest(t, "every stream breaks while hosts work", 100, func(t *testing.T, f *forest) {
 		f.takes = 5 * time.Second

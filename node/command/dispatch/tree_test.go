@@ -16,6 +16,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
@@ -720,6 +721,7 @@ func TestRelayDies(t *testing.T) {
 // A third of the hosts die during delivery. Every live host runs the command once within 30 s,
 // at about three messages per host.
 func TestThirdOfTheHostsDies(t *testing.T) {
+	testcheck.Long(t)
 	t.Run("streams break", func(t *testing.T) { thirdDies(t, false) })
 	t.Run("silence", func(t *testing.T) { thirdDies(t, true) })
 }
@@ -788,6 +790,7 @@ func TestTreeCancel(t *testing.T) {
 
 // A compromised relay cannot block delivery or run unauthorized commands, and is blamed.
 func TestEvilRelays(t *testing.T) {
+	testcheck.Long(t)
 	flip := func(b []byte) []byte {
 		b = slices.Clone(b)
 		b[len(b)/2] ^= 1
@@ -987,6 +990,7 @@ func TestRelayedDetailFitsReport(t *testing.T) {
 // If the leader is lost during delivery or execution, the next one builds a new tree for the
 // hosts that are still pending. No host runs the command twice.
 func TestTreeLeaderChanges(t *testing.T) {
+	testcheck.Long(t)
 	for _, after := range []time.Duration{15 * time.Millisecond, 45 * time.Millisecond, 75 * time.Millisecond, 150 * time.Millisecond, time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 )
 
 func TestLargeCommand(t *testing.T) {
+	testcheck.Long(t)
 	const hosts, branch = 625, 25
 	carried := func(f *forest) (n int) {
 		for _, h := range f.hosts {

@@ -18,6 +18,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm"
@@ -34,9 +35,11 @@ var (
 	errStale    = errors.New("the newest mint is too old to sign")
 )
 
+var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
+
 // key returns the deterministic key number n of a kind.
 func key(kind byte, n int) identity.PrivateKey {
-	return identity.KeyFromSeed([32]byte{kind, byte(n), byte(n >> 8)})
+	return keyFromSeed([32]byte{kind, byte(n), byte(n >> 8)})
 }
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }

@@ -270,6 +270,7 @@ func TestGitUsesTheAgentsProxy(t *testing.T) {
 }
 
 func TestAnsiblePlaybooks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	needTools(t, "ansible-playbook", "unzip")
 	var bundle bytes.Buffer

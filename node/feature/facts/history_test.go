@@ -71,6 +71,7 @@ func TestHistoryOfANewVoter(t *testing.T) {
 // When the files exceed a quarter of the disk budget, the older half of the history is dropped
 // and reported as unknown.
 func TestHistoryWithinTheBudget(t *testing.T) {
+	testcheck.Long(t)
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
 	f, _ := h.start(t)

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 )
 
 // Only gives the same rows and evidence as excluding all other hosts, and never widens a scope.
 func TestOnly(t *testing.T) {
+	testcheck.Long(t)
 	h, _, f, _ := twins(t, 2)
 	id := func(name string) fleet.NodeID { return fleet.NodeIDOf(h.keys[name].Public()) }
 	only, others := []fleet.NodeID{id("web1"), id("web-silent"), id("db0"), "no ' such\x00host"}, []fleet.NodeID{id("db1"), id("db2")}

@@ -94,6 +94,7 @@ func twins(t *testing.T, n int) (both, alone *quorumHost, fBoth, fAlone *Facts) 
 
 // A scoped caller gets from each view what they would get if no other host existed.
 func TestScopedViews(t *testing.T) {
+	testcheck.Long(t)
 	for _, hidden := range []int{1, 16} { // shadowRows has a plan for each
 		both, alone, fBoth, fAlone := twins(t, hidden)
 		requests := []fleet.QueryInventoryRequest{{}, {At: "2026-12-20"}, {Rewind: fleet.InstantOf(both.now.Add(-time.Hour).UnixNano())}}

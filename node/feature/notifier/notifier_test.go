@@ -20,6 +20,7 @@ import (
 var errDown = errors.New("connection refused")
 
 func TestDeadSinkDelaysNoOther(t *testing.T) {
+	testcheck.Long(t)
 	inWorld(t, func(w *world) {
 		w.parameters(-5, 0) // before the notifications exist
 		w.answers(func(a attempt) error {

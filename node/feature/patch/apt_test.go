@@ -96,6 +96,7 @@ func TestAptExpiredRelease(t *testing.T) {
 }
 
 func TestAptMergedSuite(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "ssl 1.0", "tool 1.0", "same 1.0")
 	h.publish("main", "", "ssl 1.1", "tool 1.1", "same 1.0")
@@ -134,6 +135,7 @@ func TestBaselineThatCannotMatch(t *testing.T) {
 
 // No package in these tests has a Priority field.
 func TestAptSecurityVersions(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "pinned 1.0", "held 1.0", "moved 1.0", "pruned 1.0", "gone 1.0", "vendor 1.0-1", "backport 1.0", "no 1.0")
 	h.write("/etc/apt/preferences", "Package: pinned\nPin: version 1.0\nPin-Priority: 1001\n")

@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 )
 
@@ -38,6 +39,7 @@ func TestAptInstallByCVE(t *testing.T) {
 }
 
 func TestAptCVEWithoutUpdate(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "ssl 1.0", "linux-image-6.1-amd64 6.1-1; Source: linux")
 	h.security("ssl 1.0")

@@ -97,6 +97,7 @@ func TestEnsureApt(t *testing.T) {
 }
 
 func TestEnsureRepairsDpkg(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "kept 1")
 	h.publish("more", "", "half 1; Postinst: test -e "+h.path("/works"), "bad 1; Postinst: false")

@@ -12,11 +12,13 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/testcheck"
 )
 
 var sampleUpdateinfo = "<updates>" + advisoryXML(target{"app", noarch, "2-1"}, "low", "CVE-2020-1", "") + "</updates>"
 
 func TestUpdateinfoFiles(t *testing.T) {
+	testcheck.Long(t)
 	h := newTestHost(t, "", "gzip", "bzip2", "xz")
 	h.write("/u", sampleUpdateinfo)
 	h.sh("gzip -k u; bzip2 -k u; xz -k u")

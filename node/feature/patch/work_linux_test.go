@@ -13,6 +13,7 @@ import (
 )
 
 func TestAptWaitsForLocks(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "ssl 1.0")
 	for i, name := range []string{"/var/cache/apt/archives/lock", "/var/lib/dpkg/lock-frontend"} {
@@ -71,6 +72,7 @@ func TestPreviewAndStaleness(t *testing.T) {
 }
 
 func TestRebootsOnlyAsPlanned(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	const asks, library = "; Postinst: touch $DPKG_ROOT/run/reboot-required", "; File: usr/lib/libssl.so.3"
 	h := newAptHost(t, "bus 1.0", "ssl 1.0"+library)

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
@@ -138,6 +139,7 @@ func claims(row *fleet.HostAccess, a attempt) bool {
 // TestAccessAgreesWithApply compares the rows with the signed requests that the state machine
 // accepts: first as things are, and then after each key has done what the rows say that it can.
 func TestAccessAgreesWithApply(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	seen := map[string]int{}
 	for seed := range uint64(12) {

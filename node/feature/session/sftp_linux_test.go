@@ -169,6 +169,7 @@ var sftpPaths = []string{
 }
 
 func TestSFTPMatchesOpenSSH(t *testing.T) {
+	testcheck.Long(t)
 	const zero = int64(0)
 	attrs := []any{attrOwner | attrMode | attrTimes, os.Getuid(), 1, 0o1750, 1000, 2000}
 	for name, requests := range map[string]func(s *sftpProbe, path string){

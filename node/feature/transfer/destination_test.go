@@ -12,6 +12,7 @@ import (
 
 // Each case runs twice, because cp and scp nest a folder the second time.
 func TestPathsAsInRsync(t *testing.T) {
+	testcheck.Long(t)
 	needRsync(t)
 	for _, sources := range [][]string{{"f"}, {"d"}, {"d/"}, {"d/."}, {"f", "d/"}, {"d/", "e/"}} {
 		for _, destination := range []string{"new", "new/", "new/deeper", "folder", "link"} {

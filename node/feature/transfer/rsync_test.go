@@ -86,6 +86,7 @@ func compareWithRsync(t *testing.T, from, old tree, rules Rules, sources ...stri
 }
 
 func TestPatternsAsInRsync(t *testing.T) {
+	testcheck.Long(t)
 	needRsync(t)
 	from := t.TempDir()
 	for _, name := range []string{"a.log", ".log", "a/b/c", "a/x/b/c", "b", "c/a/b", "c/a.log/1", "é", "]", "-", "*", `x\y`, "xy", "a b", "(a)"} {

@@ -164,6 +164,7 @@ func TestRefusals(t *testing.T) {
 // TestAgainstModel compares with a model that reads the wall clock every minute, and fires for
 // everything due since the latest wall time it has seen.
 func TestAgainstModel(t *testing.T) {
+	testcheck.Long(t)
 	at := func(h, m int) func(time.Time) bool {
 		return func(w time.Time) bool { return w.Hour() == h && w.Minute() == m }
 	}
