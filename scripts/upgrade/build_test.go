@@ -35,7 +35,11 @@ func snapshottingBinary(t *testing.T) string {
 		overlay := writeOverlay(t, "raftfsm/quorum/quorum.go", map[string]string{
 			"snapshotThreshold = 8192":            "snapshotThreshold = 1",
 			"snapshotInterval  = 2 * time.Minute": "snapshotInterval  = time.Second",
-			"trailingLogs      = 8192":            "trailingLogs      = 64",
+
+			// If a response is lost, the leader sends its batch again, and the follower must still
+			// have the entry before it. Otherwise the leader falls back to an older snapshot, which
+			// the follower rightly refuses.
+			"trailingLogs      = 8192": "trailingLogs      = maxAppendEntries + 1",
 		})
 		compile(t, treeRoot, "this", binary, "-overlay", overlay)
 	})
