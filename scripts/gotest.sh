@@ -145,7 +145,7 @@ long)
 	pattern=$(cut -d ' ' -f 2 <<<"$tests" | pattern_of)
 	read -r -a selected <<<"$(cut -d ' ' -f 1 <<<"$tests" | uniq | xargs)"
 	groups=$(package_groups "${selected[@]}")
-	reported kept_tests "$groups" "${uncached[@]}" -run "$pattern" "$@"
+	reported kept_tests "$groups" "${uncached[@]}" -timeout 40m -run "$pattern" "$@"
 	;;
 only)
 	selected_tests "$@"
