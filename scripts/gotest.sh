@@ -135,10 +135,14 @@ each_test() {
 case $mode in
 quick)
 	if [ "${TEST_CACHE:-1}" = 0 ]; then
-		flags+=("${uncached[@]}")
+		groups=$(package_groups)
+		reported kept_tests "$groups" "${uncached[@]}" -short "$@"
+	else
+		# A kept binary is inside the module, where it would count as a changed input of each test
+		# that reads its own executable. Go does not link a package whose result is cached.
+		read -r -a selected <<<"$(packages | cut -d ' ' -f 1 | xargs)"
+		reported "$go" test -json "${flags[@]}" -p $((cores + 3)) -short "$@" "${selected[@]}"
 	fi
-	groups=$(package_groups)
-	reported kept_tests "$groups" -short "$@"
 	;;
 long)
 	tests=$(long_tests)
