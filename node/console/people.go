@@ -47,7 +47,7 @@ type operatorPage struct {
 }
 
 func listOperators(ctx context.Context, c *caller, req textSearch) (p operatorPage, _ error) {
-	all, err := access.Operators(ctx, c.api)
+	all, err := access.ListOperators(ctx, c.api)
 	if err != nil {
 		return p, err
 	}

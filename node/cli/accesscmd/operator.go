@@ -182,7 +182,7 @@ func permissionOptions(c *cli.Context) (may, roles []string, err error) {
 }
 
 func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
-	all, err := access.Operators(c.Context, api)
+	all, err := access.ListOperators(c.Context, api)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -78,9 +79,14 @@ Example:
 	}
 }
 
-func (e *CLI) backupSchedules(c *cli.Context) (*fleet.DescribeBackupSchedulesResult, error) {
+// backupSchedules returns all schedules, or only the named ones.
+func (e *CLI) backupSchedules(c *cli.Context, names ...fleet.ScheduleName) (*fleet.DescribeBackupSchedulesResult, error) {
 	all := new(fleet.DescribeBackupSchedulesResult)
-	return all, kit.CallOnce(e.Env, c, ops.DescribeBackupSchedules, fleet.DescribeBackupSchedulesRequest{}, all)
+	err := e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+		all.Schedules, err = backups.Schedules(c.Context, api, names...)
+		return err
+	})(c)
+	return all, err
 }
 
 func (e *CLI) backupScheduleLs(c *cli.Context) error {
@@ -124,15 +130,14 @@ func (e *CLI) backupScheduleShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	all, err := e.backupSchedules(c)
+	found, err := e.backupSchedules(c, name)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Name == name })
-	if i < 0 {
+	if len(found.Schedules) == 0 {
 		return fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("list them with: fleet backup schedule ls")
 	}
-	s := all.Schedules[i]
+	s := found.Schedules[0]
 	return e.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
 		kit.Properties(w, "name", string(s.Name), "schedule", scheduleText(s), "next", kit.Date(s.Next), "directory", s.Directory,
 			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", kit.Date(s.Modified), "by", string(s.Operator),

@@ -61,12 +61,6 @@ func Grantable() []string {
 	return all
 }
 
-// Operators returns the current and former operators.
-func Operators(ctx context.Context, api *client.Client) (*fleet.DescribeOperatorsResult, error) {
-	all := new(fleet.DescribeOperatorsResult)
-	return all, ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, all)
-}
-
 // Grantor adds operators, on the authority of another operator or of the root key.
 type Grantor struct {
 	template identity.Credential // the fleet and its voters, for new credentials
@@ -174,7 +168,7 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 // Update changes an operator and returns the permissions and roles they lost. Without req.May
 // and req.Roles it keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
 func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest, clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
-	old, err := findOperator(ctx, api, req.Name)
+	old, err := findOperatorToReplace(ctx, api, req.Name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -204,18 +198,6 @@ func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorReques
 		}
 	}
 	return &made, lost, nil
-}
-
-func findOperator(ctx context.Context, api *client.Client, name string) (*fleet.OperatorView, error) {
-	all, err := Operators(ctx, api)
-	if err != nil {
-		return nil, err
-	}
-	i := slices.IndexFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name })
-	if i < 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name).WithHint("list them with: fleet operator ls; add one with: fleet operator add")
-	}
-	return &all.Operators[i], nil
 }
 
 // explainLease improves the error for an unknown operator whose name is that of a lease or person.

@@ -145,6 +145,9 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 		items = nil
 	}
 	x.Items, im.Secrets = storable(im, items, entry.MaxDocument), storable(im, im.Secrets, secrets.MaxValue)
+	if err := x.checkReplacedFiles(); err != nil {
+		return nil, err
+	}
 	im.WarnOfCredentials(x.Items)
 	secret := map[string]bool{}
 	for _, item := range im.Secrets {

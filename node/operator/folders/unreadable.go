@@ -117,3 +117,25 @@ func (x *Edit) skipUnreadable(typ string, have *stored, kept map[string]bool) {
 		x.Skipped = append(x.Skipped, have.unreadable[name])
 	}
 }
+
+// checkReplacedFiles fails if an import would replace a file that this release cannot read.
+// An import does not contact the fleet, so it cannot tell a newer field from a mistake.
+func (x *Edit) checkReplacedFiles() error {
+	for _, item := range x.Items {
+		// folder.Open rejects unknown keys in a file of parameters. An invalid value may be replaced.
+		if item.Type == folder.Parameter {
+			continue
+		}
+
+		old := find(x.Folder.Items, item.Type, item.Name)
+		if old == nil {
+			continue
+		}
+		if invalid := check(old); invalid != nil {
+			return fleet.Errorf(fleet.Invalid, "not replacing %s, which this release cannot read: %v", x.Folder.Path(old.File), invalid).
+				WithHint("if a newer release wrote the file, upgrade fleet on this machine; otherwise correct or delete the file").
+				Because(fleet.NewerObject)
+		}
+	}
+	return nil
+}

@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/operator/backups"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/cves"
 	"fleet/node/operator/definitions"
@@ -41,7 +42,7 @@ import (
 type newerVoter struct {
 	stored      map[string][]fleet.DefinitionView // by type
 	unsupported []fleet.UnsupportedDefinition
-	targets     string // the response to DescribeTargets
+	responses   map[string]string // by operation
 }
 
 func (n *newerVoter) store(typ, name, content string, attributes map[string]string) {
@@ -62,12 +63,13 @@ func (n *newerVoter) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		answer = n.describe(req)
-	case "DescribeTargets":
-		answer = json.RawMessage(n.targets)
 	case "CheckAccess":
 		answer = fleet.CheckAccessResult{Allowed: true}
 	case "GetCallerIdentity":
 		answer = fleet.GetCallerIdentityResult{May: []string{authz.All}}
+	}
+	if response, given := n.responses[path.Base(r.URL.Path)]; given {
+		answer = json.RawMessage(response)
 	}
 
 	w := httptest.NewRecorder()
@@ -388,7 +390,9 @@ func TestDraftKeepsNewerObject(t *testing.T) {
 
 func TestSavedTargetWithNewerFields(t *testing.T) {
 	const newer = `{"Name":"newer","Targets":[{"Key":"tag:env","Values":["prod"],"Negate":true}]}`
-	voter := &newerVoter{targets: fmt.Sprintf(`{"Targets":[{"Name":"known","NodeSet":"web1"},%s]}`, newer)}
+	voter := &newerVoter{responses: map[string]string{
+		"DescribeTargets": fmt.Sprintf(`{"Targets":[{"Name":"known","NodeSet":"web1"},%s]}`, newer),
+	}}
 	api := client.InProcess(voter)
 
 	checkListing(t, api, typeSample{
@@ -396,10 +400,61 @@ func TestSavedTargetWithNewerFields(t *testing.T) {
 		list:  func(ctx context.Context, api *client.Client) (any, error) { return targets.ListSaved(ctx, api) },
 	})
 
-	voter.targets = fmt.Sprintf(`{"Targets":[%s]}`, newer)
+	voter.responses["DescribeTargets"] = fmt.Sprintf(`{"Targets":[%s]}`, newer)
 	_, err := targets.FindSaved(t.Context(), api, "newer")
 	wantNewerObject(t, "show", err, "newer")
 
 	_, err = targets.Save(t.Context(), api, "newer", "", nil, []fleet.LabelFilter{{Key: "env"}})
 	wantNewerObject(t, "put", err, "newer")
+}
+
+func TestOperatorWithNewerFields(t *testing.T) {
+	api := client.InProcess(&newerVoter{responses: map[string]string{
+		"DescribeOperators": `{"Operators":[{"Name":"known","May":["Read"]},{"Name":"newer","May":["Read"],"OnlyFrom":"10.0.0.0/8"}]}`,
+	}})
+
+	ctx, omissions := operator.WithOmissions(t.Context())
+	all, err := access.ListOperators(ctx, api)
+	testcheck.NoError(t, err)
+	wantNames(t, "named by the list", omissions.All(), "newer")
+	if len(all.Operators) != 2 {
+		t.Errorf("list: got %v, want both operators", all.Operators)
+	}
+
+	_, _, err = access.Update(t.Context(), api, fleet.PutOperatorRequest{Name: "newer", Roles: []string{"viewer"}}, false)
+	wantNewerObject(t, "update", err, "newer")
+}
+
+func TestBackupScheduleWithNewerFields(t *testing.T) {
+	api := client.InProcess(&newerVoter{responses: map[string]string{
+		"DescribeBackupSchedules": `{"Schedules":[{"Name":"known","Voters":[{"NewerStatus":1}]},{"Name":"newer","Future":true}]}`,
+	}})
+
+	ctx, omissions := operator.WithOmissions(t.Context())
+	all, err := backups.Schedules(ctx, api)
+	testcheck.NoError(t, err)
+	wantNames(t, "named by the list", omissions.All(), "newer")
+	if len(all) != 2 {
+		t.Errorf("list: got %v, want both schedules", all)
+	}
+
+	_, err = backups.PutSchedule(t.Context(), api, "newer", nil, "robot")
+	wantNewerObject(t, "new owner", err, "newer")
+	_, err = backups.PutSchedule(t.Context(), api, "newer", &fleet.ScheduleBackupRequest{Directory: "/backup"}, "robot")
+	wantNewerObject(t, "new settings", err, "newer")
+}
+
+func TestImportKeepsNewerFile(t *testing.T) {
+	const steps = `"mainSteps":[{"action":"aws:runShellScript","name":"a","inputs":{"runCommand":["true"]}}]`
+	dir := t.TempDir()
+	planOver := func(existing string) error {
+		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "deploy.json"), []byte(existing), 0o600))
+		im := new(folder.Import)
+		im.File("deploy.json", []byte(`{"schemaVersion":"2.2","description":"imported",`+steps+`}`))
+		_, err := PlanImport(im, dir)
+		return err
+	}
+
+	testcheck.NoError(t, planOver(`{"schemaVersion":"2.2",`+steps+`}`))
+	wantNewerObject(t, "import", planOver(`{"schemaVersion":"9.9",`+steps+`}`), "deploy.json")
 }

@@ -2,29 +2,25 @@ package targets
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/wire"
 	"fleet/node/operator"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
-// encodedTargets is fleet.DescribeTargetsResult before its targets are decoded.
-type encodedTargets struct {
-	Targets   []json.RawMessage
+// targetRecords is fleet.DescribeTargetsResult with the fields of newer releases.
+type targetRecords struct {
+	Targets   []operator.Record[fleet.TargetView]
 	NextToken string
 }
 
-var describeEncoded = ops.Op[fleet.DescribeTargetsRequest, encodedTargets]{Operation: ops.DescribeTargets.Operation}
+var describeRecords = ops.Op[fleet.DescribeTargetsRequest, targetRecords]{Operation: ops.DescribeTargets.Operation}
 
 // ListSaved returns all saved targets. It reports unreadable ones with operator.Omit.
 // With names, it returns only those, and fails if one is unreadable.
@@ -32,21 +28,17 @@ func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]flee
 	all := []fleet.TargetView{}
 	req := fleet.DescribeTargetsRequest{Names: names}
 	for {
-		var page encodedTargets
-		if err := describeEncoded.Call(ctx, api, req, &page); err != nil {
+		var page targetRecords
+		if err := describeRecords.Call(ctx, api, req, &page); err != nil {
 			return nil, err
 		}
 
-		for _, encoded := range page.Targets {
-			var t fleet.TargetView
-			if err := json.Unmarshal(encoded, &t); err != nil {
-				return nil, fmt.Errorf("response to %s: %w", ops.DescribeTargets.Name, err)
-			}
-
-			unreadable := inspectSaved(t.Name, encoded)
+		for _, record := range page.Targets {
+			// The client resolves saved targets, so ignoring a field could select the wrong hosts.
+			unreadable := record.Inspect("saved target", string(record.View.Name))
 			switch {
 			case unreadable == nil:
-				all = append(all, t)
+				all = append(all, record.View)
 			case len(names) > 0:
 				return nil, unreadable.Err()
 			default:
@@ -61,15 +53,6 @@ func ListSaved(ctx context.Context, api *client.Client, names ...string) ([]flee
 			return all, nil
 		}
 	}
-}
-
-// inspectSaved returns nil unless a saved target has a field of a newer release. The client
-// resolves saved targets, so ignoring such a field could select the wrong hosts.
-func inspectSaved(name fleet.TargetName, encoded []byte) *definition.Unreadable {
-	if err := wire.StrictJSON(encoded, new(fleet.TargetView)); err != nil {
-		return &definition.Unreadable{Noun: "saved target", Name: string(name), Reason: err.Error()}
-	}
-	return nil
 }
 
 // FindSaved returns one saved target. If it does not exist, the error suggests a similar name.
