@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/signature"
 )
 
 // Certificate lifetimes. The root certificate effectively never expires: every host pins its
@@ -314,7 +315,11 @@ func keyOf(c *x509.Certificate) (fleet.PublicKey, error) {
 }
 
 func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
-	if !signedBy(c, by) {
+	verify := signature.Verify
+	if c.IsCA {
+		verify = signature.VerifyCached // every handshake presents the same few authorities
+	}
+	if !verify(by, c.RawTBSCertificate, c.Signature) {
 		return refuse("a certificate is not signed by the next certificate in the chain")
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/signature"
 )
 
 // Use is a domain separator. It prefixes the signed bytes, so a signature made for one purpose
@@ -107,11 +108,11 @@ func (k PrivateKey) Signer() crypto.Signer {
 // Sign signs use, a zero byte and msg; nil when there is no key, or a protected key cannot
 // sign. Use SignContext for the keys of operators and the root key.
 func (k PrivateKey) Sign(use Use, msg []byte) []byte {
-	signature, err := k.SignContext(context.Background(), use, msg)
+	sig, err := k.SignContext(context.Background(), use, msg)
 	if err != nil {
 		return nil
 	}
-	return signature
+	return sig
 }
 
 // seed is the inverse of KeyFromSeed. The seed may be stored only in this package's key files.
@@ -121,7 +122,7 @@ func (k PrivateKey) seed() []byte { return k.key().Seed() }
 // Verify reports whether sig is pub's signature over msg for this use. The zero
 // key verifies nothing: it is a point of the curve for which anybody can sign.
 func Verify(pub fleet.PublicKey, use Use, msg, sig []byte) bool {
-	return !pub.IsZero() && len(sig) == ed25519.SignatureSize && ed25519.Verify(pub[:], signedBytes(use, msg), sig)
+	return !pub.IsZero() && signature.Verify(pub, signedBytes(use, msg), sig)
 }
 
 func signedBytes(use Use, msg []byte) []byte {

@@ -1,0 +1,48 @@
+// Package signature verifies Ed25519 signatures, and can cache those that are valid.
+package signature
+
+import (
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"sync/atomic"
+)
+
+// CacheAll makes Verify behave as VerifyCached. Only tests set it: their fleets run in one
+// process, where every host would repeat the same checks.
+var CacheAll bool
+
+// Verify reports whether a signature of a message is valid.
+func Verify(key [ed25519.PublicKeySize]byte, message, signature []byte) bool {
+	if CacheAll {
+		return VerifyCached(key, message, signature)
+	}
+	return ed25519.Verify(key[:], message, signature)
+}
+
+const cacheSlots = 4096
+
+// valid holds a digest of the key, signature and message of each recent successful check.
+// A new entry replaces the one in its slot.
+var valid [cacheSlots]atomic.Pointer[[sha256.Size]byte]
+
+// VerifyCached is Verify for a signature that is presented many times.
+func VerifyCached(key [ed25519.PublicKeySize]byte, message, signature []byte) bool {
+	// The digest below is unambiguous only because the key and the signature have fixed sizes.
+	if len(signature) != ed25519.SignatureSize {
+		return false
+	}
+
+	digest := sha256.Sum256(slices.Concat(key[:], signature, message))
+	slot := &valid[binary.BigEndian.Uint16(digest[:])%cacheSlots]
+	if known := slot.Load(); known != nil && *known == digest {
+		return true
+	}
+
+	if !ed25519.Verify(key[:], message, signature) {
+		return false
+	}
+	slot.Store(&digest)
+	return true
+}
