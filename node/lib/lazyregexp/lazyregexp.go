@@ -1,5 +1,5 @@
 // Package lazyregexp compiles regular expressions on first use. Every CLI command and
-// keeper initialises all packages, and needs few of their expressions.
+// keeper initializes all packages, and needs few of their expressions.
 package lazyregexp
 
 import (
@@ -16,10 +16,20 @@ type Regexp func() *regexp.Regexp
 // test of a package finds an invalid expression.
 func New(expression string) Regexp {
 	r := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
-	if len(os.Args) > 0 && strings.HasSuffix(strings.TrimSuffix(os.Args[0], ".exe"), ".test") {
+	if runsTests() {
 		r()
 	}
 	return r
+}
+
+// runsTests reports whether "go test" started this process. It is false for a test binary that
+// acts as a keeper or another child process, of which the tests start thousands.
+func runsTests() bool {
+	if len(os.Args) < 2 {
+		return false
+	}
+	isTestBinary := strings.HasSuffix(strings.TrimSuffix(os.Args[0], ".exe"), ".test")
+	return isTestBinary && strings.HasPrefix(os.Args[1], "-test.")
 }
 
 // Match calls [regexp.Regexp.Match].
