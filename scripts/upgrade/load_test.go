@@ -38,16 +38,23 @@ type load struct {
 // maxFailed is the number of failures after which the load stops.
 const maxFailed = 10
 
+// loadInterval is the least time between the requests of one client. Without it, the load takes
+// every core that the machine has, and only slows down the upgrades that it should accompany.
+const loadInterval = 50 * time.Millisecond
+
 func (w *world) begin(node fleet.NodeID) *load {
 	l := &load{w: w, stop: make(chan struct{})}
 	each := func(f func(ctx context.Context, api *client.Client, n int) error) {
 		l.wg.Go(func() {
 			var api *client.Client
+			ticker := time.NewTicker(loadInterval)
+			defer ticker.Stop()
+
 			for n := 1; ; n++ {
 				select {
 				case <-l.stop:
 					return
-				default:
+				case <-ticker.C:
 				}
 				l.pause.RLock()
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
