@@ -97,7 +97,7 @@ type Config struct {
 	// so that they do not depend on the machine.
 	InventoryTypes []string
 
-	// PatchRoot is a directory that stands in for "/" when a test scans or patches the host.
+	// PatchRoot is the directory that scans and patches use as "/". Only tests set it.
 	PatchRoot string
 
 	hostsPerBeat int        // see quiet.Config
