@@ -35,15 +35,19 @@ keep node/trust/ticket $(cd node/trust/ticket/testdata && ls -- *.hex)
 # a sample there with this tree's code.
 stored=(
   node/cluster/backup
+  node/cluster/enrol
   node/cluster/nextroot
   node/feature/apps
+  node/feature/assignments
   node/feature/facts
   node/feature/hardening
   node/feature/installer
   node/feature/patch
   node/feature/recordings
+  node/feature/resource
   node/feature/session
   node/identity
+  node/spec/definition
 )
 if [ "$version" != unreleased ]; then
   for package in "${stored[@]}"; do

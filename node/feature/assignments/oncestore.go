@@ -70,11 +70,7 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	lock := &s.locks[int(peer.Key[0])%len(s.locks)]
 	lock.Lock()
 	defer lock.Unlock()
-	var stored [][]byte
-	b, err := bounded.ReadFile(filepath.Join(s.files.dir, string(peer.Node)), rpc.MaxOnceRuns)
-	if err == nil {
-		err = wire.Unmarshal(b, &stored)
-	}
+	stored, err := s.load(peer.Node)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the host and the other voters have copies
 		s.host.Log("associations").Warn("cannot read run receipts", "node", peer.Node, "err", err)
 	}
@@ -91,11 +87,27 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 		}
 	}
 	if kept := slices.SortedFunc(maps.Values(signed), bytes.Compare); len(req.Receipts)+len(req.Drop) > 0 && !slices.EqualFunc(kept, stored, bytes.Equal) {
-		if err := s.files.write(string(peer.Node), wire.MustMarshal(kept)); err != nil {
+		if err := s.save(peer.Node, kept); err != nil {
 			return nil, err
 		}
 	}
 	return &rpc.OnceRunsResponse{Receipt: signed[slot{req.Name, true}]}, nil
+}
+
+// load returns the signed receipts of a host, without verifying them.
+func (s *ReceiptStore) load(node fleet.NodeID) ([][]byte, error) {
+	b, err := bounded.ReadFile(filepath.Join(s.files.dir, string(node)), rpc.MaxOnceRuns)
+	if err != nil {
+		return nil, err
+	}
+
+	var receipts [][]byte
+	err = wire.Unmarshal(b, &receipts)
+	return receipts, err
+}
+
+func (s *ReceiptStore) save(node fleet.NodeID, receipts [][]byte) error {
+	return s.files.write(string(node), wire.MustMarshal(receipts))
 }
 
 // slot is the key under which a receipt is kept, which bounds the number of receipts per host.

@@ -2,7 +2,6 @@ package installer
 
 import (
 	"os"
-	"path/filepath"
 	"reflect"
 	"testing"
 	"time"
@@ -46,11 +45,7 @@ func TestCorpus(t *testing.T) {
 		testcheck.NoError(t, corpusRecord(dir).save())
 	}
 
-	dirs, _ := filepath.Glob("testdata/corpus/*")
-	if len(dirs) == 0 {
-		t.Fatal("no corpus")
-	}
-	for _, dir := range dirs {
+	for _, dir := range testcheck.Corpora(t) {
 		got, err := load(dir)
 		testcheck.NoError(t, err)
 		if want := corpusRecord(dir); !reflect.DeepEqual(got, want) {

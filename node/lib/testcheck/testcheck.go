@@ -37,6 +37,17 @@ func Golden(t testing.TB, name string, got []byte) {
 	}
 }
 
+// Corpora returns the directories in testdata/corpus, one for each release. It fails if there is none.
+func Corpora(t testing.TB) []string {
+	t.Helper()
+	dirs, err := filepath.Glob("testdata/corpus/*")
+	NoError(t, err)
+	if len(dirs) == 0 {
+		t.Fatal("testdata/corpus is empty")
+	}
+	return dirs
+}
+
 // ChildInput returns the absolute path of a file that only a child process reads. Go's test cache
 // cannot see that, and would report a stale pass after the file changes, so this reads it too.
 func ChildInput(t testing.TB, name string) string {
