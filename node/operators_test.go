@@ -14,19 +14,23 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 )
 
 // machine is an operator's machine, with the newest trust.json that it has seen.
 type machine struct {
 	b     *simulation
 	trust []byte
+	floor identity.TrustFloor // of its credential
 }
 
 // open connects to one host.
 func (m *machine) open(name string) (*client.Client, error) {
-	return client.Open(m.b.t.Context(), m.b.cred, client.Options{
+	cred := m.b.cred
+	cred.TrustFloor = m.floor
+	return client.Open(m.b.t.Context(), cred, client.Options{
 		Dial: m.b.host.DialContext, Now: m.b.clock(operators), Addresses: []string{m.b.addr(name)}, Stale: true, Timeout: 10 * time.Second,
-		SeenTrust: m.trust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { m.trust = t.Raw() },
+		SeenTrust: m.trust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { m.trust, m.floor = t.Raw(), t.Floor() },
 	})
 }
 
@@ -58,6 +62,17 @@ func (m *machine) refused(name string) {
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
 		m.b.t.Errorf("the hint is %q", hint)
 	}
+
+	// A copy of the credential on another machine, such as a CI runner, has only the floor.
+	const belowFloor = "is older than the trust floor"
+	_, err = (&machine{b: m.b, floor: m.floor}).open(name)
+	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
+
+	guest := client.NewGuest(m.b.cred.Fleet, client.Options{
+		Dial: m.b.host.DialContext, Now: m.b.clock(operators), Addresses: []string{m.b.addr(name)}, TrustFloor: m.floor,
+	})
+	_, err = guest.Providers(m.b.t.Context(), "")
+	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
 }
 
 // alone partitions the named hosts from all others; the operator can still reach them.

@@ -20,6 +20,8 @@ type Credential struct {
 	Operator  fleet.OperatorName
 	Key       PrivateKey
 	Addresses []string // "host:port" of quorum hosts, at least one
+
+	TrustFloor TrustFloor // zero if an earlier release wrote the credential
 }
 
 // maxCredentialAddresses limits the addresses stored in a credential.
@@ -44,7 +46,7 @@ type credentialFile struct {
 // SaveCredential writes c with mode 0600. A file that exists is replaced only
 // if it holds the same key for the same operator of the same fleet (so that
 // addresses can be brought up to date); else the error is of kind Conflict.
-// A protected key in that file stays as it is: see ReplaceCredential.
+// A protected key in that file stays as it is, as does a higher trust floor: see ReplaceCredential.
 func SaveCredential(path string, c Credential) error {
 	file, err := c.file()
 	if err != nil {
@@ -60,6 +62,9 @@ func SaveCredential(path string, c Credential) error {
 		if loadErr == nil && old.Fleet == c.Fleet && old.Operator == c.Operator && old.Key.Public() == c.Key.Public() {
 			if old.Key.Protection() != Unprotected { // c may have been loaded before the passphrase was set
 				c.Key = old.Key
+			}
+			if old.TrustFloor.Above(c.TrustFloor) {
+				c.TrustFloor = old.TrustFloor
 			}
 			err = replaceCredential(path, c)
 		}
@@ -110,7 +115,7 @@ func (c Credential) file() (*credentialFile, error) {
 	}
 	file := &credentialFile{
 		Version: 1, Fleet: string(c.Fleet), Name: c.Name, Operator: string(c.Operator),
-		Addresses: c.Addresses,
+		Addresses: withFloorAddress(c.Addresses, c.TrustFloor),
 	}
 	if c.Key.protected == nil {
 		file.Key = c.Key.seed()
@@ -163,7 +168,7 @@ func SaveSeenTrust(path string, root fleet.PublicKey, t *Trust) error {
 }
 
 func (f *credentialFile) credential() (Credential, error) {
-	c := Credential{Name: f.Name, Addresses: f.Addresses}
+	c := Credential{Name: f.Name}
 	var err error
 	if c.Fleet, err = fleet.ParseID(f.Fleet); err != nil {
 		return Credential{}, err
@@ -177,10 +182,13 @@ func (f *credentialFile) credential() (Credential, error) {
 	if c.Key, err = f.key(); err != nil {
 		return Credential{}, err
 	}
-	if len(f.Addresses) == 0 || len(f.Addresses) > maxCredentialAddresses {
-		return Credential{}, fmt.Errorf("%d addresses: expected 1 to %d", len(f.Addresses), maxCredentialAddresses)
+	if c.Addresses, c.TrustFloor, err = splitFloorAddress(f.Addresses); err != nil {
+		return Credential{}, err
 	}
-	for _, a := range f.Addresses {
+	if len(c.Addresses) == 0 || len(f.Addresses) > maxCredentialAddresses {
+		return Credential{}, fmt.Errorf("%d addresses: expected 1 to %d", len(c.Addresses), maxCredentialAddresses)
+	}
+	for _, a := range c.Addresses {
 		if err := CheckAddress(a); err != nil {
 			return Credential{}, err
 		}

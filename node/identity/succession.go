@@ -51,6 +51,8 @@ type rootChange struct {
 	ByVoters [][]byte `msgpack:"q,omitempty"` // all voters of Base, in its order
 }
 
+func (c rootChange) byVoters() bool { return len(c.ByVoters) > 0 }
+
 func approval(base []byte, next fleet.PublicKey) []byte {
 	return fmt.Appendf(nil, "%s %s", fleet.Sum(base), next.Text())
 }
@@ -157,9 +159,9 @@ func successionOf(c *x509.Certificate) (*Succession, error) {
 	return s, nil
 }
 
-func (c *rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
+func (c rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
 	message := approval(c.Base, c.Key)
-	if len(c.ByVoters) == 0 {
+	if !c.byVoters() {
 		return Verify(previous, UseRootChange, message, c.ByRoot)
 	}
 	return slices.EqualFunc(base.Voters, c.ByVoters, func(v TrustVoter, signature []byte) bool {
@@ -210,7 +212,7 @@ func (s *Succession) CertificateOr(first []byte) []byte {
 
 // ByVoters reports whether the voters made the last change, without the previous key.
 func (s *Succession) ByVoters() bool {
-	return s != nil && len(s.history.Changes[len(s.bases)-1].ByVoters) > 0
+	return s != nil && s.history.Changes[len(s.bases)-1].byVoters()
 }
 
 // CheckRoot returns an error unless s leads to t's root key or to one of its successors. A
@@ -224,7 +226,7 @@ func (t *Trust) CheckRoot(s *Succession) error {
 		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", t.Succession.Key(first).Fingerprint()).
 			WithHint("use the file that \"fleet root-key rotate\" or \"fleet root-key replace\" created")
 	}
-	if s.Changes() > known && len(s.history.Changes[known].ByVoters) > 0 && t.NewerThan(s.bases[known].Epoch, s.bases[known].Version) {
+	if s.Changes() > known && s.history.Changes[known].byVoters() && t.NewerThan(s.bases[known].Epoch, s.bases[known].Version) {
 		return fleet.Errorf(fleet.Denied, "the voters approved this root key under trust.json version %d, which version %d has replaced", s.bases[known].Version, t.Version)
 	}
 	return nil

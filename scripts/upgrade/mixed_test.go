@@ -64,6 +64,7 @@ func TestMixedVersions(t *testing.T) {
 	for cli := range w.binaries {
 		w.mustFleet(cli, "runbook", "run", "locking")
 	}
+	w.previousAcceptsTrustFloors()
 
 	restore(w.hosts[3], "deploy")
 	w.same("level 6 data after the restore", level6Data, w.outputsAt(w.hosts[3], "previous", level6Listings...))

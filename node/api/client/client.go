@@ -109,9 +109,17 @@ type Options struct {
 
 	// KeepTrust is called to save each trust.json that is newer than SeenTrust, the newest one
 	// that this machine has seen. Hosts that are not voters in the newest one are rejected. If
-	// KeepTrust is nil, any host with a quorum certificate for the fleet is accepted.
+	// KeepTrust is nil and there is no trust floor, any host with a quorum certificate for the
+	// fleet is accepted.
 	KeepTrust func(root fleet.PublicKey, t *identity.Trust)
 	SeenTrust []byte
+
+	// TrustFloor is the oldest trust.json to accept. The credential's floor applies if it is higher.
+	TrustFloor identity.TrustFloor
+
+	// OnWeakTrust, if set, is called with identity.Trust.Weakness when the client accepts a
+	// trust.json that neither a floor, SeenTrust nor the Agent vouches for.
+	OnWeakTrust func(weakness string)
 
 	// Renewed, if set, is called before each request. It returns the key of the
 	// operator's latest login, or false to keep the current one.
@@ -156,6 +164,12 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	opts.Timeout = cmp.Or(opts.Timeout, defaultTimeout)
 	if opts.Dial == nil {
 		opts.Dial = new(net.Dialer).DialContext
+	}
+	if cred.TrustFloor.Above(opts.TrustFloor) {
+		opts.TrustFloor = cred.TrustFloor
+	}
+	if opts.KeepTrust == nil && opts.TrustFloor.Above(identity.FirstTrustFloor) {
+		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {} // turns verification on
 	}
 	c := &Client{cred: cred, opts: opts, addresses: slices.Clone(cred.Addresses)}
 	l := c.newLink(cred.Key)

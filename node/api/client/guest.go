@@ -61,8 +61,8 @@ type Guest struct {
 	addresses []string // most recently successful first
 }
 
-// NewGuest returns a guest of a fleet. It uses Addresses, Dial, Now, SeenTrust and KeepTrust of
-// opts, and also tries the voters that it learns of.
+// NewGuest returns a guest of a fleet. Of opts, it uses Addresses, Dial, Now, the fields about
+// trust, and the Agent's trust.json. It also tries the voters that it learns of.
 func NewGuest(id fleet.ID, opts Options) *Guest {
 	if opts.Now == nil {
 		opts.Now = time.Now
@@ -78,6 +78,9 @@ func NewGuest(id fleet.ID, opts Options) *Guest {
 
 // Fleet returns the fleet's ID.
 func (g *Guest) Fleet() fleet.ID { return g.id }
+
+// TrustFloor returns the floor for the credential of a login.
+func (g *Guest) TrustFloor() identity.TrustFloor { return g.client.TrustFloor() }
 
 // Addresses returns the known voter addresses.
 func (g *Guest) Addresses() []string {
@@ -192,8 +195,12 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	if err != nil {
 		return nil, err
 	}
-	g.client.newestTrust(root, g.client.opts.SeenTrust)
-	if t := g.client.newestTrust(root, shown); t == nil || !t.IsVoter(conn.Peer.Node, conn.Peer.Key) {
+	g.client.adoptLocalTrust(ctx, root)
+	trust, err := g.client.adoptPresentedTrust(root, shown)
+	if err != nil {
+		return nil, err
+	}
+	if trust == nil || !trust.IsVoter(conn.Peer.Node, conn.Peer.Key) {
 		return nil, errors.New("the host is not a voter")
 	}
 	g.prefer(nil, w.Quorum[:min(len(w.Quorum), maxQuorum)])

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/errno"
 	"fleet/node/system/adminpipe"
@@ -98,6 +99,16 @@ func (l *Local) trust(ctx context.Context) []byte {
 		return nil
 	}
 	return result.Trust
+}
+
+// TrustFloor returns the floor of the agent's trust.json. root is the fleet's first root key.
+// The floor is zero if the agent does not respond, or belongs to another fleet.
+func (l *Local) TrustFloor(ctx context.Context, root fleet.PublicKey) identity.TrustFloor {
+	t, err := identity.ParseTrust(l.trust(ctx), root)
+	if err != nil {
+		return identity.TrustFloor{}
+	}
+	return t.Floor()
 }
 
 // maxProfile limits the size of a profile.

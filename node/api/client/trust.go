@@ -19,7 +19,7 @@ import (
 // This file lets the client distinguish current voters from former ones. A quorum certificate
 // is valid for 400 days, so only trust.json shows who is a voter now. It is signed by the root
 // key, so any host may supply it. The client keeps the newest version, so that a stolen former
-// voter cannot present an older one.
+// voter cannot present an older one. A client that has seen none relies on its trust floor.
 
 // notVoterError means that a host presented a quorum certificate but is not a voter.
 type notVoterError struct{ error }
@@ -40,8 +40,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	if err != nil || c.opts.KeepTrust == nil {
 		return // verifyVoter reports the error
 	}
-	c.newestTrust(root, c.opts.SeenTrust)
-	t := c.newestTrust(root, c.opts.Agent.trust(ctx))
+	t := c.adoptLocalTrust(ctx, root)
 	if t == nil || t.Epoch <= 1 || t.IsVoter(to.Peer.Node, to.Peer.Key) || addr == throughAgent {
 		return
 	}
@@ -81,7 +80,9 @@ func (c *Client) verifyVoter(ctx context.Context, conn *transport.Conn, w *Welco
 		if err != nil {
 			return err
 		}
-		newest = c.newestTrust(root, presented)
+		if newest, err = c.adoptPresentedTrust(root, presented); err != nil {
+			return err
+		}
 	}
 	if newest == nil {
 		return fleet.Errorf(fleet.Unavailable, "%s did not present a trust.json for this fleet", conn.Peer.Node)
@@ -102,20 +103,65 @@ func (c *Client) Trust() *identity.Trust {
 	return c.trust
 }
 
-// newestTrust adopts presented if it is newer and signed by the root key, and returns the
-// newest known trust.json.
-func (c *Client) newestTrust(root fleet.PublicKey, presented []byte) *identity.Trust {
-	t, err := identity.ParseTrust(presented, root)
+// TrustFloor returns the floor for credentials that this client hands out: that of the newest
+// known trust.json, or else its own.
+func (c *Client) TrustFloor() identity.TrustFloor {
+	if t := c.Trust(); t != nil {
+		return t.Floor()
+	}
+	return c.opts.TrustFloor
+}
+
+// adoptLocalTrust considers the copies of trust.json on this machine, and returns the newest
+// known one. A copy that is missing, damaged or below the floor is ignored.
+func (c *Client) adoptLocalTrust(ctx context.Context, root fleet.PublicKey) *identity.Trust {
+	for _, raw := range [][]byte{c.opts.SeenTrust, c.opts.Agent.trust(ctx)} {
+		t, err := identity.ParseTrust(raw, root)
+		if err == nil && c.opts.TrustFloor.Check(t) == nil {
+			c.adoptIfNewer(root, t)
+		}
+	}
+	return c.Trust()
+}
+
+// adoptPresentedTrust considers the trust.json of a host, and returns the newest known one,
+// which may be nil.
+func (c *Client) adoptPresentedTrust(root fleet.PublicKey, raw []byte) (*identity.Trust, error) {
+	presented, err := identity.ParseTrust(raw, root)
+	known := c.Trust()
+	if err != nil {
+		return known, nil
+	}
+
+	if err := c.opts.TrustFloor.Check(presented); err != nil {
+		if known != nil {
+			return known, nil // it decides whether the host is a voter
+		}
+		return nil, notVoterError{fleet.Errorf(fleet.Unavailable, "%v", err).
+			WithHint("no request was sent to this host, which is outdated or has been stolen. Use another voter with --connect IP:PORT")}
+	}
+
+	adopted := c.adoptIfNewer(root, presented)
+	unvouched := known == nil && c.opts.TrustFloor.IsZero()
+	if weakness := presented.Weakness(); adopted && unvouched && weakness != "" && c.opts.OnWeakTrust != nil {
+		c.opts.OnWeakTrust(weakness)
+	}
+	return c.Trust(), nil
+}
+
+// adoptIfNewer keeps and saves t if it replaces the newest known trust.json.
+func (c *Client) adoptIfNewer(root fleet.PublicKey, t *identity.Trust) (adopted bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != nil || c.trust != nil && !t.Replaces(c.trust) {
-		return c.trust
+	if c.trust != nil && !t.Replaces(c.trust) {
+		return false
 	}
+
 	c.trust, c.root = t, root
-	if !bytes.Equal(presented, c.opts.SeenTrust) {
+	if !bytes.Equal(t.Raw(), c.opts.SeenTrust) {
 		c.opts.KeepTrust(root, t)
 	}
-	return t
+	return true
 }
 
 // fetchTrust requests a host's trust.json over an unused connection, which remains usable afterward.

@@ -62,6 +62,7 @@ are compared. This requires Read without limits.
 With FILE, or - for stdin, check an export. No host is contacted and no credential is
 needed. Anyone can create a fleet and sign an export, so the signer is compared with
 --fleet-id, or else with your credential's fleet. With neither, you get a warning.
+With --trust-floor, an export that only former voters signed does not verify.
 
 Examples:
   fleet audit verify
@@ -72,6 +73,7 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
 					opt.FleetID.Define("`ID` or root key fingerprint of the fleet that must have signed FILE"),
+					kit.TrustFloorFlag(),
 				}, kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 0, 1, kit.FormChecked(e.auditVerify)),
 		},

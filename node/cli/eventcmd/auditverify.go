@@ -1,6 +1,7 @@
 package eventcmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/audit"
 )
@@ -61,6 +63,9 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	if opt.FleetID.IsSet(c) {
 		return kit.Usagef("--fleet-id requires FILE")
 	}
+	if kit.TrustFloorOption.IsSet(c) {
+		return kit.Usagef("--trust-floor requires FILE")
+	}
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
@@ -109,27 +114,49 @@ func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProble
 	}
 }
 
-// auditAnchor returns the ID of the fleet that must have signed an export, and the source of
-// that ID. Both are empty if it is unknown.
-func (e *CLI) auditAnchor(c *cli.Context) (id fleet.ID, source string, err error) {
+// An auditAnchor is what the user knows about the fleet that must have signed an export.
+type auditAnchor struct {
+	fleet  fleet.ID // empty if it is unknown
+	source string   // of that ID
+
+	required identity.TrustFloor // from --trust-floor
+
+	// A credential's floor can only vouch for an export. It rises over time, and would reject
+	// older exports that are genuine.
+	credential identity.TrustFloor
+}
+
+func (e *CLI) auditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
+	if anchor.required, err = kit.TrustFloor(c); err != nil {
+		return anchor, err
+	}
+
 	if opt.FleetID.IsSet(c) {
-		if id, err = audit.ParseFleet(opt.FleetID.Get(c)); err != nil {
-			return "", "", kit.Usagef("--fleet-id: %s", err)
+		if anchor.fleet, err = audit.ParseFleet(opt.FleetID.Get(c)); err != nil {
+			return anchor, kit.Usagef("--fleet-id: %s", err)
 		}
-		return id, "--fleet-id", nil
+		anchor.source = "--fleet-id"
+		return anchor, nil
 	}
+
 	cred, _, err := e.Credential(c)
-	if kit.IsNoCredential(err) && !kit.Opt.Credential.IsSet(c) && !kit.Opt.Context.IsSet(c) {
-		return "", "", nil
+	named := kit.Opt.Credential.IsSet(c) || kit.Opt.Context.IsSet(c)
+	switch {
+	case !kit.IsNoCredential(err) || named:
+		anchor.fleet, anchor.source, anchor.credential = cred.Fleet, "your credential", cred.TrustFloor
+		return anchor, err
+	case !anchor.required.IsZero():
+		return anchor, kit.Usagef("--trust-floor requires --fleet-id or a credential")
 	}
-	return cred.Fleet, "your credential", err
+	return anchor, nil
 }
 
 func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
-	expected, source, err := e.auditAnchor(c)
+	anchor, err := e.auditAnchor(c)
 	if err != nil {
 		return err
 	}
+	expected, source := anchor.fleet, anchor.source
 	e.Sent = true // later errors concern the file and are not usage errors
 	in := e.In
 	if path != "-" {
@@ -144,6 +171,7 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
+	report.RequireFloor(anchor.required)
 	for i := range report.Problems {
 		report.Problems[i].File = path
 	}
@@ -179,6 +207,12 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 		e.WarningLines([]fleet.Warning{{
 			Message: "anyone can create a fleet and sign an export; this one was not compared with a fleet that you know",
 			Remedy:  "get the fleet ID from a source that you trust (\"fleet whoami\" shows it), and pass it with --fleet-id",
+		}})
+	}
+	if weakness := report.Weakness(cmp.Or(anchor.required, anchor.credential)); weakness != "" {
+		e.WarningLines([]fleet.Warning{{
+			Message: "a former key could have signed this export: " + weakness,
+			Remedy:  "pass --trust-floor with the floor that \"fleet context show\" printed when the export was made",
 		}})
 	}
 	return e.auditGaps(report)

@@ -35,6 +35,27 @@ func TimeoutFlag() []cli.Flag {
 	return []cli.Flag{Opt.Timeout.Define("wait at most `DURATION` for a response, such as 30s (default 20s)")}
 }
 
+// TrustFloorOption is --trust-floor.
+var TrustFloorOption = Bind[struct{ TrustFloor String }]().TrustFloor
+
+// TrustFloorFlag returns the --trust-floor flag.
+func TrustFloorFlag() cli.Flag {
+	return TrustFloorOption.Define("reject voters from before `FLOOR`, as shown by an operator's \"fleet context show\"")
+}
+
+// TrustFloor reads --trust-floor. The floor is zero if the flag is absent.
+func TrustFloor(c *cli.Context) (identity.TrustFloor, error) {
+	if !TrustFloorOption.IsSet(c) {
+		return identity.TrustFloor{}, nil
+	}
+
+	floor, err := identity.ParseTrustFloor(TrustFloorOption.Get(c))
+	if err != nil {
+		return floor, Usagef("--trust-floor: %s", err).WithHint("%s", fleet.HintOf(err))
+	}
+	return floor, nil
+}
+
 func StaleFlag() []cli.Flag {
 	return []cli.Flag{Opt.Stale.Define("read the contacted host's copy, which may be outdated; works without a quorum")}
 }

@@ -129,7 +129,8 @@ func (e *CLI) contextShow(c *cli.Context) error {
 	}
 	return e.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
 		kit.Properties(w, "context", v.Name, "used", v.Reason, "fleet", v.FleetName+"  "+string(v.FleetId), "operator", string(v.Operator),
-			"key", v.KeyId, "public key", v.PublicKey, "protection", strings.TrimSpace(string(v.Protection)+"  "+v.SSHKey), "file", e.Tilde(v.File), "addresses", strings.Join(v.Addresses, " "))
+			"key", v.KeyId, "public key", v.PublicKey, "protection", strings.TrimSpace(string(v.Protection)+"  "+v.SSHKey), "file", e.Tilde(v.File), "addresses", strings.Join(v.Addresses, " "),
+			"floor", v.TrustFloor)
 	}})
 }
 

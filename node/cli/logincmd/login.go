@@ -41,7 +41,8 @@ with the same key.
 HOST is a voter's name or IP[:PORT], and is optional on a fleet host for root and the
 group fleet. Compare the root key fingerprint with the fleet ID in another operator's
 "fleet context show" or "fleet status", or pass the ID with --fleet. A host that cannot
-authenticate under that root key is rejected.
+authenticate under that root key is rejected. Pass the floor that "fleet context show"
+prints with --trust-floor, so that a stolen former voter is rejected too.
 
 --key-file imports an existing private key, or a complete credential such as the one
 that "fleet init" wrote.
@@ -73,6 +74,7 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
 			opt.Operator.Define("your operator `NAME` (default: user@host)"),
 			opt.Fleet.Define("expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet", "root"),
+			kit.TrustFloorFlag(),
 			kit.Opt.Context.Define("save the context as `NAME` (default: the fleet's name)"),
 			opt.KeyFile.Define("use the credential or PEM Ed25519 key in `FILE` instead of a new key"),
 			opt.SSHAgent.Define("use the only Ed25519 key in ssh-agent instead of a new key"),
@@ -104,7 +106,17 @@ func (e *CLI) login(c *cli.Context) error {
 	if e.CredentialDir() == "" {
 		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
-	l := credentials.Login{Dir: e.Store(), Context: kit.Opt.Context.Get(c), Dial: e.Dial, Now: e.Now}
+	l := credentials.Login{Dir: e.Store(), Context: kit.Opt.Context.Get(c), Dial: e.Dial, Now: e.Now, Agent: e.Local(c)}
+	if l.TrustFloor, err = kit.TrustFloor(c); err != nil {
+		return err
+	}
+	l.OnWeakTrust = func(weakness string) {
+		e.WarningLines([]fleet.Warning{{
+			Message: weakness + ", and nothing on this machine shows that this is current",
+			Remedy:  "if you expect more voters, log out, and log in with the --trust-floor from an operator's \"fleet context show\"",
+		}})
+	}
+
 	if opt.SSO.Get(c) {
 		return e.loginSSO(c, l, cmp.Or(wait, defaultLogin))
 	}
@@ -153,6 +165,9 @@ func (e *CLI) login(c *cli.Context) error {
 		again := fmt.Sprintf("fleet login %s --fleet %s", kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 		if l.Context != "" {
 			again += " --context " + l.Context
+		}
+		if !l.TrustFloor.IsZero() {
+			again += " --trust-floor " + l.TrustFloor.String()
 		}
 		return e.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, r.Command)

@@ -91,6 +91,7 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 		return err
 	}
 	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
+	cred.TrustFloor = guest.TrustFloor()
 	// Wait until the voters accept the new login, but no longer than its lifetime.
 	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)))
 	defer cancel()

@@ -94,6 +94,9 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	}
 
 	opts := client.Options{Addresses: found.addresses, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
+	if found.credential != nil {
+		opts.TrustFloor = found.credential.TrustFloor
+	}
 	beside := found.path
 	if dir := e.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
 		beside = filepath.Join(dir, string(found.id))

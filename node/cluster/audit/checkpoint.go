@@ -134,10 +134,18 @@ type SignedCheckpoint struct {
 	RootKey    string                  `json:"RootKey"` // the key that signed Trust; its hash is the fleet ID
 }
 
-// parseCheckpoint verifies the first line of an export, and returns the voters that signed it.
-func parseCheckpoint(line []byte) (*Checkpoint, []span, []fleet.NodeID, error) {
-	fail := func(format string, args ...any) (*Checkpoint, []span, []fleet.NodeID, error) {
-		return nil, nil, nil, fleet.Errorf(fleet.Invalid, format, args...)
+// A verifiedCheckpoint is a checkpoint that enough voters of its own trust.json have signed.
+type verifiedCheckpoint struct {
+	Checkpoint
+	spans   []span
+	signers []fleet.NodeID
+	trust   *identity.Trust
+}
+
+// parseCheckpoint verifies the first line of an export.
+func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
+	fail := func(format string, args ...any) (*verifiedCheckpoint, error) {
+		return nil, fleet.Errorf(fleet.Invalid, format, args...)
 	}
 	var version struct{ Checkpoint struct{ Format int } }
 	if err := json.Unmarshal(line, &version); err != nil {
@@ -178,5 +186,5 @@ func parseCheckpoint(line []byte) (*Checkpoint, []span, []fleet.NodeID, error) {
 		}
 		spans[i].known = true
 	}
-	return &p, spans, signers, nil
+	return &verifiedCheckpoint{Checkpoint: p, spans: spans, signers: signers, trust: trust}, nil
 }

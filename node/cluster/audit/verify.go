@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 )
 
 // maxExportLine is the size of the longest line of an export, which is the checkpoint.
@@ -30,6 +31,10 @@ type ExportReport struct {
 	From    string             `json:"From,omitempty"`  // the time of the first line
 	To      string             `json:"To,omitempty"`    // the time of the last line
 	Epoch   uint32             `json:"Epoch,omitempty"` // the epoch of the last line; set after a restore
+
+	// Trust names the signers' keys. Former voters can still sign under an old one, so compare it
+	// with a trust floor.
+	Trust *identity.Trust `json:"-"`
 
 	UTF16        bool                 `json:"UTF16,omitempty"` // the file was converted, which can change its text
 	Problems     []fleet.AuditProblem `json:"Problems,omitempty"`
@@ -89,7 +94,7 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 // begin reads the checkpoint, and reports whether it is valid.
 func (report *ExportReport) begin(c *chain, line []byte) bool {
 	const opening = `{"Checkpoint":`
-	p, spans, signers, err := parseCheckpoint(line)
+	p, err := parseCheckpoint(line)
 	switch {
 	case SeqOf(line) != 0:
 		err = errors.New(`no checkpoint: the first line was removed, or "fleet audit export" did not write this file`)
@@ -100,8 +105,9 @@ func (report *ExportReport) begin(c *chain, line []byte) bool {
 		report.Problems = []fleet.AuditProblem{{Line: c.line, Message: err.Error()}}
 		return false
 	}
-	report.FleetId, report.Signers, report.Seq, report.Gaps = p.FleetId, signers, p.Seq, p.Gaps
-	c.spans = spans
+	report.FleetId, report.Signers, report.Seq, report.Gaps = p.FleetId, p.signers, p.Seq, p.Gaps
+	report.Trust = p.trust
+	c.spans = p.spans
 	c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
 		at := p.mark(seq)
 		known = at >= 0 && at < len(p.Marks) && p.Marks[at] != '-'

@@ -61,11 +61,12 @@ type world struct {
 	fsm     *raftfsm.FSM
 	index   uint64
 	nonce   byte
+	floor   identity.TrustFloor // of new tokens
 }
 
 func newWorld(t *testing.T, n *memnet.Network) *world {
 	t.Helper()
-	w := &world{t: t, net: n, options: initOptions(t.TempDir())}
+	w := &world{t: t, net: n, options: initOptions(t.TempDir()), floor: identity.FirstTrustFloor}
 	w.result = must[*InitResult](t)(Init(t.Context(), w.options))
 	dir, _, err := OpenDir(w.options.DataDir)
 	testcheck.NoError(t, err)
@@ -88,7 +89,7 @@ func (w *world) apply(body entry.Body) raftfsm.Answer {
 func (w *world) activation(limit int64, life time.Duration, addrs ...string) identity.JoinToken {
 	w.t.Helper()
 	w.nonce++
-	code := identity.Code{'C', w.nonce}
+	code := identity.NewCodeWithFloor(w.floor)
 	public := code.Key().Public()
 	now := time.Now()
 	request := must[[]byte](w.t)(json.Marshal(entry.CreateActivationV1{

@@ -154,6 +154,7 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	removeOnError(filepath.Dir(o.CredentialPath))
 	cred := identity.Credential{
 		Fleet: fleetID, Name: o.Name, Operator: o.Operator, Key: operatorKey, Addresses: []string{o.Advertise},
+		TrustFloor: identity.FirstTrustFloor,
 	}
 	if err := os.MkdirAll(filepath.Dir(o.CredentialPath), 0o700); err != nil {
 		return nil, fmt.Errorf("create the credential's directory: %w", err)

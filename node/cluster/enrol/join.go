@@ -102,6 +102,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 		}, key, o.Token.Code)
 		return hello{Request: request, RootPin: o.Token.RootPin}, err
 	}}
+	j.floor = o.Token.Floor()
 	if len(o.Token.Addresses) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").WithHint("create a new one with: fleet activation create --address IP:PORT")
 	}
@@ -130,6 +131,7 @@ type joiner struct {
 	dial   transport.DialFunc // nil uses the default dialer
 	now    func() time.Time
 	root   fleet.Digest // hash of the fleet's root key
+	floor  identity.TrustFloor
 	key    identity.PrivateKey
 	hello  func(peer identity.Peer) (hello, error) // builds the request for a quorum member
 	onSlow func(addr string)                       // optional; see JoinOptions.OnSlow
@@ -369,8 +371,30 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 		}
 		return nil, redirect, nil
 	}
+
+	// This is checked for each host, so that the others are still asked if one is outdated.
+	if err := j.checkFloor(&a); err != nil {
+		return nil, nil, err
+	}
 	f.answer, f.offset = &a, time.Unix(0, a.Time).Sub(sent.Round(0))
 	return f, nil, nil
+}
+
+// checkFloor rejects a response whose trust.json is older than the join token.
+func (j *joiner) checkFloor(a *answer) error {
+	if j.floor.IsZero() {
+		return nil
+	}
+
+	_, trust, err := j.parseTrust(a)
+	if err != nil {
+		return nil // check reports it
+	}
+	if err := j.floor.Check(trust); err != nil {
+		return fleet.Errorf(fleet.Unauthenticated, "the join token rejects this voter: %w", err).
+			WithHint("this host is outdated or has been stolen; join through another voter")
+	}
+	return nil
 }
 
 // isFinal reports whether a rejection is authoritative, rather than a failure that another
@@ -394,22 +418,30 @@ type verifiedReply struct {
 	peers []Peer
 }
 
-func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) {
+// parseTrust returns the fleet's first root key and the trust.json of a response.
+func (j *joiner) parseTrust(a *answer) (fleet.PublicKey, *identity.Trust, error) {
 	rootCert, err := x509.ParseCertificate(a.Root)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the root certificate in the response: %w", err)
+		return fleet.PublicKey{}, nil, fleet.Errorf(fleet.Invalid, "cannot parse the root certificate in the response: %w", err)
 	}
 	root, err := identity.FirstRootKey(rootCert)
 	if err != nil {
-		return nil, err
+		return root, nil, err
 	}
 	if fleet.Sum(root[:]) != j.root {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the root key in the response does not match the join token")
+		return root, nil, fleet.Errorf(fleet.Unauthenticated, "the root key in the response does not match the join token")
 	}
+
 	trust, err := identity.ParseTrust(a.Trust, root)
+	return root, trust, err
+}
+
+func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) {
+	root, trust, err := j.parseTrust(a)
 	if err != nil {
 		return nil, err
 	}
+
 	var chain []*x509.Certificate
 	for _, der := range [][]byte{a.Certificate, a.Issuer, a.Root} {
 		cert, err := x509.ParseCertificate(der)
@@ -464,6 +496,10 @@ func (j *joiner) save(dir *Dir, a *answer, offset time.Duration, rootPin string)
 	r := &JoinResult{Fleet: trust.Fleet, Name: a.FleetName, Node: peer.Node, NodeName: a.NodeName, Quorum: peers, ClockOffset: offset}
 	if id, err := fleet.ParseNodeID(a.Replaces); err == nil {
 		r.Replaces = id
+	}
+	if weakness := trust.Weakness(); weakness != "" && j.floor.IsZero() {
+		r.Warnings = append(r.Warnings, weakness+", and the join token is too old to show that this is current: "+
+			"check that \"fleet node ls\" lists this host, and create a new token for other hosts")
 	}
 	if w := clockWarning(offset); w != "" {
 		r.Warnings = append(r.Warnings, w)

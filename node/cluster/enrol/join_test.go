@@ -857,3 +857,27 @@ func TestJoinCanceledDuringBackoff(t *testing.T) {
 		}
 	})
 }
+
+// The fleet's first voter is stolen after two more were added. It still has the first trust.json,
+// under which it signs tickets alone.
+func TestJoinRejectsOldTrust(t *testing.T) {
+	simulate(t, "new token", func(t *testing.T, w *world) {
+		w.quorumHost()
+		w.floor = identity.TrustFloor{Epoch: 1, Version: 2}
+		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
+
+		_, err := Join(t.Context(), o)
+		testcheck.Error(t, err, fleet.Unauthenticated, "trust.json 1.1 is older than the trust floor 1.2")
+		notEnrolled(t, o.DataDir)
+	})
+
+	simulate(t, "token without a floor", func(t *testing.T, w *world) {
+		w.quorumHost()
+		w.floor = identity.TrustFloor{}
+
+		r := must[*JoinResult](t)(Join(t.Context(), w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))))
+		if len(r.Warnings) != 1 || !strings.Contains(r.Warnings[0], "has a single voter") {
+			t.Errorf("got the warnings %q, want one about the single voter", r.Warnings)
+		}
+	})
+}

@@ -82,7 +82,17 @@ func AsOperator(api *client.Client) *Grantor {
 func credentialFor(api *client.Client, name string) identity.Credential {
 	return identity.Credential{
 		Fleet: api.Fleet(), Name: api.FleetName(), Operator: fleet.OperatorName(name), Addresses: credentials.MergeAddresses(api.Quorum(), nil),
+		TrustFloor: api.TrustFloor(),
 	}
+}
+
+// localTrustFloor returns the floor of the local agent's trust.json.
+func localTrustFloor(ctx context.Context, local *client.Local, file *identity.RootKeyFile) (identity.TrustFloor, error) {
+	first, err := identity.VerifyRoot(file.Certificate, file.Fleet)
+	if err != nil {
+		return identity.TrustFloor{}, err
+	}
+	return local.TrustFloor(ctx, first), nil
 }
 
 // AsRoot returns a Grantor that signs with the root key and submits through the
@@ -102,6 +112,9 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s", file.Path, status.FleetName)
 	}
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
+	if template.TrustFloor, err = localTrustFloor(ctx, local, file); err != nil {
+		return nil, err
+	}
 	if len(template.Addresses) == 0 && status.Role == fleet.RoleNameVoter { // the agent has not loaded the registry yet
 		template.Addresses = []string{status.Address}
 	}

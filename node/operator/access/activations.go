@@ -165,8 +165,9 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 			}
 		}
 	}
-	code, err := identity.NewCode()
-	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: code, Addresses: addresses, RootPin: current.Succession.Pin()}, err
+
+	floor := current.Floor()
+	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: identity.NewCodeWithFloor(floor), Addresses: addresses, RootPin: floor.RootPin}, nil
 }
 
 // Usable reports whether a host can still join with an activation.

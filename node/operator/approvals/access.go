@@ -79,7 +79,7 @@ func newCredential(api *client.Client, role string) (identity.Credential, error)
 	}
 	return identity.Credential{
 		Fleet: api.Fleet(), Name: api.FleetName(), Operator: leaseName(api.Operator(), role, key.Public()), Key: key,
-		Addresses: credentials.MergeAddresses(api.Quorum(), nil),
+		Addresses: credentials.MergeAddresses(api.Quorum(), nil), TrustFloor: api.TrustFloor(),
 	}, nil
 }
 

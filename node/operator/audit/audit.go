@@ -15,6 +15,7 @@ import (
 	"fleet/node/api/client"
 	trail "fleet/node/cluster/audit"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 )
 
 // List calls each with the matching lines, oldest first. line is valid only during the call.
@@ -89,6 +90,39 @@ type Report struct {
 	// Anchored is set if the export is from the fleet that the caller expected. Without it,
 	// the export is only consistent with itself.
 	Anchored bool `json:"Anchored"`
+
+	// TrustFloor is the highest floor that the export reaches.
+	TrustFloor string `json:"TrustFloor,omitempty"`
+}
+
+// RequireFloor adds a problem if the export was signed under a trust.json below a floor.
+func (r *Report) RequireFloor(floor identity.TrustFloor) {
+	if !r.Anchored {
+		return // the floor is for another fleet
+	}
+	if err := floor.Check(r.Trust); err != nil {
+		r.Problems = append([]fleet.AuditProblem{{Line: 1, Message: "outdated signers: " + err.Error()}}, r.Problems...)
+	}
+}
+
+// Weakness returns why a stolen former key could have forged an anchored export, or "". It returns ""
+// if the export reaches a known floor.
+func (r *Report) Weakness(known identity.TrustFloor) string {
+	if !r.Anchored {
+		return ""
+	}
+	if known.IsZero() {
+		return r.Trust.Weakness()
+	}
+	if known.Check(r.Trust) == nil {
+		return ""
+	}
+
+	// Any older export is below a current floor, which alone is no reason for doubt.
+	if r.Trust.Floor().RootPin != known.RootPin {
+		return fmt.Sprintf("trust.json version %d is not signed by the current root key", r.Trust.Version)
+	}
+	return r.Trust.Weakness()
 }
 
 // Verify checks an export without contacting a host. expected is the fleet that must have
@@ -102,7 +136,11 @@ func Verify(r io.Reader, expected fleet.ID) (*Report, error) {
 		foreign := fleet.AuditProblem{Line: 1, Message: fmt.Sprintf("wrong fleet: the checkpoint is signed by fleet %s, not %s", report.FleetId, expected)}
 		report.Problems = append([]fleet.AuditProblem{foreign}, report.Problems...)
 	}
-	return &Report{*report, expected != "" && report.FleetId == expected}, nil
+	return &Report{
+		ExportReport: *report,
+		Anchored:     expected != "" && report.FleetId == expected,
+		TrustFloor:   report.Trust.Floor().String(),
+	}, nil
 }
 
 // ParseFleet reads a fleet ID, or the fingerprint of a root key, which has the same digits.

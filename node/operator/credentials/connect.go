@@ -36,8 +36,8 @@ func Connect(ctx context.Context, dir Dir, name string) (*client.Client, error) 
 	return Open(ctx, cred, which.Path, client.Options{}, func(string) {})
 }
 
-// Open opens a client with pinned trust and saves the voters' addresses in the credential file
-// at path, unless path is empty. It calls note if saving fails.
+// Open opens a client with pinned trust and saves the voters' addresses and the trust floor
+// in the credential file at path, unless path is empty. It calls note if saving fails.
 func Open(ctx context.Context, cred identity.Credential, path string, opts client.Options, note func(string)) (*client.Client, error) {
 	PinTrust(&opts, path, note)
 	if dir, name := filepath.Split(path); path != "" && Dir(dir).record(name) != nil {
@@ -52,7 +52,7 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
 			quorum = append(quorum, at) // the advertised addresses may be unreachable from here
 		}
-		saveAddresses(path, cred, quorum, note)
+		refresh(path, cred, quorum, api.TrustFloor(), note)
 	}
 	return api, err
 }
@@ -64,8 +64,14 @@ func trustFile(credential string) string {
 }
 
 // PinTrust makes opts verify hosts against the newest trust.json seen with the credential
-// file, and save newer ones. It calls note if saving fails.
+// file, and save newer ones. It calls note if saving fails, or if nothing vouches for a weak
+// trust.json.
 func PinTrust(opts *client.Options, credential string, note func(string)) {
+	opts.OnWeakTrust = func(weakness string) {
+		note(weakness + ", and the credential is too old to show that this is current; " +
+			"if you expect more voters, stop and ask an operator for a new credential")
+	}
+
 	if credential == "" { // no file: trust is pinned for this connection only
 		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {}
 		return
@@ -75,7 +81,7 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		err := identity.SaveSeenTrust(file, root, t)
 		if err == nil || errors.Is(err, fs.ErrPermission) || errno.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
-			return // best effort, as in saveAddresses; the credential may also be a path like /dev/fd/3
+			return // best effort, as in refresh; the credential may also be a path like /dev/fd/3
 		}
 		note("cannot save the fleet's trusted voters: " + err.Error())
 	}
@@ -84,18 +90,21 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 // maxSavedAddresses is how many addresses a credential keeps: two quorums of five.
 const maxSavedAddresses = 10
 
-// saveAddresses stores the voters' current addresses in the credential, so that it keeps
-// working after the original voters are replaced. The old addresses are kept after the new
-// ones, so that a host that lies about the quorum cannot make itself the only contact.
-func saveAddresses(path string, cred identity.Credential, quorum []string, note func(string)) {
-	all := MergeAddresses(quorum, cred.Addresses)
+// refresh stores the voters' current addresses in the credential, so that it keeps working
+// after the original voters are replaced. The old addresses are kept after the new ones, so that
+// a host that lies about the quorum cannot make itself the only contact.
+//
+// It also raises the trust floor, which then protects a copy of the file on another machine.
+func refresh(path string, cred identity.Credential, quorum []string, floor identity.TrustFloor, note func(string)) {
 	// Ignore the order of the voters, which varies between responses.
-	known := len(quorum) <= len(cred.Addresses) &&
+	sameVoters := len(quorum) <= len(cred.Addresses) &&
 		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))
-	if known {
+	if sameVoters && !floor.Above(cred.TrustFloor) {
 		return
 	}
-	cred.Addresses = all
+
+	cred.TrustFloor = floor
+	cred.Addresses = MergeAddresses(quorum, cred.Addresses)
 	if stored, err := identity.LoadCredential(path); err == nil && stored.Key.Public() == cred.Key.Public() {
 		cred.Key = stored.Key // its passphrase may have been removed since cred was loaded
 	}

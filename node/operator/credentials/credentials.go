@@ -357,6 +357,8 @@ type View struct {
 
 	Protection identity.Protection `json:"Protection,omitempty"`
 	SSHKey     string              `json:"SSHKey,omitempty"` // fingerprint of a key in ssh-agent
+
+	TrustFloor string `json:"TrustFloor,omitempty"`
 }
 
 // View describes the chosen credential.
@@ -369,6 +371,7 @@ func (choice Choice) View() View {
 	}
 	public := cred.Key.Public()
 	v.FleetId, v.FleetName, v.Operator, v.Addresses = cred.Fleet, cred.Name, cred.Operator, cred.Addresses
+	v.TrustFloor = cred.TrustFloor.String()
 	v.KeyId, v.PublicKey = public.ID().String(), public.Text()
 	if v.Protection = cred.Key.Protection(); v.Protection == identity.BySSHAgent {
 		v.SSHKey = sshagent.Fingerprint(public)

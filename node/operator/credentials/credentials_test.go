@@ -87,7 +87,7 @@ func TestSaveAddresses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		saveAddresses(path, cred, tt.quorum, func(note string) { t.Error(note) })
+		refresh(path, cred, tt.quorum, cred.TrustFloor, func(note string) { t.Error(note) })
 		if cred, err = identity.LoadCredential(path); err != nil || strings.Join(cred.Addresses, " ") != tt.want {
 			t.Errorf("%v: got %v, %v, want %s", tt.quorum, cred.Addresses, err, tt.want)
 		}

@@ -36,6 +36,13 @@ type Login struct {
 	Dial    transport.DialFunc // nil selects the default dialer
 	Now     func() time.Time
 
+	// TrustFloor, or else the trust.json of the Agent, is the oldest one to accept. Both are optional.
+	TrustFloor identity.TrustFloor
+	Agent      *client.Local
+
+	// OnWeakTrust is as in client.Options.
+	OnWeakTrust func(weakness string)
+
 	// Prepare lets Begin unlock or encrypt a key before it is stored. It may be nil.
 	Prepare func(*identity.Credential) error
 
@@ -50,6 +57,13 @@ type Target struct {
 	Fleet     fleet.ID
 	Name      string
 	Addresses []string
+
+	TrustFloor identity.TrustFloor // of an earlier credential for the fleet, if any
+}
+
+// targetOf returns the fleet of a credential.
+func targetOf(cred identity.Credential) *Target {
+	return &Target{Fleet: cred.Fleet, Name: cred.Name, Addresses: cred.Addresses, TrustFloor: cred.TrustFloor}
 }
 
 // LoginResult describes a finished or pending login.
@@ -261,13 +275,13 @@ type Admission struct {
 	cred   identity.Credential
 	who    fleet.GetCallerIdentityResult
 	quorum []string
+	floor  identity.TrustFloor
 }
 
 func (l Login) options(addresses []string) client.Options {
-	opts := client.Options{Dial: l.Dial, Now: l.Now, Addresses: addresses}
-	if l.SSO != nil {
-		PinTrust(&opts, l.trusted, func(string) {}) // the next command reports a failure to save
-	}
+	opts := client.Options{Dial: l.Dial, Now: l.Now, Addresses: addresses, TrustFloor: l.TrustFloor, Agent: l.Agent}
+	PinTrust(&opts, l.trusted, func(string) {}) // the next command reports a failure to save
+	opts.OnWeakTrust = l.OnWeakTrust
 	return opts
 }
 
@@ -282,7 +296,7 @@ func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []st
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
 	}
-	return &Admission{cred, who, api.Quorum()}, nil
+	return &Admission{cred: cred, who: who, quorum: api.Quorum(), floor: api.TrustFloor()}, nil
 }
 
 // Wait repeats Try until it succeeds or ctx ends. It calls waiting whenever the
@@ -317,6 +331,7 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 		return nil, err
 	}
 	cred.Addresses = MergeAddresses(a.quorum, cred.Addresses)
+	cred.TrustFloor = a.floor
 	name := cmp.Or(l.Context, cred.Name)
 	path := l.Dir.Path(name)
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {

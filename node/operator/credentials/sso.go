@@ -123,10 +123,10 @@ func (d Dir) loggedOut() bool {
 // record, because the credential's addresses are more recent.
 func (d Dir) target(name string) *Target {
 	if cred, err := identity.LoadCredential(d.Path(name)); err == nil {
-		return &Target{cred.Fleet, cred.Name, cred.Addresses}
+		return targetOf(cred)
 	}
 	if r := d.record(name); r != nil {
-		return &Target{r.Fleet, r.Name, r.Addresses}
+		return &Target{Fleet: r.Fleet, Name: r.Name, Addresses: r.Addresses}
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 	}
 	earlier := l.Dir.logins()
 	if cred, err := selected.Read(); err == nil && (pinned == "" || pinned == cred.Fleet) {
-		t, pinned, l.trusted = &Target{cred.Fleet, cred.Name, cred.Addresses}, cred.Fleet, selected.Path
+		t, pinned, l.trusted = targetOf(cred), cred.Fleet, selected.Path
 		if slices.Contains(earlier, selected.Name) {
 			earlier = []string{selected.Name}
 		}
@@ -182,6 +182,9 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 		}
 	}
 	l.trusted = path
+	if t.TrustFloor.Above(l.TrustFloor) {
+		l.TrustFloor = t.TrustFloor
+	}
 	return client.NewGuest(t.Fleet, l.options(t.Addresses)), last, nil
 }
 

@@ -42,7 +42,7 @@ func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorNa
 	c := &Connector{id: id, agent: opts.Agent, dialer: dialer, listed: make(chan struct{}, 1)}
 	opts.Dial = dialer("")
 	keep := opts.KeepTrust
-	opts.Agent, opts.KeepTrust = nil, func(root fleet.PublicKey, t *identity.Trust) {
+	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.trust == nil || t.Replaces(c.trust) {
@@ -112,6 +112,7 @@ func (c *Connector) Open(ctx context.Context, cred identity.Credential, stale bo
 	opts.Addresses, opts.Stale = c.guest.Addresses(), stale
 	c.mu.Unlock()
 	opts.Dial = c.dialer(cred.Operator)
+	opts.Agent = nil // connections must go through the dialer
 	return client.Open(ctx, cred, opts)
 }
 
@@ -126,6 +127,7 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 	var who fleet.GetCallerIdentityResult
 	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	cred.Name = who.FleetName
+	cred.TrustFloor = api.TrustFloor()
 	return cred, err
 }
 
