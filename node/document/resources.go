@@ -3,7 +3,6 @@ package document
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
@@ -135,19 +134,4 @@ func (r *resolver) fileStep(s, out *Step) (err error) {
 		}
 	}
 	return err
-}
-
-// templateText replaces the references in a template with string constants, so that no value
-// can become template code.
-func (r *resolver) templateText(text string) (string, error) {
-	if _, err := expandStored([]string{text}, r.find); err != nil {
-		return "", err
-	}
-	err := loadStored(text, r.values, r.find)
-	return reference.ReplaceAllStringFunc(text, func(ref string) string {
-		if value, ok := r.values[reference.FindStringSubmatch(ref)[1]]; ok {
-			return "{{" + strconv.Quote(asText(value)) + "}}"
-		}
-		return ref
-	}), err
 }

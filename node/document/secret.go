@@ -16,13 +16,21 @@ import (
 
 var secretMark = regexp.MustCompile(`\{\{fleet-secret:([a-zA-Z0-9_./-]+):([1-9][0-9]{0,8})\}\}`)
 
+// SecretMarkPrefix starts every placeholder.
+const SecretMarkPrefix = "{{fleet-secret:"
+
 // SecretMark returns the placeholder for a version of a secret parameter.
 func SecretMark(name string, version uint32) string {
-	return fmt.Sprintf("{{fleet-secret:%s:%d}}", name, version)
+	return fmt.Sprintf("%s%s:%d}}", SecretMarkPrefix, name, version)
 }
 
 // HasSecretMark reports whether value contains a secret placeholder.
 func HasSecretMark(value []byte) bool { return secretMark.Match(value) }
+
+// ReplaceSecretMarks replaces each secret placeholder in text with the result of a function.
+func ReplaceSecretMarks(text string, replace func(mark string) string) string {
+	return secretMark.ReplaceAllStringFunc(text, replace)
+}
 
 // NamesSecret reports whether text contains a placeholder for the named secret.
 func NamesSecret(text []byte, name string) bool {
@@ -56,7 +64,8 @@ func OpenSecrets(env []string, find func(name string, version uint32) (string, e
 }
 
 // SecretsOf returns the sorted names of the secrets that a command can make a host decrypt.
-// For a document that a host reads from a file, only the parameters are known.
+// For a document that a host reads from a file, only the parameters are known. Templates can
+// read more secrets: see TemplateReads.
 func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 	return secretsOf(d, parameters, credentialKeys)
 }

@@ -100,7 +100,7 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 
 // checkSecrets denies a role holder's command if it would make a host decrypt a secret outside
 // their paths. Apply does not read documents, so it cannot see a secret reference that appears
-// only after values are unescaped or joined.
+// only after values are unescaped or joined, or that a template reads with the function param.
 func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
 	by, err := c.signer(proof)
 	if err != nil || !by.Limited() {
@@ -110,8 +110,13 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 	if err != nil {
 		return err
 	}
+	readByTemplates, err := document.TemplateReads(doc, req.Parameters)
+	if err != nil {
+		return err
+	}
+
 	may := policy.Of(by)
-	for _, name := range names {
+	for _, name := range slices.Concat(names, readByTemplates) {
 		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
 			return err
 		}

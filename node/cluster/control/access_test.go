@@ -2,6 +2,7 @@ package control
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -96,6 +97,28 @@ func TestParametersCannotSpellSecretsOutsideRole(t *testing.T) {
 			testcheck.NoError(t, err)
 			testcheck.NoError(t, c.checkSecrets(request("/web/password"), doc, proof))
 		})
+	}
+}
+
+func TestTemplatesReadOnlyWithinRole(t *testing.T) {
+	c, proof := withRule(fleet.AccessRule{Operations: []string{"SendCommand"}, Paths: []string{"/web"}}, func(*state.Txn) {})
+	for template, denied := range map[string]string{
+		`{{ param "/web/key" }}`:                      "",
+		`{{ param (printf "/web/%s" .Name) }}`:        "",
+		`{{ param "/db/password" }}`:                  "/db/password",
+		`{{ param (print "/web" .Parameters.Name) }}`: "/web*",
+		`{{ param .Parameters.Name }}`:                "*",
+	} {
+		doc, err := document.Parse(fmt.Appendf(nil, `{"schemaVersion": "2.2", "parameters": {"Name": {"type": "String"}},
+			"mainSteps": [{"action": "fleet:file", "name": "f", "inputs": {"path": "/f", "template": true, "content": %q}}]}`, template))
+		testcheck.NoError(t, err)
+
+		err = c.checkSecrets(&entry.SendCommandV1{Parameters: map[string][]string{"Name": {"/db/password"}}}, doc, proof)
+		if denied == "" {
+			testcheck.NoError(t, err)
+		} else {
+			testcheck.Error(t, err, fleet.Denied, denied)
+		}
 	}
 }
 
