@@ -370,3 +370,19 @@ func FuzzParseMode(f *testing.F) {
 		}
 	})
 }
+
+// A user who creates the file first must not keep any way to read the secret.
+func TestSecretReplacesPlantedFile(t *testing.T) {
+	r := newSiteRig(t, "chmod 1777 etc; touch etc/key etc/lines; chown 1234:1234 etc/key etc/lines; chmod 640 etc/key etc/lines")
+	const attribute = "user.planted"
+	hasAttributes := unix.Setxattr(r.path("etc/key"), attribute, []byte("1"), 0) == nil // an ACL is copied in the same way
+
+	r.fails("set the owner", "file path: @/key, content: '{{ssm-secure:/key}}'")
+	r.fails("review or remove it", "block path: @/lines, owner: root, block: '{{ssm-secure:/key}}'")
+
+	r.succeeds("file path: @/key, owner: root, content: '{{ssm-secure:/key}}'")
+	r.want("etc/key", "-rw------- 0:0 hunter2\nswordfish\n")
+	if _, err := unix.Getxattr(r.path("etc/key"), attribute, nil); hasAttributes && err == nil {
+		t.Error("the new file has an attribute of the planted one")
+	}
+}

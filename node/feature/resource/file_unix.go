@@ -124,6 +124,7 @@ type fileChange struct {
 	what    []string
 	replace bool // otherwise only the permissions differ
 	to      permissions
+	fresh   bool // the new file takes no extended attributes, such as an ACL, from the old one
 }
 
 func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
@@ -133,13 +134,13 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 	case f.kind == 0:
 		return fileChange{what: []string{"remove"}}, nil
 	case has == 0:
-		return fileChange{[]string{"create"}, true, f.initialPermissions(e)}, nil
+		return fileChange{what: []string{"create"}, replace: true, to: f.initialPermissions(e)}, nil
 	case has == unix.S_IFLNK && f.bytes != nil:
-		return fileChange{[]string{"replace the symbolic link with a file"}, true, f.initialPermissions(e)}, nil
+		return fileChange{what: []string{"replace the symbolic link with a file"}, replace: true, to: f.initialPermissions(e)}, nil
 	case has != f.kind:
 		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
-	case f.secret && f.want.uid == -1 && !trusted(e.stat.Uid) && e.exposed() && e.stat.Uid != e.dirStat.Uid:
-		return c, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.stat.Uid)
+	case f.secret && f.isPlanted(e):
+		return f.replacePlanted(e)
 	case f.secret && f.edit != nil && f.want.mode < 0 && e.stat.Mode&0o007 != 0: // either default could do harm
 		return c, fmt.Errorf("every user can read %s; to add a secret, set mode, and a group if a service must still read it", f.path)
 	case e.target != f.target:
@@ -168,6 +169,27 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 		err = e.checkLinks()
 	}
 	return c, err
+}
+
+// isPlanted reports whether another user may have created the file in advance, to read a secret
+// that is written to it.
+func (f *fileSpec) isPlanted(e *entry) bool {
+	owner := e.stat.Uid
+	expected := trusted(owner) || owner == e.dirStat.Uid || int(owner) == f.want.uid
+	return e.exposed() && !expected
+}
+
+// replacePlanted treats such a file as absent. Its group, mode and ACL are that user's choice.
+func (f *fileSpec) replacePlanted(e *entry) (fileChange, error) {
+	switch {
+	case f.want.uid == -1:
+		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.stat.Uid)
+	case f.edit != nil:
+		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; review or remove it before you add a secret", f.path, e.stat.Uid)
+	}
+
+	what := fmt.Sprintf("replace the file of user ID %d", e.stat.Uid)
+	return fileChange{what: []string{what}, replace: true, to: f.initialPermissions(e), fresh: true}, e.checkLinks()
 }
 
 func (f *fileSpec) initialPermissions(e *entry) permissions {
@@ -216,6 +238,9 @@ func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 // apply prepares a change, and calls install with a function that commits it. If there is new
 // content, install also gets the path of its temporary copy.
 func (f *fileSpec) apply(e *entry, c fileChange, install func(temporary string, commit func() error) error) error {
+	if c.fresh {
+		return e.writeLike(nil, f.bytes, c.to, install)
+	}
 	if c.replace && f.kind == unix.S_IFREG {
 		return e.write(f.bytes, c.to, install)
 	}

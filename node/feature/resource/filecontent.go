@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"fleet/node/document"
-	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
@@ -78,14 +77,14 @@ func (s *step) render(ctx context.Context, name, text string) (c content, err er
 	host := &templateHost{step: s, permitted: text}
 	if s.Step.Parameters != nil {
 		host.permitted += fmt.Sprint(s.Step.Parameters)
-		if text, err = hosttemplate.Render(ctx, name, text, host, s.Step.Parameters); err != nil {
+		if text, err = host.execute(ctx, name, text); err != nil {
 			return c, err
 		}
 	}
 	masked, _, err := document.OpenSecrets([]string{text}, func(name string, version uint32) (string, error) {
 		mark := document.SecretMark(name, version)
 		if !strings.Contains(host.permitted, mark) {
-			return "", errors.New("a value in the template imitates a reference to a secret")
+			return "", errImitatedSecret
 		}
 		value, _, err := s.OpenSecrets(ctx, mark)
 		s.file.tx.secrets = append(s.file.tx.secrets, value)
@@ -121,6 +120,7 @@ func (p *Part) WithValues(v Values) *Part {
 type templateHost struct {
 	step      *step
 	permitted string // contains the placeholder of each secret that the template may use
+	tag       markTag
 }
 
 func (h *templateHost) Record(ctx context.Context) (_ string, _ map[string]string, err error) {
@@ -165,5 +165,5 @@ func (h *templateHost) Parameter(ctx context.Context, name string) (string, erro
 	if !strings.Contains(h.permitted, mark) {
 		h.permitted += mark
 	}
-	return mark, nil
+	return h.tag.add(mark), nil
 }

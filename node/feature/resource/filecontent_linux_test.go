@@ -24,6 +24,17 @@ func TestTemplates(t *testing.T) {
 	r.fails("use the action fleet:tree", "file path: @/t, source: src")
 }
 
+// The template uses the secret, so its placeholder alone is no evidence of an imitation.
+func TestPlainValuesCannotMoveSecrets(t *testing.T) {
+	r := newSiteRig(t, "true")
+	r.plainParameters = map[string]string{
+		"/whole": "{{fleet-secret:/key:1}}", "/upper": "{{FLEET-SECRET:/KEY:1}}", "/left": "{{fleet-sec", "/right": "ret:/key:1}}",
+	}
+	for _, banner := range []string{`{{ param "/whole" }}`, `{{ param "/upper" | lower }}`, `{{ param "/left" }}{{ param "/right" }}`} {
+		r.fails("imitates", `file path: @/t, content: 'key {{ param "/key" }} banner `+banner+`', template: true`)
+	}
+}
+
 func TestDiffs(t *testing.T) {
 	for _, c := range []struct{ before, step, want string }{
 		{"printf 'a\nb\n' >etc/f", `file content: "a\nc\n"`, " a\n-b\n+c\n"},

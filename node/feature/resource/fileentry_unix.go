@@ -241,13 +241,21 @@ func (e *entry) symlink(target string, p permissions) error {
 // write replaces the file atomically, and keeps its extended attributes. If install is not nil, it
 // gets the path of the finished copy, and decides whether to commit it.
 func (e *entry) write(content []byte, p permissions, install func(path string, commit func() error) error) error {
+	if e.kind() == unix.S_IFREG {
+		return e.writeLike(e.file, content, p, install)
+	}
+	return e.writeLike(nil, content, p, install)
+}
+
+// writeLike is write, but takes the extended attributes from model, which may be nil.
+func (e *entry) writeLike(model *os.File, content []byte, p permissions, install func(path string, commit func() error) error) error {
 	return e.withTemporary(func(temporary string, commit func() error) error {
 		f, err := openAt(fd(e.dir), temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
 		if err != nil {
 			return fmt.Errorf("create a temporary file: %w", err)
 		}
-		if e.kind() == unix.S_IFREG {
-			err = private.CopyAttributes(e.file, f)
+		if model != nil {
+			err = private.CopyAttributes(model, f)
 		}
 		if err == nil {
 			_, err = f.Write(content)

@@ -24,7 +24,8 @@ import (
 // siteRig runs whole documents. Its service reads the directory etc, and rejects the word bad.
 type siteRig struct {
 	fileRig
-	parameters map[string][]string
+	parameters      map[string][]string
+	plainParameters map[string]string // stored, by name
 }
 
 func newSiteRig(t *testing.T, before string) *siteRig {
@@ -68,6 +69,9 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 	plugins := New(r).WithValues(Values{
 		Record: func(context.Context, bool) (*rpc.OwnRecord, error) { return &rpc.OwnRecord{Name: "web1"}, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
+			if value, plain := r.plainParameters[name]; plain {
+				return &paramstore.Version{Name: name, Version: 1, Content: value}, nil
+			}
 			return &paramstore.Version{Name: name, Version: 1, Content: r.secrets[name], Attributes: map[string]string{"Type": "SecureString"}}, nil
 		},
 	}).Plugins()
