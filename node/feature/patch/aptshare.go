@@ -234,10 +234,21 @@ func (s *aptSharer) importCurrent(ctx context.Context, get indexGetter) (map[str
 	})
 }
 
+// releaseFields returns the fields in the signed part of a Release file. Anyone can add more as
+// headers of the signature's armor.
+func releaseFields(text string) map[string]string {
+	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
+
+	// The headers of the message's own armor end at an empty line.
+	if strings.Contains(text, "-----BEGIN PGP SIGNED MESSAGE") {
+		_, text, _ = strings.Cut(strings.ReplaceAll(text, "\r\n", "\n"), "\n\n")
+	}
+	return fields(text)
+}
+
 // releaseDate reads the date in the signed part of a Release file; it is zero if there is none.
 func releaseDate(text string) time.Time {
-	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
-	date, _ := mail.ParseDate(fields(text)["Date"]) //nolint:errcheck // zero is older than any known date
+	date, _ := mail.ParseDate(releaseFields(text)["Date"]) //nolint:errcheck // zero is older than any known date
 	return date
 }
 

@@ -75,7 +75,7 @@ const oldSource = 30 * 24 * time.Hour
 // checkAge reports an expired Release. apt checks that only when the file has changed,
 // which on an abandoned mirror it never does.
 func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
-	release := fields(cmp.Or(string(readSmall(l.prefix+"InRelease")), string(readSmall(l.prefix+"Release"))))
+	release := releaseFields(cmp.Or(string(readSmall(l.prefix+"InRelease")), string(readSmall(l.prefix+"Release"))))
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
 		text := fmt.Sprintf("the Release file of %s expired on %s", l.names[0], until.UTC().Format(time.DateOnly))
 		if expires && !l.snapshot() {

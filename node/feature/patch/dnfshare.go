@@ -3,6 +3,7 @@ package patch
 import (
 	"cmp"
 	"context"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -103,8 +104,36 @@ func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
 
 // rpmLocation is where metadata says that a file is.
 type rpmLocation struct {
-	Href string `xml:"href,attr"`
-	Base string `xml:"base,attr"`
+	Href string
+	Base string
+
+	read bool
+}
+
+// UnmarshalXML rejects a location that is stated twice, because dnf might use the other one.
+func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
+	if l.read {
+		return errors.New("an entry of the metadata has two locations")
+	}
+	l.read = true
+
+	seen := map[string]bool{}
+	for _, attribute := range start.Attr {
+		// Namespaces are ignored, so that href and x:href count as the same.
+		name := attribute.Name.Local
+		if seen[name] {
+			return fmt.Errorf("a location in the metadata has the attribute %.40q twice", name)
+		}
+		seen[name] = true
+
+		switch name {
+		case "href":
+			l.Href = attribute.Value
+		case "base":
+			l.Base = attribute.Value
+		}
+	}
+	return d.Skip()
 }
 
 func (l rpmLocation) below(dir string) (string, error) {

@@ -291,9 +291,13 @@ func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) err
 		failures[l.target] = v.anyPeer(func(peer pkgshare.Peer) error {
 			err := v.receive(ctx, peer, l.line(), l.file, l.path)
 			if err == nil {
-				if err = v.sharer.check(ctx, l); err != nil {
-					err = errors.Join(err, os.Remove(l.path))
-				}
+				err = v.sharer.check(ctx, l)
+			}
+
+			// The package manager would use any file at this path, and the peer can have put one
+			// there as a part of the metadata.
+			if err != nil && !slices.Contains(v.stored[l.target], l.path) {
+				err = errors.Join(err, removeIfExists(l.path))
 			}
 			return err
 		})
