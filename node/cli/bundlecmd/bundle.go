@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/feature/patch"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
 	"fleet/node/operator/cves"
@@ -143,7 +144,7 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	switch o.ExportOptions, err = exportOptions(c); {
 	case err != nil:
 		return err
-	case o.Request == "" && (o.Folder == "" && len(o.Binaries)+len(o.Advisories) == 0 || kit.AnySet(c, opt.Add, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
+	case o.Request == "" && (o.Folder == "" && len(o.Binaries)+len(o.Advisories) == 0 || kit.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
 		return kit.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
 	case o.Full && len(o.After) > 0:
 		return kit.Usagef("--full cannot be used with --after")
@@ -153,7 +154,13 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	}
 	var done func()
 	o.Progress, done = e.Progress()
-	f, notes, err := bundles.Create(c.Context, c.Args().First(), o)
+	var f *bundles.Folder
+	var notes []string
+	err = e.exportAfterAsking(o.ExportOptions, done, func(export patch.ExportOptions) (err error) {
+		o.ExportOptions = export
+		f, notes, err = bundles.Create(c.Context, c.Args().First(), o)
+		return err
+	})
 	done()
 	if e.warn(notes); err != nil {
 		return err

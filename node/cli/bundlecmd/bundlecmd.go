@@ -2,6 +2,7 @@
 package bundlecmd
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -23,10 +24,10 @@ func On(e *kit.Env) *CLI { return &CLI{e} }
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Full, Packages, Remove, Strict, WithUndo kit.Bool
+	Full, KnownOnly, Packages, Remove, Strict, WithUndo kit.Bool
 
-	Add, Store                                      kit.List
-	Advisories, After, Binary, Mirror, Signer, Skip kit.Raw
+	Add, Store                                             kit.List
+	Advisories, After, Allow, Binary, Mirror, Signer, Skip kit.Raw
 
 	Folder, From, Key, MaxAge, Name, Request, Since kit.String
 }]()
@@ -41,12 +42,20 @@ func exportFlags() []cli.Flag {
 		opt.Add.Define("also download `PACKAGE` and its dependencies; comma-separated"),
 		opt.Mirror.Define("download a repository from a mirror: `URL=OTHER_URL`, or ID=URL for dnf; repeatable"),
 		opt.Skip.Define("omit the repository with this `URL` or dnf ID; repeatable"),
+		opt.Allow.Define("read repositories below `URL` although the downloading machine does not have them; repeatable"),
+		opt.KnownOnly.Define("fail if hosts name any other repository; the default is to ask on a terminal, and otherwise to warn"),
 		opt.WithUndo.Define("also download the installed versions that updates replace, for fleet patch undo"),
 	}
 }
 
 func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	o = patch.ExportOptions{Add: opt.Add.Get(c), Skip: opt.Skip.Get(c), Undo: opt.WithUndo.Get(c), Mirrors: map[string]string{}}
+	o.Allow, o.KnownOnly = opt.Allow.Get(c), opt.KnownOnly.Get(c)
+	for _, url := range o.Allow {
+		if !strings.Contains(url, ":/") {
+			return o, kit.Usagef("invalid --allow %q: expected a URL, such as https://deb.debian.org", url)
+		}
+	}
 	for _, pair := range opt.Mirror.Get(c) {
 		from, to, _ := strings.Cut(pair, "=")
 		if from == "" || !strings.Contains(to, ":/") || strings.ContainsAny(to, "@ \t\r\n\"") {
@@ -64,6 +73,33 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 		return o, kit.Usagef("%v", err)
 	}
 	return o, nil
+}
+
+// exportAfterAsking runs an export. On a terminal, it asks before the export reads a repository
+// that the downloading machine does not have. endProgress clears the progress display.
+func (e *CLI) exportAfterAsking(o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
+	if !e.InTTY || o.KnownOnly {
+		return export(o)
+	}
+
+	o.KnownOnly = true
+	err := export(o)
+	unfamiliar, ok := errors.AsType[*patch.UnfamiliarError](err)
+	if !ok {
+		return err
+	}
+
+	endProgress()
+	e.Say("hosts name these repositories, which the downloading machine does not have:")
+	for _, url := range unfamiliar.URLs {
+		e.Say("  " + url)
+	}
+	if err := e.Confirm("Read them? (--allow URL approves one in advance)"); err != nil {
+		return err
+	}
+
+	o.AllowAll = true // the request is the same, so it has no others
+	return export(o)
 }
 
 func storeFlags() []cli.Flag {

@@ -197,7 +197,9 @@ func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = s.Create(c.Context, *peer, request.Request, export)
+	err = e.exportAfterAsking(export, done, func(export patch.ExportOptions) error {
+		return s.Create(c.Context, *peer, request.Request, export)
+	})
 	done()
 	if e.warn(s.Notes); err != nil {
 		return err

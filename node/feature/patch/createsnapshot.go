@@ -25,6 +25,12 @@ type SnapshotCreated struct {
 	Manifest string   `json:"Manifest"`
 	Size     int64    `json:"Size"`
 	Notes    []string `json:"Notes,omitempty"`
+
+	// OriginsChecked is false on a peer before release 0.5.0, which ignores KnownOnly.
+	OriginsChecked bool `json:"OriginsChecked,omitempty"`
+
+	// Unfamiliar is set instead of Manifest if KnownOnly stopped the export.
+	Unfamiliar []string `json:"Unfamiliar,omitempty"`
 }
 
 func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
@@ -41,7 +47,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the order: %w", err)
 	}
-	x := &Export{ExportOptions: order.ExportOptions, Progress: func(text string) { fmt.Fprintln(t.Stderr, text) }}
+	x := &Export{ExportOptions: order.ExportOptions, root: p.root, Progress: func(text string) { fmt.Fprintln(t.Stderr, text) }}
 	if x.Request, err = ParseRequest(order.Request); err != nil {
 		return err
 	}
@@ -55,6 +61,9 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		return errors.Join(p.files.Save(f, file), file.Close())
 	}
 	files, err := x.Run(ctx)
+	if unfamiliar, ok := errors.AsType[*UnfamiliarError](err); ok {
+		return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
+	}
 	if hint := fleet.HintOf(err); hint != "" {
 		return fmt.Errorf("%w; %s", err, hint)
 	} else if err != nil {
@@ -64,5 +73,5 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if digest, err = p.files.Keep(m); err != nil {
 		return err
 	}
-	return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{digest.String(), m.Size(), x.Notes})
+	return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{Manifest: digest.String(), Size: m.Size(), Notes: x.Notes, OriginsChecked: true})
 }

@@ -30,6 +30,12 @@ type ExportOptions struct {
 	Skip    []string          `json:"Skip,omitempty"`    // see snapshot.Skips
 	Mirrors map[string]string `json:"Mirrors,omitempty"` // where to download instead, by the start of a URL
 	Undo    bool              `json:"Undo,omitempty"`    // also get the installed versions that updates replace
+
+	// An export warns of a repository that this machine does not have, unless its URL is below one
+	// in Allow, or AllowAll is set. With KnownOnly, it fails with an UnfamiliarError instead.
+	Allow     []string `json:"Allow,omitempty"`
+	AllowAll  bool     `json:"AllowAll,omitempty"`
+	KnownOnly bool     `json:"KnownOnly,omitempty"`
 }
 
 // Export is one run of an export.
@@ -44,6 +50,8 @@ type Export struct {
 	Progress func(text string)
 	Notes    []string // warnings for the user
 
+	root    string // of this machine's configuration; empty for "/"
+	own     *ownRepositories
 	dir     string
 	entries map[filestore.File][]filestore.Entry
 	indexes map[string]filestore.File // the content of each index, by name
@@ -68,6 +76,12 @@ func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
 	if err := x.readOptions(); err != nil {
 		return nil, err
 	}
+
+	x.own = readOwnRepositories(ctx, x.root)
+	if err := x.checkOrigins(); err != nil {
+		return nil, err
+	}
+
 	if x.dir, err = os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "fleet-export-"); err != nil {
 		return nil, err
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -36,32 +35,61 @@ func iniSection(name string, values map[string]string) string {
 	return text
 }
 
-func sameServer(a, b string) bool {
-	x, errX := url.Parse(a)
-	y, errY := url.Parse(b)
-	return errX == nil && errY == nil && x.Scheme == y.Scheme && x.Host == y.Host
-}
-
-// repoFile returns the definitions of a system's repositories. keys are the URLs of its key files.
-func (x *Export) repoFile(s *Sources, keys []string) (text string) {
-	own := readSections("/etc/yum.repos.d/*.repo")
+// rpmRepositories returns the repositories to download, with the mirrors that the user chose.
+func (x *Export) rpmRepositories(s *Sources) (all []RPMRepository) {
 	for _, repo := range s.Repositories {
 		if snapshot.Skips(x.Skip, repo.ID, repo.url()) {
 			continue
 		}
-		settings := maps.Clone(repo.Settings)
-		if to, chosen := x.mirrored(repo.ID, repo.url()); chosen {
-			settings["baseurl"], settings["metalink"], settings["mirrorlist"] = to, "", ""
+
+		repo.Settings = maps.Clone(repo.Settings)
+		if mirror, chosen := x.mirrored(repo.ID, repo.url()); chosen {
+			repo.Settings["baseurl"] = mirror
+			delete(repo.Settings, "metalink")
+			delete(repo.Settings, "mirrorlist")
 		}
-		chosen, local := RPMRepository{Settings: settings}, RPMRepository{Settings: section(own, repo.ID, rpmURLKeys)}
-		if sameServer(chosen.url(), local.url()) && !strings.ContainsAny(chosen.url(), " ,") && len(pick(settings, rpmURLKeys)) == 1 {
-			maps.Copy(settings, section(own, repo.ID, accessSettings))
+		all = append(all, repo)
+	}
+	return all
+}
+
+// repoFile returns the definitions of a system's repositories. keys are the URLs of its key files.
+func (x *Export) repoFile(s *Sources, keys []string) (text string) {
+	for _, repo := range x.rpmRepositories(s) {
+		// The host's own key files are in keys.
+		remoteKeys := slices.DeleteFunc(splitURLs(repo.Settings["gpgkey"]), func(url string) bool { return strings.HasPrefix(url, "file:") })
+
+		settings := map[string]string{}
+		maps.Copy(settings, repo.Settings)
+		if access := section(x.own.dnf, repo.ID, accessSettings); len(access) > 0 && x.sendsCredentials(repo, s) {
+			maps.Copy(settings, access)
+			remoteKeys = x.withoutForeignKeys(repo.ID, remoteKeys, s)
 		}
-		remote := slices.DeleteFunc(strings.Fields(strings.ReplaceAll(settings["gpgkey"], ",", " ")), func(key string) bool { return strings.HasPrefix(key, "file:") })
-		settings["name"], settings["gpgkey"] = repo.ID, strings.Join(slices.Concat(keys, remote), " ")
+
+		settings["name"] = repo.ID
+		settings["gpgkey"] = strings.Join(slices.Concat(keys, remoteKeys), " ")
+
+		// dnf must read the URLs that were checked. It has its own values for some variables.
+		for _, key := range append([]string{"gpgkey"}, rpmURLKeys...) {
+			settings[key] = expandVariables(settings[key], s.Variables)
+		}
 		text += iniSection(repo.ID, pick(settings, slices.Collect(maps.Keys(settings))))
 	}
 	return text
+}
+
+// withoutForeignKeys removes the keys on other servers, because dnf would send the repository's
+// credentials to those too.
+func (x *Export) withoutForeignKeys(id string, urls []string, s *Sources) (kept []string) {
+	for _, url := range urls {
+		if x.own.mayFetchKey(id, url, s.Variables) {
+			kept = append(kept, url)
+			continue
+		}
+		x.note("repository %s: not fetching the key %s, whose server would get this machine's credentials; "+
+			"if you trust it, add it to gpgkey of that repository on this machine", id, url)
+	}
+	return kept
 }
 
 // imitateDnf also downloads and saves the system's metadata.

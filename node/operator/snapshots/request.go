@@ -135,11 +135,21 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patc
 		}
 		return json.NewDecoder(text).Decode(&created)
 	})
-	if s.Notes = append(s.Notes, created.Notes...); err == nil {
-		err = s.Describe(created.Manifest, created.Size, began, o.Skip, "host "+peer.Name)
+	s.Notes = append(s.Notes, created.Notes...)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = s.Finish(ctx, peer.InstanceId)
+
+	if len(created.Unfamiliar) > 0 {
+		return patch.NewUnfamiliarError(created.Unfamiliar)
 	}
+	if !created.OriginsChecked {
+		s.Notes = append(s.Notes, peer.Name+" has read every repository that the hosts named, without comparing them with its own; upgrade it")
+	}
+
+	if err := s.Describe(created.Manifest, created.Size, began, o.Skip, "host "+peer.Name); err != nil {
+		return err
+	}
+	_, err = s.Finish(ctx, peer.InstanceId)
 	return err
 }

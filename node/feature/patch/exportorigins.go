@@ -1,0 +1,193 @@
+package patch
+
+// Hosts choose the URLs in a request, and one of them may be compromised. This file compares
+// those URLs with the configuration of the machine that downloads.
+
+import (
+	"context"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/snapshot"
+)
+
+// ownRepositories is the package configuration of this machine.
+type ownRepositories struct {
+	apt       []string // URLs
+	dnf       map[[2]string]string
+	variables map[string]string // of dnf
+}
+
+// readOwnRepositories reads the configuration below root, which is empty for "/".
+func readOwnRepositories(ctx context.Context, root string) *ownRepositories {
+	t := &tools{log: io.Discard, root: root}
+	own := &ownRepositories{dnf: readSections(t.path("/etc/yum.repos.d/*.repo")), variables: map[string]string{}}
+
+	for _, dir := range []string{"/etc/yum/vars", "/etc/dnf/vars"} { // the later one wins
+		for _, path := range matchingFiles(t.path(dir + "/*")) {
+			own.variables[filepath.Base(path)] = readLine(path)
+		}
+	}
+
+	// A machine without apt has no such sources.
+	urls, _ := t.read(ctx, "apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)") //nolint:errcheck // as above
+	for _, url := range slices.Compact(slices.Sorted(strings.FieldsSeq(urls))) {
+		own.apt = append(own.apt, withoutUser(url))
+		if list, ok := strings.CutPrefix(url, "mirror+file:"); ok {
+			mirrors, _ := os.ReadFile(filepath.Clean(list)) // then no mirror is familiar
+			own.apt = append(own.apt, strings.Fields(withoutUser(commentLine.ReplaceAllString(string(mirrors), "")))...)
+		}
+	}
+	return own
+}
+
+var (
+	// One URL: printable ASCII, without the separators of dnf's lists, and without a backslash,
+	// which parsers read differently.
+	singleURL = lazyregexp.New(`^[!-+\--\[\]-~]*$`)
+
+	parentDirectory = lazyregexp.New(`(?i)\.\.|%2e`)
+	simpleVariable  = lazyregexp.New(`\$(\w+)|\$\{(\w+)\}`)
+	serverOfURL     = lazyregexp.New(`^[a-z]+://[^/$]+/`)
+)
+
+// expandVariables replaces the dnf variables that have a value, and leaves the others.
+func expandVariables(text string, variables map[string]string) string {
+	return simpleVariable.ReplaceAllStringFunc(text, func(reference string) string {
+		if value, ok := variables[strings.Trim(reference, "${}")]; ok {
+			return value
+		}
+		return reference
+	})
+}
+
+// harmlessVariables reports whether no variable can add a second URL or leave a directory.
+func harmlessVariables(variables map[string]string) bool {
+	for _, value := range variables {
+		if !singleURL.MatchString(value) || parentDirectory.MatchString(value) || strings.Contains(value, "$") {
+			return false
+		}
+	}
+	return true
+}
+
+// onOwnServer reports whether a host's URL leads to the server of this machine's repository with
+// the same ID, whatever dnf makes of the host's variables.
+func (o *ownRepositories) onOwnServer(id, url string, variables map[string]string) bool {
+	local := RPMRepository{Settings: section(o.dnf, id, rpmURLKeys)}
+	server := serverOfURL.FindString(expandVariables(local.url(), o.variables) + "/")
+	if server == "" || !singleURL.MatchString(url) || parentDirectory.MatchString(url) || !harmlessVariables(variables) {
+		return false
+	}
+
+	// The server must be spelled out in full. Any variable that remains is then in the path.
+	return strings.HasPrefix(expandVariables(url, variables)+"/", server)
+}
+
+// mayUseCredentials reports whether this machine's credentials for a repository may be sent to
+// the location in a host's settings.
+func (o *ownRepositories) mayUseCredentials(repo RPMRepository, variables map[string]string) bool {
+	locations := pick(repo.Settings, rpmURLKeys)
+	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.url(), variables) {
+		return false
+	}
+	if locations["baseurl"] != "" {
+		return true
+	}
+
+	// dnf sends the credentials to every mirror in a list, so the host must not choose the list.
+	return maps.Equal(locations, pick(section(o.dnf, repo.ID, rpmURLKeys), slices.Collect(maps.Keys(locations))))
+}
+
+// mayFetchKey reports whether a key's URL may be in a repository that has this machine's credentials.
+func (o *ownRepositories) mayFetchKey(id, url string, variables map[string]string) bool {
+	configuredHere := slices.Contains(splitURLs(o.dnf[[2]string{id, "gpgkey"}]), url) && !strings.Contains(url, "$")
+	return configuredHere || o.onOwnServer(id, url, variables)
+}
+
+// splitURLs splits a list in dnf's configuration.
+func splitURLs(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+
+// hasRPMRepository reports whether this machine has a host's repository, under any ID.
+func (o *ownRepositories) hasRPMRepository(url string, variables map[string]string) bool {
+	for key, configured := range o.dnf {
+		if !slices.Contains(rpmURLKeys, key[1]) || !sameURL(configured, url) {
+			continue
+		}
+		isLocalPath := strings.HasPrefix(url, "file:") && harmlessVariables(variables)
+		if isLocalPath || o.onOwnServer(key[0], url, variables) {
+			return true
+		}
+	}
+	return false
+}
+
+func sameURL(a, b string) bool { return strings.TrimRight(a, "/") == strings.TrimRight(b, "/") }
+
+// unfamiliar returns the sorted URLs that the export would read, although this machine does not
+// have them and the user has not named them.
+func (x *Export) unfamiliar() (urls []string) {
+	allowed := slices.Concat(x.Allow, slices.Collect(maps.Values(x.Mirrors)))
+	isAllowed := func(url string) bool {
+		return !parentDirectory.MatchString(url) && snapshot.Skips(allowed, "", url)
+	}
+
+	for _, s := range x.Request.Systems {
+		for _, list := range x.aptLists(&s.Sources) {
+			url := x.aptURL(list)
+			if parentDirectory.MatchString(list.Suite + list.Component) { // apt appends them to the URL
+				urls = append(urls, url+list.Suite+"/"+list.Component)
+			} else if !isAllowed(url) && !slices.ContainsFunc(x.own.apt, func(own string) bool { return sameURL(own, url) }) {
+				urls = append(urls, url)
+			}
+		}
+
+		for _, repo := range x.rpmRepositories(&s.Sources) {
+			for _, location := range pick(repo.Settings, rpmURLKeys) {
+				if x.own.hasRPMRepository(location, s.Variables) {
+					continue
+				}
+				expanded := splitURLs(expandVariables(location, s.Variables))
+				urls = append(urls, slices.DeleteFunc(expanded, func(url string) bool {
+					return isAllowed(url) && harmlessVariables(s.Variables)
+				})...)
+			}
+		}
+	}
+
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// UnfamiliarError lists the repositories that kept an export with KnownOnly from starting.
+type UnfamiliarError struct{ URLs []string }
+
+func (e *UnfamiliarError) Error() string {
+	return "hosts name repositories that the downloading machine does not have: " + strings.Join(e.URLs, " ")
+}
+
+// NewUnfamiliarError returns an error that wraps an UnfamiliarError.
+func NewUnfamiliarError(urls []string) error {
+	return fleet.Errorf(fleet.Conflict, "%w", &UnfamiliarError{URLs: urls}).
+		WithHint("approve a repository with --allow URL, or leave it out with --skip URL")
+}
+
+// checkOrigins fails, or warns, if the request has unfamiliar repositories.
+func (x *Export) checkOrigins() error {
+	urls := x.unfamiliar()
+	switch {
+	case len(urls) == 0 || x.AllowAll:
+		return nil
+	case x.KnownOnly:
+		return NewUnfamiliarError(urls)
+	}
+
+	x.note("%v; if you expect them, add --allow URL", &UnfamiliarError{URLs: urls})
+	return nil
+}
