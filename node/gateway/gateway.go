@@ -133,7 +133,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", s.serveAPI)
 	mux.HandleFunc("GET "+healthPath, s.serveHealth)
-	mux.HandleFunc("GET "+dataChannelPath+"{id}", s.admitSession(s.serveDataChannel))
+	mux.HandleFunc("GET "+dataChannelPath+"{id}", s.serveDataChannel)
 	mux.HandleFunc("GET "+linkPath+"{token}", s.serveLink)
 	server := &http.Server{
 		Handler: mux, BaseContext: func(net.Listener) context.Context { return lifetime },
@@ -153,15 +153,4 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 		return server.Close()
 	}
 	return nil
-}
-
-// admitSession keeps the connection of a live session from being evicted. A key's sessions
-// have their own connection slots, so that they cannot crowd out its requests.
-func (s *Server) admitSession(next http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if live := s.sessions.find(r.PathValue("id")); live != nil {
-			inbound.Hold(r, "sessions of "+live.keyID) // if no slot is free, the connection stays anonymous
-		}
-		next(w, r)
-	}
 }

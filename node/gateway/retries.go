@@ -75,9 +75,15 @@ func (r *retries) do(ctx context.Context, keyID, request, invocation string, che
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	// A certain failure has nothing to repeat. Keeping it would let a key without any permission
+	// push out the results of other keys.
+	failedCertainly := invocation != "" && err != nil && !a.uncertain
+	answered := invocation == "" && ctx.Err() == nil && (err == nil || !a.uncertain)
+
 	switch {
 	case r.byKey[a.key] != a:
-	case invocation == "" && ctx.Err() == nil && (err == nil || !a.uncertain):
+	case answered || failedCertainly:
 		delete(r.byKey, a.key)
 		r.oldest, r.bytes = slices.DeleteFunc(r.oldest, func(b *attempt) bool { return b == a }), r.bytes-a.size
 	default:

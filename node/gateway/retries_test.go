@@ -114,3 +114,21 @@ func TestRetriesAreBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestDeniedChangesDoNotEvictResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := new(retryTest)
+		first, _ := r.send("a", false, nil)
+
+		for i := range maxAttempts {
+			deny := func(string) ([]byte, error) { return nil, fleet.Errorf(fleet.Denied, "denied") }
+			if _, err := r.do(t.Context(), "revoked", "request", fmt.Sprint(i), nil, deny); err == nil {
+				t.Fatal("the change was not denied")
+			}
+		}
+
+		if again, _ := r.send("a", false, nil); again != first {
+			t.Errorf("the retry got %q, want %q", again, first)
+		}
+	})
+}

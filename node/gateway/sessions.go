@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/datachannel"
 	"fleet/node/gateway/model"
+	"fleet/node/inbound"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/sessions"
 	"fleet/node/trust/ops"
@@ -174,5 +175,16 @@ func (s *Server) serveDataChannel(w http.ResponseWriter, r *http.Request) {
 	}
 	s.background.Add(1)
 	defer s.background.Done()
-	live.channel.Serve(w, r, func(token string) bool { return live.redeem(token) && s.isValid(s.lifetime, live.keyID) })
+
+	live.channel.Serve(w, r, func(token string) bool {
+		if !live.redeem(token) || !s.isValid(s.lifetime, live.keyID) {
+			return false
+		}
+
+		// Only now is the connection kept from being evicted, because a session's ID is no secret.
+		// A key's sessions have their own slots, so that they cannot crowd out its requests. If
+		// none is free, the connection stays anonymous.
+		inbound.Hold(r, "sessions of "+live.keyID)
+		return true
+	})
 }
