@@ -28,6 +28,8 @@ func CheckSilence(s fleet.Silence, now time.Time) error {
 	case strings.ContainsFunc(s.Subject+s.Reason, unicode.IsControl):
 		return fleet.Errorf(fleet.Invalid, "the subject and the reason must each be one line of text")
 	case s.Until == 0:
+	case s.Code == fleet.WarnRootKeyPending:
+		return fleet.Errorf(fleet.Invalid, "%s cannot be silenced, because it prompts the holder of the root key to veto", s.Code)
 	case strings.TrimSpace(s.Reason) == "":
 		return fleet.Errorf(fleet.Invalid, "a silence requires a reason")
 	case s.Until <= fleet.InstantOf(now.UnixNano()) || s.Until > fleet.InstantOf(now.Add(maxSilence).UnixNano()):
@@ -41,6 +43,10 @@ type Silences []fleet.Silence
 
 // Hide reports whether one of them applies to a warning.
 func (all Silences) Hide(w fleet.Warning) bool {
+	// An earlier release, or a compromised leader, can have stored a silence for it.
+	if w.Code == fleet.WarnRootKeyPending {
+		return false
+	}
 	return slices.ContainsFunc(all, func(s fleet.Silence) bool { return s.Hides(w) })
 }
 

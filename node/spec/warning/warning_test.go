@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -30,4 +31,15 @@ func TestReference(t *testing.T) {
 		page, last = page+fmt.Sprintf("| %s | `%s` | `%s` |\n", head, k.Text, k.Remedy), k
 	}
 	testcheck.Generated(t, "../../../docs/reference/warnings.md", page)
+}
+
+func TestPendingRootKeyCannotBeSilenced(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	silence := fleet.Silence{Code: fleet.WarnRootKeyPending, Reason: "expected", Until: fleet.InstantOf(now.Add(time.Hour).UnixNano())}
+	if err := CheckSilence(silence, now); fleet.KindOf(err) != fleet.Invalid {
+		t.Errorf("a new silence: got %v, want a rejection", err)
+	}
+	if (Silences{silence}).Hide(fleet.Warning{Code: fleet.WarnRootKeyPending}) {
+		t.Error("a stored silence hides the warning")
+	}
 }
