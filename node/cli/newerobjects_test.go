@@ -85,6 +85,19 @@ func TestObjectsOfANewerRelease(t *testing.T) {
 	write("added.yaml", newerFile)
 	w.check(t, kit.ExitUsage, `^$`, `added.yaml.*unknown key "Future"`, "apply", dir)
 
+	// It could also be a newer client's edit that is not applied yet, so export keeps such files.
+	write("pending.yaml", newerFile)
+	w.check(t, kit.ExitPart, `^$`, `(?s)cannot read file .*added.yaml.*cannot read file .*pending.yaml`, "export", dir, "--prune")
+	for _, name := range []string{"added.yaml", "pending.yaml"} {
+		if got, err := os.ReadFile(filepath.Join(dir, "freezes", name)); string(got) != newerFile {
+			t.Errorf("%s after export: got %q, %v, want %q", name, got, err, newerFile)
+		}
+	}
+
+	// A forecast does not claim to know what the freeze does.
+	w.check(t, kit.ExitDone, ``, ``, "window", "put", "daily", "--schedule", "cron(0 2 * * ? *)", "--duration", "1h", "--all", "--", "true")
+	w.check(t, kit.ExitPart, `unknown, because this client cannot read freeze newer`, named, "window", "next", "daily")
+
 	// Pausing does not replace the content, but changing the owner would.
 	const book = `{"schemaVersion":"0.3","mainSteps":[{"name":"a","action":"aws:sleep","inputs":{"Duration":"PT1S"}}]}`
 	store(fleet.RunbookType, "nightly", book, map[string]string{runbook.PinnedAttribute: `{"Document/a":{"Future":1}}`})

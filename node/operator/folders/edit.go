@@ -105,6 +105,9 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 			x.Extra = append(x.Extra, item)
 		}
 	}
+
+	x.Items = slices.DeleteFunc(x.Items, x.skipUnreadableFile)
+	x.Remove = slices.DeleteFunc(x.Remove, x.skipUnreadableFile)
 	return x, nil
 }
 

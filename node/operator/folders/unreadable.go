@@ -118,21 +118,38 @@ func (x *Edit) skipUnreadable(typ string, have *stored, kept map[string]bool) {
 	}
 }
 
+// unreadableFile returns the folder's version of an item and its problem, if this release cannot
+// read it. Nothing shows whether the cause is a newer field or a mistake.
+func (x *Edit) unreadableFile(item *folder.Item) (*folder.Item, error) {
+	// folder.Open rejects unknown keys in a file of parameters. An invalid value may be replaced.
+	if item.Type == folder.Parameter {
+		return nil, nil
+	}
+
+	old := find(x.Folder.Items, item.Type, item.Name)
+	if old == nil {
+		return nil, nil
+	}
+	return old, check(old)
+}
+
+// skipUnreadableFile reports whether an export must leave an item's file as it is, and records that.
+func (x *Edit) skipUnreadableFile(item *folder.Item) bool {
+	old, problem := x.unreadableFile(item)
+	if problem == nil {
+		return false
+	}
+
+	reason := problem.Error() + " (if that is a mistake, correct or delete the file)"
+	x.Skipped = append(x.Skipped, definition.Unreadable{Noun: "file", Name: x.Folder.Path(old.File), Reason: reason})
+	return true
+}
+
 // checkReplacedFiles fails if an import would replace a file that this release cannot read.
-// An import does not contact the fleet, so it cannot tell a newer field from a mistake.
 func (x *Edit) checkReplacedFiles() error {
 	for _, item := range x.Items {
-		// folder.Open rejects unknown keys in a file of parameters. An invalid value may be replaced.
-		if item.Type == folder.Parameter {
-			continue
-		}
-
-		old := find(x.Folder.Items, item.Type, item.Name)
-		if old == nil {
-			continue
-		}
-		if invalid := check(old); invalid != nil {
-			return fleet.Errorf(fleet.Invalid, "not replacing %s, which this release cannot read: %v", x.Folder.Path(old.File), invalid).
+		if old, problem := x.unreadableFile(item); problem != nil {
+			return fleet.Errorf(fleet.Invalid, "not replacing %s, which this release cannot read: %v", x.Folder.Path(old.File), problem).
 				WithHint("if a newer release wrote the file, upgrade fleet on this machine; otherwise correct or delete the file").
 				Because(fleet.NewerObject)
 		}

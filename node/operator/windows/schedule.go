@@ -130,7 +130,10 @@ func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrenc
 	for _, v := range t.freezes {
 		f, unreadable := window.ParseFreeze(v.Bytes())
 		for i := range all {
-			if unreadable != nil || window.Frozen(f, s.Name, all[i].Start) != nil { // like the voters, treat an unreadable freeze as active
+			switch {
+			case unreadable != nil: // the voters can read it, so they may well start the run
+				all[i].Problem = cmp.Or(all[i].Problem, "unknown, because this client cannot read freeze "+v.Name)
+			case window.Frozen(f, s.Name, all[i].Start) != nil:
 				all[i].Frozen = cmp.Or(all[i].Frozen, v.Name)
 			}
 		}
