@@ -55,17 +55,10 @@ func (m *machine) refused(name string) {
 	if got := (&machine{b: m.b}).reads(name); got != m.b.id(name) {
 		m.b.t.Errorf("test setup: %s does not impersonate a voter", name)
 	}
-	_, err := m.open(name)
-	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
-		m.b.t.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
-	}
-	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
-		m.b.t.Errorf("the hint is %q", hint)
-	}
 
 	// A copy of the credential on another machine, such as a CI runner, has only the floor.
 	const belowFloor = "is older than the trust floor"
-	_, err = (&machine{b: m.b, floor: m.floor}).open(name)
+	_, err := (&machine{b: m.b, floor: m.floor}).open(name)
 	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
 
 	guest := client.NewGuest(m.b.cred.Fleet, client.Options{
@@ -73,6 +66,15 @@ func (m *machine) refused(name string) {
 	})
 	_, err = guest.Providers(m.b.t.Context(), "")
 	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
+
+	// This comes last, because it tells the host about a newer epoch, which stops it.
+	_, err = m.open(name)
+	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
+		m.b.t.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
+	}
+	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
+		m.b.t.Errorf("the hint is %q", hint)
+	}
 }
 
 // alone partitions the named hosts from all others; the operator can still reach them.

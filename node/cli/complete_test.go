@@ -321,7 +321,7 @@ var notCompleted = []string{
 	"KEY=FILE", "VALUE", "NAME", "PUBLICKEY", "TEXT", "DURATION", "N", "ID", "USER", "PATTERN", "GLOB", "WHEN", "ZONE", "NAME=VALUE", "ADDRESS", "IP:PORT", "ADDRESS:PORT", "SIZE",
 	"VERSION", "LABEL", "DATE", "SQL", "PROGRAM", "ARGUMENT", "REGION", "IP", "JSON", "URL", "LOCATION", "PORT",
 	"GROUP=ROLE", "SCOPE", "CLAIM", "DN", "ATTRIBUTE", "FILTER", "OWNER", "OCTAL", "RATE", "RUN", "SUBJECT", "HOST:PORT", "PACKAGE", "URL=OTHER_URL",
-	"CVE", "RELEASE", "PROFILE",
+	"CVE", "RELEASE", "PROFILE", "FLOOR",
 }
 
 func TestFlagNameIsNotTheNoun(t *testing.T) {

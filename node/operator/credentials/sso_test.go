@@ -50,7 +50,7 @@ func TestOnlyLoginsAreReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := Login{Dir: dir, SSO: corp}
-	if got, err := l.Recall(Choice{}, ""); err != nil || !reflect.DeepEqual(got, &Target{acme, "acme", []string{"127.0.0.1:7790"}}) {
+	if got, err := l.Recall(Choice{}, ""); err != nil || !reflect.DeepEqual(got, &Target{Fleet: acme, Name: "acme", Addresses: []string{"127.0.0.1:7790"}}) {
 		t.Errorf("after a logout: got %v, %v", got, err)
 	}
 
