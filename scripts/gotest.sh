@@ -134,6 +134,11 @@ each_test() {
 
 case $mode in
 quick)
+	# The packages already keep every core busy. More threads in each would only add a sixth to the
+	# CPU time, in the scheduler and the garbage collector. The long tier still uses all cores.
+	export GOMAXPROCS=${GOMAXPROCS:-$(((cores + 1) / 2))}
+	flags+=(-parallel $((cores + 2)))
+
 	if [ "${TEST_CACHE:-1}" = 0 ]; then
 		groups=$(package_groups)
 		reported kept_tests "$groups" "${uncached[@]}" -short "$@"
