@@ -103,12 +103,18 @@ func refresh(path string, cred identity.Credential, quorum []string, floor ident
 		return
 	}
 
+	// Replacing a symbolic link would copy the key to where the link is.
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return // it was a path like /dev/fd/3, or the user has logged out
+	}
+
 	cred.TrustFloor = floor
 	cred.Addresses = MergeAddresses(quorum, cred.Addresses)
 	if stored, err := identity.LoadCredential(path); err == nil && stored.Key.Public() == cred.Key.Public() {
 		cred.Key = stored.Key // its passphrase may have been removed since cred was loaded
 	}
-	err := identity.SaveCredential(path, cred)
+	err = identity.SaveCredential(path, cred)
 	if err == nil || errors.Is(err, fs.ErrPermission) || errno.Is(err, syscall.EROFS) {
 		return // best effort: the file may be read-only on purpose
 	}

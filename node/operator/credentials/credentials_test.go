@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
 
 func TestParseContext(t *testing.T) {
@@ -91,5 +92,29 @@ func TestSaveAddresses(t *testing.T) {
 		if cred, err = identity.LoadCredential(path); err != nil || strings.Join(cred.Addresses, " ") != tt.want {
 			t.Errorf("%v: got %v, %v, want %s", tt.quorum, cred.Addresses, err, tt.want)
 		}
+	}
+}
+
+func TestRefreshRaisesFloorThroughLink(t *testing.T) {
+	dir := t.TempDir()
+	file, link := filepath.Join(dir, "file"), filepath.Join(dir, "link")
+	cred := identity.Credential{
+		Fleet: fleet.ID(strings.Repeat("a", 32)), Name: "acme", Operator: "me", Key: identity.KeyFromSeed([32]byte{1}), Addresses: []string{"10.0.0.1:1"},
+	}
+	testcheck.NoError(t, identity.SaveCredential(file, cred))
+	if err := os.Symlink(file, link); err != nil {
+		t.Skip(err) // Windows requires a privilege
+	}
+
+	floor := identity.TrustFloor{Epoch: 1, Version: 3}
+	refresh(link, cred, cred.Addresses, floor, func(note string) { t.Error(note) })
+
+	saved, err := identity.LoadCredential(file)
+	testcheck.NoError(t, err)
+	if saved.TrustFloor != floor {
+		t.Errorf("got the floor %q, want %q", saved.TrustFloor, floor)
+	}
+	if _, err := os.Readlink(link); err != nil {
+		t.Errorf("the link was replaced: %v", err)
 	}
 }
