@@ -44,7 +44,7 @@ for suite in "${beside[@]}"; do
 	run "$suite" 0 >/dev/null
 done &
 for suite in "${first[@]}"; do
-	run "$suite" $niceness
+	(run "$suite" $niceness) # in this shell, "time" would also count the second queue when it ends
 done
 wait
 for suite in "${beside[@]}"; do
