@@ -239,11 +239,18 @@ func (s *aptSharer) importCurrent(ctx context.Context, get indexGetter) (map[str
 func releaseFields(text string) map[string]string {
 	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
 
-	// The headers of the message's own armor end at an empty line.
-	if strings.Contains(text, "-----BEGIN PGP SIGNED MESSAGE") {
-		_, text, _ = strings.Cut(strings.ReplaceAll(text, "\r\n", "\n"), "\n\n")
+	// The headers of the message's own armor end at a blank line. The signature covers neither
+	// the white space in that line, nor a "- " before any later one.
+	inHeaders := strings.Contains(text, "-----BEGIN PGP SIGNED MESSAGE")
+	var signed strings.Builder
+	for line := range strings.Lines(text) {
+		if inHeaders {
+			inHeaders = strings.TrimSpace(line) != ""
+			continue
+		}
+		signed.WriteString(strings.TrimPrefix(line, "- "))
 	}
-	return fields(text)
+	return fields(signed.String())
 }
 
 // releaseDate reads the date in the signed part of a Release file; it is zero if there is none.

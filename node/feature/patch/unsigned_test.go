@@ -4,6 +4,7 @@ package patch
 
 import (
 	"encoding/xml"
+	"strings"
 	"testing"
 )
 
@@ -13,7 +14,9 @@ func TestReleaseFieldsAreSigned(t *testing.T) {
 		injected = "Valid-Until: Fri, 01 Jan 2100 00:00:00 UTC\nDate: Fri, 01 Jan 2100 00:00:00 UTC\n"
 	)
 	for name, text := range map[string]string{
-		"detached signature": signed,
+		"detached signature":            signed,
+		"white space in the blank line": "-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n \t\r\n" + signed,
+		"an escaped line":               "-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n\n" + strings.Replace(signed, "Valid", "- Valid", 1),
 		"armor headers": "-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n" + injected + "\n" + signed +
 			"-----BEGIN PGP SIGNATURE-----\n" + injected + "\nAAAA\n-----END PGP SIGNATURE-----\n",
 	} {
