@@ -53,7 +53,7 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	o.Allow, o.KnownOnly = opt.Allow.Get(c), opt.KnownOnly.Get(c)
 	for _, url := range o.Allow {
 		if !strings.Contains(url, ":/") {
-			return o, kit.Usagef("invalid --allow %q: expected a URL, such as https://deb.debian.org", url)
+			return o, kit.Usagef("invalid --allow %q: expected a URL, such as https://packages.example.org", url)
 		}
 	}
 	for _, pair := range opt.Mirror.Get(c) {
