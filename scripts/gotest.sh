@@ -134,7 +134,7 @@ each_test() {
 
 case $mode in
 quick)
-	# The packages already keep every core busy. More threads in each would only add a sixth to the
+	# The packages already keep every core busy. More threads in each would only add
 	# CPU time, in the scheduler and the garbage collector. The long tier still uses all cores.
 	export GOMAXPROCS=${GOMAXPROCS:-$(((cores + 1) / 2))}
 	flags+=(-parallel $((cores + 2)))

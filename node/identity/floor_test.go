@@ -97,7 +97,8 @@ func TestCredentialCarriesFloor(t *testing.T) {
 	testcheck.NoError(t, json.Unmarshal(encoded, &file))
 	testcheck.NoError(t, identity.CheckAddress(file.Addresses[1]))
 
-	host, _, _ := net.SplitHostPort(file.Addresses[1])
+	host, _, err := net.SplitHostPort(file.Addresses[1])
+	testcheck.NoError(t, err)
 	if _, err := resolverWithoutNetwork(t).LookupHost(t.Context(), host); err == nil {
 		t.Errorf("%s resolves", host)
 	}

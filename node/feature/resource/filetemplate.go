@@ -17,7 +17,7 @@ var errImitatedSecret = errors.New("a value in the template imitates a reference
 // A markTag distinguishes the genuine secret placeholders of one rendering.
 //
 // A plain parameter or an inventory row can contain the text of a placeholder, or pieces that the
-// template joins into one. Whoever writes such a value could move a secret to another place in
+// template joins into one. The author of such a value could move a secret to another place in
 // the file. So genuine placeholders carry a random tag while the template runs.
 type markTag string
 

@@ -3,6 +3,7 @@ package credentials
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -96,15 +97,17 @@ func TestSaveAddresses(t *testing.T) {
 }
 
 func TestRefreshRaisesFloorThroughLink(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("symbolic links require a privilege")
+	}
+
 	dir := t.TempDir()
 	file, link := filepath.Join(dir, "file"), filepath.Join(dir, "link")
 	cred := identity.Credential{
 		Fleet: fleet.ID(strings.Repeat("a", 32)), Name: "acme", Operator: "me", Key: identity.KeyFromSeed([32]byte{1}), Addresses: []string{"10.0.0.1:1"},
 	}
 	testcheck.NoError(t, identity.SaveCredential(file, cred))
-	if err := os.Symlink(file, link); err != nil {
-		t.Skip(err) // Windows requires a privilege
-	}
+	testcheck.NoError(t, os.Symlink(file, link))
 
 	floor := identity.TrustFloor{Epoch: 1, Version: 3}
 	refresh(link, cred, cred.Addresses, floor, func(note string) { t.Error(note) })
