@@ -106,11 +106,7 @@ func TestSuitesReportEveryResult(t *testing.T) {
 		t.Fatal(err)
 	}
 	for suites, want := range map[string]string{
-		"good;bad RUN=true": "2 passed, 0 failed",
-		"bad;good":          "1 passed, 1 failed",
-		"good;--beside;bad": "1 passed, 1 failed",
-		"bad;--beside;good": "1 passed, 1 failed",
-		"absent":            "0 passed, 1 failed",
+		"good;bad RUN=true": "2 passed, 0 failed", "bad;good": "1 passed, 1 failed", "good+bad": "1 passed, 1 failed", "absent": "0 passed, 1 failed",
 	} {
 		cmd := exec.CommandContext(t.Context(), script, strings.Split(suites, ";")...)
 		cmd.Dir = dir

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Runs make targets in turn, continues after a failure, and prints one summary.
 #
-#   suites.sh TARGET... [--beside TARGET...]
+#   suites.sh TARGET...
 #
-# The targets after --beside form a second queue, which runs at the same time as the first and
-# has priority for the CPU. It is for suites that mostly wait. An argument can also set
+# Targets that are joined by "+" run at the same time. An argument can also set
 # variables: "test-faults ROUNDS=1". The output of each target is kept in bin/logs.
 set -uo pipefail
 
@@ -12,44 +11,33 @@ logs=${SUITE_LOGS:-bin/logs}
 unset SUITE_LOGS # the test of this script must not overwrite the summary
 mkdir -p "$logs" && : >"$logs/summary" || exit
 
-# run "TARGET [VARIABLE=VALUE...]" NICENESS
+# run "TARGET [VARIABLE=VALUE...]"
 run() {
 	local words began=$SECONDS result=passed cpu TIMEFORMAT='%0U + %0S'
 	read -r -a words <<<"$1"
 	printf '\n### %s\n' "$1"
 
 	local log=$logs/${words[0]}.log
-	{ time nice -n "$2" "${MAKE:-make}" --no-print-directory "${words[@]}" </dev/null 2>&1 | tee "$log"; } 2>"$log.cpu" || result=FAILED
+	{ time "${MAKE:-make}" --no-print-directory "${words[@]}" </dev/null 2>&1 | tee "$log"; } 2>"$log.cpu" || result=FAILED
 	cpu=$(($(<"$log.cpu"))) # user plus system time
 	rm "$log.cpu"
 
 	printf '%s %5d s %5d CPU s  %s\n' $result $((SECONDS - began)) $cpu "$1" >>"$logs/summary"
 }
 
-first=()
-while [ $# -gt 0 ] && [ "$1" != --beside ]; do
-	first+=("$1")
-	shift
-done
-beside=("${@:2}")
-total=$((${#first[@]} + ${#beside[@]}))
-
-niceness=0
-if [ ${#beside[@]} -gt 0 ]; then
-	niceness=5
-fi
-
-# The output of the second queue is printed afterwards, so that lines do not mix.
-for suite in "${beside[@]}"; do
-	run "$suite" 0 >/dev/null
-done &
-for suite in "${first[@]}"; do
-	(run "$suite" $niceness) # in this shell, "time" would also count the second queue when it ends
-done
-wait
-for suite in "${beside[@]}"; do
-	printf '\n### %s\n' "$suite"
-	cat "$logs/${suite%% *}.log"
+total=0
+for group; do
+	IFS=+ read -r -a suites <<<"$group"
+	total=$((total + ${#suites[@]}))
+	for suite in "${suites[@]:1}"; do
+		run "$suite" >/dev/null &
+	done
+	(run "${suites[0]}") # in this shell, "time" would also count the others when they end
+	wait
+	for suite in "${suites[@]:1}"; do
+		printf '\n### %s\n' "$suite"
+		cat "$logs/${suite%% *}.log"
+	done
 done
 
 # Repeat the failures, because CI systems often keep only the end of a long log.
