@@ -91,6 +91,8 @@ type Plan struct {
 	Skipped    []definition.Unreadable `json:"Skipped,omitempty"`
 	Unreadable []definition.Unreadable `json:"-"`
 
+	skippedWork []string // the type and name of each skipped definition that can refer to others
+
 	Failed       []fleet.Warning         `json:"-"` // about unchanged associations whose last rollout failed
 	Associations []string                `json:"-"` // those in the folder
 	States       []fleet.AssociationView `json:"-"` // of the stored associations, before Apply
@@ -167,6 +169,8 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 			}
 		}
 	}
+
+	r.keepInputsOfSkippedWork()
 	slices.SortStableFunc(r.Changes, compareChanges)
 	r.lint(ctx, api, dir, items, byType)
 	return r, r.checkPrunedChildren(byType[fleet.RunbookType])

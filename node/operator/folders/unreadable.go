@@ -5,6 +5,7 @@ package folders
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -90,7 +91,7 @@ func (r *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.I
 		inFolder := find(items, t.Name, name) != nil
 		wouldPrune := prune.covers(name) && !t.HasFiles
 		if inFolder || wouldPrune {
-			r.Skipped = append(r.Skipped, have.unreadable[name])
+			r.skip(t.Name, have.unreadable[name])
 		} else {
 			r.Unreadable = append(r.Unreadable, have.unreadable[name])
 		}
@@ -106,7 +107,47 @@ func (r *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.I
 // definition. cause is the error of its conversion.
 func (r *Plan) skipDependent(item *folder.Item, have *stored, cause error) {
 	delete(have.newest, item.Name) // or it would be pruned
-	r.Skipped = append(r.Skipped, definition.Unreadable{Noun: definitions.TypeName(item.Type), Name: item.Name, Reason: cause.Error()})
+	r.skip(item.Type, definition.Unreadable{Noun: definitions.TypeName(item.Type), Name: item.Name, Reason: cause.Error()})
+}
+
+// skip records that the plan leaves a definition as it is in the fleet.
+func (r *Plan) skip(typ string, u definition.Unreadable) {
+	r.Skipped = append(r.Skipped, u)
+
+	usesOthers := isOwned(typ) || typ == folder.Document
+	if usesOthers {
+		r.skippedWork = append(r.skippedWork, u.Noun+" "+u.Name)
+	}
+}
+
+// inputTypes are the types that documents and standing work refer to. Roles and grants are not
+// among them, because taking access away must not wait for an upgrade.
+var inputTypes = []string{folder.Document, folder.Parameter, folder.Baseline, fleet.RunbookType, fleet.SnapshotLabelType}
+
+// keepInputsOfSkippedWork drops the removals that could break a skipped definition. Its stored
+// version stays in effect, and can need what the folder no longer has.
+func (r *Plan) keepInputsOfSkippedWork() {
+	if len(r.skippedWork) == 0 {
+		return
+	}
+
+	changes := []Change{}
+	var kept []string
+	for _, change := range r.Changes {
+		if change.Change == Remove && slices.Contains(inputTypes, change.Type) {
+			kept = append(kept, definitions.TypeName(change.Type)+" "+change.Name)
+		} else {
+			changes = append(changes, change)
+		}
+	}
+	r.Changes = changes
+
+	if len(kept) > 0 {
+		r.warnings = append(r.warnings, fleet.Warning{
+			Message: fmt.Sprintf("not pruning %s, which the skipped %s may use", folder.Sample(kept), folder.Sample(r.skippedWork)),
+			Remedy:  "upgrade fleet on this machine, and apply again",
+		})
+	}
 }
 
 // skipUnreadable records the unreadable definitions of a type, and adds their keys to kept.

@@ -374,6 +374,38 @@ func TestApplySkipsWhatRefersToNewerObject(t *testing.T) {
 	}
 }
 
+// The folder's window has moved to a new document, but the stored one still runs the old document.
+func TestApplyKeepsWhatSkippedWorkMayUse(t *testing.T) {
+	samples := typeSamples()
+	window := samples[fleet.WindowType].withDefaults(fleet.WindowType)
+	document := samples[folder.Document].content
+	grant := samples[fleet.GrantType].content
+
+	voter := new(newerVoter)
+	voter.store(fleet.WindowType, "nightly", window.newer, nil)
+	voter.store(folder.Document, "old", document, nil)
+	voter.store(fleet.GrantType, "/kept", grant, nil)
+	voter.store(fleet.GrantType, "/revoked", grant, nil)
+
+	items := []*folder.Item{
+		{Type: fleet.WindowType, Name: "nightly", Content: []byte(window.newer)},
+		{Type: folder.Document, Name: "new", Content: []byte(document)},
+		{Type: fleet.GrantType, Name: "/kept", Content: []byte(grant)},
+	}
+	plan, err := Compare(t.Context(), client.InProcess(voter), "", items, Scope{on: true}, false)
+	testcheck.NoError(t, err)
+
+	got := operator.Map(plan.Changes, func(c Change) string { return c.Change + " " + c.Name })
+	if want := []string{"create new", "remove /revoked"}; !slices.Equal(got, want) {
+		t.Errorf("changes: got %q, want %q", got, want)
+	}
+
+	const warning = "not pruning document old, which the skipped window nightly may use"
+	if !slices.ContainsFunc(plan.Warnings(), func(w fleet.Warning) bool { return w.Message == warning }) {
+		t.Errorf("warnings: got %v, want %q", plan.Warnings(), warning)
+	}
+}
+
 func TestDraftKeepsNewerObject(t *testing.T) {
 	sample := typeSamples()[fleet.RoleType].withDefaults(fleet.RoleType)
 	voter := new(newerVoter)
