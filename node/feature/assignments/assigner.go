@@ -52,6 +52,7 @@ type Assigner struct {
 	built    time.Time // monotonic
 	stale    []<-chan struct{}
 	eligible []fleet.NodeID
+	level    uint32                        // the feature level, which decides what the catalog checks
 	digests  map[fleet.NodeID]listDigest   // cache, valid for the current catalog
 	held     map[fleet.NodeID]fleet.Digest // the list that each host has, or was last told to fetch
 }
@@ -91,10 +92,11 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 	}
 	store := a.host.Store()
 	if a.catalog != nil && store.LastStamp() < a.catalog.Expires && store.PausedSince() == a.catalog.PausedSince &&
-		slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
+		store.Features() == a.level && slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
 		return nil
 	}
 	store = store.Snapshot()
+	a.level = store.Features()
 	a.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchExecutions(), store.WatchOperators(), store.WatchRoles(), store.WatchTrust(), store.Abandoned()}
 	a.catalog, a.built, a.eligible, a.digests = derive.NewCatalog(store.View, eligible), time.Now(), eligible, map[fleet.NodeID]listDigest{}
 	return nil
