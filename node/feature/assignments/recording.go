@@ -113,7 +113,8 @@ func sameRecordings(a, b []association.Recording) bool {
 	return slices.EqualFunc(a, b, association.Recording.Equal)
 }
 
-// FleetWarnings names the online hosts that a recording policy covers, but that may not apply it.
+// FleetWarnings names the online hosts that a recording policy covers, but that may not apply it,
+// and those that have left a policy by enrolling again.
 func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 	store := a.host.Store()
 	if !slices.ContainsFunc(store.Definitions(fleet.RecordingPolicyType, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed }) {
@@ -126,7 +127,8 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 		return nil // this voter is stopping
 	}
 	var old, stale []string
-	for id, seen := range a.host.Presence(ctx) {
+	heard := a.host.Presence(ctx)
+	for id, seen := range heard {
 		switch n := store.Node(id); {
 		case n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0:
 		case !seen.Associations:
@@ -143,5 +145,7 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 	}
 	warn(old, warning.SessionsNotRecorded)
 	warn(stale, warning.RecordingPoliciesStale)
-	return warnings
+
+	online := func(id fleet.NodeID) bool { return a.host.Live(heard[id]) }
+	return append(warnings, rejoinWarnings(store.View, online)...)
 }

@@ -165,6 +165,9 @@ var (
 	QuorumWaits = define("QuorumWaits", Problem, "A restarted voter waits for the others",
 		"{host} does not vote yet, because other quorum members have not confirmed that its data is up to date: {cause}",
 		"start fleet on the other quorum members; if this voter's data was deleted, {steps}")
+	RecordingEnded = define("RecordingEnded", Problem, "A recorded host seems to have enrolled again without recording",
+		"recording policy {name} does not cover {hosts}, but covered an earlier host with the same name or address",
+		"restore the labels with fleet node label, or accept it: fleet warning silence RecordingEnded {name} --until 30d --reason TEXT")
 	Recovered = define("Recovered", Problem, "A recovered fleet has fewer than three voters",
 		"the fleet was restored or force-recovered (epoch {epoch}): recent changes may be lost, and until there are three "+
 			"voters, one compromised host can run commands on all others",
