@@ -1,9 +1,11 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"fleet/node/cluster/audit"
@@ -92,6 +94,10 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 // can confirm a guess, so it requires GetSecrets and is always recorded. Callers who may only
 // write the secret learn nothing, and are not denied.
 func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
+	if req.WithExposed {
+		return compareWithExposed(c, store, req)
+	}
+
 	digest, err := fleet.ParseDigest(req.SHA256)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "SHA256 is not a digest")
@@ -114,6 +120,46 @@ func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.Co
 	}
 	c.addNote(a)
 	return &fleet.CompareSecretResult{Equal: equal}, nil
+}
+
+// compareWithExposed reports whether a version repeats the value of one that a former voter could
+// decrypt. Only readers get an answer, because a writer could store guesses and ask about them.
+func compareWithExposed(c *call, store *state.Store, req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
+	key := store.SecretKey()
+	if key == nil || !c.scope.may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+		return &fleet.CompareSecretResult{}, nil
+	}
+
+	v, err := store.FindVersion(definition.Parameter, req.Name, fmt.Sprint(req.Version))
+	if err != nil {
+		return nil, err
+	}
+	value, err := c.plaintext(store, req.Name, v)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, earlier := range store.Definition(definition.Parameter, req.Name).Versions {
+		number, err := strconv.ParseUint(earlier.Attributes[definition.ParameterKey], 10, 32)
+		if err != nil || uint32(number) > key.Exposed { // only secrets have a key
+			continue
+		}
+
+		exposed, err := c.plaintext(store, req.Name, &earlier)
+		if err != nil {
+			return nil, err
+		}
+		if bytes.Equal(value, exposed) {
+			// Only a match is recorded. A wrong guess is already in the trail as a write.
+			a := c.activity(fleet.OutcomeSuccess)
+			a.Kind = fleet.AuditRead
+			a.Target = fmt.Sprintf("%s (v%d)", req.Name, v.N)
+			a.Detail["Reason"] = fmt.Sprintf("same value as the exposed version %d", earlier.N)
+			c.addNote(a)
+			return &fleet.CompareSecretResult{Equal: true, Compared: true}, nil
+		}
+	}
+	return &fleet.CompareSecretResult{Compared: true}, nil
 }
 
 // plaintext returns the value of a parameter's version, decrypted if it is a secret.

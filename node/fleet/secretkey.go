@@ -37,9 +37,15 @@ type CompareSecretRequest struct {
 	Name    string `json:"Name"`
 	Version uint32 `json:"Version"`
 	SHA256  string `json:"SHA256"` // of the value
+
+	// WithExposed compares with the versions that a former voter could decrypt, instead of SHA256.
+	WithExposed bool `json:"WithExposed,omitempty"`
 }
 
 // CompareSecretResult is the result of a comparison.
 type CompareSecretResult struct {
 	Equal bool `json:"Equal"` // always false if the caller may not read the secret
+
+	// Compared is set in response to WithExposed, if the caller may read the secret.
+	Compared bool `json:"Compared,omitempty"`
 }

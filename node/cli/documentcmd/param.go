@@ -32,13 +32,14 @@ var parameters = &stored.Noun{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
 	},
-	Only: func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
+	Only: func(e *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
 		all = params.Search(all, opt.Search.Get(c))
 		if !opt.Exposed.Get(c) {
 			return all, nil
 		}
-		_, exposed, err := params.Exposed(c.Context, api, all)
-		return exposed, err
+		exposure, err := params.Exposed(c.Context, api, all)
+		e.WarningLines(exposure.Warnings)
+		return exposure.Versions, err
 	},
 }
 

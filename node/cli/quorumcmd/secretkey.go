@@ -53,10 +53,13 @@ func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
 			sealed++
 		}
 	}
-	key, known, err := params.Exposed(c.Context, api, all.Definitions)
+	exposure, err := params.Exposed(c.Context, api, all.Definitions)
 	if err != nil {
 		return err
 	}
+	e.WarningLines(exposure.Warnings)
+
+	key, known := exposure.Key, exposure.Versions
 	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
 		kit.Properties(w, "key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)), "opened by", strings.Join(key.Voters, " "),
 			"secrets", fmt.Sprint(sealed))

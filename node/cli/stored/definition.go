@@ -39,7 +39,7 @@ type Noun struct {
 
 	// LsFlags are extra filter flags for ls, which Only applies.
 	LsFlags []cli.Flag
-	Only    func(c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
+	Only    func(e *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
 }
 
 // DefinitionVerbs returns the subcommands that all definition types share.
@@ -121,7 +121,7 @@ func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
 		return err
 	}
 	if n.Only != nil {
-		if all.Definitions, err = n.Only(c, api, all.Definitions); err != nil {
+		if all.Definitions, err = n.Only(e.Env, c, api, all.Definitions); err != nil {
 			return err
 		}
 	}

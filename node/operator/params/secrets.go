@@ -181,32 +181,3 @@ func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.Rotate
 	}
 	return made, err
 }
-
-// Exposed returns the status of the secret key, and the versions of the given secrets that a
-// former voter could decrypt. It considers only versions that are in use or have a label.
-func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (key fleet.DescribeSecretKeyResult, found []fleet.DefinitionView, err error) {
-	found, err = []fleet.DefinitionView{}, ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key)
-	counts := map[string]uint32{}
-	var names []string
-	for i := range all {
-		if definitions.IsSecret(all[i].Attributes) {
-			names, counts[all[i].Name] = append(names, all[i].Name), all[i].Version
-		}
-	}
-	if err != nil || len(names) == 0 || key.Exposed == 0 {
-		return key, found, err
-	}
-	versions, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true})
-	if err != nil {
-		return key, nil, err
-	}
-	for _, v := range versions.Definitions {
-		if !definitions.IsSecret(v.Attributes) || v.Version != counts[v.Name] && len(v.Labels) == 0 {
-			continue
-		}
-		if keyNumber(&v) <= key.Exposed {
-			found = append(found, v)
-		}
-	}
-	return key, found, nil
-}
