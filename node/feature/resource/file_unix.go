@@ -92,7 +92,7 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 	}
 	c, err := f.compare(e)
 	if err == nil && f.secret {
-		err = s.markSecret(e.path)
+		err = s.markSecret(e.path, own)
 	}
 	if err != nil || len(c.what) == 0 {
 		return err

@@ -11,32 +11,16 @@ import (
 	"strings"
 
 	"fleet/node/document"
-	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/lib/private"
 )
 
-// secretsDir has an empty file for each path that has ever had a secret.
-const secretsDir = "secret-files"
+// minWrittenSecret is the length below which a secret of another document would match by chance.
+const minWrittenSecret = 4
 
-func (s *step) secretMarker(path string) string {
-	return filepath.Join(s.guard.host.File(secretsDir), fleet.Sum([]byte(path)).String())
-}
-
-func (s *step) markSecret(path string) error {
-	marker := s.secretMarker(path)
-	if _, err := os.Stat(marker); err == nil {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
-		return err
-	}
-	return private.Replace(marker, nil, 0o600)
-}
-
-// mask hides the document's secrets in a program's output, which can also quote a part of one.
-// The program can read the files of any step, including those that a later step wrote in an earlier run.
+// mask hides secrets in a program's output, which can also quote a part of one.
+// The program can read the files of any step, including those that a later step wrote in an earlier run,
+// and those of other documents.
 func (tx *transaction) mask(ctx context.Context, output string) string {
 	lead, all := tx.steps[0], slices.Clone(tx.secrets)
 	for _, other := range lead.Siblings.Steps {
@@ -49,15 +33,34 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 		})
 	}
 	secrets := strings.Join(append(all, tx.otherSecretFiles(output)...), "\n")
-	for line := range strings.Lines(secrets) {
+	lines := strings.Split(secrets, "\n")
+
+	// Of other documents' secrets, only whole lines and words are hidden. Hiding any part would
+	// let someone who controls the output guess them letter by letter.
+	writtenWords := map[string]bool{}
+	for _, value := range lead.writtenSecrets() {
+		if len(value) >= minWrittenSecret {
+			lines = append(lines, value)
+		}
+		for _, w := range word.FindAllString(pemLabel.ReplaceAllString(value, ""), -1) {
+			writtenWords[strings.ToLower(w)] = true
+		}
+	}
+
+	// Longer lines come first, because one secret can contain another.
+	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) })
+	for _, line := range lines {
 		if line = strings.TrimSpace(line); line != "" {
 			output = strings.ReplaceAll(output, line, "***")
 		}
 	}
+
 	// nginx, for one, prints some values in lowercase. Short words would match a key by chance.
 	folded := strings.ToLower(pemLabel.ReplaceAllString(secrets, ""))
 	return word.ReplaceAllStringFunc(output, func(w string) string {
-		if strings.Contains(secrets, w) || len(w) >= 6 && strings.Contains(folded, strings.ToLower(w)) {
+		lower := strings.ToLower(w)
+		inOtherCase := len(w) >= 6 && strings.Contains(folded, lower)
+		if strings.Contains(secrets, w) || inOtherCase || writtenWords[lower] {
 			return "***"
 		}
 		return w

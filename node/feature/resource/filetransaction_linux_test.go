@@ -193,6 +193,29 @@ func TestSecretsOfOtherStepsAreMasked(t *testing.T) {
 	r.fails("/key:***", "file path: @/b, verify: 'grep -H . @/key; false'") // another document wrote it
 }
 
+func TestSecretsOfOtherDocumentsAreMasked(t *testing.T) {
+	r := newSiteRig(t, "")
+	r.secrets["/db"] = "a$b!c(d"
+	r.secrets["/api"] = "Tr0ub4dor"
+	r.succeeds("file path: @/key, content: '{{ssm-secure:/key}}'")
+	r.succeeds("file path: @/conf, content: 'login [{{ssm-secure:/db}}];'")
+	r.succeeds("line path: @/conf, line: 'token {{ssm-secure:/api}}'")
+
+	// No output names the file.
+	r.fails("code 1: ***", "file path: @/b, verify: 'tail -1 @/key; false'")
+	r.fails("code 1: login [***];", "file path: @/b, verify: 'head -1 @/conf; false'")
+	r.fails("code 1: token ***", "file path: @/b, verify: 'tail -1 @/conf | tr A-Z a-z; false'")
+
+	// The transaction changes the file, but does not know its secrets.
+	r.fails("token ***", "line path: @/conf, line: more, verify: 'grep -H token @/conf; false'")
+	r.fails("token ***", "line path: @/conf, line: more, validate: 'grep token %s; false'")
+
+	r.sh("rm etc/key; mkfifo etc/key")
+	if got := r.apply("file path: @/b, verify: 'echo Tr0ub; false'"); !strings.Contains(got.Reason, "code 1: Tr0ub") {
+		t.Errorf("the output confirms a partial guess: %+v", got)
+	}
+}
+
 const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
 chown -h 71:72 . dir f link; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
 
