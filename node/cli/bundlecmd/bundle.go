@@ -133,6 +133,10 @@ func (e *CLI) bundleRequest(c *cli.Context, api *client.Client) error {
 			}
 		}
 	}
+
+	for _, server := range request.ServersWithTokens() {
+		e.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request and its bundles like a password")
+	}
 	return exitFor(request)
 }
 
