@@ -194,6 +194,12 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 	if err = v.update(ctx); err != nil {
 		err = fmt.Errorf("its indexes failed verification: %s", strings.ReplaceAll(err.Error(), "copy:"+v.dir+"/mirror/", ""))
 	}
+
+	// This also follows a failed update, because the lists that apt did accept are kept.
+	if wrongSuite := s.checkSuites(ctx, copies); wrongSuite != nil {
+		return errors.Join(err, wrongSuite)
+	}
+
 	for name, path := range paths {
 		if _, absent := os.Stat(path); absent == nil {
 			err = errors.Join(err, keep(name, path))

@@ -6,6 +6,8 @@ import (
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -42,12 +44,8 @@ func (s *dnfSharer) view() manager {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
 		if original, _, old := strings.Cut(id, oldRepo); old {
-			options, settings = append(options, "--repofrompath="+id+","+dir), nil
-			for _, key := range []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"} {
-				if value := config[[2]string{original, key}]; value != "" {
-					settings = append(settings, key+"="+value)
-				}
-			}
+			options = append(options, "--repofrompath="+id+","+dir)
+			settings = s.inheritedSettings(original)
 		}
 		for _, setting := range append(settings, "gpgcheck=1") {
 			options = append(options, "--setopt="+id+"."+setting)
@@ -55,6 +53,40 @@ func (s *dnfSharer) view() manager {
 	}
 	s.options, s.ids = map[string][]string{"dnf": options, "dnf5": options}, nil
 	return s.manager
+}
+
+// inheritedSettings returns the settings that an earlier copy takes from its repository.
+func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
+	values := section(s.allSections(), id, []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"})
+
+	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
+	// current index only if it has checked it.
+	for _, repomd := range s.cached(id) {
+		if _, err := os.Stat(repomd + ".asc"); err == nil {
+			values["repo_gpgcheck"] = "1"
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		settings = append(settings, key+"="+values[key])
+	}
+	return settings
+}
+
+// defaultReposDirs are those of dnf 4 and 5.
+const defaultReposDirs = "/etc/yum.repos.d /etc/yum/repos.d /etc/distro.repos.d /usr/share/dnf5/repos.d"
+
+// allSections reads dnf.conf, which can define repositories too, and the files in its reposdir.
+func (s *dnfSharer) allSections() map[[2]string]string {
+	main := readSections(s.path("/etc/dnf/dnf.conf"))
+	dirs := splitURLs(cmp.Or(main[[2]string{"main", "reposdir"}], defaultReposDirs))
+
+	all := map[[2]string]string{}
+	for _, dir := range slices.Backward(dirs) { // the first definition wins
+		maps.Copy(all, readSections(s.path(dir+"/*.repo")))
+	}
+	maps.Copy(all, main)
+	return all
 }
 
 var urlUser = lazyregexp.New(`://[^\s/]*@`)
