@@ -117,7 +117,7 @@ func TestDuplex(t *testing.T) {
 			}
 		}
 		check(p.host.table[MethodPutBlob.Name], 1, fleet.NotFound)
-		for range defaultRate.Burst {
+		for range generalQuota.Rate.Burst {
 			check(p.host.table[MethodHeartbeat.Name], 8<<10, fleet.TooLarge)
 		}
 		check(p.host.table[MethodHeartbeat.Name], 1, fleet.Throttled)

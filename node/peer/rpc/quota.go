@@ -8,47 +8,53 @@ import (
 	"fleet/node/lib/quota"
 )
 
-// Rate limits for one agent, across all its connections to this host. Together with the
-// in-flight limits they bound the load that a stolen agent key can cause. A normal host sends
-// a few heartbeats per minute, results as commands finish, and an occasional address change.
-// Quorum members are not rate limited, because they are few and carry the work of the whole
-// fleet.
+// A Quota limits the rate of one agent's calls, across all its connections to this host and all
+// methods that share the quota. Together with the in-flight limits, quotas bound the load that a
+// stolen agent key can cause. See docs/reference/quotas.md.
+type Quota struct {
+	Name string
+	Rate quota.Rate
+}
+
 var (
-	defaultRate = quota.Rate{PerSecond: 20, Burst: 60}
-	resultRate  = quota.Rate{PerSecond: 50, Burst: 500} // the burst covers a backlog after a quorum outage
-	commitRate  = quota.Rate{PerSecond: 0.1, Burst: 10} // calls that write a log entry or issue a certificate
+	// A normal host sends a few heartbeats per minute.
+	generalQuota = Quota{"general", quota.Rate{PerSecond: 20, Burst: 60}}
+
+	// For results and relayed traffic. The burst covers a backlog after a quorum outage.
+	resultQuota = Quota{"results", quota.Rate{PerSecond: 50, Burst: 500}}
+
+	// Separate, so that a backlog of these calls cannot delay heartbeats or results.
+	transferQuota = Quota{"transfers", quota.Rate{PerSecond: 50, Burst: 500}}
+
+	// For calls that write a log entry or issue a certificate.
+	commitQuota = Quota{"commits", quota.Rate{PerSecond: 0.1, Burst: 10}}
+
+	// A permit can write a log entry too, but a waiting host asks every two seconds.
+	permitQuota = Quota{"patch permits", quota.Rate{PerSecond: 1, Burst: 20}}
+
+	// A search reads all advisories of a release. A host needs one for each patch step, and
+	// retries for 18 seconds.
+	searchQuota = Quota{"advisory searches", quota.Rate{PerSecond: 0.2, Burst: 20}}
+
+	// Quorum members are not rate limited, because they are few and carry the work of the whole
+	// fleet.
+	unmetered = Quota{}
 )
 
 // maxQuotas is the number of agents tracked individually, which is more than a fleet can have.
 const maxQuotas = 32 << 10
 
 // quotas are a server's rate limiters.
-type quotas struct {
-	general, result, commit, session *quota.Limiter[fleet.NodeID]
-}
+type quotas map[Quota]*quota.Limiter[fleet.NodeID]
 
-func newQuotas() quotas {
-	return quotas{
-		general: quota.New[fleet.NodeID](defaultRate, maxQuotas), result: quota.New[fleet.NodeID](resultRate, maxQuotas),
-		commit: quota.New[fleet.NodeID](commitRate, maxQuotas), session: quota.New[fleet.NodeID](resultRate, maxQuotas),
+func newQuotas(methods []Method) quotas {
+	q := quotas{}
+	for _, m := range methods {
+		if m.Quota != unmetered && q[m.Quota] == nil {
+			q[m.Quota] = quota.New[fleet.NodeID](m.Quota.Rate, maxQuotas)
+		}
 	}
-}
-
-// of returns the limiter for a method that agents call. Methods that quorum members can also
-// call carry relayed fleet traffic, so they get the higher result rate.
-func (q quotas) of(m Method) (*quota.Limiter[fleet.NodeID], quota.Rate) {
-	if allowed(m, fleet.RoleQuorum) {
-		return q.result, resultRate
-	}
-	switch m.Name {
-	case MethodReport.Name, MethodPutBlob.Name:
-		return q.result, resultRate
-	case MethodReportSession.Name, MethodFetchPackage.Name, MethodFetchStored.Name, MethodPatchTarget.Name, MethodPatchBegin.Name: // separate quota, so that a backlog of these calls cannot delay heartbeats or results
-		return q.session, resultRate
-	case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
-		return q.commit, commitRate
-	}
-	return q.general, defaultRate
+	return q
 }
 
 // take counts a call against the peer's rate limit, or rejects it.
@@ -56,11 +62,10 @@ func (q quotas) take(m Method, peer identity.Peer, now time.Time) error {
 	if peer.Role != fleet.RoleAgent {
 		return nil
 	}
-	bucket, rate := q.of(m)
-	wait := bucket.Take(peer.Node, now)
+	wait := q[m.Quota].Take(peer.Node, now)
 	if wait == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Throttled, "%s called %s more than %g times per second", peer.Node, m.Name, rate.PerSecond).
+	return fleet.Errorf(fleet.Throttled, "%s called %s more than %g times per second", peer.Node, m.Name, m.Quota.Rate.PerSecond).
 		WithHint("try again in %s", max(wait.Round(time.Second), time.Second)).RetryIn(wait)
 }

@@ -30,7 +30,7 @@ func TestAgentsAreLimited(t *testing.T) {
 	other := closing(t, NewClient(n.dialAs(identity.Peer{Role: fleet.RoleAgent, Node: nodeB})))
 	began, good := time.Now(), 0
 	var refused error
-	for i := range 10 * defaultRate.Burst {
+	for i := range 10 * generalQuota.Rate.Burst {
 		err := ask([]*Client{one, again}[i%2])
 		if err == nil {
 			good++
@@ -38,9 +38,9 @@ func TestAgentsAreLimited(t *testing.T) {
 			refused = err
 		}
 	}
-	most := defaultRate.Burst + int(time.Since(began).Seconds()*defaultRate.PerSecond) + 1
-	if good < defaultRate.Burst || good > most {
-		t.Errorf("%d calls were answered in %s, want %d to %d", good, time.Since(began), defaultRate.Burst, most)
+	most := generalQuota.Rate.Burst + int(time.Since(began).Seconds()*generalQuota.Rate.PerSecond) + 1
+	if good < generalQuota.Rate.Burst || good > most {
+		t.Errorf("%d calls were answered in %s, want %d to %d", good, time.Since(began), generalQuota.Rate.Burst, most)
 	}
 	if fleet.KindOf(refused) != fleet.Throttled || fleet.RetryAfterOf(refused) <= 0 || fleet.HintOf(refused) == "" {
 		t.Errorf("refused with %v, again after %s", refused, fleet.RetryAfterOf(refused))
@@ -49,12 +49,12 @@ func TestAgentsAreLimited(t *testing.T) {
 		t.Errorf("another agent: %v", err)
 	}
 	quorum := closing(t, NewClient(n.dialAs(voter)))
-	for range 5 * defaultRate.Burst {
+	for range 5 * generalQuota.Rate.Burst {
 		if _, err := MethodApplied.Call(t.Context(), quorum, atB, &Empty{}); err != nil {
 			t.Fatalf("a quorum host is limited: %v", err)
 		}
 	}
-	if n := s.quotas.general.Known(); n != 2 {
+	if n := s.quotas[generalQuota].Known(); n != 2 {
 		t.Errorf("the limiter tracks %d agents, want 2", n)
 	}
 }
@@ -72,40 +72,45 @@ func TestFloodOfRefusalsIsNotLogged(t *testing.T) {
 	}
 }
 
-// Calls that write a log entry or issue a certificate have a separate rate limit.
+// Calls that write a log entry or are expensive have low rate limits of their own.
 func TestQuotasOfMethods(t *testing.T) {
-	q := newQuotas()
-	now := time.Unix(1000, 0)
-	for _, m := range Methods {
-		if !allowed(m, fleet.RoleAgent) {
-			continue
+	table := byName(Methods)
+	for _, c := range []struct {
+		method string
+		burst  int
+		pause  time.Duration // a host that calls at this interval is never throttled
+	}{
+		{MethodRenew.Name, 10, 11 * time.Second},
+		{MethodChangeAddress.Name, 10, 11 * time.Second},
+		{MethodLeave.Name, 10, 11 * time.Second},
+		{MethodAppoint.Name, 10, 11 * time.Second},
+		{MethodPatchBegin.Name, 20, 2 * time.Second},
+		{MethodFixes.Name, 20, 6 * time.Second},
+	} {
+		q := newQuotas(Methods)
+		now := time.Unix(1000, 0)
+		accepted := 0
+		for range 1000 {
+			if q.take(table[c.method], agent, now) == nil {
+				accepted++
+			}
 		}
-		_, rate := q.of(m)
-		want := defaultRate
-		switch m.Name {
-		case MethodReport.Name, MethodPutBlob.Name, MethodReportSession.Name, MethodFetchPackage.Name, MethodFetchStored.Name, MethodPatchTarget.Name, MethodPatchBegin.Name:
-			want = resultRate
-		case MethodRenew.Name, MethodChangeAddress.Name, MethodLeave.Name, MethodAppoint.Name:
-			want = commitRate
+		if accepted != c.burst {
+			t.Errorf("%s: %d calls were accepted at once, want %d", c.method, accepted, c.burst)
 		}
-		if allowed(m, fleet.RoleQuorum) {
-			want = resultRate
+
+		for _, other := range []string{MethodHeartbeat.Name, MethodReport.Name, MethodFetchStored.Name} {
+			if err := q.take(table[other], agent, now); err != nil {
+				t.Errorf("%s used up another quota: %v", c.method, err)
+			}
 		}
-		if rate != want {
-			t.Errorf("%s: %+v, want %+v", m.Name, rate, want)
+
+		for range 100 {
+			now = now.Add(c.pause)
+			if err := q.take(table[c.method], agent, now); err != nil {
+				t.Fatalf("one call every %s: %v", c.pause, err)
+			}
 		}
-	}
-	changes := Method{Name: MethodChangeAddress.Name}
-	for i := range 3 * commitRate.Burst {
-		if err := q.take(changes, agent, now); (err == nil) != (i < commitRate.Burst) {
-			t.Fatalf("change %d: %v", i+1, err)
-		}
-	}
-	if err := q.take(Method{Name: MethodHeartbeat.Name}, agent, now); err != nil {
-		t.Errorf("address changes used up the heartbeat quota: %v", err)
-	}
-	if err := q.take(changes, agent, now.Add(11*time.Second)); err != nil {
-		t.Errorf("a change after a while: %v", err)
 	}
 }
 

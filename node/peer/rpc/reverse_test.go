@@ -272,7 +272,7 @@ func TestHostileReverse(t *testing.T) {
 	}
 	runSimulated(t, "answers over the limit", func(t *testing.T) {
 		v := newVoterSide(t)
-		table := []Method{{MethodCandidate.Name, fromQuorum, 1 << 10, 1 << 20, 1, time.Minute, false}}
+		table := []Method{{MethodCandidate.Name, fromQuorum, unmetered, 1 << 10, 1 << 20, 1, time.Minute, false}}
 		s := NewServer(quiet(), table, peerOf)
 		MethodCandidate.Handle(s, func(context.Context, identity.Peer, *CandidateRequest) (*CandidateResponse, error) {
 			return &CandidateResponse{Candidate: make([]byte, 64<<10)}, nil

@@ -3,7 +3,7 @@
 //
 // A call is POST /fleet/<Method>; each body is one frame {version 1 byte, length u32
 // big-endian, msgpack}. The Methods table declares every method with its permitted callers,
-// size limits, per-peer concurrency and timeout. Nothing else is reachable, and the caller's
+// quota, size limits, per-peer concurrency and timeout. Nothing else is reachable, and the caller's
 // role is checked before any of the body is read.
 //
 // Invariants:

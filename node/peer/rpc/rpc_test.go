@@ -179,7 +179,7 @@ func TestNotServed(t *testing.T) {
 	n := &lan{}
 	s := NewServer(quiet(), Methods, peerOf)
 	serve(t, s, n.listen(atB))
-	more := append([]Method{{"ReadRootKey", fromQuorum, 1, 1, 1, time.Second, false}}, Methods...)
+	more := append([]Method{{"ReadRootKey", fromQuorum, unmetered, 1, 1, 1, time.Second, false}}, Methods...)
 	c := closing(t, newClient(more, n.dialAs(voter)))
 	for _, name := range []string{MethodApplied.Name, "ReadRootKey"} {
 		if _, err := (Op[Empty, Empty]{name}).Call(t.Context(), c, atB, &Empty{}); fleet.KindOf(err) != fleet.NotFound {
@@ -201,6 +201,9 @@ func TestRegistrationPanics(t *testing.T) {
 		}},
 		{"stream as call", func(s *Server) { Op[Empty, Empty](MethodGetBlob).Handle(s, ok) }},
 		{"table with a name twice", func(*Server) { byName(append([]Method{Methods[0]}, Methods...)) }},
+		{"table without a quota", func(*Server) {
+			byName([]Method{{Name: "X", Roles: fromHosts, MaxRequest: 1, MaxResponse: 1, InFlightPerPeer: 1, Timeout: 1}})
+		}},
 		{"table without a role", func(*Server) {
 			byName([]Method{{Name: "X", MaxRequest: 1, MaxResponse: 1, InFlightPerPeer: 1, Timeout: 1}})
 		}},
@@ -300,7 +303,7 @@ func TestLimits(t *testing.T) {
 	serve(t, s, n.listen(atB))
 	c := closing(t, newClient(loose, n.dialAs(voter)))
 	strict := closing(t, newClient(table, n.dialAs(voter)))
-	wary := closing(t, newClient([]Method{{"Source", fromQuorum, 0, 999, 1, time.Minute, true}}, n.dialAs(voter)))
+	wary := closing(t, newClient([]Method{{"Source", fromQuorum, unmetered, 0, 999, 1, time.Minute, true}}, n.dialAs(voter)))
 
 	unary := func(c *Client, r text) error {
 		_, err := (Op[text, text]{"Small"}).Call(t.Context(), c, atB, &r)

@@ -78,7 +78,7 @@ type streamHandler func(ctx context.Context, peer identity.Peer, head []byte, bo
 // invalid.
 func NewServer(log *slog.Logger, methods []Method, peer func(net.Conn) (identity.Peer, bool)) *Server {
 	return &Server{log: log, table: byName(methods), peer: peer, handlers: map[string]streamHandler{},
-		quotas: newQuotas(), inFlight: map[callerKey]int{}}
+		quotas: newQuotas(methods), inFlight: map[callerKey]int{}}
 }
 
 // IgnorePeer adapts a handler that does not need the caller's identity.

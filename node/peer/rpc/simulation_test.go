@@ -84,7 +84,7 @@ func TestDeadlines(t *testing.T) {
 			return err
 		})
 		serve(t, s, n.listen(atB))
-		patient := []Method{{Name: MethodPutBlob.Name, Roles: fromAgents, InFlightPerPeer: 1, Timeout: 24 * time.Hour, Stream: true}}
+		patient := []Method{{Name: MethodPutBlob.Name, Roles: fromAgents, Quota: resultQuota, InFlightPerPeer: 1, Timeout: 24 * time.Hour, Stream: true}}
 		slow := closing(t, newClient(patient, n.dialAs(agent)))
 		body, w := io.Pipe()
 		start := time.Now()
