@@ -4,11 +4,11 @@ package advisories
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,7 +17,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/advisory"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -127,9 +126,6 @@ func (l *Library) Data(ctx context.Context, store *state.Store, release advisory
 	return data, set.TooOld(release, l.voter.Stamp())
 }
 
-// maxFixes keeps the answer within the limit of its method.
-const maxFixes = 2000
-
 // Answer tells hosts which versions fix some CVEs.
 func (l *Library) Answer(s *rpc.Server) {
 	rpc.MethodFixes.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.FixesRequest) (*rpc.FixesResponse, error) {
@@ -141,20 +137,8 @@ func (l *Library) Answer(s *rpc.Server) {
 		if data == nil {
 			return &rpc.FixesResponse{Problem: problem}, nil
 		}
-		resp, wanted := &rpc.FixesResponse{Problem: problem}, map[string]bool{}
-		for _, f := range data.Fixes(func(id string) bool {
-			if _, known := wanted[id]; !known {
-				wanted[id] = ctx.Err() == nil && slices.ContainsFunc(req.Patterns, func(pattern string) bool {
-					return strings.EqualFold(pattern, id) || strings.ContainsAny(pattern, "*?[") && definition.Fits(pattern, []string{id})
-				})
-			}
-			return wanted[id]
-		}) {
-			resp.Fixes = append(resp.Fixes, rpc.Fix(f))
-		}
-		if len(resp.Fixes) > maxFixes {
-			resp = &rpc.FixesResponse{Problem: fmt.Sprintf("the list matches more than %d fixes: name fewer CVEs", maxFixes)}
-		}
+		resp := search(ctx, data, req.Patterns)
+		resp.Problem = cmp.Or(resp.Problem, problem)
 		return resp, ctx.Err()
 	})
 }

@@ -106,13 +106,14 @@ type Data struct {
 	Newest  time.Time // as in Set; the caller of Load sets it
 
 	byName map[string][]*Affected
+	effort map[string]int     // by name; see Effort
 	byCVE  map[string]*Record // the record with the fewest other CVEs
 	kernel map[string]bool    // the CVEs of kernel packages
 }
 
 // Load reads a file from a Writer. Of several versions of a record, the newest counts.
 func Load(r io.Reader) (*Data, error) {
-	d := &Data{byName: map[string][]*Affected{}, byCVE: map[string]*Record{}, kernel: map[string]bool{}}
+	d := &Data{byName: map[string][]*Affected{}, effort: map[string]int{}, byCVE: map[string]*Record{}, kernel: map[string]bool{}}
 	var records []*Record
 	newest, names := map[string]int64{}, map[string]string{}
 	zip, err := gzip.NewReader(r)
@@ -151,6 +152,7 @@ func (d *Data) index(r *Record) {
 		}
 		for _, name := range a.Names {
 			d.byName[name] = append(d.byName[name], a)
+			d.effort[name] += len(a.CVEs)
 		}
 		kernel = kernel || slices.ContainsFunc(a.Names, d.Release.namesKernel)
 		a.Names = nil

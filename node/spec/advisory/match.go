@@ -56,6 +56,12 @@ func upstreamVersion(version string) string {
 	return upstream
 }
 
+// Effort returns the number of pairs of a CVE and a version range that Match examines for a package.
+func (d *Data) Effort(p Package) int {
+	name, _ := d.Release.Key(p)
+	return d.effort[name]
+}
+
 // Lists reports whether any record that only accepts names a package.
 func (d *Data) Lists(p Package, only func(cve string) bool) bool {
 	name, _ := d.Release.Key(p)
@@ -216,8 +222,8 @@ func (m *matcher) worst(entries []*Affected) (worst *Affected) {
 type Fix struct{ ID, Source, Fixed string }
 
 // Fixes returns the fixes for the CVEs and advisories that wanted accepts, including those that
-// need a subscription.
-func (d *Data) Fixes(wanted func(id string) bool) (all []Fix) {
+// need a subscription. It stops once it has limit fixes.
+func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 	for _, name := range slices.Sorted(maps.Keys(d.byName)) {
 		entries := map[string][]*Affected{}
 		for _, a := range d.byName[name] {
@@ -233,6 +239,9 @@ func (d *Data) Fixes(wanted func(id string) bool) (all []Fix) {
 		for _, id := range slices.Sorted(maps.Keys(entries)) {
 			if a, _ := (&matcher{release: d.Release}).decide(entries[id]); a != nil {
 				all = append(all, Fix{id, name, a.Fixed})
+			}
+			if len(all) == limit {
+				return all
 			}
 		}
 	}

@@ -125,7 +125,7 @@ func TestMatch(t *testing.T) {
 	for id, want := range map[string]string{
 		"CVE-2026-0001": "[{a 2} {b 5} {linux-aws 5.15.0-9.10} {open } {paid 1+esm1}]", "USN-1-1": "[{a 2} {b 5}]", "CVE-2026-0002": "[]",
 	} {
-		same(t, id, strings.ReplaceAll(fmt.Sprint(d.Fixes(func(s string) bool { return s == id })), id+" ", ""), want)
+		same(t, id, strings.ReplaceAll(fmt.Sprint(d.Fixes(func(s string) bool { return s == id }, 100)), id+" ", ""), want)
 	}
 	same(t, "record", fmt.Sprintln(d.Describe("CVE-2026-0001").ID, d.InKernel("CVE-2026-0001"), d.InKernel("CVE-2026-0002")), "UBUNTU-CVE-2026-0001 true false")
 }

@@ -199,7 +199,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(plain, "1")
 	f.Fuzz(func(t *testing.T, plain []byte, version string) {
 		if d, err := Load(compress(plain)); err == nil {
-			for _, fix := range d.Fixes(anyID) {
+			for _, fix := range d.Fixes(anyID, 1<<30) {
 				d.Match(Package{Name: fix.Source, Version: version, Source: fix.Source, SourceVersion: version}, nil, anyID)
 			}
 		}
