@@ -7,9 +7,11 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"maps"
 	"math/bits"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
@@ -29,6 +31,8 @@ var containers = []string{"docker", "podman", "lxc", "lxc-libvirt", "systemd-nsp
 type hostSet []uint64
 
 func (s hostSet) add(i int) { s[i/64] |= 1 << (i % 64) }
+
+func (s hostSet) drop(i int) { s[i/64] &^= 1 << (i % 64) }
 
 func (s hostSet) include(o hostSet) {
 	for i := range o {
@@ -82,6 +86,7 @@ type exposedHost struct {
 	images            []int      // indexes of exposure.images
 	class             *hostClass // nil if there is no data for the host
 	doubt             string     // why the host can have other findings
+	used              matchCost
 }
 
 // hostClass is the hosts for which a package has the same findings.
@@ -101,6 +106,7 @@ type matchKey struct {
 // exposed is a version of a package that has findings on some hosts.
 type exposed struct {
 	advisory.Package
+	upstream string // the name of the source package
 	release  advisory.Release
 	running  string // see fleet.ExposureFinding
 	findings []advisory.Finding
@@ -118,6 +124,8 @@ type exposure struct {
 	classes  []*hostClass
 	images   []advisory.Package // installed kernels
 	packages []exposed
+
+	heldFindings int // in packages, and in the caches of classes
 
 	exploited   *advisory.Data // nil without CISA's catalog
 	kevProblem  string
@@ -201,13 +209,14 @@ func (x *exposure) classify() error {
 	}
 	classes, bySettings := map[string]*hostClass{}, map[string]known{}
 	for i, h := range x.hosts {
-		settings := fmt.Sprint(h.platform, " ", h.version, h.repositories)
+		// Both keys are quoted, or a host could imitate the key of others and choose their class.
+		settings := fmt.Sprintf("%q %q %q", h.platform, h.version, h.repositories)
 		k, ok := bySettings[settings]
 		if !ok {
 			release, channels := advisory.ReleaseOf(h.platform, h.version), advisory.Channels(h.platform, h.version, h.repositories)
 			var data *advisory.Data
 			data, k.doubt = x.dataFor(h, release, channels)
-			key := fmt.Sprint(release, channels)
+			key := fmt.Sprintf("%q %q", release, channels)
 			if data != nil && classes[key] == nil {
 				classes[key] = &hostClass{data, channels, x.newSet(), map[matchKey][]advisory.Finding{}}
 				x.classes = append(x.classes, classes[key])
@@ -270,13 +279,16 @@ func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	if !ok {
 		findings = c.data.Match(p, c.channels, x.only)
 		c.matched[key] = findings
+		x.heldFindings += len(findings)
 	}
 	return findings
 }
 
 func (x *exposure) add(c *hostClass, p advisory.Package, running string, findings []advisory.Finding, hosts hostSet) {
 	if len(findings) > 0 && hosts.count() > 0 {
-		x.packages = append(x.packages, exposed{p, c.data.Release, running, findings, hosts})
+		upstream, _ := p.Upstream()
+		x.packages = append(x.packages, exposed{p, upstream, c.data.Release, running, findings, hosts})
+		x.heldFindings += len(findings)
 	}
 }
 
@@ -294,42 +306,97 @@ func (x *exposure) matchInstalled() error {
 		rows = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.when() + among + ")"
 	}
 	hostsOf := `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.when() + among
+	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.when(), rareHosts)
+
 	// Older agents report no SourceVersion, and the binary's version would give wrong results.
-	return x.db.run(`SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id" FROM main.row_application r
+	return x.db.run(`SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", `+isCommon+` FROM main.row_application r
 WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
-		p, manager, hosts := packageAt(s, 0), s.ColumnText(6), hostSet(nil)
+		p := installedPackage{Package: packageAt(s, 0), common: s.ColumnBool(8)}
 		p.BuiltUsing = s.ColumnText(5)
+		p.hosts = sync.OnceValues(func() (hostSet, error) {
+			hosts := x.newSet()
+			return hosts, x.db.run(hostsOf, x.collectHosts(hosts), s.ColumnInt64(7))
+		})
+
+		manager := s.ColumnText(6)
 		for _, c := range x.classes {
-			var findings []advisory.Finding
 			if c.data.Release.Manager() != manager {
 				continue
-			} else if !c.data.Release.IsKernel(p) {
-				findings = x.match(c, p)
 			}
-			image := advisory.IsImage(p.Name)
-			otherStream := slices.IndexFunc(x.asks, func(cve string) bool { return c.data.OnlyOtherStreams(p, cve) })
-			if len(findings) == 0 && !image && otherStream < 0 {
-				continue
+			if err := x.collectImage(c, p); err != nil {
+				return err
 			}
-			if hosts == nil {
-				hosts = x.newSet()
-				if err := x.db.run(hostsOf, x.collectHosts(hosts), s.ColumnInt64(7)); err != nil {
-					return err
-				}
-			}
-			own, _ := hosts.split(c.hosts)
-			if otherStream >= 0 {
-				x.doubt(own, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[otherStream], p.Name))
-			}
-			if x.add(c, p, "", findings, own); image {
-				for i := range own.all() {
-					x.hosts[i].images = append(x.hosts[i].images, len(x.images))
-				}
-				x.images = append(x.images, p)
+			if err := x.matchPackage(c, p); err != nil {
+				return err
 			}
 		}
-		return nil
+		return x.checkLimits()
 	})
+}
+
+// installedPackage is a row of the table "application".
+type installedPackage struct {
+	advisory.Package
+	common bool                    // more than rareHosts have it
+	hosts  func() (hostSet, error) // slow for a common package
+}
+
+func (p installedPackage) hostsIn(c *hostClass) (hostSet, error) {
+	all, err := p.hosts()
+	in, _ := all.split(c.hosts)
+	return in, err
+}
+
+// collectImage records a kernel image for matchKernels.
+func (x *exposure) collectImage(c *hostClass, p installedPackage) error {
+	if !advisory.IsImage(p.Name) {
+		return nil
+	}
+	hosts, err := p.hostsIn(c)
+	if err != nil {
+		return err
+	}
+
+	for i := range hosts.all() {
+		x.hosts[i].images = append(x.hosts[i].images, len(x.images))
+	}
+	x.images = append(x.images, p.Package)
+	return nil
+}
+
+// matchPackage adds the findings of an installed package on the hosts of one class.
+func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
+	if c.data.Effort(p.Package) == 0 || c.data.Release.IsKernel(p.Package) {
+		return nil
+	}
+	onlyOtherStreams := func(cve string) bool { return c.data.OnlyOtherStreams(p.Package, cve) }
+
+	// Most common packages are not affected, and then their hosts need not be listed.
+	var findings []advisory.Finding
+	exempt := p.common && overlong(p.Package) == ""
+	if exempt {
+		findings = x.match(c, p.Package)
+		if len(findings) == 0 && !slices.ContainsFunc(x.asks, onlyOtherStreams) {
+			return nil
+		}
+	}
+
+	hosts, err := p.hostsIn(c)
+	if err != nil {
+		return err
+	}
+	if !exempt {
+		findings = x.matchWithinQuota(c, p.Package, hosts)
+	}
+	if hosts.count() == 0 {
+		return nil
+	}
+
+	if i := slices.IndexFunc(x.asks, onlyOtherStreams); i >= 0 {
+		x.doubt(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[i], p.Name))
+	}
+	x.add(c, p.Package, "", findings, hosts)
+	return nil
 }
 
 func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {
@@ -373,11 +440,15 @@ func (x *exposure) matchKernels() error {
 		}
 	}
 	for _, k := range all.keys {
+		if err := x.checkLimits(); err != nil {
+			return err
+		}
 		var images []advisory.Package
 		for _, i := range x.hosts[slices.Collect(all.hosts[k].all())[0]].images {
 			images = append(images, x.images[i])
 		}
 		running, newest, problem := k.class.data.Release.RunningKernel(k.uname, k.build, images)
+		problem = cmp.Or(problem, overlong(running), overlong(newest))                        // two matches for each host need no quota
 		if problem == "" && !k.class.data.Lists(running, func(string) bool { return true }) { // every kernel of a distribution has advisories
 			problem = "the advisory data has nothing about the running kernel " + k.uname + ", which may be from another vendor"
 		}
@@ -418,32 +489,67 @@ func (x *exposure) matchReplaced() error {
 			all.add(x, r, x.index[h.key])
 		case r.programs == "":
 			h.doubt = cmp.Or(h.doubt, r.Name+" is half-installed: install it again")
+		case !h.charge(matchCost{effort: h.class.data.Effort(r.Package)}): // for Lists
 		case r.Source == "" || h.class.data.Lists(r.Package, x.only):
 			h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", r.Name, r.programs))
 		}
 	})
+	if err != nil {
+		return err
+	}
+
 	installed := map[string][]exposed{}
 	for _, e := range x.packages {
 		installed[e.Name] = append(installed[e.Name], e)
 	}
+	byName := map[string][]replaced{}
 	for _, r := range all.keys {
-		var fixed []advisory.Finding // on all hosts of the group
-		for _, f := range x.match(r.class, r.Package) {
-			hosts := all.hosts[r]
-			for _, e := range installed[r.Name] {
-				if slices.ContainsFunc(e.findings, func(o advisory.Finding) bool { return o.CVE == f.CVE }) {
-					_, hosts = hosts.split(e.hosts)
-				}
+		byName[r.Name] = append(byName[r.Name], r)
+	}
+
+	// Index the installed versions of each name once: a host can report thousands of both kinds.
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		unfixed := x.hostsByCVE(installed[name])
+		for _, r := range byName[name] {
+			if err := x.checkLimits(); err != nil {
+				return err
 			}
-			if f.Status = fleet.StillRunning; slices.Equal(hosts, all.hosts[r]) {
-				fixed = append(fixed, f)
-			} else {
-				x.add(r.class, r.Package, r.programs, []advisory.Finding{f}, hosts)
+			findings := x.matchWithinQuota(r.class, r.Package, all.hosts[r])
+			for _, e := range stillRunning(findings, all.hosts[r], unfixed) {
+				x.add(r.class, r.Package, r.programs, e.findings, e.hosts)
 			}
 		}
-		x.add(r.class, r.Package, r.programs, fixed, all.hosts[r])
 	}
-	return err
+	return nil
+}
+
+// hostsByCVE returns the hosts on which each CVE affects one of the packages.
+func (x *exposure) hostsByCVE(packages []exposed) map[string]hostSet {
+	hosts := map[string]hostSet{}
+	for _, e := range packages {
+		for _, f := range e.findings {
+			if hosts[f.CVE] == nil {
+				hosts[f.CVE] = x.newSet()
+			}
+			hosts[f.CVE].include(e.hosts)
+		}
+	}
+	return hosts
+}
+
+// stillRunning groups the findings of a replaced package by the hosts that have installed their fix.
+func stillRunning(findings []advisory.Finding, hosts hostSet, unfixed map[string]hostSet) (parts []exposed) {
+	for _, f := range findings {
+		_, fixed := hosts.split(unfixed[f.CVE])
+		i := slices.IndexFunc(parts, func(e exposed) bool { return slices.Equal(e.hosts, fixed) })
+		if i < 0 {
+			i = len(parts)
+			parts = append(parts, exposed{hosts: fixed})
+		}
+		f.Status = fleet.StillRunning
+		parts[i].findings = append(parts[i].findings, f)
+	}
+	return parts
 }
 
 func (x *exposure) readAcceptances(now time.Time) {

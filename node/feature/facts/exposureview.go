@@ -49,8 +49,7 @@ CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, 
 FROM "cve packages" p CROSS JOIN ` + strings.Join(joins, " CROSS JOIN "))
 	for id := 0; id < len(x.packages) && err == nil; id++ {
 		e := &x.packages[id]
-		source, _ := e.Upstream()
-		err = a.db.run(`INSERT INTO "cve packages" VALUES(?, ?, ?, ?, nullif(?, ''), ?)`, nil, int64(id), e.Name, source, e.Version, e.running, "["+x.keys(e.hosts)+"]")
+		err = a.db.run(`INSERT INTO "cve packages" VALUES(?, ?, ?, ?, nullif(?, ''), ?)`, nil, int64(id), e.Name, e.upstream, e.Version, e.running, "["+x.keys(e.hosts)+"]")
 		for i := 0; i < len(e.findings) && err == nil; i++ {
 			f := &e.findings[i]
 			var exploited, until, accepted any
@@ -200,9 +199,7 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	}
 	for i, h := range hits {
 		byStatus[slices.Index(fleet.ExposureStatuses, h.Status)].include(h.hosts)
-		if source, _ := h.Upstream(); !slices.Contains(v.Packages, source) {
-			v.Packages = append(v.Packages, source)
-		}
+		v.Packages = append(v.Packages, h.upstream)
 		if i == 0 || slices.Index(advisory.Severities, h.Severity) < slices.Index(advisory.Severities, v.Severity) {
 			v.Severity = h.Severity
 		}
@@ -220,6 +217,7 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	}
 	v.Accepted = affected.count() - v.Hosts
 	slices.Sort(v.Packages)
+	v.Packages = slices.Compact(v.Packages)
 	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
 		return cmp.Or(strings.Compare(a.Release, b.Release), strings.Compare(a.Package, b.Package), compareVersions(a.Version, b.Version))
 	})
