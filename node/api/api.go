@@ -191,6 +191,9 @@ type Config struct {
 	// hostsPage replaces associationHostsPage, so that a test needs less data to fill a page.
 	hostsPage int
 
+	// slotWait replaces maxSlotWait in tests.
+	slotWait time.Duration
+
 	// OperatorRate is the request rate limit per operator. The default is 200 per second, with a
 	// burst of 400.
 	OperatorRate quota.Rate
@@ -213,6 +216,7 @@ type Server struct {
 	mux            *http.ServeMux
 	quota          *quota.Limiter[fleet.KeyID]
 	leases         *quota.Limiter[fleet.KeyID] // limit shared by all leases of one parent, on top of quota
+	queues         map[ops.Quota]*quota.Queue[slotHolder]
 	refusalLogRate *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
 	backups        chan struct{}               // semaphore for backups in progress
 	refusals       *transport.RefusalLog
@@ -231,6 +235,7 @@ func NewServer(cfg Config) *Server {
 	cfg.Lost = cmp.Or(cfg.Lost, 3*presence.DefaultInterval)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
 	cfg.hostsPage = cmp.Or(cfg.hostsPage, associationHostsPage)
+	cfg.slotWait = cmp.Or(cfg.slotWait, maxSlotWait)
 	cfg.OperatorRate = cmp.Or(cfg.OperatorRate, operatorRate)
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now
@@ -239,6 +244,7 @@ func NewServer(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), backups: make(chan struct{}, maxBackups), refusals: transport.NewRefusalLog(cfg.Logger),
 		leases:         quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
+		queues:         newQueues(),
 		refusalLogRate: quota.New[fleet.KeyID](refusalRate, maxOperators),
 		quota:          quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*authConn]struct{}{},
 		guests: quota.NewSlots[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),

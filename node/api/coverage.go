@@ -48,9 +48,17 @@ func describeCoverage(ctx context.Context, c *call, store *state.Store, req *fle
 		return nil, err
 	}
 	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return c.cfg.Control.Presence(ctx) })
-	survey, result := coverage.New(store, in, req.Type, req.Name), &fleet.DescribeCoverageResult{Coverage: []fleet.Coverage{}}
+	survey, err := coverage.New(ctx, store, in, req.Type, req.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	result := &fleet.DescribeCoverageResult{Coverage: []fleet.Coverage{}}
 	silences := c.silences()
 	for _, w := range survey.Work {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		if w.Type.Name == coverage.Login || !c.seesWork(w) {
 			continue
 		}
@@ -81,8 +89,18 @@ func previewChanges(ctx context.Context, c *call, _ *state.Store, req *fleet.Pre
 	if err != nil {
 		return nil, err
 	}
+
+	current, err := coverage.New(ctx, before, in, "", "")
+	if err != nil {
+		return nil, err
+	}
+	proposed, err := coverage.New(ctx, after, in, "", "")
+	if err != nil {
+		return nil, err
+	}
+
 	result, listed := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}, map[fleet.Consequence]bool{}
-	coverage.Compare(coverage.New(before, in, "", ""), coverage.New(after, in, "", ""), c.scope.sees, func(w *coverage.Work, one fleet.Consequence) {
+	err = coverage.Compare(ctx, current, proposed, c.scope.sees, func(w *coverage.Work, one fleet.Consequence) {
 		if !c.seesWork(w) {
 			if one.Effect == fleet.EffectWarns {
 				return
@@ -93,6 +111,9 @@ func previewChanges(ctx context.Context, c *call, _ *state.Store, req *fleet.Pre
 			listed[one], result.Consequences = true, append(result.Consequences, one)
 		}
 	})
+	if err != nil {
+		return nil, err
+	}
 	result.Consequences = append(result.Consequences, c.leftBehind(before, after, req.Changes, in.Stamp)...)
 	return result, nil
 }

@@ -38,7 +38,7 @@ func (c *call) question(ctx context.Context, store *state.Store, req *fleet.Quer
 		}
 	}
 	return facts.Question{
-		QueryInventoryRequest: *req, Store: store, Scope: scope,
+		QueryInventoryRequest: *req, Store: store, Scope: scope, Caller: c.caller.slotHolder(),
 		Online:       func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
 		Associations: func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
 		Advisories:   func(r advisory.Release) (*advisory.Data, string) { return c.cfg.Advisories.Data(ctx, store, r) },

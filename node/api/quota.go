@@ -1,11 +1,14 @@
 package api
 
 import (
+	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
+	"fleet/node/trust/ops"
 )
 
 // operatorRate limits one operator's requests to one quorum member, so that a runaway script
@@ -47,6 +50,43 @@ func (s *Server) checkRate(who caller) error {
 	}
 	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s exceeded the limit of %g requests per second", who.limitHolder(), rate.PerSecond).
 		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)
+}
+
+// maxSlotWait is shorter than a client's timeout, so that the client learns why it waited.
+const maxSlotWait = 15 * time.Second
+
+// slotHolder is a caller, as an ops.Quota counts them. An operator's leases together are a
+// separate caller, so that the operator does not wait behind a lease to revoke it.
+type slotHolder struct {
+	key    fleet.KeyID
+	leases bool
+}
+
+func (c caller) slotHolder() slotHolder { return slotHolder{key: c.quotaKey, leases: c.parent != ""} }
+
+func newQueues() map[ops.Quota]*quota.Queue[slotHolder] {
+	queues := map[ops.Quota]*quota.Queue[slotHolder]{}
+	for _, op := range ops.All {
+		if queues[op.Quota] == nil {
+			queues[op.Quota] = quota.NewQueue[slotHolder](op.Quota.Total, op.Quota.PerCaller)
+		}
+	}
+	return queues
+}
+
+// awaitSlot waits until the operation's quota has room for the request, and sets c.releaseSlot.
+// The limits on connections bound the number of waiting requests.
+func (c *call) awaitSlot(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.slotWait)
+	defer cancel()
+
+	release, ok := c.queues[c.op.Quota].Acquire(ctx, c.caller.slotHolder())
+	if !ok {
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s did not start within %s: too many %s are running on this voter", c.op.Name, c.cfg.slotWait, c.op.Quota.Name).
+			WithHint("send fewer requests at once, or use another voter with --connect").RetryIn(time.Second)
+	}
+	c.releaseSlot = sync.OnceFunc(release)
+	return nil
 }
 
 // limitHolder names the caller in an error about a limit.

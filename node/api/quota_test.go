@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/quota"
 	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
+	"fleet/node/trust/ops"
 )
 
 // An operator over the rate limit gets a 429 with Retry-After. The client waits and retries
@@ -110,4 +111,24 @@ func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 		t.Fatalf("the operator cannot connect: %v", err)
 	}
 	c.Close()
+}
+
+func TestEveryOperationHasAQuota(t *testing.T) {
+	for _, op := range ops.All {
+		if q := op.Quota; q.Name == "" || q.PerCaller < 1 || q.Total < q.PerCaller {
+			t.Errorf("%s has the quota %+v", op.Name, q)
+		}
+	}
+}
+
+func TestDenialsCountAgainstTheRate(t *testing.T) {
+	w := newTeams(t, func(cfg *Config) { cfg.OperatorRate = quota.Rate{PerSecond: 1e-6, Burst: 2} })
+	for range 3 {
+		if status, body := w.web.post(ops.CreateBackup.Name, "{}", nil); status != http.StatusForbidden {
+			t.Errorf("a forbidden request: %d %s", status, body)
+		}
+	}
+	if status, _ := w.web.post(ops.GetCallerIdentity.Name, "{}", nil); status != http.StatusTooManyRequests {
+		t.Errorf("a request after the denials has the status %d", status)
+	}
 }

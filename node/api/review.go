@@ -39,6 +39,9 @@ func describeHostAccess(ctx context.Context, c *call, store *state.Store, req *f
 	slices.SortFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	access, result := review.NewAccess(store.View, in), &fleet.DescribeHostAccessResult{Access: []fleet.HostAccess{}}
 	for i, n := range nodes {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		if len(result.Access) >= accessPage {
 			result.NextToken = pageToken(string(nodes[i-1].ID))
 			break

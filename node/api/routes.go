@@ -129,6 +129,8 @@ type call struct {
 	w      *trackedWriter
 	rc     *http.ResponseController
 
+	releaseSlot func() // frees the request's slot in its quota, if it still holds one
+
 	action  string // for the audit trail, if it is not the operation
 	target  string // for the audit trail, if the body does not name it
 	outcome string // already recorded in the audit trail; "" if none
@@ -154,9 +156,13 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 		tracked := &trackedWriter{ResponseWriter: w}
 		c := &call{
 			Server: s, op: op, req: req, caller: who, header: req.Header, w: tracked, rc: http.NewResponseController(w),
-			stale: req.Header.Get(client.ConsistencyHeader) == client.ConsistencyStale,
+			stale:       req.Header.Get(client.ConsistencyHeader) == client.ConsistencyStale,
+			releaseSlot: func() {},
 		}
-		tracked.before = c.noteSuccess
+		tracked.before = func() {
+			c.releaseSlot() // a client that reads slowly must not keep others waiting
+			c.noteSuccess()
+		}
 		err := c.run(req, r)
 		if err == nil {
 			c.noteSuccess()
@@ -203,7 +209,9 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		c.target = d.String()
 	}
 	if err := c.authorize(req.Context()); err != nil {
-		if r.time != upload {
+		// A denial counts against the rate too, but stays a denial for the audit trail.
+		withinRate := c.checkRate(c.caller) == nil
+		if withinRate && r.time != upload {
 			c.body, _ = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)) // read only to log the request's target
 		}
 		return err
@@ -211,22 +219,20 @@ func (c *call) run(req *http.Request, r route) (err error) {
 	if err := c.checkRate(c.caller); err != nil {
 		return err
 	}
-	if r.time == upload {
-		return r.serve(req.Context(), c)
-	}
-	if c.body, err = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, req.Body, maxBody)); err != nil {
-		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-			return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", maxBody)
+	if r.time != upload {
+		if err := c.readBody(); err != nil {
+			return err
 		}
-		return fleet.Errorf(fleet.Invalid, "the request is truncated")
 	}
-	// Clear the read deadline, which would cancel a long operation: net/http keeps reading to
-	// detect client disconnects.
-	if err := c.rc.SetReadDeadline(time.Time{}); err != nil {
-		return fmt.Errorf("clear read deadline: %w", err)
-	}
+
+	// Wait after reading the body: only then does net/http notice that a client has disconnected.
 	ctx := req.Context()
-	if r.time != stream {
+	if err := c.awaitSlot(ctx); err != nil {
+		return err
+	}
+	defer c.releaseSlot()
+
+	if r.time != stream && r.time != upload {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.time)
 		defer cancel()
@@ -235,6 +241,24 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		}
 	}
 	return r.serve(ctx, c)
+}
+
+// readBody sets c.body.
+func (c *call) readBody() (err error) {
+	c.body, err = io.ReadAll(http.MaxBytesReader(c.w.ResponseWriter, c.req.Body, maxBody))
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", maxBody)
+	}
+	if err != nil {
+		return fleet.Errorf(fleet.Invalid, "the request is truncated")
+	}
+
+	// Clear the read deadline, which would cancel a long operation: net/http keeps reading to
+	// detect client disconnects.
+	if err := c.rc.SetReadDeadline(time.Time{}); err != nil {
+		return fmt.Errorf("clear read deadline: %w", err)
+	}
+	return nil
 }
 
 // refusalRate limits logging of rejected requests per operator, so that a client that retries

@@ -69,7 +69,11 @@ func (c *call) standingWarnings(ctx context.Context) (all []events.Warning, _ er
 	if err != nil {
 		return nil, err
 	}
-	survey, silences, counts := c.surveys.Get(c.scope.store, in), c.silences(), map[string]int{}
+	survey, err := c.surveys.Get(ctx, c.scope.store, in)
+	if err != nil {
+		return nil, err
+	}
+	silences, counts := c.silences(), map[string]int{}
 	for _, work := range survey.Work {
 		for _, w := range survey.Warnings(work, c.scope.sees) {
 			if !c.seesWork(work) {

@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
@@ -19,7 +20,7 @@ type Cache struct {
 }
 
 // Get returns a survey of a snapshot. What depends only on the time or on a rollout can be a minute old.
-func (c *Cache) Get(store *state.Store, in derive.Input) *Survey {
+func (c *Cache) Get(ctx context.Context, store *state.Store, in derive.Input) (*Survey, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A watch stays the same channel until its table changes.
@@ -28,13 +29,20 @@ func (c *Cache) Get(store *state.Store, in derive.Input) *Survey {
 		store.WatchLeases(), store.WatchBackupSchedules(), store.WatchActivations(),
 	}
 	if in.Stamp < c.until && slices.Equal(watches, c.changed) {
-		return c.survey
+		return c.survey, nil
 	}
-	c.survey, c.changed, c.until = New(store, in, "", ""), watches, in.Stamp+int64(time.Minute)
+
+	// Finish even if this caller leaves, or callers with short timeouts would never fill the cache.
+	survey, err := New(context.WithoutCancel(ctx), store, in, "", "")
+	if err != nil {
+		return nil, err
+	}
+
+	c.survey, c.changed, c.until = survey, watches, in.Stamp+int64(time.Minute)
 	for _, w := range c.survey.Work {
 		if w.Until > in.Stamp {
 			c.until = min(c.until, w.Until)
 		}
 	}
-	return c.survey
+	return c.survey, nil
 }

@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -25,18 +26,25 @@ func (w *Work) id() workID {
 }
 
 // Compare calls found for each way in which work does less after a change than before it.
-func Compare(before, after *Survey, sees Sees, found func(*Work, fleet.Consequence)) {
+// It fails only if ctx ends.
+func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*Work, fleet.Consequence)) error {
 	remaining := map[workID]*Work{}
 	for _, w := range after.Work {
 		remaining[w.id()] = w
 	}
 	for _, old := range before.Work {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		c := comparison{before, after, old, remaining[old.id()], sees, found}
 		if c.compare(); c.changed != nil {
 			delete(remaining, old.id())
 		}
 	}
 	for _, w := range after.Work {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
 			for _, one := range after.Warnings(w, sees) {
 				if one.Code != warning.NoHosts.Code && (one.Code != warning.SecretNotGranted.Code || w.Type.Name != fleet.AssociationType) { // the put reports these itself
@@ -45,6 +53,7 @@ func Compare(before, after *Survey, sees Sees, found func(*Work, fleet.Consequen
 			}
 		}
 	}
+	return nil
 }
 
 func warns(w *Work, one fleet.Warning) fleet.Consequence {

@@ -8,6 +8,7 @@ package coverage
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -76,13 +77,17 @@ type Survey struct {
 }
 
 // New surveys a snapshot. It uses the times and Eligible of in. noun and name can limit it.
-func New(store *state.Store, in derive.Input, noun, name string) *Survey {
+// It fails only if ctx ends.
+func New(ctx context.Context, store *state.Store, in derive.Input, noun, name string) (*Survey, error) {
 	s := &Survey{store: store, in: in, nodes: store.Nodes()}
 	s.freezes = sync.OnceValue(s.readFreezes)
 	unwanted := func(t definition.Type, n string) bool { return noun != "" && noun != t.Noun || name != "" && name != n }
 	for _, t := range definition.Types {
 		if describe := describers[t.Name]; describe != nil {
 			for _, d := range store.Definitions(t.Name, "", "", 0) {
+				if err := ctx.Err(); err != nil {
+					return nil, err
+				}
 				if !d.Newest().Removed && (!unwanted(t, d.Name) || t.Name == fleet.GrantType) { // checkSecrets needs all grants
 					describe(s, d)
 				}
@@ -90,9 +95,11 @@ func New(store *state.Store, in derive.Input, noun, name string) *Survey {
 		}
 	}
 	s.addRecords()
-	s.checkSecrets()
+	if err := s.checkSecrets(ctx); err != nil {
+		return nil, err
+	}
 	s.Work = slices.DeleteFunc(s.Work, func(w *Work) bool { return unwanted(w.Type, w.Name) })
-	return s
+	return s, nil
 }
 
 func (s *Survey) add(typ, name string) *Work {

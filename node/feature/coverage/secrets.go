@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"context"
 	"slices"
 
 	"fleet/node/command/derive"
@@ -8,7 +9,7 @@ import (
 )
 
 // checkSecrets finds the hosts on which work uses a secret that no grant gives them.
-func (s *Survey) checkSecrets() {
+func (s *Survey) checkSecrets(ctx context.Context) error {
 	for _, w := range s.Work {
 		users := map[string]derive.Parts{}
 		for _, p := range w.Parts {
@@ -21,6 +22,9 @@ func (s *Survey) checkSecrets() {
 		}
 		w.ungranted = map[string][]*fleet.Node{}
 		for secret, parts := range users {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
 			readers := s.readersOf(secret)
 			for _, n := range s.nodes {
 				if parts.Reach(n) == derive.Covered && readers.Reach(n) != derive.Covered {
@@ -29,6 +33,7 @@ func (s *Survey) checkSecrets() {
 			}
 		}
 	}
+	return nil
 }
 
 func (s *Survey) readersOf(secret string) (readers derive.Parts) {

@@ -22,6 +22,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/quota"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
@@ -49,8 +50,8 @@ type Facts struct {
 	boot      string        // random ID of this process
 	queryTime time.Duration // tests shorten it
 
-	held       sync.Map      // fleet.NodeID -> held; read on each heartbeat
-	querySlots chan struct{} // semaphore for running queries
+	held       sync.Map          // fleet.NodeID -> held; read on each heartbeat
+	querySlots *quota.Queue[any] // by Question.Caller
 	oldScans   atomic.Pointer[fleet.Warning]
 
 	mu        sync.Mutex // guards what follows
@@ -68,7 +69,7 @@ const openPause = time.Minute
 
 // New returns the inventory store for h.
 func New(h Host) *Facts {
-	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, querySlots: make(chan struct{}, maxConcurrent), changed: make(chan struct{})}
+	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, querySlots: quota.NewQueue[any](maxConcurrent, maxConcurrent), changed: make(chan struct{})}
 }
 
 // held identifies the report that is stored for a host.

@@ -12,6 +12,7 @@ import (
 	"github.com/ncruces/go-sqlite3"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/quota"
 	"fleet/node/lib/testcheck"
 	"fleet/scripts/memcap"
 )
@@ -38,7 +39,7 @@ func openFiles() int {
 func TestTimeLimit(t *testing.T) {
 	memcap.Run(t, func(t *testing.T) {
 		h, f := crowded(t)
-		f.queryTime, f.querySlots = 100*time.Millisecond, make(chan struct{}, 8)
+		f.queryTime, f.querySlots = 100*time.Millisecond, quota.NewQueue[any](8, 8)
 		const (
 			long    = "printf('%.*c',5000000,'a')"
 			like    = "SELECT " + long + " LIKE '%'||printf('%.*c',40000,'a')||'b'"

@@ -46,6 +46,9 @@ type Question struct {
 	Online func(fleet.NodeID) bool // reports whether the host has sent a recent heartbeat
 	Scope  *Scope                  // nil for a caller who may read all hosts
 
+	// Caller is a comparable value that identifies who asks. Waiting callers take turns.
+	Caller any
+
 	// Associations lists the present rows of the table "association" that the caller may read.
 	// If it is nil, the table has what the hosts reported.
 	Associations func(each func(*AssociationState)) error
@@ -71,12 +74,11 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case f.querySlots <- struct{}{}:
-		defer func() { <-f.querySlots }()
-	case <-ctx.Done():
+	release, ok := f.querySlots.Acquire(ctx, q.Caller)
+	if !ok {
 		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
 	}
+	defer release()
 	var tables []*table
 	if err := f.use(ctx, func() error {
 		tables = slices.Collect(maps.Values(f.index.tables))

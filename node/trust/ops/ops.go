@@ -1,6 +1,6 @@
 // Package ops declares every operation of the API once: its name, its request and
-// result types, and what a caller needs for it. Clients call these values and node/api
-// serves them, so that a wrong name or type does not compile.
+// result types, what a caller needs for it, and its quota. Clients call these values and
+// node/api serves them, so that a wrong name or type does not compile.
 package ops
 
 import (
@@ -39,6 +39,8 @@ type Operation struct {
 	// Permission is the permission required for a signed or guarded operation. For a read, it is
 	// the name by which policies restrict it.
 	Permission string
+
+	Quota Quota
 }
 
 // All lists every operation.
@@ -46,7 +48,7 @@ var All = defineOperations()
 
 func defineOperations() (all []Operation) {
 	for _, t := range definition.Types {
-		op := Operation{t.Operation(), Signed, t.Operation()}
+		op := Operation{t.Operation(), Signed, t.Operation(), changes}
 		if t.AdminOnly {
 			op.Permission = Everything
 		}
@@ -55,8 +57,8 @@ func defineOperations() (all []Operation) {
 	return all
 }
 
-func add(name string, class Class, permission string) Operation {
-	All = append(All, Operation{name, class, permission})
+func add(name string, class Class, permission string, quota Quota) Operation {
+	All = append(All, Operation{name, class, permission, quota})
 	return All[len(All)-1]
 }
 
@@ -77,7 +79,7 @@ type Op[Req, Result any] struct{ Operation }
 type Stream[Req any] struct{ Operation }
 
 func signed[Req, Result any](name string) Op[Req, Result] {
-	return Op[Req, Result]{add(name, Signed, name)}
+	return Op[Req, Result]{add(name, Signed, name, changes)}
 }
 
 // Client is implemented by node/api/client.

@@ -24,81 +24,81 @@ var (
 	PutOperator               = signed[fleet.PutOperatorRequest, fleet.CreateOperatorResult]("PutOperator")
 	RotateGossipKey           = signed[fleet.RotateGossipKeyRequest, fleet.RotateGossipKeyResult]("RotateGossipKey")
 	RotateSecretKey           = signed[fleet.RotateSecretKeyRequest, fleet.RotateSecretKeyResult]("RotateSecretKey")
-	ResumeAutomation          = Op[fleet.ResumeAutomationRequest, struct{}]{add("ResumeAutomation", Signed, Everything)}
+	ResumeAutomation          = Op[fleet.ResumeAutomationRequest, struct{}]{add("ResumeAutomation", Signed, Everything, changes)}
 	SilenceWarning            = signed[fleet.Silence, struct{}]("SilenceWarning")
 	SignalExecution           = signed[fleet.SignalExecutionRequest, fleet.SignalExecutionResult]("SignalExecution")
 	CreateLease               = signed[fleet.CreateLeaseRequest, fleet.CreateLeaseResult]("CreateLease")
 	RevokeLease               = signed[fleet.RevokeLeaseRequest, fleet.RevokeLeaseResult]("RevokeLease")
 
-	GetCallerIdentity           = Op[fleet.GetCallerIdentityRequest, fleet.GetCallerIdentityResult]{add("GetCallerIdentity", Read, "GetCallerIdentity")}
-	DescribeInstanceInformation = Op[ssm.DescribeInstanceInformationRequest, ssm.DescribeInstanceInformationResult]{add("DescribeInstanceInformation", Read, "DescribeNodes")}
-	DescribeNodes               = Op[fleet.DescribeNodesRequest, fleet.DescribeNodesResult]{add("DescribeNodes", Read, "DescribeNodes")}
-	ListTagsForResource         = Op[ssm.ListTagsForResourceRequest, ssm.ListTagsForResourceResult]{add("ListTagsForResource", Read, "DescribeNodes")}
-	DescribeActivations         = Op[ssm.DescribeActivationsRequest, ssm.DescribeActivationsResult]{add("DescribeActivations", Read, "DescribeActivations")}
-	DescribeOperators           = Op[fleet.DescribeOperatorsRequest, fleet.DescribeOperatorsResult]{add("DescribeOperators", Read, "DescribeOperators")}
-	DescribeLeases              = Op[fleet.DescribeLeasesRequest, fleet.DescribeLeasesResult]{add("DescribeLeases", Read, "DescribeOperators")}
-	PlanLogin                   = Op[fleet.PlanLoginRequest, fleet.PlanLoginResult]{add("PlanLogin", Read, "DescribeOperators")}
-	DescribeDependents          = Op[fleet.DescribeDependentsRequest, fleet.DescribeDependentsResult]{add("DescribeDependents", Read, "DescribeOperators")}
-	CheckAccess                 = Op[fleet.CheckAccessRequest, fleet.CheckAccessResult]{add("CheckAccess", Read, "DescribeOperators")}
-	DescribeHostAccess          = Op[fleet.DescribeHostAccessRequest, fleet.DescribeHostAccessResult]{add("DescribeHostAccess", Read, "DescribeOperators")}
-	DescribeTargets             = Op[fleet.DescribeTargetsRequest, fleet.DescribeTargetsResult]{add("DescribeTargets", Read, "DescribeNodes")}
-	DescribeDefinitions         = Op[fleet.DescribeDefinitionsRequest, fleet.DescribeDefinitionsResult]{add("DescribeDefinitions", Read, "DescribeDefinitions")}
-	DescribeStores              = Op[fleet.DescribeStoresRequest, fleet.DescribeStoresResult]{add("DescribeStores", Read, "DescribeDefinitions")}
-	GetManifest                 = Stream[fleet.GetManifestRequest]{add("GetManifest", Read, "DescribeDefinitions")}
-	DescribeWindows             = Op[fleet.DescribeWindowsRequest, fleet.DescribeWindowsResult]{add("DescribeWindows", Read, "DescribeDefinitions")}
-	DescribeCoverage            = Op[fleet.DescribeCoverageRequest, fleet.DescribeCoverageResult]{add("DescribeCoverage", Read, "DescribeDefinitions")}
-	PreviewChanges              = Op[fleet.PreviewChangesRequest, fleet.PreviewChangesResult]{add("PreviewChanges", Read, "DescribeDefinitions")}
-	DescribeRunbooks            = Op[fleet.DescribeRunbooksRequest, fleet.DescribeRunbooksResult]{add("DescribeRunbooks", Read, "DescribeDefinitions")}
-	DescribeAssociations        = Op[fleet.DescribeAssociationsRequest, fleet.DescribeAssociationsResult]{add("DescribeAssociations", Read, "DescribeDefinitions")}
-	DescribeAssociationHosts    = Op[fleet.DescribeAssociationHostsRequest, fleet.DescribeAssociationHostsResult]{add("DescribeAssociationHosts", Read, "DescribeDefinitions")}
-	DescribeAssociationRuns     = Op[fleet.DescribeAssociationRunsRequest, fleet.DescribeAssociationRunsResult]{add("DescribeAssociationRuns", Read, "GetCommandOutput")}
-	DescribeExecutions          = Op[fleet.DescribeExecutionsRequest, fleet.DescribeExecutionsResult]{add("DescribeExecutions", Read, "ListCommands")}
-	DescribePatchRuns           = Op[fleet.DescribePatchRunsRequest, fleet.DescribePatchRunsResult]{add("DescribePatchRuns", Read, "ListCommands")}
-	ListCommands                = Op[ssm.ListCommandsRequest, ssm.ListCommandsResult]{add("ListCommands", Read, "ListCommands")}
-	ListCommandInvocations      = Op[ssm.ListCommandInvocationsRequest, ssm.ListCommandInvocationsResult]{add("ListCommandInvocations", Read, "ListCommands")}
-	ListSessionSummaries        = Op[fleet.ListSessionSummariesRequest, fleet.ListSessionSummariesResult]{add("ListSessionSummaries", Read, "ListCommands")}
-	GetCommandInvocation        = Op[ssm.GetCommandInvocationRequest, ssm.GetCommandInvocationResult]{add("GetCommandInvocation", Read, "GetCommandOutput")}
-	GetCommandOutput            = Stream[fleet.GetCommandOutputRequest]{add("GetCommandOutput", Read, "GetCommandOutput")}
-	WatchCommand                = Stream[fleet.WatchCommandRequest]{add("WatchCommand", Read, "GetCommandOutput")}
-	DescribeNotifications       = Op[fleet.DescribeNotificationsRequest, fleet.DescribeNotificationsResult]{add("DescribeNotifications", Read, "DescribeDefinitions")}
-	ListEvents                  = Stream[fleet.ListEventsRequest]{add("ListEvents", Read, "ListEvents")}
-	ListAudit                   = Stream[fleet.ListAuditRequest]{add("ListAudit", Read, "ListAudit")}
-	ExportAudit                 = Stream[fleet.ExportAuditRequest]{add("ExportAudit", Read, "ListAudit")}
-	VerifyAudit                 = Stream[fleet.VerifyAuditRequest]{add("VerifyAudit", Read, "ListAudit")}
-	DescribeExposure            = Stream[fleet.DescribeExposureRequest]{add("DescribeExposure", Read, "QueryInventory")}
-	QueryInventory              = Op[fleet.QueryInventoryRequest, fleet.QueryInventoryResult]{add("QueryInventory", Read, "QueryInventory")}
-	DescribeQuorum              = Op[fleet.DescribeQuorumRequest, fleet.DescribeQuorumResult]{add("DescribeQuorum", Read, "DescribeQuorum")}
-	DescribeGossipKey           = Op[fleet.DescribeGossipKeyRequest, fleet.DescribeGossipKeyResult]{add("DescribeGossipKey", Read, "DescribeQuorum")}
-	DescribeSecretKey           = Op[fleet.DescribeSecretKeyRequest, fleet.DescribeSecretKeyResult]{add("DescribeSecretKey", Read, "DescribeQuorum")}
-	CompareSecret               = Op[fleet.CompareSecretRequest, fleet.CompareSecretResult]{add("CompareSecret", Read, "DescribeDefinitions")}
-	DescribeBackupSchedules     = Op[fleet.DescribeBackupSchedulesRequest, fleet.DescribeBackupSchedulesResult]{add("DescribeBackupSchedules", Read, "DescribeQuorum")}
-	GetStatus                   = Op[fleet.GetStatusRequest, fleet.GetStatusResult]{add("GetStatus", Read, "DescribeQuorum")}
-	GetTrust                    = Op[fleet.GetTrustRequest, fleet.GetTrustResult]{add("GetTrust", Read, "DescribeQuorum")}
-	DescribeRootKey             = Op[fleet.DescribeRootKeyRequest, fleet.DescribeRootKeyResult]{add("DescribeRootKey", Read, "DescribeQuorum")}
-	PlanResume                  = Op[fleet.PlanResumeRequest, fleet.PlanResumeResult]{add("PlanResume", Read, "DescribeDefinitions")}
-	GetCandidate                = Op[fleet.GetCandidateRequest, fleet.GetCandidateResult]{add("GetCandidate", Read, "DescribeQuorum")}
+	GetCallerIdentity           = Op[fleet.GetCallerIdentityRequest, fleet.GetCallerIdentityResult]{add("GetCallerIdentity", Read, "GetCallerIdentity", reads)}
+	DescribeInstanceInformation = Op[ssm.DescribeInstanceInformationRequest, ssm.DescribeInstanceInformationResult]{add("DescribeInstanceInformation", Read, "DescribeNodes", reads)}
+	DescribeNodes               = Op[fleet.DescribeNodesRequest, fleet.DescribeNodesResult]{add("DescribeNodes", Read, "DescribeNodes", reads)}
+	ListTagsForResource         = Op[ssm.ListTagsForResourceRequest, ssm.ListTagsForResourceResult]{add("ListTagsForResource", Read, "DescribeNodes", reads)}
+	DescribeActivations         = Op[ssm.DescribeActivationsRequest, ssm.DescribeActivationsResult]{add("DescribeActivations", Read, "DescribeActivations", reads)}
+	DescribeOperators           = Op[fleet.DescribeOperatorsRequest, fleet.DescribeOperatorsResult]{add("DescribeOperators", Read, "DescribeOperators", reads)}
+	DescribeLeases              = Op[fleet.DescribeLeasesRequest, fleet.DescribeLeasesResult]{add("DescribeLeases", Read, "DescribeOperators", reads)}
+	PlanLogin                   = Op[fleet.PlanLoginRequest, fleet.PlanLoginResult]{add("PlanLogin", Read, "DescribeOperators", reads)}
+	DescribeDependents          = Op[fleet.DescribeDependentsRequest, fleet.DescribeDependentsResult]{add("DescribeDependents", Read, "DescribeOperators", surveys)}
+	CheckAccess                 = Op[fleet.CheckAccessRequest, fleet.CheckAccessResult]{add("CheckAccess", Read, "DescribeOperators", reads)}
+	DescribeHostAccess          = Op[fleet.DescribeHostAccessRequest, fleet.DescribeHostAccessResult]{add("DescribeHostAccess", Read, "DescribeOperators", surveys)}
+	DescribeTargets             = Op[fleet.DescribeTargetsRequest, fleet.DescribeTargetsResult]{add("DescribeTargets", Read, "DescribeNodes", reads)}
+	DescribeDefinitions         = Op[fleet.DescribeDefinitionsRequest, fleet.DescribeDefinitionsResult]{add("DescribeDefinitions", Read, "DescribeDefinitions", reads)}
+	DescribeStores              = Op[fleet.DescribeStoresRequest, fleet.DescribeStoresResult]{add("DescribeStores", Read, "DescribeDefinitions", reads)}
+	GetManifest                 = Stream[fleet.GetManifestRequest]{add("GetManifest", Read, "DescribeDefinitions", streams)}
+	DescribeWindows             = Op[fleet.DescribeWindowsRequest, fleet.DescribeWindowsResult]{add("DescribeWindows", Read, "DescribeDefinitions", reads)}
+	DescribeCoverage            = Op[fleet.DescribeCoverageRequest, fleet.DescribeCoverageResult]{add("DescribeCoverage", Read, "DescribeDefinitions", surveys)}
+	PreviewChanges              = Op[fleet.PreviewChangesRequest, fleet.PreviewChangesResult]{add("PreviewChanges", Read, "DescribeDefinitions", surveys)}
+	DescribeRunbooks            = Op[fleet.DescribeRunbooksRequest, fleet.DescribeRunbooksResult]{add("DescribeRunbooks", Read, "DescribeDefinitions", reads)}
+	DescribeAssociations        = Op[fleet.DescribeAssociationsRequest, fleet.DescribeAssociationsResult]{add("DescribeAssociations", Read, "DescribeDefinitions", reads)}
+	DescribeAssociationHosts    = Op[fleet.DescribeAssociationHostsRequest, fleet.DescribeAssociationHostsResult]{add("DescribeAssociationHosts", Read, "DescribeDefinitions", reads)}
+	DescribeAssociationRuns     = Op[fleet.DescribeAssociationRunsRequest, fleet.DescribeAssociationRunsResult]{add("DescribeAssociationRuns", Read, "GetCommandOutput", probes)}
+	DescribeExecutions          = Op[fleet.DescribeExecutionsRequest, fleet.DescribeExecutionsResult]{add("DescribeExecutions", Read, "ListCommands", reads)}
+	DescribePatchRuns           = Op[fleet.DescribePatchRunsRequest, fleet.DescribePatchRunsResult]{add("DescribePatchRuns", Read, "ListCommands", reads)}
+	ListCommands                = Op[ssm.ListCommandsRequest, ssm.ListCommandsResult]{add("ListCommands", Read, "ListCommands", reads)}
+	ListCommandInvocations      = Op[ssm.ListCommandInvocationsRequest, ssm.ListCommandInvocationsResult]{add("ListCommandInvocations", Read, "ListCommands", reads)}
+	ListSessionSummaries        = Op[fleet.ListSessionSummariesRequest, fleet.ListSessionSummariesResult]{add("ListSessionSummaries", Read, "ListCommands", reads)}
+	GetCommandInvocation        = Op[ssm.GetCommandInvocationRequest, ssm.GetCommandInvocationResult]{add("GetCommandInvocation", Read, "GetCommandOutput", reads)}
+	GetCommandOutput            = Stream[fleet.GetCommandOutputRequest]{add("GetCommandOutput", Read, "GetCommandOutput", streams)}
+	WatchCommand                = Stream[fleet.WatchCommandRequest]{add("WatchCommand", Read, "GetCommandOutput", streams)}
+	DescribeNotifications       = Op[fleet.DescribeNotificationsRequest, fleet.DescribeNotificationsResult]{add("DescribeNotifications", Read, "DescribeDefinitions", reads)}
+	ListEvents                  = Stream[fleet.ListEventsRequest]{add("ListEvents", Read, "ListEvents", streams)}
+	ListAudit                   = Stream[fleet.ListAuditRequest]{add("ListAudit", Read, "ListAudit", streams)}
+	ExportAudit                 = Stream[fleet.ExportAuditRequest]{add("ExportAudit", Read, "ListAudit", streams)}
+	VerifyAudit                 = Stream[fleet.VerifyAuditRequest]{add("VerifyAudit", Read, "ListAudit", streams)}
+	DescribeExposure            = Stream[fleet.DescribeExposureRequest]{add("DescribeExposure", Read, "QueryInventory", queries)}
+	QueryInventory              = Op[fleet.QueryInventoryRequest, fleet.QueryInventoryResult]{add("QueryInventory", Read, "QueryInventory", queries)}
+	DescribeQuorum              = Op[fleet.DescribeQuorumRequest, fleet.DescribeQuorumResult]{add("DescribeQuorum", Read, "DescribeQuorum", reads)}
+	DescribeGossipKey           = Op[fleet.DescribeGossipKeyRequest, fleet.DescribeGossipKeyResult]{add("DescribeGossipKey", Read, "DescribeQuorum", reads)}
+	DescribeSecretKey           = Op[fleet.DescribeSecretKeyRequest, fleet.DescribeSecretKeyResult]{add("DescribeSecretKey", Read, "DescribeQuorum", reads)}
+	CompareSecret               = Op[fleet.CompareSecretRequest, fleet.CompareSecretResult]{add("CompareSecret", Read, "DescribeDefinitions", reads)}
+	DescribeBackupSchedules     = Op[fleet.DescribeBackupSchedulesRequest, fleet.DescribeBackupSchedulesResult]{add("DescribeBackupSchedules", Read, "DescribeQuorum", reads)}
+	GetStatus                   = Op[fleet.GetStatusRequest, fleet.GetStatusResult]{add("GetStatus", Read, "DescribeQuorum", reads)}
+	GetTrust                    = Op[fleet.GetTrustRequest, fleet.GetTrustResult]{add("GetTrust", Read, "DescribeQuorum", reads)}
+	DescribeRootKey             = Op[fleet.DescribeRootKeyRequest, fleet.DescribeRootKeyResult]{add("DescribeRootKey", Read, "DescribeQuorum", reads)}
+	PlanResume                  = Op[fleet.PlanResumeRequest, fleet.PlanResumeResult]{add("PlanResume", Read, "DescribeDefinitions", surveys)}
+	GetCandidate                = Op[fleet.GetCandidateRequest, fleet.GetCandidateResult]{add("GetCandidate", Read, "DescribeQuorum", probes)}
 
-	CreateBackup = Stream[fleet.CreateBackupRequest]{add("CreateBackup", Guarded, "CreateBackup")}
-	GetSecrets   = Op[fleet.GetSecretsRequest, fleet.GetSecretsResult]{add("GetSecrets", Guarded, "GetSecrets")}
+	CreateBackup = Stream[fleet.CreateBackupRequest]{add("CreateBackup", Guarded, "CreateBackup", streams)}
+	GetSecrets   = Op[fleet.GetSecretsRequest, fleet.GetSecretsResult]{add("GetSecrets", Guarded, "GetSecrets", reads)}
 
 	// Connects to a host for a session. The session itself is a command; see authz.Allowed.
-	StartSession  = Stream[fleet.StartSessionRequest]{add("StartSession", Guarded, "StartSession")}
-	ReplaySession = Stream[fleet.ReplaySessionRequest]{add("ReplaySession", Guarded, "ReplaySession")}
+	StartSession  = Stream[fleet.StartSessionRequest]{add("StartSession", Guarded, "StartSession", streams)}
+	ReplaySession = Stream[fleet.ReplaySessionRequest]{add("ReplaySession", Guarded, "ReplaySession", streams)}
 
 	// Binaries are uploaded for a later command. Uploading requires permission to send that
 	// command, so that other operators cannot fill the voters' disks.
-	DescribeProgram = Op[fleet.DescribeProgramRequest, fleet.DescribeProgramResult]{add("DescribeProgram", Read, "DescribeNodes")}
-	PutProgram      = add("PutProgram", Content, "SendCommand")
+	DescribeProgram = Op[fleet.DescribeProgramRequest, fleet.DescribeProgramResult]{add("DescribeProgram", Read, "DescribeNodes", reads)}
+	PutProgram      = add("PutProgram", Content, "SendCommand", streams)
 
 	// Restricted because it puts load on hosts, as a command does.
-	CollectInventory = Op[fleet.CollectInventoryRequest, fleet.CollectInventoryResult]{add("CollectInventory", Content, "SendCommand")}
+	CollectInventory = Op[fleet.CollectInventoryRequest, fleet.CollectInventoryResult]{add("CollectInventory", Content, "SendCommand", probes)}
 
 	// Restricted because it makes the leader connect to the sink.
-	TestNotification = Op[fleet.TestNotificationRequest, fleet.TestNotificationResult]{add("TestNotification", Content, "DefineNotification")}
+	TestNotification = Op[fleet.TestNotificationRequest, fleet.TestNotificationResult]{add("TestNotification", Content, "DefineNotification", probes)}
 
-	LocalStatus   = add("LocalStatus", Local, "LocalStatus")
-	LocalWarnings = add("LocalWarnings", Local, "LocalStatus")
-	LocalNodes    = add("LocalNodes", Local, "LocalNodes")
-	LocalTrust    = add("LocalTrust", Local, "LocalStatus")
-	LocalHealth   = add("LocalHealth", Local, "LocalHealth")
+	LocalStatus   = add("LocalStatus", Local, "LocalStatus", localCalls)
+	LocalWarnings = add("LocalWarnings", Local, "LocalStatus", localCalls)
+	LocalNodes    = add("LocalNodes", Local, "LocalNodes", localCalls)
+	LocalTrust    = add("LocalTrust", Local, "LocalStatus", localCalls)
+	LocalHealth   = add("LocalHealth", Local, "LocalHealth", localCalls)
 )
