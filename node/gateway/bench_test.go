@@ -33,14 +33,22 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// startGateway returns a function that sends a signed request to a new gateway. result may be nil.
-func startGateway(t testing.TB, connect func(context.Context) (*client.Client, error)) func(operation, body string, result any) error {
+// A postFunc sends a signed request to a gateway. result may be nil.
+type postFunc = func(operation, body string, result any) error
+
+// startGateway starts a gateway with one access key.
+func startGateway(t testing.TB, connect func(context.Context) (*client.Client, error)) postFunc {
 	key := &Key{ID: "KEY", Secret: "secret", Connect: connect}
+	return startGatewayWith(t, key, func(string) (*Key, error) { return key, nil })
+}
+
+// startGatewayWith starts a gateway that looks up keys with find. Requests are signed with key.
+func startGatewayWith(t testing.TB, key *Key, find func(string) (*Key, error)) postFunc {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	testcheck.NoError(t, err)
 	served := make(chan error, 1)
 	go func() {
-		served <- Serve(t.Context(), l, Config{Key: func(string) (*Key, error) { return key, nil }, Log: log.New(io.Discard, "", 0)})
+		served <- Serve(t.Context(), l, Config{Key: find, Log: log.New(io.Discard, "", 0)})
 	}()
 	t.Cleanup(func() { testcheck.NoError(t, <-served) })
 	signer := sigv4.New()

@@ -13,8 +13,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/awsjson"
-	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 )
 
@@ -26,17 +24,14 @@ func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *c
 		ch.Attributes[fleet.OwnerAttribute] = owner
 	}
 	was, owner := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator), definitions.SettleOwner(c.api, ch.Attributes)
-	if was == "" || was == owner {
+	if was == "" || old.Removed || was == owner {
 		return nil
 	}
-	if c.key.Owner == "" && !c.api.Limited() { // an edit must not silently replace an owner who is limited by roles with one who is not
-		all, err := access.Operators(ctx, c.api)
-		if err != nil {
+
+	// With --owner, the operator has chosen whose permissions apply.
+	if c.key.Owner == "" {
+		if err := c.checkTakeover(ctx, ch.Name, was); err != nil {
 			return err
-		}
-		if slices.ContainsFunc(all.Operators, func(o fleet.OperatorView) bool { return o.Name == was && len(o.May) == 0 }) {
-			return awsjson.Invalidf("%s runs within the roles of %s, and this change would make it run with all your permissions", ch.Name, was).
-				WithHint("to take it over, put it with the fleet CLI, or use --owner SERVICE-ACCOUNT")
 		}
 	}
 	c.warn(fmt.Sprintf("the owner of %s changes from %s to %s, whose permissions now decide which hosts run it", ch.Name, was, owner))
