@@ -11,12 +11,16 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/inbound"
 	"fleet/node/lib/awsjson"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator/sessions"
 	"fleet/node/trust/ops"
 )
 
 const (
 	dataChannelPath = "/v1/data-channel/"
+
+	// keyCheckInterval is how often a session checks that its access key still exists.
+	keyCheckInterval = time.Second
 
 	targetNotConnected = "TargetNotConnected"
 	noSuchSession      = "DoesNotExistException"
@@ -76,12 +80,27 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 	}
 	token := s.newToken()
 	table.add(s)
+	c.server.background.Go(func() { c.server.watchKey(ctx, s) })
 	c.server.background.Go(func() {
 		defer table.places.Release(c.key.ID)
 		defer table.remove(s)
 		s.run(ctx, abort, remote)
 	})
 	return &model.StartSessionResponse{SessionId: s.id, StreamUrl: c.sessionURL(s.id), TokenValue: token}, nil
+}
+
+// watchKey disconnects a session's client once its access key is removed. The host cannot be
+// relied on for that, because removing a key succeeds even if revoking its lease fails.
+//
+// The connection to the host stays open until the channel times out. That gives the host time to
+// notice a revocation and kill the session's detached processes, which would survive a hangup.
+func (s *Server) watchKey(ctx context.Context, live *liveSession) {
+	for sleep.For(ctx, keyCheckInterval) {
+		// A failure to read the key, which may be temporary, is not a removal.
+		if key, err := s.cfg.Key(live.keyID); err == nil && key == nil {
+			live.channel.Disconnect()
+		}
+	}
 }
 
 // sessionOnHost opens a session as "fleet shell" does.

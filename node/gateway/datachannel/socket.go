@@ -93,6 +93,18 @@ func (c *Channel) attach(socket *websocket.Conn) bool {
 	return attached
 }
 
+// Disconnect closes the client's connection, if it has one. The channel then ends after its
+// timeout, unless the client reconnects.
+func (c *Channel) Disconnect() {
+	c.mu.Lock()
+	socket := c.socket
+	c.mu.Unlock()
+
+	if socket != nil {
+		c.detach(socket)
+	}
+}
+
 func (c *Channel) detach(socket *websocket.Conn) {
 	_ = socket.CloseNow() // it may be closed already
 	c.mu.Lock()
