@@ -176,7 +176,10 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 	if err := checkParameterReferences(name, t.Parameters, before); err != nil {
 		return none, err
 	}
-	if to.TaskArn != old.TaskArn || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
+
+	// Another spelling of the same document must not remove its pin.
+	otherDocument := documentKind.withoutARN(to.TaskArn) != documentKind.withoutARN(old.TaskArn)
+	if otherDocument || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
 		t.FollowDocuments = follows && (name == nestingDocument || !definition.BuiltIn(name))
 	}
 	if to.TaskType == windowAutomation {

@@ -128,7 +128,12 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, window
 		WindowId: w.id(), WindowTaskId: window.TaskID(w.stored.Name, t.Name), Name: note.Name, Description: note.Description, TaskType: windowTaskType(t),
 		ServiceRoleArn: note.ServiceRoleArn, Priority: t.Priority, MaxConcurrency: t.MaxConcurrency, MaxErrors: t.MaxErrors, CutoffBehavior: t.CutoffBehavior,
 	}
-	d.Targets, d.LoggingInfo = note.Targets.or(w.taskTargets(t)), note.LoggingInfo
+	d.LoggingInfo = note.LoggingInfo
+
+	// Any editor can forge the note, and an update that needs targets would adopt those in it.
+	if !isTargetless(t) {
+		d.Targets = note.Targets.or(w.taskTargets(t))
+	}
 	describeWindowAction(d, t, note.Action)
 	return d, note
 }
