@@ -19,7 +19,8 @@ const (
 )
 
 // A linkTable holds what SSM would offer as presigned URLs. Anyone who knows a link's token
-// can read it while its key is valid. When the table is full, the oldest link is dropped.
+// can read it while its key is valid. When the table is full, the key that uses the most of it
+// loses its oldest link.
 type linkTable struct {
 	mu     sync.Mutex
 	oldest []link
@@ -39,11 +40,33 @@ func (t *linkTable) add(keyID string, body []byte, now time.Time) string {
 	defer t.mu.Unlock()
 	token := rand.Text()
 	t.oldest, t.bytes = append(t.oldest, link{fleet.Sum([]byte(token)), keyID, now.Add(linkLifetime), body}), t.bytes+len(body)
-	for len(t.oldest) > maxLinks || t.bytes > maxLinkBytes || len(t.oldest) > 0 && now.After(t.oldest[0].expires) {
-		t.bytes -= len(t.oldest[0].body)
-		t.oldest = slices.Delete(t.oldest, 0, 1)
+
+	for len(t.oldest) > 0 && now.After(t.oldest[0].expires) {
+		t.drop(0)
+	}
+	for len(t.oldest) > maxLinks {
+		t.evict(func(link) int { return 1 })
+	}
+	for t.bytes > maxLinkBytes {
+		t.evict(func(l link) int { return len(l.body) })
 	}
 	return token
+}
+
+// evict drops the oldest link of the key whose links cost the most. The caller holds mu.
+func (t *linkTable) evict(cost func(link) int) {
+	used := map[string]int{}
+	most := 0
+	for _, l := range t.oldest {
+		used[l.keyID] += cost(l)
+		most = max(most, used[l.keyID])
+	}
+	t.drop(slices.IndexFunc(t.oldest, func(l link) bool { return used[l.keyID] == most }))
+}
+
+func (t *linkTable) drop(i int) {
+	t.bytes -= len(t.oldest[i].body)
+	t.oldest = slices.Delete(t.oldest, i, i+1)
 }
 
 // get returns the document of a token, or nil, and the key that it was made for.

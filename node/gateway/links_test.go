@@ -23,3 +23,17 @@ func TestLinksExpireAndAreBounded(t *testing.T) {
 		t.Errorf("%d links, want only the large one", len(table.oldest))
 	}
 }
+
+func TestOneKeyCannotEvictTheLinksOfAnother(t *testing.T) {
+	for _, size := range []int{1, maxLinkBytes / 4} {
+		var table linkTable
+		now, body := time.Now(), make([]byte, size)
+		token := table.add("quiet", []byte("a baseline"), now)
+		for range maxLinks {
+			table.add("busy", body, now)
+		}
+		if kept, _ := table.get(token, now); kept == nil {
+			t.Errorf("links of %d bytes evicted another key's link", size)
+		}
+	}
+}

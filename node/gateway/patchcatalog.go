@@ -55,6 +55,7 @@ func catalogPatchOf(product string, p *patch.Patch) model.Patch {
 	d.Name, d.Arch, d.Version = p.Update()
 	if epoch, rest, ok := strings.Cut(d.Version, ":"); ok {
 		_, _ = fmt.Sscan(epoch, &d.Epoch) // package managers report only numbers here
+		d.Epoch = patchNumber(d.Epoch)
 		d.Version = rest
 	}
 	if i := strings.LastIndexByte(d.Version, '-'); i >= 0 {

@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,24 +43,28 @@ var patchCounts = map[string]func(*model.InstancePatchState) int{
 	"UnreportedNotApplicableCount": func(s *model.InstancePatchState) int { return *s.UnreportedNotApplicableCount },
 }
 
-func patchTime(t time.Time) ssm.Time { return ssm.Time(max(t.Unix(), 0)) }
+// patchTime and patchNumber limit what a host reported to the range of SSM's types. An SDK can
+// reject a whole response for one value, and one host would then hide the state of the others.
+func patchTime(t time.Time) ssm.Time { return ssm.Time(min(max(t.Unix(), 0), math.MaxUint32)) }
+func patchNumber(n int) int          { return min(max(n, 0), math.MaxInt32) }
 
 // patchStateOf converts the state of a host that has a report.
 func patchStateOf(h *patching.Host) model.InstancePatchState {
 	r := h.Report
+	count := func(state patch.State) int { return patchNumber(r.Counts[state]) }
 	reported := func(column string) *int {
 		if n, err := strconv.Atoi(h.Summary[column]); err == nil {
-			return &n
+			return new(patchNumber(n))
 		}
 		return nil
 	}
 	s := model.InstancePatchState{
 		InstanceId: string(h.InstanceId), PatchGroup: h.PatchGroup, Operation: patch.Scan,
 		OperationStartTime: patchTime(r.Started), OperationEndTime: patchTime(r.Ended), RebootOption: r.RebootOption,
-		InstalledCount: r.Counts[patch.Installed], InstalledOtherCount: r.Counts[patch.InstalledOther],
-		InstalledPendingRebootCount: new(r.Counts[patch.PendingReboot]), InstalledRejectedCount: new(r.Counts[patch.InstalledRejects]),
-		MissingCount: r.Counts[patch.Missing], FailedCount: r.Counts[patch.Failed],
-		NotApplicableCount: r.Counts[patch.NotApplicable], UnreportedNotApplicableCount: new(0),
+		InstalledCount: count(patch.Installed), InstalledOtherCount: count(patch.InstalledOther),
+		InstalledPendingRebootCount: new(count(patch.PendingReboot)), InstalledRejectedCount: new(count(patch.InstalledRejects)),
+		MissingCount: count(patch.Missing), FailedCount: count(patch.Failed),
+		NotApplicableCount: count(patch.NotApplicable), UnreportedNotApplicableCount: new(0),
 		CriticalNonCompliantCount: reported("CriticalNonCompliantCount"), SecurityNonCompliantCount: reported("SecurityNonCompliantCount"),
 		OtherNonCompliantCount: reported("OtherNonCompliantCount"),
 	}

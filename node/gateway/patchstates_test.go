@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"math"
 	"testing"
+	"time"
 
 	"fleet/node/feature/patch"
 	"fleet/node/operator/patching"
@@ -24,5 +26,20 @@ func TestPatchStateOfOfflineHost(t *testing.T) {
 				t.Errorf("%s, offline %v: got %v, want %v", name, offline, got, want)
 			}
 		}
+	}
+}
+
+func TestHostsCannotReportValuesOutOfRange(t *testing.T) {
+	s := patchStateOf(&patching.Host{
+		Report: &patch.Report{
+			Ended:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
+			Counts: map[patch.State]int{patch.Missing: math.MaxInt, patch.Failed: -1},
+		},
+	})
+	if s.OperationEndTime != math.MaxUint32 || s.MissingCount != math.MaxInt32 || s.FailedCount != 0 {
+		t.Errorf("got the time %v, %d missing and %d failed", s.OperationEndTime, s.MissingCount, s.FailedCount)
+	}
+	if p := catalogPatchOf("Debian12", &patch.Patch{Name: "a", Offered: "99999999999:1-1"}); p.Epoch > math.MaxInt32 {
+		t.Errorf("got the epoch %d", p.Epoch)
 	}
 }
