@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"log"
 	"net"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/coder/websocket"
 
@@ -109,8 +111,9 @@ func TestRemovingAKeyDisconnectsItsSessions(t *testing.T) {
 
 	s.keyRemoved.Store(true)
 
-	// A client that stays connected is eventually told that its handshake has timed out.
-	if _, _, err := socket.Read(t.Context()); err == nil {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, _, err := socket.Read(ctx); err == nil || ctx.Err() != nil {
 		t.Error("the client is still connected")
 	}
 }
