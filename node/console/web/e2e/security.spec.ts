@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { expect, inspect, test, unique } from "./test";
+import { button, expect, field, inspect, test, unique } from "./test";
 
 test("another origin gets nothing, even with the token", async ({ page, adminConsole: { url, token } }) => {
   const site = createServer((_, response) =>
@@ -104,4 +104,47 @@ test("a scoped operator sees only their hosts, until they are removed", async ({
   await admin.run(`fleet operator rm ${name} --yes`);
   await expect(page.getByRole("alert").first()).toBeVisible();
   await expect(page.locator("tbody tr")).toHaveCount(0);
+});
+
+test("a tab that missed a new login keeps its own token", async ({ page, adminConsole: { token } }) => {
+  await page.goto("/run");
+  await expect(field(page, "Script")).toBeVisible();
+  await page.evaluate(() => localStorage.setItem("fleet.token", "another")); // a tab gets no event for its own change
+
+  const request = page.waitForRequest("**/api/hosts.search");
+  await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Hosts" }).click();
+  expect((await request).headers().authorization === `Bearer ${token}`).toBe(true);
+});
+
+test("unsent work survives an expiry and a new login in another tab", async ({ page, adminConsole: { token } }) => {
+  const saved = () => page.evaluate(() => JSON.stringify(sessionStorage));
+  await page.goto("/run");
+  await field(page, "Script").fill("echo unsent");
+  await expect.poll(saved).toContain("echo unsent");
+
+  const other = await page.context().newPage();
+  await other.route("**/api/status", (route) => route.fulfill({ status: 401, json: {} }));
+  await other.goto("/run");
+  await expect(field(page, "Script")).toHaveCount(0);
+  expect(await saved()).toContain("echo unsent");
+
+  await other.evaluate((token) => localStorage.setItem("fleet.token", token), token);
+  await expect(field(page, "Script")).toHaveValue("echo unsent");
+});
+
+test("a logout discards the unsent work of a tab that was away", async ({ page, admin, logInAs }) => {
+  const saved = () => page.evaluate(() => JSON.stringify(sessionStorage));
+  const { url } = await logInAs(admin);
+  await page.goto(`${url}/run`);
+  await field(page, "Script").fill("echo unsent");
+  await expect.poll(saved).toContain("echo unsent");
+  await page.goto("about:blank"); // like a closed tab, it keeps its storage and gets no events
+
+  const other = await page.context().newPage();
+  await other.goto(`${url}/run`);
+  await button(other, "Log out").click();
+
+  await page.goto(`${url}/run`);
+  await expect(page.getByRole("heading", { name: "Log in to the fleet console" })).toBeVisible();
+  expect(await saved()).not.toContain("echo unsent");
 });

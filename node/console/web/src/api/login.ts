@@ -8,6 +8,9 @@ const key = "fleet.token";
 
 const reasonKey = "fleet.ended";
 
+/** Identifies the last logout. Each tab keeps the value that it last saw in its sessionStorage. */
+const logoutKey = "fleet.logout";
+
 /** The start of the last token. That console has the keys of the person's approved access. */
 export const consoleKey = "fleet.console";
 /** Set after a logout or a refused login, so that the provider does not log the same person in again unasked. */
@@ -26,7 +29,16 @@ export const login = new Store<Login>("none");
 /** When the session expires without further input, in milliseconds since the epoch. */
 export const expiry = new Store(Number.POSITIVE_INFINITY);
 
-export const token = () => localStorage.getItem(key) ?? "";
+/** The token of the newest login in any tab. */
+const newestToken = () => localStorage.getItem(key) ?? "";
+
+// A tab has its own copy, so that what one person prepared is never sent with the next one's token.
+let ownToken = "";
+
+export const token = () => ownToken;
+
+/** Returns the start of a token, which identifies the console that issued it. */
+const consoleOf = (token: string) => token.replace(/\..*/, ".");
 
 /** How often a request may reach another console behind the same load balancer. */
 export const maxMisses = 40;
@@ -66,42 +78,94 @@ export async function logIn(): Promise<void> {
     const response = await post("login", link.trim()).catch(() => undefined);
     if (response?.ok) localStorage.setItem(key, (await response.json()).Token);
   }
-  expiry.set(Number.POSITIVE_INFINITY);
-  login.set(token() ? "in" : link === null ? "none" : "bad link");
+
+  applyLogout();
+  if (newestToken()) await adoptNewestToken();
+  else leave(link === null ? "none" : "bad link");
 }
 
-/** Forgets a token that the console rejected, unless another tab has replaced it. */
+async function adoptNewestToken(): Promise<void> {
+  // Another console on this port may have another credential. Let the open views close first.
+  if (ownToken && consoleOf(ownToken) !== consoleOf(newestToken())) {
+    leave("expired");
+    await new Promise((resolve) => setTimeout(resolve));
+  }
+
+  ownToken = newestToken();
+  expiry.set(Number.POSITIVE_INFINITY);
+  if (ownToken) login.set("in");
+}
+
+function leave(reason: Exclude<Login, "in">): void {
+  ownToken = "";
+  login.set(reason);
+}
+
+/**
+ * Discards this tab's work if there was a logout that it has not seen.
+ * A browser keeps the storage of a closed tab, and restores it with the tab.
+ */
+function applyLogout(): void {
+  const last = localStorage.getItem(logoutKey);
+  if (last === null || last === sessionStorage.getItem(logoutKey)) return;
+
+  discardSaved();
+  sessionStorage.setItem(logoutKey, last);
+  leave("logged out");
+}
+
+/** Catches up with a login, logout or expiry in another tab. */
+function followOtherTabs(): void {
+  applyLogout();
+
+  const newest = newestToken();
+  if (newest === ownToken) return;
+  if (!newest) {
+    leave("expired");
+  } else if (shared) {
+    // It may be another person, and memory holds the last one's data. The user can cancel the reload.
+    leave("none");
+    location.reload();
+  } else {
+    void adoptNewestToken();
+  }
+}
+
+/** Forgets a token that the console rejected. It keeps a newer one that another tab has stored. */
 function rejected(used: string, reason = "The console did not respond."): void {
-  if (used !== token() || login.value !== "in") return;
-  if (shared) localStorage.setItem(reasonKey, reason);
-  localStorage.removeItem(key);
-  login.set("expired");
+  if (used !== ownToken || login.value !== "in") return;
+  if (used === newestToken()) {
+    if (shared) localStorage.setItem(reasonKey, reason);
+    localStorage.removeItem(key);
+  }
+  followOtherTabs();
 }
 
 /** Keeps the token of a shared console's new session. It ends the session that it replaces. */
 export async function keepToken(next: string): Promise<void> {
-  const old = token();
+  const old = newestToken();
   localStorage.removeItem(reasonKey);
   localStorage.setItem(key, next);
-  localStorage.setItem(consoleKey, next.replace(/\..*/, "."));
+  localStorage.setItem(consoleKey, consoleOf(next));
   if (old) await post("logout", old).catch(() => undefined); // otherwise it ends when it is idle
 }
 
 export async function logOut(): Promise<void> {
-  const used = token();
+  const used = new Set([ownToken, newestToken()].filter(Boolean));
+
+  // Other tabs react to the removal of the token, so the logout is recorded first.
+  localStorage.setItem(logoutKey, crypto.randomUUID());
   localStorage.removeItem(key);
   if (shared) localStorage.setItem(reauthenticateKey, "true");
-  login.set("logged out");
-  await post("logout", used).catch(() => undefined); // a console that has stopped has no sessions
+  applyLogout();
+
+  // A console that has stopped has no sessions.
+  for (const bearer of used) await post("logout", bearer).catch(() => undefined);
 }
 
 addEventListener("hashchange", () => location.hash.startsWith("#login=") && void logIn());
-addEventListener("storage", (e) => {
-  if (e.key !== key) return;
-  if (!shared) return login.set(e.newValue ? "in" : "logged out");
-  login.set(endReason() ? "expired" : "logged out");
-  if (e.newValue) location.reload(); // it may be another person, and memory holds the last one's data
-});
+addEventListener("storage", (e) => (e.key === key || e.key === null) && followOtherTabs()); // null: all keys were cleared
+addEventListener("pageshow", (e) => e.persisted && followOtherTabs()); // a page in the back/forward cache gets no events
 
 // Only input counts as activity, because pages poll. It is reported at once, and then at most
 // every two seconds.
@@ -119,6 +183,5 @@ for (const type of ["keydown", "pointerdown", "wheel", "input"]) {
 }
 
 login.subscribe((state) => {
-  if (state === "logged out") discardSaved();
   if (state !== "in") actWith(null);
 });

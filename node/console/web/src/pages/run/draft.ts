@@ -1,5 +1,5 @@
 import type { RunParameter } from "../../../api.gen";
-import { login, shared } from "../../api/login";
+import { login } from "../../api/login";
 import { readSaved, save } from "../../api/saved";
 import { fleetStatus } from "../../api/status";
 import { Store } from "../../store";
@@ -38,9 +38,9 @@ export function markSent(document: string): void {
   keep();
 }
 
-// The next person in this browser must not find it.
+// The next person in this browser must not find it. The same one gets the saved copy back.
 login.subscribe((state) => {
-  if (!shared || state === "in") return;
+  if (state === "in") return;
   draft.set(new Map());
   unsent.clear();
   restoredFor = undefined;
