@@ -46,3 +46,16 @@ test("the keyboard alone reaches a host", async ({ page }) => {
   await page.goBack();
   await expect(page.getByRole("searchbox")).toHaveValue("role=db");
 });
+
+test("a banner names the objects of a newer release, only on their page", async ({ page }) => {
+  // This release cannot store such an object. omissions_test.go checks the header.
+  await page.route("**/api/windows.list", async (route) => {
+    await route.fulfill({ response: await route.fetch(), headers: { "Fleet-Omitted": "window%20nightly" } });
+  });
+  await page.goto("/windows");
+  const banner = page.getByText("It cannot read what a newer release stored: window nightly.");
+  await expect(banner).toBeVisible();
+
+  await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Hosts" }).click();
+  await expect(banner).toHaveCount(0);
+});

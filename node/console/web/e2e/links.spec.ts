@@ -41,3 +41,9 @@ test("the command list looks up a host only when its filter is submitted", async
   await expect.poll(() => shownCommand(page)).toBe("fleet command ls --node node01");
   await inspect(page, "commands-filtered");
 });
+
+test("a value from a link cannot look empty", async ({ page }) => {
+  await page.goto(`/patching/plan?reboot=always&allow-remove=${"+".repeat(200)}sudo&only=a%0Ab`);
+  await expect(page.locator(".field .exact")).toHaveText(["a b", "sudo"]);
+  await expect(page.getByLabel("Reboot", { exact: true })).toHaveValue("always");
+});

@@ -101,7 +101,7 @@ test("a script on 20 hosts shows live progress and grouped output", async ({ pag
 
   await button(page, "Run again on failed hosts").click();
   await expect(page.getByRole("dialog").locator(".targets")).toHaveText("1 host node13");
-  await expect(page.getByRole("dialog").locator("pre")).toHaveText(script);
+  await expect(page.getByRole("dialog").locator(".exact")).toHaveText(script);
   await expect(page.getByRole("dialog").getByRole("definition")).toHaveText([/^Fleet-RunShellScript/, "root"]);
   await button(page, "Run").click();
   const again = await opened(page, id);
@@ -310,4 +310,32 @@ test("failures come first, with their remedy", async ({ page, admin }) => {
   await button(page, "Show output").click();
   await button(page, "stderr").click();
   await expect(page.locator("pre").last()).toHaveText(await admin.run(await shownCommand(page)));
+});
+
+/** Opens the page of a new command, and replaces some of its fields in the console's response. */
+async function openCommandWith(page: Page, admin: Shell, fields: object) {
+  const id = (await admin.run("fleet run node04 --detach -- true")).trim();
+  await page.route("**/api/commands.get", async (route) => {
+    await route.fulfill({ json: { ...(await (await route.fetch()).json()), ...fields } });
+  });
+  await page.goto(`/commands/${id}`);
+}
+
+test("running again shows the whole script and where its results go", async ({ page, admin }) => {
+  await openCommandWith(page, admin, {
+    Parameters: { commands: [`true${" ".repeat(300)}; echo right${"\n".repeat(60)}echo below`] },
+    Notify: ["pager"],
+    Destinations: '{"OutputS3BucketName":"elsewhere"}',
+  });
+  await button(page, "Run again").click();
+
+  const script = page.getByRole("dialog").getByText("echo below");
+  const hidden = await script.evaluate((e) => [e.scrollWidth - e.clientWidth, e.scrollHeight - e.clientHeight]);
+  expect.soft(hidden, "pixels out of view").toEqual([0, 0]);
+  expect(await page.getByRole("dialog").innerText()).toMatch(/pager.*elsewhere/s);
+});
+
+test("text in a fragment is escaped", async ({ page, admin }) => {
+  await openCommandWith(page, admin, { Person: "a\u202eb" });
+  expect(await page.getByRole("region", { name: "Request" }).innerText()).toContain(String.raw`(a\u202eb)`);
 });

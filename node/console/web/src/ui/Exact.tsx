@@ -4,6 +4,9 @@ import { escapeSequence } from "./text";
 // Everything that is invisible or looks like a space, except spaces, tabs and line feeds.
 const unseen = /([^\P{C}\n\t]|[^\P{Z} ]|[\p{Default_Ignorable_Code_Point}\u2800])/u;
 
+/** Reports whether a one-line input would drop part of a text, or could push it out of view with blanks. */
+export const hidesInInput = (text: string) => unseen.test(text) || /[\n\t]| {3}/.test(text);
+
 /** Limits the number of elements. Later escape sequences are shown without a mark. */
 const maxMarks = 500;
 

@@ -2,6 +2,7 @@ import { Search, X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
 import type { Problem } from "../api/problem";
+import { Exact, hidesInInput } from "./Exact";
 import { Failure } from "./states";
 import { usePage, useParams } from "./url";
 
@@ -32,12 +33,17 @@ export function Field({ label, value, onChange, help, placeholder, required, typ
     "aria-describedby": help ? `${id}-help` : undefined,
     onInput: (e: Event) => onChange((e.currentTarget as HTMLInputElement).value),
   };
+
+  // A link can supply any value, and the field must not look empty while it has one.
+  const unlisted = value !== "" && !options?.some((o) => (typeof o === "string" ? o : o[0]) === value);
+  const disguised = !rows && hidesInInput(value);
+
   return (
     <div class="field">
       <label for={id}>{label}</label>
       {options ? (
         <select {...control}>
-          {options.map((o) => {
+          {(unlisted ? [...options, value] : options).map((o) => {
             const [option, title] = typeof o === "string" ? [o, o] : o;
             return (
               <option key={option} value={option}>
@@ -51,6 +57,7 @@ export function Field({ label, value, onChange, help, placeholder, required, typ
       ) : (
         <input {...control} {...verbatim} type={type ?? "text"} placeholder={placeholder} list={`${id}-list`} />
       )}
+      {disguised && <Exact text={value} />}
       {suggestions && (
         <datalist id={`${id}-list`}>
           {suggestions.map((s) => (

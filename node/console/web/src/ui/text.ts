@@ -14,14 +14,14 @@ export function escapeSequence(character: string): string {
 /** Shows characters that could disguise text as escape sequences. */
 export const visible = (text: string) => text.replaceAll("\r\n", "\n").replace(hostile, escapeSequence);
 
-/** Applies visible to the text of every element, so that no view can forget it. */
+/** Applies visible to all rendered text, so that no view can forget it. */
 export function escapeAllText(): void {
-  const escaped = (child: unknown): unknown =>
-    typeof child === "string" ? visible(child) : Array.isArray(child) ? child.map(escaped) : child;
   const next = options.vnode;
   options.vnode = (vnode) => {
-    const props = vnode.props as { children?: unknown } | null;
-    if (typeof vnode.type === "string" && props?.children) props.children = escaped(props.children);
+    // Preact makes a node of each string, whether it comes from an element, a fragment or a
+    // component. Its props are the string.
+    const node = vnode as { props: unknown };
+    if (typeof node.props === "string") node.props = visible(node.props);
     next?.(vnode);
   };
 }

@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { CommandRow, HostSet } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
+import { Exact, Values } from "../../ui/Exact";
 import { Confirm, SearchBox, verbatim } from "../../ui/forms";
 import { Targets } from "../../ui/HostPicker";
 import { Command, Facts, Output, Page } from "../../ui/Page";
@@ -151,14 +152,14 @@ const documentFacts = (c: CommandRow) => ({
 });
 
 /** Shows a command's script and parameters. */
-function Content({ command, open }: { command: CommandRow; open?: boolean }) {
+function Content({ command }: { command: CommandRow }) {
   const { commands, ...others } = command.Parameters ?? {};
   const parameters = Object.entries(others).flatMap(([name, values]) => (values ?? []).map((v) => `${name}=${v}`));
   return (
     <>
       {commands && <Output text={commands.join("\n")} />}
       {parameters.length > 0 && (
-        <details open={open || !commands}>
+        <details open={!commands}>
           <summary>Parameters</summary>
           <Output text={parameters.join("\n")} />
         </details>
@@ -179,6 +180,19 @@ function Cancel({ id, hosts, onClose }: { id: string; hosts: HostSet; onClose():
   );
 }
 
+/** Shows what running a command again signs. Someone else may have written it, so nothing is cut or folded. */
+function Repeated({ command }: { command: CommandRow }) {
+  const { commands, ...others } = command.Parameters ?? {};
+  return (
+    <>
+      <Facts facts={{ ...documentFacts(command), Notifies: command.Notify?.join(", ") }} />
+      {command.Destinations && <Values values={{ "Sends results to": [command.Destinations] }} />}
+      {commands && <Exact text={commands.join("\n")} />}
+      <Values values={others} />
+    </>
+  );
+}
+
 function Again({ command, failed, onClose }: { command: CommandRow; failed: boolean; onClose(): void }) {
   const { preview, plan, ready, action, send } = useSend({ Again: command.CommandId, Failed: failed });
   return (
@@ -191,8 +205,7 @@ function Again({ command, failed, onClose }: { command: CommandRow; failed: bool
       onClose={onClose}
     >
       <Preview query={preview} />
-      <Facts facts={documentFacts(command)} />
-      <Content command={command} open />
+      <Repeated command={command} />
       <Command words={["command", "rerun", command.CommandId, failed && "--failed"]} />
     </Confirm>
   );
