@@ -7,6 +7,7 @@ package raftfsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -23,6 +24,14 @@ func (r *restorer) loadSigningTrust(row *bytesRow) error {
 	if err != nil {
 		return err
 	}
+
+	// A voter that was once the only one can approve a root key of its own, and use that to sign a
+	// trust.json with any voters. Such a key is not in the history of the snapshot's root key.
+	first := r.step.Fleet().Root
+	if !slices.Contains(r.step.Trust().Succession.Keys(first), t.Succession.Key(first)) {
+		return fmt.Errorf("trust.json version %d is signed by a root key that the fleet never had", t.Version)
+	}
+
 	// Records that are new to this replica must name its trust.json version or a later one, so a
 	// former root key or former voters must not be able to forge such a version.
 	if known := r.old.Trust(); known != nil && !known.NewerThan(t.Epoch, t.Version) {

@@ -1,0 +1,191 @@
+package raftfsm
+
+// A replica rejects most forged snapshots by comparing them with its own state. A backup has
+// nothing to be compared with, so Restore must accept rows that an honest fleet can have, but
+// that one voter could also have invented. This file finds those rows.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Unproven describes the commands, definitions, labels and other changes in a verified state
+// that one voter could have added. current is the fleet's newest trust.json, or nil if that is
+// not available. The result is sorted, and contains untrusted text.
+func Unproven(v state.View, current *identity.Trust) []string {
+	r := &review{state: v, current: current}
+	r.requests()
+	r.definitions()
+	r.labels()
+	r.commandTargets()
+
+	slices.Sort(r.found)
+	return slices.Compact(r.found)
+}
+
+// review collects the result of Unproven. It ignores parse errors, because Restore or Apply has
+// already parsed the same bytes.
+type review struct {
+	state   state.View
+	current *identity.Trust
+	found   []string
+}
+
+func (r *review) reportf(format string, args ...any) {
+	r.found = append(r.found, fmt.Sprintf(format, args...))
+}
+
+// forgeable reports whether an attestation rests on one voter that may no longer sign alone.
+// Such a voter can still sign under its old trust.json, with any date.
+func (r *review) forgeable(a *entry.Attestation) bool {
+	if a == nil {
+		return false
+	}
+
+	// Restore has verified every signature.
+	signers := map[fleet.KeyID]bool{}
+	for _, s := range a.Signatures {
+		signers[s.Key] = true
+	}
+	if len(signers) > 1 {
+		return false
+	}
+	return r.current == nil || !a.Names(r.current)
+}
+
+// forgeableProof returns a proof if a forgeable login or approved lease signed it, or else nil.
+// Leases cannot create operators, roles or leases, so there is no longer chain to follow.
+func (r *review) forgeableProof(raw []byte) *identity.SignedProof {
+	proof, err := identity.ParseProof(raw)
+	if err != nil {
+		return nil // the requests of hosts and voters have no proof
+	}
+	lease := r.state.Lease(proof.Key)
+	if lease == nil || !r.forgeable(lease.Attestation) {
+		return nil
+	}
+	return proof
+}
+
+func (r *review) reportSigned(what string, proof *identity.SignedProof) {
+	r.reportf("%s: only one voter vouches for its author, %s", what, proof.Operator)
+}
+
+func (r *review) requests() {
+	for _, row := range r.state.Requests() {
+		if r.forgeable(row.Attestation) {
+			r.reportf("%s: only one voter vouches for the run that set it", r.describe(row))
+		}
+		if proof := r.forgeableProof(row.Proof); proof != nil && r.inEffect(row) {
+			r.reportSigned(r.describe(row), proof)
+		}
+	}
+}
+
+// inEffect reports whether a request can still influence what runs.
+func (r *review) inEffect(row *state.Request) bool {
+	id, _, _ := strings.Cut(row.Object, "/")
+	switch row.Kind {
+	case entry.KindSendCommand:
+		c := r.state.Command(fleet.CommandID(id))
+		return c != nil && c.Open()
+	case entry.KindSignal:
+		return r.state.Running(id)
+	case entry.KindCancelCommand:
+		return false
+	default:
+		return true
+	}
+}
+
+// describe names the object of a request.
+func (r *review) describe(row *state.Request) string {
+	id, _, _ := strings.Cut(row.Object, "/")
+	switch row.Kind {
+	case entry.KindSendCommand:
+		return "command " + id
+	case entry.KindSignal:
+		return "a request for run " + id
+	case entry.KindAddTags:
+		var labels []string
+		if req, err := entry.ParseAddTags(row.Request); err == nil {
+			for _, tag := range req.Tags {
+				labels = append(labels, tag.Key+"="+tag.Value)
+			}
+		}
+		return fmt.Sprintf("label %s on %s", strings.Join(labels, ","), r.state.NodeName(fleet.NodeID(id)))
+	default:
+		return row.Kind.Operation() + " " + row.Object
+	}
+}
+
+// definitions also reports earlier versions, because windows and associations can pin them.
+func (r *review) definitions() {
+	for _, row := range r.state.DefineRequests() {
+		proof := r.forgeableProof(row.Proof)
+		if proof == nil {
+			continue
+		}
+		req, err := entry.ParseDefine(row.Request)
+		if err != nil {
+			continue
+		}
+
+		noun := state.DefinitionNoun(strings.TrimPrefix(proof.Operation, entry.DefineOperation))
+		for _, item := range req.Items {
+			r.reportSigned(noun+" "+item.Name, proof)
+		}
+	}
+}
+
+// labels reports the labels without a signed request. Restore cannot reject them, because those
+// requests were not stored below entry.RoleLevel.
+func (r *review) labels() {
+	proofs := newLabelProofs(r.state, nil)
+	hosts := map[state.Label][]string{}
+	for _, n := range r.state.Nodes() {
+		for key, value := range n.Labels {
+			label := state.Label{Key: key, Value: value}
+			if !proofs.of(n.ID).has(label) {
+				hosts[label] = append(hosts[label], n.Name)
+			}
+		}
+	}
+
+	for label, names := range hosts {
+		r.reportf("label %s=%s on %s: it has no signature", label.Key, label.Value, nodeset.Fold(names))
+	}
+}
+
+// commandTargets reports the hosts of an open command that its selectors do not match. An
+// operator signs only the selectors, and the labels at that time are not stored.
+func (r *review) commandTargets() {
+	for _, c := range r.state.OpenCommands() {
+		// Voters sign no tickets for a run of an earlier epoch.
+		if len(c.Selectors) == 0 || c.Execution != "" {
+			continue
+		}
+
+		// If a selector names a removed host, nothing matches and every target is reported.
+		matching, _ := r.state.Resolve(nil, c.Selectors)
+		slices.Sort(matching)
+
+		var others []string
+		for _, id := range c.Targets {
+			_, matches := slices.BinarySearch(matching, id)
+			if n := r.state.Node(id); n != nil && !matches {
+				others = append(others, n.Name)
+			}
+		}
+		if len(others) > 0 {
+			r.reportf("command %s: its signed targets do not match %s", c.ID, nodeset.Fold(others))
+		}
+	}
+}
