@@ -192,7 +192,15 @@ func TestRestore(t *testing.T) {
 	if stderr := w.stderr.String(); !strings.Contains(stderr, "backup schedule daily was restored, but cannot run: there is no directory "+safe) {
 		t.Errorf("backup schedule warning: %s", stderr)
 	}
+	if stderr := w.stderr.String(); !strings.Contains(stderr, "signed by voter host1 (") || strings.Contains(stderr, "cannot verify") {
+		t.Errorf("signer of a scheduled backup: %s", stderr)
+	}
 	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)
+
+	// The signer of that backup is now a former voter.
+	mustFail(64, `(?s)cannot verify the backup and its dates, signed by voter host1 .*pauses automation`,
+		restore(3, filepath.Join(moved, filepath.Base(scheduled[0])))...)
+
 	h.start(2)
 	h.wait(2, `voter`)
 

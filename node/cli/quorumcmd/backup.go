@@ -267,6 +267,7 @@ func (e *CLI) backupInspect(c *cli.Context) error {
 		return err
 	}
 	slices.Sort(info.Voters)
+	e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
 	if err := e.backupPrint(c, info); err != nil || info.KnownKey {
 		return err
 	}

@@ -78,6 +78,7 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 			Remedy:  "install 0.4.0 on those hosts manually; they do not need to join again",
 		}})
 	}
+	e.warnUnproven(r.Unproven)
 	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
 	if !r.AutomationPaused {
 		e.WarningLines([]fleet.Warning{{

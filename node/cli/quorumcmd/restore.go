@@ -76,8 +76,12 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 		return err
 	}
 	if kit.Opt.DryRun.Get(c) {
-		if err := e.previewRestore(c, cfg, b); err != nil || o.File == nil {
+		if err := e.previewRestore(c, cfg, b); err != nil {
 			return err
+		}
+		if o.File == nil {
+			e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
+			return nil
 		}
 	}
 	o.Backup, o.Audit = b, func(to io.Writer) error {
@@ -130,13 +134,33 @@ func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backu
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
 func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
-	fmt.Fprintf(e.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), b.Signature.Operator,
+	fmt.Fprintf(e.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), kit.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(e.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
 	fmt.Fprintf(e.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
 	e.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
 	}, singleVoterWarning(r)})
+	if b.SignedByOperator() {
+		e.WarningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("the backup cannot show whether %s was removed later, and its signer chose both dates", b.Signer()),
+			Remedy:  "if that key was revoked or stolen, restore a copy that you made before then",
+		}})
+	}
+}
+
+// warnUnproven lists what one voter could have added to the state.
+func (e *CLI) warnUnproven(unproven []string) {
+	if len(unproven) == 0 {
+		return
+	}
+	for _, item := range unproven {
+		e.WarningLines([]fleet.Warning{{Message: "cannot verify " + item}})
+	}
+	e.WarningLines([]fleet.Warning{{
+		Message: "a compromised voter could have forged these, so restoring this state pauses automation",
+		Remedy:  `after the restore, cancel or remove what you do not recognize, then run "fleet backup resume"`,
+	}})
 }
 
 func (e *CLI) backupResumeCommand() *cli.Command {

@@ -7,8 +7,8 @@
 //
 // A backup consists of parts: the state as a raftfsm snapshot and, on request, the keys of one
 // quorum member. Read verifies everything before returning any of it, including all operator
-// and root key signatures, so a restored state is as trustworthy as a snapshot from another
-// voter.
+// and root key signatures. For what those cannot prove, see raftfsm.Unproven and
+// Backup.SignerProblem.
 //
 // A backup does not contain the root key, operator keys or bulk data (command output), which
 // is content-addressed and stays on the hosts.

@@ -27,7 +27,8 @@ type RecoverOptions struct {
 	// Confirm is called before anything changes. An error aborts the recovery.
 	Confirm func(*Recoverable) error
 
-	// Force continues even if enough other voters are reachable to form a quorum.
+	// Force continues even if enough other voters are reachable to form a quorum, or if this host
+	// has missed a change of trust.json.
 	Force bool
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
@@ -54,6 +55,10 @@ type Recoverable struct {
 	// AutomationPaused reports whether automation is paused in the state. Confirm can set it to
 	// request a pause.
 	AutomationPaused bool `json:",omitempty"`
+
+	// Unproven describes what one voter could have added to the state. If there is anything,
+	// AutomationPaused is set.
+	Unproven []string `json:",omitempty"`
 }
 
 // RecoverableVoter is another voter of a lost quorum.
@@ -140,14 +145,27 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, fleet.Errorf(fleet.Conflict, "the fleet has already been recovered or restored without this host, as epoch %d", elsewhere.Epoch).
 			WithHint("start fleet here and check fleet status; if the voters of that epoch are lost too, use --force")
 	}
-	trust = newestOf(trust, o.File)
-	trust.Epoch, trust.Version = max(trust.Epoch, elsewhere.Epoch), max(trust.Version, elsewhere.Version)
+	if elsewhere.Replaces(trust) && !o.Force {
+		return nil, fleet.Errorf(fleet.Conflict, "this host is out of date: it has trust.json version %d, which another host has replaced with version %d",
+			trust.Version, elsewhere.Version).
+			WithHint("the quorum changed without this host: recover from a current voter; if none is left, use --force to recover from this one")
+	}
+
+	unproven := unprovenInLog(dir, state, currentTrust(elsewhere, o.File))
+
+	// Build on the newest file. An older one would bring back the issuing keys of compromised
+	// voters, and lack those of new voters.
+	ownVersion := trust.Version
+	trust = newestOf(elsewhere, o.File)
+	trust.Version = max(trust.Version, ownVersion)
+
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, err
 	}
 	found := &Recoverable{
 		Fleet: info.Name, Node: info.Node, NodeName: info.NodeName, Index: store.Index, Written: store.Written, Epoch: trust.Epoch + 1,
-		AutomationPaused: state.Store().PausedSince() != 0,
+		AutomationPaused: state.Store().PausedSince() != 0 || len(unproven) > 0,
+		Unproven:         unproven,
 	}
 	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {
 		return nil, err
@@ -155,9 +173,15 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := o.Confirm(found); err != nil {
 		return nil, err
 	}
-	plan, err := PlanRecovery(trust, info.Node, keys[Issuer].Public(), o.Now())
-	if err != nil {
-		return nil, err
+
+	var plan *VoterPlan
+	if trust.IsVoter(info.Node, keys[Quorum].Public()) {
+		plan, err = PlanRecovery(trust, info.Node, keys[Issuer].Public(), o.Now())
+		if err != nil {
+			return nil, err
+		}
+	} else { // only with Force
+		plan = planRestore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
 	}
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {

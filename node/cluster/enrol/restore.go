@@ -83,6 +83,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	if trust, err = recovery.askSurvivors(ctx, store, trust, at.peers); err != nil {
 		return nil, err
 	}
+	unproven := Unproven(b, currentTrust(trust, o.File))
 	trust = newestOf(trust, o.File)
 	if _, err := recovery.secretKeyFor(store, trust); err != nil { // fail before using up an epoch
 		return nil, err
@@ -92,7 +93,8 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	}
 	found := &Recoverable{
 		Fleet: store.Fleet().Name, Node: info.Node, NodeName: node.Name, Index: b.FSM.Applied(), Written: time.Unix(0, store.LastStamp()), Epoch: trust.Epoch + 1,
-		AutomationPaused: store.PausedSince() != 0,
+		AutomationPaused: store.PausedSince() != 0 || len(unproven) > 0,
+		Unproven:         unproven,
 	}
 	if err := recovery.askOthers(ctx, info, b.FSM, trust, at.peers, found); err != nil {
 		return nil, err
@@ -179,7 +181,7 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		return b.FSM.WriteState(to)
 	}
 	recovery := &entry.Recovery{Backup: cmp.Or(o.Path, "-"), Pause: pause, LostTrail: !b.HasAudit, Detail: map[string]string{
-		"Account": o.By, "SignedBy": string(b.Signature.Operator), "Digest": b.Signature.Digest.String(),
+		"Account": o.By, "SignedBy": b.Signer(), "Digest": b.Signature.Digest.String(),
 		"Made": time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
 	}}
 	// Add 1, because the state may include one entry beyond its applied index.
