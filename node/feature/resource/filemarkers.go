@@ -111,6 +111,11 @@ func (p secretPlaces) values() (values []string) {
 
 // readRegularFile returns "" if the file is gone, or if its owner has replaced it, as with a pipe.
 func readRegularFile(path string) string {
+	// Merely opening a device can have an effect, so the type is checked before and after.
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return ""
