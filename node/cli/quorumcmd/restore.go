@@ -158,8 +158,8 @@ func (e *CLI) warnUnproven(unproven []string) {
 		e.WarningLines([]fleet.Warning{{Message: "cannot verify " + item}})
 	}
 	e.WarningLines([]fleet.Warning{{
-		Message: "a compromised voter could have forged these, so restoring this state pauses automation",
-		Remedy:  `after the restore, cancel or remove what you do not recognize, then run "fleet backup resume"`,
+		Message: "a compromised voter could have forged these, and hosts act on them unless automation is paused",
+		Remedy:  `restore with --pause-automation, cancel or remove what you do not recognize, then run "fleet backup resume"`,
 	}})
 }
 

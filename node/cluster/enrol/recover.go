@@ -56,8 +56,7 @@ type Recoverable struct {
 	// request a pause.
 	AutomationPaused bool `json:",omitempty"`
 
-	// Unproven describes what one voter could have added to the state. If there is anything,
-	// AutomationPaused is set.
+	// Unproven describes what one voter could have added to the state.
 	Unproven []string `json:",omitempty"`
 }
 
@@ -164,7 +163,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	}
 	found := &Recoverable{
 		Fleet: info.Name, Node: info.Node, NodeName: info.NodeName, Index: store.Index, Written: store.Written, Epoch: trust.Epoch + 1,
-		AutomationPaused: state.Store().PausedSince() != 0 || len(unproven) > 0,
+		AutomationPaused: state.Store().PausedSince() != 0,
 		Unproven:         unproven,
 	}
 	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {

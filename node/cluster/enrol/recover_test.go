@@ -78,23 +78,16 @@ func (f *lostFleet) recover(force bool) (*Recovered, error) {
 	})
 }
 
-// wantUnproven checks the report, and that the stored state is paused unless want is empty.
+// wantUnproven checks that the report contains want, or is empty if want is.
 func (f *lostFleet) wantUnproven(done *Recovered, want string) {
 	f.t.Helper()
-	if got := strings.Join(done.Unproven, "\n"); !strings.Contains(got, want) {
+	got := strings.Join(done.Unproven, "\n")
+	if !strings.Contains(got, want) || (want == "" && got != "") {
 		f.t.Errorf("reported %q, want %q", got, want)
-	}
-
-	log := must[*quorum.Recovery](f.t)(quorum.OpenRecovery(f.dir.File("quorum"), f.result.Node))
-	defer log.Close()
-	stored := raftfsm.New(f.result.Fleet)
-	testcheck.NoError(f.t, log.Load(stored))
-	if paused := stored.Store().PausedSince() != 0; paused != (want != "") {
-		f.t.Errorf("paused is %v after the report %q", paused, done.Unproven)
 	}
 }
 
-func TestRestorePausesIfUnproven(t *testing.T) {
+func TestRestoreNamesWhatIsUnproven(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*lostFleet)
@@ -120,7 +113,7 @@ func TestRestorePausesIfUnproven(t *testing.T) {
 	}
 }
 
-func TestRecoverPausesIfUnconfirmed(t *testing.T) {
+func TestRecoverReviewsUnconfirmedState(t *testing.T) {
 	f := newLostFleet(t)
 	f.forgeLabel()
 	f.createLog()

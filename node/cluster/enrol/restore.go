@@ -93,7 +93,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	}
 	found := &Recoverable{
 		Fleet: store.Fleet().Name, Node: info.Node, NodeName: node.Name, Index: b.FSM.Applied(), Written: time.Unix(0, store.LastStamp()), Epoch: trust.Epoch + 1,
-		AutomationPaused: store.PausedSince() != 0 || len(unproven) > 0,
+		AutomationPaused: store.PausedSince() != 0,
 		Unproven:         unproven,
 	}
 	if err := recovery.askOthers(ctx, info, b.FSM, trust, at.peers, found); err != nil {

@@ -1,7 +1,7 @@
 package enrol
 
 // A state that cannot be proven is restored whole, because honest fleets have such states too.
-// Automation is then paused, so that the operator can review the state before it runs anything.
+// The operator sees what is unproven before confirming, and can pause automation to review it.
 
 import (
 	"errors"
