@@ -240,6 +240,8 @@ func byAgent() map[string][]attack {
 		rpc.MethodOwnRecord.Name:   {{"its own", harmless, unary(rpc.MethodOwnRecord, always(rpc.Empty{}))}},
 		rpc.MethodWithdrawn.Name:   {{"of no command", harmless, unary(rpc.MethodWithdrawn, always(rpc.WithdrawnRequest{}))}},
 		rpc.MethodOnceRuns.Name:    {{"its own", harmless, unary(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
+		rpc.MethodPatchScripts.Name: {{"of no command", harmless,
+			unary(rpc.MethodPatchScripts, always(rpc.WithdrawnRequest{}))}},
 		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {
 			resp, err := rpc.MethodJobs.Call(ctx, r.rpc, at.to, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
 			if err == nil && len(resp.Jobs) > 0 {

@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
@@ -27,6 +26,7 @@ type Host interface {
 	ID() fleet.NodeID
 	Leads() bool
 	Store() *state.Store
+	Read(ctx context.Context) (*state.Store, error)
 	Now() time.Time   // the wall clock
 	Stamp() time.Time // fleet time
 	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
@@ -54,7 +54,7 @@ type Gate struct {
 	trials      map[string]*trials         // by run
 
 	parsing    sync.Mutex // guards:
-	parsed     map[fleet.CommandID]bool
+	parsed     map[fleet.CommandID]effect
 	canaryRuns map[fleet.CommandID]canaryRun
 
 	asking    sync.Mutex // guards:
@@ -89,31 +89,10 @@ func New(host Host) *Gate {
 // Run does nothing: only the leader decides.
 func (*Gate) Run(context.Context) error { return nil }
 
-// Answer serves the hosts that are about to install.
-func (g *Gate) Answer(s *rpc.Server) { rpc.MethodPatchBegin.Handle(s, g.begin) }
-
-// begin checks the cluster again, because the host has spent time on downloads since its turn.
-func (g *Gate) begin(ctx context.Context, peer identity.Peer, req *rpc.PatchBeginRequest) (*rpc.PatchBeginResponse, error) {
-	if !g.host.Leads() {
-		return nil, fleet.Errorf(fleet.Unavailable, "this voter is not the leader")
-	}
-	v, t := g.host.Store().Snapshot().View, target{req.Command, peer.Node}
-	if row := t.row(v); row == nil || row.State.Final() {
-		return nil, fleet.Errorf(fleet.Denied, "the voters do not expect a result of this command from this host")
-	}
-	c, resp := v.Command(t.command), new(rpc.PatchBeginResponse)
-	verdict := g.survey(v, c).judge(ctx, t.node)
-	if resp.Wait = verdict.wait; resp.Wait == "" {
-		resp = g.tryOut(v, t, req)
-	}
-	if g.setWait(t, resp.Wait); resp.Wait+resp.Stop != "" {
-		resp.Wait, resp.Stop = withNames(v, resp.Wait), withNames(v, resp.Stop)
-		return resp, nil
-	}
-	return resp, g.host.SetConditions(ctx, []entry.Note{
-		note(state.PatchHostPrefix+string(t.node), state.PatchHost{Kind: state.PatchInstalling, Drained: req.Drains}.Value()),
-		note(state.InvocationKey(state.PatchRiskPrefix, t.command, t.node), verdict.risk),
-	})
+// Answer serves the hosts that are about to install, or to repeat a script.
+func (g *Gate) Answer(s *rpc.Server) {
+	rpc.MethodPatchBegin.Handle(s, g.begin)
+	rpc.MethodPatchScripts.Handle(s, g.scriptsWithdrawn)
 }
 
 func (g *Gate) setWait(t target, whom string) {

@@ -27,6 +27,7 @@ type leader struct {
 	voterDown bool
 	responses map[fleet.NodeID]*rpc.PatchStateResponse
 	seen      map[fleet.NodeID]presence.Seen
+	commits   int // how often a condition has changed
 }
 
 func (l *leader) Presence(context.Context) map[fleet.NodeID]presence.Seen { return l.seen }
@@ -53,6 +54,9 @@ func (l *leader) SetConditions(_ context.Context, notes []entry.Note) error {
 	tx := l.store.Write()
 	defer tx.Commit()
 	for _, n := range notes {
+		if n.Value != tx.ConditionValue(n.Condition) {
+			l.commits++
+		}
 		if n.Value != "" {
 			tx.PutCondition(&state.Condition{Key: n.Condition, Value: n.Value})
 		} else if old := tx.Condition(n.Condition); old != nil {
@@ -69,10 +73,11 @@ func newLeader(labels map[string]string) *leader {
 	for _, id := range hosts {
 		tx.PutNode(&fleet.Node{ID: id, Name: string(id), Labels: labels})
 	}
-	tx.PutCommand(&fleet.Command{ID: "first", Comment: patchrun.CanaryComment, Ended: 1})
+	install := wire.MustMarshal(map[string][]string{"Operation": {fleet.PatchInstall}})
+	tx.PutCommand(&fleet.Command{ID: "first", Comment: "install missing patches: canaries", DocumentName: definition.PatchDocument, Parameters: install, Ended: 1})
 	tx.PutCommand(&fleet.Command{
-		ID: "rest", Comment: patchrun.Link("", "first"), DocumentName: definition.PatchDocument, Targets: hosts, MaxConcurrency: "3", MaxErrors: "1",
-		ExecutionSeconds: 1800, Parameters: wire.MustMarshal(map[string][]string{"Operation": {fleet.PatchInstall}}),
+		ID: "rest", Comment: "hosts (run first)", DocumentName: definition.PatchDocument, Targets: hosts, MaxConcurrency: "3", MaxErrors: "1",
+		ExecutionSeconds: 1800, Parameters: install, Created: 2,
 	})
 	tx.Commit()
 	l.rows(fleet.Staged, fleet.Staged, fleet.Staged)
@@ -113,12 +118,15 @@ func TestClusterGate(t *testing.T) {
 		}
 		l, req := newLeader(labels), &rpc.PatchBeginRequest{Command: "rest"}
 		if c.patching {
+			l.rows(fleet.Staged, fleet.InProgress, fleet.Staged)
 			_, err := New(l).begin(t.Context(), identity.Peer{Node: "b"}, req)
 			testcheck.NoError(t, err)
 		}
+		l.rows(fleet.Staged, fleet.Staged, fleet.Staged)
 		l.responses = c.responses
 		g := New(l)
 		held := g.Apart(t.Context(), l.store.Command("rest"))("a")
+		l.rows(fleet.InProgress, fleet.Staged, fleet.Staged)
 		resp, err := g.begin(t.Context(), identity.Peer{Node: "a"}, req)
 		testcheck.NoError(t, err)
 		if risk := len(g.FleetWarnings()) > 0; held != (c.wait != "") || resp.Wait != c.wait || risk != c.risk {
@@ -148,6 +156,7 @@ func TestOldAgentWithSnapshotWaits(t *testing.T) {
 
 func TestCanaryForEachVersion(t *testing.T) {
 	l := newLeader(nil)
+	l.rows(fleet.InProgress, fleet.InProgress, fleet.InProgress)
 	g := New(l)
 	ask := func(id fleet.NodeID, want rpc.PatchBeginResponse, packages ...string) {
 		t.Helper()

@@ -1,7 +1,6 @@
 package patchgate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -11,10 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/lib/wire"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/snapshot"
 	"fleet/raftfsm/state"
 )
@@ -23,42 +19,6 @@ import (
 
 // voting is the implicit cluster of the voters. No label can have this value.
 const voting = "\x00"
-
-// installs reports whether a command may install patches. Any other document with a patch step
-// is assumed to.
-func (g *Gate) installs(store state.View, c *fleet.Command) bool {
-	if c.DocumentName != definition.PatchDocument {
-		return bytes.Contains(store.Content(c.Document), []byte(definition.PatchAction)) || bytes.Contains(c.Parameters, []byte(definition.PatchAction)) ||
-			!definition.BuiltIn(c.DocumentName) && g.hasPatchStep(store, c)
-	}
-	var params wire.StringMap
-	err := wire.Unmarshal(c.Parameters, &params)
-	return err != nil || slices.Contains(params["Operation"], fleet.PatchInstall)
-}
-
-// maxParsed bounds Gate.parsed and Gate.canaryRuns, which are emptied when they are full.
-const maxParsed = 4096
-
-// hasPatchStep parses the command's document and reports whether it has a patch step. A text
-// search can miss one, because JSON and YAML can escape any character of the action name.
-func (g *Gate) hasPatchStep(store state.View, c *fleet.Command) bool {
-	g.parsing.Lock()
-	defer g.parsing.Unlock()
-	has, known := g.parsed[c.ID]
-	if known {
-		return has
-	}
-	var params wire.StringMap
-	if d, err := document.Parse(store.Content(c.Document)); err == nil && wire.Unmarshal(c.Parameters, &params) == nil {
-		steps, err := definition.PatchSteps(d, params)
-		has = err == nil && len(steps) > 0
-	}
-	if g.parsed == nil || len(g.parsed) >= maxParsed {
-		g.parsed = map[fleet.CommandID]bool{}
-	}
-	g.parsed[c.ID] = has
-	return has
-}
 
 // turn is the latest permission to start within a cluster. Two commands can be evaluated
 // concurrently, before either has an invocation that shows the start.

@@ -15,56 +15,52 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A client that drives a rollout links its commands through their comments, which need no
-// permission and which every release accepts.
-const (
-	CanaryComment = "install missing patches: canaries"
-	linkStart     = " (run "
-)
-
-// Link returns the comment of a command that continues the run that began with the command first.
-func Link(comment, first string) string {
-	if first == "" {
-		return comment
+// First returns the first command of the run of an operator's command. A command that claims a
+// run which it cannot continue is a run of its own.
+func First(v state.View, c *fleet.Command) *fleet.Command {
+	first := v.Command(PositionOf(c).Run)
+	switch {
+	case first == nil:
+		return c
+	case first.Operator != c.Operator || first.Execution != "":
+		return c // the run is not the sender's
+	case first.Created > c.Created || PositionOf(first).Run != "":
+		return c // the run does not begin there
+	case !derive.Installs(v, first) || !derive.Installs(v, c):
+		return c
 	}
-	return comment + linkStart + first + ")"
+	return first
 }
 
-// OthersParameter is the parameter in which the first command of a client-driven rollout lists
-// the remaining hosts. It reuses FirstSeen for compatibility: agents of every release ignore
-// FirstSeen entries that do not end with a time.
-const OthersParameter = "FirstSeen"
-
-const laterHosts, offlineHosts = "later-hosts", "offline-hosts"
-
-// Others returns the entries for OthersParameter.
-func Others(later, offline []fleet.NodeID) []string {
-	list := func(name string, ids []fleet.NodeID) string { return name + " " + strings.Trim(fmt.Sprint(ids), "[]") }
-	return []string{list(laterHosts, later), list(offlineHosts, offline)}
-}
-
-// unsent returns the hosts of a client's rollout that have no command.
+// unsent returns the hosts of a client's rollout that have no command. Their patch status becomes
+// unknown, so a host counts only if the sender was permitted to patch it.
 func (r *Run) unsent(v state.View, outcome string) (all []fleet.PatchRunHost) {
-	for _, entry := range derive.Parameter(r.Commands[0], OthersParameter) {
-		name, list, _ := strings.Cut(entry, " ")
-		for text := range strings.FieldsSeq(list) {
-			h := fleet.PatchRunHost{InstanceId: fleet.NodeID(text), Outcome: map[string]string{laterHosts: outcome, offlineHosts: fleet.PatchOffline}[name]}
-			sent := func(c *fleet.Command) bool { _, ok := state.TargetIndex(c, h.InstanceId); return ok }
-			if h.Outcome != "" && v.Node(h.InstanceId) != nil && !slices.ContainsFunc(r.Commands, sent) {
-				all = append(all, h)
+	first := r.Commands[0]
+	sender, err := originalSender(v, first)
+	if err != nil {
+		return nil // does not happen: the state keeps a command's request and its signer
+	}
+	permitted := permittedHosts(v, sender, first)
+
+	listed := map[fleet.NodeID]bool{}
+	for _, c := range r.Commands {
+		for _, id := range c.Targets {
+			listed[id] = true
+		}
+	}
+	add := func(hosts []fleet.NodeID, outcome string) {
+		for _, id := range hosts {
+			if !listed[id] && permitted(id) {
+				listed[id] = true
+				all = append(all, fleet.PatchRunHost{InstanceId: id, Outcome: outcome})
 			}
 		}
 	}
-	return all
-}
 
-// First returns the first command of the run of an operator's command.
-func First(v state.View, c *fleet.Command) *fleet.Command {
-	_, id, _ := strings.Cut(c.Comment, linkStart)
-	if first := v.Command(fleet.CommandID(strings.TrimSuffix(id, ")"))); first != nil && first.Operator == c.Operator && first.Execution == "" {
-		return first
-	}
-	return c
+	others := othersOf(first)
+	add(others.Later, outcome)
+	add(others.Offline, fleet.PatchOffline)
+	return all
 }
 
 // Run is the installations of an execution, or of one rollout by a client.
@@ -179,7 +175,7 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 	now := v.PatchHost(id)
 	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // ignore draining by a later run that is still installing
 	if e := v.Execution(c.Execution); h.Outcome == fleet.PatchFailed {
-		h.Canary = c.Comment == CanaryComment || e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
+		h.Canary = PositionOf(c).Canaries || e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
 	}
 	if row.State == fleet.Success {
 		remark := fleet.ParsePatchRemark(row.Reason)

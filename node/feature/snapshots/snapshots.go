@@ -71,6 +71,10 @@ func (p *Part) Answer(s *rpc.Server) {
 	})
 }
 
+// maxPinned is how long a client can add commands to a run and keep its snapshot. Without a limit,
+// a patcher could name an old run to get a snapshot that has since lost its label.
+const maxPinned = 24 * time.Hour
+
 // runStart returns when the run that a command belongs to began, so that all its hosts get the
 // snapshot that its canaries tested.
 func runStart(store *state.Store, id fleet.CommandID) int64 {
@@ -81,7 +85,12 @@ func runStart(store *state.Store, id fleet.CommandID) int64 {
 	if e := store.Execution(c.Execution); e != nil && e.Started != 0 {
 		return e.Started
 	}
-	return patchrun.First(store.View, c).Created
+
+	began := patchrun.First(store.View, c).Created
+	if time.Duration(c.Created-began) > maxPinned {
+		return c.Created
+	}
+	return began
 }
 
 // resolve returns the name of the snapshot that a label named at a time. Other names are unchanged.

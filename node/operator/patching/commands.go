@@ -138,11 +138,11 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		if p.beingPatched(ctx, api) {
 			options.DeliverWithin = run.PatchDelivery
 		}
-		err := p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
+		err := p.run(ctx, api, online, params, options, false, func(string, []fleet.NodeView) {}, scanned)
 		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.Snapshot)+len(o.extra) == 0 {
 			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 			delete(params, "Preview")
-			err = p.run(ctx, api, online, params, options, func(string, []fleet.NodeView) {}, scanned)
+			err = p.run(ctx, api, online, params, options, false, func(string, []fleet.NodeView) {}, scanned)
 		}
 		if err != nil {
 			return err
@@ -223,7 +223,8 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 			}
 			progress.Sent(name, round, id)
 		}
-		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, sent, progress.Finished); err != nil {
+		canaries := phase.Name == rollout.Canaries && i.params["Undo"] == nil
+		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, canaries, sent, progress.Finished); err != nil {
 			return 0, err
 		}
 		for _, host := range hosts {
@@ -248,16 +249,20 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 const maxRollout = 24 * time.Hour
 
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
-func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
+// canaries marks nodes as the canaries of an installation.
+func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, canaries bool,
+	sent func(id string, to []fleet.NodeView), done func(*Host)) error {
 	linked := o
-	linked.Comment = patchrun.Link(o.Comment, p.RunID)
+	linked.Comment = patchrun.Position{Run: fleet.CommandID(p.RunID), Canaries: canaries}.Comment(o.Comment)
 	command, err := run.BuiltIn(patch.Document, params, linked)
 	if err != nil {
 		return err
 	}
 	notes, err := command.Bind(ctx, api, targets.Named(nodes))
 	if fleet.KindOf(err) == fleet.TooLarge && len(nodes) >= minSplit {
-		return p.inHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error { return p.run(ctx, api, half, params, o, sent, done) })
+		return p.inHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error {
+			return p.run(ctx, api, half, params, o, canaries, sent, done)
+		})
 	}
 	if p.Notes = append(p.Notes, notes...); err != nil {
 		return err

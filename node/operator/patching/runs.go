@@ -81,7 +81,7 @@ func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan 
 		return i.params
 	}
 	params, trial := maps.Clone(i.params), Set{nodes: i.set.nodes}
-	params[patchrun.OthersParameter] = patchrun.Others(later, hostIDs(plan.Away))
+	patchrun.Others{Later: later, Offline: hostIDs(plan.Away)}.AddTo(params)
 	if i.set.Selection != nil {
 		trial.Selection = new(*i.set.Selection)
 		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)

@@ -1,0 +1,82 @@
+package patchrun
+
+// A client that drives a rollout tells the voters how its commands belong together. It encodes
+// that in the signed comment and parameters, which voters and hosts of every release accept. Only
+// this file knows the encoding.
+//
+// Any sender can write these values. First and Run.unsent check them.
+
+import (
+	"strings"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+)
+
+// These are protocol tokens of release 0.4.0, not messages. Never reword them.
+const (
+	canaryToken = "install missing patches: canaries"
+	runStart    = " (run "
+	runEnd      = ")"
+
+	othersParameter = "FirstSeen" // hosts ignore the entries that do not end with a time
+	laterToken      = "later-hosts"
+	offlineToken    = "offline-hosts"
+)
+
+// Position is the place that a command claims in a client's rollout.
+type Position struct {
+	Run      fleet.CommandID // the run's first command; empty in that command itself
+	Canaries bool            // the command's hosts are the run's canaries
+}
+
+// Comment encodes p as a command's comment. It includes the description unless p.Canaries is set.
+func (p Position) Comment(description string) string {
+	comment := description
+	if p.Canaries {
+		comment = canaryToken
+	}
+	if p.Run != "" {
+		comment += runStart + string(p.Run) + runEnd
+	}
+	return comment
+}
+
+// PositionOf decodes a command's position. Use First to find the run that it really belongs to.
+func PositionOf(c *fleet.Command) Position {
+	phase, run, _ := strings.Cut(c.Comment, runStart)
+	return Position{Run: fleet.CommandID(strings.TrimSuffix(run, runEnd)), Canaries: phase == canaryToken}
+}
+
+// Others are the hosts of a rollout that its first command does not target.
+type Others struct {
+	Later   []fleet.NodeID // they get a later command, unless the rollout stops
+	Offline []fleet.NodeID // they are skipped
+}
+
+// AddTo encodes o in the parameters of the first command.
+func (o Others) AddTo(parameters map[string][]string) {
+	encode := func(token string, hosts []fleet.NodeID) string {
+		var ids []string
+		for _, id := range hosts {
+			ids = append(ids, string(id))
+		}
+		return token + " " + strings.Join(ids, " ")
+	}
+	parameters[othersParameter] = []string{encode(laterToken, o.Later), encode(offlineToken, o.Offline)}
+}
+
+func othersOf(c *fleet.Command) (o Others) {
+	for _, value := range derive.Parameter(c, othersParameter) {
+		token, ids, _ := strings.Cut(value, " ")
+		for id := range strings.FieldsSeq(ids) {
+			switch token {
+			case laterToken:
+				o.Later = append(o.Later, fleet.NodeID(id))
+			case offlineToken:
+				o.Offline = append(o.Offline, fleet.NodeID(id))
+			}
+		}
+	}
+	return o
+}

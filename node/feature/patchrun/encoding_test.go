@@ -1,0 +1,36 @@
+package patchrun
+
+import (
+	"slices"
+	"testing"
+
+	"fleet/node/fleet"
+)
+
+// The texts are those that release 0.4.0 writes and reads.
+func TestEncodingIsFrozen(t *testing.T) {
+	for text, position := range map[string]Position{
+		"reworded":                                  {},
+		"reworded (run 1)":                          {Run: "1"},
+		"install missing patches: canaries":         {Canaries: true},
+		"install missing patches: canaries (run 1)": {Run: "1", Canaries: true},
+	} {
+		if got := position.Comment("reworded"); got != text {
+			t.Errorf("%+v is encoded as %q, want %q", position, got, text)
+		}
+		if got := PositionOf(&fleet.Command{Comment: text}); got != position {
+			t.Errorf("%q is decoded as %+v, want %+v", text, got, position)
+		}
+	}
+
+	parameters := map[string][]string{}
+	Others{Later: []fleet.NodeID{"a", "b"}}.AddTo(parameters)
+	if want := []string{"later-hosts a b", "offline-hosts "}; !slices.Equal(parameters["FirstSeen"], want) {
+		t.Errorf("the other hosts are encoded as %q, want %q", parameters, want)
+	}
+
+	remark := fleet.PatchRemark{Canary: true, Rebooted: true, Unmatched: []string{"a", "b"}, Left: "any text"}
+	if want := "canary; rebooted; nothing matches a,b; not fully patched: any text"; remark.String() != want {
+		t.Errorf("a remark is encoded as %q, want %q", remark, want)
+	}
+}
