@@ -48,10 +48,16 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 		w.applyFailures()
 		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
+	afterFrom := ""
 	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // the host is still drained
+		if err := w.checkAfter(old); err != nil {
+			return nil, fmt.Errorf("nothing was installed: an earlier --after script failed: %w", err)
+		}
 		w.o.After = old.Order.After
+		afterFrom = old.afterCommand()
 	}
 	open := &Run{Order: w.o, Began: now(), Tried: patches, Failures: w.failures, Plan: w.r.Plan, Unmatched: w.r.Unmatched, Drained: len(w.o.Before)+len(w.o.After) > 0}
+	open.AfterFrom = afterFrom
 	if open.Watch, err = w.awaitPermit(ctx, open.Drained); err != nil {
 		return nil, fmt.Errorf("nothing was installed: %w", err)
 	}
@@ -271,12 +277,16 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		if open.Problem = w.r.Problem(); cause != nil {
 			open.Problem = cause.Error()
 		}
-		w.saved.Health = open.Order.Health
+		w.saved.keepHealth(&open.Order)
 		if open.Problem != "" {
 			w.saved.Trouble, w.saved.Unchecked = open.Problem, union(w.saved.Unchecked, open.Services)
 		}
 	}
-	if w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...); w.afterErr != nil {
+	w.afterErr = w.checkAfter(open)
+	if w.afterErr == nil {
+		w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...)
+	}
+	if w.afterErr != nil {
 		w.r.Drained, open.Failed = "the --after script failed: "+w.afterErr.Error(), true
 		if open.Problem != "" {
 			w.r.Drained = open.Problem + "; " + w.r.Drained
@@ -312,6 +322,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	// same. Otherwise it would not undo this drain.
 	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
 		open.Order.After = w.o.After
+		open.AfterFrom = w.o.Command
 	}
 	// The "after" script may keep the host drained if it is told that the installation failed, so
 	// clear the problem once the host is repaired.

@@ -48,6 +48,9 @@ type Order struct {
 	Hold    []string `json:"Hold,omitempty"`    // "name.arch version" to put on hold, as an undo does
 	Release []string `json:"Release,omitempty"` // patterns of the packages whose hold ends
 
+	// Withdrawn has the earlier commands whose saved scripts must not run, each with the reason.
+	Withdrawn map[string]string `json:"Withdrawn,omitempty"`
+
 	Timeout  time.Duration `json:"Timeout,omitempty"`
 	NoReboot string        `json:"NoReboot,omitempty"` // why the agent did not reboot when the worker asked for it
 }

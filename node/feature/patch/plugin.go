@@ -75,6 +75,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if o.Fixes, err = p.askFixes(ctx, t, o.Only); err != nil {
 		return fail(err)
 	}
+	if o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command); err != nil {
+		return fail(err)
+	}
 	b, err := json.Marshal(o)
 	if err != nil {
 		return fail(err)

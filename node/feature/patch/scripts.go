@@ -65,7 +65,8 @@ func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Dura
 			return nil
 		}
 		if time.Now().After(deadline) || !sleep.For(ctx, healthRetry) {
-			w.saved.Health, w.touched = w.o.Health, true
+			w.saved.keepHealth(&w.o)
+			w.touched = true
 			return fmt.Errorf("the health check failed %s the installation: %w", when, err)
 		}
 	}

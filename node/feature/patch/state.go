@@ -33,6 +33,9 @@ type Saved struct {
 	Health  []string          `json:"Health,omitempty"`  // the health script, until it passes
 	Undone  map[string]string `json:"Undone,omitempty"`  // the newest version on hold, by name.arch
 
+	// HealthFrom is the command that brought Health. Release 0.4.0 did not record it.
+	HealthFrom string `json:"HealthFrom,omitempty"`
+
 	// Unchecked are the services that ran before a failed installation, until an order has checked them without being interrupted.
 	Unchecked []string `json:"Unchecked,omitempty"`
 }
@@ -56,6 +59,8 @@ type Run struct {
 
 	Watch   int    `json:"Watch,omitempty"`   // seconds, if the leader made this host a canary
 	Problem string `json:"Problem,omitempty"` // why the installation failed, once Failed is set
+
+	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
 }
 
 // Change is a package that an installation changed, or failed to change.

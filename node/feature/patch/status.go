@@ -134,7 +134,10 @@ func (w *worker) settleServices(ctx context.Context) {
 func (w *worker) settleTrouble(ctx context.Context) {
 	s, r := w.saved, w.r
 	if w.o.Operation == Scan && s.Health != nil {
-		if err := w.script(ctx, healthScript, s.Health); err != nil {
+		if why := w.o.Withdrawn[s.HealthFrom]; why != "" {
+			s.Trouble = "the health check of the last installation was not repeated: " + why + "; run fleet patch install on this host"
+			r.Error = cmp.Or(r.Error, s.Trouble)
+		} else if err := w.script(ctx, healthScript, s.Health); err != nil {
 			s.Trouble = "the health check of the last installation still fails: " + err.Error()
 			r.Error = cmp.Or(r.Error, s.Trouble)
 		} else {
