@@ -217,6 +217,7 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 .PHONY: test-upgrade
 test-upgrade: ## run released binaries and library examples beside this tree: upgrades, downgrades and backups (ORDERS=1 SEED=1)
 	@$(GOTEST) only -tags upgrade $(TESTFLAGS) ./scripts/upgrade
+	@$(GOTEST) only -run '^TestReleasedClientPatches$$' ./node/cli -released $(TESTFLAGS)
 
 .PHONY: corpus
 corpus: ## at a release: keep samples of its wire formats and stored data under VERSION, for later releases to read

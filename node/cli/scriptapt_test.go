@@ -69,11 +69,16 @@ func init() {
 // scriptAptHost returns the command apthost. It starts a fleet of one Debian 12 host, node01, and
 // points the script's FLEET_* variables at it. The packages are installed from the suite
 // "bookworm". APTROOT is the host's root directory, where each package has its version in the file
-// opt/NAME.
+// opt/NAME. With -pair, there is also node02, which shares that directory.
 func scriptAptHost(t *testing.T) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, neg bool, args []string) {
+		nodes := 1
+		if len(args) > 0 && args[0] == "-pair" {
+			nodes = 2
+			args = args[1:]
+		}
 		if neg || len(args) == 0 {
-			ts.Fatalf("usage: apthost NAME=VERSION...")
+			ts.Fatalf("usage: apthost [-pair] NAME=VERSION...")
 		}
 
 		host := aptHost{ts: ts, root: shortDir(t)}
@@ -83,7 +88,7 @@ func scriptAptHost(t *testing.T) func(*testscript.TestScript, bool, []string) {
 		host.run(host.path("usr/bin/dpkg"), append([]string{"--install"}, files...)...)
 
 		env, err := startFleetUntil(t, ts.Defer, devfleet.Options{
-			Nodes:     1,
+			Nodes:     nodes,
 			PatchRoot: host.root,
 			Inventory: true,
 
