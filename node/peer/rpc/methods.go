@@ -115,6 +115,9 @@ var (
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, permitQuota, 512<<10, 4<<10, 2, 10*time.Second)
 	MethodPatchState = unary[PatchStateRequest, PatchStateResponse]("PatchState", fromQuorum, unmetered, 1<<10, 16<<10, 16, 5*time.Second)
 
+	// A host asks voters whether it may still repeat the scripts of an earlier patch command.
+	MethodPatchScripts = unary[WithdrawnRequest, WithdrawnResponse]("PatchScripts", fromAgents, generalQuota, 1<<10, 1<<10, 4, 5*time.Second)
+
 	// Relays an order signed by k voters, which the recipient verifies before forwarding it
 	// (carry.go, node/command/relay). The stream lasts as long as the command; a command that
 	// outlives the timeout continues without relays.
