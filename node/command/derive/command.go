@@ -275,6 +275,9 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters) && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
 	}
+	if err := r.checkTemplateReads(b); err != nil {
+		return nil, err
+	}
 	b.secrets, err = document.SecretsOf(b.document, req.Parameters)
 	for _, name := range b.secrets {
 		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}))
