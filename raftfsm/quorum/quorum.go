@@ -74,7 +74,7 @@ var (
 		RPC: 5 * time.Second, Disk: 10 * time.Second,
 	}
 	FastTiming = Timing{
-		Heartbeat: 400 * time.Millisecond, Lease: 200 * time.Millisecond, Commit: 10 * time.Millisecond,
+		Heartbeat: 400 * time.Millisecond, Lease: 200 * time.Millisecond, Commit: 50 * time.Millisecond,
 		RPC: 2 * time.Second, Disk: 10 * time.Second,
 	}
 	CrowdedTiming = Timing{
