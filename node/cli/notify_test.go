@@ -70,7 +70,7 @@ func TestNotify(t *testing.T) {
 	w.succeeds(t, "run", "--all", "--", "true") // this command must not trigger a notification
 	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")
 	expect("command-id", strings.TrimSpace(id))
-	w.succeeds(t, "command", "rerun", "last")
+	w.check(t, 0, ``, `like the original command, this one notifies hook`, "command", "rerun", "last")
 	expect("command-id", w.newest(t))
 	w.succeeds(t, "run", "--all", "--notify", "hook", "--canary", "1", "--yes", "--", "true")
 	expect("status", "Success")

@@ -70,7 +70,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		return nil, nil, err
 	}
 	notes, err := c.Bind(ctx, api, hosts)
-	notes = slices.Concat(hosts.Notes, deleted, notes)
+	notes = slices.Concat(hosts.Notes, deleted, recipientNotes(notify, old.Destinations), notes)
 	if was, now := carriedNames(old.Parameters["Baselines"]), carriedNames(c.request.Parameters["Baselines"]); patches && err == nil && was != now {
 		notes = append(notes, fmt.Sprintf("using the current stored baselines (%s); the original command used %s", now, was))
 	}

@@ -3,6 +3,7 @@ package run
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -21,6 +22,17 @@ func (c *Command) checkNotify(ctx context.Context, api *client.Client) (notes []
 		}
 	}
 	return notes, nil
+}
+
+// recipientNotes names where a repeated command sends its results. Someone else may have chosen that.
+func recipientNotes(notify []string, destinations string) (notes []string) {
+	if len(notify) > 0 {
+		notes = append(notes, "like the original command, this one notifies "+strings.Join(notify, ", "))
+	}
+	if destinations != "" {
+		notes = append(notes, "like the original command, this one sends its results to "+destinations)
+	}
+	return notes
 }
 
 // withoutDeleted drops the notifications that no longer exist.
