@@ -48,7 +48,7 @@ const (
 func TestSecurity(t *testing.T) {
 	s := newScene(t)
 	t.Run("clock", s.testClock)
-	t.Run("activation", s.testActivation)
+	t.Run("activation", func(t *testing.T) { s.testActivation(t, 8) })
 	t.Run("replay", s.testReplay)
 	t.Run("theft", s.testTheft)
 }
@@ -99,9 +99,15 @@ func (s *scene) testClock(t *testing.T) {
 	unchanged(t, before, s.image(t))
 }
 
-// testActivation races 100 hosts for a single-use activation.
-func (s *scene) testActivation(t *testing.T) {
-	const racers = 100
+// The racers' handshakes share a process with the voters. In the quick tier, which has one
+// thread for both, a hundred of them can keep a busy machine from electing a leader.
+func TestManyHostsRaceForAnActivation(t *testing.T) {
+	testcheck.Long(t)
+	newScene(t).testActivation(t, 100)
+}
+
+// testActivation races hosts for a single-use activation.
+func (s *scene) testActivation(t *testing.T, racers int) {
 	token, err := s.Token(t.Context(), s.client, 1)
 	testcheck.NoError(t, err)
 	token.Addresses = s.Credential().Addresses
