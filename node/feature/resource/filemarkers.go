@@ -4,7 +4,6 @@ package resource
 
 import (
 	"encoding/json"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -125,6 +124,6 @@ func readRegularFile(path string) string {
 	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
-	text, _ := io.ReadAll(io.LimitReader(f, maxSavedFile)) // a check cannot print an unreadable part either
+	text, _ := bounded.Excerpt(f, maxSavedFile) // a check cannot print an unreadable part either
 	return string(text)
 }
