@@ -135,7 +135,8 @@ func (w *worker) settleTrouble(ctx context.Context) {
 	s, r := w.saved, w.r
 	if w.o.Operation == Scan && s.Health != nil {
 		if why := w.o.Withdrawn[s.HealthFrom]; why != "" {
-			s.Trouble = "the health check of the last installation was not repeated: " + why + "; run fleet patch install on this host"
+			// The remedy comes first, because "fleet status" shows only the start.
+			s.Trouble = "run fleet patch install again, because the last health check cannot be repeated: " + why
 			r.Error = cmp.Or(r.Error, s.Trouble)
 		} else if err := w.script(ctx, healthScript, s.Health); err != nil {
 			s.Trouble = "the health check of the last installation still fails: " + err.Error()
