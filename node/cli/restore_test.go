@@ -198,7 +198,7 @@ func TestRestore(t *testing.T) {
 	mustFail(1, `already has a quorum log`, restore(2, plain, "--yes")...)
 
 	// The signer of that backup is now a former voter.
-	mustFail(64, `(?s)cannot verify the backup and its dates, signed by voter host1 .*restore with --pause-automation`,
+	mustFail(64, `(?s)cannot verify the backup and its dates, signed by voter host1 .*restore another backup`,
 		restore(3, filepath.Join(moved, filepath.Base(scheduled[0])))...)
 
 	h.start(2)

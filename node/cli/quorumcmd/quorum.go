@@ -200,9 +200,14 @@ func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.A
 
 // commitQuorum asks for confirmation, commits a plan, and shows the new quorum.
 func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
+	votersChange := len(plan.Removed) > 0 || len(plan.Voters) != len(r.Trust.Voters)
+	if votersChange {
+		e.warnOfOldTokens(c.Context, r.API)
+	}
 	if err := e.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
+
 	finished := e.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
 	done, err := r.Commit(c.Context, plan, opt.Force.Get(c))
 	finished()

@@ -81,6 +81,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 		}
 		if o.File == nil {
 			e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
+			e.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
 			return nil
 		}
 	}
@@ -159,7 +160,7 @@ func (e *CLI) warnUnproven(unproven []string) {
 	}
 	e.WarningLines([]fleet.Warning{{
 		Message: "a compromised voter could have forged these, and hosts act on them unless automation is paused",
-		Remedy:  `restore with --pause-automation, cancel or remove what you do not recognize, then run "fleet backup resume"`,
+		Remedy:  "restore another backup if you doubt its signer; otherwise keep automation paused (--pause-automation) until you have removed what you do not recognize",
 	}})
 }
 

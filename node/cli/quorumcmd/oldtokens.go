@@ -1,0 +1,36 @@
+package quorumcmd
+
+import (
+	"context"
+	"fmt"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/access"
+)
+
+// warnOfOldTokens is for a change of voters. A join token keeps the trust floor that it was
+// created with, so the earlier voters can still deceive a host that uses it.
+func (e *CLI) warnOfOldTokens(ctx context.Context, api *client.Client) {
+	all, err := access.Activations(ctx, api)
+	if err != nil {
+		e.Say("cannot check for join tokens that should be replaced: " + err.Error())
+		return
+	}
+
+	usable := 0
+	for _, a := range all {
+		if !a.Expired && a.RegistrationsCount < a.RegistrationLimit {
+			usable++
+		}
+	}
+	if usable == 0 {
+		return
+	}
+
+	e.WarningLines([]fleet.Warning{{
+		Message: fmt.Sprintf("%s will still trust the earlier voters after this change", kit.Count(usable, "join token")),
+		Remedy:  "create new tokens afterwards, and revoke the old ones; see fleet activation ls",
+	}})
+}
