@@ -83,6 +83,17 @@ func TestEnvelopeWithLevelSixDefinitions(t *testing.T) {
 	}
 }
 
+func TestEnvelopeForLevelSix(t *testing.T) {
+	t.Parallel()
+	w := fullWorld(t)
+	w.level()
+
+	view, all := checkEnvelope(t, w.fsm, 6).Store(), w.fsm.Store()
+	if len(view.Nodes()) != len(all.Nodes()) || len(view.Commands(0, "")) != len(all.Commands(0, "")) {
+		t.Error("the view for release 0.4.0 lacks hosts or commands that it can verify")
+	}
+}
+
 // A host that replaced another is invalid without the removal, and the reverse.
 func TestEnvelopeWithInconsistentView(t *testing.T) {
 	t.Parallel()

@@ -12,6 +12,7 @@ import (
 // recover starts a new epoch and clears the state that refers to the lost voters.
 func (s *step) recover(r *entry.Recovery) error {
 	// Raise the level now. The remaining voter would do so on startup, too late to pause automation.
+	// It raises the level further by itself: MaxLevel here would make Apply differ between releases.
 	s.SetFeatures(max(s.Features(), entry.RecoveryLevel), s.stamp)
 	for _, m := range s.Marks() {
 		s.DeleteMark(m)

@@ -16,7 +16,7 @@ import (
 // Feature levels. A release that adds an entry kind or changes its meaning must add a level.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 6 // the highest level that this release supports
+	MaxLevel  uint32 = 7 // the highest level that this release supports
 	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob), since no older binary can rejoin
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 
@@ -40,6 +40,8 @@ const (
 	TailLevel        uint32 = 6 // results include the end of truncated output
 	DestinationLevel uint32 = 6 // the bucket, topic and log group of a command
 	QuietLevel       uint32 = 6 // the hosts of a large fleet omit unchanged heartbeats; voters exchange them in groups
+
+	TemplateReadsLevel uint32 = 7 // the roles of a run limit the parameters that its templates read
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

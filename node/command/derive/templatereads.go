@@ -5,16 +5,14 @@ package derive
 import (
 	"fleet/node/document"
 	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
 )
-
-// templateReadsLevel is the first feature level at which all voters check templates. Below it,
-// a voter that checked them would derive other records and lists than the rest.
-const templateReadsLevel uint32 = 7
 
 // checkTemplateReads denies a command whose templates can pass the function param a name outside
 // the paths of the operator whose permissions the run has.
 func (r *run) checkTemplateReads(b *bound) error {
-	if !r.owner.Limited() || r.Features() < templateReadsLevel {
+	// Below the level, a voter that checked templates would derive other records than the rest.
+	if !r.owner.Limited() || r.Features() < entry.TemplateReadsLevel {
 		return nil
 	}
 

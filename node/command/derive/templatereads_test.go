@@ -7,6 +7,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -41,35 +42,35 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"a window within the paths": func(w *world) {
-			prepare(w, templateReadsLevel, "/db")
+			prepare(w, entry.TemplateReadsLevel, "/db")
 			w.put("wes", writeSite)
 			w.tick(time.Hour)
 			w.want("InProgress: t1[ab] InProgress")
 		},
 		"a window": func(w *world) {
-			prepare(w, templateReadsLevel, "/web")
+			prepare(w, entry.TemplateReadsLevel, "/web")
 			w.put("wes", writeSite)
 			wantWarning(w, fleet.WindowType, "w")
 			w.tick(time.Hour)
 			w.want("Failed: t1[] Failed", "/db/*")
 		},
 		"an association from before the upgrade": func(w *world) {
-			prepare(w, templateReadsLevel-1, "/web")
+			prepare(w, entry.TemplateReadsLevel-1, "/web")
 			w.associate("wes", desired{Document: "site", FollowDocuments: true})
 			w.pass()
 			w.wantKept("a1 b1")
 
-			setLevel(w, templateReadsLevel)
+			setLevel(w, entry.TemplateReadsLevel)
 			w.wantKept("a! b!")
 			wantWarning(w, fleet.AssociationType, "s")
 		},
 		"the starter of a runbook": func(w *world) {
-			prepare(w, templateReadsLevel, "/web")
+			prepare(w, entry.TemplateReadsLevel, "/web")
 			w.runbook("wes", step)
 			w.want("Failed: s[] Failed", "/db/*")
 		},
 		"the owner of a runbook": func(w *world) {
-			prepare(w, templateReadsLevel, "/web")
+			prepare(w, entry.TemplateReadsLevel, "/web")
 			w.define("wes", fleet.RunbookType, "r", book(step))
 			wantWarning(w, fleet.RunbookType, "r")
 		},
