@@ -48,6 +48,9 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 	if err == nil {
 		err = s.checkSSMFields(e.Request)
 	}
+	if err == nil {
+		err = s.checkPatchRun(req, e.Request, op)
+	}
 	if err == nil && !op.Limited() {
 		targets, err = s.Resolve(req.InstanceIds, req.Targets)
 	}
@@ -87,7 +90,7 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 		Parameters: parameters, ParametersDigest: fleet.Sum(parameters), RunAs: req.RunAs, Comment: req.Comment,
 		Selectors: req.Targets, Targets: targets, Notify: req.Notify, ServiceRole: req.ServiceRoleArn, Destinations: req.Destinations,
 		Created: stamp, DeliverySeconds: uint32(req.TimeoutSeconds), ExecutionSeconds: e.ExecutionSeconds,
-		MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors,
+		MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, PatchRun: req.PatchRun,
 		Mint: fleet.Mint{N: 1, NotBefore: stamp}, Counts: make([]uint32, countedStates),
 	}
 	c.NotAfter = stamp + int64(c.DeliverySeconds)*int64(time.Second)

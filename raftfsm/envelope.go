@@ -81,6 +81,9 @@ func rowLevel(row any) uint32 {
 		if row.Kind == entry.KindSignal && entry.NeedsRoundLevel(row.Request) {
 			level = entry.RoundLevel
 		}
+		if row.Kind == entry.KindSendCommand && entry.NeedsPatchRunLevel(row.Request) {
+			level = entry.PatchRunLevel
+		}
 	case *state.Execution:
 		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }) {
 			level = entry.RunbookLevel
@@ -105,11 +108,29 @@ func rowLevel(row any) uint32 {
 		if row.Destinations != "" {
 			level = entry.DestinationLevel
 		}
+		if row.PatchRun != nil {
+			level = entry.PatchRunLevel
+		}
 	}
 	if needsRoles {
 		return max(level, entry.RoleLevel)
 	}
 	return level
+}
+
+// cancelsNewerCommand reports whether row cancels a command that the view for a level omits. Such a
+// row would make the whole view invalid.
+func (s *snapshot) cancelsNewerCommand(row any, level uint32) bool {
+	request, ok := row.(*state.Request)
+	if !ok || request.Kind != entry.KindCancelCommand {
+		return false
+	}
+	cancel, err := entry.ParseCancelCommand(request.Request)
+	if err != nil {
+		return false // loading the row rejects it
+	}
+	sent := s.store.Request(entry.KindSendCommand, cancel.CommandId)
+	return sent != nil && rowLevel(sent) > level
 }
 
 // view returns the subset of the snapshot that a release at the given feature level can
@@ -137,7 +158,7 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 		}
 		if table == tableFeatures {
 			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
-		} else if slices.Contains(included, table) && rowLevel(row) <= level {
+		} else if slices.Contains(included, table) && rowLevel(row) <= level && !s.cancelsNewerCommand(row, level) {
 			_ = tables[tableIndex(table)].load(r, wire.MustMarshal(row)) // a rejected row is left out
 		}
 		return nil

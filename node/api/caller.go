@@ -14,6 +14,7 @@ func getCallerIdentity(_ context.Context, c *call, store *state.Store,
 	who := &fleet.GetCallerIdentityResult{
 		FleetId: f.ID, FleetName: f.Name, Operator: o.Name, KeyId: c.caller.key.String(), Keys: len(o.Keys),
 		May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Held, Parent: o.Parent, Login: o.Login,
+		FeatureLevel: store.Features(),
 	}
 	if o.Until != 0 {
 		who.Until = fleet.InstantOf(o.Until)

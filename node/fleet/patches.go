@@ -53,6 +53,17 @@ func ParsePatchRemark(reason string) (r PatchRemark) {
 	return r
 }
 
+// PatchRunPart is the place of an installation command in a patch run that a client drives. The
+// zero value is a run of one command, without canaries. It requires feature level 7.
+type PatchRunPart struct {
+	Run      CommandID `json:"Run,omitempty" msgpack:"r,omitempty"`      // the run's first command; empty in that command itself
+	Canaries bool      `json:"Canaries,omitempty" msgpack:"c,omitempty"` // the command's hosts are the run's canaries
+
+	// Only the first command lists the run's other hosts.
+	Later   []NodeID `json:"Later,omitempty" msgpack:"l,omitempty"`   // they get a later command, unless the run stops
+	Offline []NodeID `json:"Offline,omitempty" msgpack:"o,omitempty"` // they are skipped
+}
+
 // DescribePatchRunsRequest selects patch installations. Empty fields match all.
 type DescribePatchRunsRequest struct {
 	RunId     string  `json:"RunId,omitempty"` // a prefix of the ID of a run or of one of its commands

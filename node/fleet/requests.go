@@ -185,6 +185,9 @@ type GetCallerIdentityResult struct {
 	Roles  []HeldRole   `json:"Roles,omitempty"`  // with roles other than admin, May is empty
 	Parent OperatorName `json:"Parent,omitempty"` // for a lease, the operator who issued it
 	Login  *Login       `json:"Login,omitempty"`  // set if a person logged in
+
+	// FeatureLevel is the fleet's committed feature level. Voters before 0.5.0 omit it.
+	FeatureLevel uint32 `json:"FeatureLevel,omitempty"`
 }
 
 // DescribeQuorumRequest has no members.

@@ -45,6 +45,17 @@ type SendCommandRequest struct {
 
 	// Destinations is a fleet extension: SSM's fields for output and notifications, in JSON.
 	Destinations string `json:"Destinations,omitempty"`
+
+	// PatchRun is a fleet extension for patch installations. It requires feature level 7.
+	PatchRun *PatchRunPart `json:"PatchRun,omitempty"`
+}
+
+// PatchRunPart is a command's place in a patch run. See fleet.PatchRunPart.
+type PatchRunPart struct {
+	Run      string   `json:"Run,omitempty"`
+	Canaries bool     `json:"Canaries,omitempty"`
+	Later    []string `json:"Later,omitempty"`
+	Offline  []string `json:"Offline,omitempty"`
 }
 
 // Use is a command's reference to a definition, with the version that it resolved to.

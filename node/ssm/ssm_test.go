@@ -44,6 +44,7 @@ var extensions = map[string]bool{
 	"SendCommandRequest.InstanceName":     true,
 	"SendCommandRequest.Notify":           true,
 	"SendCommandRequest.Destinations":     true,
+	"SendCommandRequest.PatchRun":         true,
 	"Command.Notify":                      true,
 	"Command.Destinations":                true,
 	"Command.Operator":                    true,

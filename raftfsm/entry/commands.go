@@ -240,6 +240,9 @@ type SendCommandV1 struct {
 	// Destinations is notification.Destinations in JSON. Apply only stores it. It needs DestinationLevel.
 	Destinations string `json:"Destinations,omitempty"`
 
+	// PatchRun is the place of a patch installation in its run. It needs PatchRunLevel.
+	PatchRun *fleet.PatchRunPart `json:"PatchRun,omitempty"`
+
 	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
 	// PackIDs). Parsing moves it to the front of Targets. It needs RoleLevel.
 	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
@@ -320,6 +323,9 @@ func (r *SendCommandV1) check() error {
 		return err
 	}
 	if err := checkNotify(r.Notify); err != nil {
+		return err
+	}
+	if err := r.checkPatchRun(); err != nil {
 		return err
 	}
 	return CheckRunAs(r.RunAs)

@@ -42,6 +42,7 @@ const (
 	QuietLevel       uint32 = 6 // the hosts of a large fleet omit unchanged heartbeats; voters exchange them in groups
 
 	TemplateReadsLevel uint32 = 7 // the roles of a run limit the parameters that its templates read
+	PatchRunLevel      uint32 = 7 // a command names its patch run in typed fields
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

@@ -33,6 +33,7 @@ func TestReleasedBackups(t *testing.T) {
 	w.populate()
 	w.populateLevel5()
 	w.populateLevel6()
+	w.sendPatchRun()
 	w.mustFleet("this", "operator", "add", "cron", "--may", "CreateBackup", "--new", w.path("cron"))
 	definitions := w.definitions("this")
 	level6Data := w.outputs("this", level6Listings...)

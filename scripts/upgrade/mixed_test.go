@@ -57,7 +57,11 @@ func TestMixedVersions(t *testing.T) {
 	w.installPackage("previous", "changed: installed monitor 1.0")
 	level6Data := w.outputs("previous", level6Listings...)
 
-	restore := w.upgradeUnderLoad(w.oldHostRunsPreviews)
+	w.sendPatchRun()
+	restore := w.upgradeUnderLoad(func() {
+		w.oldHostRunsPreviews()
+		w.sendPatchRun()
+	})
 
 	w.same("level 6 data after the upgrade", level6Data, w.outputs("previous", level6Listings...))
 	w.installPackage("this", "monitor 1.0 is already installed")

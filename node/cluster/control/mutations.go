@@ -153,6 +153,11 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 			return nil, err
 		}
 	}
+	if c.cfg.FSM.Store().Features() < entry.PatchRunLevel && entry.NeedsPatchRunLevel(body) {
+		if err := c.requireLevel(ctx, entry.PatchRunLevel); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.requireAccessLevel(ctx, body); err != nil {
 		return nil, err
 	}

@@ -1,16 +1,18 @@
 package patchrun
 
-// A client that drives a rollout tells the voters how its commands belong together. It encodes
-// that in the signed comment and parameters, which voters and hosts of every release accept. Only
-// this file knows the encoding.
+// A client that drives a rollout tells the voters how its commands belong together. From feature
+// level 7, it uses the field PatchRun. Below that level, and in release 0.4.0, it encodes the same
+// values in the comment and the parameters. Only this file knows that encoding, and it ignores the
+// text of a command that has the field.
 //
-// Any sender can write these values. First and Run.unsent check them.
+// Apply checks only the field. First and Run.unsent check both forms.
 
 import (
 	"strings"
 
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/ssm"
 )
 
 // These are protocol tokens of release 0.4.0, not messages. Never reword them.
@@ -44,6 +46,10 @@ func (p Position) Comment(description string) string {
 
 // PositionOf decodes a command's position. Use First to find the run that it really belongs to.
 func PositionOf(c *fleet.Command) Position {
+	if part := c.PatchRun; part != nil {
+		return Position{Run: part.Run, Canaries: part.Canaries}
+	}
+
 	phase, run, _ := strings.Cut(c.Comment, runStart)
 	return Position{Run: fleet.CommandID(strings.TrimSuffix(run, runEnd)), Canaries: phase == canaryToken}
 }
@@ -57,16 +63,16 @@ type Others struct {
 // AddTo encodes o in the parameters of the first command.
 func (o Others) AddTo(parameters map[string][]string) {
 	encode := func(token string, hosts []fleet.NodeID) string {
-		var ids []string
-		for _, id := range hosts {
-			ids = append(ids, string(id))
-		}
-		return token + " " + strings.Join(ids, " ")
+		return token + " " + strings.Join(idStrings(hosts), " ")
 	}
 	parameters[othersParameter] = []string{encode(laterToken, o.Later), encode(offlineToken, o.Offline)}
 }
 
 func othersOf(c *fleet.Command) (o Others) {
+	if part := c.PatchRun; part != nil {
+		return Others{Later: part.Later, Offline: part.Offline}
+	}
+
 	for _, value := range derive.Parameter(c, othersParameter) {
 		token, ids, _ := strings.Cut(value, " ")
 		for id := range strings.FieldsSeq(ids) {
@@ -79,4 +85,21 @@ func othersOf(c *fleet.Command) (o Others) {
 		}
 	}
 	return o
+}
+
+// Field returns the field PatchRun of a request. Only a run's first command lists the other hosts.
+func (p Position) Field(o Others) *ssm.PatchRunPart {
+	part := &ssm.PatchRunPart{Run: string(p.Run), Canaries: p.Canaries}
+	if p.Run == "" {
+		part.Later = idStrings(o.Later)
+		part.Offline = idStrings(o.Offline)
+	}
+	return part
+}
+
+func idStrings(hosts []fleet.NodeID) (ids []string) {
+	for _, id := range hosts {
+		ids = append(ids, string(id))
+	}
+	return ids
 }

@@ -34,3 +34,15 @@ func TestEncodingIsFrozen(t *testing.T) {
 		t.Errorf("a remark is encoded as %q, want %q", remark, want)
 	}
 }
+
+func TestFieldOverridesText(t *testing.T) {
+	c := installation("id", 10, "install missing patches: canaries (run text)", "later-hosts a", "offline-hosts b")
+	c.PatchRun = &fleet.PatchRunPart{Run: "typed", Later: []fleet.NodeID{"c"}}
+
+	if got, want := PositionOf(c), (Position{Run: "typed"}); got != want {
+		t.Errorf("got the position %+v, want %+v", got, want)
+	}
+	if got := othersOf(c); !slices.Equal(got.Later, c.PatchRun.Later) || got.Offline != nil {
+		t.Errorf("got the hosts %+v, want only c", got)
+	}
+}

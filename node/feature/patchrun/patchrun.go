@@ -26,6 +26,8 @@ func First(v state.View, c *fleet.Command) *fleet.Command {
 		return c // the run is not the sender's
 	case first.Created > c.Created || PositionOf(first).Run != "":
 		return c // the run does not begin there
+	case first.PatchRun != nil && c.PatchRun == nil:
+		return c // the comment is a copy, as in a rerun by an older client
 	case !derive.Installs(v, first) || !derive.Installs(v, c):
 		return c
 	}

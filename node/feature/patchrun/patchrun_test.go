@@ -67,13 +67,15 @@ func TestWhichCommandContinuesARun(t *testing.T) {
 		change func(first, second *fleet.Command)
 		want   fleet.CommandID
 	}{
-		"the next installation":     {func(_, _ *fleet.Command) {}, "first"},
-		"another operator":          {func(first, _ *fleet.Command) { first.Operator = "bob" }, "second"},
-		"a link to an execution":    {func(first, _ *fleet.Command) { first.Execution = "window" }, "second"},
-		"a link to a script":        {func(first, _ *fleet.Command) { first.DocumentName = "AWS-RunShellScript" }, "second"},
-		"a link from a package":     {func(_, second *fleet.Command) { second.DocumentName = "Fleet-Package" }, "second"},
-		"a link to a later command": {func(first, _ *fleet.Command) { first.Created = 30 }, "second"},
-		"a link to a link":          {func(first, _ *fleet.Command) { first.Comment = "patch (run older)" }, "second"},
+		"the next installation":            {func(_, _ *fleet.Command) {}, "first"},
+		"another operator":                 {func(first, _ *fleet.Command) { first.Operator = "bob" }, "second"},
+		"a link to an execution":           {func(first, _ *fleet.Command) { first.Execution = "window" }, "second"},
+		"a link to a script":               {func(first, _ *fleet.Command) { first.DocumentName = "AWS-RunShellScript" }, "second"},
+		"a link from a package":            {func(_, second *fleet.Command) { second.DocumentName = "Fleet-Package" }, "second"},
+		"a link to a later command":        {func(first, _ *fleet.Command) { first.Created = 30 }, "second"},
+		"a comment that names a typed run": {func(first, _ *fleet.Command) { first.PatchRun = &fleet.PatchRunPart{} }, "second"},
+		"a typed rerun":                    {func(_, second *fleet.Command) { second.PatchRun = &fleet.PatchRunPart{} }, "second"},
+		"a link to a link":                 {func(first, _ *fleet.Command) { first.Comment = "patch (run older)" }, "second"},
 	} {
 		first, second := installation("first", 10, ""), installation("second", 20, "patch (run first)")
 		c.change(first, second)

@@ -138,11 +138,11 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		if p.beingPatched(ctx, api) {
 			options.DeliverWithin = run.PatchDelivery
 		}
-		err := p.run(ctx, api, online, params, options, false, func(string, []fleet.NodeView) {}, scanned)
+		err := p.run(ctx, api, online, params, options, runPart{}, func(string, []fleet.NodeView) {}, scanned)
 		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.Snapshot)+len(o.extra) == 0 {
 			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 			delete(params, "Preview")
-			err = p.run(ctx, api, online, params, options, false, func(string, []fleet.NodeView) {}, scanned)
+			err = p.run(ctx, api, online, params, options, runPart{}, func(string, []fleet.NodeView) {}, scanned)
 		}
 		if err != nil {
 			return err
@@ -201,8 +201,15 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 	if i.params["Undo"] != nil {
 		comment = "undo patches: "
 	}
+
+	// Ask only once: all commands of a run must use the same form.
+	typed, err := run.SupportsPatchRun(ctx, api)
+	if err != nil {
+		return err
+	}
+
 	plan, p.RunID = plan.LeaderOrdered(), ""
-	err := plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+	err = plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		o := run.Options{
 			DeliverWithin: run.PatchDelivery, Comment: comment + phase.Name,
 			Concurrency: limits.AtOnce.String(), MaxErrors: limits.MaxErrors.String(),
@@ -211,9 +218,10 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 		if phase.Name == rollout.Canaries {
 			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)
 		}
+		part := runPart{typed: typed, canaries: phase.Name == rollout.Canaries && i.params["Undo"] == nil}
 		waiting, params := hosts, i.params
 		if p.RunID == "" {
-			params = i.listOthers(ctx, api, plan)
+			part.others, params = i.listOthers(ctx, api, plan, typed)
 		}
 		sent := func(id string, to []fleet.NodeView) {
 			p.RunID = cmp.Or(p.RunID, id)
@@ -223,8 +231,7 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 			}
 			progress.Sent(name, round, id)
 		}
-		canaries := phase.Name == rollout.Canaries && i.params["Undo"] == nil
-		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, canaries, sent, progress.Finished); err != nil {
+		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, part, sent, progress.Finished); err != nil {
 			return 0, err
 		}
 		for _, host := range hosts {
@@ -248,12 +255,24 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 // maxRollout is how long a client waits while no voter answers.
 const maxRollout = 24 * time.Hour
 
+// runPart is what the commands of one phase tell the voters about their run. Scans use the zero value.
+type runPart struct {
+	typed    bool // send the field PatchRun
+	canaries bool
+	others   patchrun.Others
+}
+
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
-// canaries marks nodes as the canaries of an installation.
-func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, canaries bool,
+func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, part runPart,
 	sent func(id string, to []fleet.NodeView), done func(*Host)) error {
+	// The comment is the same in both forms, because "patch history" prints it.
+	position := patchrun.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
 	linked := o
-	linked.Comment = patchrun.Position{Run: fleet.CommandID(p.RunID), Canaries: canaries}.Comment(o.Comment)
+	linked.Comment = position.Comment(o.Comment)
+	if part.typed {
+		linked.PatchRun = position.Field(part.others)
+	}
+
 	command, err := run.BuiltIn(patch.Document, params, linked)
 	if err != nil {
 		return err
@@ -261,7 +280,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 	notes, err := command.Bind(ctx, api, targets.Named(nodes))
 	if fleet.KindOf(err) == fleet.TooLarge && len(nodes) >= minSplit {
 		return p.inHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error {
-			return p.run(ctx, api, half, params, o, canaries, sent, done)
+			return p.run(ctx, api, half, params, o, part, sent, done)
 		})
 	}
 	if p.Notes = append(p.Notes, notes...); err != nil {

@@ -66,31 +66,35 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	}
 }
 
-// maxListed bounds the hosts that listOthers adds to a request.
-const maxListed = 3000
-
-// listOthers returns the parameters for a rollout's first command, extended with a list of the
-// rollout's other hosts. If the rollout stops early, the voters then know which hosts it did
-// not reach.
-func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan) map[string][]string {
-	var later []fleet.NodeID
+// listOthers returns the hosts that a rollout's first command does not target, and that command's
+// parameters. Unless typed is set, those list the hosts. If the rollout stops early, the voters then
+// know which hosts it did not reach.
+func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan, typed bool) (patchrun.Others, map[string][]string) {
+	others := patchrun.Others{Offline: hostIDs(plan.Away)}
 	for _, phase := range plan.Phases[1:] {
-		later = append(later, hostIDs(phase.Hosts)...)
+		others.Later = append(others.Later, hostIDs(phase.Hosts)...)
 	}
-	if len(later)+len(plan.Away) == 0 {
-		return i.params
+	count := len(others.Later) + len(others.Offline)
+	if count == 0 {
+		return others, i.params
 	}
-	params, trial := maps.Clone(i.params), Set{nodes: i.set.nodes}
-	patchrun.Others{Later: later, Offline: hostIDs(plan.Away)}.AddTo(params)
+
+	params := maps.Clone(i.params)
+	if !typed {
+		others.AddTo(params)
+	}
+
+	// The caller's roles must permit these parameters on all hosts of the rollout.
+	trial := Set{nodes: i.set.nodes}
 	if i.set.Selection != nil {
 		trial.Selection = new(*i.set.Selection)
 		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
 	}
-	if len(later)+len(plan.Away) > maxListed || trial.restrict(ctx, api, params) != nil || len(trial.nodes) != len(i.set.nodes) {
+	if count > entry.MaxPatchRunHosts || trial.restrict(ctx, api, params) != nil || len(trial.nodes) != len(i.set.nodes) {
 		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
-		return i.params
+		return patchrun.Others{}, i.params
 	}
-	return params
+	return others, params
 }
 
 // ClusterWarnings names the offline members of the hosts' clusters, and invalid limits.

@@ -31,6 +31,9 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 		return nil, err
 	}
 	bind.PatchOrder(req, len(c.Nodes))
+	if err := c.bindOwnRun(ctx, api); err != nil {
+		return nil, err
+	}
 	if !delaysApproval(req.Parameters) {
 		return nil, nil
 	}

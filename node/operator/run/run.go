@@ -54,6 +54,9 @@ type Options struct {
 
 	// Destinations is notification.Destinations in JSON.
 	Destinations string
+
+	// PatchRun is the place of a patch installation in its run. See SupportsPatchRun.
+	PatchRun *ssm.PatchRunPart
 }
 
 // Command is a command that has not been sent yet.
@@ -70,7 +73,7 @@ type Command struct {
 func newCommand(parameters map[string][]string, o Options) *Command {
 	req := ssm.SendCommandRequest{
 		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
-		Notify: o.Notify, ServiceRoleArn: o.ServiceRole, Destinations: o.Destinations,
+		Notify: o.Notify, ServiceRoleArn: o.ServiceRole, Destinations: o.Destinations, PatchRun: o.PatchRun,
 	}
 	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
 	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
