@@ -18,6 +18,7 @@ import (
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -243,11 +244,17 @@ func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []
 }
 
 func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
-	return &fleet.InvocationEvent{
+	e := &fleet.InvocationEvent{
 		InstanceId: r.node(), Name: nameOf(store, r.node()), Status: r.inv.State.Status(), StatusDetails: r.inv.State.Details(),
 		ResponseCode: int(r.inv.Code), Reason: w.scope.reason(store, r), Final: r.inv.State.Final(),
 		Started: fleet.InstantOf(r.inv.Started), Ended: fleet.InstantOf(r.inv.Ended),
 	}
+
+	e.ReasonCode = e.Code()
+	if r.cmd.DocumentName == definition.PatchDocument && r.inv.State == fleet.Success && e.Reason != "" {
+		e.PatchRemark = new(fleet.ParsePatchRemark(e.Reason))
+	}
+	return e
 }
 
 func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row) {

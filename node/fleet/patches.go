@@ -12,10 +12,10 @@ const (
 // feature level 6, voters derive a run's result from that text, so the wording must not
 // change.
 type PatchRemark struct {
-	Canary    bool
-	Rebooted  bool
-	Unmatched []string // InstallOverrideList patterns that matched nothing
-	Left      string   // what remains to be done
+	Canary    bool     `json:"Canary"`
+	Rebooted  bool     `json:"Rebooted"`
+	Unmatched []string `json:"Unmatched"` // InstallOverrideList patterns that matched nothing
+	Left      string   `json:"Left"`      // what remains to be done
 }
 
 const (
@@ -39,18 +39,6 @@ func (r PatchRemark) String() (text string) {
 		return text + remarkLeft + r.Left
 	}
 	return strings.TrimSuffix(text, "; ")
-}
-
-// ParsePatchRemark is the inverse of String. It ignores other text.
-func ParsePatchRemark(reason string) (r PatchRemark) {
-	reason, r.Left, _ = strings.Cut(reason, remarkLeft)
-	reason, r.Canary = strings.CutPrefix(reason+"; ", remarkCanary)
-	reason, r.Rebooted = strings.CutPrefix(reason, remarkRebooted)
-	if rest, ok := strings.CutPrefix(reason, remarkUnmatched); ok {
-		list, _, _ := strings.Cut(rest, "; ")
-		r.Unmatched = strings.Split(list, ",")
-	}
-	return r
 }
 
 // PatchRunPart is the place of an installation command in a patch run that a client drives. The

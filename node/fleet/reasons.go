@@ -3,11 +3,6 @@ package fleet
 // Reasons are stored in replicated state, signed by hosts, and compared by released clients.
 // These texts are therefore tokens: never reword them. Match them with a ReasonCode.
 
-import (
-	"slices"
-	"strings"
-)
-
 // Reasons of targets that never started a command.
 const (
 	ReasonOffline      = "the host was offline when the task started"
@@ -67,56 +62,9 @@ const (
 	ReasonBusy          = "the host is busy with other commands"
 	ReasonUnsupported   = "not supported by this version of fleet"
 	ReasonNewlyApproved = "a waiting update became approved on "
+	ReasonDrained       = "still drained: "
+	ReasonStale         = "stale: "
+	ReasonNeedsReboot   = "needs a reboot"
 	ReasonRecovered     = "the fleet was recovered"
 	ReasonLinesRemoved  = "removed: "
 )
-
-// A ReasonCode classifies free-text reasons by matching known strings.
-type ReasonCode struct {
-	match  func(reason, token string) bool
-	tokens []string
-}
-
-func exactly(tokens ...string) ReasonCode {
-	return ReasonCode{func(a, b string) bool { return a == b }, tokens}
-}
-func starting(tokens ...string) ReasonCode   { return ReasonCode{strings.HasPrefix, tokens} }
-func containing(tokens ...string) ReasonCode { return ReasonCode{strings.Contains, tokens} }
-
-// Known reason codes.
-var (
-	HostOffline       = exactly(ReasonOffline)
-	HostNotReached    = exactly(ReasonNotDelivered)
-	HostDeclined      = starting(ReasonNotTaken)
-	HostSilent        = exactly(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun)
-	HostRemoved       = exactly(ReasonRemoved, ReasonReplaced)
-	HostRemovedBefore = exactly(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore)
-	HostBusy          = containing(ReasonBusy)
-	HostDrained       = containing("drained")
-	HostTooOld        = containing(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text") // 0.2.0 agents report the second string
-	StepsSkipped      = starting(ReasonSkipped)
-	OutputCut         = containing(ReasonOutputCut)
-	OutputLost        = containing(ReasonOutputLost)
-	RunFrozen         = starting(ReasonFreeze)
-	NoCanary          = containing(ReasonNoCanary)
-	PatchesUnmatched  = containing(ReasonUnmatched)
-	PatchRunMissed    = starting(ReasonUnreached)
-	NewlyApproved     = containing(ReasonNewlyApproved)
-	VoterFenced       = starting(ReasonRecovered)
-	LinesRemoved      = starting(ReasonLinesRemoved)
-
-	// BinaryTooLarge matches the errors with which 0.2.0 rejects a large binary: on a host, on the
-	// voter that receives it, and on the second voter.
-	BinaryTooLarge = containing("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed")
-)
-
-// In reports whether a reason has the code.
-func (c ReasonCode) In(reason string) bool {
-	return slices.ContainsFunc(c.tokens, func(token string) bool { return c.match(reason, token) })
-}
-
-// FellSilent is HostSilent.In, kept for backward compatibility.
-func FellSilent(reason string) bool { return HostSilent.In(reason) }
-
-// OutputWasCut is OutputCut.In, kept for backward compatibility.
-func OutputWasCut(reason string) bool { return OutputCut.In(reason) }

@@ -314,6 +314,10 @@ type InvocationEvent struct {
 	Stdout        OutputText `json:"Stdout"`
 	Stderr        OutputText `json:"Stderr"`
 	OutputError   string     `json:"OutputError,omitempty"` // why the output is missing
+
+	// Voters translate Reason into these from release 0.5.0.
+	ReasonCode  ReasonCode   `json:"ReasonCode,omitempty"`  // see Code
+	PatchRemark *PatchRemark `json:"PatchRemark,omitempty"` // for a success of AWS-RunPatchBaseline that has a remark
 }
 
 // OutputText is the beginning of what one stream of one host wrote.

@@ -46,7 +46,7 @@ func (h PatchHost) Value() string {
 // Problem describes why a host needs attention, or returns "".
 func (h PatchHost) Problem() string {
 	if h.Drained && h.Text != "" {
-		return "still drained: " + h.Text
+		return fleet.ReasonDrained + h.Text
 	}
 	return h.Text
 }

@@ -212,8 +212,8 @@ func (p *patchView) installed(h *patching.Host) string {
 	case h.Report != nil && h.Report.Rebooted:
 		mark = "ok, rebooted"
 	}
-	if left := fleet.ParsePatchRemark(h.Reason).Left; left != "" && h.Status == "Success" && !strings.HasPrefix(left, "needs a reboot") {
-		mark += ", but " + kit.EscapeCell(left)
+	if remark := fleet.ParsePatchRemark(h.Reason); remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
+		mark += ", but " + kit.EscapeCell(remark.Left)
 	}
 	return mark
 }

@@ -164,7 +164,7 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 			if row.State != fleet.Success {
 				continue
 			}
-			remark := fleet.ParsePatchRemark(row.Reason)
+			remark := r.remarkOf(row.Reason)
 			if succeeded++; succeeded == 1 {
 				unmatched = slices.Clone(remark.Unmatched)
 			}
@@ -185,6 +185,13 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", risks))
 	}
 	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+}
+
+func (r *run) remarkOf(reason string) fleet.PatchRemark {
+	if r.Features() < entry.RemarkLevel {
+		return fleet.ParseLevel6PatchRemark(reason)
+	}
+	return fleet.ParsePatchRemark(reason)
 }
 
 // InstallTasks returns the tasks of a window run or rollout that install patches, and a

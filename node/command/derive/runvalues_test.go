@@ -33,6 +33,9 @@ func TestMissingOutputsHaveNoValue(t *testing.T) {
 			if testcheck.NoError(w.t, err); e.Command != nil || d.Execution.Status != fleet.ExecutionFailed {
 				w.t.Errorf("%s with the values %v", d.Execution.Status, d.Execution.Run.Values)
 			}
+			if reason := d.Execution.Steps[0].Reason; !fleet.OutputLost.In(reason) {
+				w.t.Errorf("triggers would not recognize the reason %q", reason)
+			}
 		},
 	})
 }

@@ -47,7 +47,7 @@ func (r *Report) remark(undo bool) fleet.PatchRemark {
 		left = append(left, r.Plan.Kept[0].Name+" was not undone"+andMore(len(r.Plan.Kept)-1))
 	}
 	if len(r.Reboot) > 0 {
-		left = append(left, "needs a reboot ("+r.Reboot[0]+")")
+		left = append(left, fleet.ReasonNeedsReboot+" ("+r.Reboot[0]+")")
 	}
 	if len(r.Restart) > 0 {
 		left = append(left, abbreviate(r.Restart)+" must be restarted")

@@ -31,6 +31,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 )
 
@@ -150,7 +151,7 @@ func (r *Report) Doubt() string {
 	case r.Product == "":
 		return cmp.Or(r.Error, "the scan did not finish")
 	case r.Stale != "":
-		return "stale: " + r.Stale
+		return fleet.ReasonStale + r.Stale
 	}
 	for _, note := range r.Notes {
 		if r.Legacy() && strings.Contains(note, definition.StaleListsNote) {

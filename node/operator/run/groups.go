@@ -112,7 +112,7 @@ func (a *Answers) Failures() []*Failure {
 		}
 		key := [2]string{outcome, reason}
 		if groups[key] == nil {
-			groups[key] = &Failure{State: i.StatusDetails, Outcome: outcome, Reason: reason, Remedy: a.remedy(i, reason)}
+			groups[key] = &Failure{State: i.StatusDetails, Outcome: outcome, Reason: reason, Remedy: a.remedy(i)}
 		}
 		groups[key].Hosts = append(groups[key].Hosts, labels[id])
 	}
@@ -121,20 +121,20 @@ func (a *Answers) Failures() []*Failure {
 	})
 }
 
-func (a *Answers) remedy(i fleet.InvocationEvent, reason string) string {
+func (a *Answers) remedy(i fleet.InvocationEvent) string {
 	state := i.StatusDetails
-	switch {
-	case fleet.HostOffline.In(reason):
+	switch code := i.Code(); {
+	case code == fleet.HostOffline:
 		state = skippedOffline
-	case fleet.HostSilent.In(reason):
+	case code == fleet.HostSilent:
 		state = lostContact
-	case fleet.HostRemoved.In(reason):
+	case code == fleet.HostRemoved:
 		state = removedWithin
-	case fleet.HostRemovedBefore.In(reason):
+	case code == fleet.HostRemovedBefore:
 		state = removedBefore
-	case state == "Undeliverable" && fleet.HostTooOld.In(reason):
+	case code == fleet.HostTooOld:
 		state = tooOld
-	case state == "DeliveryTimedOut" && fleet.HostBusy.In(reason):
+	case code == fleet.HostBusy:
 		state = waited
 	case state == "Failed" && (i.ResponseCode < 0 || i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0):
 		state = withoutExit

@@ -1,0 +1,62 @@
+package fleet
+
+import "testing"
+
+func TestQuotedTextHasNoCode(t *testing.T) {
+	for code, reason := range map[ReasonCode]string{
+		HostBusy:         ReasonBusy + ": 5 from ann",
+		HostDrained:      "still drained: it went offline",
+		HostTooOld:       "fleet:copy is " + ReasonUnsupported,
+		OutputCut:        "step a: " + ReasonOutputCut,
+		OutputLost:       ReasonOutputLost,
+		NoCanary:         ReasonNoCanary + " or needs an upgrade",
+		PatchesUnmatched: "task patch: --only a,b" + ReasonUnmatched + "; 1 not fully patched",
+		NewlyApproved:    "stale: " + ReasonNewlyApproved + "2026-01-02; run fleet patch scan",
+		BinaryTooLarge:   "a program of 70000000 bytes: at most 67108864",
+	} {
+		if !code.In(reason) {
+			t.Errorf("%q lacks the code %s", reason, code)
+		}
+		if quoted := `the script printed "` + reason + `"`; code.In(quoted) {
+			t.Errorf("%q has the code %s", quoted, code)
+		}
+	}
+}
+
+func TestQuotedTextIsNoRemark(t *testing.T) {
+	const left = "needs a reboot (linux)"
+	for reason, want := range map[string]string{
+		"rebooted; not fully patched: " + left:              left,
+		"step a: x; step patch: not fully patched: " + left: left,
+		"step 1: drain; patch: not fully patched: " + left:  left,
+		"step a: changed /not fully patched: " + left:       "",
+	} {
+		if got := ParsePatchRemark(reason); got.Left != want || got.AwaitsReboot() != (want != "") {
+			t.Errorf("%q leaves %q, want %q", reason, got.Left, want)
+		}
+		if got := ParseLevel6PatchRemark(reason).Left; got != left {
+			t.Errorf("at level 6, %q leaves %q, want %q", reason, got, left)
+		}
+	}
+}
+
+func TestResultCode(t *testing.T) {
+	for _, c := range []struct {
+		state  InvocationState
+		reason string
+		want   ReasonCode
+	}{
+		{Undeliverable, ReasonOffline, HostOffline},
+		{Failed, ReasonOffline, ""},
+		{DeliveryTimedOut, ReasonNotTaken + "the disk is full", HostDeclined},
+		{DeliveryTimedOut, ReasonNotTaken + ReasonBusy, HostBusy},
+		{DeliveryTimedOut, "too late; " + ReasonBusy, HostBusy},
+		{ExecutionTimedOut, "timed out; " + ReasonBusy, ""},
+		{Interrupted, ReasonReplaced, HostRemoved},
+	} {
+		e := InvocationEvent{StatusDetails: c.state.Details(), Reason: c.reason}
+		if got := e.Code(); got != c.want {
+			t.Errorf("%s with %q: got %q, want %q", e.StatusDetails, c.reason, got, c.want)
+		}
+	}
+}
