@@ -105,11 +105,7 @@ func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.Co
 	if !c.scope.may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
 		return &fleet.CompareSecretResult{}, nil
 	}
-	v, err := store.FindVersion(definition.Parameter, req.Name, fmt.Sprint(req.Version))
-	if err != nil {
-		return nil, err
-	}
-	value, err := c.plaintext(store, req.Name, v)
+	v, value, err := c.versionToCompare(store, req)
 	if err != nil {
 		return nil, err
 	}
@@ -130,11 +126,7 @@ func compareWithExposed(c *call, store *state.Store, req *fleet.CompareSecretReq
 		return &fleet.CompareSecretResult{}, nil
 	}
 
-	v, err := store.FindVersion(definition.Parameter, req.Name, fmt.Sprint(req.Version))
-	if err != nil {
-		return nil, err
-	}
-	value, err := c.plaintext(store, req.Name, v)
+	v, value, err := c.versionToCompare(store, req)
 	if err != nil {
 		return nil, err
 	}
@@ -160,6 +152,16 @@ func compareWithExposed(c *call, store *state.Store, req *fleet.CompareSecretReq
 		}
 	}
 	return &fleet.CompareSecretResult{Compared: true}, nil
+}
+
+// versionToCompare returns the version that a request names, and its value.
+func (c *call) versionToCompare(store *state.Store, req *fleet.CompareSecretRequest) (*fleet.DefinitionVersion, []byte, error) {
+	v, err := store.FindVersion(definition.Parameter, req.Name, fmt.Sprint(req.Version))
+	if err != nil {
+		return nil, nil, err
+	}
+	value, err := c.plaintext(store, req.Name, v)
+	return v, value, err
 }
 
 // plaintext returns the value of a parameter's version, decrypted if it is a secret.
