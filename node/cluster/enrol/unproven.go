@@ -36,8 +36,8 @@ func Unproven(b *backup.Backup, current *identity.Trust) []string {
 }
 
 // unprovenInLog describes what the leader could have invented in a voter's state. A new voter
-// has nothing to compare its first snapshot with. Until other voters confirm its state, that
-// proves no more than a backup does.
+// has nothing to compare its first snapshot with. Until other voters confirm its state, it
+// needs the same review as a backup.
 func unprovenInLog(dir *Dir, state *raftfsm.FSM, current *identity.Trust) []string {
 	_, err := os.Stat(dir.File(UnconfirmedFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -177,7 +177,8 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 	now := v.PatchHost(id)
 	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // ignore draining by a later run that is still installing
 	if e := v.Execution(c.Execution); h.Outcome == fleet.PatchFailed {
-		h.Canary = PositionOf(c).Canaries || e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
+		inCanaryStep := e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
+		h.Canary = PositionOf(c).Canaries || inCanaryStep
 	}
 	if row.State == fleet.Success {
 		remark := fleet.ParsePatchRemark(row.Reason)
