@@ -67,17 +67,15 @@ func (p *Part) Answer(s *rpc.Server) {
 		if n == nil {
 			return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
 		}
-		return choose(store, cmp.Or(req.Name, n.Labels[snapshot.HostLabel]), runStart(store, req.Command)), nil
+
+		asked := cmp.Or(req.Name, n.Labels[snapshot.HostLabel])
+		return choose(store, asked, runStart(store, req.Command, peer.Node)), nil
 	})
 }
 
-// maxPinned is how long a client can add commands to a run and keep its snapshot. Without a limit,
-// a patcher could name an old run to get a snapshot that has since lost its label.
-const maxPinned = 24 * time.Hour
-
 // runStart returns when the run that a command belongs to began, so that all its hosts get the
 // snapshot that its canaries tested.
-func runStart(store *state.Store, id fleet.CommandID) int64 {
+func runStart(store *state.Store, id fleet.CommandID, host fleet.NodeID) int64 {
 	c := store.Command(id)
 	if c == nil {
 		return state.Present
@@ -85,12 +83,7 @@ func runStart(store *state.Store, id fleet.CommandID) int64 {
 	if e := store.Execution(c.Execution); e != nil && e.Started != 0 {
 		return e.Started
 	}
-
-	began := patchrun.First(store.View, c).Created
-	if time.Duration(c.Created-began) > maxPinned {
-		return c.Created
-	}
-	return began
+	return patchrun.Began(store.View, c, host)
 }
 
 // resolve returns the name of the snapshot that a label named at a time. Other names are unchanged.

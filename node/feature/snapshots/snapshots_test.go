@@ -18,7 +18,7 @@ func TestOldRunDoesNotPinASnapshot(t *testing.T) {
 	} {
 		first := fleet.Command{
 			ID: "first", Created: int64(began), DocumentName: definition.PatchDocument,
-			Parameters: wire.MustMarshal(wire.StringMap{"Operation": {fleet.PatchInstall}}),
+			Parameters: wire.MustMarshal(wire.StringMap{"Operation": {fleet.PatchInstall}, "FirstSeen": {"later-hosts web1"}}),
 		}
 		second := first
 		second.ID = "second"
@@ -31,7 +31,7 @@ func TestOldRunDoesNotPinASnapshot(t *testing.T) {
 		txn.PutCommand(&second)
 		txn.Commit()
 
-		if got := time.Duration(runStart(store, "second")); got != want {
+		if got := time.Duration(runStart(store, "second", "web1")); got != want {
 			t.Errorf("a command sent at %s uses the labels of %s, want %s", sent, got, want)
 		}
 	}
