@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -72,7 +74,50 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 			Remedy:  "run fleet param ls --exposed with the permission GetSecrets, once all voters are upgraded",
 		}}
 	}
+	e.Warnings = append(e.Warnings, lostHistoryWarnings(history.Definitions, e.Key.Exposed)...)
 	return e, ctx.Err()
+}
+
+// lostHistoryWarnings names the secrets for which the value to compare with may be gone. Without
+// this, a writer could clear the list by removing a secret and storing the same value again.
+func lostHistoryWarnings(history []fleet.DefinitionView, lastExposed int) []fleet.Warning {
+	byName := map[string][]fleet.DefinitionView{}
+	for _, v := range history {
+		byName[v.Name] = append(byName[v.Name], v)
+	}
+
+	var warnings []fleet.Warning
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if mayHaveLostExposed(byName[name], lastExposed) {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("cannot tell whether %s has an exposed value, because its earlier versions are no longer stored", name),
+				Remedy:  "confirm that it was changed after the last voter or root key was replaced",
+			})
+		}
+	}
+	return warnings
+}
+
+// mayHaveLostExposed reports whether a secret's last exposed version may be missing from its
+// versions, which are in ascending order.
+func mayHaveLostExposed(versions []fleet.DefinitionView, lastExposed int) bool {
+	lost := false
+	previous := uint32(0)
+	for _, v := range versions {
+		if v.Version != previous+1 {
+			lost = true
+		}
+		previous = v.Version
+
+		if !definitions.IsSecret(v.Attributes) {
+			continue
+		}
+		if keyNumber(&v) > lastExposed {
+			return lost // later versions have a safe key too
+		}
+		lost = false // this exposed version replaced the lost ones
+	}
+	return lost
 }
 
 // hasExposedValue reports whether the value of v was ever encrypted to a key up to lastExposed.
