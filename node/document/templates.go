@@ -80,6 +80,21 @@ func TemplateReads(d *Document, parameters map[string][]string) ([]string, error
 	return slices.Compact(names), nil
 }
 
+// ParametersMayChooseReads reports whether the document's parameters may decide which name one of
+// the step's templates passes to the function param.
+func (s *Step) ParametersMayChooseReads() bool {
+	isComputed := func(name string) bool { return strings.HasSuffix(name, hosttemplate.AnySuffix) }
+
+	for _, text := range s.templates() {
+		// References become constants outside any action, so a value reaches param only through this method.
+		usesParameters := strings.Contains(text, ".Parameters")
+		if usesParameters && slices.ContainsFunc(hosttemplate.ParameterReads(text), isComputed) {
+			return true
+		}
+	}
+	return false
+}
+
 // templates returns the texts that a host renders for a resolved step.
 func (s *Step) templates() (texts []string) {
 	if s.Parameters == nil {

@@ -64,7 +64,22 @@ func (p Documents) runLocal(ctx context.Context, t *Task, in document.Inner, tim
 	if err != nil {
 		return failed("%v", err)
 	}
-	return p.run(ctx, t, content, in.Parameters)
+
+	fromFile := *t
+	fromFile.unchecked = true
+	return p.run(ctx, &fromFile, content, in.Parameters)
+}
+
+// checkUncheckedReads rejects steps that would let the sender choose which secret a template reads.
+// Voters compare such reads with the sender's role, but cannot see a document that is in a file.
+func checkUncheckedReads(steps []document.Step) error {
+	for i := range steps {
+		if steps[i].ParametersMayChooseReads() {
+			return fmt.Errorf("step %s: in a document from a file, a template that uses .Parameters must call param with fixed names; "+
+				"store the document with fleet document put", steps[i].Name)
+		}
+	}
+	return nil
 }
 
 func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters map[string][]string) Outcome {
@@ -76,6 +91,12 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	if err != nil {
 		return failed("%v", err)
 	}
+	if t.unchecked && len(parameters) > 0 {
+		if err := checkUncheckedReads(steps); err != nil {
+			return failed("%v", err)
+		}
+	}
+
 	var outcomes []Outcome
 	siblings := NewSiblings(steps)
 	for i := range steps {
@@ -87,8 +108,13 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 			return StoppedOutcome(ctx, -1)
 		default:
 			inner := *t
-			inner.Siblings, inner.Resumed = siblings, t.Resumed && i == 0
-			inner.Step, inner.Number, inner.Env, inner.depth = s, (t.Number+1)*document.MaxSteps+i, mergeEnv(t.Env, env, runtime.GOOS), t.depth+1
+			inner.Step = s
+			inner.Siblings = siblings
+			inner.Resumed = t.Resumed && i == 0
+			inner.Number = (t.Number+1)*document.MaxSteps + i // distinct from the numbers of all outer steps
+			inner.Env = mergeEnv(t.Env, env, runtime.GOOS)
+			inner.depth = t.depth + 1
+
 			o := after(s, p.plugins[s.Action].Run(ctx, &inner))
 			end = &o
 		}
@@ -97,6 +123,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 			return *end // the whole step runs again after a reboot
 		}
 	}
+
 	whole := overall(steps, outcomes)
 	if whole.EndsDocument() {
 		whole.Code = 0 // these exit codes end the nested document, not its parent

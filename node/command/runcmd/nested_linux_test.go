@@ -49,6 +49,20 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		}}
 	}
 	shell := func(script string) step { return step{ActionShell, in{"runCommand": script}} }
+	// withTemplate writes a document that exits before its template step, which has no plugin here.
+	withTemplate := func(template string) string {
+		path := filepath.Join(t.TempDir(), "document.json")
+		content := fmt.Appendf(nil, `{"schemaVersion":"2.2","parameters":{"who":{"type":"String","default":"x"}},"mainSteps":[
+			{"action":"aws:runShellScript","name":"first","inputs":{"runCommand":["echo ran; exit 168"]}},
+			{"action":"fleet:file","name":"f","inputs":{"path":"/f","template":true,"content":%q}}]}`, template)
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	chosenRead := withTemplate(`{{ param .Parameters.who }}`)
+	fixedRead := withTemplate(`{{ .Parameters.who }} {{ param "/web/key" }}`)
+	hostRead := withTemplate(`{{ param (print "/web/" .Name) }}`)
 	tests := []struct {
 		name    string
 		steps   []step
@@ -73,6 +87,10 @@ func TestDownloadsAndDocuments(t *testing.T) {
 		{"a document of the fleet as a file", []step{
 			{document.ActionDownload, in{"sourceType": "SSMDocument", "sourceInfo": in{"name": "greet"}}}, run("LocalPath", "greet.json", in{"who": "file"}),
 		}, fleet.Success, "hello file\n", "", false},
+		{"the sender chooses a secret", []step{run("LocalPath", chosenRead, in{"who": "/db/password"})}, fleet.Failed, "", "must call param with fixed names", false},
+		{"a default chooses a secret", []step{run("LocalPath", chosenRead, nil)}, fleet.Success, "ran\n", "", false},
+		{"the file names a secret", []step{run("LocalPath", fixedRead, in{"who": "a"})}, fleet.Success, "ran\n", "", false},
+		{"the host chooses a secret", []step{run("LocalPath", hostRead, in{"who": "a"})}, fleet.Success, "ran\n", "", false},
 		{"outside", []step{get("/run.sh", "../../x")}, fleet.Failed, "", "is outside", false},
 		{"another source", []step{{document.ActionDownload, in{"sourceType": "S3", "sourceInfo": in{"path": "x"}}}}, fleet.Failed, "", "invalid S3 location", false},
 		{"a slip of the digest", []step{{document.ActionDownload, in{"sourceType": "HTTP", "sourceInfo": in{"url": server.URL, "sha-256": "x"}}}},

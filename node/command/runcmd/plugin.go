@@ -99,6 +99,9 @@ type Task struct {
 
 	secret func(ctx context.Context, name string, version uint32) (string, error)
 	depth  int // nesting depth of documents
+
+	// unchecked is set within a document that the host read from a file, which no voter has seen.
+	unchecked bool
 }
 
 // OpenSecrets returns an input with its secrets filled in, and whether it has any. The result
