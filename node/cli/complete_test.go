@@ -67,6 +67,10 @@ func TestComplete(t *testing.T) {
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
 	saveCredential(t, w, "beta")
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("alpha.conf", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	tests := []struct {
 		line string
 		want string // the mode, then the values
@@ -81,6 +85,20 @@ func TestComplete(t *testing.T) {
 		{"fleet node ls alpha1 z", ":values zebra1"},
 		{"fleet run --node alpha1,z", ":values alpha1,zebra1"},
 		{"fleet run --node=alpha1,z", ":values --node=alpha1,zebra1"},
+		{"fleet shell ", ":values alpha1 zebra1"},
+		{"fleet shell deploy@z", ":values deploy@zebra1"},
+		{"fleet shell alpha1 ", ":values"},
+		{"fleet exec -t a", ":values alpha1"},
+		{"fleet exec alpha1 -- ", ":values"},
+		{"fleet ssh-proxy z", ":values zebra1"},
+		{"fleet cp z", ":nospace zebra1:"},
+		{"fleet cp al", ":files"},
+		{"fleet cp alpha.conf al", ":nospace alpha1:"},
+		{"fleet cp alpha.conf alpha1,z", ":nospace alpha1,zebra1:"},
+		{"fleet cp alpha.conf other", ":files"},
+		{"fleet cp alpha.conf ./z", ":files"},
+		{"fleet cp alpha.conf zebra1:/e", ":values"},
+		{"fleet cp zebra1:/etc/motd z", ":files"},
 		{"fleet run al", ":values alpha1"},
 		{"fleet run alpha1,", ":values alpha1,alpha1 alpha1,zebra1"},
 		{"fleet run alpha1 --det", ":values --detach"},
@@ -307,7 +325,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 			}
 			check(path, "--"+f.Names()[0], kit.ValueName(doc.GetUsage()), e.FlagValues(path, f, "", ""))
 		}
-		for i, word := range kit.ArgumentWord().FindAllStringSubmatch(c.ArgsUsage, -1) {
+		for i, word := range kit.ArgumentWord().FindAllStringSubmatch(strings.TrimPrefix(c.ArgsUsage, kit.OptionalUser), -1) {
 			if c.Name != "run" {
 				check(path, fmt.Sprintf("argument %d", i+1), strings.TrimSuffix(word[1], "-"), e.ArgumentValues(path, i, ""))
 			}

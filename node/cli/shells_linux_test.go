@@ -196,6 +196,10 @@ func TestShellsComplete(t *testing.T) {
 				"fleet run --label rac":                  "fleet run --label rack=",
 				"fleet run --script oth":                 "fleet run --script other.sh",
 				"fleet run --script chec":                "fleet run --script check me.sh", // quoted by the shell
+				"fleet shell zeb":                        "fleet shell zebra1",
+				"fleet shell deploy@zeb":                 "fleet shell deploy@zebra1",
+				"fleet cp oth":                           "fleet cp other.sh",
+				"fleet cp other.sh zeb":                  "fleet cp other.sh zebra1:",
 				"fleet nosuch x":                         "fleet nosuch x",
 				"fleet run --comment \"a b\" --node zeb": "fleet run --comment a b --node zebra1",
 			} {

@@ -10,6 +10,10 @@ _fleet() {
     if [[ "$current" == [=:@] && "$COMP_WORDBREAKS" == *"$current"* ]]; then
         current=""
     fi
+    # Unlike the other separators, an @ can be part of the text that is replaced.
+    if [[ "${2-}" == @* ]]; then
+        current="$2"
+    fi
     local cut=$((${#full} - ${#current}))
     ((cut >= 0)) || cut=0
     COMPREPLY=()

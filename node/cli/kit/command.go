@@ -129,10 +129,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 // FlagRow returns a flag's syntax and usage text for the help. The backquoted word in the
 // usage text names its value.
 func FlagRow(f cli.Flag) [2]string {
-	var usage string
-	if doc, ok := f.(cli.DocGenerationFlag); ok {
-		usage = doc.GetUsage()
-	}
+	usage := FlagUsage(f)
 	value := ""
 	if _, isBool := f.(*cli.BoolFlag); !isBool {
 		value = " " + FirstOf(ValueName(usage), "VALUE")
@@ -146,6 +143,17 @@ func FlagRow(f cli.Flag) [2]string {
 	}
 	return [2]string{text, strings.ReplaceAll(usage, "`", "")}
 }
+
+// FlagUsage returns a flag's usage text, with its backquotes.
+func FlagUsage(f cli.Flag) string {
+	if doc, ok := f.(cli.DocGenerationFlag); ok {
+		return doc.GetUsage()
+	}
+	return ""
+}
+
+// Placeholder returns the word for a flag's value in the help, such as FILE.
+func Placeholder(f cli.Flag) string { return ValueName(FlagUsage(f)) }
 
 // ValueName returns the backquoted word in a flag's usage text.
 func ValueName(usage string) string {

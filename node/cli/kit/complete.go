@@ -38,6 +38,8 @@ type Completer struct {
 	ctx      context.Context // scoped to one completion request
 	Given    map[string]string
 	Argument int // the position of the argument at the cursor
+
+	arguments []string // those before the cursor
 }
 
 // A CompleteFunc returns the candidates for a word that starts with typed.
@@ -135,7 +137,8 @@ func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) 
 // Completions returns the candidates for the last word.
 func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
 	var path []*cli.Command
-	below, arguments := tree, 0
+	below := tree
+	e.arguments = nil
 	var waiting cli.Flag // the flag whose value comes next
 	onlyArguments := false
 	for _, word := range words[:len(words)-1] {
@@ -165,10 +168,10 @@ func (e *Completer) Completions(tree []*cli.Command, words []string) Completion 
 		case path[0].Name == "run" && !onlyArguments && !e.selected():
 			e.Given["node"] = word
 		default:
-			if path[0].Name == "runbook" && path[len(path)-1].Name == "run" && arguments == 0 {
+			if path[0].Name == "runbook" && path[len(path)-1].Name == "run" && len(e.arguments) == 0 {
 				e.Given["runbook"] = word
 			}
-			arguments++
+			e.arguments = append(e.arguments, word)
 			onlyArguments = onlyArguments || path[0].Name == "run" && e.Given["document"] == "" // the rest is the remote command
 		}
 	}
@@ -191,7 +194,7 @@ func (e *Completer) Completions(tree []*cli.Command, words []string) Completion 
 	case path[0].Name == "run" && !onlyArguments && !e.selected() && e.Given["document"] == "":
 		return e.valuesOf(path, last, "SET")
 	}
-	return e.ArgumentValues(path, arguments, last)
+	return e.ArgumentValues(path, len(e.arguments), last)
 }
 
 // selected reports whether the "fleet run" command line already selects hosts.
@@ -235,10 +238,7 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 
 // FlagValues returns the candidate values of a flag, each preceded by prefix.
 func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
-	name, kind := f.Names()[0], ""
-	if doc, ok := f.(cli.DocGenerationFlag); ok {
-		kind = ValueName(doc.GetUsage())
-	}
+	name, kind := f.Names()[0], Placeholder(f)
 	if kind == "NAME" {
 		kind = "" // NAME refers to the command's resource type only as a positional argument
 	}
@@ -249,18 +249,32 @@ func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed st
 // ellipsis.
 var ArgumentWord = OnFirstUse(`([A-Z][A-Z-]*|[a-z]+(?:\|[a-z]+)+)[A-Z=]*(\.\.\.)?`)
 
+// ArgumentPlaceholder returns the word for the nth argument in a command's ArgsUsage, or "".
+func ArgumentPlaceholder(c *cli.Command, n int) string {
+	words := ArgumentWord().FindAllStringSubmatch(strings.TrimPrefix(c.ArgsUsage, OptionalUser), -1)
+	if len(words) == 0 {
+		return ""
+	}
+
+	word := words[min(n, len(words)-1)]
+	if repeats := word[2] != ""; n >= len(words) && !repeats {
+		return ""
+	}
+	return word[1]
+}
+
 // ArgumentValues returns the candidates for the nth argument, based on the placeholders in the
 // command's ArgsUsage.
 func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
 	c := path[len(path)-1]
-	words := ArgumentWord().FindAllStringSubmatch(c.ArgsUsage, -1)
+	if n == 0 && strings.HasPrefix(c.ArgsUsage, OptionalUser) {
+		return e.completeLogin(typed)
+	}
 	if (c.Name == "run" || c.Name == "put" && n > 0) && e.Given["document"]+e.Given["runbook"] != "" {
 		return e.valuesOf(path, typed, "--param")
 	}
-	kind := ""
-	if len(words) > 0 && (n < len(words) || words[len(words)-1][2] != "") {
-		kind = words[min(n, len(words)-1)][1]
-	}
+
+	kind := ArgumentPlaceholder(c, n)
 	if strings.Contains(kind, "|") {
 		return Choices(strings.Split(kind, "|")...)
 	}
