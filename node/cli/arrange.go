@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -21,8 +22,9 @@ type line struct {
 	rest  []string
 	help  bool
 
-	dashes bool   // there was a double dash
-	hosts  string // for run: the positional hosts argument, also added to flags as --node
+	helpAll bool   // "fleet help all"
+	dashes  bool   // there was a double dash
+	hosts   string // for run: the positional hosts argument, also added to flags as --node
 }
 
 // args returns the line in the order that urfave/cli expects: flags first, then a double dash
@@ -79,6 +81,10 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				l.help = true
 				continue
 			}
+			if arg == "all" && len(l.path) == 0 && l.help {
+				l.helpAll = true
+				continue
+			}
 			c := kit.Find(below, arg)
 			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == documentcmd.GrantVerb { // "param grant /app/" is short for "param grant put /app/"
 				l.path, below, l.rest = append(l.path, kit.Find(below, "put")), nil, append(l.rest, arg)
@@ -126,6 +132,39 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 
 func (l *line) name() string {
 	return strings.Join(append([]string{"fleet"}, kit.Names(l.path)...), " ")
+}
+
+// command returns the command's name without "fleet", such as "node ls".
+func (l *line) command() string { return strings.Join(kit.Names(l.path), " ") }
+
+// leaf returns the last command of the path.
+func (l *line) leaf() *cli.Command { return l.path[len(l.path)-1] }
+
+// values returns the values given for a flag.
+func (l *line) values(name string) (values []string) {
+	for _, f := range l.flags {
+		if value, ok := strings.CutPrefix(f, "--"+name+"="); ok {
+			values = append(values, value)
+		}
+	}
+	return values
+}
+
+// value returns the last value given for a flag, or "".
+func (l *line) value(name string) string {
+	values := l.values(name)
+	if len(values) == 0 {
+		return ""
+	}
+	return values[len(values)-1]
+}
+
+// enabled reports whether a boolean flag is on.
+func (l *line) enabled(name string) bool {
+	if on, err := strconv.ParseBool(l.value(name)); err == nil {
+		return on
+	}
+	return slices.Contains(l.flags, "--"+name)
 }
 
 // checkFlags rejects flags given before the command that belong to a different command.
@@ -181,11 +220,8 @@ func dashNotes(args []string) (notes []string) {
 func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
-		if split := targets.SplitLabels(text); ok && split != text && !kit.ActsOnLabels(strings.Join(kit.Names(l.path), " ")) {
+		if split := targets.SplitLabels(text); ok && split != text && !kit.ActsOnLabels(l.command()) {
 			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, split))
-		}
-		if f == "--canary=" && l.name() == "fleet run" {
-			notes = append(notes, "--canary is empty, so all hosts start without a canary")
 		}
 	}
 	for _, name := range l.overridden() {
@@ -206,22 +242,4 @@ func (l *line) overridden() (flags []string) {
 		values[name] = value
 	}
 	return flags
-}
-
-// commandFor maps commonly guessed command names to the real commands.
-var commandFor = map[string]string{
-	"rerun": "command rerun", "secret": "param", "secrets": "param", "ssh": "shell", "scp": "cp", "copy": "cp",
-	"host": "node", "hosts": "node ls", "ls": "node ls", "list": "node ls", "members": "node ls", "servers": "node ls",
-	"label": "node label", "token": "activation create", "voters": "quorum ls", "start": "agent --service", "restart": "agent --service",
-}
-
-func unknownCommand(l *line, below []*cli.Command, word string) error {
-	err := kit.Usagef("%s has no command %q", l.name(), word)
-	if s := commandFor[word]; s != "" && len(l.path) == 0 {
-		return err.WithHint("did you mean fleet %s?", s)
-	}
-	if s := nodeset.Nearest(kit.Names(below), word); s != "" {
-		return err.WithHint("did you mean %s %s?", l.name(), s)
-	}
-	return err.WithHint("list the commands with: %s --help", l.name())
 }

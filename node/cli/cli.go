@@ -134,9 +134,14 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 	}
 	e.Notes(line.flagNotes())
 	if line.help {
-		e.writeHelp(tree, line.path)
+		e.writeHelp(tree, line)
 		return nil
 	}
+
+	if err := e.checkEmptyValues(line); err != nil {
+		return err
+	}
+
 	app := &cli.App{
 		Name: "fleet", Commands: tree, Writer: io.Discard, ErrWriter: io.Discard,
 		HideHelp: true, HideVersion: true, DisableSliceFlagSeparator: true,

@@ -144,7 +144,7 @@ func TestHelp(t *testing.T) {
 		}
 		golden(t, filepath.Join("help", file+".txt"), w.stdout.String())
 	}
-	help("fleet", "--help")
+	help("fleet", "help", "all")
 	var walk func(tree []*cli.Command, above []string)
 	walk = func(tree []*cli.Command, above []string) {
 		for _, c := range tree {
@@ -218,7 +218,7 @@ func TestMistakes(t *testing.T) {
 		{"secret", []string{"secret", "ls"}, `did you mean fleet param?`},
 		{"ssh", []string{"ssh", "host2"}, `did you mean fleet shell?`},
 		{"en dash", []string{"node", "show", "a", "\u2013-timeout", "5s"}, "\"\u2013-timeout\" starts with an en or em dash"},
-		{"nothing like it", []string{"frobnicate"}, `list the commands with: fleet --help`},
+		{"nothing like it", []string{"frobnicate"}, `list the commands with: fleet help all`},
 		{"half a command", []string{"node"}, `fleet node requires a subcommand: ls, show, label`},
 		{"unknown flag", []string{"node", "ls", "--outptu", "json"}, `did you mean --output?`},
 		{"beginning of a flag", []string{"run", "--detac", "--all", "--", "x"}, `did you mean --detach?`},

@@ -8,26 +8,58 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/kit"
-	"fleet/node/operator"
 )
 
+// helpWidth is the column at which lists of commands and flags wrap.
+const helpWidth = 80
+
+const programIntro = `fleet: manage your hosts without a central server or a cloud account
+
+Usage: fleet COMMAND [ARGUMENTS] [FLAGS]
+`
+
+// firstCommands are those that a newcomer needs. They must fit one screen.
+var firstCommands = []struct {
+	title string
+	names []string
+}{
+	{"Get started:", []string{"init", "join", "login", "status"}},
+	{"Work with hosts:", []string{"node", "run", "shell", "cp", "patch", "console"}},
+}
+
 // writeHelp writes the top-level help, or that of a command group or command.
-func (e *env) writeHelp(tree, path []*cli.Command) {
+func (e *env) writeHelp(tree []*cli.Command, l *line) {
 	switch {
-	case len(path) == 0:
+	case l.helpAll:
 		programHelp(e.Out, tree)
-	case len(path[len(path)-1].Subcommands) > 0:
-		nounHelp(e.Out, path)
+	case len(l.path) == 0:
+		shortHelp(e.Out, tree)
+	case len(l.leaf().Subcommands) > 0:
+		nounHelp(e.Out, l)
 	default:
-		commandHelp(e.Out, path)
+		commandHelp(e.Out, l)
 	}
 }
 
+func shortHelp(w io.Writer, tree []*cli.Command) {
+	fmt.Fprint(w, programIntro)
+	for _, group := range firstCommands {
+		fmt.Fprintf(w, "\n%s\n", group.title)
+		for _, name := range group.names {
+			fmt.Fprintf(w, "  %-7s  %s\n", name, kit.Find(tree, name).Usage)
+		}
+	}
+
+	fmt.Fprint(w, `
+To try fleet on this machine, run "fleet dev".
+Run "fleet help all" for all commands, and "fleet COMMAND --help" for examples.
+`)
+}
+
+// programHelp lists all commands.
 func programHelp(w io.Writer, tree []*cli.Command) {
-	fmt.Fprint(w, "fleet: manage your hosts without a central server or a cloud account\n\n"+
-		"Usage: fleet COMMAND [ARGUMENTS] [FLAGS]\n")
+	fmt.Fprint(w, programIntro)
 	for _, category := range []string{kit.CategoryDaily, kit.CategoryHost, kit.CategoryMe, kit.CategoryNouns} {
-		fmt.Fprintf(w, "\n%s\n", category)
 		var rows [][2]string
 		for _, c := range tree {
 			if c.Category != category || c.Hidden {
@@ -39,45 +71,133 @@ func programHelp(w io.Writer, tree []*cli.Command) {
 			}
 			rows = append(rows, [2]string{c.Name, usage})
 		}
+
+		fmt.Fprintf(w, "\n%s\n", category)
 		writePairs(w, rows)
 	}
 	fmt.Fprint(w, "\nRun \"fleet COMMAND --help\" for details.\n")
 }
 
-func nounHelp(w io.Writer, path []*cli.Command) {
-	c, name := path[len(path)-1], (&line{path: path}).name()
-	fmt.Fprintf(w, "%s: %s\n\nUsage: %s COMMAND\n\n", name, c.Usage, name)
+func nounHelp(w io.Writer, l *line) {
+	noun := l.leaf()
+	fmt.Fprintf(w, "%s: %s\n", l.name(), noun.Usage)
+
+	const maxExamples = 3
+	examples := firstExamples(l.name(), noun)
+	fmt.Fprintf(w, "\nExamples:\n%s\n", strings.Join(examples[:min(len(examples), maxExamples)], "\n"))
+
+	fmt.Fprintf(w, "\nUsage: %s COMMAND\n\n", l.name())
 	var rows [][2]string
-	for _, sub := range c.Subcommands {
+	for _, sub := range noun.Subcommands {
 		rows = append(rows, [2]string{strings.TrimSpace(sub.Name + " " + sub.ArgsUsage), sub.Usage})
 	}
 	writePairs(w, rows)
-	fmt.Fprintf(w, "\nRun \"%s COMMAND --help\" for details.\n", name)
+	fmt.Fprintf(w, "\nRun \"%s COMMAND --help\" for details.\n", l.name())
 }
 
-func commandHelp(w io.Writer, path []*cli.Command) {
-	c := path[len(path)-1]
-	name := (&line{path: path}).name()
-	fmt.Fprintf(w, "%s: %s\n\nUsage: %s\n", name, c.Usage, strings.TrimSpace(name+" [FLAGS] "+c.ArgsUsage))
+// firstExamples returns the first one-line example of the named command, or of each command below it.
+func firstExamples(name string, c *cli.Command) (examples []string) {
+	for example := range strings.SplitSeq(splitDescription(c.Description).examples, "\n") {
+		if strings.HasPrefix(example, "  "+name) && !strings.HasSuffix(example, `\`) {
+			return []string{example}
+		}
+	}
+
+	for _, sub := range c.Subcommands {
+		examples = append(examples, firstExamples(name+" "+sub.Name, sub)...)
+	}
+	return examples
+}
+
+func commandHelp(w io.Writer, l *line) {
+	c := l.leaf()
+	text := splitDescription(c.Description)
+
+	fmt.Fprintf(w, "%s: %s\n", l.name(), c.Usage)
+	writeParagraph(w, text.examples)
+
+	writeParagraph(w, strings.TrimSpace("Usage: "+l.name()+" [FLAGS] "+c.ArgsUsage))
 	if len(c.Aliases) > 0 {
 		fmt.Fprintf(w, "Aliases: %s\n", strings.Join(c.Aliases, ", "))
 	}
-	if c.Description != "" {
-		fmt.Fprintf(w, "\n%s\n", strings.TrimSpace(c.Description))
-	}
-	rows := operator.Map(c.VisibleFlags(), kit.FlagRow)
-	if len(rows) > 0 {
-		fmt.Fprint(w, "\nFlags:\n")
+	writeParagraph(w, text.details)
+
+	for _, group := range groupFlags(c) {
+		var rows [][2]string
+		for _, flag := range group.flags {
+			rows = append(rows, flagHelp(l.command(), flag))
+		}
+		writeParagraph(w, group.title+":")
 		writePairs(w, rows)
+	}
+	writeParagraph(w, text.exitCodes)
+}
+
+// flagHelp returns the syntax and the explanation of a command's flag.
+func flagHelp(command string, flag cli.Flag) [2]string {
+	row := kit.FlagRow(flag)
+	if ruleFor(emptyClears, command, flag.Names()[0]) {
+		row[1] += `; "" clears it`
+	}
+	return row
+}
+
+// A description is a command's Description, divided into the parts that help places separately.
+type description struct{ examples, details, exitCodes string }
+
+func splitDescription(text string) (d description) {
+	for paragraph := range strings.SplitSeq(strings.Trim(text, "\n"), "\n\n") {
+		part := &d.details
+		switch heading, _, _ := strings.Cut(paragraph, ":"); heading {
+		case "Example", "Examples":
+			part = &d.examples
+		case "Exit codes":
+			part = &d.exitCodes
+		}
+		*part = kit.JoinSet("\n\n", *part, paragraph)
+	}
+	return d
+}
+
+func writeParagraph(w io.Writer, text string) {
+	if text != "" {
+		fmt.Fprintf(w, "\n%s\n", text)
 	}
 }
 
+// writePairs writes terms and their explanations in two columns.
 func writePairs(w io.Writer, rows [][2]string) {
+	const maxTermWidth = 32 // a longer term gets its own line
 	width := 0
-	for _, r := range rows {
-		width = max(width, len(r[0]))
+	for _, row := range rows {
+		if len(row[0]) <= maxTermWidth {
+			width = max(width, len(row[0]))
+		}
 	}
-	for _, r := range rows {
-		fmt.Fprintf(w, "  %-*s  %s\n", width, r[0], r[1])
+
+	const margins = 4
+	for _, row := range rows {
+		term := row[0]
+		if len(term) > width {
+			fmt.Fprintf(w, "  %s\n", term)
+			term = ""
+		}
+		for _, text := range wrapWords(row[1], helpWidth-width-margins) {
+			fmt.Fprintf(w, "  %-*s  %s\n", width, term, text)
+			term = ""
+		}
 	}
+}
+
+// wrapWords breaks text into lines of at most width columns. It never breaks a word.
+func wrapWords(text string, width int) (lines []string) {
+	current := ""
+	for word := range strings.FieldsSeq(text) {
+		if current != "" && kit.TextWidth(current+" "+word) > width {
+			lines = append(lines, current)
+			current = ""
+		}
+		current = kit.JoinSet(" ", current, word)
+	}
+	return append(lines, current)
 }

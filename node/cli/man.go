@@ -89,7 +89,7 @@ func manPage(path []*cli.Command, version string) []byte {
 	if len(c.Flags) > 0 {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
 		for _, f := range c.Flags {
-			row := kit.FlagRow(f)
+			row := flagHelp((&line{path: path}).command(), f)
 			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(strings.TrimSpace(row[0])), roff(row[1]))
 		}
 	}
