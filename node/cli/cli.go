@@ -141,6 +141,9 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 	if err := e.checkEmptyValues(line); err != nil {
 		return err
 	}
+	if err := e.expandShortIDs(ctx, line); err != nil {
+		return err
+	}
 
 	app := &cli.App{
 		Name: "fleet", Commands: tree, Writer: io.Discard, ErrWriter: io.Discard,

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -128,10 +129,7 @@ func PersonCell[Name ~string](person, by Name) string {
 	return string(person)
 }
 
-// Write writes the table. On a terminal, long lines are truncated with "…", because a
-// wrapped line looks like two rows.
-func (t *Table) Write(w io.Writer) {
-	var width []int
+func (t *Table) columnWidths() (width []int) {
 	for _, row := range t.Rows {
 		for i, cell := range row {
 			if i == len(width) {
@@ -142,6 +140,27 @@ func (t *Table) Write(w io.Writer) {
 			}
 		}
 	}
+	return width
+}
+
+// Write writes the table. On a terminal that is too narrow, it shortens IDs, then hides optional
+// columns, and then truncates lines with "…", because a wrapped line looks like two rows.
+func (t *Table) Write(w io.Writer) {
+	terminal, ok := w.(*Results)
+	if !ok || terminal.Width <= 0 {
+		t.writeRows(w, math.MaxInt)
+		return
+	}
+
+	narrow, hidden := t.fitted(terminal.Width)
+	narrow.writeRows(w, terminal.Width)
+	if len(hidden) > 0 {
+		fmt.Fprintf(w, "(hidden: %s; add \"| cat\" to see all columns)\n", strings.Join(hidden, ", "))
+	}
+}
+
+func (t *Table) writeRows(w io.Writer, maxWidth int) {
+	width := t.columnWidths()
 	out := bufio.NewWriterSize(w, 32<<10)
 	defer out.Flush() //nolint:errcheck // Results keeps the error
 	var b bytes.Buffer
@@ -150,14 +169,10 @@ func (t *Table) Write(w io.Writer) {
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", max(0, width[i]-TextWidth(cell))+2))
+				b.WriteString(strings.Repeat(" ", max(0, width[i]-TextWidth(cell))+columnGap))
 			}
 		}
-		line := b.String()
-		if r, ok := w.(*Results); ok && r.Width > 0 {
-			line = CutWidth(line, r.Width)
-		}
-		fmt.Fprintln(out, line)
+		fmt.Fprintln(out, CutWidth(b.String(), maxWidth))
 	}
 }
 

@@ -1,0 +1,160 @@
+package cli
+
+// A narrow terminal shows short IDs (kit/narrow.go). This file expands those of hosts and
+// activations before a command runs, so that voters and stored definitions only see full IDs.
+// Command IDs need no expansion, because run.Find accepts a prefix.
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/operator/access"
+)
+
+var (
+	shortHostID       = kit.OnFirstUse(fmt.Sprintf(`^mi-[0-9a-f]{%d}$`, kit.ShortIDDigits))
+	shortActivationID = kit.OnFirstUse(fmt.Sprintf(`^[0-9a-f]{%d}$`, kit.ShortIDDigits))
+
+	// setTerm matches a name, pattern, saved target or file between the operators of a node set.
+	setTerm = kit.OnFirstUse(`[^,!&^\s]+`)
+)
+
+// An idLookup returns the full form of a short ID.
+type idLookup func(context.Context, *client.Client, string) (string, error)
+
+// An idExpander connects to the fleet when it finds the first short ID.
+type idExpander struct {
+	ctx     context.Context // scoped to one command line
+	connect func() (*client.Client, error)
+	api     *client.Client
+	err     error // the first failure
+}
+
+// expandShortIDs replaces short IDs wherever the line expects a host or an activation.
+func (e *env) expandShortIDs(ctx context.Context, l *line) error {
+	opensSession := strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser)
+	switch {
+	case kit.FlagOf(l.leaf(), "credential") == nil:
+		return nil
+	case l.command() == "ssh-proxy":
+		return nil // ssh looks up the host key by the name that it passed
+	case opensSession && l.value("root-key") != "":
+		return nil // emergency access must not depend on the voters
+	}
+
+	x := &idExpander{ctx: ctx, connect: func() (*client.Client, error) { return e.connectFor(ctx, l) }}
+	for i, given := range l.flags {
+		if name, value, ok := strings.Cut(given, "="); ok {
+			l.flags[i] = name + "=" + x.flagValue(kit.FlagOf(l.leaf(), strings.TrimPrefix(name, "--")), value)
+		}
+	}
+	for i := range l.rest {
+		l.rest[i] = x.argument(l, i)
+	}
+	if x.api != nil {
+		x.api.Close()
+	}
+
+	// Any other exit code would look like that of the remote program.
+	if x.err != nil && opensSession {
+		e.Fail(x.err)
+		return kit.ExitError(kit.ExitSession)
+	}
+	return x.err
+}
+
+// connectFor connects with the connection flags of a line.
+func (e *env) connectFor(ctx context.Context, l *line) (*client.Client, error) {
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	set.Bool("stale", l.enabled("stale"), "")
+	for _, f := range kit.Flags(kit.ClientFlags(), kit.SocketFlag(), kit.TimeoutFlag()) {
+		if err := f.Apply(set); err != nil {
+			return nil, err
+		}
+
+		name := f.Names()[0]
+		if !configuresConnection(l.leaf(), kit.FlagOf(l.leaf(), name)) {
+			continue
+		}
+		for _, value := range l.values(name) {
+			if err := set.Set(name, value); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	c := cli.NewContext(cli.NewApp(), set, nil)
+	c.Context = ctx
+	c.Command.Name = l.command()
+	api, err := e.Connect(c)
+	e.Sent = false // the command has yet to check its usage
+	return api, err
+}
+
+func (x *idExpander) flagValue(f cli.Flag, value string) string {
+	if f.Names()[0] == "canary" { // a number, or hosts
+		return x.hosts(value)
+	}
+	return x.value(kit.Placeholder(f), value)
+}
+
+func (x *idExpander) argument(l *line, i int) string {
+	arg := l.rest[i]
+	switch l.command() {
+	case "run":
+		return arg // part of the remote command: arrange moved the hosts to --node
+	case "revoke":
+		return x.value(strings.ToUpper(l.rest[0]), arg)
+	case "cp":
+		if set, path, remote := strings.Cut(arg, ":"); remote {
+			return x.hosts(set) + ":" + path
+		}
+		return arg
+	}
+
+	if i == 0 && strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser) {
+		host := strings.LastIndexByte(arg, '@') + 1
+		return arg[:host] + x.hosts(arg[host:])
+	}
+	return x.value(kit.ArgumentPlaceholder(l.leaf(), i), arg)
+}
+
+// value expands a value according to its placeholder in the help.
+func (x *idExpander) value(placeholder, value string) string {
+	switch {
+	case slices.Contains([]string{"NODE", "HOST", "SET"}, placeholder):
+		return x.hosts(value)
+	case placeholder == "ACTIVATION" && shortActivationID().MatchString(value):
+		return x.expand(value, access.FullActivationID)
+	}
+	return value
+}
+
+func (x *idExpander) hosts(set string) string {
+	return setTerm().ReplaceAllStringFunc(set, func(term string) string {
+		if !shortHostID().MatchString(term) {
+			return term
+		}
+		return x.expand(term, access.FullHostID)
+	})
+}
+
+func (x *idExpander) expand(short string, lookup idLookup) string {
+	if x.api == nil && x.err == nil {
+		x.api, x.err = x.connect()
+	}
+	if x.err != nil {
+		return short
+	}
+
+	full, err := lookup(x.ctx, x.api, short)
+	x.err = err
+	return full
+}
