@@ -78,6 +78,7 @@ func (r *CreateActivationV1) check() error {
 		"at most 256 letters, digits, spaces and _.:/=+@-"); err != nil {
 		return err
 	}
+
 	if r.RegistrationLimit == 0 {
 		r.RegistrationLimit = 1
 	}
@@ -87,15 +88,22 @@ func (r *CreateActivationV1) check() error {
 	if r.ExpirationDate < 0 || r.ExpirationDate > maxSecondsOfExpiry {
 		return invalidf(validation, "invalid ExpirationDate: expected a time between 1970 and 2200 in Unix seconds")
 	}
+
 	if err := checkTags(r.Tags); err != nil {
 		return err
 	}
 	if _, err := decodeKey(r.PublicKey); err != nil {
 		return err
 	}
+
 	if r.Replaces == "" {
 		return nil
 	}
+	return r.checkReplaces()
+}
+
+// checkReplaces validates an activation for the replacement of a host.
+func (r *CreateActivationV1) checkReplaces() error {
 	if err := checkInstance(r.Replaces); err != nil {
 		return err
 	}
@@ -103,7 +111,8 @@ func (r *CreateActivationV1) check() error {
 		return invalidf(validation, "invalid RegistrationLimit %d: must be 1 with Replaces", r.RegistrationLimit)
 	}
 	if r.DefaultInstanceName != "" || len(r.Tags) > 0 {
-		return invalidf(validation, "Replaces cannot be combined with DefaultInstanceName or Tags: the new host inherits the name and labels of the one it replaces")
+		return invalidf(validation, "Replaces cannot be combined with DefaultInstanceName or Tags: "+
+			"the new host inherits the name and labels of the one it replaces")
 	}
 	return nil
 }
@@ -117,6 +126,7 @@ func (r *CreateActivationV1) Expires(stamp int64) (int64, error) {
 	if r.ExpirationDate == 0 {
 		return stamp + int64(DefaultActivation), nil
 	}
+
 	// SSM clients have millisecond precision. Round once and avoid fused multiply-add, so that
 	// every CPU gets the same result.
 	expires := int64(math.Round(r.ExpirationDate*1000)) * int64(time.Millisecond)
@@ -150,6 +160,7 @@ func (r *DeleteActivationV1) check() error {
 // decodeKey decodes a public key from canonical standard base64.
 func decodeKey(s string) (fleet.PublicKey, error) {
 	var key fleet.PublicKey
+	// Even strict decoding skips line breaks, so also compare with the canonical encoding.
 	b, err := base64.StdEncoding.Strict().DecodeString(s)
 	if err != nil || len(b) != len(key) || base64.StdEncoding.EncodeToString(b) != s {
 		return key, invalidf(validation, "invalid PublicKey: expected 32 bytes in base64")

@@ -36,6 +36,7 @@ func (a *Authority) check(id bool) error {
 	if err := CheckStamp(a.Stamp); err != nil {
 		return err
 	}
+
 	if id {
 		if _, err := fleet.ParseCommandID(a.ID); err != nil {
 			return fleet.Errorf(fleet.Invalid, "the entry's ID %.64q is not a lower-case UUID", a.ID)
@@ -43,6 +44,7 @@ func (a *Authority) check(id bool) error {
 	} else if a.ID != "" {
 		return fleet.Errorf(fleet.Invalid, "the entry creates nothing but carries the ID %.64q", a.ID)
 	}
+
 	if len(a.Random) > MaxRandom {
 		return fleet.Errorf(fleet.Invalid, "%d random bytes are over the limit of %d", len(a.Random), MaxRandom)
 	}

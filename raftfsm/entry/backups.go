@@ -67,11 +67,13 @@ func (r *ScheduleBackupV1) check() error {
 		return invalidf(validation, "%v", err)
 	}
 	if r.Remove {
-		if r.Schedule+r.Timezone+r.Directory+r.Owner != "" || r.Keep != 0 || r.Audit || len(r.Recipients) != 0 {
+		hasText := r.Schedule != "" || r.Timezone != "" || r.Directory != "" || r.Owner != ""
+		if hasText || r.Keep != 0 || r.Audit || len(r.Recipients) != 0 {
 			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil
 	}
+
 	if len(r.Schedule) > maxExpression {
 		return invalidf(validation, "Schedule of %d characters exceeds the limit of %d", len(r.Schedule), maxExpression)
 	}
@@ -81,6 +83,7 @@ func (r *ScheduleBackupV1) check() error {
 	if err := checkPattern("Timezone", r.Timezone, zonePattern(), "a time zone name"); err != nil {
 		return err
 	}
+
 	if err := checkText("Directory", r.Directory, maxDirectory); err != nil {
 		return err
 	}
@@ -90,6 +93,7 @@ func (r *ScheduleBackupV1) check() error {
 	if r.Keep < 1 || r.Keep > MaxBackupsKept {
 		return invalidf(validation, "invalid Keep %d: expected 1 to %d", r.Keep, MaxBackupsKept)
 	}
+
 	if len(r.Recipients) == 0 || len(r.Recipients) > MaxRecipients {
 		return invalidf(validation, "%d Recipients specified: expected 1 to %d", len(r.Recipients), MaxRecipients)
 	}

@@ -39,6 +39,7 @@ func checkInstanceIDs(ids []string) error {
 	if len(ids) > MaxInstanceIDs {
 		return invalidf(validation, "%d InstanceIds exceed the limit of %d", len(ids), MaxInstanceIDs)
 	}
+
 	seen := make(map[string]bool, len(ids))
 	for _, id := range ids {
 		if _, err := fleet.ParseNodeID(id); err != nil {

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"crypto/ed25519"
 	"regexp"
 	"strings"
 	"sync"
@@ -115,18 +116,22 @@ func (e *Results) Check() error {
 	if len(e.Rows) == 0 || len(e.Rows) > fleet.ShardSize {
 		return fleet.Errorf(fleet.Invalid, "got %d result rows, expected 1 to %d", len(e.Rows), fleet.ShardSize)
 	}
+
 	for i := range e.Rows {
 		r := &e.Rows[i]
+		// Only the voters can make a target pending, release it or mark it as canceling.
+		reportable := r.State.Valid() && r.State != fleet.Pending && r.State != fleet.Released && !r.State.Cancelling()
+
 		switch {
 		case i > 0 && r.Index <= e.Rows[i-1].Index:
 			return fleet.Errorf(fleet.Invalid, "result rows are not in ascending order at index %d", r.Index)
 		case r.Index/fleet.ShardSize != e.Shard():
 			return fleet.Errorf(fleet.Invalid, "result rows span two shards, %d and %d", e.Shard(), r.Index/fleet.ShardSize)
-		case !r.State.Valid() || r.State == fleet.Pending || r.State == fleet.Released || r.State.Cancelling():
+		case !reportable:
 			return fleet.Errorf(fleet.Invalid, "result row %d has invalid state %d", r.Index, uint8(r.State))
 		case len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason):
 			return fleet.Errorf(fleet.Invalid, "result row %d has a reason that is over %d bytes or not UTF-8", r.Index, MaxReason)
-		case len(r.Signature) != 0 && len(r.Signature) != 64:
+		case len(r.Signature) != 0 && len(r.Signature) != ed25519.SignatureSize:
 			return fleet.Errorf(fleet.Invalid, "result row %d has a signature of %d bytes", r.Index, len(r.Signature))
 		case r.Started < 0 || r.Started > MaxStamp || r.Ended < 0 || r.Ended > MaxStamp:
 			return fleet.Errorf(fleet.Invalid, "result row %d has a time outside 1970 to 2200", r.Index)
@@ -168,6 +173,7 @@ func (e *Expire) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
 	}
+
 	if len(e.Said) > MaxSaid {
 		return fleet.Errorf(fleet.Invalid, "%d refusal reasons exceed the limit of %d", len(e.Said), MaxSaid)
 	}
@@ -176,9 +182,11 @@ func (e *Expire) Check() error {
 		case i > 0 && s.Index <= e.Said[i-1].Index:
 			return fleet.Errorf(fleet.Invalid, "refusal reasons are not in ascending order at index %d", s.Index)
 		case s.Text == "" || len(s.Text) > MaxSaidText || !utf8.ValidString(s.Text):
-			return fleet.Errorf(fleet.Invalid, "the refusal reason at index %d is empty, over %d bytes or not UTF-8", s.Index, MaxSaidText)
+			return fleet.Errorf(fleet.Invalid, "the refusal reason at index %d is empty, over %d bytes or not UTF-8",
+				s.Index, MaxSaidText)
 		}
 	}
+
 	_, err := fleet.ParseCommandID(string(e.Command))
 	return err
 }
@@ -271,7 +279,8 @@ var (
 	runAsPattern           = lazyregexp.New(`^([a-z_][a-z0-9_-]{0,30}[a-z0-9_$-]?)?$`)
 )
 
-func (r *SendCommandV1) check() error {
+// checkDocument validates the fields that identify the document.
+func (r *SendCommandV1) checkDocument() error {
 	if err := checkPattern("DocumentName", r.DocumentName, documentNamePattern(),
 		"3 to 128 letters, digits and _-.:/"); err != nil {
 		return err
@@ -286,6 +295,13 @@ func (r *SendCommandV1) check() error {
 	if !isDigest(r.DocumentHash) {
 		return invalidf(validation, "invalid DocumentHash: expected a SHA-256 in lower-case hex")
 	}
+	return nil
+}
+
+func (r *SendCommandV1) check() error {
+	if err := r.checkDocument(); err != nil {
+		return err
+	}
 	if err := r.checkTargets(); err != nil {
 		return err
 	}
@@ -295,6 +311,7 @@ func (r *SendCommandV1) check() error {
 	if err := r.checkDelivery(); err != nil {
 		return err
 	}
+
 	if err := checkText("Comment", r.Comment, maxComment); err != nil {
 		return err
 	}
@@ -304,6 +321,7 @@ func (r *SendCommandV1) check() error {
 	if err := checkText("Destinations", r.Destinations, maxDestinations); err != nil {
 		return err
 	}
+
 	if r.MaxConcurrency == "" {
 		r.MaxConcurrency = DefaultMaxConcurrency
 	}
@@ -316,6 +334,7 @@ func (r *SendCommandV1) check() error {
 	if err := fleet.CheckMaxErrors(r.MaxErrors); err != nil {
 		return err
 	}
+
 	if err := checkUses(r.Uses); err != nil {
 		return err
 	}
@@ -333,15 +352,19 @@ func (r *SendCommandV1) check() error {
 
 // checkDelivery validates the delivery timeout and stores the effective value in TimeoutSeconds.
 func (r *SendCommandV1) checkDelivery() error {
-	field, least := "TimeoutSeconds", int64(MinTimeoutSeconds)
+	field := "TimeoutSeconds"
+	least := int64(MinTimeoutSeconds)
 	switch {
 	case r.DeliverSeconds != 0 && r.TimeoutSeconds != 0 && r.DeliverSeconds != r.TimeoutSeconds:
 		return invalidf(validation, "DeliverSeconds %d conflicts with TimeoutSeconds %d", r.DeliverSeconds, r.TimeoutSeconds)
 	case r.DeliverSeconds != 0:
-		field, least, r.TimeoutSeconds = "DeliverSeconds", MinDeliverySeconds, r.DeliverSeconds
+		field = "DeliverSeconds"
+		least = MinDeliverySeconds
+		r.TimeoutSeconds = r.DeliverSeconds
 	case r.TimeoutSeconds == 0:
 		r.TimeoutSeconds = DefaultDeliverySeconds
 	}
+
 	if r.TimeoutSeconds < least || r.TimeoutSeconds > MaxDeliverySeconds {
 		return invalidf(validation, "invalid %s %d: expected %d to %d", field, r.TimeoutSeconds, least, MaxDeliverySeconds)
 	}
@@ -351,8 +374,9 @@ func (r *SendCommandV1) checkDelivery() error {
 // CheckRunAs accepts any plausible user name, including a@b and A\b; each host does its own
 // lookup. It rejects spaces, control characters, colons, slashes and a leading dash.
 func CheckRunAs(name string) error {
-	if len(name) <= MaxRunAs && utf8.ValidString(name) && !strings.HasPrefix(name, "-") &&
-		!strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == ':' || r == '/' }) {
+	forbidden := func(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == ':' || r == '/' }
+	plausible := utf8.ValidString(name) && !strings.HasPrefix(name, "-") && !strings.ContainsFunc(name, forbidden)
+	if plausible && len(name) <= MaxRunAs {
 		return nil
 	}
 	return invalidf(validation, "invalid RunAs %.140q: expected a user name of at most %d bytes", name, MaxRunAs)
@@ -372,16 +396,19 @@ func (r *SendCommandV1) checkSession() error {
 }
 
 func (r *SendCommandV1) checkTargets() error {
+	// The packed target can exceed the limit of checkTarget, so only the others go through it.
 	plain := r.Targets
 	if err := r.unpackIDs(); err != nil {
 		return err
 	}
+
 	if len(r.InstanceIds) > 0 && len(r.Targets) > 0 {
 		return invalidf(validation, "InstanceIds and Targets are mutually exclusive")
 	}
 	if len(r.InstanceIds) == 0 && len(r.Targets) == 0 {
 		return invalidf(validation, "either InstanceIds or Targets is required")
 	}
+
 	if len(r.InstanceIds) > MaxInstanceIDs {
 		return invalidf(validation, "%d InstanceIds exceed the limit of %d: use Targets", len(r.InstanceIds), MaxInstanceIDs)
 	}
@@ -409,6 +436,7 @@ func checkTarget(t fleet.Target) error {
 	if len(t.Values) == 0 || len(t.Values) > most {
 		return invalidf("InvalidTarget", "the target %.170q must have 1 to %d values", t.Key, most)
 	}
+
 	label, isTag := strings.CutPrefix(t.Key, "tag:")
 	for _, v := range t.Values {
 		var err error
@@ -449,10 +477,15 @@ func (r *SendCommandV1) Digest() fleet.Digest { return digestOf(r.DocumentHash) 
 // Permission returns the permission that the request needs on each target.
 func (r *SendCommandV1) Permission() policy.Request {
 	need := policy.Request{
-		Operation: policy.SendCommand, Account: policy.Account(r.RunAs), Document: r.DocumentName, SHA256: r.DocumentHash, Parameters: r.Parameters,
+		Operation:  policy.SendCommand,
+		Account:    policy.Account(r.RunAs),
+		Document:   r.DocumentName,
+		SHA256:     r.DocumentHash,
+		Parameters: r.Parameters,
 	}
 	if policy.IsSession(r.DocumentName, r.DocumentHash, r.Parameters) {
-		need.Operation, need.Tunnels = policy.StartSession, r.Parameters[policy.TunnelsParameter]
+		need.Operation = policy.StartSession
+		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
 	return need
 }

@@ -70,6 +70,7 @@ const (
 	MaxDefined          = 256 << 20
 	MaxAnnotations      = 500 // per definition
 	MaxAnnotationBytes  = 96 << 10
+	maxAttributeKey     = 128
 	maxAnnotationKey    = 1024
 	maxVersion          = 1_000_000_000
 
@@ -108,7 +109,9 @@ type LabelMoveV1 struct {
 
 // NeedsRoleLevel reports whether any item names an owner or changes annotations.
 func (r *DefineV1) NeedsRoleLevel() bool {
-	return slices.ContainsFunc(r.Items, func(item DefineItemV1) bool { return item.Attributes[fleet.OwnerAttribute] != "" || item.Annotates() })
+	return slices.ContainsFunc(r.Items, func(item DefineItemV1) bool {
+		return item.Attributes[fleet.OwnerAttribute] != "" || item.Annotates()
+	})
 }
 
 // ParseDefine reads the request of a Define.
@@ -136,6 +139,7 @@ func (r *DefineV1) check() error {
 	if len(r.Items) == 0 || len(r.Items) > MaxDefineItems {
 		return invalidf(validation, "%d items specified: expected 1 to %d", len(r.Items), MaxDefineItems)
 	}
+
 	seen := make(map[string]bool, len(r.Items))
 	for i := range r.Items {
 		item := &r.Items[i]
@@ -155,9 +159,11 @@ func CheckDefinitionName(name string) error {
 	if len(name) > MaxDefinitionName {
 		return invalidf(validation, "a name of %d bytes exceeds the limit of %d", len(name), MaxDefinitionName)
 	}
-	if err := checkPattern("name", name, definitionNamePattern, "letters, digits and _.- in segments separated by a single /"); err != nil {
+	const form = "letters, digits and _.- in segments separated by a single /"
+	if err := checkPattern("name", name, definitionNamePattern, form); err != nil {
 		return err
 	}
+
 	for segment := range strings.SplitSeq(name, "/") {
 		if segment == "." || segment == ".." {
 			return invalidf(validation, "invalid name %.140q: a segment cannot be %s", name, segment)
@@ -173,6 +179,8 @@ func (i *DefineItemV1) check() error {
 	if i.Expect >= maxVersion {
 		return invalidf(validation, "%.140q has no version %d", i.Name, i.Expect)
 	}
+
+	changesMetadata := len(i.Labels) > 0 || len(i.Annotations) > 0 || len(i.DropAnnotations) > 0
 	switch {
 	case i.SHA256 != "" && i.Remove:
 		return invalidf(validation, "%.140q cannot be changed and removed in the same request", i.Name)
@@ -182,9 +190,10 @@ func (i *DefineItemV1) check() error {
 		return invalidf(validation, "%.140q has attributes but no content", i.Name)
 	case i.Remove && i.Annotates():
 		return invalidf(validation, "%.140q cannot be annotated and removed in the same request", i.Name)
-	case i.SHA256 == "" && !i.Remove && len(i.Labels)+len(i.Annotations)+len(i.DropAnnotations) == 0:
+	case i.SHA256 == "" && !i.Remove && !changesMetadata:
 		return invalidf(validation, "no change specified for %.140q", i.Name)
 	}
+
 	if i.SHA256 != "" && !isDigest(i.SHA256) {
 		return invalidf(validation, "invalid SHA256 for %.140q: expected lower-case hex", i.Name)
 	}
@@ -199,8 +208,10 @@ func (i *DefineItemV1) check() error {
 
 func (i *DefineItemV1) checkAnnotations() error {
 	invalid := func(key string) bool { return key == "" || len(key) > maxAnnotationKey }
-	if len(i.DropAnnotations) > MaxAnnotations || slices.ContainsFunc(slices.Collect(maps.Keys(i.Annotations)), invalid) {
-		return invalidf(validation, "an annotation key of %.140q is empty or exceeds %d bytes, or more than %d are removed", i.Name, maxAnnotationKey, MaxAnnotations)
+	keys := slices.Collect(maps.Keys(i.Annotations))
+	if len(i.DropAnnotations) > MaxAnnotations || slices.ContainsFunc(keys, invalid) {
+		return invalidf(validation, "an annotation key of %.140q is empty or exceeds %d bytes, or more than %d are removed",
+			i.Name, maxAnnotationKey, MaxAnnotations)
 	}
 	return nil
 }
@@ -211,10 +222,16 @@ func (i *DefineItemV1) checkAttributes() error {
 	size := 0
 	for k, v := range i.Attributes {
 		size += len(k) + len(v)
-		if k == "" || len(k) > 128 || strings.HasPrefix(k, "fleet:") && (k != fleet.OwnerAttribute || v == "") || !utf8.ValidString(k) || !utf8.ValidString(v) {
+
+		namesOwner := k == fleet.OwnerAttribute && v != ""
+		reserved := strings.HasPrefix(k, "fleet:") && !namesOwner
+		isText := utf8.ValidString(k) && utf8.ValidString(v)
+		if k == "" || len(k) > maxAttributeKey || reserved || !isText {
+			// The error must not depend on which key the map yields first.
 			return invalidf(validation, "an attribute key of %.140q is empty, exceeds 128 bytes or starts with fleet:", i.Name)
 		}
 	}
+
 	if size > MaxAttributes {
 		return invalidf(validation, "%d bytes of attributes for %.140q exceed the limit of %d", size, i.Name, MaxAttributes)
 	}
@@ -225,6 +242,7 @@ func (i *DefineItemV1) checkLabels() error {
 	if len(i.Labels) > MaxDefinitionLabels {
 		return invalidf(validation, "%d labels exceed the limit of %d", len(i.Labels), MaxDefinitionLabels)
 	}
+
 	seen := map[string]bool{}
 	for _, l := range i.Labels {
 		if err := CheckDefinitionLabel(l.Label); err != nil {
@@ -256,7 +274,7 @@ func (i *DefineItemV1) Next() uint32 {
 
 func isDigest(s string) bool {
 	b, err := hex.DecodeString(s)
-	return err == nil && len(b) == 32 && s == strings.ToLower(s)
+	return err == nil && len(b) == len(fleet.Digest{}) && s == strings.ToLower(s)
 }
 
 // digestOf parses a hex digest. It returns zero if s is invalid.

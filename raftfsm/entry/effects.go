@@ -4,7 +4,6 @@ package entry
 // the execution record, because it can outlive the execution and must stay verifiable.
 
 import (
-	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -55,16 +54,24 @@ type Attestation struct {
 // Parse decodes the signed Effect and checks that it matches request. It does not verify the
 // signatures.
 func (a *Attestation) Parse(request []byte) (*Effect, error) {
-	if err := cmp.Or(checkBytes("statement", a.Statement, maxStatement), checkBytes("request", request, maxEffect), checkSignatures(a.Signatures)); err != nil {
+	if err := checkBytes("statement", a.Statement, maxStatement); err != nil {
 		return nil, err
 	}
+	if err := checkBytes("request", request, maxEffect); err != nil {
+		return nil, err
+	}
+	if err := checkSignatures(a.Signatures); err != nil {
+		return nil, err
+	}
+
 	e := new(Effect)
 	if err := wire.UnmarshalStrict(a.Statement, e); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the effect of an execution: %v", err)
 	}
 	switch {
 	case e.Format != effectFormat:
-		return nil, fleet.Errorf(fleet.Invalid, "the effect of an execution has format %d; this release supports format %d", e.Format, effectFormat)
+		return nil, fleet.Errorf(fleet.Invalid,
+			"the effect of an execution has format %d; this release supports format %d", e.Format, effectFormat)
 	case e.Body != fleet.Sum(request):
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the request does not match what the voters signed")
 	}

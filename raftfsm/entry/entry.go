@@ -28,6 +28,9 @@ import (
 // Version is the first byte of every entry that this release writes or reads.
 const Version = 1
 
+// headerSize is the size of the version and the kind, which precede the body.
+const headerSize = 2
+
 // Limits of an entry, in bytes. Larger entries delay Raft's heartbeats.
 const (
 	MaxSize     = 256 << 10 // the whole entry
@@ -175,8 +178,8 @@ func Encode(body Body) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(b)+2 > MaxSize {
-		return nil, fleet.Errorf(fleet.TooLarge, "a log entry of %d bytes is over the limit of %d", len(b)+2, MaxSize)
+	if size := headerSize + len(b); size > MaxSize {
+		return nil, fleet.Errorf(fleet.TooLarge, "a log entry of %d bytes is over the limit of %d", size, MaxSize)
 	}
 	return append([]byte{Version, byte(body.Kind())}, b...), nil
 }
@@ -186,17 +189,20 @@ func Decode(b []byte) (Body, error) {
 	if len(b) > MaxSize {
 		return nil, fmt.Errorf("%w: %d bytes", ErrUnknown, len(b))
 	}
-	if len(b) < 2 {
+	if len(b) < headerSize {
 		return nil, fmt.Errorf("%w: no header", ErrUnknown)
 	}
-	if b[0] != Version {
-		return nil, fmt.Errorf("%w: version %d", ErrUnknown, b[0])
+
+	version, kind := b[0], b[1]
+	if version != Version {
+		return nil, fmt.Errorf("%w: version %d", ErrUnknown, version)
 	}
-	info, ok := kinds[Kind(b[1])]
+	info, ok := kinds[Kind(kind)]
 	if !ok {
-		return nil, fmt.Errorf("%w: kind %d", ErrUnknown, b[1])
+		return nil, fmt.Errorf("%w: kind %d", ErrUnknown, kind)
 	}
-	body, err := info.decode(b[2:])
+
+	body, err := info.decode(b[headerSize:])
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrUnknown, info.name, err)
 	}

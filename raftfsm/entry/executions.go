@@ -2,6 +2,7 @@ package entry
 
 import (
 	"cmp"
+	"crypto/ed25519"
 	"strings"
 	"time"
 
@@ -78,8 +79,10 @@ func ParseDerived(b []byte) (*Derived, error) {
 	if err := wire.UnmarshalStrict(b, d); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the record of an execution: %v", err)
 	}
+
 	if d.Format != recordFormat {
-		return nil, fleet.Errorf(fleet.Invalid, "the record of an execution has format %d; this release supports format %d", d.Format, recordFormat)
+		return nil, fleet.Errorf(fleet.Invalid,
+			"the record of an execution has format %d; this release supports format %d", d.Format, recordFormat)
 	}
 	if _, err := fleet.ParseCommandID(d.Execution.ID); err != nil || d.Execution.Sequence == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the record of an execution has no valid ID or sequence number")
@@ -112,7 +115,12 @@ func (c *DerivedCommand) Check() error { return c.Send("").checkDocument() }
 
 // Send returns the command in the form that an operator would have sent, without a proof.
 func (c *DerivedCommand) Send(id fleet.CommandID) *SendCommand {
-	return &SendCommand{Authority: Authority{ID: string(id), Request: c.Request}, Document: c.Document, Version: c.Version, ExecutionSeconds: c.ExecutionSeconds}
+	return &SendCommand{
+		Authority:        Authority{ID: string(id), Request: c.Request},
+		Document:         c.Document,
+		Version:          c.Version,
+		ExecutionSeconds: c.ExecutionSeconds,
+	}
 }
 
 // Kind returns KindDerive.
@@ -136,7 +144,7 @@ func checkSignatures(signatures []identity.KeySignature) error {
 		return fleet.Errorf(fleet.Invalid, "%d signatures exceed the limit of %d", len(signatures), maxSignatures)
 	}
 	for _, s := range signatures {
-		if len(s.Signature) != 64 {
+		if len(s.Signature) != ed25519.SignatureSize {
 			return fleet.Errorf(fleet.Invalid, "a signature has %d bytes", len(s.Signature))
 		}
 	}
@@ -183,6 +191,8 @@ func (r *SignalV1) check() error {
 	case r.Action == fleet.SignalStart:
 		return r.checkStart()
 	}
+
+	// Each case lists the fields that an action allows. It matches only if all others are empty.
 	switch *r {
 	case SignalV1{Action: fleet.SignalApprove, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment, SHA256: r.SHA256}:
 		if _, err := fleet.ParseDigest(r.SHA256); err != nil {
@@ -193,34 +203,69 @@ func (r *SignalV1) check() error {
 		SignalV1{Action: fleet.SignalDeny, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment},
 		SignalV1{Action: fleet.SignalResume, ExecutionId: r.ExecutionId, Step: r.Step, Comment: r.Comment}:
 	default:
-		return invalidf(validation, "invalid signal: Action must be Start, Stop, Approve, Deny or Resume, with only the fields that apply to that action")
+		return invalidf(validation,
+			"invalid signal: Action must be Start, Stop, Approve, Deny or Resume, with only the fields that apply to that action")
 	}
+
 	if _, err := fleet.ParseCommandID(r.ExecutionId); err != nil {
 		return invalidf(validation, "invalid ExecutionId %.64q: expected a lower-case UUID", r.ExecutionId)
 	}
 	return nil
 }
 
-func (r *SignalV1) checkStart() error {
-	var role error
-	if r.Role != "" || r.Comment != "" || r.Type == fleet.AccessType {
-		if role = policy.CheckName(r.Role); role == nil && strings.TrimSpace(r.Comment) == "" {
-			role = invalidf(validation, "a request for role %s requires a reason", r.Role)
-		}
+// checkRole validates the role that a signal requests, and the reason for it.
+func (r *SignalV1) checkRole() error {
+	requestsRole := r.Role != "" || r.Comment != "" || r.Type == fleet.AccessType
+	if !requestsRole {
+		return nil
 	}
-	name := checkPattern("Name", r.Name, windowNamePattern(), "1 to 128 letters, digits and _.-")
-	content := checkBytes(strings.ToLower(r.Type), []byte(r.Content), MaxDocument)
+
+	if err := policy.CheckName(r.Role); err != nil {
+		return err
+	}
+	if strings.TrimSpace(r.Comment) == "" {
+		return invalidf(validation, "a request for role %s requires a reason", r.Role)
+	}
+	return nil
+}
+
+func (r *SignalV1) checkStart() error {
+	// Each type reports the first of these errors that concerns its own fields.
+	nameErr := checkPattern("Name", r.Name, windowNamePattern(), "1 to 128 letters, digits and _.-")
+	contentErr := checkBytes(strings.ToLower(r.Type), []byte(r.Content), MaxDocument)
+	roleErr := r.checkRole()
+
+	// Each case lists the fields that a type allows. It matches only if all others are empty.
 	switch *r {
 	case SignalV1{Action: r.Action, Type: fleet.WindowType, Name: r.Name, IgnoreFreeze: r.IgnoreFreeze},
 		SignalV1{Action: r.Action, Type: fleet.AssociationType, Name: r.Name}:
-		return name
-	case SignalV1{Action: r.Action, Type: fleet.RolloutType, Content: r.Content, Role: r.Role, Comment: r.Comment, PackedInstanceIds: r.PackedInstanceIds}:
-		_, hosts := r.Hosts()
-		return cmp.Or(content, role, hosts)
+		return nameErr
+
+	case SignalV1{
+		Action:            r.Action,
+		Type:              fleet.RolloutType,
+		Content:           r.Content,
+		Role:              r.Role,
+		Comment:           r.Comment,
+		PackedInstanceIds: r.PackedInstanceIds,
+	}:
+		_, hostsErr := r.Hosts()
+		return cmp.Or(contentErr, roleErr, hostsErr)
+
 	case SignalV1{Action: r.Action, Type: fleet.AccessType, Content: r.Content, Role: r.Role, Comment: r.Comment}:
-		return cmp.Or(content, role)
-	case SignalV1{Action: r.Action, Type: fleet.RunbookType, Name: r.Name, Version: r.Version, Content: r.Content, Role: r.Role, Comment: r.Comment}:
-		return cmp.Or(name, content, role)
+		return cmp.Or(contentErr, roleErr)
+
+	case SignalV1{
+		Action:  r.Action,
+		Type:    fleet.RunbookType,
+		Name:    r.Name,
+		Version: r.Version,
+		Content: r.Content,
+		Role:    r.Role,
+		Comment: r.Comment,
+	}:
+		return cmp.Or(nameErr, contentErr, roleErr)
 	}
-	return invalidf(validation, "expected the Name of a window, association or runbook, or the Content of a rollout or a request for access")
+	return invalidf(validation,
+		"expected the Name of a window, association or runbook, or the Content of a rollout or a request for access")
 }

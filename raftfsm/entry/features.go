@@ -47,7 +47,8 @@ const (
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.
-var ErrPatchLevel = fleet.Errorf(fleet.Conflict, "it requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+var ErrPatchLevel = fleet.Errorf(fleet.Conflict, "it requires release 0.4.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help")
 
 // levels maps each kind to its minimum feature level. Unlisted kinds need only BaseLevel.
 var levels = map[Kind]uint32{
@@ -112,13 +113,18 @@ func decodeFeatures(b []byte) (Body, error) {
 	return body, nil
 }
 
-var roleLevelFields = []string{"Roles", "Service", "Owner", "Notify", "ServiceRoleArn", "IamRole", "LiteralTags", "PackedInstanceIds"}
+var roleLevelFields = []string{
+	"Roles", "Service", "Owner", "Notify", "ServiceRoleArn", "IamRole", "LiteralTags", "PackedInstanceIds",
+}
 
 // NeedsRoleLevel reports whether a PutOperatorV1, ScheduleBackupV1, CreateActivationV1 or SendCommandV1
 // has a field that voters below RoleLevel reject. They reject it even if its value is empty.
 func NeedsRoleLevel(request []byte) bool {
 	var fields map[string]json.RawMessage
-	return json.Unmarshal(request, &fields) == nil && slices.ContainsFunc(roleLevelFields, func(name string) bool { return fields[name] != nil })
+	if json.Unmarshal(request, &fields) != nil {
+		return false
+	}
+	return slices.ContainsFunc(roleLevelFields, func(name string) bool { return fields[name] != nil })
 }
 
 // NeedsAccessLevel reports whether a CreateLeaseV1, a SendCommandV1 or the content of a role has a
@@ -132,8 +138,16 @@ func NeedsAccessLevel(body []byte) bool {
 	if json.Unmarshal(body, &fields) != nil {
 		return false
 	}
-	return fields.Parent != nil || fields.MaxDuration != nil || fields.KillAtExpiry != nil || fields.Parameters[policy.TunnelsParameter] != nil ||
-		slices.ContainsFunc(fields.Rules, func(r struct{ Tunnels json.RawMessage }) bool { return r.Tunnels != nil })
+
+	for _, rule := range fields.Rules {
+		if rule.Tunnels != nil {
+			return true
+		}
+	}
+	leaseOfService := fields.Parent != nil
+	roleHasTerms := fields.MaxDuration != nil || fields.KillAtExpiry != nil
+	opensTunnels := fields.Parameters[policy.TunnelsParameter] != nil
+	return leaseOfService || roleHasTerms || opensTunnels
 }
 
 // NeedsDestinationLevel reports whether a SendCommandV1 has the field that voters below
@@ -150,6 +164,8 @@ func NeedsSinkLevel(content []byte) bool {
 		Teams, ClientCert, ClientKey json.RawMessage
 		Syslog                       struct{ Framing json.RawMessage }
 	}
-	return json.Unmarshal(content, &fields) == nil &&
-		(fields.Teams != nil || fields.ClientCert != nil || fields.ClientKey != nil || fields.Syslog.Framing != nil)
+	if json.Unmarshal(content, &fields) != nil {
+		return false
+	}
+	return fields.Teams != nil || fields.ClientCert != nil || fields.ClientKey != nil || fields.Syslog.Framing != nil
 }

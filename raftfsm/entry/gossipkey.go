@@ -42,17 +42,19 @@ func (e *GossipKey) Check() error {
 	if e.Step < GossipKeyMade || e.Step > GossipKeyDropped {
 		return fleet.Errorf(fleet.Invalid, "unknown gossip key rotation step %d", e.Step)
 	}
+
 	if e.Step != GossipKeyMade {
 		if len(e.Key)+len(e.Request)+len(e.Proof) > 0 {
 			return fleet.Errorf(fleet.Invalid, "only the first step of a rotation has a key and a request")
 		}
 		return nil
 	}
+
 	if len(e.Key) != GossipKeySize {
 		return fleet.Errorf(fleet.Invalid, "the gossip key has %d bytes, expected %d", len(e.Key), GossipKeySize)
 	}
 	if len(e.Request) == 0 && len(e.Proof) == 0 {
-		return nil
+		return nil // no operator requested this rotation
 	}
 	if err := checkBytes("request", e.Request, MaxRequest); err != nil {
 		return err

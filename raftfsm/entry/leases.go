@@ -58,11 +58,14 @@ func (r *CreateLeaseV1) check() error {
 	if err := checkHolder(r.Name, r.PublicKey); err != nil {
 		return err
 	}
+
 	if r.Login != nil && len(r.May) > 0 {
 		return invalidf(validation, "a login has Roles, not May")
 	}
-	if _, err := fleet.ParseOperatorName(r.Parent); r.Parent != "" && (err != nil || r.Login != nil) {
-		return invalidf(validation, "invalid Parent %.80q: expected the name of a service account, and no Login", r.Parent)
+	if r.Parent != "" {
+		if _, err := fleet.ParseOperatorName(r.Parent); err != nil || r.Login != nil {
+			return invalidf(validation, "invalid Parent %.80q: expected the name of a service account, and no Login", r.Parent)
+		}
 	}
 	if r.Login != nil {
 		if err := CheckLogin(r.Login); err != nil {
@@ -103,6 +106,7 @@ func checkPermissions(may, roles []string) error {
 	case len(roles) > policy.MaxHeld:
 		return invalidf(validation, "%d Roles exceed the limit of %d", len(roles), policy.MaxHeld)
 	}
+
 	for i, name := range roles {
 		if err := policy.CheckName(name); err != nil {
 			return invalidf(validation, "%v", err)

@@ -19,6 +19,7 @@ const (
 
 	maxLineWord = 128 // limit for keys and other fields
 	maxLineName = 64  // limit for a host name
+	maxLineID   = 20  // limit for a node ID
 	maxLineKeys = 24
 	maxLineMap  = 5 << 10 // beyond this size, a map's remaining keys and values are shortened
 	shortText   = 40
@@ -30,12 +31,19 @@ const Truncated = "…"
 // EncodeLine returns a record as one line of JSON, without a line feed. It truncates what
 // exceeds the limits, and replaces invalid UTF-8.
 func EncodeLine(r *fleet.AuditRecord) []byte {
-	b := strconv.AppendUint(append(make([]byte, 0, 768), `{"Seq":`...), r.Seq, 10)
+	const typicalSize = 768
+	b := make([]byte, 0, typicalSize)
 	field := func(key, value string, limit int) {
 		if value != "" {
-			b = appendText(append(append(append(b, `,"`...), key...), `":`...), value, limit)
+			b = append(b, `,"`...)
+			b = append(b, key...)
+			b = append(b, `":`...)
+			b = appendText(b, value, limit)
 		}
 	}
+
+	b = append(b, `{"Seq":`...)
+	b = strconv.AppendUint(b, r.Seq, 10)
 	field("Time", r.Time, maxLineWord)
 	field("Kind", string(r.Kind), shortText)
 	field("Action", r.Action, maxLineWord)
@@ -45,26 +53,42 @@ func EncodeLine(r *fleet.AuditRecord) []byte {
 	field("Address", r.Address, maxLineWord)
 	field("Target", r.Target, MaxLineText)
 	if r.Count != 0 {
-		b = strconv.AppendInt(append(b, `,"Count":`...), int64(r.Count), 10)
+		b = append(b, `,"Count":`...)
+		b = strconv.AppendInt(b, int64(r.Count), 10)
 	}
-	if len(r.Hosts) > 0 {
-		b = append(b, `,"Hosts":[`...)
-		for _, h := range r.Hosts[:min(len(r.Hosts), MaxLineHosts)] {
-			b = appendText(append(b, `{"InstanceId":`...), string(h.ID), 20)
-			b = append(appendText(append(b, `,"Name":`...), h.Name, maxLineName), `},`...)
-		}
-		b[len(b)-1] = ']'
-	}
+
+	b = appendHosts(b, r.Hosts)
 	b = appendMap(b, `,"Detail":{`, r.Detail)
 	b = appendMap(b, `,"Parameters":{`, r.Parameters)
+
 	field("Voter", string(r.Voter), shortText)
 	field("Observed", r.Observed, shortText)
 	if r.Epoch != 0 {
-		b = strconv.AppendUint(append(b, `,"Epoch":`...), uint64(r.Epoch), 10)
+		b = append(b, `,"Epoch":`...)
+		b = strconv.AppendUint(b, uint64(r.Epoch), 10)
 	}
-	b = strconv.AppendUint(append(b, `,"Index":`...), r.Index, 10)
+	b = append(b, `,"Index":`...)
+	b = strconv.AppendUint(b, r.Index, 10)
 	field("Prev", r.Prev, maxLineWord)
 	return append(b, '}')
+}
+
+// appendHosts appends the field Hosts with up to MaxLineHosts entries, unless there are none.
+func appendHosts(b []byte, hosts []fleet.AuditHost) []byte {
+	if len(hosts) == 0 {
+		return b
+	}
+
+	b = append(b, `,"Hosts":[`...)
+	for _, h := range hosts[:min(len(hosts), MaxLineHosts)] {
+		b = append(b, `{"InstanceId":`...)
+		b = appendText(b, string(h.ID), maxLineID)
+		b = append(b, `,"Name":`...)
+		b = appendText(b, h.Name, maxLineName)
+		b = append(b, `},`...)
+	}
+	b[len(b)-1] = ']' // replaces the last comma
+	return b
 }
 
 // appendMap appends m as a JSON object, omitting empty values. If some entries do not fit, it
@@ -76,22 +100,30 @@ func appendMap(b []byte, opening string, m map[string]string) []byte {
 			keys = append(keys, key)
 		}
 	}
+	if len(keys) == 0 {
+		return b
+	}
 	slices.Sort(keys)
-	start, written := len(b), 0
-	for _, key := range keys {
-		if written == maxLineKeys {
+
+	// Limits shrink as the map uses up its space, but every entry keeps a short text.
+	start := len(b)
+	shrink := func(limit int) int {
+		left := maxLineMap - (len(b) - start)
+		return max(shortText, min(limit, left))
+	}
+
+	b = append(b, opening...)
+	for i, key := range keys {
+		if i == maxLineKeys {
 			b = append(b, `"`+Truncated+`":"`+Truncated+`",`...)
 			break
 		}
-		if written++; written == 1 {
-			b = append(b, opening...)
-		}
-		b = append(appendText(b, key, max(shortText, min(maxLineWord, maxLineMap-(len(b)-start)))), ':')
-		b = append(appendText(b, m[key], max(shortText, min(MaxLineText, maxLineMap-(len(b)-start)))), ',')
+		b = appendText(b, key, shrink(maxLineWord))
+		b = append(b, ':')
+		b = appendText(b, m[key], shrink(MaxLineText))
+		b = append(b, ',')
 	}
-	if written > 0 {
-		b[len(b)-1] = '}'
-	}
+	b[len(b)-1] = '}' // replaces the last comma
 	return b
 }
 
@@ -101,11 +133,15 @@ func appendText(b []byte, text string, limit int) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
 	start := len(b)
+
+	// Most text needs no escapes, so copy as much as possible at once.
 	plain := 0
-	for end := min(len(text), limit); plain < end && text[plain] >= 0x20 && text[plain] < 0x7f && text[plain] != '"' && text[plain] != '\\'; {
+	end := min(len(text), limit)
+	for plain < end && isPlain(text[plain]) {
 		plain++
 	}
 	b = append(b, text[:plain]...)
+
 	for _, r := range text[plain:] {
 		before := len(b)
 		switch {
@@ -113,15 +149,27 @@ func appendText(b []byte, text string, limit int) []byte {
 			b = append(b, '\\', byte(r))
 		case r == '\n':
 			b = append(b, `\n`...)
-		case r < 0x20, r >= 0x7f && r < 0xa0, r >= 0x2028 && r <= 0x202e, r >= 0x2066 && r <= 0x2069:
+		case isControl(r), changesLayout(r):
 			b = append(b, '\\', 'u', hex[r>>12], hex[r>>8&15], hex[r>>4&15], hex[r&15])
 		default:
 			b = utf8.AppendRune(b, r)
 		}
+
+		// Take back the whole character, so that no escape or UTF-8 sequence is split.
 		if len(b)-start > limit {
 			b = append(b[:before], Truncated...)
 			break
 		}
 	}
 	return append(b, '"')
+}
+
+// isPlain reports whether c is printable ASCII that needs no escape in JSON.
+func isPlain(c byte) bool { return ' ' <= c && c <= '~' && c != '"' && c != '\\' }
+
+// changesLayout reports whether r separates lines or changes the writing direction.
+func changesLayout(r rune) bool {
+	separatorOrOverride := 0x2028 <= r && r <= 0x202e
+	isolate := 0x2066 <= r && r <= 0x2069
+	return separatorOrOverride || isolate
 }

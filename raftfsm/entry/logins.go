@@ -1,7 +1,6 @@
 package entry
 
 import (
-	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -30,17 +29,20 @@ func (e *Login) Check() error {
 	if max(len(e.Source), len(e.Claimed)) > MaxSource {
 		return fleet.Errorf(fleet.Invalid, "the source address exceeds %d bytes", MaxSource)
 	}
-	_, err := e.Attestation.Parse(e.Request)
-	return cmp.Or(err, CheckStamp(e.Stamp))
+	if _, err := e.Attestation.Parse(e.Request); err != nil {
+		return err
+	}
+	return CheckStamp(e.Stamp)
 }
 
 // CheckLogin validates a login's fields.
 func CheckLogin(l *fleet.Login) error {
-	invalid := func(text string) bool { return text == "" || len(text) > sso.MaxField }
 	if len(l.Groups) > policy.MaxHeld {
 		return invalidf(validation, "the groups of user %.80q map to more than %d roles", l.User, policy.MaxHeld)
 	}
-	if slices.ContainsFunc(slices.Concat([]string{l.Issuer, l.Subject, l.User}, l.Groups), invalid) {
+
+	invalid := func(text string) bool { return text == "" || len(text) > sso.MaxField }
+	if invalid(l.Issuer) || invalid(l.Subject) || invalid(l.User) || slices.ContainsFunc(l.Groups, invalid) {
 		return invalidf(validation, "invalid Login: the issuer, subject, user and groups must have 1 to %d bytes", sso.MaxField)
 	}
 	return sso.CheckName(l.Provider)

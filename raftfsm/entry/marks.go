@@ -22,6 +22,7 @@ func (e *Marks) Check() error {
 	if len(e.Marks) == 0 || len(e.Marks) > MaxMarks {
 		return fleet.Errorf(fleet.Invalid, "got log positions for %d voters, expected 1 to %d", len(e.Marks), MaxMarks)
 	}
+
 	for i, m := range e.Marks {
 		if _, err := fleet.ParseNodeID(string(m.Node)); err != nil {
 			return err

@@ -49,10 +49,13 @@ func (e *Notes) Check() error {
 		return fleet.Errorf(fleet.Invalid, "expected 1 to %d notes, got %d", MaxNotes, len(e.Notes))
 	}
 	for i := range e.Notes {
-		if n := &e.Notes[i]; len(n.Condition) > MaxConditionKey || len(n.Value) > MaxConditionValue || n.At < 0 || n.At > MaxStamp {
+		n := &e.Notes[i]
+		tooLong := len(n.Condition) > MaxConditionKey || len(n.Value) > MaxConditionValue
+		if tooLong || n.At < 0 || n.At > MaxStamp {
 			return fleet.Errorf(fleet.Invalid, "note %d has an invalid condition or time", i)
 		}
 	}
+
 	if _, err := fleet.ParseNodeID(string(e.Voter)); err != nil {
 		return err
 	}
@@ -83,7 +86,8 @@ func CheckDelivery(d *fleet.Delivery) error {
 		longest = max(longest, len(f.Error))
 	}
 	if len(d.Failures) > KeptFailures || longest > MaxDeliveryError {
-		return fleet.Errorf(fleet.Invalid, "a delivery has more than %d failures, or an error longer than %d bytes", KeptFailures, MaxDeliveryError)
+		return fleet.Errorf(fleet.Invalid, "a delivery has more than %d failures, or an error longer than %d bytes",
+			KeptFailures, MaxDeliveryError)
 	}
 	return nil
 }

@@ -96,10 +96,13 @@ func checkHolder(name, publicKey string) error {
 		return invalidf(validation, "%v", err)
 	}
 	key, err := decodeKey(publicKey)
-	if err == nil && key.IsZero() {
+	if err != nil {
+		return err
+	}
+	if key.IsZero() {
 		return invalidf(validation, "PublicKey is not a valid key")
 	}
-	return err
+	return nil
 }
 
 // keyOf decodes a public key. It returns zero if text is invalid.
@@ -114,11 +117,13 @@ func checkMay(may []string, users bool) error {
 	if len(may) == 0 || len(may) > MaxMay {
 		return invalidf(validation, "May lists %d operations: expected 1 to %d", len(may), MaxMay)
 	}
+
 	seen := map[string]bool{}
 	for _, permission := range may {
 		user, ofUser := strings.CutPrefix(permission, StartSession+":")
 		switch {
 		case users && ofUser && user != "" && CheckRunAs(user) == nil:
+			// A valid StartSession:USER.
 		case permission == AllOperations && len(may) > 1:
 			return invalidf(validation, "May cannot combine * with other operations: * includes all of them")
 		case permission != AllOperations && !operationPattern().MatchString(permission):
@@ -156,6 +161,7 @@ func (r *PutOperatorV1) check() error {
 	if _, err := fleet.ParseOperatorName(r.Name); err != nil {
 		return invalidf(validation, "%v", err)
 	}
+
 	if r.PublicKey != "" {
 		if r.Service {
 			return invalidf(validation, "a service account cannot have a PublicKey")

@@ -23,7 +23,9 @@ func PackIDs(ids []string) (packed []byte, err error) {
 		if _, err := fleet.ParseNodeID(id); err != nil {
 			return nil, err
 		}
-		if packed, err = hex.AppendDecode(packed, []byte("0"+id[len(nodeIDPrefix):])); err != nil {
+		digits := "0" + id[len(nodeIDPrefix):]
+		packed, err = hex.AppendDecode(packed, []byte(digits))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -39,7 +41,10 @@ func (r *SendCommandV1) unpackIDs() error {
 	if err != nil {
 		return err
 	}
-	r.Targets, r.PackedInstanceIds = append([]fleet.Target{{Key: "InstanceIds", Values: ids}}, r.Targets...), nil
+
+	target := fleet.Target{Key: "InstanceIds", Values: ids}
+	r.Targets = append([]fleet.Target{target}, r.Targets...)
+	r.PackedInstanceIds = nil
 	return nil
 }
 
@@ -70,6 +75,7 @@ func unpack(packed []byte) ([]string, error) {
 	if n := len(packed); n == 0 || n%packedIDSize != 0 || n > fleet.MaxHosts*packedIDSize {
 		return nil, invalidf("InvalidTarget", "PackedInstanceIds must have 1 to %d IDs of %d bytes", fleet.MaxHosts, packedIDSize)
 	}
+
 	ids := make([]string, 0, len(packed)/packedIDSize)
 	for id := range slices.Chunk(packed, packedIDSize) {
 		digits := hex.EncodeToString(id)

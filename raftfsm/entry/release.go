@@ -24,6 +24,7 @@ func (e *Release) Check() error {
 	if err := CheckStamp(e.Stamp); err != nil {
 		return err
 	}
+
 	if len(e.Indexes) == 0 || len(e.Indexes) > MaxReleased {
 		return fleet.Errorf(fleet.Invalid, "got %d targets to release, expected 1 to %d", len(e.Indexes), MaxReleased)
 	}
@@ -32,6 +33,7 @@ func (e *Release) Check() error {
 			return fleet.Errorf(fleet.Invalid, "targets to release are not in ascending order at index %d", index)
 		}
 	}
+
 	_, err := fleet.ParseCommandID(string(e.Command))
 	return err
 }

@@ -24,6 +24,7 @@ func parse[T any, P interface {
 	if len(b) > MaxRequest {
 		return nil, fleet.CodeErrorf(fleet.TooLarge, validation, "a request of %d bytes exceeds the limit of %d", len(b), MaxRequest)
 	}
+
 	req := P(new(T))
 	if err := wire.StrictJSON(b, req); err != nil {
 		return nil, invalidf(validation, "cannot parse the request: %v", err)
@@ -49,6 +50,7 @@ func checkTags(tags []Tag) error {
 	if len(tags) > MaxLabels {
 		return invalidf("TooManyTagsError", "%d tags exceed the limit of %d", len(tags), MaxLabels)
 	}
+
 	seen := make(map[string]bool, len(tags))
 	for _, t := range tags {
 		if err := fleet.CheckLabel(t.Key, t.Value); err != nil {
@@ -84,12 +86,15 @@ func checkText(field, s string, max int) error {
 		return invalidf(validation, "%s of %d characters exceeds the limit of %d", field, n, max)
 	}
 	for _, r := range s {
-		if r < 0x20 || r >= 0x7f && r < 0xa0 {
+		if isControl(r) {
 			return invalidf(validation, "%s contains the control character %U", field, r)
 		}
 	}
 	return nil
 }
+
+// isControl reports whether r is a C0 control, DEL or a C1 control.
+func isControl(r rune) bool { return r < 0x20 || (0x7f <= r && r < 0xa0) }
 
 // checkPattern accepts text that matches a pattern.
 func checkPattern(field, s string, pattern *regexp.Regexp, form string) error {

@@ -52,7 +52,8 @@ type history struct {
 
 // EncodeHistory encodes the history blob of a finished command.
 func EncodeHistory(c *fleet.Command, rows []fleet.Invocation) []byte {
-	return append([]byte{historyVersion}, wire.MustMarshal(&history{c.ID, c.Attempt, rows})...)
+	body := wire.MustMarshal(&history{Command: c.ID, Attempt: c.Attempt, Rows: rows})
+	return append([]byte{historyVersion}, body...)
 }
 
 // ParseHistory reads the rows of c from its history. Errors are of kind Corrupt,
@@ -64,6 +65,7 @@ func ParseHistory(b []byte, c *fleet.Command) ([]fleet.Invocation, error) {
 	corrupt := func(format string, args ...any) ([]fleet.Invocation, error) {
 		return nil, fleet.Errorf(fleet.Corrupt, "history of command "+string(c.ID)+": "+format, args...)
 	}
+
 	if len(b) == 0 || b[0] != historyVersion {
 		return corrupt("unsupported format version")
 	}
@@ -74,9 +76,12 @@ func ParseHistory(b []byte, c *fleet.Command) ([]fleet.Invocation, error) {
 	if h.Command != c.ID || h.Attempt != c.Attempt || len(h.Rows) != len(c.Targets) {
 		return corrupt("the contents belong to command %.40q, attempt %d, with %d targets", string(h.Command), h.Attempt, len(h.Rows))
 	}
+
 	for i := range h.Rows {
 		r := &h.Rows[i]
-		if uint64(r.Index) != uint64(i) || !r.State.Valid() || !r.State.Final() || len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
+		final := r.State.Valid() && r.State.Final()
+		validReason := len(r.Reason) <= MaxReason && utf8.ValidString(r.Reason)
+		if uint64(r.Index) != uint64(i) || !final || !validReason {
 			return corrupt("invocation %d is invalid or unfinished", i)
 		}
 	}

@@ -55,6 +55,7 @@ func (r *PutTargetV1) check() error {
 	if err := checkText("Description", r.Description, maxDescription); err != nil {
 		return err
 	}
+
 	if len(r.NodeSet) > MaxNodeSet {
 		return invalidf(validation, "NodeSet of %d bytes exceeds the limit of %d", len(r.NodeSet), MaxNodeSet)
 	}
@@ -64,6 +65,7 @@ func (r *PutTargetV1) check() error {
 	if strings.TrimSpace(r.NodeSet) == "" && len(r.Targets) == 0 {
 		return invalidf(validation, "either NodeSet or Targets is required")
 	}
+
 	if len(r.Targets) > MaxTargetLabels {
 		return invalidf(validation, "%d Targets exceed the limit of %d", len(r.Targets), MaxTargetLabels)
 	}
