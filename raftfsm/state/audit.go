@@ -54,9 +54,13 @@ func (v View) Conditions(prefix string) []*Condition {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
+
 	var found []*Condition
-	for row := it.Next(); row != nil && strings.HasPrefix(row.(*Condition).Key, prefix); row = it.Next() {
-		found = append(found, row.(*Condition))
+	for c := range rowsOf[Condition](it) {
+		if !strings.HasPrefix(c.Key, prefix) {
+			break
+		}
+		found = append(found, c)
 	}
 	return found
 }
@@ -113,6 +117,7 @@ func (t *Txn) Changes() (all Changes) {
 			all.Nodes = appendChange(all.Nodes, c.Before, c.After)
 		}
 	}
+
 	slices.SortFunc(all.Commands, func(a, b Change[fleet.Command]) int { return cmp.Compare(a.After.ID, b.After.ID) })
 	slices.SortFunc(all.Nodes, func(a, b Change[fleet.Node]) int { return cmp.Compare(a.After.ID, b.After.ID) })
 	slices.SortFunc(all.Shards, func(a, b Change[Shard]) int {

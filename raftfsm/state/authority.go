@@ -53,10 +53,15 @@ func (t *Txn) PruneNonces(stamp int64, limit int) {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
+
 	var expired []*Nonce // collect first, because deleting invalidates the iterator
-	for row := it.Next(); row != nil && row.(*Nonce).NotAfter < stamp && len(expired) < limit; row = it.Next() {
-		expired = append(expired, row.(*Nonce))
+	for n := range rowsOf[Nonce](it) {
+		if n.NotAfter >= stamp || len(expired) >= limit {
+			break
+		}
+		expired = append(expired, n)
 	}
+
 	for _, n := range expired {
 		t.remove("nonces", n)
 		if left := t.NonceCount(n.Key) - 1; left > 0 {
@@ -96,8 +101,12 @@ func (v View) RequestsBelow(kind entry.Kind, prefix string) (rows []*Request) {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
-	for row := it.Next(); row != nil && row.(*Request).Kind == kind && strings.HasPrefix(row.(*Request).Object, prefix); row = it.Next() {
-		rows = append(rows, row.(*Request))
+
+	for r := range rowsOf[Request](it) {
+		if r.Kind != kind || !strings.HasPrefix(r.Object, prefix) {
+			break
+		}
+		rows = append(rows, r)
 	}
 	return rows
 }

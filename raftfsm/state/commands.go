@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"strings"
 
@@ -46,7 +47,7 @@ func CommandNotFound(id fleet.CommandID) error {
 // Commands returns up to limit commands, newest first; 0 means no limit. If before is set, it
 // returns only older commands, or none if before does not exist.
 func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {
-	from := ordered(1<<63 - 1)
+	from := ordered(math.MaxInt64)
 	if before != "" {
 		c := v.Command(before)
 		if c == nil {
@@ -54,13 +55,18 @@ func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {
 		}
 		from = createdKey(c)
 	}
+
 	it, err := v.begin().ReverseLowerBound("commands", "created", from)
 	if err != nil {
 		panic(fmt.Sprintf("read commands: %v", err))
 	}
+
 	var out []*fleet.Command
-	for row := it.Next(); row != nil && (limit <= 0 || len(out) < limit); row = it.Next() {
-		if c := row.(*fleet.Command); c.ID != before {
+	for c := range rowsOf[fleet.Command](it) {
+		if limit > 0 && len(out) >= limit {
+			break
+		}
+		if c.ID != before {
 			out = append(out, c)
 		}
 	}
@@ -76,6 +82,7 @@ func (v View) Shard(id fleet.CommandID, n uint32) []fleet.Invocation {
 	if s := first[Shard](v, "shards", "id", shardKey(id, n)); s != nil {
 		return s.Rows
 	}
+
 	c := v.Command(id)
 	if c == nil || c.History != nil {
 		return nil
@@ -84,6 +91,7 @@ func (v View) Shard(id fleet.CommandID, n uint32) []fleet.Invocation {
 	if begin >= uint64(len(c.Targets)) {
 		return nil
 	}
+
 	rows := make([]fleet.Invocation, min(uint64(len(c.Targets))-begin, fleet.ShardSize))
 	for i := range rows {
 		rows[i] = pendingRow(uint32(begin) + uint32(i))
@@ -102,6 +110,7 @@ func (v View) Invocation(id fleet.CommandID, index uint32) *fleet.Invocation {
 		}
 		return nil
 	}
+
 	if c := v.Command(id); c != nil && c.History == nil && int64(index) < int64(len(c.Targets)) {
 		return new(pendingRow(index))
 	}
@@ -134,7 +143,8 @@ func (v View) EachInvocation(id fleet.CommandID) iter.Seq[*fleet.Invocation] {
 		if c == nil || c.History != nil {
 			return
 		}
-		var pending fleet.Invocation
+
+		var pending fleet.Invocation // reused for every row of the shards that are not stored
 		for begin := 0; begin < len(c.Targets); begin += fleet.ShardSize {
 			if s := first[Shard](v, "shards", "id", shardKey(id, uint32(begin/fleet.ShardSize))); s != nil {
 				for i := range s.Rows {
@@ -144,8 +154,10 @@ func (v View) EachInvocation(id fleet.CommandID) iter.Seq[*fleet.Invocation] {
 				}
 				continue
 			}
+
 			for i := begin; i < min(begin+fleet.ShardSize, len(c.Targets)); i++ {
-				if pending = pendingRow(uint32(i)); !yield(&pending) {
+				pending = pendingRow(uint32(i))
+				if !yield(&pending) {
 					return
 				}
 			}
@@ -236,6 +248,7 @@ func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, e
 	if len(selectors) == 0 {
 		return nil, nil
 	}
+
 	chosen := make([]map[string]bool, len(selectors)) // the ID set of each selector that names nodes
 	for i, s := range selectors {
 		if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
@@ -250,13 +263,22 @@ func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, e
 			chosen[i][id] = true
 		}
 	}
+
+	selected := func(n *fleet.Node) bool {
+		for i, s := range selectors {
+			if chosen[i] != nil && !chosen[i][string(n.ID)] {
+				return false
+			}
+			if chosen[i] == nil && !matches(n, s) {
+				return false
+			}
+		}
+		return true
+	}
+
 	var out []fleet.NodeID
 	for _, n := range v.Nodes() {
-		selected := true
-		for i, s := range selectors {
-			selected = selected && (chosen[i][string(n.ID)] || chosen[i] == nil && matches(n, s))
-		}
-		if selected {
+		if selected(n) {
 			out = append(out, n.ID)
 		}
 	}
@@ -271,8 +293,9 @@ func (v View) named(ids []string) ([]fleet.NodeID, error) {
 		}
 		out = append(out, fleet.NodeID(id))
 	}
+
 	slices.Sort(out)
-	if twice := slices.Compact(slices.Clone(out)); len(twice) != len(out) {
+	if unique := slices.Compact(slices.Clone(out)); len(unique) != len(out) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "DuplicateInstanceId", "a host is specified twice")
 	}
 	return out, nil
@@ -280,11 +303,15 @@ func (v View) named(ids []string) ([]fleet.NodeID, error) {
 
 // matches reports whether a label or wildcard selector matches a node.
 func matches(n *fleet.Node, s fleet.Target) bool {
-	switch key, isTag := strings.CutPrefix(s.Key, "tag:"); {
+	key, isTag := strings.CutPrefix(s.Key, "tag:")
+	switch {
 	case s.Key == "InstanceIds":
 		return true // the wildcard "*"; Resolve handles explicit IDs
 	case s.Key == "tag-key":
-		return slices.ContainsFunc(s.Values, func(k string) bool { _, ok := n.Labels[k]; return ok })
+		return slices.ContainsFunc(s.Values, func(k string) bool {
+			_, ok := n.Labels[k]
+			return ok
+		})
 	case isTag:
 		value, ok := n.Labels[key]
 		return ok && slices.Contains(s.Values, value)

@@ -56,6 +56,7 @@ func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 	notFound := func(format string, args ...any) (*fleet.DefinitionVersion, error) {
 		return nil, fleet.Errorf(fleet.NotFound, format, args...)
 	}
+
 	d := v.Definition(typ, name)
 	if d == nil {
 		return notFound("there is no %s %.140q", DefinitionNoun(typ), name)
@@ -66,7 +67,8 @@ func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 	if found := d.Select(selector); found != nil {
 		return found, nil
 	}
-	return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %.100q", DefinitionNoun(typ), name, selector).Because(fleet.NoSuchVersion)
+	return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %.100q", DefinitionNoun(typ), name, selector).
+		Because(fleet.NoSuchVersion)
 }
 
 // DefinitionNoun returns a definition type's name for use in messages.
@@ -75,7 +77,7 @@ func DefinitionNoun(typ string) string {
 		return "identity provider"
 	}
 	b := []byte(typ)
-	b[0] |= 0x20
+	b[0] |= 0x20 // lowercase the first letter, which is ASCII
 	return string(b)
 }
 
@@ -86,10 +88,13 @@ func (v View) Definitions(typ, prefix, after string, limit int) []*fleet.Definit
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
+
 	var out []*fleet.Definition
-	for row := it.Next(); row != nil && (limit <= 0 || len(out) < limit); row = it.Next() {
-		d := row.(*definition)
-		if d.Type != typ || len(d.Name) < len(prefix) || d.Name[:len(prefix)] != prefix {
+	for d := range rowsOf[definition](it) {
+		if limit > 0 && len(out) >= limit {
+			break
+		}
+		if d.Type != typ || !strings.HasPrefix(d.Name, prefix) {
 			break
 		}
 		if d.Name != after {
@@ -106,8 +111,8 @@ func (v View) EachDefinition(typ, prefix string, f func(d *fleet.Definition, dig
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
-	for row := it.Next(); row != nil; row = it.Next() {
-		d := row.(*definition)
+
+	for d := range rowsOf[definition](it) {
 		if d.Type != typ || !strings.HasPrefix(d.Name, prefix) {
 			return
 		}
@@ -191,7 +196,8 @@ func (t *Txn) PutDefineRequest(r *DefineRequest) {
 // DropUnreferenced removes the request at index if nothing refers to it, as when it only
 // removed labels.
 func (t *Txn) DropUnreferenced(index uint64) {
-	if row := first[defined[*DefineRequest]](t.View, "definedrequests", "id", definedIndex(index)); row != nil && row.refs == 0 {
+	row := first[defined[*DefineRequest]](t.View, "definedrequests", "id", definedIndex(index))
+	if row != nil && row.refs == 0 {
 		t.remove("definedrequests", row)
 		t.addBytes(-row.size)
 	}
@@ -202,7 +208,7 @@ func (t *Txn) DropUnreferenced(index uint64) {
 func (t *Txn) PutDefinition(d *fleet.Definition) {
 	old := first[definition](t.View, "definitions", "id", definitionKey(d.Type, d.Name))
 	b := wire.MustMarshal(d)
-	row := &definition{d, fleet.Sum(b), len(b)}
+	row := &definition{Definition: d, digest: fleet.Sum(b), size: len(b)}
 	t.put("definitions", row)
 	t.updateRefs(old, row)
 }
@@ -217,7 +223,9 @@ func (t *Txn) DeleteDefinition(d *fleet.Definition) {
 
 // updateRefs updates reference counts when row replaces old. Either may be nil.
 func (t *Txn) updateRefs(old, row *definition) {
-	contents, requests := map[fleet.Digest]int{}, map[uint64]int{}
+	// Apply only the net changes, or something that both rows refer to could be deleted in between.
+	contents := map[fleet.Digest]int{}
+	requests := map[uint64]int{}
 	count := func(d *definition, by int) {
 		if d == nil {
 			return
@@ -238,22 +246,25 @@ func (t *Txn) updateRefs(old, row *definition) {
 	}
 	count(old, -1)
 	count(row, 1)
+
 	for digest, by := range contents { // map order is safe here, because the updates are independent
-		addRefs(t, "definedcontents", string(digest[:]), by, first[defined[[]byte]])
+		addRefs[[]byte](t, "definedcontents", string(digest[:]), by)
 	}
 	for index, by := range requests {
-		addRefs(t, "definedrequests", definedIndex(index), by, first[defined[*DefineRequest]])
+		addRefs[*DefineRequest](t, "definedrequests", definedIndex(index), by)
 	}
 }
 
 // addRefs adjusts a row's reference count, and deletes the row at zero.
-func addRefs[T any](t *Txn, table, key string, by int, find func(View, string, string, string) *defined[T]) {
-	row := find(t.View, table, "id", key)
+func addRefs[T any](t *Txn, table, key string, by int) {
+	row := first[defined[T]](t.View, table, "id", key)
 	if row == nil || by == 0 {
 		return
 	}
+
 	changed := *row
-	if changed.refs += by; changed.refs > 0 {
+	changed.refs += by
+	if changed.refs > 0 {
 		t.put(table, &changed)
 		return
 	}
@@ -282,10 +293,15 @@ func (t *Txn) PruneRemovals(stamp int64, limit int) {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
+
 	var gone []*fleet.Definition // collect first, because deleting invalidates the iterator
-	for row := it.Next(); row != nil && row.(*definition).Newest().Stamp < stamp && len(gone) < limit; row = it.Next() {
-		gone = append(gone, row.(*definition).Definition)
+	for d := range rowsOf[definition](it) {
+		if d.Newest().Stamp >= stamp || len(gone) >= limit {
+			break
+		}
+		gone = append(gone, d.Definition)
 	}
+
 	for _, d := range gone {
 		t.DeleteDefinition(d)
 	}

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -26,11 +25,13 @@ type Execution struct {
 
 // SignedBy reports whether k voters of a trust.json signed the record.
 func (e *Execution) SignedBy(t *identity.Trust) bool {
+	// Count voters, not signatures, so that a repeated signature counts once.
 	signers := 0
 	for _, voter := range t.Voters {
-		if slices.ContainsFunc(e.Signatures, func(s identity.KeySignature) bool {
+		signed := slices.ContainsFunc(e.Signatures, func(s identity.KeySignature) bool {
 			return s.Key == voter.Key.ID() && identity.Verify(voter.Key, identity.UseDerived, e.Record, s.Signature)
-		}) {
+		})
+		if signed {
 			signers++
 		}
 	}
@@ -52,7 +53,8 @@ func (v View) Execution(id string) *Execution { return first[Execution](v, "exec
 
 // ExecutionNotFound returns the error for an execution that does not exist, or is hidden.
 func ExecutionNotFound(id string) error {
-	return fleet.Errorf(fleet.NotFound, "run %.40q not found", id).WithHint("list them with: fleet window history, fleet runbook history or fleet approve")
+	return fleet.Errorf(fleet.NotFound, "run %.40q not found", id).
+		WithHint("list them with: fleet window history, fleet runbook history or fleet approve")
 }
 
 // Executions returns all executions, by ID.
@@ -110,13 +112,17 @@ func (v View) ForceStopped(id string) bool { return v.Signal(id, fleet.SignalFor
 
 // StepStopped reports whether a request to stop an execution applies to one of its steps.
 func (v View) StepStopped(id string, step *fleet.ExecutionStep) bool {
-	return v.StoppedBy(id) != "" && !step.SurvivesStop() || v.ForceStopped(id)
+	if v.ForceStopped(id) {
+		return true
+	}
+	return v.StoppedBy(id) != "" && !step.SurvivesStop()
 }
 
 // Lineage yields an execution and then its ancestors.
 func (v View) Lineage(e *fleet.Execution) iter.Seq[*fleet.Execution] {
 	return func(yield func(*fleet.Execution) bool) {
-		for at := e; yield(at); {
+		at := e
+		for yield(at) {
 			parent := v.Execution(at.Parent())
 			if parent == nil {
 				return
@@ -164,7 +170,13 @@ type Rollouts struct {
 // returns true if other is nil. Only signed fields are compared, so that a forged snapshot
 // cannot reorder rollouts.
 func (e *Execution) Follows(other *Execution) bool {
-	return other == nil || cmp.Or(cmp.Compare(e.Source, other.Source), cmp.Compare(e.Due, other.Due)) > 0
+	if other == nil {
+		return true
+	}
+	if e.Source != other.Source {
+		return e.Source > other.Source
+	}
+	return e.Due > other.Due
 }
 
 // Rollouts returns the open, last and active rollouts of an association.
@@ -180,6 +192,7 @@ func (v View) Rollouts(name string) (r Rollouts) {
 			r.Active = e
 		}
 	}
+
 	if r.Active != nil && v.SourceOf(&r.Active.Execution) == nil {
 		r.Active = nil
 	}
@@ -200,7 +213,8 @@ func (v View) ActiveOwner(version *fleet.DefinitionVersion, stamp int64) (*fleet
 	if o := v.Owner(OwnerName(version), version.Stamp); o != nil && !o.Over(stamp) {
 		return o, nil
 	}
-	return nil, fleet.Errorf(fleet.Denied, "its owner %s was removed or has expired", OwnerName(version)).WithHint("put it again to become its owner")
+	return nil, fleet.Errorf(fleet.Denied, "its owner %s was removed or has expired", OwnerName(version)).
+		WithHint("put it again to become its owner")
 }
 
 // Starter returns the principal that started an execution, unless they are gone or expired.
@@ -219,11 +233,20 @@ const CleanupGrace = time.Hour
 func (v View) runner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	if v.Features() >= entry.AccessLevel && e.Started != 0 {
 		o, err := v.Sponsor(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart), stamp)
-		if err == nil && (!o.Over(stamp) || e.Run != nil && !o.Over(stamp-int64(CleanupGrace)) && !policy.KillsAtExpiry(policy.Unlock(o, e.Role))) {
+		if err == nil && mayContinue(o, e, stamp) {
 			return o, nil
 		}
 	}
 	return v.Starter(e, stamp)
+}
+
+// mayContinue reports whether an execution can still use its sponsor's permissions at stamp.
+func mayContinue(sponsor *fleet.Operator, e *fleet.Execution, stamp int64) bool {
+	if !sponsor.Over(stamp) {
+		return true
+	}
+	inGrace := e.Run != nil && !sponsor.Over(stamp-int64(CleanupGrace))
+	return inGrace && !policy.KillsAtExpiry(policy.Unlock(sponsor, e.Role))
 }
 
 // ExecutionOwner returns the principal whose permissions limit an execution. It can have expired;
@@ -234,12 +257,16 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 			return nil, fleet.Errorf(fleet.Conflict, "run %s, which started it, has ended", e.Parent())
 		}
 		parent := &v.Execution(e.Parent()).Execution
+
 		// A run that has started may finish even if its window is removed.
-		if o := v.Owner(parent.Owner, parent.Started); parent.Type == fleet.WindowType && v.SourceOf(parent) == nil && o != nil && !o.Over(stamp) {
-			return o, nil
+		if parent.Type == fleet.WindowType && v.SourceOf(parent) == nil {
+			if o := v.Owner(parent.Owner, parent.Started); o != nil && !o.Over(stamp) {
+				return o, nil
+			}
 		}
 		return v.ExecutionOwner(parent, stamp)
 	}
+
 	if e.Personal() {
 		o, err := v.runner(e, stamp)
 		if err != nil || e.Role == "" {
@@ -250,6 +277,7 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 		}
 		return policy.Unlock(o, e.Role), nil
 	}
+
 	version := v.SourceOf(e)
 	if version == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "the %s was removed", DefinitionNoun(e.Type))

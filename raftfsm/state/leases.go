@@ -49,7 +49,10 @@ func (l *Lease) End() int64 {
 	return l.Until
 }
 
-func leaseKey(l *Lease) string { id := l.Key.ID(); return string(id[:]) }
+func leaseKey(l *Lease) string {
+	id := l.Key.ID()
+	return string(id[:])
+}
 
 func leaseNameKey(name fleet.OperatorName, end int64) string {
 	return string(name) + "\x00" + ordered(end)
@@ -64,12 +67,17 @@ func (v View) Leases() []*Lease { return all[Lease](v, "leases", "id") }
 // LeaseNamed returns the lease with this name that has not ended at stamp and whose
 // parent still exists, or nil.
 func (v View) LeaseNamed(name fleet.OperatorName, stamp int64) *Lease {
+	// The index is ordered by name and then by end, so this skips the leases that have ended.
 	it, err := v.begin().LowerBound("leases", "name", leaseNameKey(name, stamp+1))
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
-	for row := it.Next(); row != nil && row.(*Lease).Name == name; row = it.Next() {
-		if l := row.(*Lease); v.LeaseInUse(l, stamp) {
+
+	for l := range rowsOf[Lease](it) {
+		if l.Name != name {
+			break
+		}
+		if v.LeaseInUse(l, stamp) {
 			return l
 		}
 	}
@@ -86,9 +94,16 @@ func (v View) hasIssuer(l *Lease) bool {
 	if login := v.loginOf(l); login != nil {
 		return login.Revoked == 0 && v.hasIssuer(login)
 	}
-	if l.Login != nil && (l.Attestation != nil || !v.hasProvider(l)) {
-		return v.hasProvider(l)
+
+	if l.Login != nil {
+		if !v.hasProvider(l) {
+			return false
+		}
+		if l.Attestation != nil {
+			return true // an OIDC login has no parent; a directory login also needs its console
+		}
 	}
+
 	if l.Creator != "" {
 		return v.serviceOf(l, Present) != nil
 	}
@@ -140,7 +155,9 @@ func (v View) LeaseStatus(l *Lease, now int64) string {
 	case !v.hasIssuer(l):
 		return fleet.LeaseRevoked
 	}
-	switch o, err := v.leaseHolder(l, Present); {
+
+	o, err := v.leaseHolder(l, Present)
+	switch {
 	case err == nil && !o.Over(now):
 		return fleet.LeaseActive
 	case err == nil && !o.EndsWithParent: // it reached the limit of a role
@@ -185,8 +202,12 @@ func (v View) LeasesToReview(stamp int64, limit int) (due []*Lease) {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
-	for row := it.Next(); row != nil && row.(*Lease).Review < stamp && len(due) < limit; row = it.Next() {
-		due = append(due, row.(*Lease))
+
+	for l := range rowsOf[Lease](it) {
+		if l.Review >= stamp || len(due) >= limit {
+			break
+		}
+		due = append(due, l)
 	}
 	return due
 }

@@ -17,9 +17,12 @@ import (
 // Provider returns an identity provider and its version.
 func (v View) Provider(name string) (*fleet.IdentityProvider, *fleet.DefinitionVersion, error) {
 	version := v.Newest(fleet.ProviderType, name)
-	if since := v.RolesSince(); version == nil || since == 0 || version.Stamp <= since { // the signers of earlier definitions were not checked
+	since := v.RolesSince()
+	// The signers of definitions from below entry.RoleLevel were not checked.
+	if version == nil || since == 0 || version.Stamp <= since {
 		return nil, nil, fleet.Errorf(fleet.NotFound, "identity provider %.80q not found", name)
 	}
+
 	p, err := sso.Decode(v.DefinedContent(version.Content))
 	return p, version, err
 }
@@ -45,14 +48,19 @@ func (v View) hasProvider(l *Lease) bool {
 func (v View) LoginProblem(l *Lease) string {
 	name := l.Login.Provider
 	p, _, err := v.Provider(name)
-	switch {
-	case err != nil || !v.hasProvider(l):
+	if err != nil || !v.hasProvider(l) {
 		return "identity provider " + name + " was removed"
-	case l.Login.Issuer != sso.Issuer(name, p) || (p.OIDC != nil) != (l.Attestation != nil):
+	}
+
+	providerIsOIDC := p.OIDC != nil
+	loginIsOIDC := l.Attestation != nil
+	if l.Login.Issuer != sso.Issuer(name, p) || providerIsOIDC != loginIsOIDC {
 		return "identity provider " + name + " has another issuer"
-	case p.LDAP != nil && !slices.Contains(p.LDAP.Consoles, string(l.Parent)):
+	}
+	if p.LDAP != nil && !slices.Contains(p.LDAP.Consoles, string(l.Parent)) {
 		return fmt.Sprintf("operator %q is not a console of identity provider %s", l.Parent, name)
 	}
+
 	given, _ := sso.Roles(p, l.Login.Groups)
 	for _, role := range l.Roles {
 		if !slices.Contains(given, role) {
@@ -68,8 +76,12 @@ func (v View) LeasesNamed(name fleet.OperatorName) (rows []*Lease) {
 	if err != nil {
 		panic(err) // the schema is a constant
 	}
-	for row := it.Next(); row != nil && row.(*Lease).Name == name; row = it.Next() {
-		rows = append(rows, row.(*Lease))
+
+	for l := range rowsOf[Lease](it) {
+		if l.Name != name {
+			break
+		}
+		rows = append(rows, l)
 	}
 	return rows
 }
@@ -108,7 +120,8 @@ func (v View) Holds(o *fleet.Operator, key fleet.KeyID) bool {
 // newestLogin returns the last active login of a person, or nil.
 func (v View) newestLogin(name fleet.OperatorName, now int64) (newest *Lease) {
 	for _, l := range v.LeasesNamed(name) {
-		if l.Login != nil && (newest == nil || l.Created >= newest.Created) && v.LeaseStatus(l, now) == fleet.LeaseActive {
+		newer := newest == nil || l.Created >= newest.Created
+		if l.Login != nil && newer && v.LeaseStatus(l, now) == fleet.LeaseActive {
 			newest = l
 		}
 	}

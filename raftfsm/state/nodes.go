@@ -39,8 +39,12 @@ func (v View) NodesAfter(after string) iter.Seq[*fleet.Node] {
 		if err != nil {
 			panic(fmt.Sprintf("read nodes: %v", err))
 		}
-		for row := it.Next(); row != nil; row = it.Next() {
-			if n := row.(*fleet.Node); string(n.ID) > after && !yield(n) {
+
+		for n := range rowsOf[fleet.Node](it) {
+			if string(n.ID) <= after { // the lower bound is inclusive
+				continue
+			}
+			if !yield(n) {
 				return
 			}
 		}

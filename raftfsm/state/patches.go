@@ -61,8 +61,10 @@ func (v View) ConditionValue(key string) string {
 
 // PatchHost returns a host's patching state.
 func (v View) PatchHost(id fleet.NodeID) PatchHost {
-	parts := append(strings.SplitN(v.ConditionValue(PatchHostPrefix+string(id)), " ", 3), "", "")
-	return PatchHost{parts[0], parts[1] == "true", parts[2]}
+	value := v.ConditionValue(PatchHostPrefix + string(id))
+	kind, rest, _ := strings.Cut(value, " ")
+	drained, text, _ := strings.Cut(rest, " ")
+	return PatchHost{Kind: kind, Drained: drained == "true", Text: text}
 }
 
 // PatchUnreached returns the start and the ID of the last patch run that did not succeed on a host.

@@ -37,9 +37,14 @@ func (v View) CommandPeople(c *fleet.Command) []fleet.OperatorName {
 
 // ExecutionPerson returns the person who started an execution or its outermost parent, or "".
 func (v View) ExecutionPerson(id string) fleet.OperatorName {
-	for e := v.Execution(id); e != nil && e.Parent() != ""; e = v.Execution(id) {
+	for {
+		e := v.Execution(id)
+		if e == nil || e.Parent() == "" {
+			break
+		}
 		id = e.Parent()
 	}
+
 	if start := v.Signal(id, fleet.SignalStart); start != nil {
 		return v.PersonOf(start.Proof)
 	}

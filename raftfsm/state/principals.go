@@ -4,7 +4,6 @@ package state
 // for every permission check: the stored row of a role holder allows nothing.
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -42,10 +41,14 @@ func (v View) PrincipalNamed(name fleet.OperatorName, now int64) (*fleet.Operato
 	if o := v.Operator(name); o != nil {
 		return v.WithRules(o, Present), nil
 	}
-	if l := cmp.Or(v.newestLogin(name, now), v.LeaseNamed(name, now)); l != nil {
+	if l := v.newestLogin(name, now); l != nil {
 		return v.leaseHolder(l, Present)
 	}
-	return nil, fleet.Errorf(fleet.NotFound, "operator or lease %.80q not found", name).WithHint("list them with: fleet operator ls, fleet lease ls")
+	if l := v.LeaseNamed(name, now); l != nil {
+		return v.leaseHolder(l, Present)
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "operator or lease %.80q not found", name).
+		WithHint("list them with: fleet operator ls, fleet lease ls")
 }
 
 func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) (*fleet.Operator, error) {
@@ -56,6 +59,7 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 			}
 		}
 	}
+
 	o, err := v.FindOperator(name)
 	switch {
 	case err != nil:
@@ -74,12 +78,16 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
 	for _, g := range slices.Backward(o.Past) {
+		hasRoles := len(was.Roles) > 0 || len(g.Roles) > 0
 		switch {
 		case g.Changed > stamp:
-			was.May, was.Roles, was.Until = g.May, g.Roles, g.Until
-		case g.Changed == stamp && len(was.Roles)+len(g.Roles) == 0 && !o.Service():
+			was.May = g.May
+			was.Roles = g.Roles
+			was.Until = g.Until
+		case g.Changed == stamp && !hasRoles && !o.Service():
 			was.May = slices.Concat(was.May, g.May)
-			if was.Until != 0 && (g.Until == 0 || g.Until > was.Until) {
+			lastedLonger := g.Until == 0 || g.Until > was.Until // 0 means no expiry
+			if was.Until != 0 && lastedLonger {
 				was.Until = g.Until
 			}
 		}
@@ -109,6 +117,7 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if l.Revoked != 0 && l.Revoked < stamp {
 		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
 	}
+
 	o := v.WithRules(l.Holder(), stamp)
 	if l.Login == nil || l.Attestation == nil { // an OIDC login has no parent
 		if err := v.limitToParent(l, o, stamp); err != nil {
@@ -120,18 +129,26 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 			return nil, unauthenticated("lease %q is suspended: %s", l.Name, problem)
 		}
 	}
-	switch {
-	case l.Attestation == nil:
-	case stamp == Present && (l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust())): // see Endorsed
-		return nil, outdated("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
-	case l.Login != nil:
-	case v.Role(l.Roles[0]).VersionAt(stamp).Stamp > l.Stamp:
-		return nil, outdated("lease %q is suspended: role %s changed after it was approved", l.Name, l.Roles[0])
-	default:
-		o = policy.Unlock(o, l.Roles[0])
+
+	if l.Attestation != nil && stamp == Present { // see Endorsed
+		if l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust()) {
+			return nil, outdated("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
+		}
 	}
+
+	// An approval covers one role, as it was at that time.
+	approved := l.Attestation != nil && l.Login == nil
+	if approved {
+		role := l.Roles[0]
+		if v.Role(role).VersionAt(stamp).Stamp > l.Stamp {
+			return nil, outdated("lease %q is suspended: role %s changed after it was approved", l.Name, role)
+		}
+		o = policy.Unlock(o, role)
+	}
+
 	if limit := v.leaseLimit(l, o, stamp); limit != 0 && l.Stamp+limit < o.Until {
-		o.Until, o.EndsWithParent = l.Stamp+limit, false
+		o.Until = l.Stamp + limit
+		o.EndsWithParent = false
 	}
 	return o, nil
 }
@@ -142,12 +159,23 @@ func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 	limit, _ := policy.Cap(o)
 	for _, held := range o.Held {
 		role := v.Role(held.Name)
-		for i := 1; role != nil && i < len(role.Versions) && role.Versions[i].Stamp <= stamp; i++ {
+		if role == nil { // a built-in role has no history
+			continue
+		}
+
+		for i := 1; i < len(role.Versions); i++ {
 			old := &role.Versions[i-1]
-			d := policy.MaxDuration(old.Terms)
+			replacedAt := role.Versions[i].Stamp
+			if replacedAt > stamp {
+				break
+			}
+
+			oldLimit := policy.MaxDuration(old.Terms)
 			applied := old.Approvers == nil || l.Execution != ""
-			if d != 0 && applied && l.Stamp+int64(d) < role.Versions[i].Stamp && (limit == 0 || d < limit) {
-				limit = d
+			reached := oldLimit != 0 && l.Stamp+int64(oldLimit) < replacedAt
+			shorter := limit == 0 || oldLimit < limit
+			if applied && reached && shorter {
+				limit = oldLimit
 			}
 		}
 	}
@@ -161,27 +189,44 @@ func outdated(format string, args ...any) error {
 // limitToParent caps o's expiry at that of the lease's parent, or returns an error if the
 // parent no longer authorizes the lease.
 func (v View) limitToParent(l *Lease, o *fleet.Operator, stamp int64) error {
-	parent, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
-	if login := v.loginOf(l); login != nil {
-		if parent, err = v.leaseHolder(login, stamp); err != nil {
-			return unauthenticated("lease %q is suspended: %w", l.Name, err)
-		}
-	}
-	if l.Creator != "" {
-		if parent, err = v.serviceOf(l, stamp), nil; parent == nil {
-			return unauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
-		}
-	}
+	parent, err := v.parentOf(l, stamp)
 	if err != nil {
-		return unauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
+		return err
 	}
+
 	if parent.Until != 0 && parent.Until < o.Until {
-		o.Until, o.EndsWithParent = parent.Until, true
+		o.Until = parent.Until
+		o.EndsWithParent = true
 	}
 	if what, lacks := policy.Of(parent).Lacks(policy.Of(o)); lacks {
 		return unauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)
 	}
 	return nil
+}
+
+// parentOf returns the login, service account or operator that a lease depends on, as it was at a time.
+func (v View) parentOf(l *Lease, stamp int64) (*fleet.Operator, error) {
+	if login := v.loginOf(l); login != nil {
+		person, err := v.leaseHolder(login, stamp)
+		if err != nil {
+			return nil, unauthenticated("lease %q is suspended: %w", l.Name, err)
+		}
+		return person, nil
+	}
+
+	if l.Creator != "" {
+		account := v.serviceOf(l, stamp)
+		if account == nil {
+			return nil, unauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
+		}
+		return account, nil
+	}
+
+	issuer, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
+	if err != nil {
+		return nil, unauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
+	}
+	return issuer, nil
 }
 
 // PersonOf returns who signed a stored proof: an operator, a person who logged in, or the issuer of another lease.
@@ -199,7 +244,14 @@ func (v View) PersonOf(proof []byte) fleet.OperatorName {
 // Holder returns a lease in the form of an operator row.
 func (l *Lease) Holder() *fleet.Operator {
 	return &fleet.Operator{
-		Name: l.Name, Keys: []fleet.PublicKey{l.Key}, May: l.May, Roles: l.Roles, Created: l.Created, Until: l.Until, Parent: l.Parent, Login: l.Login,
+		Name:    l.Name,
+		Keys:    []fleet.PublicKey{l.Key},
+		May:     l.May,
+		Roles:   l.Roles,
+		Created: l.Created,
+		Until:   l.Until,
+		Parent:  l.Parent,
+		Login:   l.Login,
 		Creator: l.Creator,
 	}
 }
@@ -228,11 +280,16 @@ func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 	if c.Execution != "" { // a later operator with the owner's name inherits nothing
 		return c.Operator == o.Name && o.Created <= c.Created
 	}
+
 	// Skip the LeaseCount shortcut for logins: the count drops when leases are pruned, and Restore
 	// must agree with Apply.
-	if c.Operator != o.Name && o.Login == nil && (len(o.Keys) == 0 || v.LeaseCount(o.Keys[0].ID()) == 0) {
-		return false
+	if c.Operator != o.Name && o.Login == nil {
+		issuedLeases := len(o.Keys) > 0 && v.LeaseCount(o.Keys[0].ID()) != 0
+		if !issuedLeases {
+			return false
+		}
 	}
+
 	p, err := v.proofOf(entry.KindSendCommand, string(c.ID))
 	if err != nil {
 		return false
@@ -241,8 +298,11 @@ func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 }
 
 func (v View) holdsOrIssued(o *fleet.Operator, key fleet.KeyID) bool {
+	if v.Holds(o, key) {
+		return true
+	}
 	l := v.Lease(key)
-	return v.Holds(o, key) || l != nil && v.Holds(o, l.ParentKey)
+	return l != nil && v.Holds(o, l.ParentKey)
 }
 
 // ServiceAccountAt returns the service account that had a name at a time, or nil.
@@ -253,6 +313,7 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 			o = &f.Operator
 		}
 	}
+
 	if o == nil || !o.Service() || o.Created > stamp {
 		return nil
 	}
@@ -264,7 +325,13 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 // object, unless the operator was re-created before feature level 5.
 func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
 	o := v.Operator(name)
-	if since := v.RolesSince(); o == nil || since != 0 && o.Created > max(stamp, since) {
+	if o == nil {
+		return nil
+	}
+
+	since := v.RolesSince()
+	recreated := since != 0 && o.Created > max(stamp, since)
+	if recreated {
 		return nil
 	}
 	return v.WithRules(o, Present)

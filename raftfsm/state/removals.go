@@ -45,19 +45,27 @@ func Removed(r *fleet.Removal) error {
 // RemovedText describes how and when a node was removed.
 func RemovedText(r *fleet.Removal) string {
 	at := time.Unix(0, r.At).UTC().Format(time.RFC3339)
-	if r.ReplacedBy != "" {
-		return "node " + string(r.Node.ID) + " (" + r.Node.Name + ") was replaced by node " + string(r.ReplacedBy) + " at " + at
+	node := "node " + string(r.Node.ID) + " (" + r.Node.Name + ")"
+
+	switch {
+	case r.ReplacedBy != "":
+		return node + " was replaced by node " + string(r.ReplacedBy) + " at " + at
+	case r.Operator == "":
+		return node + " left the fleet by itself at " + at
+	default:
+		return node + " was removed from the fleet by " + string(r.Operator) + " at " + at
 	}
-	if r.Operator == "" {
-		return "node " + string(r.Node.ID) + " (" + r.Node.Name + ") left the fleet by itself at " + at
-	}
-	return "node " + string(r.Node.ID) + " (" + r.Node.Name + ") was removed from the fleet by " + string(r.Operator) + " at " + at
 }
 
 // Successor returns the latest replacement of a host, or id if it was not replaced.
 func (v View) Successor(id fleet.NodeID) fleet.NodeID {
 	// Limit the number of hops, because a snapshot could contain a cycle of replacements.
-	for hops, r := 0, v.Removal(id); r != nil && r.ReplacedBy != "" && hops < 1000; hops, r = hops+1, v.Removal(id) {
+	const maxHops = 1000
+	for range maxHops {
+		r := v.Removal(id)
+		if r == nil || r.ReplacedBy == "" {
+			break
+		}
 		id = r.ReplacedBy
 	}
 	return id

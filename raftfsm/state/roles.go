@@ -91,10 +91,11 @@ func (v View) AccessKeys(stamp int64) map[string]bool {
 func (t *Txn) AddRoleVersion(name string, version RoleVersion) {
 	role := &Role{Name: name}
 	if old := t.Role(name); old != nil {
-		role.Versions = slices.Clip(old.Versions)
+		role.Versions = slices.Clip(old.Versions) // so that append copies: readers share the old row
 	}
 	role.Versions = append(role.Versions, version)
 	t.put("roles", role)
+
 	for _, rule := range version.Rules {
 		for key, value := range rule.Labels {
 			t.put("accesslabels", &Label{key, value})

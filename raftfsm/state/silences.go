@@ -26,7 +26,9 @@ func (v View) Silences(now int64) (active, ended []fleet.Silence) {
 		code, subject, _ := strings.Cut(strings.TrimPrefix(c.Key, silencePrefix), "/")
 		end, reason, _ := strings.Cut(c.Value, " ")
 		seconds, _ := strconv.ParseInt(end, 10, 64) // an invalid one has ended
-		if s := (fleet.Silence{Code: code, Subject: subject, Until: fleet.Instant(seconds), Reason: reason}); now < s.Until.Nanos() {
+
+		s := fleet.Silence{Code: code, Subject: subject, Until: fleet.Instant(seconds), Reason: reason}
+		if now < s.Until.Nanos() {
 			active = append(active, s)
 		} else {
 			ended = append(ended, s)

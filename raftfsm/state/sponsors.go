@@ -23,19 +23,27 @@ func (v View) Sponsor(kind entry.Kind, object string, now int64) (*fleet.Operato
 	if l == nil || l.Name != p.Operator {
 		return v.Principal(p.Operator, p.Key)
 	}
+
 	o, err := v.holderUntilEnd(l, now)
-	if l.Login == nil || l.Revoked != 0 || err != nil {
-		return o, err
+	if err != nil {
+		return nil, err
 	}
+	if l.Login == nil || l.Revoked != 0 {
+		return o, nil
+	}
+
+	// A later login takes over if it lasts longer and has at least the same permissions.
 	had := policy.Of(o)
 	for _, later := range v.LeasesNamed(l.Name) {
 		if later.Login == nil || later.Created < l.Created || later.End() <= o.Until {
 			continue
 		}
-		if renewed, err := v.holderUntilEnd(later, now); err == nil && renewed.Until > o.Until {
-			if _, lacks := policy.Of(renewed).Lacks(had); !lacks {
-				o = renewed
-			}
+		renewed, err := v.holderUntilEnd(later, now)
+		if err != nil || renewed.Until <= o.Until {
+			continue
+		}
+		if _, lacks := policy.Of(renewed).Lacks(had); !lacks {
+			o = renewed
 		}
 	}
 	return o, nil
@@ -50,12 +58,15 @@ func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
 	case l.Withdrawn != 0:
 		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Withdrawn))
 	case l.Login == nil && l.Revoked != 0:
-		return v.leaseHolder(l, Present)
+		return v.leaseHolder(l, Present) // reports the revocation
 	}
+
 	end := min(l.End(), login.End())
 	if end > now && login.Revoked == 0 {
 		return v.leaseHolder(l, Present)
 	}
+
+	// The lease has ended. Its past state does not show a later loss of its issuer or provider.
 	if !v.hasIssuer(login) {
 		return nil, unauthenticated("the issuer of lease %q was removed", login.Name)
 	}
@@ -64,11 +75,13 @@ func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
 			return nil, unauthenticated("lease %q is suspended: %s", login.Name, problem)
 		}
 	}
+
 	o, err := v.leaseHolder(l, end)
-	if err == nil {
-		o.Until = min(o.Until, end, now) // now can lag behind the stamp of a logout
+	if err != nil {
+		return nil, err
 	}
-	return o, err
+	o.Until = min(o.Until, end, now) // now can lag behind the stamp of a logout
+	return o, nil
 }
 
 // Withdrawn reports whether a login was revoked other than by logging out, even after its expiry.

@@ -17,6 +17,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -117,6 +118,17 @@ func all[T any](v View, table, index string, key ...any) []*T {
 	return rows
 }
 
+// rowsOf yields the rows of an iterator. A write transaction must not change the table meanwhile.
+func rowsOf[T any](it memdb.ResultIterator) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		for row := it.Next(); row != nil; row = it.Next() {
+			if !yield(row.(*T)) {
+				return
+			}
+		}
+	}
+}
+
 // watch returns a channel that is closed when any row of the table changes.
 func (v View) watch(table string) <-chan struct{} {
 	it, err := v.begin().Get(table, "id")
@@ -165,21 +177,26 @@ func (k multiKeyed[T]) FromObject(row any) (bool, [][]byte, error) {
 	return len(out) > 0, out, nil
 }
 
+// id returns a table's primary index.
 func id[T any](key func(*T) string) *memdb.IndexSchema {
 	return &memdb.IndexSchema{Name: "id", Unique: true, Indexer: always(key)}
 }
 
+// always returns an indexer that includes every row.
 func always[T any](key func(*T) string) keyed[T] {
 	return keyed[T]{key: func(row *T) (string, bool) { return key(row), true }}
 }
 
 // ordered encodes a number so that strings sort in numeric order.
 func ordered(n int64) string {
+	const signBit = 1 << 63 // flipped, so that negative numbers sort first
+
 	var b [8]byte
-	binary.BigEndian.PutUint64(b[:], uint64(n)^1<<63)
+	binary.BigEndian.PutUint64(b[:], uint64(n)^signBit)
 	return string(b[:])
 }
 
+// only is the key of a table that has a single row.
 func only[T any](*T) string { return "" }
 
 func table(name string, indexes ...*memdb.IndexSchema) *memdb.TableSchema {
@@ -194,11 +211,13 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 	"fleet": table("fleet", id(only[Fleet])),
 	"trust": table("trust", id(only[trustRow])),
 	"clock": table("clock", id(only[clockRow])),
+
 	"operators": table("operators",
 		id(func(o *fleet.Operator) string { return string(o.Name) }),
 		&memdb.IndexSchema{Name: "key", AllowMissing: true, Indexer: multiKeyed[fleet.Operator]{keys: operatorKeys}}),
 	"appointments":    table("appointments", id(func(a *Appointment) string { return indexKey(a.Index) })),
 	"formeroperators": table("formeroperators", id(func(f *FormerOperator) string { return indexKey(f.Index) })),
+
 	"activations": table("activations",
 		id(func(a *fleet.Activation) string { return string(a.ID) })),
 	"nodes": table("nodes",
@@ -214,12 +233,14 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "activation", AllowMissing: true, Indexer: keyed[fleet.Removal]{
 			key: func(r *fleet.Removal) (string, bool) { return string(r.Node.Activation), r.Node.Activation != "" },
 		}}),
+
 	"commands": table("commands",
 		id(func(c *fleet.Command) string { return string(c.ID) }),
 		&memdb.IndexSchema{Name: "created", Unique: true, Indexer: always(createdKey)},
 		&memdb.IndexSchema{Name: "open", Unique: true, AllowMissing: true, Indexer: keyed[fleet.Command]{
 			key: func(c *fleet.Command) (string, bool) { return createdKey(c), c.Open() },
 		}}),
+
 	"executions": table("executions",
 		id(func(e *Execution) string { return e.ID }),
 		&memdb.IndexSchema{Name: "source", Indexer: always(func(e *Execution) string { return sourceKey(e.Type, e.Name) })},
@@ -227,16 +248,19 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 			key: func(e *Execution) (string, bool) { return "open", e.Open() },
 		}}),
 	"signingtrusts": table("signingtrusts", id(func(t *SigningTrust) string { return trustKey(t.Epoch, t.Version) })),
-	"gossipkeys":    table("gossipkeys", id(only[GossipKeys])),
-	"secretkey":     table("secretkey", id(only[SecretKey])),
-	"targets":       table("targets", id(func(t *fleet.SavedTarget) string { return string(t.Name) })),
-	"shards":        table("shards", id(func(s *Shard) string { return shardKey(s.Command, s.N) })),
-	"contents":      table("contents", id(func(c *content) string { return string(c.digest[:]) })),
+
+	"gossipkeys": table("gossipkeys", id(only[GossipKeys])),
+	"secretkey":  table("secretkey", id(only[SecretKey])),
+	"targets":    table("targets", id(func(t *fleet.SavedTarget) string { return string(t.Name) })),
+	"shards":     table("shards", id(func(s *Shard) string { return shardKey(s.Command, s.N) })),
+	"contents":   table("contents", id(func(c *content) string { return string(c.digest[:]) })),
+
 	"requests": table("requests",
 		id(func(r *Request) string { return requestKey(r.Kind, r.Object) }),
 		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[Request]{
 			key: func(r *Request) (string, bool) { return signerKey(r.Proof) },
 		}}),
+
 	"roles":        table("roles", id(func(r *Role) string { return r.Name })),
 	"accesslabels": table("accesslabels", id(labelKey)),
 	"leases": table("leases",
@@ -248,12 +272,14 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "person", AllowMissing: true, Indexer: keyed[Lease]{key: personOf}},
 		&memdb.IndexSchema{Name: "review", Indexer: always(func(l *Lease) string { return ordered(l.Review) })}),
 	"leasecounts": table("leasecounts", id(func(c *leaseCount) string { return string(c.parent[:]) })),
+
 	"nonces": table("nonces",
 		id(func(n *Nonce) string { return nonceKey(n.Key, n.Nonce) }),
 		&memdb.IndexSchema{Name: "expiry", Indexer: always(func(n *Nonce) string { return ordered(n.NotAfter) })}),
 	"features":  table("features", id(only[featuresRow])),
 	"marks":     table("marks", id(func(m *fleet.VoterMark) string { return string(m.Node) })),
 	"schedules": table("schedules", id(func(s *fleet.BackupSchedule) string { return string(s.Name) })),
+
 	"definitions": table("definitions",
 		id(func(d *definition) string { return definitionKey(d.Type, d.Name) }),
 		&memdb.IndexSchema{Name: "removed", AllowMissing: true, Indexer: keyed[definition]{
@@ -265,6 +291,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[defined[*DefineRequest]]{
 			key: func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) },
 		}}),
+
 	"audit":        table("audit", id(only[Audit])),
 	"conditions":   table("conditions", id(func(c *Condition) string { return c.Key })),
 	"deliveries":   table("deliveries", id(func(d *fleet.Delivery) string { return d.Name })),
