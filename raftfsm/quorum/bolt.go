@@ -45,8 +45,11 @@ var order = binary.NativeEndian
 var boltBuckets = []string{"conf", "logs"}
 
 type boltMeta struct {
-	pageSize                      uint32
-	root, freelist, pages, commit uint64
+	pageSize uint32
+	root     uint64 // page of the root bucket
+	freelist uint64
+	pages    uint64 // number of pages in use
+	commit   uint64 // transaction ID
 }
 
 // boltFileReader walks one file.
@@ -63,6 +66,7 @@ func checkBolt(path string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -80,6 +84,7 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 	if size > maxBoltBytes {
 		return fmt.Errorf("the file is too large (%d bytes)", size)
 	}
+
 	first, err := readMeta(f, 0, 0)
 	if err != nil {
 		return err
@@ -91,12 +96,15 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 	if first.pageSize != second.pageSize {
 		return errors.New("the two meta pages have different page sizes")
 	}
+
 	// Commits alternate between the two meta pages.
 	r := &boltFileReader{file: f, meta: first}
 	if second.commit > first.commit {
 		r.meta = second
 	}
-	if first.commit%2 != 0 || second.commit%2 != 1 || max(first.commit, second.commit)-min(first.commit, second.commit) != 1 {
+	alternate := first.commit%2 == 0 && second.commit%2 == 1
+	distance := max(first.commit, second.commit) - min(first.commit, second.commit)
+	if !alternate || distance != 1 {
 		return fmt.Errorf("the meta pages have inconsistent transaction IDs %d and %d: a commit was lost", first.commit, second.commit)
 	}
 	if r.meta.freelist != noFreelist {
@@ -105,17 +113,25 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 	if r.meta.pages > uint64(size)/uint64(r.meta.pageSize) {
 		return fmt.Errorf("the file is truncated: %d bytes, expected %d pages of %d bytes", size, r.meta.pages, r.meta.pageSize)
 	}
+
 	r.seen = make([]bool, r.meta.pages)
+	return r.rootBucket()
+}
+
+// rootBucket validates the root bucket, which must hold exactly boltBuckets, and each of those.
+func (r *boltFileReader) rootBucket() error {
 	buckets := map[string][]byte{}
-	if err := r.walk(r.meta.root, nil, nil, 0, func(flags uint32, key, value []byte) error {
+	collect := func(flags uint32, key, value []byte) error {
 		if flags != bucketElement {
 			return fmt.Errorf("root key %.20q is not a bucket", key)
 		}
 		buckets[string(key)] = bytes.Clone(value)
 		return nil
-	}); err != nil {
+	}
+	if err := r.walk(r.meta.root, nil, nil, 0, collect); err != nil {
 		return err
 	}
+
 	if len(buckets) != len(boltBuckets) {
 		return fmt.Errorf("found %d buckets, expected %d", len(buckets), len(boltBuckets))
 	}
@@ -131,16 +147,23 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 	return nil
 }
 
+// readMeta reads and validates the meta page at a file offset. See metaSize for its layout.
 func readMeta(f io.ReaderAt, at int64, id uint64) (boltMeta, error) {
 	b := make([]byte, pageHeader+metaSize)
 	if _, err := f.ReadAt(b, at); err != nil {
 		return boltMeta{}, fmt.Errorf("meta page %d: %w", id, err)
 	}
+
 	m := b[pageHeader:]
 	meta := boltMeta{
-		pageSize: order.Uint32(m[8:]), root: order.Uint64(m[16:]), freelist: order.Uint64(m[32:]),
-		pages: order.Uint64(m[40:]), commit: order.Uint64(m[48:]),
+		pageSize: order.Uint32(m[8:]),
+		root:     order.Uint64(m[16:]),
+		freelist: order.Uint64(m[32:]),
+		pages:    order.Uint64(m[40:]),
+		commit:   order.Uint64(m[48:]),
 	}
+
+	powerOfTwo := meta.pageSize&(meta.pageSize-1) == 0
 	switch {
 	case order.Uint32(m) != boltMagic || order.Uint32(m[4:]) != boltVersion:
 		return meta, fmt.Errorf("meta page %d is not in bbolt format version %d", id, boltVersion)
@@ -148,7 +171,7 @@ func readMeta(f io.ReaderAt, at int64, id uint64) (boltMeta, error) {
 		return meta, fmt.Errorf("meta page %d is corrupt", id)
 	case order.Uint64(b) != id || order.Uint16(b[8:]) != metaPage:
 		return meta, fmt.Errorf("the header of meta page %d is corrupt", id)
-	case meta.pageSize < minPageSize || meta.pageSize > maxPageSize || meta.pageSize&(meta.pageSize-1) != 0:
+	case meta.pageSize < minPageSize || meta.pageSize > maxPageSize || !powerOfTwo:
 		return meta, fmt.Errorf("meta page %d: invalid page size %d", id, meta.pageSize)
 	}
 	return meta, nil
@@ -165,12 +188,14 @@ func (r *boltFileReader) bucket(value []byte) error {
 	if len(value) < bucketHeader {
 		return errors.New("the header is truncated")
 	}
+
 	plain := func(flags uint32, _, _ []byte) error {
 		if flags != 0 {
 			return errors.New("an element has unexpected flags")
 		}
 		return nil
 	}
+
 	root := order.Uint64(value)
 	if root != 0 {
 		if len(value) != bucketHeader {
@@ -190,9 +215,10 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 	if depth > maxBoltDepth {
 		return fmt.Errorf("page %d: the tree is deeper than %d", id, maxBoltDepth)
 	}
-	if id < 2 || id >= r.meta.pages {
+	if id < 2 || id >= r.meta.pages { // pages 0 and 1 are the meta pages
 		return fmt.Errorf("page %d is out of range (the file has %d pages)", id, r.meta.pages)
 	}
+
 	head := make([]byte, pageHeader)
 	if _, err := r.file.ReadAt(head, int64(id)*int64(r.meta.pageSize)); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
@@ -200,6 +226,8 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 	if got := order.Uint64(head); got != id {
 		return fmt.Errorf("page %d is corrupt: its header has page ID %d", id, got)
 	}
+
+	// A large page continues in the overflow pages that follow it.
 	more := uint64(order.Uint32(head[12:]))
 	if more >= r.meta.pages-id {
 		return fmt.Errorf("page %d: %d overflow pages extend past the file's %d pages", id, more, r.meta.pages)
@@ -210,6 +238,7 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 		}
 		r.seen[i] = true
 	}
+
 	b := make([]byte, (more+1)*uint64(r.meta.pageSize))
 	if _, err := r.file.ReadAt(b, int64(id)*int64(r.meta.pageSize)); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
@@ -220,27 +249,67 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 	return nil
 }
 
+// boltElement is one element of a leaf or branch page.
+type boltElement struct {
+	position uint32 // offset of the key from the element
+	keySize  uint32
+
+	flags     uint32 // only in a leaf
+	valueSize uint32 // only in a leaf
+	page      uint64 // only in a branch
+}
+
+// readElement decodes an element. See elementSize for its layouts.
+func readElement(b []byte, isLeaf bool) boltElement {
+	if isLeaf {
+		return boltElement{
+			flags:     order.Uint32(b),
+			position:  order.Uint32(b[4:]),
+			keySize:   order.Uint32(b[8:]),
+			valueSize: order.Uint32(b[12:]),
+		}
+	}
+	return boltElement{position: order.Uint32(b), keySize: order.Uint32(b[4:]), page: order.Uint64(b[8:])}
+}
+
+// readPageHeader validates the header of a leaf or branch page, and returns its type and the
+// number of its elements.
+func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _ error) {
+	if len(b) < pageHeader {
+		return false, 0, errors.New("the header is truncated")
+	}
+	flags := order.Uint16(b[8:])
+	count = int(order.Uint16(b[10:]))
+	overflow := order.Uint32(b[12:])
+
+	isLeaf = flags == leafPage
+	isBranch := flags == branchPage && !inline // an inline page is always a leaf
+	switch {
+	case !isLeaf && !isBranch:
+		return false, 0, fmt.Errorf("invalid page type %#x", flags)
+	case inline && (order.Uint64(b) != id || overflow != 0):
+		return false, 0, errors.New("the header of an inline page is corrupt")
+	case isBranch && count == 0:
+		return false, 0, errors.New("empty branch page")
+	}
+	return isLeaf, count, nil
+}
+
 // page validates a page and its children. bbolt packs keys and values after the elements
 // without gaps, which exposes a wrong count or position. size is the exact length of an inline
 // page, or 0 for a regular page, which must have no unused overflow pages.
 func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size int, leaf onElement) error {
-	if len(b) < pageHeader {
-		return errors.New("the header is truncated")
+	inline := size != 0
+	isLeaf, count, err := readPageHeader(b, id, inline)
+	if err != nil {
+		return err
 	}
-	flags, count := order.Uint16(b[8:]), int(order.Uint16(b[10:]))
-	if flags != leafPage && (flags != branchPage || size != 0) {
-		return fmt.Errorf("invalid page type %#x", flags)
-	}
-	if size != 0 && (order.Uint64(b) != id || order.Uint32(b[12:]) != 0) {
-		return errors.New("the header of an inline page is corrupt")
-	}
-	if flags == branchPage && count == 0 {
-		return errors.New("empty branch page")
-	}
+
 	end := pageHeader + count*elementSize // offset of the first byte not yet accounted for
 	if end > len(b) {
 		return fmt.Errorf("%d elements do not fit in the page", count)
 	}
+
 	type child struct {
 		key  []byte
 		page uint64
@@ -249,44 +318,47 @@ func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size
 	var previous []byte
 	for i := range count {
 		at := pageHeader + i*elementSize
-		e := b[at : at+elementSize]
-		var elementFlags uint32
-		var position, keySize, valueSize uint32
-		var page uint64
-		if flags == leafPage {
-			elementFlags, position, keySize, valueSize = order.Uint32(e), order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:])
-		} else {
-			position, keySize, page = order.Uint32(e), order.Uint32(e[4:]), order.Uint64(e[8:])
+		e := readElement(b[at:at+elementSize], isLeaf)
+		if at+int(e.position) != end {
+			return fmt.Errorf("element %d points to byte %d, not %d", i, at+int(e.position), end)
 		}
-		if at+int(position) != end {
-			return fmt.Errorf("element %d points to byte %d, not %d", i, at+int(position), end)
-		}
-		if uint64(end)+uint64(keySize)+uint64(valueSize) > uint64(len(b)) {
+		if uint64(end)+uint64(e.keySize)+uint64(e.valueSize) > uint64(len(b)) {
 			return fmt.Errorf("element %d is longer than the page", i)
 		}
-		key := b[end : end+int(keySize)]
-		end += int(keySize)
-		value := b[end : end+int(valueSize)]
-		end += int(valueSize)
-		tooLow := i > 0 && bytes.Compare(key, previous) <= 0 || i == 0 && low != nil && bytes.Compare(key, low) < 0
-		if tooLow || high != nil && bytes.Compare(key, high) >= 0 {
+
+		key := b[end : end+int(e.keySize)]
+		end += int(e.keySize)
+		value := b[end : end+int(e.valueSize)]
+		end += int(e.valueSize)
+
+		ascending := i == 0 || bytes.Compare(key, previous) > 0
+		tooLow := i == 0 && low != nil && bytes.Compare(key, low) < 0
+		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		if !ascending || tooLow || tooHigh {
 			return fmt.Errorf("key %d is out of order", i)
 		}
 		previous = key
-		if flags == leafPage {
-			if err := leaf(elementFlags, key, value); err != nil {
+
+		if isLeaf {
+			if err := leaf(e.flags, key, value); err != nil {
 				return err
 			}
 			continue
 		}
-		children = append(children, child{slices.Clone(key), page})
+		children = append(children, child{slices.Clone(key), e.page})
 	}
+
+	pageSize := int(r.meta.pageSize)
+	needed := (end + pageSize - 1) / pageSize
+	occupied := len(b) / pageSize
 	switch {
-	case size != 0 && end != size:
+	case inline && end != size:
 		return fmt.Errorf("an inline page is %d bytes long but holds %d bytes", size, end)
-	case size == 0 && (end+int(r.meta.pageSize)-1)/int(r.meta.pageSize) != len(b)/int(r.meta.pageSize):
-		return fmt.Errorf("%d bytes of data should not occupy %d pages of %d bytes", end, len(b)/int(r.meta.pageSize), r.meta.pageSize)
+	case !inline && needed != occupied:
+		return fmt.Errorf("%d bytes of data should not occupy %d pages of %d bytes", end, occupied, pageSize)
 	}
+
+	// A child holds the keys from its own key up to that of the next child.
 	for i, c := range children {
 		above := high
 		if i+1 < len(children) {

@@ -39,21 +39,27 @@ func (q *Quorum) notifyCommits() {
 		case <-q.dead:
 			return
 		}
+
 		<-time.After(commitNotifyDelay)
 		if q.proposals.Load() > 0 {
 			continue // the pending proposal will signal again
 		}
+
 		// A ready leader has committed an entry in its own term, so the last committed entry has that term.
-		term, committed := q.readyTerm(), q.raft.CommitIndex()
+		term := q.readyTerm()
+		committed := q.raft.CommitIndex()
 		if term == 0 || q.raft.CurrentTerm() != term {
 			continue
 		}
+
 		servers, err := q.Servers()
 		if err != nil {
 			return // Raft has shut down
 		}
 		for _, s := range servers {
-			if m := q.marks.of(s.ID); m.ackTerm != term || m.ack < committed || notified[s.ID] >= committed {
+			m := q.marks.of(s.ID)
+			hasEntry := m.ackTerm == term && m.ack >= committed
+			if !hasEntry || notified[s.ID] >= committed {
 				continue
 			}
 			notified[s.ID] = committed
@@ -64,15 +70,20 @@ func (q *Quorum) notifyCommits() {
 
 // notifyCommit sends the commit index to a follower that already has the entry at that index and term.
 func (q *Quorum) notifyCommit(to fleet.NodeID, term, index uint64) {
-	var resp raft.AppendEntriesResponse
-	err := q.trans.AppendEntries(raft.ServerID(to), raft.ServerAddress(to), &raft.AppendEntriesRequest{
+	req := &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.cfg.Self),
-			Addr: q.trans.EncodePeer(raft.ServerID(q.cfg.Self), q.trans.LocalAddr()),
+			ProtocolVersion: raft.ProtocolVersionMax,
+			ID:              []byte(q.cfg.Self),
+			Addr:            q.trans.EncodePeer(raft.ServerID(q.cfg.Self), q.trans.LocalAddr()),
 		},
-		Term: term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
-	}, &resp)
-	if err != nil {
+		Term:              term,
+		PrevLogEntry:      index,
+		PrevLogTerm:       term,
+		LeaderCommitIndex: index,
+	}
+
+	var resp raft.AppendEntriesResponse
+	if err := q.trans.AppendEntries(raft.ServerID(to), raft.ServerAddress(to), req, &resp); err != nil {
 		q.log.Debug("failed to send the commit index to a follower", "peer", to, "err", err)
 	}
 }

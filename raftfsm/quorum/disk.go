@@ -20,6 +20,8 @@ const (
 	leaderProbe = time.Second      // probe interval on the leader, or while there is no leader
 	otherProbe  = 10 * time.Second // probe interval on other quorum members
 
+	keptProbes = 3 // latencies from which DiskDelay is computed
+
 	// SlowDisk is the write latency above which a disk is considered slow.
 	SlowDisk = 300 * time.Millisecond
 
@@ -44,6 +46,7 @@ func diskProbe(dir string, applied *atomic.Pointer[position]) func() error {
 			return err
 		}
 		defer func() { err = errors.Join(err, f.Close()) }()
+
 		last := applied.Load()
 		if _, err := fmt.Fprintf(f, "%020d\n%020d %020d\n", time.Now().UnixNano(), last.index, last.term); err != nil {
 			return err
@@ -67,13 +70,13 @@ func (q *Quorum) watchDisk(g *guard, probe func() error) {
 		case <-q.dead:
 			return
 		}
+
 		began := time.Now()
 		if err := g.do("write to the disk", probe); err != nil {
 			return
 		}
-		q.mu.Lock()
-		q.writes = append(q.writes[max(0, len(q.writes)-2):len(q.writes):len(q.writes)], time.Since(began))
-		q.mu.Unlock()
+		q.recordLatency(time.Since(began))
+
 		c := q.raft.ReloadableConfig()
 		if wait := electionTimeout(q.cfg.Timing, q.DiskDelay()); wait != c.ElectionTimeout {
 			c.ElectionTimeout = wait
@@ -84,12 +87,22 @@ func (q *Quorum) watchDisk(g *guard, probe func() error) {
 	}
 }
 
+// recordLatency adds the latency of a disk probe, and forgets the oldest.
+func (q *Quorum) recordLatency(d time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.writes = append(q.writes, d)
+	if extra := len(q.writes) - keptProbes; extra > 0 {
+		q.writes = q.writes[extra:]
+	}
+}
+
 // DiskDelay returns the lowest latency of the last three disk probes, or 0 until there are
 // three. Above SlowDisk, commits and elections are slow.
 func (q *Quorum) DiskDelay() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.writes) < 3 {
+	if len(q.writes) < keptProbes {
 		return 0
 	}
 	return slices.Min(q.writes)

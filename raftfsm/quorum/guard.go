@@ -54,11 +54,13 @@ func (g *guard) armed() bool {
 
 func (g *guard) fail(err error) {
 	g.mu.Lock()
-	first, die := g.failed == nil, g.die
+	first := g.failed == nil
+	die := g.die
 	if first {
 		g.failed = err
 	}
 	g.mu.Unlock()
+
 	if first && die != nil {
 		die(err)
 	}
@@ -72,13 +74,16 @@ func (g *guard) do(what string, op func() error) error {
 	if failed != nil {
 		return fmt.Errorf("%s: %w", what, errFailed)
 	}
+
 	if g.limit > 0 {
-		defer g.watch(what)()
+		ended := g.watch(what)
+		defer ended()
 	}
 	err := storeResult(op())
 	if err == nil || isNotFound(err) {
 		return err
 	}
+
 	err = fmt.Errorf("%s: %w", what, err)
 	g.fail(err)
 	return err
@@ -93,15 +98,23 @@ const limitSteps = 10
 func (g *guard) watch(what string) (ended func()) {
 	var mu sync.Mutex // guards the variables below
 	var timer *time.Timer
-	done, left := false, limitSteps
+	done := false
+	left := limitSteps
+
 	step := func() (over bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		if left--; !done && left > 0 {
+		if done {
+			return false
+		}
+		left--
+		if left > 0 {
 			timer.Reset(g.limit / limitSteps)
 		}
-		return !done && left == 0
+		return left == 0
 	}
+
+	// Hold the lock, so that the first tick cannot run before timer is assigned.
 	mu.Lock()
 	defer mu.Unlock()
 	timer = time.AfterFunc(g.limit/limitSteps, func() {
@@ -109,6 +122,7 @@ func (g *guard) watch(what string) (ended func()) {
 			g.fail(fmt.Errorf("%s: the disk has not responded for %s", what, g.limit))
 		}
 	})
+
 	return func() {
 		mu.Lock()
 		defer mu.Unlock()
@@ -143,12 +157,18 @@ type logStore struct {
 }
 
 func (s *logStore) FirstIndex() (i uint64, err error) {
-	err = s.guard.do("first log index", func() error { i, err = s.LogStore.FirstIndex(); return err })
+	err = s.guard.do("first log index", func() error {
+		i, err = s.LogStore.FirstIndex()
+		return err
+	})
 	return i, err
 }
 
 func (s *logStore) LastIndex() (i uint64, err error) {
-	err = s.guard.do("last log index", func() error { i, err = s.LogStore.LastIndex(); return err })
+	err = s.guard.do("last log index", func() error {
+		i, err = s.LogStore.LastIndex()
+		return err
+	})
 	return i, err
 }
 
@@ -158,14 +178,17 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 		if err := s.LogStore.GetLog(index, &got); err != nil {
 			return err
 		}
+
 		n := len(got.Extensions) - crc32.Size
 		if n < 0 {
 			return fmt.Errorf("missing checksum: %w", errCorrupt)
 		}
 		sum := binary.BigEndian.Uint32(got.Extensions[n:])
-		if got.Extensions = got.Extensions[:n:n]; n == 0 {
+		got.Extensions = got.Extensions[:n:n]
+		if n == 0 {
 			got.Extensions = nil
 		}
+
 		if got.Index != index || sum != logSum(&got) {
 			return errCorrupt
 		}
@@ -181,7 +204,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		summed := make([]*raft.Log, len(logs))
 		for i, l := range logs {
 			c := *l // copy, because Raft keeps using the original
-			c.Extensions = binary.BigEndian.AppendUint32(append([]byte(nil), l.Extensions...), logSum(l))
+			c.Extensions = binary.BigEndian.AppendUint32(bytes.Clone(l.Extensions), logSum(l))
 			summed[i] = &c
 		}
 		return s.LogStore.StoreLogs(summed)
@@ -201,6 +224,7 @@ func logSum(l *raft.Log) uint32 {
 	head = binary.BigEndian.AppendUint64(head, uint64(l.AppendedAt.Unix()))
 	head = binary.BigEndian.AppendUint32(head, uint32(l.AppendedAt.Nanosecond()))
 	head = binary.BigEndian.AppendUint64(head, uint64(len(l.Data)))
+
 	sum := crc32.Update(0, castagnoli, head)
 	sum = crc32.Update(sum, castagnoli, l.Data)
 	return crc32.Update(sum, castagnoli, l.Extensions)
@@ -224,6 +248,9 @@ var (
 	keyVote          = []byte("FleetVote")
 )
 
+// termSize is the size of the term in a combined vote record.
+const termSize = 8
+
 func (s *stableStore) Set(key, value []byte) error {
 	switch {
 	case bytes.Equal(key, keyVoteTerm):
@@ -235,7 +262,7 @@ func (s *stableStore) Set(key, value []byte) error {
 		s.mu.Lock()
 		term := s.voteTerm
 		s.mu.Unlock()
-		if len(term) != 8 {
+		if len(term) != termSize {
 			return fmt.Errorf("write %s: the vote's term was not set first", key)
 		}
 		return s.set(keyVote, append(bytes.Clone(term), value...))
@@ -245,25 +272,28 @@ func (s *stableStore) Set(key, value []byte) error {
 
 func (s *stableStore) set(key, value []byte) error {
 	return s.guard.mustDo(fmt.Sprintf("write %s", key), func() error {
-		return s.StableStore.Set(key, binary.BigEndian.AppendUint32(append([]byte(nil), value...), stableSum(key, value)))
+		summed := binary.BigEndian.AppendUint32(bytes.Clone(value), stableSum(key, value))
+		return s.StableStore.Set(key, summed)
 	})
 }
 
 func (s *stableStore) Get(key []byte) ([]byte, error) {
-	isTerm, isCandidate := bytes.Equal(key, keyVoteTerm), bytes.Equal(key, keyVoteCandidate)
+	isTerm := bytes.Equal(key, keyVoteTerm)
+	isCandidate := bytes.Equal(key, keyVoteCandidate)
 	if !isTerm && !isCandidate {
 		return s.get(key)
 	}
+
 	vote, err := s.get(keyVote)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(vote) < 8:
+	case len(vote) < termSize:
 		return nil, fmt.Errorf("read %s: %d bytes: %w", keyVote, len(vote), errCorrupt)
 	case isTerm:
-		return vote[:8:8], nil
+		return vote[:termSize:termSize], nil
 	}
-	return vote[8:], nil
+	return vote[termSize:], nil
 }
 
 func (s *stableStore) get(key []byte) (value []byte, err error) {
@@ -272,6 +302,7 @@ func (s *stableStore) get(key []byte) (value []byte, err error) {
 		if err != nil {
 			return err
 		}
+
 		n := len(got) - crc32.Size
 		if n < 0 || binary.BigEndian.Uint32(got[n:]) != stableSum(key, got[:n]) {
 			return errCorrupt
@@ -328,7 +359,10 @@ func (s *snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raf
 }
 
 func (s *snapshotStore) List() (metas []*raft.SnapshotMeta, err error) {
-	err = s.guard.do("list snapshots", func() error { metas, err = s.SnapshotStore.List(); return err })
+	err = s.guard.do("list snapshots", func() error {
+		metas, err = s.SnapshotStore.List()
+		return err
+	})
 	return metas, err
 }
 
@@ -349,7 +383,10 @@ type snapshotSink struct {
 }
 
 func (s *snapshotSink) Write(b []byte) (n int, err error) {
-	err = s.guard.do("write snapshot", func() error { n, err = s.SnapshotSink.Write(b); return err })
+	err = s.guard.do("write snapshot", func() error {
+		n, err = s.SnapshotSink.Write(b)
+		return err
+	})
 	return n, err
 }
 

@@ -38,10 +38,12 @@ type sink struct {
 func (s *sink) repeats(warning string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	if at, ok := s.lastLogged[warning]; ok && now.Sub(at) < repeatInterval {
 		return true
 	}
+
 	if len(s.lastLogged) >= maxWarningKinds {
 		clear(s.lastLogged)
 	}
@@ -50,8 +52,11 @@ func (s *sink) repeats(warning string) bool {
 }
 
 var levels = map[hclog.Level]slog.Level{
-	hclog.Trace: slog.LevelDebug, hclog.Debug: slog.LevelDebug, hclog.Info: slog.LevelInfo,
-	hclog.Warn: slog.LevelWarn, hclog.Error: slog.LevelError,
+	hclog.Trace: slog.LevelDebug,
+	hclog.Debug: slog.LevelDebug,
+	hclog.Info:  slog.LevelInfo,
+	hclog.Warn:  slog.LevelWarn,
+	hclog.Error: slog.LevelError,
 }
 
 // Accept forwards one Raft log record. Repeated warnings are downgraded to Debug.
@@ -60,7 +65,9 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	if !s.log.Enabled(context.Background(), at) {
 		return
 	}
-	out, warning := make([]any, len(args)), msg
+
+	out := make([]any, len(args))
+	warning := msg // with the peer added below, it identifies repeats
 	for i, a := range args {
 		switch v := a.(type) {
 		case hclog.Format:
@@ -72,14 +79,17 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		case fmt.Stringer:
 			a = v.String() // format eagerly: Raft passes itself, and its state changes
 		}
-		if a == "error" && i%2 == 0 {
+
+		isKey := i%2 == 0 // keys and values alternate
+		if isKey && a == "error" {
 			a = "err"
 		}
 		out[i] = a
-		if i%2 == 1 && (args[i-1] == "peer" || args[i-1] == "target") {
+		if !isKey && (args[i-1] == "peer" || args[i-1] == "target") {
 			warning += fmt.Sprint(" ", a)
 		}
 	}
+
 	if at >= slog.LevelWarn && s.repeats(warning) {
 		at = slog.LevelDebug
 	}

@@ -89,6 +89,7 @@ func (q *Quorum) establishLeadership() {
 	case <-q.dead:
 		return
 	}
+
 	term := q.raft.CurrentTerm()
 	for q.IsLeader() && q.raft.CurrentTerm() == term {
 		err := q.barrier()
@@ -100,6 +101,7 @@ func (q *Quorum) establishLeadership() {
 			}
 			return
 		}
+
 		q.log.Debug("barrier", "term", term, "err", err)
 		select {
 		case <-time.After(retryDelay): // a leadership transfer is in progress
@@ -124,6 +126,7 @@ func (q *Quorum) wait(call func() raft.Future) error {
 	if !q.calls.enter() {
 		return raft.ErrRaftShutdown
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		defer q.calls.leave()
@@ -151,22 +154,32 @@ func (q *Quorum) stepDown() {
 	if err != nil {
 		return
 	}
+
 	var next fleet.NodeID
 	var most mark
 	for _, id := range voters {
-		if m := q.marks.of(id); id != q.cfg.Self && (m.ackTerm > most.ackTerm || m.ackTerm == most.ackTerm && m.ack > most.ack) {
-			next, most = id, m
+		m := q.marks.of(id)
+		if id != q.cfg.Self && most.behind(m.ackTerm, m.ack) {
+			next = id
+			most = m
 		}
 	}
 	if next == "" {
 		return
 	}
+
+	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(q.cfg.Self),
+		Addr:            []byte(q.cfg.Self),
+	}}
 	sent := make(chan struct{})
 	go func() { // exits on a response, or when the caller closes the transport
 		defer close(sent)
-		req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.cfg.Self), Addr: []byte(q.cfg.Self)}}
-		_ = q.trans.TimeoutNow(raft.ServerID(next), raft.ServerAddress(next), req, &raft.TimeoutNowResponse{}) // on failure, the heartbeat timeout triggers the election
+		// On failure, the heartbeat timeout triggers the election.
+		_ = q.trans.TimeoutNow(raft.ServerID(next), raft.ServerAddress(next), req, &raft.TimeoutNowResponse{})
 	}()
+
 	select {
 	case <-sent:
 	case <-time.After(stepDownTimeout):
@@ -187,6 +200,7 @@ func (q *Quorum) Lead(ctx context.Context, f func(ctx context.Context) error) er
 				again = time.After(leadRetry)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -202,6 +216,7 @@ func (q *Quorum) Lead(ctx context.Context, f func(ctx context.Context) error) er
 func lead(ctx context.Context, lost <-chan struct{}, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	done := make(chan error, 1)
 	go func() { done <- f(ctx) }()
 	select {
@@ -211,6 +226,7 @@ func lead(ctx context.Context, lost <-chan struct{}, f func(context.Context) err
 	case <-lost:
 		cancel(errLost)
 	}
+
 	<-done
 	return nil
 }

@@ -21,12 +21,16 @@ func checkClosed(path string) (err error) {
 	if err != nil {
 		return fmt.Errorf("open quorum store: %w", err)
 	}
+
 	// Unlock explicitly. Close alone would not release the lock while a forked child that has not
 	// called exec yet still holds the descriptor.
 	defer func() { err = errors.Join(err, syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close()) }()
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+
+	err = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return errInUse(filepath.Dir(path))
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("lock %s: %w", path, err)
 	}
 	return nil

@@ -24,6 +24,7 @@ func (q *Quorum) Servers() ([]Server, error) {
 	if err := f.Error(); err != nil {
 		return nil, fmt.Errorf("raft configuration: %w", err)
 	}
+
 	var servers []Server
 	for _, s := range f.Configuration().Servers {
 		servers = append(servers, Server{ID: fleet.NodeID(s.ID), Voter: s.Suffrage == raft.Voter})
@@ -54,6 +55,7 @@ func (q *Quorum) RemoveServer(ctx context.Context, id fleet.NodeID) error {
 	if !slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id }) {
 		return nil
 	}
+
 	err = q.await(ctx, func() raft.Future { return q.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout) })
 	if err != nil {
 		return err
@@ -70,6 +72,7 @@ func (q *Quorum) Outside(id fleet.NodeID) bool {
 	if term == 0 || err != nil || slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id }) {
 		return false
 	}
+
 	// Raft does not expose the configuration's index, so wait for the whole current log to commit.
 	last := q.raft.LastIndex()
 	for range outsideTries {
@@ -87,6 +90,7 @@ const (
 	outsidePoll  = 10 * time.Millisecond
 )
 
+// change adds a host to the Raft configuration, or promotes it. It never demotes a voter.
 func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error {
 	servers, err := q.Servers()
 	if err != nil {
@@ -97,6 +101,7 @@ func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error 
 			return nil
 		}
 	}
+
 	server, address := raft.ServerID(id), raft.ServerAddress(id)
 	err = q.await(ctx, func() raft.Future {
 		if voter {
@@ -116,6 +121,7 @@ func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 	if err := ctx.Err(); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "not started: %w", err)
 	}
+
 	done := make(chan error, 1) // receives the translated error
 	if !q.calls.enter() {
 		return errStopping()
@@ -125,11 +131,13 @@ func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 		f := call()
 		err := f.Error()
 		if err != nil {
-			i, ok := f.(raft.IndexFuture)
-			err = q.explain(err, ok && i.Index() != 0)
+			indexed, ok := f.(raft.IndexFuture)
+			inLog := ok && indexed.Index() != 0
+			err = q.explain(err, inLog)
 		}
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return err
@@ -147,14 +155,15 @@ func (q *Quorum) CaughtUp(ctx context.Context, id fleet.NodeID) error {
 	if id == q.cfg.Self {
 		return nil
 	}
+
 	ticker := time.NewTicker(retryDelay)
 	defer ticker.Stop()
-	var got uint64
-	var err error
 	for {
-		if got, err = q.cfg.Applied(ctx, id); err == nil && got >= want {
+		got, err := q.cfg.Applied(ctx, id)
+		if err == nil && got >= want {
 			return nil
 		}
+
 		select {
 		case <-ticker.C:
 		case <-q.ctx.Done():
@@ -174,6 +183,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if !q.IsLeader() {
 		return nil
 	}
+
 	servers, err := q.Servers()
 	if err != nil {
 		return err

@@ -40,12 +40,15 @@ func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddr
 	if err := retryStaleConn(func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) }); err != nil {
 		return err
 	}
+
 	if elapsed(sent, time.Now()) <= t.doubt.limit || resp.Term > req.Term { // always pass on a newer term, however late
 		return nil
 	}
 	if isHeartbeat(req) {
 		return errLate
 	}
+
+	// The response acknowledges entries, so it cannot be dropped.
 	t.doubt.raise(time.Now(), t.doubt.limit)
 	return nil
 }
@@ -70,17 +73,20 @@ func (t provingTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAd
 // retry.
 
 // RequestVote asks a peer for its vote.
-func (t provingTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t provingTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
+	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
 // RequestPreVote asks a peer whether it would vote for this host.
-func (t provingTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t provingTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
+	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	return retryStaleConn(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 }
 
 // TimeoutNow asks a peer to start an election immediately.
-func (t provingTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t provingTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress,
+	req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return retryStaleConn(func() error { return t.NetworkTransport.TimeoutNow(id, target, req, resp) })
 }
 

@@ -70,16 +70,25 @@ type Timing struct {
 // before an election completes.
 var (
 	DefaultTiming = Timing{
-		Heartbeat: time.Second, Lease: 500 * time.Millisecond, Commit: 100 * time.Millisecond,
-		RPC: 5 * time.Second, Disk: 10 * time.Second,
+		Heartbeat: time.Second,
+		Lease:     500 * time.Millisecond,
+		Commit:    100 * time.Millisecond,
+		RPC:       5 * time.Second,
+		Disk:      10 * time.Second,
 	}
 	FastTiming = Timing{
-		Heartbeat: 400 * time.Millisecond, Lease: 200 * time.Millisecond, Commit: 50 * time.Millisecond,
-		RPC: 2 * time.Second, Disk: 10 * time.Second,
+		Heartbeat: 400 * time.Millisecond,
+		Lease:     200 * time.Millisecond,
+		Commit:    50 * time.Millisecond,
+		RPC:       2 * time.Second,
+		Disk:      10 * time.Second,
 	}
 	CrowdedTiming = Timing{
-		Heartbeat: 5 * time.Second, Lease: 2500 * time.Millisecond, Commit: 50 * time.Millisecond,
-		RPC: 15 * time.Second, Disk: 30 * time.Second,
+		Heartbeat: 5 * time.Second,
+		Lease:     2500 * time.Millisecond,
+		Commit:    50 * time.Millisecond,
+		RPC:       15 * time.Second,
+		Disk:      30 * time.Second,
 	}
 )
 
@@ -182,6 +191,7 @@ func Open(cfg Config) (*Quorum, error) {
 	if cfg.Timing == (Timing{}) {
 		cfg.Timing = DefaultTiming
 	}
+
 	var s *stores
 	var err error
 	if cfg.Memory {
@@ -212,17 +222,31 @@ func raftConfig(cfg Config) *raft.Config {
 	return c
 }
 
+// open starts Raft and the background goroutines. It closes the stores if it fails.
 func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
-	q := &Quorum{cfg: cfg, log: cfg.Logger, stores: s, dead: make(chan struct{}), changed: make(chan struct{}), commitSignal: make(chan struct{}, 1)}
+	q := &Quorum{
+		cfg:          cfg,
+		log:          cfg.Logger,
+		stores:       s,
+		dead:         make(chan struct{}),
+		changed:      make(chan struct{}),
+		commitSignal: make(chan struct{}, 1),
+	}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
 	q.doubt = doubt{limit: cfg.Timing.Lease, hold: 2 * cfg.Timing.RPC}
 	q.reads.verify = q.verify
+
 	q.stream = newStreamLayer(q.ctx, cfg)
 	logger := bridge(cfg.Logger)
 	rc.Logger = logger
 	q.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: q.stream, MaxPool: keptConns, MaxRPCsInFlight: 1, Timeout: cfg.Timing.RPC, Logger: logger, MsgpackUseNewTimeFormat: true,
+		Stream:                  q.stream,
+		MaxPool:                 keptConns,
+		MaxRPCsInFlight:         1, // no pipelining; see the package comment
+		Timeout:                 cfg.Timing.RPC,
+		Logger:                  logger,
+		MsgpackUseNewTimeFormat: true,
 	})
 	defer func() {
 		if p := recover(); p != nil { // Raft panics if its log has a gap
@@ -234,21 +258,28 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 			q.stream.wait()
 		}
 	}()
+
+	// The rollback check needs the store's progress from before Raft can advance it.
 	guard := &guard{limit: cfg.Timing.Disk}
 	logs, stable, snaps := s.guarded(guard)
 	progress, err := readStanding(logs, stable, snaps)
 	if err != nil {
 		return nil, fmt.Errorf("read the store's term and last log index: %w", err)
 	}
-	if q.marks.rows, err = logMarks(logs); err != nil {
+	q.marks.rows, err = logMarks(logs)
+	if err != nil {
 		return nil, fmt.Errorf("read the voters' log positions: %w", err)
 	}
+
 	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
 	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM, replayed: make(chan struct{})}
 	onDisk := !cfg.Memory && cfg.Dir != ""
-	if staged.applied.Store(new(position)); onDisk {
-		staged.applied.Store(new(recordedPosition(cfg.Dir)))
+	var applied position
+	if onDisk {
+		applied = recordedPosition(cfg.Dir)
 	}
+	staged.applied.Store(&applied)
+
 	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, gate)
 	if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok && err != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
@@ -257,9 +288,12 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
 	}
+
+	// Arm the guard only now, because q.die needs q.raft.
 	guard.arm(q.die)
 	staged.started.Store(true)
 	q.workers.Go(func() {
+		// Replay first, so that a leader cannot replace entries that were already applied.
 		staged.replay(logs, staged.restored+1)
 		gate.forward()
 	})
@@ -268,10 +302,12 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	} else {
 		q.workers.Go(func() { q.seekAdmission(progress) })
 	}
+
 	q.doubt.tick(time.Now())
 	q.workers.Go(q.followLeadership)
 	q.workers.Go(q.watchPauses)
 	q.workers.Go(q.notifyCommits)
+
 	probe := cfg.Probe
 	if probe == nil && onDisk {
 		probe = diskProbe(cfg.Dir, &staged.applied)
@@ -289,7 +325,8 @@ func storeError(dir string, err error) error {
 	}
 	if errno.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Unavailable, "quorum store: %w", err).
-			WithHint("free some space on the disk of the data directory; the service restarts automatically, but a foreground agent must be restarted with: fleet agent")
+			WithHint("free some space on the disk of the data directory; the service restarts automatically, " +
+				"but a foreground agent must be restarted with: fleet agent")
 	}
 	return fmt.Errorf("quorum store: %w", err)
 }
@@ -353,10 +390,12 @@ func (q *Quorum) finish(ctx context.Context) error {
 	if err := q.calls.close(ctx, q.dead); err != nil {
 		return fmt.Errorf("close quorum: wait for pending calls: %w", err)
 	}
+
 	q.cancel()
 	ended := q.shutdown()
 	err := q.trans.Close()
 	q.trans.CloseStreams()
+
 	done := make(chan struct{})
 	go func() { // leaks until the process exits if Raft hangs
 		defer close(done)
@@ -390,6 +429,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 	if _, err := entry.Decode(b); err != nil {
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Unavailable, "not proposed: %w", err)
 	}
@@ -401,6 +441,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 		q.unreserve(len(b))
 		return raftfsm.Answer{}, errStopping()
 	}
+
 	type outcome struct {
 		answer raftfsm.Answer
 		err    error
@@ -413,6 +454,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 		q.signalCommit()
 		done <- outcome{answer, err}
 	}()
+
 	select {
 	case o := <-done:
 		return o.answer, o.err
@@ -435,8 +477,10 @@ func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {
 	return answer, nil
 }
 
+// reserve counts a proposal against the limits on uncommitted proposals, or returns false.
 func (q *Quorum) reserve(size int) bool {
-	n, bytes := q.proposals.Add(1), q.proposalBytes.Add(int64(size))
+	n := q.proposals.Add(1)
+	bytes := q.proposalBytes.Add(int64(size))
 	if n > maxProposals || bytes > maxProposalBytes {
 		q.unreserve(size)
 		return false
@@ -480,7 +524,11 @@ func (q *Quorum) notLeader() error {
 		return fleet.Errorf(fleet.NoQuorum, "no leader is elected").
 			WithHint("try again in a moment; if this persists, a majority of the voters cannot reach each other")
 	}
-	return &fleet.Error{Kind: fleet.NotLeader, Message: fmt.Sprintf("%s is not the leader", q.cfg.Self), Err: &NotLeaderError{Leader: leader}}
+	return &fleet.Error{
+		Kind:    fleet.NotLeader,
+		Message: fmt.Sprintf("%s is not the leader", q.cfg.Self),
+		Err:     &NotLeaderError{Leader: leader},
+	}
 }
 
 // Stats is Raft's status, for display only.
@@ -525,7 +573,8 @@ func (g *gate) enter() bool {
 func (g *gate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inside--; g.closed && g.inside == 0 {
+	g.inside--
+	if g.closed && g.inside == 0 {
 		close(g.empty)
 	}
 }
@@ -534,11 +583,13 @@ func (g *gate) leave() {
 // never finish.
 func (g *gate) close(ctx context.Context, dead <-chan struct{}) error {
 	g.mu.Lock()
-	g.closed, g.empty = true, make(chan struct{})
+	g.closed = true
+	g.empty = make(chan struct{})
 	if g.inside == 0 {
 		close(g.empty)
 	}
 	g.mu.Unlock()
+
 	select {
 	case <-g.empty:
 		return nil

@@ -23,6 +23,7 @@ func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 	if !ok {
 		return 0, errStopping()
 	}
+
 	select {
 	case <-b.done:
 		return b.index, b.err
@@ -41,6 +42,8 @@ func (q *Quorum) verify() (uint64, error) {
 	if term == 0 {
 		return 0, q.notLeader()
 	}
+
+	// Heartbeats are the cheap proof. If they cannot be trusted, commit a barrier; see proof.go.
 	strict := q.doubt.exists(time.Now()) || q.hasNonvoters()
 	if !strict {
 		if err := q.confirm(); err != nil {
@@ -53,6 +56,7 @@ func (q *Quorum) verify() (uint64, error) {
 			return 0, q.notLeader()
 		}
 	}
+
 	if q.readyTerm() != term {
 		return 0, q.notLeader()
 	}
@@ -63,7 +67,8 @@ func (q *Quorum) verify() (uint64, error) {
 // through the log. VerifyLeader counts their responses too, so a leader that reaches only
 // non-voters would keep serving reads.
 func (q *Quorum) hasNonvoters() bool {
-	return slices.ContainsFunc(q.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	servers := q.raft.GetConfiguration().Configuration().Servers
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 
 // readBatches coalesces concurrent reads into one leadership check.
@@ -86,6 +91,7 @@ type readBatch struct {
 func (r *readBatches) join(workers *sync.WaitGroup, calls *gate) (*readBatch, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.next == nil {
 		r.next = &readBatch{done: make(chan struct{})}
 	}
@@ -114,6 +120,7 @@ func (r *readBatches) run() {
 			return
 		}
 		r.mu.Unlock()
+
 		b.index, b.err = r.verify()
 		close(b.done)
 	}

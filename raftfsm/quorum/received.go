@@ -42,9 +42,15 @@ type staging struct {
 // ownSnapshot redirects a local one to the store.
 func (s *staging) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64,
 	t raft.Transport) (raft.SnapshotSink, error) {
-	return &stagedSink{staging: s, transport: t, meta: raft.SnapshotMeta{
-		Version: v, ID: receivedID, Index: index, Term: term, Configuration: c, ConfigurationIndex: configIndex,
-	}}, nil
+	meta := raft.SnapshotMeta{
+		Version:            v,
+		ID:                 receivedID,
+		Index:              index,
+		Term:               term,
+		Configuration:      c,
+		ConfigurationIndex: configIndex,
+	}
+	return &stagedSink{staging: s, transport: t, meta: meta}, nil
 }
 
 func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
@@ -55,6 +61,7 @@ func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		}
 		return meta, r, err
 	}
+
 	sink := s.received
 	s.received = nil
 	r, err := sink.open()
@@ -66,7 +73,8 @@ func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 func (s *staging) Snapshot() (raft.FSMSnapshot, error) {
-	if <-s.replayed; s.ahead != 0 {
+	<-s.replayed
+	if s.ahead != 0 {
 		return nil, errReplayed
 	}
 	snapshot, err := s.fsm.Snapshot()
@@ -81,9 +89,11 @@ func (s *staging) Restore(from io.ReadCloser) error {
 		s.startErr = errors.Join(s.startErr, err)
 		return err
 	}
+
 	_ = from.Close() // Windows cannot remove an open file; Restore may have closed it
 	if err == nil {
-		s.ahead, err = 0, sink.store()
+		s.ahead = 0 // the snapshot has replaced the replayed state
+		err = sink.store()
 	}
 	return errors.Join(err, sink.discard())
 }
@@ -93,7 +103,8 @@ type ownSnapshot struct{ raft.FSMSnapshot }
 
 func (o ownSnapshot) Persist(to raft.SnapshotSink) (err error) {
 	sink := to.(*stagedSink) //nolint:errcheck // from staging.Create
-	if sink.own, err = sink.create(); err != nil {
+	sink.own, err = sink.create()
+	if err != nil {
 		return err
 	}
 	return o.FSMSnapshot.Persist(sink.own)
@@ -122,9 +133,12 @@ func (s *stagedSink) Write(b []byte) (n int, err error) {
 	if s.staging.dir == "" {
 		return s.memory.Write(b)
 	}
+
 	err = s.staging.guard.do("write received snapshot", func() error {
 		if s.file == nil {
-			if s.file, err = os.OpenFile(filepath.Join(s.staging.dir, receivedID), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+			path := filepath.Join(s.staging.dir, receivedID)
+			s.file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+			if err != nil {
 				return err
 			}
 		}
@@ -138,6 +152,7 @@ func (s *stagedSink) Close() error {
 	if s.own != nil {
 		return s.own.Close()
 	}
+
 	s.staging.received = s
 	if s.file == nil {
 		return nil
@@ -159,7 +174,10 @@ func (s *stagedSink) open() (r io.ReadCloser, err error) {
 	if s.file == nil {
 		return io.NopCloser(bytes.NewReader(s.memory.Bytes())), nil
 	}
-	err = s.staging.guard.do("open received snapshot", func() error { r, err = os.Open(s.file.Name()); return err })
+	err = s.staging.guard.do("open received snapshot", func() error {
+		r, err = os.Open(s.file.Name())
+		return err
+	})
 	return r, err
 }
 
@@ -183,6 +201,7 @@ func (s *stagedSink) store() error {
 		return err
 	}
 	defer from.Close() //nolint:errcheck // nothing is written
+
 	to, err := s.create()
 	if err != nil {
 		return err

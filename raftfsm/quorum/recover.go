@@ -38,6 +38,7 @@ func OpenRecovery(dir string, self fleet.NodeID) (*Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Recovery{dir: dir, self: self, stores: s}
 	r.logs, r.stable, r.snaps = s.guarded(&guard{})
 	if err := r.findLast(); err != nil {
@@ -46,14 +47,17 @@ func OpenRecovery(dir string, self fleet.NodeID) (*Recovery, error) {
 	return r, nil
 }
 
+// findLast finds the last entry, which is in the newest snapshot or in the log.
 func (r *Recovery) findLast() error {
 	metas, err := r.snaps.List()
 	if err != nil {
 		return corruptStore(r.dir, "%w", err)
 	}
 	if len(metas) > 0 {
-		r.Index, r.Term = metas[0].Index, metas[0].Term
+		r.Index = metas[0].Index
+		r.Term = metas[0].Term
 	}
+
 	last, err := r.logs.LastIndex()
 	if err != nil {
 		return corruptStore(r.dir, "%w", err)
@@ -65,11 +69,14 @@ func (r *Recovery) findLast() error {
 		}
 		return nil
 	}
+
 	var l raft.Log
 	if err := r.logs.GetLog(last, &l); err != nil {
 		return corruptStore(r.dir, "%w", err)
 	}
-	r.Index, r.Term, r.Written = l.Index, l.Term, l.AppendedAt
+	r.Index = l.Index
+	r.Term = l.Term
+	r.Written = l.AppendedAt
 	return nil
 }
 
@@ -80,13 +87,15 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 	if err != nil {
 		return corruptStore(r.dir, "%w", err)
 	}
+
+	// Like Raft, fall back to an older snapshot if the newest cannot be restored.
 	covered := uint64(0)
 	for _, meta := range metas {
 		_, snapshot, err := r.snaps.Open(meta.ID)
-		if err == nil {
-			err = fsm.Restore(snapshot)
+		if err != nil {
+			continue
 		}
-		if err == nil {
+		if err := fsm.Restore(snapshot); err == nil {
 			covered = meta.Index
 			break
 		}
@@ -94,6 +103,7 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 	if len(metas) > 0 && covered == 0 {
 		return corruptStore(r.dir, "no readable snapshot")
 	}
+
 	last, err := r.logs.LastIndex()
 	if err != nil {
 		return corruptStore(r.dir, "%w", err)
@@ -118,13 +128,13 @@ func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	logs := extendedLog{r.logs, raft.Log{Index: r.Index + 1, Term: max(r.Term, 1), Type: raft.LogCommand, Data: data, AppendedAt: now}}
+	last := raft.Log{Index: r.Index + 1, Term: max(r.Term, 1), Type: raft.LogCommand, Data: data, AppendedAt: now}
+	logs := extendedLog{LogStore: r.logs, last: last}
+
 	config := raftConfig(Config{Self: r.self, Timing: DefaultTiming})
 	config.Logger = bridge(slog.New(slog.DiscardHandler))
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(r.self)) // only encodes this host's address
-	if err := raft.RecoverCluster(config, fsm, logs, r.stable, r.snaps, transport, raft.Configuration{
-		Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(r.self), Address: raft.ServerAddress(r.self)}},
-	}); err != nil {
+	if err := raft.RecoverCluster(config, fsm, logs, r.stable, r.snaps, transport, soleVoter(r.self)); err != nil {
 		return fmt.Errorf("recover %s: %w", r.dir, err)
 	}
 	return nil

@@ -24,12 +24,13 @@ var errReplayed = errors.New("snapshot postponed: the leader has not yet confirm
 // recordedPosition returns the log position that diskProbe saved in the probe file. It returns
 // zero if the file is unreadable or from an older release.
 func recordedPosition(dir string) (p position) {
-	var written int64
 	text, err := os.ReadFile(filepath.Join(dir, probeFile))
-	if err == nil {
-		_, err = fmt.Sscanf(string(text), "%d\n%d %d", &written, &p.index, &p.term)
-	}
 	if err != nil {
+		return position{}
+	}
+
+	var written int64
+	if _, err := fmt.Sscanf(string(text), "%d\n%d %d", &written, &p.index, &p.term); err != nil {
 		return position{}
 	}
 	return p
@@ -39,11 +40,16 @@ func recordedPosition(dir string) (p position) {
 // contains that position.
 func (s *staging) replay(logs raft.LogStore, first uint64) {
 	defer close(s.replayed)
+
 	to := s.applied.Load()
-	var last raft.Log
-	if to.index < first || logs.GetLog(to.index, &last) != nil || last.Term != to.term {
+	if to.index < first {
 		return
 	}
+	var last raft.Log
+	if err := logs.GetLog(to.index, &last); err != nil || last.Term != to.term {
+		return
+	}
+
 	for i := first; i <= to.index; i++ {
 		l := new(raft.Log)
 		if logs.GetLog(i, l) != nil {
@@ -59,8 +65,9 @@ func (s *staging) replay(logs raft.LogStore, first uint64) {
 // Apply skips the entries that replay has applied.
 func (s *staging) Apply(l *raft.Log) any {
 	<-s.replayed
+
 	skip := l.Index <= s.ahead
-	if l.Index >= s.ahead {
+	if l.Index >= s.ahead { // Raft has caught up; until then, the recorded position must not go back
 		s.ahead = 0
 		s.applied.Store(&position{l.Index, l.Term})
 	}

@@ -20,7 +20,8 @@ const Staged = ".new"
 // state as a snapshot at index, and body is the first entry after it. fsm must be empty, and
 // holds the resulting state afterward. Like Create, it is atomic and fails if the store
 // exists.
-func CreateFrom(dir string, self fleet.NodeID, index uint64, write func(io.Writer) error, fsm raft.FSM, body entry.Body, now time.Time) error {
+func CreateFrom(dir string, self fleet.NodeID, index uint64, write func(io.Writer) error, fsm raft.FSM,
+	body entry.Body, now time.Time) error {
 	return create(dir, func(made string) error {
 		if err := fill(made, false, self); err != nil {
 			return err
@@ -28,6 +29,7 @@ func CreateFrom(dir string, self fleet.NodeID, index uint64, write func(io.Write
 		if err := addSnapshot(made, self, index, write); err != nil {
 			return err
 		}
+
 		r, err := OpenRecovery(made, self)
 		if err != nil {
 			return err
@@ -43,14 +45,15 @@ func addSnapshot(dir string, self fleet.NodeID, index uint64, write func(io.Writ
 		return err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
+
 	_, _, snaps := s.guarded(&guard{})
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(self)) // only encodes this host's address
-	sink, err := snaps.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{
-		Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)}},
-	}, index, transport)
+	const term = 1
+	sink, err := snaps.Create(raft.SnapshotVersionMax, index, term, soleVoter(self), index, transport)
 	if err != nil {
 		return fmt.Errorf("create a snapshot: %w", err)
 	}
+
 	if err := write(sink); err != nil {
 		return errors.Join(fmt.Errorf("write a snapshot: %w", err), sink.Cancel())
 	}

@@ -65,9 +65,18 @@ func (m *mark) inTerm(term uint64) { m.term = max(m.term, term) }
 
 func (m *mark) stored(term, index uint64) {
 	m.inTerm(term)
-	if index != 0 && (term > m.ackTerm || term == m.ackTerm && index > m.ack) {
-		m.ackTerm, m.ack = term, index
+	if index != 0 && m.behind(term, index) {
+		m.ackTerm = term
+		m.ack = index
 	}
+}
+
+// behind reports whether the peer's last acknowledgment precedes the given one.
+func (m *mark) behind(term, index uint64) bool {
+	if m.ackTerm != term {
+		return m.ackTerm < term
+	}
+	return m.ack < index
 }
 
 func (m *mark) voted(term uint64) {
@@ -124,12 +133,15 @@ func (m *marks) keep(ids []fleet.NodeID) {
 
 // readStanding reads the stores' progress. Call it before Raft starts using them.
 func readStanding(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) (s Standing, err error) {
-	if s.Term, err = stable.GetUint64([]byte("CurrentTerm")); err != nil && !isNotFound(err) {
+	s.Term, err = stable.GetUint64([]byte("CurrentTerm"))
+	if err != nil && !isNotFound(err) {
 		return s, err
 	}
-	if s.Vote, err = stable.GetUint64(keyVoteTerm); err != nil && !isNotFound(err) {
+	s.Vote, err = stable.GetUint64(keyVoteTerm)
+	if err != nil && !isNotFound(err) {
 		return s, err
 	}
+
 	last, err := logs.LastIndex()
 	if err != nil {
 		return s, err
@@ -152,6 +164,7 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var newest *entry.Marks
 	for i := last; i >= max(first, 1) && newest == nil; i-- {
 		var l raft.Log
@@ -161,12 +174,15 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 			}
 			return nil, err
 		}
+
+		// Check the kind in the header, to avoid decoding the whole log.
 		if l.Type == raft.LogCommand && len(l.Data) > 2 && l.Data[1] == byte(entry.KindMarks) {
 			if body, err := entry.Decode(l.Data); err == nil {
 				newest, _ = body.(*entry.Marks)
 			}
 		}
 	}
+
 	rows := map[fleet.NodeID]*mark{}
 	if newest != nil {
 		for _, m := range newest.Marks {
@@ -190,6 +206,7 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 	if !slices.Contains(voters, id) {
 		return "", nil
 	}
+
 	m := q.marks.of(id)
 	if q.cfg.Mark != nil {
 		// A mark of a future term is from before a restore by release 0.3.0 or earlier.
@@ -197,7 +214,9 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 			m.stored(known.Term, known.Index)
 		}
 	}
-	if missing = m.missing(s); missing != "" {
+
+	missing = m.missing(s)
+	if missing != "" {
 		q.log.Warn("a voter restarted with data older than it had acknowledged", "peer", id, "missing", missing)
 	}
 	return missing, nil
@@ -224,12 +243,14 @@ func (q *Quorum) Marks() ([]fleet.VoterMark, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []fleet.VoterMark
 	for _, id := range voters {
 		m := q.marks.of(id)
 		row := fleet.VoterMark{Node: id, Term: m.ackTerm, Index: m.ack}
 		if id == q.cfg.Self {
-			row.Term, row.Index = q.raft.CurrentTerm(), q.raft.LastIndex()
+			row.Term = q.raft.CurrentTerm()
+			row.Index = q.raft.LastIndex()
 		}
 		if row.Index == 0 {
 			row.Term = 0
@@ -251,6 +272,7 @@ func (q *Quorum) voters() (voters, others []fleet.NodeID, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, s := range servers {
 		if s.Voter {
 			voters = append(voters, s.ID)
@@ -299,23 +321,20 @@ func (q *Quorum) seekAdmission(s Standing) {
 	q.admission.mu.Lock()
 	q.admission.since = began
 	q.admission.mu.Unlock()
+
 	for {
 		voters, members, err := q.voters()
 		if err != nil {
 			return // Raft has shut down
 		}
-		// Also ask the voters in trust.json, because the Raft configuration may have been rolled back too.
-		others := append(members, voters...)
-		if q.cfg.Voters != nil {
-			others = append(others, q.cfg.Voters()...)
-		}
-		slices.Sort(others)
-		others = slices.DeleteFunc(slices.Compact(others), func(id fleet.NodeID) bool { return id == q.cfg.Self })
+
+		others := q.peersToAsk(voters, members)
 		fresh := s.Index == 0
 		need := len(voters) / 2 // a majority, counting this host
 		if fresh && len(others) > 0 {
 			need = max(need, 1) // at least the leader that is adding this host must be reachable
 		}
+
 		answered, behind, failure := q.askOthers(others, s)
 		q.admission.mu.Lock()
 		switch {
@@ -325,6 +344,7 @@ func (q *Quorum) seekAdmission(s Standing) {
 			q.admission.why = fmt.Sprintf("%d of %d other quorum members responded: %v", answered, len(others), failure)
 		}
 		q.admission.mu.Unlock()
+
 		switch {
 		case behind != "" && !fresh:
 			q.fence(behind)
@@ -336,6 +356,7 @@ func (q *Quorum) seekAdmission(s Standing) {
 			close(q.admission.open)
 			return
 		}
+
 		select {
 		case <-time.After(askEvery):
 		case <-q.ctx.Done():
@@ -346,11 +367,25 @@ func (q *Quorum) seekAdmission(s Standing) {
 	}
 }
 
+// peersToAsk returns the other quorum members, sorted. It includes the voters in trust.json,
+// because the Raft configuration may have been rolled back too.
+func (q *Quorum) peersToAsk(voters, nonvoters []fleet.NodeID) []fleet.NodeID {
+	peers := slices.Concat(nonvoters, voters)
+	if q.cfg.Voters != nil {
+		peers = append(peers, q.cfg.Voters()...)
+	}
+
+	slices.Sort(peers)
+	peers = slices.Compact(peers)
+	return slices.DeleteFunc(peers, func(id fleet.NodeID) bool { return id == q.cfg.Self })
+}
+
 // askOthers queries all peers once. It returns how many responded, and the first report of
 // missing data, in ID order.
 func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, behind string, failure error) {
 	ctx, cancel := context.WithTimeout(q.ctx, askTime)
 	defer cancel()
+
 	missing := make([]string, len(others))
 	errs := make([]error, len(others))
 	var wg sync.WaitGroup
@@ -358,6 +393,7 @@ func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, beh
 		wg.Go(func() { missing[i], errs[i] = q.cfg.Ask(ctx, id, s) })
 	}
 	wg.Wait()
+
 	for i, id := range others {
 		switch {
 		case errs[i] != nil:
@@ -380,8 +416,10 @@ func (q *Quorum) fence(behind string) {
 	err := corruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
 	if !q.cfg.Memory && q.cfg.Dir != "" {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
-		if werr := errors.Join(writeSynced(path, []byte(behind+"\n")), private.SyncDir(q.cfg.Dir)); werr != nil && !errors.Is(werr, os.ErrExist) {
-			err = errors.Join(err, werr)
+		writeErr := writeSynced(path, []byte(behind+"\n"))
+		syncErr := private.SyncDir(q.cfg.Dir)
+		if markErr := errors.Join(writeErr, syncErr); markErr != nil && !errors.Is(markErr, os.ErrExist) {
+			err = errors.Join(err, markErr)
 		}
 	}
 	q.end(err)
@@ -449,13 +487,15 @@ func (t gatedTransport) note(request any) {
 }
 
 // RequestVote asks for a vote.
-func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
+	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if !t.q.admission.opened() {
 		return errNotAdmitted
 	}
 	if err := t.provingTransport.RequestVote(id, target, req, resp); err != nil {
 		return err
 	}
+
 	t.q.marks.note(fleet.NodeID(id), func(m *mark) {
 		m.inTerm(resp.Term)
 		if resp.Granted {
@@ -466,7 +506,8 @@ func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 }
 
 // RequestPreVote asks whether a vote would be given.
-func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
+	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if !t.q.admission.opened() {
 		return errNotAdmitted
 	}
@@ -486,17 +527,21 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	if err := t.provingTransport.AppendEntries(id, target, req, resp); err != nil {
 		return err
 	}
+
 	last := req.PrevLogEntry + uint64(len(req.Entries))
 	if isHeartbeat(req) {
 		return nil // heartbeat responses can arrive out of order with replication responses
 	}
+
 	lost := false
 	t.q.marks.note(fleet.NodeID(id), func(m *mark) {
 		switch {
 		case resp.Success && resp.Term == req.Term:
 			m.stored(req.Term, last)
 		case resp.Term == req.Term && m.ackTerm == req.Term && resp.LastLog < m.ack:
-			lost, m.older = true, true
+			// The peer's log ends before an entry that it acknowledged in this very term.
+			lost = true
+			m.older = true
 		default:
 			m.inTerm(resp.Term)
 		}
@@ -504,6 +549,7 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	if resp.Success && len(req.Entries) > 0 {
 		t.q.signalCommit()
 	}
+
 	if lost {
 		if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, fleet.NodeID(id)) {
 			t.q.marks.keep(voters) // the host is no longer a voter, and is rejoining with a new store
@@ -524,6 +570,7 @@ func (t gatedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 	if err := t.provingTransport.InstallSnapshot(id, target, req, resp, data); err != nil {
 		return err
 	}
+
 	if resp.Success && resp.Term == req.Term {
 		t.q.marks.note(fleet.NodeID(id), func(m *mark) { m.stored(req.Term, req.LastLogIndex) })
 	}

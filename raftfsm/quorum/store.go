@@ -57,7 +57,10 @@ func (s *stores) close() error {
 
 // guarded wraps the stores to add checksums and report every failure to g.
 func (s *stores) guarded(g *guard) (raft.LogStore, raft.StableStore, *snapshotStore) {
-	return &logStore{s.logs, g}, &stableStore{StableStore: s.stable, guard: g}, &snapshotStore{s.snaps, g, s.dir}
+	logs := &logStore{LogStore: s.logs, guard: g}
+	stable := &stableStore{StableStore: s.stable, guard: g}
+	snaps := &snapshotStore{SnapshotStore: s.snaps, guard: g, dir: s.dir}
+	return logs, stable, snaps
 }
 
 // Create creates a host's quorum directory. With bootstrap, the host becomes the only voter of
@@ -67,11 +70,14 @@ func Create(dir string, bootstrap bool, self fleet.NodeID) error {
 }
 
 func create(dir string, fill func(made string) error) error {
-	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
+	entries, err := os.ReadDir(dir)
+	if err == nil && len(entries) > 0 {
 		return fleet.Errorf(fleet.Conflict, "quorum store %s already exists", dir)
-	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("create quorum store: %w", err)
 	}
+
 	// Build the store in a temporary directory and rename it, so that creation is atomic.
 	made := dir + Staged
 	if err := rmtree.All(made); err != nil {
@@ -89,18 +95,22 @@ func create(dir string, fill func(made string) error) error {
 	return nil
 }
 
+// fill creates the files of a new store in dir.
 func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
+
 	var id [16]byte
 	rand.Read(id[:])
 	mark := storeMark(id, self)
+
 	s, err := openFiles(dir, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
+
 	logs, stable, snaps := s.guarded(&guard{})
 	if err := stable.Set(storeKey, mark); err != nil {
 		return err
@@ -110,6 +120,7 @@ func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 			return err
 		}
 	}
+
 	if err := writeSynced(filepath.Join(dir, uuidFile), mark); err != nil {
 		return err
 	}
@@ -120,9 +131,13 @@ func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 func bootstrapOne(self fleet.NodeID, logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	config := raftConfig(Config{Self: self, Timing: DefaultTiming})
 	config.Logger = bridge(slog.New(slog.DiscardHandler))
-	return raft.BootstrapCluster(config, logs, stable, snaps, nil, raft.Configuration{
-		Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)}},
-	})
+	return raft.BootstrapCluster(config, logs, stable, snaps, nil, soleVoter(self))
+}
+
+// soleVoter returns the Raft configuration in which a host is the only server.
+func soleVoter(self fleet.NodeID) raft.Configuration {
+	server := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)}
+	return raft.Configuration{Servers: []raft.Server{server}}
 }
 
 // storeMark returns the content of store.uuid, which identifies the store and its host.
@@ -135,7 +150,8 @@ func memoryStores(self fleet.NodeID, bootstrap bool) (*stores, error) {
 	mem := raft.NewInmemStore()
 	s := &stores{logs: mem, stable: mem, snaps: raft.NewInmemSnapshotStore()}
 	if bootstrap {
-		if err := bootstrapOne(self, &logStore{mem, &guard{}}, &stableStore{StableStore: mem, guard: &guard{}}, s.snaps); err != nil {
+		logs, stable, _ := s.guarded(&guard{})
+		if err := bootstrapOne(self, logs, stable, s.snaps); err != nil {
 			return nil, fmt.Errorf("bootstrap in memory: %w", err)
 		}
 	}
@@ -150,11 +166,15 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 	if err != nil {
 		return nil, err
 	}
-	if how, err := os.ReadFile(filepath.Join(dir, fencedFile)); err == nil {
+
+	how, err := os.ReadFile(filepath.Join(dir, fencedFile))
+	if err == nil {
 		return nil, corruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
+
 	path := filepath.Join(dir, boltFile)
 	if err := checkClosed(path); err != nil {
 		return nil, err
@@ -165,6 +185,7 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 	if err := checkBolt(path); err != nil {
 		return nil, corruptStore(dir, "%w", err)
 	}
+
 	s, err := openFiles(dir, log)
 	if err != nil {
 		return nil, err
@@ -178,7 +199,8 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 // openFiles opens the stores, creating them if the directory is empty.
 func openFiles(dir string, log *slog.Logger) (*stores, error) {
 	bolt, err := raftboltdb.New(raftboltdb.Options{
-		Path: filepath.Join(dir, boltFile), MsgpackUseNewTimeFormat: true,
+		Path:                    filepath.Join(dir, boltFile),
+		MsgpackUseNewTimeFormat: true,
 		// The file never shrinks, so a free list written on each commit would grow with every burst of
 		// entries. It is rebuilt at startup instead.
 		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
@@ -189,6 +211,7 @@ func openFiles(dir string, log *slog.Logger) (*stores, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", filepath.Join(dir, boltFile), err)
 	}
+
 	snapshots := filepath.Join(dir, snapshotsDir)
 	if err := removeUnfinished(snapshots); err != nil {
 		return nil, errors.Join(fmt.Errorf("open snapshots in %s: %w", dir, err), bolt.Close())
@@ -231,8 +254,8 @@ func corruptStore(dir, format string, args ...any) error {
 }
 
 // replaceVoterHint is the hint for a missing or unusable store.
-const replaceVoterHint = "the other voters have the data, so replace this voter from the machine that has the root key: fleet quorum replace " +
-	"THIS-HOST OTHER-HOST --root-key FILE. Never restore an older copy of the store"
+const replaceVoterHint = "the other voters have the data, so replace this voter from the machine that has the root key: " +
+	"fleet quorum replace THIS-HOST OTHER-HOST --root-key FILE. Never restore an older copy of the store"
 
 // checkMark checks that the store exists and belongs to this host.
 func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
@@ -246,6 +269,8 @@ func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
+
+	// See storeMark: a format line, the store's ID in hexadecimal, the host, and a final newline.
 	lines := strings.Split(string(mark), "\n")
 	if len(lines) != 4 || len(lines[1]) != 32 || lines[3] != "" || lines[0] != "fleet quorum store v2" {
 		return nil, corruptStore(dir, "%s is corrupt or has an unsupported format", uuidFile)
@@ -261,12 +286,14 @@ func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
 func checkContent(dir string, s *stores, mark []byte) error {
 	logs, stable, _ := s.guarded(&guard{})
 	inside, err := stable.Get(storeKey)
-	if err != nil || !bytes.Equal(inside, mark) {
-		if err == nil || isNotFound(err) {
-			return corruptStore(dir, "%s and %s belong to different stores", boltFile, uuidFile)
-		}
+	if err != nil && !isNotFound(err) {
 		return corruptStore(dir, "%w", err)
 	}
+	if err != nil || !bytes.Equal(inside, mark) {
+		return corruptStore(dir, "%s and %s belong to different stores", boltFile, uuidFile)
+	}
+
+	// Reading the term and the vote verifies their checksums.
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm"} {
 		if _, err := stable.GetUint64([]byte(key)); err != nil && !isNotFound(err) {
 			return corruptStore(dir, "%w", err)
@@ -275,6 +302,11 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	if _, err := stable.Get([]byte("LastVoteCand")); err != nil && !isNotFound(err) {
 		return corruptStore(dir, "%w", err)
 	}
+	return checkLog(dir, s, logs)
+}
+
+// checkLog verifies that the snapshots and the log together hold every entry, intact.
+func checkLog(dir string, s *stores, logs raft.LogStore) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return corruptStore(dir, "%w", err)
@@ -283,6 +315,7 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	if err != nil {
 		return corruptStore(dir, "%w", err)
 	}
+
 	covered, err := newestSnapshot(s.snaps)
 	if err != nil {
 		return corruptStore(dir, "%w", err)
@@ -294,6 +327,7 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	if named > max(covered, last) { // the unreadable snapshot came from the leader, and is ahead of the local log
 		return corruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
 	}
+
 	if first == 0 {
 		return nil // raft-boltdb returns 0 for an empty log
 	}
@@ -320,10 +354,12 @@ func newestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("list snapshots: %w", err)
 	}
+
 	var failures error
 	for _, meta := range metas {
 		if !strings.HasPrefix(meta.ID, fmt.Sprintf("%d-%d-", meta.Term, meta.Index)) {
-			return 0, fmt.Errorf("the name of snapshot %s does not match its metadata (term %d, index %d)", meta.ID, meta.Term, meta.Index)
+			return 0, fmt.Errorf("the name of snapshot %s does not match its metadata (term %d, index %d)",
+				meta.ID, meta.Term, meta.Index)
 		}
 		_, r, err := snaps.Open(meta.ID)
 		if err == nil {

@@ -81,6 +81,7 @@ func (s *streamLayer) add(inner net.Conn, accepted bool) (net.Conn, error) {
 		_ = inner.Close() // never used
 		return nil, raft.ErrTransportShutdown
 	}
+
 	c := &streamConn{Conn: inner, layer: s, accepted: accepted}
 	s.conns[c] = struct{}{}
 	if accepted {
@@ -96,6 +97,7 @@ func (s *streamLayer) Close() error {
 	conns := s.conns
 	s.conns = nil
 	s.mu.Unlock()
+
 	err := s.Listener.Close()
 	for c := range conns {
 		s.users.Go(func() { _ = c.Conn.Close() }) // a TLS close can block on the peer; the connection's user gets the error
@@ -125,13 +127,17 @@ func (c *streamConn) Read(b []byte) (int, error) {
 	if !c.accepted || n == 0 {
 		return n, c.normalize(err)
 	}
+
 	if !c.inRequest {
-		c.inRequest, c.left = true, maxRequest
+		c.inRequest = true
+		c.left = maxRequest
 		if b[0] == rpcInstallSnapshot {
 			c.left = maxSnapshot
 		}
 	}
-	if c.left -= int64(n); c.left < 0 {
+
+	c.left -= int64(n)
+	if c.left < 0 {
 		return 0, fmt.Errorf("a peer's request exceeds the limit of %d bytes", maxRequest)
 	}
 	return n, err
