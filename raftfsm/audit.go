@@ -34,25 +34,38 @@ func (s *step) audit(body entry.Body, answer any, trail Trail) {
 	if s.Features() < entry.AuditLevel {
 		return
 	}
+
 	head := s.Audit()
 	if head.Seq == 0 {
-		start := fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionStartAudit, Target: string(s.fleet), Detail: detail{"Name": s.Fleet().Name}}
+		start := fleet.Activity{
+			Kind:   fleet.AuditEvent,
+			Action: fleet.ActionStartAudit,
+			Target: string(s.fleet),
+			Detail: detail{"Name": s.Fleet().Name},
+		}
 		s.records = append([]fleet.AuditRecord{{Activity: start}}, s.records...)
 	}
+
 	s.describe(body, answer)
 	s.describeOrigins(body)
 	if len(s.records) == 0 {
 		return
 	}
+
 	now := auditTime(s.LastStamp())
 	for i := range s.records {
 		r := &s.records[i]
-		r.Seq, r.Time, r.Index, r.Prev = head.Seq+1, now, s.index, head.Hash.String()
+		r.Seq = head.Seq + 1
+		r.Time = now
+		r.Index = s.index
+		r.Prev = head.Hash.String()
 		if t := s.Trust(); t != nil && t.Epoch > 1 && s.Features() >= entry.RecoveryLevel {
 			r.Epoch = t.Epoch
 		}
+
 		line := entry.EncodeLine(r)
-		head.Seq, head.Hash = r.Seq, fleet.Sum(line)
+		head.Seq = r.Seq
+		head.Hash = fleet.Sum(line)
 		if trail != nil {
 			trail.Append(r.Seq, line)
 		}
@@ -92,8 +105,10 @@ func (s *step) describe(body entry.Body, answer any) {
 	changes := s.Changes()
 	asked := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
 	if s.by != nil {
-		asked.Operator, asked.Parent = s.by.Name, s.by.Parent
+		asked.Operator = s.by.Name
+		asked.Parent = s.by.Parent
 	}
+
 	if e, ok := body.(authority); ok && s.by != nil {
 		asked.Address = e.Signed().Source
 		s.describeSigned(body, answer, asked)
@@ -103,6 +118,7 @@ func (s *step) describe(body entry.Body, answer any) {
 	s.describeChanges(changes, asked)
 }
 
+// describeSigned records an entry that an operator signed.
 func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
 	case *entry.SendCommand: // see describeCommand
@@ -113,7 +129,9 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	case *entry.AppointOperator:
 		a.Operator = fleet.RootOperator
 	}
-	a.Action, a.Target = body.Kind().Operation(), s.object
+
+	a.Action = body.Kind().Operation()
+	a.Target = s.object
 	a.Detail = detail{"Request": string(body.(authority).Signed().Request)}
 	if l, _ := answer.(*state.Lease); l != nil {
 		if l.Login != nil && body.Kind() == entry.KindCreateLease {
@@ -125,9 +143,16 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	if e, ok := body.(*entry.Signal); ok {
 		// The content of a rollout can hold passwords. The lines of its commands describe it.
 		if req, err := entry.ParseSignal(e.Request); err == nil && req.Content != "" {
-			a.Detail = detail{"Type": req.Type, "SHA256": fleet.Sum([]byte(req.Content)).String(), "Name": req.Name, "Role": req.Role, "Reason": req.Comment}
+			a.Detail = detail{
+				"Type":   req.Type,
+				"SHA256": fleet.Sum([]byte(req.Content)).String(),
+				"Name":   req.Name,
+				"Role":   req.Role,
+				"Reason": req.Comment,
+			}
 		}
 	}
+
 	s.describeRequest(a.Detail)
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
@@ -135,76 +160,118 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	s.record(a)
 }
 
+// describeDefine records one line for each definition that an entry changed.
 func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
 	for _, item := range s.request.(*entry.DefineV1).Items {
-		a.Action, a.Target, a.Detail = e.Operation(), item.Name, detail{"Operation": "Delete"}
-		if d := s.Definition(e.Type, item.Name); !item.Remove && d != nil {
-			v := d.Newest()
-			a.Detail = detail{
-				"Operation": "Update", "Version": fmt.Sprint(v.N), "Type": v.Attributes["Type"],
-				"Description": v.Attributes["Description"], "Owner": v.Attributes[fleet.OwnerAttribute],
-			}
-			switch {
-			case item.SHA256 == "" && len(item.Labels) == 0:
-				a.Detail["Operation"] = "Annotate"
-			case item.SHA256 == "":
-				a.Detail["Operation"] = "Label"
-			case len(d.Versions) == 1:
-				a.Detail["Operation"] = "Create"
-			}
-			if e.Type != "Parameter" { // a digest would reveal a short value
-				a.Detail["SHA256"] = item.SHA256
-			}
-			switch e.Type {
-			case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType,
-				fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType, fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType:
-				a.Detail["Content"] = string(s.DefinedContent(item.Digest()))
-			case fleet.NotificationType:
-				a.Detail["Content"] = describeNotification(s.DefinedContent(item.Digest()), s.Features())
-			}
-			var labels []string
-			for _, l := range item.Labels {
-				labels = append(labels, fmt.Sprintf("%s=%d", l.Label, l.To))
-			}
-			a.Detail["Labels"] = strings.Join(labels, ",")
-			a.Detail["Annotations"] = strings.Join(slices.Concat(slices.Sorted(maps.Keys(item.Annotations)), item.DropAnnotations), ",")
-		}
+		a.Action = e.Operation()
+		a.Target = item.Name
+		a.Detail = s.defineDetail(e.Type, &item)
 		s.record(a)
 	}
 }
 
+// defineDetail describes the change that an applied item made to its definition.
+func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
+	definition := s.Definition(typ, item.Name)
+	if item.Remove || definition == nil {
+		return detail{"Operation": "Delete"}
+	}
+
+	newest := definition.Newest()
+	d := detail{
+		"Version":     fmt.Sprint(newest.N),
+		"Type":        newest.Attributes["Type"],
+		"Description": newest.Attributes["Description"],
+		"Owner":       newest.Attributes[fleet.OwnerAttribute],
+	}
+	switch {
+	case item.SHA256 == "" && len(item.Labels) == 0:
+		d["Operation"] = "Annotate"
+	case item.SHA256 == "":
+		d["Operation"] = "Label"
+	case len(definition.Versions) == 1:
+		d["Operation"] = "Create"
+	default:
+		d["Operation"] = "Update"
+	}
+
+	if typ != "Parameter" { // a digest would reveal a short value
+		d["SHA256"] = item.SHA256
+	}
+	switch typ {
+	case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType,
+		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType, fleet.AdvisoriesType,
+		fleet.RiskAcceptanceType, fleet.HardeningContentType:
+		d["Content"] = string(s.DefinedContent(item.Digest()))
+	case fleet.NotificationType:
+		// A notification can contain credentials, so only selected fields are shown.
+		d["Content"] = describeNotification(s.DefinedContent(item.Digest()), s.Features())
+	}
+
+	var labels []string
+	for _, l := range item.Labels {
+		labels = append(labels, fmt.Sprintf("%s=%d", l.Label, l.To))
+	}
+	d["Labels"] = strings.Join(labels, ",")
+
+	annotations := slices.Sorted(maps.Keys(item.Annotations))
+	annotations = append(annotations, item.DropAnnotations...)
+	d["Annotations"] = strings.Join(annotations, ",")
+	return d
+}
+
+// describeUnsigned records an entry that came from the root key, a host or the leader.
 func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
 	case *entry.Trust:
 		t := s.Trust()
-		a.Action, a.Operator, a.Hosts = fleet.ActionChangeTrust, fleet.RootOperator, AuditHosts(s.View, t.VoterIDs()...)
+		a.Action = fleet.ActionChangeTrust
+		a.Operator = fleet.RootOperator
+		a.Hosts = AuditHosts(s.View, t.VoterIDs()...)
 		a.Detail = detail{"Version": fmt.Sprint(t.Version), "Epoch": fmt.Sprint(t.Epoch)}
+
 	case *entry.Enrol, *entry.Address:
 		n := answer.(*fleet.Node)
 		if n == nil || n.Index != s.index { // a retry
 			return
 		}
-		a.Action, a.Target, a.Address, a.Hosts = fleet.ActionChangeAddress, string(n.ID), n.Address, AuditHosts(s.View, n.ID)
+		a.Action = fleet.ActionChangeAddress
+		a.Target = string(n.ID)
+		a.Address = n.Address
+		a.Hosts = AuditHosts(s.View, n.ID)
 		if body.Kind() == entry.KindEnrol {
-			a.Action, a.Detail = fleet.ActionJoin, detail{"Activation": string(n.Activation), "Replaces": string(n.Replaces)}
+			a.Action = fleet.ActionJoin
+			a.Detail = detail{"Activation": string(n.Activation), "Replaces": string(n.Replaces)}
 		}
+
 	case *entry.Leave:
 		r := answer.(*fleet.Removal)
 		if r == nil || r.Index != s.index {
 			return
 		}
-		a.Action, a.Target, a.Hosts = fleet.ActionLeave, string(r.Node.ID), AuditHosts(s.View, r.Node.ID)
+		a.Action = fleet.ActionLeave
+		a.Target = string(r.Node.ID)
+		a.Hosts = AuditHosts(s.View, r.Node.ID)
+
 	case *entry.GossipKey:
 		if len(e.Proof) == 0 {
 			a.Kind = fleet.AuditEvent
 		} else if s.by == nil { // a retry
 			return
 		}
-		a.Action, a.Detail = fleet.ActionGossipKey, detail{"Version": fmt.Sprint(s.GossipKeys().Version)}
+		a.Action = fleet.ActionGossipKey
+		a.Detail = detail{"Version": fmt.Sprint(s.GossipKeys().Version)}
+
 	case *entry.SecretKey:
-		a.Kind, a.Action, a.Detail = fleet.AuditEvent, fleet.ActionSecretKey, detail{"Version": fmt.Sprint(s.SecretKey().N)}
+		a.Kind = fleet.AuditEvent
+		a.Action = fleet.ActionSecretKey
+		a.Detail = detail{"Version": fmt.Sprint(s.SecretKey().N)}
+
 	case *entry.Features:
-		a.Kind, a.Action, a.Detail = fleet.AuditEvent, fleet.ActionRaiseLevel, detail{"Level": fmt.Sprint(e.Level)}
+		a.Kind = fleet.AuditEvent
+		a.Action = fleet.ActionRaiseLevel
+		a.Detail = detail{"Level": fmt.Sprint(e.Level)}
+
 	default:
 		return
 	}
@@ -219,6 +286,7 @@ func auditRows(v state.View, emit func(table string, row any) error) error {
 	if err := emit(tableAudit, &head); err != nil {
 		return err
 	}
+
 	if err := emitAll(emit, tableConditions, v.Conditions("")); err != nil {
 		return err
 	}
@@ -243,11 +311,20 @@ func (r *restorer) checkAudit() error {
 	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {
 		return fmt.Errorf("the snapshot has an audit trail at feature level %d", r.step.Features())
 	}
-	if head.Seq < known.Seq || head.Seq == known.Seq && head.Hash != known.Hash {
+
+	shortened := head.Seq < known.Seq
+	replaced := head.Seq == known.Seq && head.Hash != known.Hash
+	if shortened || replaced {
 		return fmt.Errorf("the snapshot's audit trail does not continue line %d", known.Seq)
 	}
+
+	if r.step.Features() < entry.AuditLevel {
+		return nil
+	}
 	for _, d := range r.step.Definitions(fleet.NotificationType, "", "", 0) {
-		if r.step.Features() >= entry.AuditLevel && d.Newest().Stamp > r.step.RolesSince() && !d.Newest().Removed && r.step.Delivery(d.Name) == nil {
+		newest := d.Newest()
+		tracked := newest.Stamp > r.step.RolesSince() && !newest.Removed
+		if tracked && r.step.Delivery(d.Name) == nil {
 			return fmt.Errorf("notification %s has no delivery", d.Name)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 // describeChanges records new commands, final results and the progress of executions. It
 // compares rows, so it sees them whichever kind of entry changed them.
 func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
+	// The lines nest: an execution starts before its commands, and ends after them.
 	for _, c := range changes.Executions {
 		if c.After.Open() {
 			s.describeExecution(c)
@@ -26,11 +27,14 @@ func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
 			s.describeCommand(c.After, asked)
 		}
 	}
+
 	for _, c := range changes.Shards {
 		s.describeResults(c.After)
 	}
+
 	for _, c := range changes.Commands {
-		if !c.After.Open() && (c.Before == nil || c.Before.Open()) {
+		wasOpen := c.Before == nil || c.Before.Open()
+		if wasOpen && !c.After.Open() {
 			s.describeEnd(c.After)
 		}
 	}
@@ -47,6 +51,7 @@ func (s *step) isSession(c *fleet.Command) bool {
 	if c.DocumentName != entry.SessionDocument {
 		return false
 	}
+
 	signed := s.Request(entry.KindSendCommand, string(c.ID))
 	if signed == nil {
 		return false
@@ -59,50 +64,74 @@ func (s *step) isSession(c *fleet.Command) bool {
 // line is self-contained.
 func commandActivity(c *fleet.Command, action string) fleet.Activity {
 	d := make(detail, 14) // callers add more
-	d["Document"], d["Requested"], d["Execution"], d["RunAs"] = c.DocumentName, auditTime(c.Created), c.Execution, c.RunAs
+	d["Document"] = c.DocumentName
+	d["Requested"] = auditTime(c.Created)
+	d["Execution"] = c.Execution
+	d["RunAs"] = c.RunAs
 	return fleet.Activity{Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID), Detail: d}
 }
 
+// describeCommand records a new command or session.
 func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
 	a := commandActivity(c, entry.KindSendCommand.Operation())
-	a.Kind, a.Outcome, a.Parent, a.Address = fleet.AuditChange, fleet.OutcomeSuccess, asked.Parent, asked.Address
+	a.Kind = fleet.AuditChange
+	a.Outcome = fleet.OutcomeSuccess
+	a.Parent = asked.Parent
+	a.Address = asked.Address
 	if s.isSession(c) {
-		a.Kind, a.Action = fleet.AuditSession, fleet.ActionStartSession
+		a.Kind = fleet.AuditSession
+		a.Action = fleet.ActionStartSession
 	}
+
 	var selectors []string
 	for _, t := range c.Selectors {
 		if t.Key != "InstanceIds" || slices.Contains(t.Values, "*") {
 			selectors = append(selectors, t.Key+"="+strings.Join(t.Values, ","))
 		}
 	}
+
 	delete(a.Detail, "Requested")
-	a.Detail["Version"], a.Detail["SHA256"], a.Detail["Comment"] = c.DocumentVersion, c.Document.String(), c.Comment
-	a.Detail["Selectors"], a.Detail["HostCount"], a.Detail["Expires"] = strings.Join(selectors, " "), fmt.Sprint(len(c.Targets)), auditTime(c.Expires)
+	a.Detail["Version"] = c.DocumentVersion
+	a.Detail["SHA256"] = c.Document.String()
+	a.Detail["Comment"] = c.Comment
+	a.Detail["Selectors"] = strings.Join(selectors, " ")
+	a.Detail["HostCount"] = fmt.Sprint(len(c.Targets))
+	a.Detail["Expires"] = auditTime(c.Expires)
 	a.Detail["Notify"] = strings.Join(c.Notify, ",")
 	a.Hosts = AuditHosts(s.View, c.Targets[:min(len(c.Targets), entry.MaxLineHosts)]...)
 
+	parameters, uses := auditedParameters(c)
+	a.Parameters = parameters
+	a.Detail["Uses"] = strings.Join(uses, ",")
+	s.record(a)
+}
+
+// auditedParameters returns a command's parameters without literal passwords. For the stored
+// definitions that the command carries, it returns only their sorted references.
+func auditedParameters(c *fleet.Command) (shown map[string]string, uses []string) {
 	var parameters map[string][]string
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		panic(err) // newCommand encoded them
 	}
-	a.Parameters = make(map[string]string, len(parameters))
-	var uses []string
+
+	shown = make(map[string]string, len(parameters))
 	for name, values := range parameters {
-		switch text := strings.Join(values, "\n"); {
+		carriesBaselines := name == "Baselines" && builtIn(c.DocumentName)
+		switch {
 		case name == policy.CarriedTypes:
-		case name == policy.CarriedDocuments, name == policy.CarriedParameters, name == "Baselines" && builtIn(c.DocumentName):
+		// Not audited.
+		case name == policy.CarriedDocuments, name == policy.CarriedParameters, carriesBaselines:
 			for _, carried := range values { // each value is a reference, a newline and the stored content
 				if reference, _, found := strings.Cut(carried, "\n"); found {
 					uses = append(uses, reference)
 				}
 			}
 		default:
-			a.Parameters[name] = HidePassword(name, text)
+			shown[name] = HidePassword(name, strings.Join(values, "\n"))
 		}
 	}
 	slices.Sort(uses)
-	a.Detail["Uses"] = strings.Join(uses, ",")
-	s.record(a)
+	return shown, uses
 }
 
 // HidePassword returns the value of a command's parameter, unless it is a literal password.
@@ -123,7 +152,8 @@ func (s *step) describeResults(shard *state.Shard) {
 		code   int32
 		reason string
 	}
-	var order []result
+
+	var order []result // map order would differ between voters
 	var c *fleet.Command
 	hosts := map[result][]fleet.NodeID{}
 	for i := range shard.Rows {
@@ -132,21 +162,27 @@ func (s *step) describeResults(shard *state.Shard) {
 			continue
 		}
 		if c == nil {
-			if c = s.Command(shard.Command); s.isSession(c) {
+			c = s.Command(shard.Command)
+			if s.isSession(c) {
 				return // describeEnd records the result of a session
 			}
 		}
+
 		r := result{row.State, row.Code, row.Reason}
 		if hosts[r] == nil {
 			order = append(order, r)
 		}
 		hosts[r] = append(hosts[r], c.Targets[row.Index])
 	}
+
 	for _, r := range order {
 		for some := range slices.Chunk(hosts[r], entry.MaxLineHosts) {
 			a := commandActivity(c, fleet.ActionHostResult)
-			a.Outcome, a.Hosts = r.state.Status(), AuditHosts(s.View, some...)
-			a.Detail["StatusDetails"], a.Detail["ExitCode"], a.Detail["Reason"] = r.state.Details(), fmt.Sprint(r.code), r.reason
+			a.Outcome = r.state.Status()
+			a.Hosts = AuditHosts(s.View, some...)
+			a.Detail["StatusDetails"] = r.state.Details()
+			a.Detail["ExitCode"] = fmt.Sprint(r.code)
+			a.Detail["Reason"] = r.reason
 			s.record(a)
 		}
 	}
@@ -156,17 +192,24 @@ func (s *step) describeResults(shard *state.Shard) {
 func (s *step) describeEnd(c *fleet.Command) {
 	a := commandActivity(c, fleet.ActionEndCommand)
 	a.Outcome, a.Detail["StatusDetails"] = c.Status()
+
 	if s.isSession(c) {
-		a.Kind, a.Action, a.Hosts = fleet.AuditSession, fleet.ActionEndSession, AuditHosts(s.View, c.Targets...)
+		a.Kind = fleet.AuditSession
+		a.Action = fleet.ActionEndSession
+		a.Hosts = AuditHosts(s.View, c.Targets...)
 		if row := s.Invocation(c.ID, 0); row != nil {
 			a.Detail["Reason"] = row.Reason
 		}
 		s.record(a)
 		return
 	}
+
 	succeeded := c.Count(fleet.Success)
-	a.Detail["HostCount"], a.Detail["Succeeded"], a.Detail["Comment"] = fmt.Sprint(len(c.Targets)), fmt.Sprint(succeeded), c.Comment
-	a.Detail["Expires"], a.Detail["Notify"] = auditTime(c.Expires), strings.Join(c.Notify, ",")
+	a.Detail["HostCount"] = fmt.Sprint(len(c.Targets))
+	a.Detail["Succeeded"] = fmt.Sprint(succeeded)
+	a.Detail["Comment"] = c.Comment
+	a.Detail["Expires"] = auditTime(c.Expires)
+	a.Detail["Notify"] = strings.Join(c.Notify, ",")
 	if succeeded < len(c.Targets) {
 		for _, row := range s.Invocations(c.ID) {
 			if row.State != fleet.Success && len(a.Hosts) < entry.MaxLineHosts {
@@ -177,52 +220,77 @@ func (s *step) describeEnd(c *fleet.Command) {
 	s.record(a)
 }
 
+// executionActivity returns the fields common to the audit lines about an execution and its steps.
+func (s *step) executionActivity(e *fleet.Execution, action string, status fleet.ExecutionStatus, reason string,
+	hosts fleet.HostCounts) fleet.Activity {
+	a := fleet.Activity{
+		Kind:     fleet.AuditEvent,
+		Action:   action,
+		Outcome:  string(status),
+		Operator: e.Owner,
+		Target:   e.Name,
+		Detail:   detail{"Type": e.Type, "Execution": e.ID, "StartedBy": string(e.StartedBy), "Reason": reason},
+	}
+	s.describeRun(a.Detail, e, status)
+
+	setNonzero := func(key string, n int) {
+		if n != 0 {
+			a.Detail[key] = fmt.Sprint(n)
+		}
+	}
+	setNonzero("Version", int(e.Version))
+	setNonzero("Succeeded", hosts.Succeeded)
+	setNonzero("Failed", hosts.Failed)
+	setNonzero("Offline", hosts.Offline)
+	setNonzero("NotStarted", hosts.NotStarted)
+	setNonzero("Partial", hosts.Partial)
+	return a
+}
+
+// recordExecution records the current status of an execution.
+func (s *step) recordExecution(e *fleet.Execution) {
+	status := e.Status
+	if status == fleet.ExecutionPending && e.Role != "" {
+		status = fleet.ExecutionWaiting
+	}
+
+	a := s.executionActivity(e, fleet.ActionExecution, status, e.Reason, e.Hosts.Counts)
+	a.Detail["Due"] = auditTime(e.Due)
+	a.Detail["Started"] = auditTime(e.Started)
+	if e.LeftOut != nil && e.LeftOut.Dropped {
+		a.Detail["HostsDropped"] = "true"
+	}
+
+	unsuccessful := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
+	a.Hosts = AuditHosts(s.View, unsuccessful[:min(len(unsuccessful), entry.MaxLineHosts)]...)
+	s.record(a)
+}
+
+// describeExecution records each change of status of an execution and of its steps.
 func (s *step) describeExecution(change state.Change[state.Execution]) {
-	e, before := &change.After.Execution, &fleet.Execution{}
+	e := &change.After.Execution
+	before := &fleet.Execution{}
 	if change.Before != nil {
 		before = &change.Before.Execution
 	}
-	about := func(action string, status fleet.ExecutionStatus, reason string, n fleet.HostCounts) fleet.Activity {
-		a := fleet.Activity{
-			Kind: fleet.AuditEvent, Action: action, Outcome: string(status), Operator: e.Owner, Target: e.Name,
-			Detail: detail{"Type": e.Type, "Execution": e.ID, "StartedBy": string(e.StartedBy), "Reason": reason},
-		}
-		s.describeRun(a.Detail, e, status)
-		for key, count := range map[string]int{
-			"Version": int(e.Version), "Succeeded": n.Succeeded, "Failed": n.Failed, "Offline": n.Offline, "NotStarted": n.NotStarted, "Partial": n.Partial,
-		} {
-			if count != 0 {
-				a.Detail[key] = fmt.Sprint(count)
-			}
-		}
-		return a
-	}
-	recordExecution := func() {
-		status := e.Status
-		if status == fleet.ExecutionPending && e.Role != "" {
-			status = fleet.ExecutionWaiting
-		}
-		a := about(fleet.ActionExecution, status, e.Reason, e.Hosts.Counts)
-		a.Detail["Due"], a.Detail["Started"] = auditTime(e.Due), auditTime(e.Started)
-		if e.LeftOut != nil && e.LeftOut.Dropped {
-			a.Detail["HostsDropped"] = "true"
-		}
-		unsuccessful := slices.Concat(e.Hosts.Failed, e.Hosts.Offline) // readers can split the two lists by their counts
-		a.Hosts = AuditHosts(s.View, unsuccessful[:min(len(unsuccessful), entry.MaxLineHosts)]...)
-		s.record(a)
-	}
+
 	// One record can finish an approval step and start another without changing Status, so check
 	// for a new step.
 	waits := e.Status == fleet.ExecutionWaiting && len(e.Steps) > len(before.Steps)
-	if e.Status != before.Status && e.Open() && !waits {
-		recordExecution()
+	statusChanged := e.Status != before.Status
+	if statusChanged && e.Open() && !waits {
+		s.recordExecution(e)
 	}
+
 	for i, step := range e.Steps {
 		if i < len(before.Steps) && before.Steps[i].Status == step.Status {
 			continue
 		}
-		a := about(fleet.ActionStep, step.Status, step.Reason, step.Counts)
-		a.Detail["Step"], a.Detail["Task"], a.Detail["Command"], a.Detail["Started"] = fmt.Sprint(i+1), step.Task, string(step.Command), auditTime(step.Started)
+		a := s.executionActivity(e, fleet.ActionStep, step.Status, step.Reason, step.Counts)
+		a.Detail["Step"] = fmt.Sprint(i + 1)
+		a.Detail["Task"] = step.Task
+		a.Detail["Command"] = string(step.Command)
+		a.Detail["Started"] = auditTime(step.Started)
 		if step.Action != "" {
 			a.Detail["Action"] = step.FullAction()
 		}
@@ -231,8 +299,11 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 		}
 		s.record(a)
 	}
-	if e.Status != before.Status && !e.Open() || waits {
-		recordExecution()
+
+	// An end or a wait is recorded after the steps that led to it.
+	ended := statusChanged && !e.Open()
+	if ended || waits {
+		s.recordExecution(e)
 	}
 }
 
@@ -241,11 +312,17 @@ func (s *step) describeRun(d detail, e *fleet.Execution, status fleet.ExecutionS
 	if e.Run == nil && e.Role == "" {
 		return
 	}
-	d["Role"], d["Requester"] = e.Role, string(Requester(s.View, e))
+
+	d["Role"] = e.Role
+	d["Requester"] = string(Requester(s.View, e))
 	if e.Run != nil {
-		d["Parent"], d["Event"] = e.Run.Parent, e.Run.Event
+		d["Parent"] = e.Run.Parent
+		d["Event"] = e.Run.Event
 	}
+
 	if _, approvers := Awaited(s.View, e); approvers != nil && status == fleet.ExecutionWaiting {
-		d["Approvers"], d["Required"], d["Message"] = strings.Join(approvers.From, ","), fmt.Sprint(approvers.Required), ApprovalMessage(s.View, e, len(e.Steps))
+		d["Approvers"] = strings.Join(approvers.From, ",")
+		d["Required"] = fmt.Sprint(approvers.Required)
+		d["Message"] = ApprovalMessage(s.View, e, len(e.Steps))
 	}
 }

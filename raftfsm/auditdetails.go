@@ -19,6 +19,7 @@ func (s *step) describeRequest(d detail) {
 			labels = append(labels, t.Key+"="+t.Value)
 		}
 	}
+
 	switch req := s.request.(type) {
 	case *entry.AddTagsToResourceV1:
 		addTags(req.Tags)
@@ -42,6 +43,7 @@ func (s *step) describeRequest(d detail) {
 	d["Labels"] = strings.Join(labels, " ")
 }
 
+// auditedField is a dotted path into a notification, and the function that redacts its value.
 type auditedField struct {
 	path string
 	show func(string) string
@@ -50,11 +52,28 @@ type auditedField struct {
 // notificationFields lists the notification fields that are audited. Destinations come first,
 // because long text is truncated. References to secrets are always shown.
 var notificationFields = []auditedField{
-	{"Webhook.URL", origin}, {"Slack.URL", origin}, {"Mail.Server", origin}, {"Syslog.Server", origin},
-	{"S3.Location", verbatim}, {"S3.Endpoint", origin}, {"Proxy", origin}, {"Mail.To", verbatim}, {"On", verbatim},
-	{"S3.Region", verbatim}, {"S3.Output", verbatim}, {"S3.Recordings", verbatim}, {"Mail.From", verbatim}, {"Mail.User", verbatim},
-	{"Webhook.SigningKey", hidden}, {"Webhook.Authorization", hidden}, {"Mail.Password", hidden},
-	{"S3.AccessKey", hidden}, {"S3.SecretKey", hidden}, {"CA", hidden}, {"Pattern", verbatim}, {"Description", verbatim},
+	{"Webhook.URL", origin},
+	{"Slack.URL", origin},
+	{"Mail.Server", origin},
+	{"Syslog.Server", origin},
+	{"S3.Location", verbatim},
+	{"S3.Endpoint", origin},
+	{"Proxy", origin},
+	{"Mail.To", verbatim},
+	{"On", verbatim},
+	{"S3.Region", verbatim},
+	{"S3.Output", verbatim},
+	{"S3.Recordings", verbatim},
+	{"Mail.From", verbatim},
+	{"Mail.User", verbatim},
+	{"Webhook.SigningKey", hidden},
+	{"Webhook.Authorization", hidden},
+	{"Mail.Password", hidden},
+	{"S3.AccessKey", hidden},
+	{"S3.SecretKey", hidden},
+	{"CA", hidden},
+	{"Pattern", verbatim},
+	{"Description", verbatim},
 }
 
 // sinkLevelFields replaces notificationFields from entry.SinkLevel.
@@ -67,10 +86,12 @@ func describeNotification(content []byte, level uint32) string {
 	if json.Unmarshal(content, &root) != nil {
 		return ""
 	}
+
 	fields := notificationFields
 	if level >= entry.SinkLevel {
 		fields = sinkLevelFields
 	}
+
 	var parts []string
 	for _, f := range fields {
 		value := root
@@ -78,7 +99,9 @@ func describeNotification(content []byte, level uint32) string {
 			object, _ := value.(map[string]any)
 			value = object[key]
 		}
-		if text := fieldText(value); referencePattern.MatchString(text) {
+
+		text := fieldText(value)
+		if referencePattern.MatchString(text) {
 			parts = append(parts, f.path+"="+text)
 		} else if text != "" {
 			parts = append(parts, f.path+"="+f.show(text))
@@ -110,14 +133,17 @@ var originPattern = lazyregexp.New(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
 
 // origin returns the scheme, host and port of a URL. Its other parts can hold a token.
 func origin(text string) string {
-	switch m := originPattern.FindStringSubmatch(text); {
-	case text == "none": // valid as a proxy setting
+	if text == "none" { // valid as a proxy setting
 		return text
-	case m == nil:
-		return hidden(text)
-	case len(m[0]) < len(text):
-		return m[1] + m[2] + "/" + entry.Truncated
-	default:
-		return m[1] + m[2]
 	}
+	m := originPattern.FindStringSubmatch(text)
+	if m == nil {
+		return hidden(text)
+	}
+
+	matched, scheme, host := m[0], m[1], m[2]
+	if len(matched) < len(text) {
+		return scheme + host + "/" + entry.Truncated
+	}
+	return scheme + host
 }

@@ -10,6 +10,7 @@ func (s *step) describeOrigins(body entry.Body) {
 	if s.Features() < entry.PersonLevel {
 		return
 	}
+
 	claimed := ""
 	switch e := body.(type) {
 	case *entry.Notes: // the voter that observed them has described them
@@ -19,16 +20,23 @@ func (s *step) describeOrigins(body entry.Body) {
 	case authority:
 		claimed = e.Signed().Claimed
 	}
+
 	for i := range s.records {
 		a := &s.records[i].Activity
 		if claimed != "" && a.Address != "" {
 			a.SetDetail(fleet.DetailClaimedAddress, claimed)
 		}
-		if person := s.personBehind(a); person != "" && person != a.Operator {
-			a.SetDetail(fleet.DetailPerson, string(person))
-			if lease := s.ExecutionStarter(a.Detail["Execution"]); lease != "" && lease != person && lease != a.Operator {
-				a.SetDetail(fleet.DetailLease, string(lease))
-			}
+
+		// Add only names that the line does not already have.
+		person := s.personBehind(a)
+		if person == "" || person == a.Operator {
+			continue
+		}
+		a.SetDetail(fleet.DetailPerson, string(person))
+
+		lease := s.ExecutionStarter(a.Detail["Execution"])
+		if lease != "" && lease != person && lease != a.Operator {
+			a.SetDetail(fleet.DetailLease, string(lease))
 		}
 	}
 }
