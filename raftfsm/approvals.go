@@ -18,9 +18,12 @@ import (
 // mayRequest checks that a principal may request approval from a role's approvers.
 func mayRequest(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	holder := v.WithRules(&fleet.Operator{Roles: []string{req.Role}, Parent: by.Name}, state.Present)
+	role := holder.Held[0]
 	_, lacks := policy.Of(by).Lacks(policy.Of(holder))
-	switch role := holder.Held[0]; {
+
+	switch {
 	case role.Rules == nil && policy.Of(by).Has(policy.ReadFleet):
+		// Only a principal that can list roles learns that this one does not exist.
 		return fleet.Errorf(fleet.NotFound, "role %q not found", req.Role).WithHint("list them with: fleet role ls")
 	case role.Rules == nil || lacks:
 		return policy.Denied("operator %q may not ask for role %s without holding it", by.Name, req.Role)
@@ -36,14 +39,21 @@ func mayRequest(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 // Step 0 means approval of the requested role, before any step. The approvers are nil if no
 // approval is pending.
 func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
-	switch n := len(e.Steps); {
-	case !e.Open() || v.StoppedBy(e.ID) != "":
-	case e.Sequence == 0 && e.Role != "":
-		return 0, v.ApproversAt(e.Role, state.Present)
-	case n > 0 && e.Steps[n-1].Status == fleet.ExecutionWaiting && e.Steps[n-1].Lock == nil:
-		return n, e.Steps[n-1].Approvers
+	if !e.Open() || v.StoppedBy(e.ID) != "" {
+		return 0, nil
 	}
-	return 0, nil
+	if e.Sequence == 0 && e.Role != "" {
+		return 0, v.ApproversAt(e.Role, state.Present)
+	}
+	if len(e.Steps) == 0 {
+		return 0, nil
+	}
+
+	last := &e.Steps[len(e.Steps)-1]
+	if last.Status != fleet.ExecutionWaiting || last.Lock != nil {
+		return 0, nil
+	}
+	return len(e.Steps), last.Approvers
 }
 
 // Requester returns the person who requested an execution, and who therefore cannot approve it.
@@ -62,15 +72,18 @@ func Requester(v state.View, e *fleet.Execution) fleet.OperatorName {
 
 // requestingLease returns the lease that started an execution or stored its trigger, or nil.
 func requestingLease(v state.View, e *fleet.Execution) *state.Lease {
+	// A child run is requested through its outermost ancestor.
 	for run := range v.Lineage(e) {
 		e = run
 	}
+
 	var proof []byte
 	if start := v.Signal(e.ID, fleet.SignalStart); start != nil {
 		proof = start.Proof
 	} else if version := v.SourceOf(e); version != nil {
 		proof = v.DefineRequest(version.Index).Proof
 	}
+
 	if p, err := identity.ParseProof(proof); err == nil {
 		return v.Lease(p.Key)
 	}
@@ -82,7 +95,8 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 	denied := func(format string, args ...any) error {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...)
 	}
-	person, requester := by, Requester(v, e)
+
+	requester := Requester(v, e)
 	if by.Person() == requester {
 		return denied("%s asked for this, and cannot also approve or deny it", requester)
 	}
@@ -92,17 +106,25 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 	if by.Creator != "" {
 		return denied("lease %s belongs to a service account, which cannot be an approver", by.Name)
 	}
+
+	// A lease other than a login answers for the principal that issued it.
+	person := by
 	if by.Parent != "" && by.Login == nil {
-		l := v.Lease(by.Keys[0].ID())
+		lease := v.Lease(by.Keys[0].ID())
 		var err error
-		if person, err = v.PrincipalAt(l.Parent, l.ParentKey, stamp); err != nil {
+		person, err = v.PrincipalAt(lease.Parent, lease.ParentKey, stamp)
+		if err != nil {
 			return err
 		}
+
 		// A narrower lease is meant for delegation, so its holder may not be the approver.
-		if _, lacks := policy.Of(by).Lacks(policy.Of(person)); lacks || l.Attestation != nil {
-			return denied("lease %s cannot answer for %s: that requires their own key, or a lease with all of their permissions", by.Name, by.Parent)
+		_, narrower := policy.Of(by).Lacks(policy.Of(person))
+		if narrower || lease.Attestation != nil {
+			return denied("lease %s cannot answer for %s: that requires their own key, or a lease with all of their permissions",
+				by.Name, by.Parent)
 		}
 	}
+
 	if !policy.IsApprover(approvers, person) {
 		return denied("%s is not one of the approvers: %s", person.Name, fleet.FewOf(approvers.From))
 	}
@@ -112,8 +134,10 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 // wasAsked reports whether a principal is an approver of an execution, now or at an earlier step.
 func wasAsked(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	asked := func(a *fleet.Approvers) bool { return a != nil && MayAnswer(v, by, e, a, state.Present) == nil }
-	return e.Role != "" && asked(v.ApproversAt(e.Role, state.Present)) ||
-		slices.ContainsFunc(e.Steps, func(step fleet.ExecutionStep) bool { return asked(step.Approvers) })
+	if e.Role != "" && asked(v.ApproversAt(e.Role, state.Present)) {
+		return true
+	}
+	return slices.ContainsFunc(e.Steps, func(step fleet.ExecutionStep) bool { return asked(step.Approvers) })
 }
 
 // AnswerPrefix returns the object name prefix of a step's stored answers with the given action.
@@ -128,34 +152,48 @@ func answerObject(v state.View, req *entry.SignalV1, proof []byte) string {
 
 // answerExecution stores an approve, deny or resume signal. It is idempotent.
 func (s *step) answerExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.Operator) error {
-	row, object := s.Execution(req.ExecutionId), answerObject(s.View, req, e.Proof)
+	row := s.Execution(req.ExecutionId)
 	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
 		return state.ExecutionNotFound(req.ExecutionId)
 	}
+
+	object := answerObject(s.View, req, e.Proof)
 	if old := s.Request(entry.KindSignal, object); old != nil {
 		if was, err := entry.ParseSignal(old.Request); err == nil && was.SHA256 == req.SHA256 {
 			return nil
 		}
 	}
-	step, approvers := Awaited(s.View, &row.Execution)
-	switch resumes := req.Action == fleet.SignalResume; {
-	case resumes && (step == 0 || step != req.Step || approvers != nil):
-		return fleet.Errorf(fleet.Conflict, "run %s is not paused at step %d", row.ID, req.Step)
-	case resumes && !Controls(s.View, by, &row.Execution):
-		return policy.Denied("operator %q may not resume run %s: that requires %s", by.Name, row.ID, policy.SignalExecution)
-	case resumes:
-	case approvers == nil || step != req.Step:
-		return fleet.Errorf(fleet.Conflict, "%s is not waiting for this approval", row.ID).WithHint("list what is waiting with: fleet approve")
-	default:
-		if err := MayAnswer(s.View, by, &row.Execution, approvers, state.Present); err != nil {
-			return err
-		}
+	if err := s.checkAnswer(req, &row.Execution, by); err != nil {
+		return err
 	}
+
 	s.storeRequest(entry.KindSignal, object, &e.Authority)
 	answered := *row
 	answered.Stamp = s.stamp
 	s.PutExecution(&answered) // wakes the scheduler
 	return nil
+}
+
+// checkAnswer checks that an execution is waiting for an answer, and that the principal may give it.
+func (s *step) checkAnswer(req *entry.SignalV1, e *fleet.Execution, by *fleet.Operator) error {
+	step, approvers := Awaited(s.View, e)
+
+	if req.Action == fleet.SignalResume {
+		paused := step != 0 && approvers == nil
+		if !paused || step != req.Step {
+			return fleet.Errorf(fleet.Conflict, "run %s is not paused at step %d", e.ID, req.Step)
+		}
+		if !Controls(s.View, by, e) {
+			return policy.Denied("operator %q may not resume run %s: that requires %s", by.Name, e.ID, policy.SignalExecution)
+		}
+		return nil
+	}
+
+	if approvers == nil || step != req.Step {
+		return fleet.Errorf(fleet.Conflict, "%s is not waiting for this approval", e.ID).
+			WithHint("list what is waiting with: fleet approve")
+	}
+	return MayAnswer(s.View, by, e, approvers, state.Present)
 }
 
 // ApprovalMessage returns the text shown to a step's approvers: the step's message, or the

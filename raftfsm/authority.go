@@ -28,11 +28,14 @@ func Authorize(v state.View, operation string, stamp int64, request, proof []byt
 
 // authorizeSince is like Authorize, but accepts the root key of oldest and all later root
 // keys. If oldest is nil, it accepts every root key that the fleet has had.
-func authorizeSince(v state.View, oldest *identity.Trust, operation string, stamp int64, request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
+func authorizeSince(v state.View, oldest *identity.Trust, operation string, stamp int64,
+	request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	find := v.Principal
 	if operation == entry.KindAppointOperator.Operation() {
+		// This operation is signed with the root key, which has no operator row.
 		find = func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
-			roots, replaced := v.Trust().Succession.Keys(v.Fleet().Root), 0
+			roots := v.Trust().Succession.Keys(v.Fleet().Root)
+			replaced := 0
 			if oldest != nil {
 				replaced = oldest.Succession.Changes()
 			}
@@ -52,12 +55,16 @@ const (
 	idempotentOperatorLevel = 4 // repeating an operator change or removal is not an error
 )
 
+// principalLookup returns the operator or lease that has a name and a key.
+type principalLookup = func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error)
+
 // authorize implements Authorize, given an operator lookup function and the feature level to apply.
-func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error), level uint32, operation string, stamp int64,
+func authorize(v state.View, find principalLookup, level uint32, operation string, stamp int64,
 	request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	refuse := func(format string, args ...any) (*identity.SignedProof, *fleet.Operator, error) {
 		return nil, nil, fleet.Errorf(fleet.Unauthenticated, format, args...)
 	}
+
 	p, err := identity.ParseProof(proof)
 	if err != nil {
 		return refuse("cannot parse the proof: %w", err)
@@ -71,6 +78,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if p.Body != fleet.Sum(request) {
 		return refuse("the request does not match its signature")
 	}
+
 	op, err := find(p.Operator, p.Key)
 	if err != nil {
 		return nil, nil, err
@@ -82,6 +90,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if err := p.Verify(op.Keys[i]); err != nil {
 		return nil, nil, err
 	}
+
 	if err := checkLifetime(p.NotAfter, stamp); err != nil {
 		return nil, nil, err
 	}
@@ -91,6 +100,7 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 	if op.Over(stamp) {
 		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
+
 	if err := checkOperation(op, operation, level, request); err != nil {
 		return nil, nil, err
 	}
@@ -99,11 +109,15 @@ func authorize(v state.View, find func(fleet.OperatorName, fleet.KeyID) (*fleet.
 
 // checkOperation denies an operation that a principal may not perform anywhere.
 func checkOperation(op *fleet.Operator, operation string, level uint32, request []byte) error {
-	if op.Parent != "" && (changesAccess(operation) || operation == entry.KindCreateLease.Operation()) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).Because(fleet.MissingPermission.For(operation))
+	managesAccess := changesAccess(operation) || operation == entry.KindCreateLease.Operation()
+	if op.Parent != "" && managesAccess {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).
+			Because(fleet.MissingPermission.For(operation))
 	}
 	if !may(op, operation, level, request) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).Because(fleet.MissingPermission.For(operation))
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).
+			Because(fleet.MissingPermission.For(operation))
 	}
 	return nil
 }
@@ -111,17 +125,28 @@ func checkOperation(op *fleet.Operator, operation string, level uint32, request 
 // may reports whether an operator's permissions allow an operation. Operators who can send
 // commands or open sessions can also cancel; mayCancel restricts that to their own commands.
 func may(op *fleet.Operator, operation string, level uint32, request []byte) bool {
-	_, without := lacks(op, []string{operation})
-	switch {
-	case !without, operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution: // their handlers check ownership
+	if _, missing := lacks(op, []string{operation}); !missing {
 		return true
+	}
+
+	switch {
+	case operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution:
+		return true // their handlers check ownership
+
 	case op.Limited(): // the limits are checked in confine.go
 		p := policy.Of(op)
-		ofCommands := operation == policy.SendCommand || operation == policy.CancelCommand
-		return p.Has(operation) || ofCommands && (p.Has(policy.SendCommand) || p.Has(policy.StartSession))
+		if p.Has(operation) {
+			return true
+		}
+		if operation == policy.SendCommand || operation == policy.CancelCommand {
+			return p.Has(policy.SendCommand) || p.Has(policy.StartSession)
+		}
+		return false
+
 	case operation == entry.KindCancelCommand.Operation() && level >= ownCancelLevel:
-		_, without = lacks(op, []string{entry.KindSendCommand.Operation()})
-		return !without || slices.ContainsFunc(op.May, entry.IsSessionPermission)
+		_, cannotSend := lacks(op, []string{entry.KindSendCommand.Operation()})
+		return !cannotSend || slices.ContainsFunc(op.May, entry.IsSessionPermission)
+
 	case operation == entry.KindSendCommand.Operation() && level >= sessionLevel:
 		return mayOpenSession(op, request)
 	}
@@ -130,7 +155,11 @@ func may(op *fleet.Operator, operation string, level uint32, request []byte) boo
 
 // changesAccess reports whether an operation is stored as an appointment.
 func changesAccess(operation string) bool {
-	return slices.Contains([]string{"CreateOperator", "PutOperator", "DeleteOperator", "AppointOperator", entry.DefineOperation + fleet.RoleType}, operation)
+	switch operation {
+	case "CreateOperator", "PutOperator", "DeleteOperator", "AppointOperator", entry.DefineOperation + fleet.RoleType:
+		return true
+	}
+	return false
 }
 
 // checkLifetime rejects a proof that has expired at stamp or exceeds the maximum lifetime.
@@ -160,24 +189,30 @@ type authority interface {
 func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err error),
 	answer func(*step, string) any) handler {
 	return func(s *step, body entry.Body) (any, error) {
-		kind, a := body.Kind(), body.(B).Signed()
+		kind := body.Kind()
+		a := body.(B).Signed()
 		operation := kind.Operation()
 		if e, ok := body.(*entry.Define); ok {
 			operation = e.Operation()
 		}
+
 		stamp := a.Stamp
 		if s.Features() >= entry.RoleLevel && changesAccess(operation) {
 			// A unique stamp orders the change relative to every stored request.
 			stamp = max(stamp, s.LastStamp()+1)
 		}
 		s.setTime(stamp)
+
 		p, op, err := s.authorize(operation, a)
 		if err != nil {
 			return nil, err
 		}
+
+		// A retry stores no nonce, so it is answered even if the key has reached its limit.
 		if used := s.usedBy(p); used != nil {
 			if used.Kind != kind || used.Body != p.Body {
-				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused, "the nonce of this request was used for another request")
+				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
+					"the nonce of this request was used for another request")
 			}
 			return answer(s, used.Object), nil
 		}
@@ -185,6 +220,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests in %s",
 				op.Name, MaxNonces, identity.ProofLifetime).WithHint("wait a few minutes")
 		}
+
 		if err := confine(s.View, op, s.stamp).check(operation, a.Request); err != nil {
 			return nil, err
 		}
@@ -192,7 +228,9 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 		if err != nil {
 			return nil, err
 		}
-		s.by, s.object = op, object
+
+		s.by = op
+		s.object = object
 		s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: kind, Body: p.Body, Object: object})
 		return answer(s, object), nil
 	}

@@ -38,6 +38,8 @@ func (c *confinement) check(operation string, request []byte) error {
 			return err
 		}
 	}
+
+	// Definitions and backup schedules can have an owner, which is checked for every principal.
 	switch {
 	case strings.HasPrefix(operation, entry.DefineOperation):
 		return checked(entry.ParseDefine, request, func(req *entry.DefineV1) error { return c.define(operation, req) })
@@ -46,6 +48,7 @@ func (c *confinement) check(operation string, request []byte) error {
 	case !c.by.Limited():
 		return nil
 	}
+
 	switch operation {
 	case policy.SendCommand, policy.CancelCommand: // see commandTargets and cancel
 		return nil
@@ -81,6 +84,7 @@ func (c *confinement) check(operation string, request []byte) error {
 	return c.may.Check(policy.Request{Operation: operation})
 }
 
+// checked parses a request and passes it to check.
 func checked[Req any](parse func([]byte) (*Req, error), request []byte, check func(*Req) error) error {
 	req, err := parse(request)
 	if err != nil {
@@ -96,6 +100,7 @@ func (c *confinement) host(id fleet.NodeID) *policy.Host {
 	if c.past != nil {
 		find = c.past
 	}
+
 	h := find(id)
 	if h == nil {
 		h = &policy.Host{Name: string(id)}
@@ -117,14 +122,25 @@ func (c *confinement) define(operation string, req *entry.DefineV1) error {
 				return err
 			}
 		}
-		standing := slices.Contains([]string{policy.DefineGrant, policy.DefineWindow, policy.DefineAssociation, policy.DefineNotification, policy.DefineRunbook}, operation) && item.SHA256 != ""
-		if name := item.Attributes[fleet.OwnerAttribute]; standing || name != "" {
+
+		name := item.Attributes[fleet.OwnerAttribute]
+		needsOwner := definesOwnedType(operation) && item.SHA256 != ""
+		if needsOwner || name != "" {
 			if _, err := c.owner(name); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// definesOwnedType reports whether every version that an operation stores must have an owner.
+func definesOwnedType(operation string) bool {
+	switch operation {
+	case policy.DefineGrant, policy.DefineWindow, policy.DefineAssociation, policy.DefineNotification, policy.DefineRunbook:
+		return true
+	}
+	return false
 }
 
 func (c *confinement) scheduleBackup(req *entry.ScheduleBackupV1) error {
@@ -145,7 +161,8 @@ func (c *confinement) owner(name string) (*fleet.Operator, error) {
 	case name != "":
 		return CheckOwner(c.View, c.by, name, c.stamp)
 	case c.by.Parent != "":
-		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "lease %q cannot own an object that outlives it", c.by.Name).
+		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"lease %q cannot own an object that outlives it", c.by.Name).
 			WithHint("name a service account with --owner")
 	}
 	return c.by, nil

@@ -21,6 +21,7 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 	if err := c.may.Check(anywhere); err != nil {
 		return r, err
 	}
+
 	for _, u := range req.Uses {
 		if err := c.may.Check(ReadOf(&u)); err != nil {
 			return r, err
@@ -32,9 +33,14 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
 		}
 	}
-	for _, carried := range req.Parameters[policy.CarriedTypes] { // not checked during Restore, because the parameter version may have been deleted
+
+	// Restore does not check types, because the parameter version may have been deleted.
+	if c.past != nil {
+		return r, nil
+	}
+	for _, carried := range req.Parameters[policy.CarriedTypes] {
 		reference, typ, _ := strings.Cut(carried, "\n")
-		if c.past == nil && !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }) {
+		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }) {
 			return r, policy.Denied("operator %q may not replace the stored type of parameter %.140q", c.by.Name, reference)
 		}
 	}
@@ -63,13 +69,21 @@ func (c *confinement) refersTo(reference string, u *entry.UseV1) bool {
 			return false
 		}
 	}
-	return u.Type == entry.ParameterType && strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/") && selector == u.Selector
+
+	sameName := strings.TrimPrefix(name, "/") == strings.TrimPrefix(u.Name, "/")
+	return u.Type == entry.ParameterType && sameName && selector == u.Selector
 }
 
+// isValueOf reports whether a carried value is the content of u, or the placeholder for its secret.
 func (c *confinement) isValueOf(u *entry.UseV1, reference, value string) bool {
-	return c.refersTo(reference, u) && (fleet.Sum([]byte(value)) == u.Digest() || value == fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version))
+	if !c.refersTo(reference, u) {
+		return false
+	}
+	placeholder := fmt.Sprintf("%s%s:%d}}", policy.SecretMark, u.Name, u.Version)
+	return fleet.Sum([]byte(value)) == u.Digest() || value == placeholder
 }
 
+// isTypeOf reports whether a carried type is the stored type of u.
 func (c *confinement) isTypeOf(u *entry.UseV1, reference, typ string) bool {
 	v, err := c.FindVersion(u.Type, u.Name, u.Selector)
 	return err == nil && c.refersTo(reference, u) && v.Attributes["Type"] == typ
@@ -82,6 +96,7 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	if err != nil {
 		return nil, err
 	}
+
 	named := slices.Clone(req.InstanceIds)
 	for _, selector := range req.Targets {
 		if selector.Key == "InstanceIds" && !slices.Contains(selector.Values, "*") {
@@ -94,6 +109,7 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 			return nil, c.onHost(r, fleet.NodeID(id))
 		}
 	}
+
 	selected, err := c.Resolve(req.InstanceIds, req.Targets)
 	if err != nil {
 		return nil, err
@@ -102,6 +118,9 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	if len(targets) > 0 {
 		return targets, nil
 	}
+
+	// No selected host is permitted. Deny the command only if the principal can see one of them:
+	// otherwise the error would reveal that hidden hosts match.
 	readable := c.may.Hosts(policy.Request{Operation: policy.ReadHosts})
 	if i := slices.IndexFunc(selected, func(id fleet.NodeID) bool { return readable(*c.Host(id)) }); i >= 0 {
 		return nil, c.onHost(r, selected[i])
@@ -111,8 +130,13 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 
 // reads reports whether another operator's command is visible on any of its targets.
 func (c *confinement) reads(cmd *fleet.Command) bool {
-	permitted := c.may.Hosts(policy.Request{Operation: policy.ReadCommands, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName})
-	return c.may.Has(policy.ReadFleet) || slices.ContainsFunc(cmd.Targets, func(id fleet.NodeID) bool { return permitted(*c.host(id)) })
+	if c.may.Has(policy.ReadFleet) {
+		return true
+	}
+
+	r := policy.Request{Operation: policy.ReadCommands, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
+	permitted := c.may.Hosts(r)
+	return slices.ContainsFunc(cmd.Targets, func(id fleet.NodeID) bool { return permitted(*c.host(id)) })
 }
 
 // cancel checks that the principal may cancel another operator's command on every target for
@@ -121,7 +145,8 @@ func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool
 	r := policy.Request{Operation: policy.CancelCommand, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
 	permitted := c.may.Hosts(r)
 	for i, id := range cmd.Targets {
-		if r.Host = c.host(id); covered(uint32(i)) && !permitted(*r.Host) {
+		r.Host = c.host(id)
+		if covered(uint32(i)) && !permitted(*r.Host) {
 			if r.Host.Name == string(id) {
 				r.Host.Name = "all targets of " + string(cmd.ID) // do not reveal even the ID of a hidden host
 			}

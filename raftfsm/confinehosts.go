@@ -12,10 +12,15 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// relabel checks a change to a host's labels. Keys that access rules use need an extra permission.
 func (c *confinement) relabel(operation, id string, keys []string) error {
-	if err := c.onHost(policy.Request{Operation: operation}, fleet.NodeID(id)); err != nil || c.may.Has(policy.ChangeAccessLabels) {
+	if err := c.onHost(policy.Request{Operation: operation}, fleet.NodeID(id)); err != nil {
 		return err
 	}
+	if c.may.Has(policy.ChangeAccessLabels) {
+		return nil
+	}
+
 	reserved := c.AccessKeys(c.stamp)
 	if i := slices.IndexFunc(keys, func(key string) bool { return reserved[key] }); i >= 0 {
 		return c.may.ReservedLabel(keys[i])
@@ -24,9 +29,13 @@ func (c *confinement) relabel(operation, id string, keys []string) error {
 }
 
 func (c *confinement) rename(req *entry.RenameNodeV1) error {
-	operation, id := entry.KindRenameNode.Operation(), fleet.NodeID(req.InstanceId)
-	if err := c.onHost(policy.Request{Operation: operation}, id); err != nil || c.past != nil {
+	operation := entry.KindRenameNode.Operation()
+	id := fleet.NodeID(req.InstanceId)
+	if err := c.onHost(policy.Request{Operation: operation}, id); err != nil {
 		return err
+	}
+	if c.past != nil {
+		return nil // during Restore, the other hosts' names at the time of the request are unknown
 	}
 	return c.checkName(operation, id, req.Name)
 }
@@ -35,7 +44,11 @@ func (c *confinement) rename(req *entry.RenameNodeV1) error {
 // not be unique, so the renamed host would receive commands meant for the other.
 func (c *confinement) checkName(operation string, id fleet.NodeID, name string) error {
 	for _, n := range c.Nodes() {
-		if n.ID != id && (strings.EqualFold(n.Name, name) || string(n.ID) == name) && c.onHost(policy.Request{Operation: operation}, n.ID) != nil {
+		clashes := strings.EqualFold(n.Name, name) || string(n.ID) == name
+		if n.ID == id || !clashes {
+			continue
+		}
+		if c.onHost(policy.Request{Operation: operation}, n.ID) != nil {
 			return policy.Denied("operator %q may not name a host %s: a host outside their roles has that name", c.by.Name, name)
 		}
 	}
@@ -45,6 +58,7 @@ func (c *confinement) checkName(operation string, id fleet.NodeID, name string) 
 func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
 	labels := entry.Labels(req.Tags)
 	if id := fleet.NodeID(req.Replaces); id != "" {
+		// The replacement removes the old host and inherits its labels.
 		for _, kind := range []entry.Kind{entry.KindCreateActivation, entry.KindRemoveNode} {
 			if err := c.onHost(policy.Request{Operation: kind.Operation()}, id); err != nil {
 				return err
@@ -55,18 +69,21 @@ func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
 		}
 		labels = c.host(id).Labels
 	}
+
 	reserved := c.AccessKeys(c.stamp)
 	return c.may.NewHost(labels, func(key string) bool { return reserved[key] })
 }
 
 func (c *confinement) deleteActivation(req *entry.DeleteActivationV1) error {
-	r := policy.Request{Operation: entry.KindDeleteActivation.Operation(), Host: &policy.Host{Name: "activation " + req.ActivationId}}
+	// The activation is checked like a host that would enroll with it.
+	host := &policy.Host{Name: "activation " + req.ActivationId}
 	if a := c.Activation(fleet.ActivationID(req.ActivationId)); a != nil {
-		if r.Host.Labels = a.Labels; a.Replaces != "" {
-			r.Host.Labels = c.host(a.Replaces).Labels
+		host.Labels = a.Labels
+		if a.Replaces != "" {
+			host.Labels = c.host(a.Replaces).Labels
 		}
 	}
-	return c.may.Check(r)
+	return c.may.Check(policy.Request{Operation: entry.KindDeleteActivation.Operation(), Host: host})
 }
 
 // stillMayEnrol rechecks the permissions of an activation's creator when a host joins, so that
@@ -77,7 +94,9 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
 	}
-	operation, row := entry.KindCreateActivation.Operation(), s.Request(entry.KindCreateActivation, string(a.ID))
+
+	operation := entry.KindCreateActivation.Operation()
+	row := s.Request(entry.KindCreateActivation, string(a.ID))
 	p, err := identity.ParseProof(row.Proof)
 	if err != nil {
 		return err
@@ -86,18 +105,25 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if err != nil {
 		return err
 	}
+
 	by, err := s.Principal(p.Operator, p.Key)
 	replacesWithRoles := a.Replaces != "" && err == nil && by.Limited()
-	if !then.Limited() && then.Parent == "" && !replacesWithRoles {
+	wasConfined := then.Limited() || then.Parent != ""
+	if !wasConfined && !replacesWithRoles {
 		return nil
 	}
 	if err != nil || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
-		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
+		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
+			"activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
 			WithHint("create another with: fleet activation create")
 	}
+
 	c := confine(s.View, by, s.stamp)
-	if err := c.check(operation, row.Request); err != nil || a.Replaces != "" || c.may.Unlimited(operation) {
+	if err := c.check(operation, row.Request); err != nil {
 		return err
+	}
+	if a.Replaces != "" || c.may.Unlimited(operation) {
+		return nil
 	}
 	return c.checkName(operation, n.ID, n.Name)
 }

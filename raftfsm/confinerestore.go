@@ -35,21 +35,29 @@ func (r *restorer) checkConfined() error {
 	if r.old.Features() >= entry.RoleLevel {
 		known = r.old
 	}
-	proofs, history := newLabelProofs(r.step.View, known), newLabelProofs(r.step.View, nil)
+	proofs := newLabelProofs(r.step.View, known)
+	history := newLabelProofs(r.step.View, nil)
 	if err := r.checkLabels(proofs); err != nil {
 		return err
 	}
+
 	trust := r.step.Trust()
 	sameVoters := r.old.Trust() != nil && bytes.Equal(r.old.Trust().Raw(), trust.Raw())
 	for _, stored := range r.confined {
-		c, row := confine(r.step.View, stored.by, stored.row.Stamp), stored.row
+		row := stored.row
+		c := confine(r.step.View, stored.by, row.Stamp)
 		c.past = func(id fleet.NodeID) *policy.Host {
-			return &policy.Host{Name: string(id), Voter: sameVoters && trust.HasVoter(id), Had: func(key, value string) bool {
+			had := func(key, value string) bool {
+				label := state.Label{Key: key, Value: value}
+				if !proofs.of(id).has(label) {
+					return false
+				}
 				// A request must not be permitted by a label that it, or a later request, set.
-				l := state.Label{Key: key, Value: value}
-				return proofs.of(id).has(l) && (row.Kind != entry.KindAddTags || history.of(id).hadBefore(l, row.Object))
-			}}
+				return row.Kind != entry.KindAddTags || history.of(id).hadBefore(label, row.Object)
+			}
+			return &policy.Host{Name: string(id), Voter: sameVoters && trust.HasVoter(id), Had: had}
 		}
+
 		if err := c.stored(stored.operation, row); err != nil {
 			return fmt.Errorf("%s %s: %w", row.Kind, row.Object, err)
 		}
@@ -59,9 +67,14 @@ func (r *restorer) checkConfined() error {
 
 // stored checks a request in a snapshot.
 func (c *confinement) stored(operation string, row *state.Request) error {
-	if err := c.check(operation, row.Request); err != nil || !c.by.Limited() {
+	if err := c.check(operation, row.Request); err != nil {
 		return err
 	}
+	if !c.by.Limited() {
+		return nil
+	}
+
+	// check leaves commands and cancels to their handlers, which Restore does not run.
 	if row.Kind == entry.KindCancelCommand {
 		return checked(entry.ParseCancelCommand, row.Request, c.storedCancel)
 	}
@@ -93,20 +106,26 @@ func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1
 	if err != nil {
 		return err
 	}
+
 	permitted := c.may.Hosts(r)
 	for _, id := range cmd.Targets {
 		if !permitted(*c.past(id)) {
 			return c.onHost(r, id)
 		}
 	}
+
 	for _, u := range req.Uses {
 		d := c.Definition(u.Type, u.Name)
 		if u.Type != entry.ParameterType || d == nil || d.Newest().Stamp >= c.stamp {
 			continue
 		}
+
 		// The version may be missing only if the history is at its limit: moving a label off an old
 		// version then deletes that version.
-		if v := d.Version(u.Version); v == nil && len(d.Versions) < entry.KeptVersions || v != nil && v.Content != u.Digest() {
+		v := d.Version(u.Version)
+		missing := v == nil && len(d.Versions) < entry.KeptVersions
+		differs := v != nil && v.Content != u.Digest()
+		if missing || differs {
 			return fmt.Errorf("parameter %s never had the value that the command carries", u.Name)
 		}
 	}

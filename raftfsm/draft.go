@@ -34,6 +34,7 @@ func (s *step) authorize(operation string, a *entry.Authority) (*identity.Signed
 	if !s.draft {
 		return Authorize(s.View, operation, s.stamp, a.Request, a.Proof)
 	}
+
 	p, err := identity.ParseProof(a.Proof)
 	if err != nil {
 		return nil, nil, err

@@ -25,28 +25,56 @@ func readLease(l *state.Lease) error {
 		return err
 	}
 	if l.Attestation == nil {
-		p, err := identity.ParseProof(l.Proof)
-		switch {
-		case err != nil:
-		case l.Parent != "":
-			l.ParentKey, l.Creator = state.ServiceKey(l.Parent), cmp.Or(l.Creator, p.Operator)
-		case l.Creator != "":
-			err = fleet.Errorf(fleet.Invalid, "lease %q has a creator, but no service account", l.Name)
-		default:
-			l.Parent, l.ParentKey = p.Operator, p.Key
-		}
+		return readLeaseProof(l)
+	}
+	return readLeaseAttestation(l)
+}
+
+// readLeaseProof sets the parent of a lease that an operator signed: the service account that
+// the request names, or else the signer.
+func readLeaseProof(l *state.Lease) error {
+	p, err := identity.ParseProof(l.Proof)
+	if err != nil {
 		return err
 	}
+
+	switch {
+	case l.Parent != "":
+		l.ParentKey = state.ServiceKey(l.Parent)
+		l.Creator = cmp.Or(l.Creator, p.Operator) // a renewed lease keeps its first creator
+	case l.Creator != "":
+		return fleet.Errorf(fleet.Invalid, "lease %q has a creator, but no service account", l.Name)
+	default:
+		l.Parent = p.Operator
+		l.ParentKey = p.Key
+	}
+	return nil
+}
+
+// readLeaseAttestation sets the parent of a lease that voters signed.
+func readLeaseAttestation(l *state.Lease) error {
 	e, err := l.Attestation.Parse(l.Request)
 	if err != nil {
 		return err
 	}
-	if (l.Login == nil) == (e.Execution == "") || l.Login == nil && len(l.Roles) != 1 || l.Proof != nil || l.Created != l.Stamp || l.Parent+l.Creator != "" {
+
+	isLogin := l.Login != nil && e.Execution == ""
+	isApprovedAccess := l.Login == nil && e.Execution != "" && len(l.Roles) == 1
+	knownPurpose := isLogin || isApprovedAccess
+	renewed := l.Created != l.Stamp
+	ofService := l.Parent != "" || l.Creator != ""
+	if !knownPurpose || l.Proof != nil || renewed || ofService {
 		return fleet.Errorf(fleet.Invalid, "lease %q is signed by voters, but is not a valid login or approved access request", l.Name)
 	}
-	l.Parent, l.ParentKey, l.Execution, l.Epoch = e.Operator, e.Key, e.Execution, e.Epoch
-	if l.Login != nil {
-		l.Parent, l.ParentKey = fleet.OperatorName(fleet.ProviderPrefix+l.Login.Provider), sso.ID(l.Login)
+
+	l.Execution = e.Execution
+	l.Epoch = e.Epoch
+	if isLogin {
+		l.Parent = fleet.OperatorName(fleet.ProviderPrefix + l.Login.Provider)
+		l.ParentKey = sso.ID(l.Login)
+	} else {
+		l.Parent = e.Operator
+		l.ParentKey = e.Key
 	}
 	return nil
 }
@@ -56,8 +84,15 @@ func readLeaseRequest(l *state.Lease) error {
 	if err != nil {
 		return err
 	}
-	l.Name, l.Key, l.May, l.Roles = fleet.OperatorName(req.Name), req.Key(), mayOf(req.May, req.Roles), req.Roles
-	l.Until, l.Login, l.Parent = req.Until*int64(time.Second), req.Login, fleet.OperatorName(req.Parent)
+
+	l.Name = fleet.OperatorName(req.Name)
+	l.Key = req.Key()
+	l.May = mayOf(req.May, req.Roles)
+	l.Roles = req.Roles
+	l.Until = req.Until * int64(time.Second)
+	l.Login = req.Login
+	l.Parent = fleet.OperatorName(req.Parent)
+
 	if l.Until > l.Stamp+int64(entry.MaxLeaseLife) {
 		return fleet.Errorf(fleet.Invalid, "a lease can last at most %d days", entry.MaxLeaseLife/(24*time.Hour)).
 			WithHint("for longer access, use: fleet operator add NAME --until DATE")
@@ -67,9 +102,13 @@ func readLeaseRequest(l *state.Lease) error {
 
 // createLease creates a lease, or changes the expiry of an active one with the same key.
 func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, error) {
-	if err := cmp.Or(s.requireRoles(), s.requireAccessLevel(e.Request)); err != nil {
+	if err := s.requireRoles(); err != nil {
 		return "", err
 	}
+	if err := s.requireAccessLevel(e.Request); err != nil {
+		return "", err
+	}
+
 	l := &state.Lease{Stamp: s.stamp, Request: e.Request, Proof: e.Proof, Created: s.stamp}
 	if err := readLease(l); err != nil {
 		return "", err
@@ -82,33 +121,58 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 
 // admitLease checks a new or renewed lease. It changes nothing but l.
 func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
-	if err := cmp.Or(s.mayGrant(by, l.Holder()), s.checkService(l, by), s.checkDuration(l)); err != nil {
+	if err := s.mayGrant(by, l.Holder()); err != nil {
 		return err
 	}
-	old, named := s.Lease(l.Key.ID()), s.LeaseNamed(l.Name, s.stamp)
-	switch {
-	case l.Login != nil:
+	if err := s.checkService(l, by); err != nil {
+		return err
+	}
+	if err := s.checkDuration(l); err != nil {
+		return err
+	}
+	if l.Login != nil {
 		return s.admitLogin(l)
-	case s.IsPerson(l.Name) || named == nil && s.EndsInProvider(string(l.Name)):
-		return fleet.Errorf(fleet.Conflict, "%q is reserved for a person who logs in", l.Name).WithHint("choose another name for the lease")
-	case named != nil && (named != old || l.Attestation != nil || old.Attestation != nil || old.ParentKey != l.ParentKey || !sameSet(old.May, l.May) || !sameSet(old.Roles, l.Roles)):
-		return fleet.Errorf(fleet.Conflict, "lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(named.Until)).
-			WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
-	case named != nil:
-		l.Created, l.Creator = old.Created, old.Creator
+	}
+
+	old := s.Lease(l.Key.ID())
+	named := s.LeaseNamed(l.Name, s.stamp)
+	looksLikePerson := named == nil && s.EndsInProvider(string(l.Name))
+	if s.IsPerson(l.Name) || looksLikePerson {
+		return fleet.Errorf(fleet.Conflict, "%q is reserved for a person who logs in", l.Name).
+			WithHint("choose another name for the lease")
+	}
+
+	if named != nil {
+		if named != old || !renews(l, old) {
+			return fleet.Errorf(fleet.Conflict,
+				"lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(named.Until)).
+				WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
+		}
+		l.Created = old.Created
+		l.Creator = old.Creator
+		return nil
+	}
+
+	switch {
 	case old != nil:
 		return fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", old.Name).WithHint("generate a new key")
 	case s.hadOperator(l.Name, state.Present):
-		return fleet.Errorf(fleet.Conflict, "%q is the name of a current or former operator", l.Name).WithHint("choose another name for the lease")
+		return fleet.Errorf(fleet.Conflict, "%q is the name of a current or former operator", l.Name).
+			WithHint("choose another name for the lease")
 	case s.LeaseCount(l.ParentKey) >= entry.MaxLeases:
 		return fleet.Errorf(fleet.TooLarge, "operator %q has reached the limit of %d leases", by.Name, entry.MaxLeases).
 			WithHint("a lease is deleted an hour after it ends, or with the last command that it sent")
-	default:
-		if err := s.checkNewKey(l.Key); err != nil {
-			return err
-		}
 	}
-	return nil
+	return s.checkNewKey(l.Key)
+}
+
+// renews reports whether l has the issuer and permissions of old. Leases that voters signed
+// cannot be renewed.
+func renews(l, old *state.Lease) bool {
+	if l.Attestation != nil || old.Attestation != nil {
+		return false
+	}
+	return old.ParentKey == l.ParentKey && sameSet(old.May, l.May) && sameSet(old.Roles, l.Roles)
 }
 
 // checkService checks that a service account can be the parent of a lease, if it is meant to be.
@@ -130,18 +194,25 @@ func (s *step) checkDuration(l *state.Lease) error {
 	if l.Attestation != nil && l.Login == nil {
 		o = policy.Unlock(o, l.Roles[0])
 	}
-	if limit, role := policy.Cap(o); limit != 0 && l.Until > s.stamp+int64(limit+min(limit/10+2*time.Second, time.Minute)) {
+
+	limit, role := policy.Cap(o)
+	tolerance := min(limit/10+2*time.Second, time.Minute)
+	if limit != 0 && l.Until > s.stamp+int64(limit+tolerance) {
 		text := policy.FormatDuration(limit)
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "role %s allows access for at most %s at a time", role, text).WithHint("use --until %s", text)
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "role %s allows access for at most %s at a time", role, text).
+			WithHint("use --until %s", text)
 	}
 	return nil
 }
 
 // hadOperator reports whether an operator with this name was created at or before stamp.
 func (s *step) hadOperator(name fleet.OperatorName, stamp int64) bool {
-	o := s.Operator(name)
-	return o != nil && o.Created <= stamp ||
-		slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == name && f.Created <= stamp })
+	if o := s.Operator(name); o != nil && o.Created <= stamp {
+		return true
+	}
+	return slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool {
+		return f.Name == name && f.Created <= stamp
+	})
 }
 
 // putLease stores a lease and returns the object that answerLease reads.
@@ -172,30 +243,43 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 	if l == nil || string(l.Name) != req.Name {
 		return "", fleet.Errorf(fleet.NotFound, "lease %q not found", req.Name).WithHint("list them with: fleet lease ls")
 	}
+
 	all := []*state.Lease{l}
 	if req.Person && l.Login != nil {
 		all = s.LeasesNamed(l.Name)
 	}
 	for _, one := range all {
 		active := one.Revoked == 0 && s.stamp < one.Until
-		if err := s.mayRevoke(by, one); err != nil && (active || one == l) {
-			return "", err
-		} else if err != nil {
-			continue
+		if err := s.mayRevoke(by, one); err != nil {
+			if active || one == l {
+				return "", err
+			}
+			continue // another login of the same person, which has already ended
 		}
+
 		ended := *one
 		if active {
 			ended.Revoked = s.stamp
 		}
-		if one.Login != nil && one.Withdrawn == 0 && (req.Person || !s.Holds(by, one.Key.ID())) {
-			ended.Withdrawn = s.stamp
-		}
-		if one.Login == nil && one.Withdrawn == 0 && ended.Revoked == 0 && s.Features() >= entry.AccessLevel { // its runs may still be cleaning up
+		if ended.Withdrawn == 0 && s.withdraws(by, &ended, req.Person) {
 			ended.Withdrawn = s.stamp
 		}
 		s.putLease(&ended)
 	}
 	return l.Key.Text(), nil
+}
+
+// withdraws reports whether a revocation also sets the Withdrawn time of l, which has ended.
+// wholePerson means that the request covers all logins of a person.
+func (s *step) withdraws(by *fleet.Operator, l *state.Lease, wholePerson bool) bool {
+	if l.Login != nil {
+		logsOut := !wholePerson && s.Holds(by, l.Key.ID())
+		return !logsOut
+	}
+
+	// The runs of an expired lease may still be cleaning up.
+	expired := l.Revoked == 0
+	return expired && s.Features() >= entry.AccessLevel
 }
 
 func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
@@ -205,12 +289,15 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 	if by.Parent != "" && by.Login == nil {
 		return policy.Denied("lease %q may not revoke another lease", by.Name)
 	}
+
 	if l.Creator != "" && policy.Of(by).Has(entry.KindCreateLease.Operation()) { // those who can renew it
 		if _, err := CheckOwner(s.View, by, string(l.Parent), s.stamp); err == nil {
 			return nil
 		}
 	}
-	if err := policy.Of(by).Check(policy.Request{Operation: entry.KindRevokeLease.Operation(), Name: string(l.Name)}); err != nil {
+
+	need := policy.Request{Operation: entry.KindRevokeLease.Operation(), Name: string(l.Name)}
+	if err := policy.Of(by).Check(need); err != nil {
 		return err
 	}
 	if what, exceeds := s.exceeds(by, l.Holder()); exceeds {
@@ -222,10 +309,12 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 // pruneLeases deletes ended leases that no stored request needs for its verification.
 func (s *step) pruneLeases() {
 	for _, l := range s.LeasesToReview(s.stamp, pruneLimit) {
-		if !s.HasSigned(l.Key.ID()) && s.LeaseCount(l.Key.ID()) == 0 { // keep a login while leases that it requested still depend on it
+		// Keep a login while leases that it requested still depend on it.
+		if !s.HasSigned(l.Key.ID()) && s.LeaseCount(l.Key.ID()) == 0 {
 			s.DeleteLease(l)
 			continue
 		}
+
 		kept := *l
 		kept.Review = s.stamp + int64(leaseReview)
 		s.PutLease(&kept)
@@ -247,44 +336,93 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	if r.step.Lease(l.Key.ID()) != nil {
 		return errDuplicateRow
 	}
+
 	if l.Attestation == nil { // otherwise see checkEffects
-		if _, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, entry.KindCreateLease.Operation(), l.Stamp, l.Request, l.Proof); err != nil {
+		operation := entry.KindCreateLease.Operation()
+		_, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, operation, l.Stamp, l.Request, l.Proof)
+		if err != nil {
 			return err
 		}
 	}
-	if l.Created <= 0 || l.Created > l.Stamp || l.Stamp > r.step.LastStamp() || l.Revoked != 0 && (l.Revoked < l.Stamp || l.Revoked >= l.Until) ||
-		l.Withdrawn != 0 && (l.Withdrawn < l.End() || l.Withdrawn > r.step.LastStamp()) || l.Review < l.End()+int64(entry.KeptLease) {
+	if !leaseTimesValid(l, r.step.LastStamp()) {
 		return fmt.Errorf("lease %s has invalid times", l.Name)
 	}
+
 	if err := r.step.checkNewKey(l.Key); err != nil {
 		return err
 	}
 	if r.step.hadOperator(l.Name, l.Stamp) {
 		return fmt.Errorf("lease %s has the name of an operator", l.Name)
 	}
-	if l.Login != nil && !r.step.IsPerson(l.Name) && (r.step.PersonName(l.Login) != "" || len(r.step.LeasesNamed(l.Name)) > 0) ||
-		r.step.IsPerson(l.Name) && (l.Login == nil || r.step.PersonName(l.Login) != l.Name) {
+	if r.confusesPersons(l) {
 		return fmt.Errorf("the login name %s is not unique to one person", l.Name)
 	}
+
 	known := r.old.Lease(l.Key.ID())
 	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof) && bytes.Equal(known.Request, l.Request)
 	if !seen && l.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("lease %s is dated %s, but this replica never applied it", l.Name, formatTime(l.Stamp))
 	}
+
 	r.step.PutLease(l)
 	return nil
+}
+
+// leaseTimesValid reports whether the times of a lease are in a possible order, given the time of
+// the snapshot's last entry.
+func leaseTimesValid(l *state.Lease, last int64) bool {
+	if l.Created <= 0 || l.Created > l.Stamp || l.Stamp > last {
+		return false
+	}
+
+	revokedWhileActive := l.Stamp <= l.Revoked && l.Revoked < l.Until
+	if l.Revoked != 0 && !revokedWhileActive {
+		return false
+	}
+	withdrawnAfterEnd := l.End() <= l.Withdrawn && l.Withdrawn <= last
+	if l.Withdrawn != 0 && !withdrawnAfterEnd {
+		return false
+	}
+	return l.Review >= l.End()+int64(entry.KeptLease)
+}
+
+// confusesPersons reports whether loading l would give a person two names, or make them share one.
+func (r *restorer) confusesPersons(l *state.Lease) bool {
+	nameOfPerson := r.step.IsPerson(l.Name)
+	if l.Login == nil {
+		return nameOfPerson
+	}
+	if nameOfPerson {
+		return r.step.PersonName(l.Login) != l.Name
+	}
+
+	// This is the first login with its name, so both the person and the name must be new.
+	return r.step.PersonName(l.Login) != "" || len(r.step.LeasesNamed(l.Name)) > 0
 }
 
 // checkLeases rejects a snapshot that undoes a revocation.
 func (r *restorer) checkLeases() error {
 	for _, known := range r.old.Leases() {
-		// Once the lease is deleted, its key can be used for a new one.
-		l, deletable := r.step.Lease(known.Key.ID()), known.End()+int64(entry.KeptLease)
-		same := l != nil && l.Stamp <= deletable
-		if known.Revoked != 0 && (l == nil && r.step.LastStamp() <= deletable || same && l.Revoked != known.Revoked) ||
-			known.Withdrawn != 0 && same && l.Withdrawn != known.Withdrawn {
+		if r.omitsRevocation(known) {
 			return fmt.Errorf("lease %s was revoked, but the snapshot omits the revocation", known.Name)
 		}
 	}
 	return nil
+}
+
+// omitsRevocation reports whether the snapshot undoes the revocation of a lease that this replica has.
+func (r *restorer) omitsRevocation(known *state.Lease) bool {
+	deletableAt := known.End() + int64(entry.KeptLease)
+	l := r.step.Lease(known.Key.ID())
+	if l == nil {
+		return known.Revoked != 0 && r.step.LastStamp() <= deletableAt
+	}
+	if l.Stamp > deletableAt {
+		return false // once the lease is deleted, its key can be used for a new one
+	}
+
+	if known.Revoked != 0 && l.Revoked != known.Revoked {
+		return true
+	}
+	return known.Withdrawn != 0 && l.Withdrawn != known.Withdrawn
 }

@@ -40,19 +40,23 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 	if err := s.mayGrant(by, o); err != nil {
 		return "", err
 	}
+
 	if old := s.Operator(o.Name); old != nil {
 		if s.Features() >= idempotentOperatorLevel && slices.Equal(old.Keys, o.Keys) && samePermissions(old, o) {
 			return string(o.Name), nil
 		}
 		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
-			WithHint("list operators with fleet operator ls; change the permissions with fleet operator put %s, or revoke them first with fleet operator rm %s", o.Name, o.Name)
+			WithHint("list operators with fleet operator ls; change the permissions with fleet operator put %s, "+
+				"or revoke them first with fleet operator rm %s", o.Name, o.Name)
 	}
 	if s.IsPerson(o.Name) {
 		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a person who logged in", o.Name).WithHint("choose another name")
 	}
 	if s.LeaseNamed(o.Name, s.stamp) != nil {
-		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a lease", o.Name).WithHint("choose another name, or revoke it first with: fleet revoke %s", o.Name)
+		return "", fleet.Errorf(fleet.Conflict, "%q is the name of a lease", o.Name).
+			WithHint("choose another name, or revoke it first with: fleet revoke %s", o.Name)
 	}
+
 	if len(s.Operators()) >= entry.MaxOperators {
 		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d operators", entry.MaxOperators).
 			WithHint("revoke one first with: fleet operator rm NAME")
@@ -62,6 +66,7 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 			return "", err
 		}
 	}
+
 	o.Created = s.stamp
 	s.PutOperator(o)
 	s.appoint(kind, a)
@@ -95,12 +100,15 @@ func (s *step) mayGrant(by, o *fleet.Operator) error {
 			return fleet.Errorf(fleet.NotFound, "role %q not found", role).WithHint("list them with: fleet role ls")
 		}
 	}
+
 	if what, exceeds := s.exceeds(by, o); exceeds {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant %s without having that permission", by.Name, what)
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"operator %q may not grant %s without having that permission", by.Name, what)
 	}
-	if by.Until != 0 && (o.Until == 0 || o.Until > by.Until) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not grant permissions that outlast their own, which expire at %s",
-			by.Name, formatTime(by.Until)).WithHint("use --until %s", formatTime(by.Until))
+	if outlasts(o, by) {
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"operator %q may not grant permissions that outlast their own, which expire at %s", by.Name, formatTime(by.Until)).
+			WithHint("use --until %s", formatTime(by.Until))
 	}
 	if o.Until != 0 && o.Until <= s.stamp {
 		return fleet.Errorf(fleet.Invalid, "the expiry time %s is in the past", formatTime(o.Until))
@@ -108,23 +116,40 @@ func (s *step) mayGrant(by, o *fleet.Operator) error {
 	return nil
 }
 
+// outlasts reports whether a still has its permissions after those of b have expired.
+func outlasts(a, b *fleet.Operator) bool {
+	if b.Until == 0 {
+		return false
+	}
+	return a.Until == 0 || a.Until > b.Until
+}
+
 // putOperator changes an operator's permissions, or creates an operator that
 // CreateOperator cannot express.
 func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, error) {
 	req, err := entry.ParsePutOperator(e.Request)
-	if err == nil && entry.NeedsRoleLevel(e.Request) {
-		err = s.requireRoles()
-	}
 	if err != nil {
 		return "", err
 	}
-	next := &fleet.Operator{Name: fleet.OperatorName(req.Name), May: mayOf(req.May, req.Roles), Roles: req.Roles, Until: req.Until * int64(time.Second)}
+	if entry.NeedsRoleLevel(e.Request) {
+		if err := s.requireRoles(); err != nil {
+			return "", err
+		}
+	}
+
+	next := &fleet.Operator{
+		Name:  fleet.OperatorName(req.Name),
+		May:   mayOf(req.May, req.Roles),
+		Roles: req.Roles,
+		Until: req.Until * int64(time.Second),
+	}
 	if req.PublicKey != "" {
 		next.Keys = []fleet.PublicKey{req.Key()}
 	}
 	if req.PublicKey != "" || req.Service {
 		return s.newOperator(next, by, e.Kind(), &e.Authority)
 	}
+
 	o := s.Operator(next.Name)
 	if o == nil {
 		return "", noOperator(s.View, next.Name)
@@ -138,13 +163,17 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 	if samePermissions(o, next) {
 		return req.Name, nil
 	}
-	next.Keys, next.Created = o.Keys, o.Created
+
+	next.Keys = o.Keys
+	next.Created = o.Created
+	// Restore needs the earlier permissions to verify the requests that were signed with them.
 	next.Past = append(slices.Clip(o.Past), fleet.Grant{May: o.May, Roles: o.Roles, Until: o.Until, Changed: s.stamp})
 	if !isPermanentAdmin(next) {
 		if err := s.checkNotLastAdmin(o); err != nil {
 			return "", err
 		}
 	}
+
 	s.PutOperator(next)
 	s.appoint(e.Kind(), &e.Authority)
 	return req.Name, nil
@@ -178,7 +207,8 @@ func isPermanentAdmin(o *fleet.Operator) bool {
 
 // checkNotLastAdmin returns an error if o is the last permanent administrator.
 func (s *step) checkNotLastAdmin(o *fleet.Operator) error {
-	if isPermanentAdmin(o) && !slices.ContainsFunc(s.Operators(), func(other *fleet.Operator) bool { return other.Name != o.Name && isPermanentAdmin(other) }) {
+	isOtherAdmin := func(other *fleet.Operator) bool { return other.Name != o.Name && isPermanentAdmin(other) }
+	if isPermanentAdmin(o) && !slices.ContainsFunc(s.Operators(), isOtherAdmin) {
 		return fleet.Errorf(fleet.Conflict, "%q is the last operator with all permissions", o.Name).
 			WithHint("add another first: fleet operator add NAME --admin --key PUBLICKEY")
 	}
@@ -191,19 +221,23 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	if err != nil {
 		return "", err
 	}
+
 	o := s.Operator(fleet.OperatorName(req.Name))
 	if o == nil {
-		if s.Features() >= idempotentOperatorLevel && slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name }) {
+		revoked := slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name })
+		if revoked && s.Features() >= idempotentOperatorLevel {
 			return req.Name, nil
 		}
 		return "", noOperator(s.View, fleet.OperatorName(req.Name))
 	}
+
 	if err := s.mayChange(by, o); err != nil {
 		return "", err
 	}
 	if err := s.checkNotLastAdmin(o); err != nil {
 		return "", err
 	}
+
 	s.RevokeOperator(&state.FormerOperator{Operator: *o, Ended: s.stamp, Index: s.index})
 	s.appoint(entry.KindDeleteOperator, &e.Authority)
 	return req.Name, nil
@@ -231,12 +265,14 @@ func lacks(o *fleet.Operator, may []string) (permission string, missing bool) {
 	if slices.Contains(o.May, entry.AllOperations) {
 		return "", false
 	}
+
 	for _, permission := range may {
 		if o.Limited() && policy.Of(o).Unlimited(permission) {
 			continue
 		}
 		// Unrestricted StartSession covers every per-account session permission.
-		if !slices.Contains(o.May, permission) && !(entry.IsSessionPermission(permission) && slices.Contains(o.May, entry.StartSession)) {
+		covered := entry.IsSessionPermission(permission) && slices.Contains(o.May, entry.StartSession)
+		if !covered && !slices.Contains(o.May, permission) {
 			return permission, true
 		}
 	}
@@ -258,6 +294,7 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if r.step.Trust() == nil {
 		return errors.New("the row precedes trust.json")
 	}
+
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
 	}
@@ -269,27 +306,15 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if row.Stamp > r.step.LastStamp() {
 		return fmt.Errorf("the request is newer than the snapshot's last entry")
 	}
-	a := entry.Authority{Stamp: row.Stamp, Request: row.Request, Proof: row.Proof}
-	var body authority
-	operation := row.Kind.Operation()
-	switch row.Kind {
-	case entry.KindCreateOperator:
-		body = &entry.CreateOperator{Authority: a}
-	case entry.KindDeleteOperator:
-		body = &entry.DeleteOperator{Authority: a}
-	case entry.KindAppointOperator:
-		body = &entry.AppointOperator{Authority: a}
-	case entry.KindPutOperator:
-		body = &entry.PutOperator{Authority: a}
-	case entry.KindDefine:
-		e := &entry.Define{Authority: a, Type: fleet.RoleType, Contents: row.Contents}
-		body, operation = e, e.Operation()
-	default:
-		return fmt.Errorf("%s is not an operator or role change", row.Kind)
+
+	body, operation, err := appointmentEntry(row)
+	if err != nil {
+		return err
 	}
 	if err := body.Check(); err != nil {
 		return err
 	}
+
 	// An appointment that is new to this replica must not be signed by a root key that the replica
 	// knows was replaced. checkAppointments verifies the appointments that the replica already
 	// has.
@@ -304,6 +329,7 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(row.Kind, row.Index)); err != nil {
 		return err
 	}
+
 	s := &step{Txn: r.step.Txn, fleet: r.step.fleet, index: row.Index, stamp: row.Stamp, replay: true}
 	switch body := body.(type) {
 	case *entry.CreateOperator:
@@ -320,6 +346,27 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	return err
 }
 
+// appointmentEntry rebuilds the log entry of an appointment, and returns the operation that its proof must name.
+func appointmentEntry(row *state.Appointment) (body authority, operation string, _ error) {
+	a := entry.Authority{Stamp: row.Stamp, Request: row.Request, Proof: row.Proof}
+	switch row.Kind {
+	case entry.KindCreateOperator:
+		body = &entry.CreateOperator{Authority: a}
+	case entry.KindDeleteOperator:
+		body = &entry.DeleteOperator{Authority: a}
+	case entry.KindAppointOperator:
+		body = &entry.AppointOperator{Authority: a}
+	case entry.KindPutOperator:
+		body = &entry.PutOperator{Authority: a}
+	case entry.KindDefine:
+		e := &entry.Define{Authority: a, Type: fleet.RoleType, Contents: row.Contents}
+		return e, e.Operation(), nil
+	default:
+		return nil, "", fmt.Errorf("%s is not an operator or role change", row.Kind)
+	}
+	return body, row.Kind.Operation(), nil
+}
+
 // checkAppointments rejects a snapshot that omits an appointment this replica has applied, or
 // backdates a new one. Otherwise a signed request that was never committed could take effect
 // after it expired.
@@ -330,6 +377,7 @@ func (r *restorer) checkAppointments() error {
 			return fmt.Errorf("the snapshot omits or alters the operator or role change in entry %d", known.Index)
 		}
 	}
+
 	for _, row := range now[len(r.old.Appointments()):] {
 		if row.Stamp < r.old.LastStamp() { // as for other requests, see loadRequest
 			return fmt.Errorf("%s in entry %d is dated %s, but this replica never applied it", row.Kind, row.Index, formatTime(row.Stamp))
@@ -339,7 +387,7 @@ func (r *restorer) checkAppointments() error {
 }
 
 // operatorAt finds principals as they were at a time, because stored requests outlive their signers.
-func (r *restorer) operatorAt(stamp int64) func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error) {
+func (r *restorer) operatorAt(stamp int64) principalLookup {
 	return func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
 		return r.step.PrincipalAt(name, key, stamp)
 	}

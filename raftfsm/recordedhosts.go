@@ -21,21 +21,29 @@ func checkStillRecorded(v state.View, by *fleet.Operator, id string, set []entry
 	if n == nil || v.Features() < entry.GuardLevel {
 		return nil
 	}
+
 	after := map[string]string{}
 	maps.Copy(after, n.Labels)
 	maps.Copy(after, entry.Labels(set))
 	for _, key := range removed {
 		delete(after, key)
 	}
+
 	const operation = entry.DefineOperation + fleet.RecordingPolicyType
 	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
-		var p fleet.RecordingPolicy // not recording.Parse, whose checks may differ between releases
-		if d.Newest().Removed || json.Unmarshal(v.DefinedContent(d.Newest().Content), &p) != nil {
+		if d.Newest().Removed {
 			continue
 		}
-		if recording.Covers(&p, n.Labels) && !recording.Covers(&p, after) && !policy.Of(by).Allows(policy.Request{Operation: operation, Name: d.Name}) {
+		var p fleet.RecordingPolicy // not recording.Parse, whose checks may differ between releases
+		if err := json.Unmarshal(v.DefinedContent(d.Newest().Content), &p); err != nil {
+			continue
+		}
+
+		leavesPolicy := recording.Covers(&p, n.Labels) && !recording.Covers(&p, after)
+		if leavesPolicy && !policy.Of(by).Allows(policy.Request{Operation: operation, Name: d.Name}) {
 			return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-				"operator %q may not make this label change: it would take %s out of recording policy %s, which requires %s", by.Name, n.Name, d.Name, operation).
+				"operator %q may not make this label change: it would take %s out of recording policy %s, which requires %s",
+				by.Name, n.Name, d.Name, operation).
 				WithHint("ask an operator who has that permission to change the label or the policy")
 		}
 	}

@@ -15,7 +15,8 @@ func (s *step) requireRoles() error {
 	if s.replay || s.Features() >= entry.RoleLevel {
 		return nil
 	}
-	return fleet.Errorf(fleet.Unavailable, "not all voters support roles, leases and service accounts yet").WithHint("upgrade them: fleet upgrade --help")
+	return fleet.Errorf(fleet.Unavailable, "not all voters support roles, leases and service accounts yet").
+		WithHint("upgrade them: fleet upgrade --help")
 }
 
 // requireAccessLevel rejects a request or role that voters below entry.AccessLevel cannot read.
@@ -37,68 +38,117 @@ func (s *step) defineRoles(e *entry.Define, by *fleet.Operator) error {
 	if err := checkContents(req, e.Contents); err != nil {
 		return err
 	}
+
 	for i := range req.Items {
 		item := &req.Items[i]
-		role := &fleet.AccessRole{}
-		switch {
-		case len(item.Labels)+len(item.Attributes) > 0 || item.Annotates():
-			return fleet.Errorf(fleet.Invalid, "role %s cannot have version labels, attributes or annotations", item.Name)
-		case !item.Remove:
-			content := e.Contents[slices.IndexFunc(e.Contents, func(b []byte) bool { return fleet.Sum(b) == item.Digest() })]
-			if role, err = policy.Parse(item.Name, content); err != nil {
-				return err
-			}
-			if err := s.requireAccessLevel(content); err != nil {
-				return err
-			}
+		role, err := s.definedRole(item, e.Contents)
+		if err != nil {
+			return err
 		}
 		if err := s.checkRoleChange(by, item.Name, role); err != nil {
 			return err
 		}
-		s.AddRoleVersion(item.Name, state.RoleVersion{Stamp: s.stamp, Index: s.index, Rules: role.Rules, Approvers: role.Approvers, Terms: role.RoleTerms})
+		s.AddRoleVersion(item.Name, state.RoleVersion{
+			Stamp:     s.stamp,
+			Index:     s.index,
+			Rules:     role.Rules,
+			Approvers: role.Approvers,
+			Terms:     role.RoleTerms,
+		})
 	}
+
 	s.PutAppointment(&state.Appointment{
-		Index: s.index, Kind: entry.KindDefine, Stamp: s.stamp, Request: e.Request, Proof: e.Proof, Contents: e.Contents,
+		Index:    s.index,
+		Kind:     entry.KindDefine,
+		Stamp:    s.stamp,
+		Request:  e.Request,
+		Proof:    e.Proof,
+		Contents: e.Contents,
 	})
 	return nil
+}
+
+// definedRole returns the role that an item defines, which is empty for a removal. The contents
+// must have passed checkContents.
+func (s *step) definedRole(item *entry.DefineItemV1, contents [][]byte) (*fleet.AccessRole, error) {
+	if len(item.Labels) > 0 || len(item.Attributes) > 0 || item.Annotates() {
+		return nil, fleet.Errorf(fleet.Invalid, "role %s cannot have version labels, attributes or annotations", item.Name)
+	}
+	if item.Remove {
+		return &fleet.AccessRole{}, nil
+	}
+
+	i := slices.IndexFunc(contents, func(b []byte) bool { return fleet.Sum(b) == item.Digest() })
+	role, err := policy.Parse(item.Name, contents[i])
+	if err != nil {
+		return nil, err
+	}
+	if err := s.requireAccessLevel(contents[i]); err != nil {
+		return nil, err
+	}
+	return role, nil
 }
 
 // checkRoleChange authorizes a new version of a role, or its removal if it has no rules. The signer
 // must hold every permission that the role grants, before and after the change.
 func (s *step) checkRoleChange(by *fleet.Operator, name string, role *fleet.AccessRole) error {
-	rules, approvers := role.Rules, role.Approvers
 	if policy.BuiltIn(name) != nil {
 		return fleet.Errorf(fleet.Invalid, "%s is a built-in role and cannot be changed", name)
 	}
+
 	old := s.RulesAt(name, state.Present)
-	if what, lacks := policy.Of(by).Lacks(policy.OfRules(slices.Concat(old, rules))); lacks {
+	granted := policy.OfRules(slices.Concat(old, role.Rules))
+	if what, lacks := policy.Of(by).Lacks(granted); lacks {
 		return policy.Denied("operator %q may not change role %s without having %s", by.Name, name, what)
 	}
-	_, widens := policy.OfRules(old).Lacks(policy.OfRules(rules))
-	if was := s.ApproversAt(name, state.Present); was != nil {
-		widens = widens || approvers == nil || approvers.Required < was.Required || !sameSet(approvers.From, was.From)
-	}
-	if was, limit := policy.MaxDuration(s.Role(name).VersionAt(state.Present).Terms), policy.MaxDuration(role.RoleTerms); was != 0 {
-		widens = widens || limit == 0 || limit > was
-	}
+
+	widens := s.widensRole(name, role)
 	for _, holder := range s.holders(name) {
 		switch {
-		case rules == nil:
+		case role.Rules == nil:
 			return fleet.Errorf(fleet.Conflict, "role %s is held by %q", name, holder.Name).
 				WithHint("list its holders with fleet role show %s, and change or revoke them first", name)
-		case widens && by.Until != 0 && (holder.Until == 0 || holder.Until > by.Until):
+		case widens && outlasts(holder, by):
 			return policy.Denied("operator %q may not add permissions to role %s: %q would have them after %s, when their own expire",
 				by.Name, name, holder.Name, formatTime(by.Until))
 		}
 	}
 	if widens && by.Until != 0 && s.MapsRole(name) { // Restore has not loaded providers yet, so it skips this check
-		return policy.Denied("operator %q may not add permissions to role %s: an identity provider would give them after %s, when their own expire",
+		return policy.Denied(
+			"operator %q may not add permissions to role %s: an identity provider would give them after %s, when their own expire",
 			by.Name, name, formatTime(by.Until))
 	}
-	if old == nil && len(slices.DeleteFunc(s.Roles(), func(r *state.Role) bool { return r.At(state.Present) == nil })) >= policy.MaxRoles {
-		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d roles", policy.MaxRoles).WithHint("remove one with: fleet role rm NAME")
+
+	if old == nil {
+		existing := slices.DeleteFunc(s.Roles(), func(r *state.Role) bool { return r.At(state.Present) == nil })
+		if len(existing) >= policy.MaxRoles {
+			return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d roles", policy.MaxRoles).
+				WithHint("remove one with: fleet role rm NAME")
+		}
 	}
-	return s.requireSignedLabels(rules)
+	return s.requireSignedLabels(role.Rules)
+}
+
+// widensRole reports whether the next version of a role adds permissions, could be easier to get
+// approved, or allows longer access.
+func (s *step) widensRole(name string, next *fleet.AccessRole) bool {
+	current := policy.OfRules(s.RulesAt(name, state.Present))
+	if _, adds := current.Lacks(policy.OfRules(next.Rules)); adds {
+		return true
+	}
+
+	if was := s.ApproversAt(name, state.Present); was != nil {
+		if next.Approvers == nil || next.Approvers.Required < was.Required || !sameSet(next.Approvers.From, was.From) {
+			return true
+		}
+	}
+
+	oldLimit := policy.MaxDuration(s.Role(name).VersionAt(state.Present).Terms)
+	if oldLimit == 0 { // unlimited
+		return false
+	}
+	newLimit := policy.MaxDuration(next.RoleTerms)
+	return newLimit == 0 || newLimit > oldLimit
 }
 
 // holders returns the operators and leases that hold a role.
@@ -137,6 +187,7 @@ func CheckOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fl
 	if err := mine.Check(policy.Request{Operation: policy.ActAs, Name: name}); err != nil {
 		return nil, err
 	}
+
 	owner := v.ServiceAccountAt(fleet.OperatorName(name), stamp)
 	if owner == nil || owner.Over(stamp) {
 		return nil, fleet.Errorf(fleet.NotFound, "service account %.80q not found, or expired", name).
@@ -153,9 +204,13 @@ func (r *restorer) checkRoles() error {
 	if level := r.step.Features(); level < entry.RoleLevel && len(r.step.Roles())+len(r.step.Leases()) > 0 {
 		return fmt.Errorf("the snapshot has roles or leases, which feature level %d does not support", level)
 	}
+
 	for _, role := range r.step.Roles() {
-		last, d := role.Versions[len(role.Versions)-1], r.step.Definition(fleet.RoleType, role.Name)
-		if d == nil && last.Rules != nil || d != nil && d.Newest().Index != last.Index {
+		last := role.Versions[len(role.Versions)-1]
+		d := r.step.Definition(fleet.RoleType, role.Name)
+		missing := d == nil && last.Rules != nil // the tombstone of a removed role may have been pruned
+		differs := d != nil && d.Newest().Index != last.Index
+		if missing || differs {
 			return fmt.Errorf("the definition of role %s does not match its last change", role.Name)
 		}
 	}

@@ -17,6 +17,7 @@ func (s *step) checkSession(req *entry.SendCommandV1) error {
 	if req.InstanceName == "" {
 		return fleet.Errorf(fleet.Invalid, "a session requires InstanceName, the name of its host")
 	}
+
 	node, err := s.FindNode(fleet.NodeID(req.InstanceIds[0]))
 	if err != nil {
 		return err
@@ -33,6 +34,7 @@ func mayOpenSession(op *fleet.Operator, request []byte) bool {
 	if !slices.ContainsFunc(op.May, entry.IsSessionPermission) {
 		return false // fast path: most commands need no parsing
 	}
+
 	req, err := entry.ParseSendCommand(request)
 	if err != nil || req.DocumentName != entry.SessionDocument {
 		return false
@@ -40,6 +42,7 @@ func mayOpenSession(op *fleet.Operator, request []byte) bool {
 	if op.Parent != "" && req.Permission().Operation != entry.StartSession {
 		return false // different content under the session document's name, which the lease's parent may not be allowed to run
 	}
+
 	account := req.RunAs
 	if account == "" {
 		account = "root"
