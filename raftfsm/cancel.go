@@ -24,27 +24,33 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 	if err != nil {
 		return "", err
 	}
-	if by.Limited() && !s.SentBy(c, by) && !confine(s.View, by, s.stamp).reads(c) {
+
+	// Roles limit only the commands of others. One that they hide is reported as missing.
+	confined := by.Limited() && !s.SentBy(c, by)
+	if confined && !confine(s.View, by, s.stamp).reads(c) {
 		return "", state.CommandNotFound(c.ID)
 	}
 	if err := mayCancel(s.View, by, c); err != nil {
 		return "", err
 	}
+
 	covered, err := cancelScope(c, req)
 	if err != nil {
 		return "", err
 	}
-	if by.Limited() && !s.SentBy(c, by) {
+	if confined {
 		if err := confine(s.View, by, s.stamp).cancel(c, covered); err != nil {
 			return "", err
 		}
 	}
-	if s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
+
+	changed := s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
 		if covered(row.Index) {
 			row.State = row.State.Cancel()
 		}
 		return row
-	}) {
+	})
+	if changed {
 		// Store only cancels that had an effect, so that there is at most one per target.
 		s.storeRequest(entry.KindCancelCommand, cancelObject(c.ID, e.Proof), &e.Authority)
 	}
@@ -55,7 +61,8 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 func mayCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
 	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // the rule that predates entry.RoleLevel
 	if !sameName && !v.SentBy(c, by) && !policy.Of(by).Has(policy.CancelCommand) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
 			WithHint("ask an authorized operator to grant you the CancelCommand permission")
 	}
 	return nil
@@ -66,6 +73,7 @@ func cancelScope(c *fleet.Command, req *entry.CancelCommandV1) (func(index uint3
 	if len(req.InstanceIds) == 0 {
 		return func(uint32) bool { return true }, nil
 	}
+
 	named := make(map[uint32]bool, len(req.InstanceIds))
 	for _, id := range req.InstanceIds {
 		index, ok := state.TargetIndex(c, fleet.NodeID(id))
@@ -104,49 +112,75 @@ func (r *restorer) checkCancels() error {
 		if ev.Kind != entry.KindCancelCommand {
 			continue
 		}
-		req, err := readCancel(ev)
+		id, scope, err := r.verifyCancel(ev)
 		if err != nil {
 			return err
 		}
-		c := r.step.Command(fleet.CommandID(req.CommandId))
-		if c == nil {
-			return fmt.Errorf("a cancel request refers to unknown command %s", req.CommandId)
-		}
-		if ev.Stamp < c.Created {
-			return fmt.Errorf("the cancel request for command %s predates the command", c.ID)
-		}
-		p, err := identity.ParseProof(ev.Proof)
-		if err != nil {
-			return err
-		}
-		by, err := r.operatorAt(ev.Stamp)(p.Operator, p.Key)
-		if err != nil {
-			return err
-		}
-		if err := mayCancel(r.step.View, by, c); err != nil {
-			return err
-		}
-		scope, err := cancelScope(c, req)
-		if err != nil {
-			return err
-		}
-		covered[c.ID] = append(covered[c.ID], scope)
+		covered[id] = append(covered[id], scope)
 	}
+
 	for _, c := range r.step.OpenCommands() {
-		scopes := covered[c.ID]
-		if len(scopes) == 0 && c.Count(fleet.CancelPending, fleet.CancelInProgress) == 0 {
-			continue
-		}
-		e := r.step.Execution(c.Execution)
-		halted := e != nil && cancelledStates(r.step.View, e, c) != nil
-		for _, row := range r.step.Invocations(c.ID) {
-			cancelled := slices.ContainsFunc(scopes, func(covers func(uint32) bool) bool { return covers(row.Index) })
-			if !row.State.Final() && cancelled != row.State.Cancelling() && (cancelled || !halted) {
-				return fmt.Errorf("target %d of command %s is %s, which does not match the signed cancel requests", row.Index, c.ID, row.State)
-			}
+		if err := r.checkCancelledRows(c, covered[c.ID]); err != nil {
+			return err
 		}
 	}
 	return r.checkCancelsKept()
+}
+
+// verifyCancel checks that the signer of a stored cancel request was permitted to make it. It
+// returns the command and the target indexes that the request covers.
+func (r *restorer) verifyCancel(stored *state.Request) (fleet.CommandID, func(uint32) bool, error) {
+	req, err := readCancel(stored)
+	if err != nil {
+		return "", nil, err
+	}
+	c := r.step.Command(fleet.CommandID(req.CommandId))
+	if c == nil {
+		return "", nil, fmt.Errorf("a cancel request refers to unknown command %s", req.CommandId)
+	}
+	if stored.Stamp < c.Created {
+		return "", nil, fmt.Errorf("the cancel request for command %s predates the command", c.ID)
+	}
+
+	p, err := identity.ParseProof(stored.Proof)
+	if err != nil {
+		return "", nil, err
+	}
+	by, err := r.operatorAt(stored.Stamp)(p.Operator, p.Key)
+	if err != nil {
+		return "", nil, err
+	}
+	if err := mayCancel(r.step.View, by, c); err != nil {
+		return "", nil, err
+	}
+
+	scope, err := cancelScope(c, req)
+	return c.ID, scope, err
+}
+
+// checkCancelledRows compares a command's unfinished invocations with the scopes of its cancel requests.
+func (r *restorer) checkCancelledRows(c *fleet.Command, scopes []func(uint32) bool) error {
+	if len(scopes) == 0 && c.Count(fleet.CancelPending, fleet.CancelInProgress) == 0 {
+		return nil
+	}
+
+	// A halted execution cancels its commands without a cancel request.
+	e := r.step.Execution(c.Execution)
+	halted := e != nil && cancelledStates(r.step.View, e, c) != nil
+
+	for _, row := range r.step.Invocations(c.ID) {
+		if row.State.Final() {
+			continue
+		}
+		requested := slices.ContainsFunc(scopes, func(covers func(uint32) bool) bool { return covers(row.Index) })
+		ignored := requested && !row.State.Cancelling()
+		forged := !requested && !halted && row.State.Cancelling()
+		if ignored || forged {
+			return fmt.Errorf("target %d of command %s is %s, which does not match the signed cancel requests",
+				row.Index, c.ID, row.State)
+		}
+	}
+	return nil
 }
 
 // checkCancelsKept rejects a snapshot that contains a command but omits a cancel request that

@@ -23,6 +23,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	s.PutContent(e.Document)
 	s.PutCommand(c)
 	s.storeRequest(entry.KindSendCommand, e.ID, &e.Authority)
@@ -35,28 +36,35 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 	if err != nil {
 		return nil, err
 	}
+
 	var targets []fleet.NodeID
 	if op.Limited() { // check permissions first, because later errors reveal names and values
 		targets, err = confine(s.View, op, s.stamp).commandTargets(req)
+		if err != nil {
+			return nil, err
+		}
 	}
-	if err == nil {
-		err = s.checkUses(req)
-	}
-	if err == nil {
-		err = s.checkNotify(req, e.Request)
-	}
-	if err == nil {
-		err = s.checkSSMFields(e.Request)
-	}
-	if err == nil {
-		err = s.checkPatchRun(req, e.Request, op)
-	}
-	if err == nil && !op.Limited() {
-		targets, err = s.Resolve(req.InstanceIds, req.Targets)
-	}
-	if err != nil {
+
+	if err := s.checkUses(req); err != nil {
 		return nil, err
 	}
+	if err := s.checkNotify(req, e.Request); err != nil {
+		return nil, err
+	}
+	if err := s.checkSSMFields(e.Request); err != nil {
+		return nil, err
+	}
+	if err := s.checkPatchRun(req, e.Request, op); err != nil {
+		return nil, err
+	}
+
+	if !op.Limited() {
+		targets, err = s.Resolve(req.InstanceIds, req.Targets)
+		if err != nil {
+			return nil, err
+		}
+	}
+
 	if s.Command(fleet.CommandID(e.ID)) != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "command %s already exists", e.ID)
 	}
@@ -76,28 +84,49 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocument",
 			"the content of document %s has the SHA-256 %s, the request asks for %s", req.DocumentName, digest, req.DocumentHash)
 	}
-	if v := req.DocumentVersion; v != "" && v[0] != '$' && v != e.Version {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentVersion", "this is version %s of document %s, the request asks for %s",
-			e.Version, req.DocumentName, v)
+	exactVersion := req.DocumentVersion != "" && req.DocumentVersion[0] != '$' // not $DEFAULT or $LATEST
+	if exactVersion && req.DocumentVersion != e.Version {
+		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentVersion",
+			"this is version %s of document %s, the request asks for %s", e.Version, req.DocumentName, req.DocumentVersion)
 	}
+
 	if req.Parameters == nil {
 		req.Parameters = map[string][]string{}
 	}
 	parameters := wire.MustMarshal(wire.StringMap(req.Parameters))
 	c := &fleet.Command{
-		ID: fleet.CommandID(e.ID), Attempt: 1, Operator: op, Request: fleet.Sum(e.Request),
-		DocumentName: req.DocumentName, DocumentVersion: e.Version, Document: digest,
-		Parameters: parameters, ParametersDigest: fleet.Sum(parameters), RunAs: req.RunAs, Comment: req.Comment,
-		Selectors: req.Targets, Targets: targets, Notify: req.Notify, ServiceRole: req.ServiceRoleArn, Destinations: req.Destinations,
-		Created: stamp, DeliverySeconds: uint32(req.TimeoutSeconds), ExecutionSeconds: e.ExecutionSeconds,
-		MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, PatchRun: req.PatchRun,
-		Mint: fleet.Mint{N: 1, NotBefore: stamp}, Counts: make([]uint32, countedStates),
+		ID:               fleet.CommandID(e.ID),
+		Attempt:          1,
+		Operator:         op,
+		Request:          fleet.Sum(e.Request),
+		DocumentName:     req.DocumentName,
+		DocumentVersion:  e.Version,
+		Document:         digest,
+		Parameters:       parameters,
+		ParametersDigest: fleet.Sum(parameters),
+		RunAs:            req.RunAs,
+		Comment:          req.Comment,
+		Selectors:        req.Targets,
+		Targets:          targets,
+		Notify:           req.Notify,
+		ServiceRole:      req.ServiceRoleArn,
+		Destinations:     req.Destinations,
+		Created:          stamp,
+		DeliverySeconds:  uint32(req.TimeoutSeconds),
+		ExecutionSeconds: e.ExecutionSeconds,
+		MaxConcurrency:   req.MaxConcurrency,
+		MaxErrors:        req.MaxErrors,
+		PatchRun:         req.PatchRun,
+		Mint:             fleet.Mint{N: 1, NotBefore: stamp},
+		Counts:           make([]uint32, countedStates),
 	}
+
 	c.NotAfter = stamp + int64(c.DeliverySeconds)*int64(time.Second)
 	if c.Staged() {
 		c.NotAfter = lastTurn(c)
 	}
 	c.Expires = c.NotAfter + int64(c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace)
+
 	c.Counts[fleet.Pending] = uint32(len(targets))
 	if len(targets) == 0 {
 		c.Ended = stamp // NoInstancesInTag: with no targets, the command finishes immediately
@@ -127,6 +156,7 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case !c.Open():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
@@ -137,9 +167,11 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	case s.stamp >= c.Expires:
 		return nil, fleet.Errorf(fleet.Expired, "command %s expired at %s", c.ID, formatTime(c.Expires))
 	case e.NotBefore < c.Created || e.NotBefore > s.stamp+int64(entry.Skew):
-		return nil, fleet.Errorf(fleet.Invalid, "signing round %d of command %s starts at %s, which is before the command or in the future",
+		return nil, fleet.Errorf(fleet.Invalid,
+			"signing round %d of command %s starts at %s, which is before the command or in the future",
 			e.N, c.ID, formatTime(e.NotBefore))
 	}
+
 	changed := *c
 	changed.Mint = fleet.Mint{N: e.N, NotBefore: e.NotBefore}
 	changed.Index = s.index
@@ -155,12 +187,14 @@ func results(s *step, e *entry.Results) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The rows are sorted, so the last one has the highest index.
 	if last := e.Rows[len(e.Rows)-1].Index; uint64(last) >= uint64(len(c.Targets)) {
 		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, so index %d is out of range", c.ID, len(c.Targets), last)
 	}
 	if c.History != nil {
 		return []fleet.Invocation(nil), nil // archived, so every row is final
 	}
+
 	rows := slices.Clone(s.Shard(c.ID, e.Shard()))
 	changed := s.changing(c)
 	current := make([]fleet.Invocation, 0, len(e.Rows))
@@ -168,6 +202,7 @@ func results(s *step, e *entry.Results) (any, error) {
 		row := &rows[r.Index%fleet.ShardSize]
 		switch {
 		case row.State.Final():
+			// A late or repeated result.
 		case r.State == fleet.Cancelled && row.State == fleet.Released && r.Started == 0 && c.Stopped():
 			// Not an operator's cancel: the command exceeded MaxErrors, and the host was told not to start.
 			changed.move(row, notReleased(c, row.Index))
@@ -179,6 +214,7 @@ func results(s *step, e *entry.Results) (any, error) {
 		}
 		current = append(current, *row)
 	}
+
 	changed.put(e.Shard(), rows)
 	changed.finish()
 	return current, nil
@@ -215,61 +251,79 @@ func expire(s *step, e *entry.Expire) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	passed := func(at int64) bool { return s.stamp > at+int64(entry.Skew) }
-	undelivered := passed(c.ReachBy())
-	if !c.Open() || !undelivered {
+	if !c.Open() || !s.overdue(c.ReachBy()) {
 		return c, nil
 	}
+
 	refusals := make(map[uint32]string, len(e.Said))
 	for _, answer := range e.Said {
 		refusals[answer.Index] = answer.Text
 	}
+
 	changed := s.changing(c)
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
 			row := &rows[i]
-			end := fleet.Invocation{Index: row.Index, State: fleet.DeliveryTimedOut, Code: -1}
-			switch {
-			case row.State == fleet.Pending && undelivered:
-				end.Reason = reasonNotDelivered
-				if text := refusals[row.Index]; text != "" {
-					end.Reason = reasonNotTaken + text
-				}
-			case row.State == fleet.CancelPending && undelivered:
-				// The command can no longer start on the host, so the cancel succeeded.
-				end.State, end.Reason = fleet.Cancelled, reasonCancelled
-			case row.State == fleet.Staged && passed(c.NotAfter):
-				end.Reason = reasonNoTurn
-			case row.State.Holds() && passed(finishDeadline(c, row)):
-				// A cancel may not have arrived in time, so report a timeout, not Cancelled.
-				switch {
-				case row.Released == 0:
-					end.Reason = reasonNotReported
-				case row.State == fleet.Released:
-					end.Reason = reasonSilentReleased
-				default:
-					end.Reason = reasonSilentBegun
-				}
-				end.Started = row.Started
-			default:
-				continue
+			if end, ok := s.timeOut(c, row, refusals[row.Index]); ok {
+				changed.move(row, end)
 			}
-			changed.move(row, end)
 		}
 		changed.put(n, rows)
 	}
 	return changed.finish(), nil
 }
 
+// overdue reports whether a deadline, plus entry.Skew, has passed.
+func (s *step) overdue(deadline int64) bool { return s.stamp > deadline+int64(entry.Skew) }
+
+// timeOut returns the final result of an invocation that has missed its deadline, or false if
+// it has not. The command's delivery deadline must have passed. refusal is the host's reason
+// for not accepting the command, if it gave one.
+func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, refusal string) (fleet.Invocation, bool) {
+	end := fleet.Invocation{Index: row.Index, State: fleet.DeliveryTimedOut, Code: -1}
+	switch {
+	case row.State == fleet.Pending:
+		end.Reason = reasonNotDelivered
+		if refusal != "" {
+			end.Reason = reasonNotTaken + refusal
+		}
+
+	case row.State == fleet.CancelPending:
+		// The command can no longer start on the host, so the cancel succeeded.
+		end.State = fleet.Cancelled
+		end.Reason = reasonCancelled
+
+	case row.State == fleet.Staged && s.overdue(c.NotAfter):
+		end.Reason = reasonNoTurn
+
+	case row.State.Holds() && s.overdue(finishDeadline(c, row)):
+		// A cancel may not have arrived in time, so report a timeout, not Cancelled.
+		switch {
+		case row.Released == 0:
+			end.Reason = reasonNotReported
+		case row.State == fleet.Released:
+			end.Reason = reasonSilentReleased
+		default:
+			end.Reason = reasonSilentBegun
+		}
+		end.Started = row.Started
+
+	default:
+		return fleet.Invocation{}, false
+	}
+	return end, true
+}
+
 // change accumulates updates to a command and its invocation rows.
 type change struct {
 	s       *step
 	command fleet.Command
-	moved   int // rows changed since the last put
-	any     bool
+	moved   int  // rows changed since the last put
+	any     bool // whether any shard was stored
 }
 
+// changing starts a change on a copy of c, because stored rows are immutable.
 func (s *step) changing(c *fleet.Command) *change {
 	ch := &change{s: s, command: *c}
 	ch.command.Counts = slices.Clone(c.Counts)
@@ -298,6 +352,7 @@ func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 	next.Released = max(next.Released, row.Released)
 	count(&ch.command, row.State, -1)
 	count(&ch.command, next.State, +1)
+
 	*row = next
 	if row.State.Final() {
 		row.Decided = ch.s.index
@@ -323,6 +378,7 @@ func (ch *change) finish() *fleet.Command {
 	if !ch.any {
 		return ch.s.Command(c.ID)
 	}
+
 	ch.stop()
 	if c.Unfinished() == 0 {
 		c.Ended = ch.s.stamp
@@ -332,6 +388,7 @@ func (ch *change) finish() *fleet.Command {
 	return c
 }
 
+// count adjusts the number of a command's invocations that are in a state.
 func count(c *fleet.Command, s fleet.InvocationState, by int) {
 	for len(c.Counts) <= int(s) {
 		c.Counts = append(c.Counts, 0)

@@ -22,17 +22,29 @@ func derive(s *step, e *entry.Derive) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	row := &state.Execution{Execution: d.Execution, Key: d.Execution.ID, Created: s.index, Stamp: s.stamp, Record: e.Record, Signatures: e.Signatures}
-	trust := s.Trust()
-	switch age := s.stamp - d.Stamp; {
-	case d.Fleet != s.fleet || d.Epoch != trust.Epoch || d.TrustVersion != trust.Version || !row.SignedBy(trust):
-		return nil, fleet.Errorf(fleet.Unauthenticated, "execution %s is not signed by %d of the present voters", row.ID, trust.K)
-	case max(age, -age) > int64(entry.DerivedLife):
-		return nil, fleet.Errorf(fleet.Expired, "execution %s was signed at %s; fleet time is %s", row.ID, formatTime(d.Stamp), formatTime(s.stamp))
+
+	row := &state.Execution{
+		Execution:  d.Execution,
+		Key:        d.Execution.ID,
+		Created:    s.index,
+		Stamp:      s.stamp,
+		Record:     e.Record,
+		Signatures: e.Signatures,
 	}
+	trust := s.Trust()
+	currentTrust := d.Fleet == s.fleet && d.Epoch == trust.Epoch && d.TrustVersion == trust.Version
+	if !currentTrust || !row.SignedBy(trust) {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "execution %s is not signed by %d of the present voters", row.ID, trust.K)
+	}
+	if !withinDerivedLife(s.stamp, d.Stamp) {
+		return nil, fleet.Errorf(fleet.Expired, "execution %s was signed at %s; fleet time is %s",
+			row.ID, formatTime(d.Stamp), formatTime(s.stamp))
+	}
+
 	var before fleet.Execution
 	if old := s.Execution(row.ID); old != nil {
-		before, row.Created = old.Execution, old.Created
+		before = old.Execution
+		row.Created = old.Created
 	}
 	if err := s.checkOrder(&before, d); err != nil {
 		return nil, err
@@ -40,28 +52,45 @@ func derive(s *step, e *entry.Derive) (any, error) {
 	if err := s.checkLocks(&before, &d.Execution); err != nil {
 		return nil, err
 	}
-	added := slices.DeleteFunc(slices.Clone(row.Steps[len(before.Steps):]), func(step fleet.ExecutionStep) bool { return step.Command == "" })
-	switch {
-	case len(added) == 0 && e.Command == nil:
-	case len(added) != 1 || e.Command == nil || added[0].Digest != e.Command.Digest():
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the command is not the one that was signed for execution %s", row.ID)
-	default:
-		if err := s.sendDerived(d, &added[0], e.Command); err != nil {
-			return nil, err
-		}
+
+	// checkOrder has verified that the record starts with the earlier steps.
+	added := row.Steps[len(before.Steps):]
+	if err := s.sendAdded(d, added, e.Command); err != nil {
+		return nil, err
 	}
 	if err := s.applyEffect(d, e.Effect); err != nil {
 		return nil, err
 	}
+
 	s.PutSigningTrust(trust)
 	s.PutExecution(row)
 	s.cancelSteps(row)
 	return row, s.releaseLabels(&row.Execution)
 }
 
+// sendAdded creates the command of a record's new steps, if any. The voters signed only the
+// digest in the step, so the entry's command must match it.
+func (s *step) sendAdded(d *entry.Derived, added []fleet.ExecutionStep, sent *entry.DerivedCommand) error {
+	var sending []fleet.ExecutionStep
+	for _, step := range added {
+		if step.Command != "" {
+			sending = append(sending, step)
+		}
+	}
+
+	if len(sending) == 0 && sent == nil {
+		return nil
+	}
+	if len(sending) != 1 || sent == nil || sending[0].Digest != sent.Digest() {
+		return fleet.Errorf(fleet.Unauthenticated, "the command is not the one that was signed for execution %s", d.Execution.ID)
+	}
+	return s.sendDerived(d, &sending[0], sent)
+}
+
 func (s *step) requireWindows() error {
 	if s.Features() < entry.WindowLevel {
-		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows and associations yet").WithHint("upgrade them: fleet upgrade --help")
+		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows and associations yet").
+			WithHint("upgrade them: fleet upgrade --help")
 	}
 	return nil
 }
@@ -70,30 +99,65 @@ func (s *step) requireWindows() error {
 // execution.
 func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	e := &d.Execution
-	sameCommand := func(a, b fleet.ExecutionStep) bool {
-		return a.Command == b.Command && a.Digest == b.Digest && a.NotAfter == b.NotAfter && a.Turns == b.Turns
-	}
+	isNew := before.ID == ""
+	finished := !isNew && !before.Open()
+
 	switch {
-	case e.Sequence != before.Sequence+1 || before.ID != "" && !before.Open():
+	case e.Sequence != before.Sequence+1 || finished:
 		return fleet.Errorf(fleet.Conflict, "record %d of execution %s cannot follow record %d", e.Sequence, e.ID, before.Sequence)
-	case before.ID == "" && (!e.Scheduled() || e.ID != s.scheduledID(e)):
+	case isNew && (!e.Scheduled() || e.ID != s.scheduledID(e)):
 		return fleet.Errorf(fleet.Invalid, "execution %s has no start request, and is not a scheduled run", e.ID)
-	case before.ID != "" && (e.Type != before.Type || e.Name != before.Name || e.StartedBy != before.StartedBy || e.Role != before.Role),
-		before.Sequence > 0 && (e.Source != before.Source || e.Owner != before.Owner || e.StartBy != before.StartBy || e.Revision != before.Revision),
-		len(e.Steps) < len(before.Steps) || !slices.EqualFunc(before.Steps, e.Steps[:len(before.Steps)], sameCommand):
+	case altersHistory(before, e):
 		return fleet.Errorf(fleet.Invalid, "record %d of execution %s alters earlier records", e.Sequence, e.ID)
 	case e.Role != "" && e.Approved == nil && e.Started != 0:
 		return fleet.Errorf(fleet.Invalid, "execution %s was not approved", e.ID)
-	case e.Type == fleet.RunbookType && before.ID == "":
-		return s.checkRun(e, d.Index)
-	case e.Type == fleet.AssociationType && before.Sequence == 0 && len(e.Steps) > 0 && e.Steps[0].Installs && ChangedSince(s.View, fleet.FreezeType, d.Index):
-		return fleet.Errorf(fleet.Conflict, "a freeze changed after execution %s was signed", e.ID)
-	case e.Type == fleet.AssociationType:
-		return s.checkRollout(before, e)
-	case before.Sequence > 0 || !e.Open() || e.Type != fleet.WindowType:
-		return nil
 	}
-	if version := s.Window(e.Name); version == nil || version.Index != e.Source || e.Scheduled() && s.Paused(fleet.WindowType, e.Name) || ChangedSince(s.View, fleet.FreezeType, d.Index) {
+
+	// An execution that an operator started already has a row before its first record.
+	firstRecord := before.Sequence == 0
+	switch {
+	case e.Type == fleet.RunbookType && isNew:
+		return s.checkRun(e, d.Index)
+	case e.Type == fleet.AssociationType:
+		installs := len(e.Steps) > 0 && e.Steps[0].Installs
+		if firstRecord && installs && ChangedSince(s.View, fleet.FreezeType, d.Index) {
+			return fleet.Errorf(fleet.Conflict, "a freeze changed after execution %s was signed", e.ID)
+		}
+		return s.checkRollout(before, e)
+	case e.Type == fleet.WindowType && firstRecord && e.Open():
+		return s.checkWindowStart(e, d.Index)
+	}
+	return nil
+}
+
+// altersHistory reports whether e changes anything that its start request or an earlier record fixed.
+func altersHistory(before, e *fleet.Execution) bool {
+	sameStart := e.Type == before.Type && e.Name == before.Name && e.StartedBy == before.StartedBy && e.Role == before.Role
+	if before.ID != "" && !sameStart {
+		return true
+	}
+
+	samePlan := e.Source == before.Source && e.Owner == before.Owner &&
+		e.StartBy == before.StartBy && e.Revision == before.Revision
+	if before.Sequence > 0 && !samePlan {
+		return true
+	}
+
+	if len(e.Steps) < len(before.Steps) {
+		return true
+	}
+	sameCommand := func(a, b fleet.ExecutionStep) bool {
+		return a.Command == b.Command && a.Digest == b.Digest && a.NotAfter == b.NotAfter && a.Turns == b.Turns
+	}
+	return !slices.EqualFunc(before.Steps, e.Steps[:len(before.Steps)], sameCommand)
+}
+
+// checkWindowStart checks the first record of a window's execution, which the voters derived at a log index.
+func (s *step) checkWindowStart(e *fleet.Execution, index uint64) error {
+	version := s.Window(e.Name)
+	outdated := version == nil || version.Index != e.Source
+	paused := e.Scheduled() && s.Paused(fleet.WindowType, e.Name) // an operator can still start a paused window
+	if outdated || paused || ChangedSince(s.View, fleet.FreezeType, index) {
 		return fleet.Errorf(fleet.Conflict, "window %s or a freeze changed after execution %s was signed", e.Name, e.ID)
 	}
 	return s.checkIdle(e)
@@ -117,10 +181,20 @@ func (s *step) scheduledID(e *fleet.Execution) string {
 // checkRollout lets only the newest version of an association start, reach further hosts or
 // become active, and only while it is not paused.
 func (s *step) checkRollout(before, e *fleet.Execution) error {
-	if e.Revision == "" || !e.Activated && (e.Halted || !e.Open() && before.Sequence > 0) {
+	if e.Revision == "" {
 		return nil
 	}
-	if version := s.Newest(e.Type, e.Name); version == nil || version.Index != e.Source || s.Paused(e.Type, e.Name) || e.Activated && s.StoppedBy(e.ID) != "" {
+
+	// A rollout can always halt or end without activating its version.
+	ends := !e.Open() && before.Sequence > 0
+	if !e.Activated && (e.Halted || ends) {
+		return nil
+	}
+
+	version := s.Newest(e.Type, e.Name)
+	outdated := version == nil || version.Index != e.Source
+	activatesAfterStop := e.Activated && s.StoppedBy(e.ID) != ""
+	if outdated || s.Paused(e.Type, e.Name) || activatesAfterStop {
 		return fleet.Errorf(fleet.Conflict, "association %s changed after execution %s was signed", e.Name, e.ID)
 	}
 	return s.checkIdle(e)
@@ -137,6 +211,7 @@ func (s *step) checkIdle(e *fleet.Execution) error {
 		return fleet.Errorf(fleet.Conflict, "association %s is already being rolled out, as %s", e.Name, other.ID).
 			WithHint("wait for it, or stop it with: fleet state pause %s", e.Name)
 	}
+
 	return fleet.Errorf(fleet.Conflict, "window %s is already running, as %s", e.Name, other.ID).
 		WithHint("wait for it, or stop it with: fleet window stop %s", e.Name)
 }
@@ -153,9 +228,13 @@ func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
 
 // ChangedSince reports whether any definition of a type was put, labeled, unpinned or removed after a log index.
 func ChangedSince(v state.View, typ string, index uint64) bool {
-	return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool {
-		return max(d.Newest().Index, d.Unpinned) > index || slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Index > index })
-	})
+	moved := func(l fleet.DefinitionLabel) bool { return l.Index > index }
+	for _, d := range v.Definitions(typ, "", "", 0) {
+		if d.Newest().Index > index || d.Unpinned > index || slices.ContainsFunc(d.Labels, moved) {
+			return true
+		}
+	}
+	return false
 }
 
 // reservedID returns the error for an operator's command whose ID is in the range reserved for
@@ -188,6 +267,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	if err != nil {
 		return err
 	}
+
 	changed := func(id fleet.NodeID) bool { return s.Node(id).Index > d.Index }
 	switch {
 	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StepStopped(e.ID, step):
@@ -197,13 +277,16 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	case slices.ContainsFunc(c.Targets, changed) || ChangedSince(s.View, "Baseline", d.Index):
 		return fleet.Errorf(fleet.Conflict, "a host or baseline changed after execution %s was signed", e.ID)
 	}
+
 	limitToStep(c, e, step)
 	s.PutContent(sent.Document)
 	s.PutCommand(c)
 	s.PutRequest(&state.Request{Kind: entry.KindDerive, Object: string(c.ID), Stamp: s.stamp, Request: sent.Request})
+
 	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
 		if _, offline := slices.BinarySearch(d.Offline, row.Index); offline {
-			row.State, row.Reason = fleet.Undeliverable, fleet.ReasonOffline
+			row.State = fleet.Undeliverable
+			row.Reason = fleet.ReasonOffline
 		}
 		return row
 	})
@@ -212,24 +295,35 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 
 // limitToStep makes a command part of an execution: no host starts it after the cutoff.
 func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep) {
+	c.Execution = e.ID
+	c.Turns = step.Turns
+
+	// The cutoff can extend the deadlines only of a command whose hosts take turns.
 	cut := c.NotAfter - step.NotAfter
-	if c.Turns = step.Turns; !c.Turns {
+	if !c.Turns {
 		cut = max(0, cut)
 	}
-	c.Execution, c.NotAfter, c.Expires = e.ID, c.NotAfter-cut, c.Expires-cut
+	c.NotAfter -= cut
+	c.Expires -= cut
 }
 
 // cancelledStates returns the states in which invocations of c must be cancelled, given the
 // current state of its execution e.
 func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet.InvocationState {
-	switch step := e.Step(c.ID); {
-	case step.Cancelled:
+	step := e.Step(c.ID)
+	if step.Cancelled {
 		return []fleet.InvocationState{fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress}
-	case !e.Halted && !v.StepStopped(e.ID, step):
+	}
+	if !e.Halted && !v.StepStopped(e.ID, step) {
 		return nil
-	case !c.Staged() && (step.Installs || e.Open() && c.DeliverySeconds <= entry.PromptDelivery):
-		// Without rate control, a pending host may already have started. Canceling is worth that risk
-		// only for an interrupted run or a wait for offline hosts, and never for an installation.
+	}
+
+	// Without rate control, a pending host may already have started. Canceling is worth that risk
+	// only for an interrupted run or a wait for offline hosts, and never for an installation.
+	interrupted := !e.Open()
+	waitsForOffline := c.DeliverySeconds > entry.PromptDelivery
+	worthRisk := !step.Installs && (interrupted || waitsForOffline)
+	if !c.Staged() && !worthRisk {
 		return nil
 	}
 	return []fleet.InvocationState{fleet.Pending, fleet.Staged}
@@ -242,6 +336,7 @@ func (s *step) cancelSteps(e *state.Execution) {
 		if c == nil || !c.Open() || c.Execution != e.ID {
 			continue
 		}
+
 		if states := cancelledStates(s.View, e, c); c.Count(states...) > 0 {
 			s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
 				if slices.Contains(states, row.State) {

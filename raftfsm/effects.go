@@ -3,7 +3,7 @@ package raftfsm
 // This file applies effects: the labels and leases that executions create.
 
 import (
-	"cmp"
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -15,31 +15,53 @@ import (
 
 // CheckEffect returns an error if owner cannot make the requested change at stamp.
 func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request []byte, stamp int64) error {
-	s := &step{Txn: &state.Txn{View: v}, stamp: stamp}
-	var invalid, unrecorded error
+	var host string
+	var set []entry.Tag
+	var removed []string
 	switch kind { //nolint:exhaustive // applyEffect rejects the others
 	case entry.KindAddTags:
-		var req *entry.AddTagsToResourceV1
-		if req, invalid = entry.ParseAddTags(request); invalid == nil {
-			unrecorded = checkStillRecorded(v, owner, req.ResourceId, req.Tags, nil)
-		}
-	case entry.KindRemoveTags:
-		var req *entry.RemoveTagsFromResourceV1
-		if req, invalid = entry.ParseRemoveTags(request); invalid == nil {
-			unrecorded = checkStillRecorded(v, owner, req.ResourceId, nil, req.TagKeys)
-		}
-	case entry.KindCreateLease:
-		l := &state.Lease{Stamp: stamp, Created: stamp, ParentKey: owner.Keys[0].ID(), Request: request, Attestation: &entry.Attestation{}}
-		if err := readLeaseRequest(l); err != nil {
+		req, err := entry.ParseAddTags(request)
+		if err != nil {
 			return err
 		}
-		l.Parent = owner.Name
-		return s.admitLease(l, owner)
+		host = req.ResourceId
+		set = req.Tags
+	case entry.KindRemoveTags:
+		req, err := entry.ParseRemoveTags(request)
+		if err != nil {
+			return err
+		}
+		host = req.ResourceId
+		removed = req.TagKeys
+	case entry.KindCreateLease:
+		return checkLeaseEffect(v, owner, request, stamp)
 	}
-	if err := cmp.Or(invalid, policy.Of(owner).Check(policy.Request{Operation: kind.Operation(), Partial: true})); err != nil {
+
+	if err := policy.Of(owner).Check(policy.Request{Operation: kind.Operation(), Partial: true}); err != nil {
 		return err
 	}
-	return cmp.Or(confine(v, owner, stamp).check(kind.Operation(), request), unrecorded)
+	if err := confine(v, owner, stamp).check(kind.Operation(), request); err != nil {
+		return err
+	}
+	return checkStillRecorded(v, owner, host, set, removed)
+}
+
+// checkLeaseEffect returns an error if owner cannot issue the requested lease at stamp.
+func checkLeaseEffect(v state.View, owner *fleet.Operator, request []byte, stamp int64) error {
+	l := &state.Lease{
+		Stamp:       stamp,
+		Created:     stamp,
+		ParentKey:   owner.Keys[0].ID(),
+		Request:     request,
+		Attestation: &entry.Attestation{}, // a placeholder: the voters may not have signed yet
+	}
+	if err := readLeaseRequest(l); err != nil {
+		return err
+	}
+	l.Parent = owner.Name
+
+	readOnly := &step{Txn: &state.Txn{View: v}, stamp: stamp}
+	return readOnly.admitLease(l, owner)
 }
 
 // applyEffect applies the label or lease change in a signed execution record.
@@ -48,51 +70,78 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	if sent == nil && d.Effect == nil {
 		return nil
 	}
-	if sent == nil || d.Effect == nil || *d.Effect != fleet.Sum(sent.Attestation.Statement) || !sent.Attestation.SignedBy(s.Trust()) {
-		return fleet.Errorf(fleet.Unauthenticated, "the label or lease change does not match what the voters signed for execution %s", e.ID)
+
+	matchesRecord := sent != nil && d.Effect != nil && *d.Effect == fleet.Sum(sent.Attestation.Statement)
+	if !matchesRecord || !sent.Attestation.SignedBy(s.Trust()) {
+		return fleet.Errorf(fleet.Unauthenticated,
+			"the label or lease change does not match what the voters signed for execution %s", e.ID)
 	}
 	effect, err := sent.Attestation.Parse(sent.Request)
 	if err != nil {
 		return err
 	}
-	if s.StoppedBy(e.ID) != "" && (len(e.Steps) == 0 || !e.Steps[len(e.Steps)-1].Cleanup) {
+
+	cleaningUp := len(e.Steps) > 0 && e.Steps[len(e.Steps)-1].Cleanup
+	if s.StoppedBy(e.ID) != "" && !cleaningUp {
 		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
 	}
 	owner, err := s.ExecutionOwner(e, s.stamp)
-	if err == nil {
-		err = CheckEffect(s.View, owner, effect.Kind, sent.Request, s.stamp)
-	}
 	if err != nil {
 		return err
 	}
-	target, asked := "", entry.Authority{Request: sent.Request}
-	switch effect.Kind { //nolint:exhaustive // no other kind is an effect
+	if err := CheckEffect(s.View, owner, effect.Kind, sent.Request, s.stamp); err != nil {
+		return err
+	}
+
+	target, err := s.storeEffect(effect.Kind, sent, owner)
+	if err != nil {
+		return err
+	}
+	s.recordEffect(e, effect.Kind, target, string(sent.Request))
+	return nil
+}
+
+// storeEffect makes a permitted change, and returns the name of the lease or the ID of the host.
+func (s *step) storeEffect(kind entry.Kind, sent *entry.DerivedEffect, owner *fleet.Operator) (string, error) {
+	asked := entry.Authority{Request: sent.Request}
+	switch kind { //nolint:exhaustive // no other kind is an effect
 	case entry.KindCreateLease:
 		l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: sent.Request, Attestation: &sent.Attestation}
-		if err = readLease(l); err == nil {
-			target = string(l.Name)
-			s.putLease(l)
+		if err := readLease(l); err != nil {
+			return "", err
 		}
+		s.putLease(l)
+		return string(l.Name), nil
+
 	case entry.KindAddTags:
-		target, err = addTags(s, &entry.AddTags{Authority: asked}, owner)
-		if row := s.Request(effect.Kind, labelObject(fleet.NodeID(target), s.index)); row != nil {
+		host, err := addTags(s, &entry.AddTags{Authority: asked}, owner)
+		if err != nil {
+			return "", err
+		}
+		// The stored request has no proof, so Restore needs the voters' signatures instead.
+		if row := s.Request(kind, labelObject(fleet.NodeID(host), s.index)); row != nil {
 			attested := *row
 			attested.Attestation = &sent.Attestation
 			s.PutRequest(&attested)
 		}
+		return host, nil
+
 	case entry.KindRemoveTags:
-		target, err = removeTags(s, &entry.RemoveTags{Authority: asked}, owner)
+		return removeTags(s, &entry.RemoveTags{Authority: asked}, owner)
+
 	default:
-		err = fleet.Errorf(fleet.Invalid, "an execution cannot make the change %s", effect.Kind)
+		return "", fleet.Errorf(fleet.Invalid, "an execution cannot make the change %s", kind)
 	}
-	s.recordEffect(e, effect.Kind, target, string(sent.Request))
-	return err
 }
 
 func (s *step) recordEffect(e *fleet.Execution, kind entry.Kind, target, request string) {
 	a := fleet.Activity{
-		Kind: fleet.AuditChange, Action: kind.Operation(), Outcome: fleet.OutcomeSuccess, Operator: e.Owner, Target: target,
-		Detail: detail{"Request": request, "Execution": e.ID},
+		Kind:     fleet.AuditChange,
+		Action:   kind.Operation(),
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: e.Owner,
+		Target:   target,
+		Detail:   detail{"Request": request, "Execution": e.ID},
 	}
 	if kind != entry.KindCreateLease {
 		a.Hosts = AuditHosts(s.View, fleet.NodeID(target))
@@ -102,7 +151,9 @@ func (s *step) recordEffect(e *fleet.Execution, kind entry.Kind, target, request
 
 // HeldByRun reports whether an open run holds a label.
 func HeldByRun(v state.View, l fleet.HeldLabel) bool {
-	return slices.ContainsFunc(v.OpenExecutions(), func(e *state.Execution) bool { return e.Run != nil && slices.Contains(e.Run.Labels, l) })
+	return slices.ContainsFunc(v.OpenExecutions(), func(e *state.Execution) bool {
+		return e.Run != nil && slices.Contains(e.Run.Labels, l)
+	})
 }
 
 // releaseLabels removes the temporary labels of a finished run. It checks no permissions,
@@ -111,12 +162,20 @@ func (s *step) releaseLabels(e *fleet.Execution) error {
 	if e.Open() || e.Run == nil {
 		return nil
 	}
+
 	for _, l := range e.Run.Labels {
 		host := s.Successor(l.Host) // a replacement inherits the labels
-		if n := s.Node(host); n == nil || !fleet.HasLabels(n.Labels, []fleet.LabelFilter{{Key: l.Key, Values: []string{l.Value}}}) || HeldByRun(s.View, l) {
+		n := s.Node(host)
+		stillSet := n != nil && fleet.HasLabels(n.Labels, []fleet.LabelFilter{{Key: l.Key, Values: []string{l.Value}}})
+		if !stillSet || HeldByRun(s.View, l) {
 			continue
 		}
-		if _, err := s.relabel(string(host), nil, func(labels map[string]string) error { delete(labels, l.Key); return nil }); err != nil {
+
+		remove := func(labels map[string]string) error {
+			delete(labels, l.Key)
+			return nil
+		}
+		if _, err := s.relabel(string(host), nil, remove); err != nil {
 			return err
 		}
 		s.recordEffect(e, entry.KindRemoveTags, string(host), `{"TagKeys":["`+l.Key+`"]}`) // label keys need no escapes
@@ -126,36 +185,59 @@ func (s *step) releaseLabels(e *fleet.Execution) error {
 
 // checkEffects verifies the labels and leases in a snapshot that voters signed for.
 func (r *restorer) checkEffects() error {
-	check := func(a *entry.Attestation, kind entry.Kind, request []byte, stamp int64, seen bool) error {
-		e, err := a.Parse(request)
-		if err != nil {
-			return err
-		}
-		t, known := r.step.SigningTrust(&entry.Derived{Epoch: e.Epoch, TrustVersion: e.TrustVersion}), r.old.Trust()
-		if t == nil || e.Fleet != r.step.fleet || e.Kind != kind || !a.SignedBy(t.Trust) || max(stamp-e.Stamp, e.Stamp-stamp) > int64(entry.DerivedLife) ||
-			!seen && known != nil && known.NewerThan(e.Epoch, e.TrustVersion) {
-			return fmt.Errorf("%s of execution %.40s does not match the voters' signatures", kind.Operation(), e.Execution)
-		}
-		return nil
-	}
-	same := func(a, b *entry.Attestation) bool { return a != nil && string(a.Statement) == string(b.Statement) }
 	for _, row := range r.step.Requests() {
 		if row.Attestation == nil {
 			continue
 		}
 		known := r.old.Request(row.Kind, row.Object)
-		if err := check(row.Attestation, row.Kind, row.Request, row.Stamp, known != nil && same(known.Attestation, row.Attestation)); err != nil {
+		seen := known != nil && sameStatement(known.Attestation, row.Attestation)
+		if err := r.checkAttestation(row.Attestation, row.Kind, row.Request, row.Stamp, seen); err != nil {
 			return err
 		}
 	}
+
 	for _, l := range r.step.Leases() {
 		if l.Attestation == nil {
 			continue
 		}
 		known := r.old.Lease(l.Key.ID())
-		if err := check(l.Attestation, entry.KindCreateLease, l.Request, l.Stamp, known != nil && same(known.Attestation, l.Attestation)); err != nil {
+		seen := known != nil && sameStatement(known.Attestation, l.Attestation)
+		if err := r.checkAttestation(l.Attestation, entry.KindCreateLease, l.Request, l.Stamp, seen); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// sameStatement reports whether known, which may be nil, attests the same change as a.
+func sameStatement(known, a *entry.Attestation) bool {
+	return known != nil && bytes.Equal(known.Statement, a.Statement)
+}
+
+// checkAttestation verifies the voters' signatures on a request that was applied at stamp. seen
+// reports whether this replica already has the attestation.
+func (r *restorer) checkAttestation(a *entry.Attestation, kind entry.Kind, request []byte, stamp int64, seen bool) error {
+	e, err := a.Parse(request)
+	if err != nil {
+		return err
+	}
+
+	signers := r.step.SigningTrust(&entry.Derived{Epoch: e.Epoch, TrustVersion: e.TrustVersion})
+	signed := signers != nil && a.SignedBy(signers.Trust)
+	matches := e.Fleet == r.step.fleet && e.Kind == kind && withinDerivedLife(stamp, e.Stamp)
+
+	// Former voters can still sign under their old trust.json, so a new attestation must not name one.
+	known := r.old.Trust()
+	backdated := !seen && known != nil && known.NewerThan(e.Epoch, e.TrustVersion)
+
+	if !signed || !matches || backdated {
+		return fmt.Errorf("%s of execution %.40s does not match the voters' signatures", kind.Operation(), e.Execution)
+	}
+	return nil
+}
+
+// withinDerivedLife reports whether what the voters signed at one time can be applied at another.
+func withinDerivedLife(applied, signed int64) bool {
+	age := applied - signed
+	return max(age, -age) <= int64(entry.DerivedLife)
 }

@@ -16,6 +16,7 @@ func LockHolder(v state.View, e *fleet.Execution, lock *fleet.Lock) *state.Execu
 	for run := range v.Lineage(e) {
 		own[run.ID] = true
 	}
+
 	holds := func(s fleet.ExecutionStep) bool { return lock.Conflicts(s.Lock) && s.Status == fleet.ExecutionSuccess }
 	for _, other := range v.OpenExecutions() {
 		if !own[other.ID] && slices.ContainsFunc(other.Steps, holds) {
@@ -28,7 +29,9 @@ func LockHolder(v state.View, e *fleet.Execution, lock *fleet.Lock) *state.Execu
 // checkLocks rejects a record that takes a lock which another run took after the record was signed.
 func (s *step) checkLocks(before, e *fleet.Execution) error {
 	for i, step := range e.Steps {
-		if step.Lock == nil || step.Status != fleet.ExecutionSuccess || i < len(before.Steps) && before.Steps[i].Status == step.Status {
+		holds := step.Lock != nil && step.Status == fleet.ExecutionSuccess
+		heldBefore := i < len(before.Steps) && before.Steps[i].Status == step.Status
+		if !holds || heldBefore {
 			continue
 		}
 		if holder := LockHolder(s.View, e, step.Lock); holder != nil {

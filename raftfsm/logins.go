@@ -3,7 +3,6 @@ package raftfsm
 // This file applies logins. k voters attest an OIDC login, and a console signs a directory login.
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 	"strings"
@@ -20,29 +19,41 @@ import (
 // the maximum lifetime.
 func PlanLogin(v state.View, login *fleet.Login, seconds, stamp int64) (*fleet.PlanLoginResult, error) {
 	p, _, err := v.Provider(login.Provider)
-	if err = cmp.Or(err, entry.CheckLogin(login)); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	longest := int64(sso.Lifetime(p) / time.Second)
+	if err := entry.CheckLogin(login); err != nil {
+		return nil, err
+	}
 	if seconds < 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "a login must last at least 1 second")
 	}
-	plan := &fleet.PlanLoginResult{Until: stamp/int64(time.Second) + min(cmp.Or(seconds, longest), longest)}
+
+	longest := int64(sso.Lifetime(p) / time.Second)
+	lifetime := min(cmp.Or(seconds, longest), longest)
+	plan := &fleet.PlanLoginResult{Until: stamp/int64(time.Second) + lifetime}
+
 	mapped, _ := sso.Roles(p, login.Groups)
 	plan.Roles = slices.DeleteFunc(slices.Clone(mapped), func(role string) bool { return v.RulesAt(role, state.Present) == nil })
 	switch {
 	case len(mapped) == 0:
 		return nil, fleet.Errorf(fleet.Denied, "%.80q is in no group that has a role", login.User).
-			WithHint("an administrator can see a user's groups with fleet sso test %s, and the mapped ones with fleet sso show %[1]s", login.Provider)
+			WithHint("an administrator can see a user's groups with fleet sso test %s, and the mapped ones with fleet sso show %[1]s",
+				login.Provider)
 	case len(plan.Roles) == 0:
 		return nil, fleet.Errorf(fleet.Denied, "the roles of %.80q no longer exist: %s", login.User, strings.Join(mapped, ", "))
 	case len(plan.Roles) > policy.MaxHeld:
 		return nil, fleet.Errorf(fleet.Denied, "the groups of user %.80q map to more than %d roles", login.User, policy.MaxHeld)
 	}
-	if limit, _ := policy.Cap(v.WithRules(&fleet.Operator{Roles: plan.Roles}, state.Present)); limit != 0 {
+
+	// A role can have a shorter limit than the provider.
+	holder := v.WithRules(&fleet.Operator{Roles: plan.Roles}, state.Present)
+	if limit, _ := policy.Cap(holder); limit != 0 {
 		plan.Until = min(plan.Until, (stamp+int64(limit))/int64(time.Second))
 	}
-	plan.Name, err = (&step{Txn: &state.Txn{View: v}}).personName(login)
+
+	readOnly := &step{Txn: &state.Txn{View: v}}
+	plan.Name, err = readOnly.personName(login)
 	return plan, err
 }
 
@@ -52,6 +63,7 @@ func (s *step) personName(login *fleet.Login) (fleet.OperatorName, error) {
 	if name := s.PersonName(login); name != "" {
 		return name, nil
 	}
+
 	names := sso.Names(login)
 	for _, name := range names {
 		if !s.hadOperator(name, state.Present) && len(s.LeasesNamed(name)) == 0 {
@@ -67,17 +79,22 @@ func (s *step) admitLogin(l *state.Lease) error {
 	if err != nil {
 		return err
 	}
-	switch problem := s.LoginProblem(l); {
-	case problem != "":
+	if problem := s.LoginProblem(l); problem != "" {
 		return policy.Denied("cannot log in %s: %s", l.Name, problem)
+	}
+
+	latestExpiry := plan.Until*int64(time.Second) + int64(entry.DerivedLife)
+	switch {
 	case l.Name != plan.Name || !sameSet(l.Roles, plan.Roles):
 		return fleet.Errorf(fleet.Conflict, "the name or the roles of %s have changed", l.Name).WithHint("log in again")
-	case l.Until <= s.stamp || l.Until > plan.Until*int64(time.Second)+int64(entry.DerivedLife):
-		return fleet.Errorf(fleet.Invalid, "login expiry %s is in the past, or exceeds the provider's lifetime for logins", formatTime(l.Until))
+	case l.Until <= s.stamp || l.Until > latestExpiry:
+		return fleet.Errorf(fleet.Invalid,
+			"login expiry %s is in the past, or exceeds the provider's lifetime for logins", formatTime(l.Until))
 	case s.Lease(l.Key.ID()) != nil:
 		return fleet.Errorf(fleet.Conflict, "this login was already used").WithHint("log in again")
 	case s.LeaseCount(l.ParentKey) >= entry.MaxLeases || len(s.LeasesNamed(l.Name)) >= entry.MaxLogins:
-		return fleet.Errorf(fleet.TooLarge, "cannot log in %s: the limit is %d stored logins per person and %d per console", l.Name, entry.MaxLogins, entry.MaxLeases).
+		return fleet.Errorf(fleet.TooLarge, "cannot log in %s: the limit is %d stored logins per person and %d per console",
+			l.Name, entry.MaxLogins, entry.MaxLeases).
 			WithHint("a login is deleted an hour after it ends, or with the last command that it sent")
 	}
 	return s.checkNewKey(l.Key)
@@ -86,23 +103,34 @@ func (s *step) admitLogin(l *state.Lease) error {
 // login applies a Login. Repeating the entry changes nothing.
 func login(s *step, e *entry.Login) (any, error) {
 	s.setTime(e.Stamp)
-	l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Attestation: &e.Attestation}
-	if err := cmp.Or(s.requireRoles(), readLease(l)); err != nil {
+	if err := s.requireRoles(); err != nil {
 		return nil, err
 	}
+	l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Attestation: &e.Attestation}
+	if err := readLease(l); err != nil {
+		return nil, err
+	}
+
 	signed, _ := e.Attestation.Parse(e.Request) // Check has parsed it
-	switch t := s.Trust(); {
-	case l.Login == nil || signed.Kind != entry.KindCreateLease || signed.Fleet != s.fleet || !e.Attestation.SignedBy(t):
+	t := s.Trust()
+	attestsLogin := l.Login != nil && signed.Kind == entry.KindCreateLease && signed.Fleet == s.fleet
+	if !attestsLogin || !e.Attestation.SignedBy(t) {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the voters did not sign this login")
-	case signed.Epoch != t.Epoch || signed.TrustVersion != t.Version || max(s.stamp-signed.Stamp, signed.Stamp-s.stamp) > int64(entry.DerivedLife):
+	}
+	currentTrust := signed.Epoch == t.Epoch && signed.TrustVersion == t.Version
+	if !currentTrust || !withinDerivedLife(s.stamp, signed.Stamp) {
 		return nil, fleet.Errorf(fleet.Expired, "the voters' signatures of this login have expired").WithHint("log in again")
 	}
-	if old := s.Lease(l.Key.ID()); old != nil && old.Revoked == 0 && old.Attestation != nil && bytes.Equal(old.Attestation.Statement, e.Attestation.Statement) {
+
+	old := s.Lease(l.Key.ID())
+	retry := old != nil && sameStatement(old.Attestation, &e.Attestation)
+	if retry && old.Revoked == 0 {
 		return old, nil
 	}
 	if err := s.admitLogin(l); err != nil {
 		return nil, err
 	}
+
 	s.PutSigningTrust(s.Trust())
 	s.putLease(l)
 	s.recordLogin(l, e.Source)
@@ -111,10 +139,21 @@ func login(s *step, e *entry.Login) (any, error) {
 
 func (s *step) recordLogin(l *state.Lease, address string) {
 	s.record(fleet.Activity{
-		Kind: fleet.AuditChange, Action: fleet.ActionLogin, Outcome: fleet.OutcomeSuccess, Operator: l.Name, Parent: l.Parent, Address: address, Target: l.Login.Provider,
+		Kind:     fleet.AuditChange,
+		Action:   fleet.ActionLogin,
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: l.Name,
+		Parent:   l.Parent,
+		Address:  address,
+		Target:   l.Login.Provider,
 		Detail: detail{
-			"Provider": l.Login.Provider, "Issuer": l.Login.Issuer, "Subject": l.Login.Subject, "User": l.Login.User,
-			"Roles": strings.Join(l.Roles, ","), "Until": auditTime(l.Until), "Key": l.Key.ID().String(),
+			"Provider": l.Login.Provider,
+			"Issuer":   l.Login.Issuer,
+			"Subject":  l.Login.Subject,
+			"User":     l.Login.User,
+			"Roles":    strings.Join(l.Roles, ","),
+			"Until":    auditTime(l.Until),
+			"Key":      l.Key.ID().String(),
 		},
 	})
 }
@@ -123,8 +162,13 @@ func (s *step) recordLogin(l *state.Lease, address string) {
 // accept definitions of any type, so View.Provider ignores providers defined below
 // entry.RoleLevel.
 func (c *confinement) mayDefineProvider() error {
-	if since := c.RolesSince(); since == 0 || c.stamp <= since || isPermanentAdmin(c.by) && c.by.Parent == "" {
+	if since := c.RolesSince(); since == 0 || c.stamp <= since {
 		return nil
 	}
-	return policy.Denied("%q may not change identity providers: that requires the key of an operator who has all permissions and no expiry", c.by.Name)
+	if isPermanentAdmin(c.by) && c.by.Parent == "" {
+		return nil
+	}
+	return policy.Denied(
+		"%q may not change identity providers: that requires the key of an operator who has all permissions and no expiry",
+		c.by.Name)
 }

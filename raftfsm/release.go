@@ -14,12 +14,14 @@ import (
 // earlier batch the longest time that an unresponsive host can hold a concurrency slot, up to
 // entry.MaxDeliverySeconds in total.
 func lastTurn(c *fleet.Command) int64 {
-	n := len(c.Targets)
 	concurrency, _ := c.Limits()
-	turns := int64((n+concurrency-1)/concurrency + bits.Len(uint(concurrency))) // extra batches for the ramp-up
+	batches := (len(c.Targets) + concurrency - 1) / concurrency
+	rampUp := bits.Len(uint(concurrency))
+	turns := int64(batches + rampUp)
+
 	turn := int64(c.DeliverySeconds+c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace) + int64(entry.Skew)
 	most := int64(entry.MaxDeliverySeconds) * int64(time.Second)
-	if turns > most/turn {
+	if turns > most/turn { // divide, because the product could overflow
 		return c.Created + most
 	}
 	return c.Created + min(most, int64(c.DeliverySeconds)*int64(time.Second)+turns*turn)
@@ -34,8 +36,10 @@ func release(s *step, e *entry.Release) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	concurrency := concurrencySlots(c)
-	switch last := e.Indexes[len(e.Indexes)-1]; {
+	last := e.Indexes[len(e.Indexes)-1]
+	switch {
 	case !c.Open():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
 	case !c.Staged():
@@ -55,6 +59,8 @@ func release(s *step, e *entry.Release) (any, error) {
 			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s is %s, not waiting to start", index, c.ID, row.State)
 		}
 	}
+
+	// The indexes are sorted, so each shard is copied and stored once.
 	changed := s.changing(c)
 	for rest := e.Indexes; len(rest) > 0; {
 		n := rest[0] / fleet.ShardSize
@@ -62,7 +68,8 @@ func release(s *step, e *entry.Release) (any, error) {
 		for len(rest) > 0 && rest[0]/fleet.ShardSize == n {
 			row := &rows[rest[0]%fleet.ShardSize]
 			next := *row
-			next.State, next.Released = fleet.Released, s.stamp
+			next.State = fleet.Released
+			next.Released = s.stamp
 			changed.move(row, next)
 			rest = rest[1:]
 		}
@@ -88,6 +95,7 @@ func (ch *change) stop() {
 	if !c.Stopped() || c.Count(fleet.Pending, fleet.Staged) == 0 {
 		return
 	}
+
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
 		rows := slices.Clone(ch.s.Shard(c.ID, n))
 		for i := range rows {
@@ -111,21 +119,32 @@ func notReleased(c *fleet.Command, index uint32) fleet.Invocation {
 // checkRateControl verifies that a snapshot's invocations obey the command's rate control:
 // every slot holder was released, and the concurrency limit is respected.
 func (r *restorer) checkRateControl(c *fleet.Command) error {
-	staged := c.Staged()
 	for _, row := range r.step.Invocations(c.ID) {
-		waits := row.State == fleet.Staged || row.State == fleet.Released
-		switch {
-		case !staged && (waits || row.Released != 0),
-			staged && !row.State.Final() && row.State.Holds() != (row.Released != 0),
-			row.Released != 0 && (row.Released < c.Created || row.Released >= c.NotAfter):
-			return fmt.Errorf("target %d of command %s has state %s, which is inconsistent with its release time %d", row.Index, c.ID, row.State, row.Released)
+		if !releaseConsistent(c, &row) {
+			return fmt.Errorf("target %d of command %s has state %s, which is inconsistent with its release time %d",
+				row.Index, c.ID, row.State, row.Released)
 		}
 	}
-	if concurrency, _ := c.Limits(); staged && c.Held() > concurrency {
+
+	if concurrency, _ := c.Limits(); c.Staged() && c.Held() > concurrency {
 		return fmt.Errorf("command %s is running on %d targets, over its limit of %d", c.ID, c.Held(), concurrency)
 	}
 	if c.Stopped() && c.Count(fleet.Pending, fleet.Staged) > 0 {
 		return fmt.Errorf("command %s has waiting targets that can never start", c.ID)
 	}
 	return nil
+}
+
+// releaseConsistent reports whether an invocation's release time is possible in its state.
+func releaseConsistent(c *fleet.Command, row *fleet.Invocation) bool {
+	released := row.Released != 0
+	if !c.Staged() {
+		return !released && row.State != fleet.Staged && row.State != fleet.Released
+	}
+
+	inTime := c.Created <= row.Released && row.Released < c.NotAfter
+	if released && !inTime {
+		return false
+	}
+	return row.State.Final() || row.State.Holds() == released
 }

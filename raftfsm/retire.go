@@ -1,7 +1,6 @@
 package raftfsm
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 func retire(s *step, e *entry.Retire) (any, error) {
 	s.setTime(e.Stamp)
 	executions, gone := s.retireExecutions()
+
 	// Commands of executions have separate retention limits, so that they do not evict operators'
 	// commands.
 	var sent, derived []*fleet.Command
@@ -26,13 +26,20 @@ func retire(s *step, e *entry.Retire) (any, error) {
 		}
 	}
 	gone = slices.Concat(gone, retired(sent, s.stamp), retired(derived, s.stamp))
+
 	for _, c := range gone {
 		s.DeleteCommand(c)
-		s.DeleteRequest(cmp.Or(s.Request(entry.KindSendCommand, string(c.ID)), s.Request(entry.KindDerive, string(c.ID))))
+		request := s.Request(entry.KindSendCommand, string(c.ID))
+		if request == nil {
+			request = s.Request(entry.KindDerive, string(c.ID))
+		}
+		s.DeleteRequest(request)
 	}
 	if len(gone) == 0 {
 		return executions, nil
 	}
+
+	// Commands share documents, so delete only those that no remaining command uses.
 	kept := map[fleet.Digest]bool{}
 	for _, c := range s.Commands(0, "") {
 		kept[c.Document] = true
@@ -42,8 +49,10 @@ func retire(s *step, e *entry.Retire) (any, error) {
 			s.DeleteContent(c.Document)
 		}
 	}
+
 	for _, row := range s.Requests() {
-		if id, _, _ := strings.Cut(row.Object, "/"); row.Kind == entry.KindCancelCommand && s.Command(fleet.CommandID(id)) == nil {
+		id, _, _ := strings.Cut(row.Object, "/")
+		if row.Kind == entry.KindCancelCommand && s.Command(fleet.CommandID(id)) == nil {
 			s.DeleteRequest(row)
 		}
 	}
@@ -52,20 +61,28 @@ func retire(s *step, e *entry.Retire) (any, error) {
 
 // retired returns the commands to delete at stamp. all must be sorted newest first.
 func retired(all []*fleet.Command, stamp int64) (gone []*fleet.Command) {
-	commands, targets, bytes := len(all), 0, 0
+	commands := len(all)
+	var targets, bytes int
 	for _, c := range all {
 		targets += len(c.Targets)
 		bytes += historySize(c)
 	}
+
 	for _, c := range slices.Backward(all) {
 		if len(gone) == entry.MaxRetired {
 			break
 		}
-		over := commands > entry.KeptCommands || targets > entry.KeptTargets || bytes > entry.KeptHistory
-		old := stamp >= c.Ended+int64(entry.KeptFor)
-		if c.Open() || !old && (!over || stamp < c.Ended+int64(entry.KeptAtLeast)) {
+		if c.Open() {
 			continue
 		}
+
+		overLimit := commands > entry.KeptCommands || targets > entry.KeptTargets || bytes > entry.KeptHistory
+		evicted := overLimit && stamp >= c.Ended+int64(entry.KeptAtLeast)
+		expired := stamp >= c.Ended+int64(entry.KeptFor)
+		if !expired && !evicted {
+			continue
+		}
+
 		gone = append(gone, c)
 		commands--
 		targets -= len(c.Targets)

@@ -23,38 +23,71 @@ func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
 // excludes a window's newest scheduled run, from which the next run is computed, and an
 // association's last and active rollouts.
 func (s *step) retiredExecutions() (gone []*state.Execution) {
-	type class struct {
-		typ, name string
-		started   bool
-	}
-	all, counts, anchored := s.Executions(), map[class]int{}, map[string]bool{}
-	slices.SortFunc(all, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
+	all := s.Executions()
+	newestFirst := func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
+	slices.SortFunc(all, newestFirst)
+
+	counts := map[retentionClass]int{}
+	hasNewestRun := map[string]bool{} // by window
 	for _, e := range all {
-		c, limit := class{e.Type, e.Name, e.Started != 0}, entry.KeptNonRuns
-		exists := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
-		switch parent := s.Execution(e.Parent()); {
-		case parent != nil && e.Run.Step < len(parent.Steps) && !parent.Steps[e.Run.Step].Status.Final(): // keep it, or the parent would start this child again
+		parent := s.Execution(e.Parent())
+		awaited := parent != nil && e.Run.Step < len(parent.Steps) && !parent.Steps[e.Run.Step].Status.Final()
+		if awaited {
+			continue // keep it, or the parent would start this child again
+		}
+
+		class, limit := retentionOf(e, parent)
+		counts[class]++
+
+		defined := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
+		if defined && e.Type == fleet.WindowType && e.Scheduled() && !hasNewestRun[e.Name] {
+			hasNewestRun[e.Name] = true
 			continue
-		case parent != nil:
-			c, limit = class{}, entry.KeptChildren
-		case e.Parent() != "":
-			c, limit = class{started: true}, 0
-		case c.started:
-			limit = entry.KeptRuns
 		}
-		counts[c]++
-		anchor := exists && e.Type == fleet.WindowType && e.Scheduled() && !anchored[e.Name]
-		anchored[e.Name] = anchored[e.Name] || anchor
-		old := counts[c] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast) || !exists && s.stamp >= e.Stamp+int64(entry.KeptFor)
-		if old && exists && e.Type == fleet.AssociationType {
-			rollouts := s.Rollouts(e.Name)
-			anchor = e == rollouts.Last || e == rollouts.Active
+
+		// While a definition exists, only the number of its executions is limited, not their age.
+		evicted := counts[class] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast)
+		expired := !defined && s.stamp >= e.Stamp+int64(entry.KeptFor)
+		if !evicted && !expired {
+			continue
 		}
-		if old && !anchor && !e.Open() && len(gone) < entry.MaxRetired && !slices.ContainsFunc(s.commandsOf(e), (*fleet.Command).Open) {
-			gone = append(gone, e)
+
+		if defined && e.Type == fleet.AssociationType {
+			if rollouts := s.Rollouts(e.Name); e == rollouts.Last || e == rollouts.Active {
+				continue
+			}
+		}
+		if e.Open() || slices.ContainsFunc(s.commandsOf(e), (*fleet.Command).Open) {
+			continue
+		}
+
+		gone = append(gone, e)
+		if len(gone) == entry.MaxRetired {
+			break
 		}
 	}
 	return gone
+}
+
+// retentionClass is a group of executions that share a limit on their number.
+type retentionClass struct {
+	typ, name string
+	started   bool
+}
+
+// retentionOf returns the class of an execution, and how many of that class are kept. parent is
+// nil if e has none, or if it was deleted.
+func retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
+	switch {
+	case parent != nil: // all child runs share one limit
+		return retentionClass{}, entry.KeptChildren
+	case e.Parent() != "": // the parent was deleted
+		return retentionClass{started: true}, 0
+	case e.Started != 0:
+		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRuns
+	default:
+		return retentionClass{typ: e.Type, name: e.Name}, entry.KeptNonRuns
+	}
 }
 
 // commandsOf returns the commands of an execution that are still stored.

@@ -14,7 +14,9 @@ import (
 // ReadsRunbook reports whether a runbook is visible to a principal.
 func ReadsRunbook(v state.View, by *fleet.Operator, name string) bool {
 	may := policy.Of(by)
-	return may.Has(policy.ReadFleet) || may.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name}) || Manages(v, by, fleet.RunbookType, name)
+	return may.Has(policy.ReadFleet) ||
+		may.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name}) ||
+		Manages(v, by, fleet.RunbookType, name)
 }
 
 // DefaultRunbook returns the default version of a runbook, or nil.
@@ -41,27 +43,35 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 	}
 	d := v.Definition(fleet.RunbookType, req.Name)
 	if d == nil || d.Newest().Removed || d.Version(req.Version) == nil {
-		return fleet.Errorf(fleet.NotFound, "version %d of runbook %q not found", req.Version, req.Name).WithHint("list them with: fleet runbook ls")
+		return fleet.Errorf(fleet.NotFound, "version %d of runbook %q not found", req.Version, req.Name).
+			WithHint("list them with: fleet runbook ls")
 	}
+
+	delegates := Delegates(v, req.Name, req.Version)
+	if delegates && req.Role != "" {
+		return fleet.Errorf(fleet.Invalid,
+			"runbook %s runs with the permissions of its owner, so it cannot be started with a role", req.Name)
+	}
+
 	may := policy.Of(by)
 	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
-	switch delegates := Delegates(v, req.Name, req.Version); {
-	case delegates && req.Role != "":
-		return fleet.Errorf(fleet.Invalid, "runbook %s runs with the permissions of its owner, so it cannot be started with a role", req.Name)
-	case denied == nil:
-		return nil
-	case delegates:
-		version := d.Version(req.Version)
-		owner := v.Owner(state.OwnerName(version), version.Stamp)
-		if owner == nil || !may.Has(policy.ActAs) {
-			return denied
-		}
-		if _, lacks := may.Lacks(policy.Of(owner)); lacks {
-			return denied
-		}
+	if denied == nil {
 		return nil
 	}
-	return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
+
+	// Without that permission, a principal can start only a run that gives it no further access.
+	if !delegates {
+		return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
+	}
+	version := d.Version(req.Version)
+	owner := v.Owner(state.OwnerName(version), version.Stamp)
+	if owner == nil || !may.Has(policy.ActAs) {
+		return denied
+	}
+	if _, lacks := may.Lacks(policy.Of(owner)); lacks {
+		return denied
+	}
+	return nil
 }
 
 // checkRun validates the first record of a run that no operator started. index is the log
@@ -76,13 +86,25 @@ func (s *step) checkRun(e *fleet.Execution, index uint64) error {
 	if e.Parent() == "" && slices.ContainsFunc(s.ExecutionsOf(e.Type, e.Name), uncounted) {
 		return fleet.Errorf(fleet.Conflict, "another event started runbook %s after run %s was signed", e.Name, e.ID)
 	}
-	if parent := s.Execution(e.Parent()); parent != nil {
-		if i := e.Run.Step; parent.Open() && i < len(parent.Steps) && !parent.Steps[i].Status.Final() && !parent.Steps[i].Cancelled &&
-			!s.StepStopped(parent.ID, &parent.Steps[i]) {
-			return nil
-		}
-	} else if version := DefaultRunbook(s.View, e.Name); e.Parent() == "" && version != nil && version.Index == e.Source && !s.Paused(e.Type, e.Name) {
-		return nil
+
+	if !s.stillTriggered(e) {
+		return fleet.Errorf(fleet.Conflict, "the trigger of run %s changed after the run was signed", e.ID)
 	}
-	return fleet.Errorf(fleet.Conflict, "the trigger of run %s changed after the run was signed", e.ID)
+	return nil
+}
+
+// stillTriggered reports whether the cause of a run still applies: the runbook version that has
+// the trigger, or the parent's step.
+func (s *step) stillTriggered(e *fleet.Execution) bool {
+	if e.Parent() == "" {
+		version := DefaultRunbook(s.View, e.Name)
+		return version != nil && version.Index == e.Source && !s.Paused(e.Type, e.Name)
+	}
+
+	parent := s.Execution(e.Parent())
+	if parent == nil || !parent.Open() || e.Run.Step >= len(parent.Steps) {
+		return false
+	}
+	caller := &parent.Steps[e.Run.Step]
+	return !caller.Status.Final() && !caller.Cancelled && !s.StepStopped(parent.ID, caller)
 }

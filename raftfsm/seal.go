@@ -17,6 +17,7 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case c.History != nil && c.History.Digest == e.Digest:
 		return c, nil
@@ -25,8 +26,10 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	case c.Open() || s.Running(c.Execution): // its execution still needs the rows
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has not ended", c.ID)
 	case s.stamp < c.Ended+int64(entry.SealedAfter):
-		return nil, fleet.Errorf(fleet.Conflict, "cannot archive command %s yet: it ended at %s, less than %s ago", c.ID, formatTime(c.Ended), entry.SealedAfter)
+		return nil, fleet.Errorf(fleet.Conflict, "cannot archive command %s yet: it ended at %s, less than %s ago",
+			c.ID, formatTime(c.Ended), entry.SealedAfter)
 	}
+
 	history, err := historyOf(s.View, c)
 	if err != nil {
 		return nil, err
@@ -34,8 +37,10 @@ func seal(s *step, e *entry.Seal) (any, error) {
 	if history.Digest != e.Digest {
 		return nil, fleet.Errorf(fleet.Conflict, "the history of command %s has digest %s, not %s", c.ID, history.Digest, e.Digest)
 	}
+
 	changed := *c
-	changed.History, changed.Index = history, s.index
+	changed.History = history
+	changed.Index = s.index
 	s.DeleteRows(c)
 	s.PutCommand(&changed)
 	return &changed, nil
@@ -45,7 +50,8 @@ func seal(s *step, e *entry.Seal) (any, error) {
 func historyOf(v state.View, c *fleet.Command) (*fleet.History, error) {
 	b := entry.EncodeHistory(c, v.Invocations(c.ID))
 	if len(b) > entry.MaxHistory {
-		return nil, fleet.Errorf(fleet.TooLarge, "the history of command %s is %d bytes, exceeding the archive limit of %d", c.ID, len(b), entry.MaxHistory)
+		return nil, fleet.Errorf(fleet.TooLarge, "the history of command %s is %d bytes, exceeding the archive limit of %d",
+			c.ID, len(b), entry.MaxHistory)
 	}
 	return &fleet.History{Digest: fleet.Sum(b), Size: uint32(len(b))}, nil
 }
@@ -54,12 +60,14 @@ func historyOf(v state.View, c *fleet.Command) (*fleet.History, error) {
 // this replica's rows or digest, if it has either.
 func (r *restorer) checkHistory(c *fleet.Command) error {
 	known := r.old.Command(c.ID)
-	if known != nil && known.History != nil && (c.History == nil || *c.History != *known.History) {
+	wasArchived := known != nil && known.History != nil
+	if wasArchived && (c.History == nil || *c.History != *known.History) {
 		return fmt.Errorf("command %s is archived, but the snapshot omits or alters its history", c.ID)
 	}
 	if c.History == nil {
 		return nil
 	}
+
 	targets := 0
 	for _, n := range c.Counts {
 		targets += int(n)
@@ -67,8 +75,9 @@ func (r *restorer) checkHistory(c *fleet.Command) error {
 	if c.Open() || c.Unfinished() > 0 || targets != len(c.Targets) {
 		return fmt.Errorf("command %s is archived but has not finished", c.ID)
 	}
-	if known == nil || known.Open() || known.History != nil {
-		return nil
+
+	if known == nil || known.Open() || wasArchived {
+		return nil // this replica has no final rows to compare
 	}
 	own, err := historyOf(r.old.View, known)
 	if err != nil {

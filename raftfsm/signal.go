@@ -27,12 +27,19 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if s.Features() < entry.RoundLevel && entry.NeedsRoundLevel(e.Request) {
 		return "", entry.ErrPackedRollout
 	}
-	if req.Action == fleet.SignalStop || req.Action == fleet.SignalForceStop {
+
+	switch req.Action {
+	case fleet.SignalStart:
+		return s.startExecution(req, e, by)
+	case fleet.SignalStop, fleet.SignalForceStop:
 		return req.ExecutionId, s.stopExecution(req.ExecutionId, req.Action, e, by)
-	}
-	if req.Action != fleet.SignalStart {
+	default:
 		return req.ExecutionId, s.answerExecution(req, e, by)
 	}
+}
+
+// startExecution stores a pending execution, from which the voters derive the first record.
+func (s *step) startExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err := MayStart(s.View, by, req); err != nil {
 		return "", err
 	}
@@ -40,25 +47,38 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	open := slices.DeleteFunc(s.ExecutionsOf(pending.Type, pending.Name), func(e *state.Execution) bool { return !e.Open() })
-	switch {
-	case s.Execution(pending.ID) != nil:
-		err = fleet.Errorf(fleet.Conflict, "execution %s already exists", pending.ID)
-	case req.Type == fleet.AssociationType && s.Paused(req.Type, req.Name):
-		err = fleet.Errorf(fleet.Conflict, "association %s is paused", req.Name).WithHint("resume it with: fleet state resume %s", req.Name)
-	case req.Type == fleet.RunbookType, req.Type == fleet.AccessType:
-		err = s.checkOpenRuns(by)
-	case req.Type != fleet.RolloutType:
-		err = s.checkIdle(pending)
-	case len(open) >= entry.MaxOpenRollouts:
-		err = fleet.Errorf(fleet.Throttled, "%s has reached the limit of %d running rollouts", by.Name, entry.MaxOpenRollouts)
-	}
-	if err != nil {
+	if err := s.admitExecution(req, pending, by); err != nil {
 		return "", err
 	}
+
 	s.storeRequest(entry.KindSignal, state.SignalObject(pending.ID, fleet.SignalStart), &e.Authority)
 	s.PutExecution(&state.Execution{Execution: *pending, Key: pending.ID, Created: s.index, Stamp: s.stamp})
 	return pending.ID, nil
+}
+
+// admitExecution checks a new execution against pauses and the executions that already exist.
+func (s *step) admitExecution(req *entry.SignalV1, pending *fleet.Execution, by *fleet.Operator) error {
+	if s.Execution(pending.ID) != nil {
+		return fleet.Errorf(fleet.Conflict, "execution %s already exists", pending.ID)
+	}
+	if req.Type == fleet.AssociationType && s.Paused(req.Type, req.Name) {
+		return fleet.Errorf(fleet.Conflict, "association %s is paused", req.Name).
+			WithHint("resume it with: fleet state resume %s", req.Name)
+	}
+
+	switch req.Type {
+	case fleet.RunbookType, fleet.AccessType:
+		return s.checkOpenRuns(by)
+	case fleet.RolloutType:
+		rollouts := s.ExecutionsOf(pending.Type, pending.Name)
+		open := slices.DeleteFunc(rollouts, func(e *state.Execution) bool { return !e.Open() })
+		if len(open) >= entry.MaxOpenRollouts {
+			return fleet.Errorf(fleet.Throttled, "%s has reached the limit of %d running rollouts", by.Name, entry.MaxOpenRollouts)
+		}
+		return nil
+	default:
+		return s.checkIdle(pending)
+	}
 }
 
 func (s *step) checkOpenRuns(by *fleet.Operator) error {
@@ -66,7 +86,9 @@ func (s *step) checkOpenRuns(by *fleet.Operator) error {
 	if len(open) >= entry.MaxOpen {
 		return fleet.Errorf(fleet.Throttled, "the fleet has reached the limit of %d unfinished runs", entry.MaxOpen)
 	}
-	if len(slices.DeleteFunc(open, func(e *state.Execution) bool { return e.StartedBy != by.Name })) >= entry.MaxOpenRuns {
+
+	own := slices.DeleteFunc(open, func(e *state.Execution) bool { return e.StartedBy != by.Name })
+	if len(own) >= entry.MaxOpenRuns {
 		return fleet.Errorf(fleet.Throttled, "%s has reached the limit of %d unfinished runs and requests", by.Name, entry.MaxOpenRuns)
 	}
 	return nil
@@ -85,9 +107,16 @@ func pendingExecution(signal *state.Request) (*fleet.Execution, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &fleet.Execution{
-		ID: fleet.DerivedID(string(p.Fleet), string(p.Key[:]), string(p.Nonce[:])), Type: req.Type, Name: cmp.Or(req.Name, string(p.Operator)),
-		StartedBy: p.Operator, Due: signal.Stamp, Status: fleet.ExecutionPending, Version: req.Version, Role: req.Role,
+		ID:        fleet.DerivedID(string(p.Fleet), string(p.Key[:]), string(p.Nonce[:])),
+		Type:      req.Type,
+		Name:      cmp.Or(req.Name, string(p.Operator)),
+		StartedBy: p.Operator,
+		Due:       signal.Stamp,
+		Status:    fleet.ExecutionPending,
+		Version:   req.Version,
+		Role:      req.Role,
 	}, nil
 }
 
@@ -100,35 +129,49 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 		}
 		by = policy.Unlock(by, req.Role)
 	}
-	may := policy.Of(by)
+
 	switch req.Type {
 	case fleet.AccessType:
 		return nil
 	case fleet.RunbookType:
 		return mayStartRunbook(v, by, req)
 	case fleet.RolloutType: // each of its commands is checked in full
-		return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
+		return policy.Of(by).Check(policy.Request{Operation: policy.SendCommand, Partial: true})
+	default:
+		return mayStartDefined(v, by, req)
 	}
-	version, defines := v.Newest(req.Type, req.Name), may.Allows(policy.Request{Operation: entry.DefineOperation + req.Type, Name: req.Name})
+}
+
+// mayStartDefined checks that a principal may start a window or an association.
+func mayStartDefined(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
+	may := policy.Of(by)
+	defines := may.Allows(policy.Request{Operation: entry.DefineOperation + req.Type, Name: req.Name})
 	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
+
+	version := v.Newest(req.Type, req.Name)
 	if version == nil {
 		if denied != nil && !defines && !may.Has(policy.ReadFleet) {
-			return denied
+			return denied // do not reveal which names exist
 		}
 		if req.Type == fleet.AssociationType {
 			return fleet.Errorf(fleet.NotFound, "association %q not found", req.Name).WithHint("list them with: fleet state ls")
 		}
 		return fleet.Errorf(fleet.NotFound, "window %q not found", req.Name).WithHint("list them with: fleet window ls")
 	}
-	if owner := v.Owner(state.OwnerName(version), version.Stamp); denied != nil {
+
+	if denied != nil {
+		owner := v.Owner(state.OwnerName(version), version.Stamp)
 		if owner == nil {
 			return denied
 		}
 		// A principal that could define the same window as its own may also start it.
-		if _, lacks := may.Lacks(policy.Of(owner)); owner.Name != by.Name && (lacks || !defines) {
+		_, lacks := may.Lacks(policy.Of(owner))
+		couldDefine := defines && !lacks
+		if owner.Name != by.Name && !couldDefine {
 			return denied
 		}
 	}
+
 	if req.IgnoreFreeze {
 		return may.Check(policy.Request{Operation: entry.DefineOperation + fleet.FreezeType})
 	}
@@ -137,19 +180,27 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 
 // stopExecution is idempotent. Hosts that have started finish their command.
 func (s *step) stopExecution(id, action string, e *entry.Signal, by *fleet.Operator) error {
-	row, may := s.Execution(id), policy.Of(by)
+	row := s.Execution(id)
 	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
 		return state.ExecutionNotFound(id)
 	}
-	if !Controls(s.View, by, &row.Execution) && !may.Unlimited(policy.CancelCommand) {
-		return policy.Denied("operator %q may not stop execution %s: that requires %s or %s", by.Name, id, policy.SignalExecution, policy.CancelCommand)
+
+	cancelsAll := policy.Of(by).Unlimited(policy.CancelCommand)
+	if !Controls(s.View, by, &row.Execution) && !cancelsAll {
+		return policy.Denied("operator %q may not stop execution %s: that requires %s or %s",
+			by.Name, id, policy.SignalExecution, policy.CancelCommand)
 	}
-	if action == fleet.SignalForceStop && row.Type != fleet.RunbookType {
-		return fleet.Errorf(fleet.Invalid, "%s applies only to the runs of runbooks", action)
+	if action == fleet.SignalForceStop {
+		if row.Type != fleet.RunbookType {
+			return fleet.Errorf(fleet.Invalid, "%s applies only to the runs of runbooks", action)
+		}
+		ownRun := by.Name == row.StartedBy || by.Name == row.Owner
+		if !ownRun && !cancelsAll {
+			return policy.Denied("operator %q may not skip the cleanup of another operator's run: that requires %s on all hosts",
+				by.Name, policy.CancelCommand)
+		}
 	}
-	if action == fleet.SignalForceStop && by.Name != row.StartedBy && by.Name != row.Owner && !may.Unlimited(policy.CancelCommand) {
-		return policy.Denied("operator %q may not skip the cleanup of another operator's run: that requires %s on all hosts", by.Name, policy.CancelCommand)
-	}
+
 	if row.Open() && s.Signal(id, action) == nil {
 		s.storeRequest(entry.KindSignal, state.SignalObject(id, action), &e.Authority)
 		stopped := *row
@@ -166,8 +217,13 @@ func started(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if by.Login != nil {
 		return v.SignedByPerson(entry.KindSignal, object, by)
 	}
+
 	starter, err := v.Signer(entry.KindSignal, object)
-	return err == nil && (starter.Name == by.Name && starter.Created == by.Created || starter.Parent == by.Name)
+	if err != nil {
+		return false
+	}
+	samePrincipal := starter.Name == by.Name && starter.Created == by.Created // names can be reused
+	return samePrincipal || starter.Parent == by.Name
 }
 
 // Controls reports whether a principal started or owns an execution, or manages its definition.
@@ -186,12 +242,15 @@ func Controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 
 // Manages reports whether a principal owns a window or association, or may change or start it.
 func Manages(v state.View, by *fleet.Operator, typ, name string) bool {
-	if version := v.Newest(typ, name); version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil {
+	version := v.Newest(typ, name)
+	owns := version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil
+	if owns {
 		return true
 	}
-	return slices.ContainsFunc([]string{entry.DefineOperation + typ, policy.SignalExecution}, func(operation string) bool {
-		return policy.Of(by).Allows(policy.Request{Operation: operation, Name: name})
-	})
+
+	may := policy.Of(by)
+	return may.Allows(policy.Request{Operation: entry.DefineOperation + typ, Name: name}) ||
+		may.Allows(policy.Request{Operation: policy.SignalExecution, Name: name})
 }
 
 // ReadsExecution reports whether an execution is visible to a principal.
@@ -206,5 +265,8 @@ func ReadsValues(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if parent := v.Execution(e.Parent()); parent != nil {
 		return ReadsValues(v, by, &parent.Execution)
 	}
-	return policy.Of(by).Has(policy.ReadFleet) || started(v, by, e) || !e.Personal() && Controls(v, by, e)
+	if policy.Of(by).Has(policy.ReadFleet) || started(v, by, e) {
+		return true
+	}
+	return !e.Personal() && Controls(v, by, e)
 }
