@@ -45,77 +45,107 @@ const (
 // tables are never included.
 var viewTables = map[uint32][]string{
 	entry.BaseLevel: {tableApplied, tableFleet, tableTrust, tableClock, tableOperators},
-	EnvelopeLevel:   {tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals, tableContents, tableCommands, tableShards, tableTargets},
-	entry.RoleLevel: {tableLeases, tableSigning, tableExecutions, tableAudit, tableDeliveries, tableDefines, tableDefined, tableDefinitions},
+	EnvelopeLevel: {
+		tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals,
+		tableContents, tableCommands, tableShards, tableTargets,
+	},
+	entry.RoleLevel: {
+		tableLeases, tableSigning, tableExecutions, tableAudit,
+		tableDeliveries, tableDefines, tableDefined, tableDefinitions,
+	},
 }
 
 // rowLevel returns the lowest feature level whose view can include row. Older releases reject
 // unknown fields, so TestViewFields fails when a row type gains one.
 func rowLevel(row any) uint32 {
-	level, needsRoles := entry.BaseLevel, false
 	switch row := row.(type) {
 	case *state.Appointment:
-		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindDefine || entry.NeedsRoleLevel(row.Request)
-		if slices.ContainsFunc(row.Contents, entry.NeedsAccessLevel) {
-			level = entry.AccessLevel
-		}
+		return appointmentLevel(row)
 	case *state.Lease:
-		if row.Creator != "" || row.Withdrawn != 0 && row.Login == nil || entry.NeedsAccessLevel(row.Request) {
-			level = entry.AccessLevel
-		}
+		return leaseLevel(row)
 	case *state.Request:
-		// A cancellation is invalid without its command, which the view may lack.
-		level, needsRoles = row.Kind.Level(), row.Kind == entry.KindAddTags || row.Kind == entry.KindCancelCommand || entry.NeedsRoleLevel(row.Request)
-		if row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request) {
-			level = entry.RecoveryLevel
-		}
-		if row.Kind == entry.KindSendCommand && entry.NeedsAccessLevel(row.Request) {
-			level = entry.AccessLevel
-		}
-		if row.Kind == entry.KindSendCommand && entry.NeedsDestinationLevel(row.Request) {
-			level = entry.DestinationLevel
-		}
-		if _, action, _ := strings.Cut(row.Object, "/"); row.Kind == entry.KindSignal && action == fleet.SignalForceStop {
-			level = entry.RunbookLevel
-		}
-		if row.Kind == entry.KindSignal && entry.NeedsRoundLevel(row.Request) {
-			level = entry.RoundLevel
-		}
-		if row.Kind == entry.KindSendCommand && entry.NeedsPatchRunLevel(row.Request) {
-			level = entry.PatchRunLevel
-		}
+		return requestLevel(row)
 	case *state.Execution:
-		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }) {
-			level = entry.RunbookLevel
-		}
-		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }) {
-			level = entry.PatchLevel
-		}
-		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Asked != "" }) {
-			level = entry.GuardLevel
-		}
-		if slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }) {
-			level = entry.RoundLevel
-		}
-		if row.LeftOut != nil {
-			level = entry.CoverageLevel
-		}
+		return executionLevel(row)
 	case *fleet.Command:
-		needsRoles = row.Open() // an open command may depend on a cancel request
-		if row.Turns {
-			level = entry.PatchLevel
-		}
-		if row.Destinations != "" {
-			level = entry.DestinationLevel
-		}
-		if row.PatchRun != nil {
-			level = entry.PatchRunLevel
-		}
+		return commandLevel(row)
 	}
-	if needsRoles {
-		return max(level, entry.RoleLevel)
+	return entry.BaseLevel
+}
+
+// In the functions below, the first case that matches decides, so a new level goes on top.
+
+func appointmentLevel(row *state.Appointment) uint32 {
+	switch {
+	case slices.ContainsFunc(row.Contents, entry.NeedsAccessLevel):
+		return entry.AccessLevel
+	case row.Kind == entry.KindDefine, entry.NeedsRoleLevel(row.Request):
+		return max(row.Kind.Level(), entry.RoleLevel)
 	}
-	return level
+	return row.Kind.Level()
+}
+
+func leaseLevel(row *state.Lease) uint32 {
+	withdrawn := row.Withdrawn != 0 && row.Login == nil // at lower levels, only logins are withdrawn
+	if row.Creator != "" || withdrawn || entry.NeedsAccessLevel(row.Request) {
+		return entry.AccessLevel
+	}
+	return entry.BaseLevel
+}
+
+func requestLevel(row *state.Request) uint32 {
+	isCommand := row.Kind == entry.KindSendCommand
+	isSignal := row.Kind == entry.KindSignal
+	_, action, _ := strings.Cut(row.Object, "/")
+
+	switch {
+	case isCommand && entry.NeedsPatchRunLevel(row.Request):
+		return entry.PatchRunLevel
+	case isSignal && entry.NeedsRoundLevel(row.Request):
+		return entry.RoundLevel
+	case isSignal && action == fleet.SignalForceStop:
+		return entry.RunbookLevel
+	case isCommand && entry.NeedsDestinationLevel(row.Request):
+		return entry.DestinationLevel
+	case isCommand && entry.NeedsAccessLevel(row.Request):
+		return entry.AccessLevel
+	case row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request):
+		return entry.RecoveryLevel
+	case row.Kind == entry.KindAddTags, row.Kind == entry.KindCancelCommand, entry.NeedsRoleLevel(row.Request):
+		// A cancellation is invalid without its command, which the view may lack.
+		return max(row.Kind.Level(), entry.RoleLevel)
+	}
+	return row.Kind.Level()
+}
+
+func executionLevel(row *state.Execution) uint32 {
+	switch {
+	case row.LeftOut != nil:
+		return entry.CoverageLevel
+	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }):
+		return entry.RoundLevel
+	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Asked != "" }):
+		return entry.GuardLevel
+	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }):
+		return entry.PatchLevel
+	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }):
+		return entry.RunbookLevel
+	}
+	return entry.BaseLevel
+}
+
+func commandLevel(row *fleet.Command) uint32 {
+	switch {
+	case row.PatchRun != nil:
+		return entry.PatchRunLevel
+	case row.Destinations != "":
+		return entry.DestinationLevel
+	case row.Turns:
+		return entry.PatchLevel
+	case row.Open(): // an open command may depend on a cancel request
+		return entry.RoleLevel
+	}
+	return entry.BaseLevel
 }
 
 // cancelsNewerCommand reports whether row cancels a command that the view for a level omits. Such a
@@ -141,20 +171,13 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 	for l := range level + 1 {
 		included = append(included, viewTables[l]...)
 	}
+
 	r := newRestorer(s.store.Fleet().ID, state.New())
 	defer r.step.Abort()
 	err := s.emit(func(table string, row any) error {
-		if table == tableTrust || table == tableSigning {
-			t, err := identity.ParseTrust(row.(*bytesRow).Bytes, s.store.Fleet().Root)
-			if err != nil {
-				return err
-			} else if level < entry.RecoveryLevel {
-				row = &bytesRow{t.Legacy().Raw()}
-			}
-		}
-		if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel { // omitting the row would orphan its requests
-			legacy := *d
-			legacy.Unpinned, row = 0, &legacy
+		row, err := s.downgrade(table, row, level)
+		if err != nil {
+			return err
 		}
 		if table == tableFeatures {
 			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
@@ -169,13 +192,43 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 	if err := r.checkWhole(); err != nil {
 		return nil, err
 	}
+
 	r.step.PutSecretKey(&state.SecretKey{N: 1, Signed: envelopeKey(r.step.Fleet())})
 	r.step.Commit()
 	return &snapshot{store: r.store, applied: s.applied}, nil
 }
 
+// downgrade returns a row without the parts that a lower feature level cannot read, if the view
+// cannot do without the row. It returns other rows unchanged.
+func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
+	if table == tableTrust || table == tableSigning {
+		t, err := identity.ParseTrust(row.(*bytesRow).Bytes, s.store.Fleet().Root)
+		if err != nil {
+			return nil, err
+		}
+		if level < entry.RecoveryLevel {
+			return &bytesRow{t.Legacy().Raw()}, nil
+		}
+	}
+
+	if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel { // omitting the row would orphan its requests
+		legacy := *d
+		legacy.Unpinned = 0
+		return &legacy, nil
+	}
+	return row, nil
+}
+
+// envelopeKey returns the secret key that marks an envelope.
 func envelopeKey(f state.Fleet) []byte {
-	return identity.NewSecretKey(identity.SecretKey{Fleet: f.ID, N: 1, Public: "age1", Voters: []fleet.PublicKey{f.Root}, Ring: []byte(envelopeRing)}).Encode()
+	key := identity.SecretKey{
+		Fleet:  f.ID,
+		N:      1,
+		Public: "age1",
+		Voters: []fleet.PublicKey{f.Root},
+		Ring:   []byte(envelopeRing),
+	}
+	return identity.NewSecretKey(key).Encode()
 }
 
 // writeEnvelope writes an envelope with a view of s and all of complete.
@@ -188,9 +241,11 @@ func (s *snapshot) writeEnvelope(to io.Writer, level uint32, complete *snapshot)
 	if err != nil {
 		return fmt.Errorf("build a view of the state for an older client: %w", err)
 	}
+
 	return writeSnapshot(to, func(emit func(string, any) error) error {
 		enclosed := false
 		return view.emit(func(table string, row any) error {
+			// Tables must be in order, so the chunks go directly after the view's own contents.
 			if !enclosed && tableIndex(table) > tableIndex(tableContents) {
 				enclosed = true
 				chunks := bufio.NewWriterSize(&chunkWriter{emit: emit}, chunkSize)
@@ -235,14 +290,19 @@ func (f *FSM) Unwrap() (*FSM, error) {
 	if !f.IsEnvelope() {
 		return f, nil
 	}
+
 	// Contents returns the chunks in digest order, so sort them by their numbered prefix. Restore
 	// detects a missing chunk from the snapshot's trailer.
+	contents := slices.SortedFunc(slices.Values(f.Store().Contents()), bytes.Compare)
+
+	const numberSize = 4
 	var chunks []io.Reader
-	for _, content := range slices.SortedFunc(slices.Values(f.Store().Contents()), bytes.Compare) {
-		if rest, ok := bytes.CutPrefix(content, []byte(chunkMagic)); ok && len(rest) > 4 {
-			chunks = append(chunks, bytes.NewReader(rest[4:]))
+	for _, content := range contents {
+		if rest, ok := bytes.CutPrefix(content, []byte(chunkMagic)); ok && len(rest) > numberSize {
+			chunks = append(chunks, bytes.NewReader(rest[numberSize:]))
 		}
 	}
+
 	complete := New(f.fleet)
 	if err := complete.Restore(io.NopCloser(io.MultiReader(chunks...))); err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package raftfsm
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -22,12 +21,14 @@ import (
 // unchanged and returns a fleet.Corrupt error.
 func (f *FSM) Restore(from io.ReadCloser) error {
 	defer from.Close()
+
 	old := f.Store()
 	r := newRestorer(f.fleet, old.Snapshot())
 	defer r.step.Abort()
 	if err := r.run(from); err != nil {
 		return fleet.Errorf(fleet.Corrupt, "restore snapshot: %w", err)
 	}
+
 	r.step.Commit()
 	f.store.Store(r.store)
 	f.mark(nil)
@@ -57,7 +58,13 @@ type restorer struct {
 
 // newRestorer opens a transaction, which the caller must commit or abort.
 func newRestorer(id fleet.ID, old *state.Store) *restorer {
-	r := &restorer{store: state.New(), old: old, objects: map[proofID]objectID{}, names: map[fleet.NodeID]*string{}, defines: map[uint64]*signedDefine{}}
+	r := &restorer{
+		store:   state.New(),
+		old:     old,
+		objects: map[proofID]objectID{},
+		names:   map[fleet.NodeID]*string{},
+		defines: map[uint64]*signedDefine{},
+	}
 	r.step = &step{Txn: r.store.Write(), fleet: id}
 	return r
 }
@@ -116,8 +123,8 @@ func loader[T any](load func(*restorer, *T) error) func(*restorer, []byte) error
 	}
 }
 
-func (r *restorer) run(from io.Reader) error {
-	in := &frameReader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
+// readHeader checks a snapshot's magic bytes and version.
+func readHeader(in *frameReader) error {
 	head, err := in.read(len(magic) + 1)
 	if err != nil {
 		return fmt.Errorf("read header: %w", err)
@@ -125,12 +132,26 @@ func (r *restorer) run(from io.Reader) error {
 	if string(head[:len(magic)]) != magic {
 		return errors.New("not a snapshot: invalid header")
 	}
-	if v := head[len(magic)]; v > snapshotVersion {
-		return &NewerError{fmt.Sprintf("it has version %d, this release supports version %d", v, snapshotVersion)}
-	} else if v != snapshotVersion {
-		return fmt.Errorf("the snapshot has version %d, this release supports version %d", v, snapshotVersion)
+
+	version := head[len(magic)]
+	if version > snapshotVersion {
+		return &NewerError{fmt.Sprintf("it has version %d, this release supports version %d", version, snapshotVersion)}
 	}
+	if version != snapshotVersion {
+		return fmt.Errorf("the snapshot has version %d, this release supports version %d", version, snapshotVersion)
+	}
+
 	in.sum.Write(head)
+	return nil
+}
+
+// run loads and verifies a whole snapshot.
+func (r *restorer) run(from io.Reader) error {
+	in := &frameReader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
+	if err := readHeader(in); err != nil {
+		return err
+	}
+
 	table := 0
 	for {
 		fr, digest, err := in.next()
@@ -140,12 +161,15 @@ func (r *restorer) run(from io.Reader) error {
 		if fr.Table == tableEnd {
 			return r.end(in, fr.Row, digest)
 		}
+
+		// Search forward only, which enforces the order of the tables.
 		for table < len(tables) && tables[table].name != fr.Table {
 			table++
 		}
 		if table == len(tables) {
 			return newerOr(in, fr, fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table))
 		}
+
 		if err := tables[table].load(r, fr.Row); err != nil {
 			return newerOr(in, fr, fmt.Errorf("frame %d, table %s: %w", in.frames, fr.Table, err))
 		}
@@ -164,10 +188,12 @@ func (e *NewerError) Error() string { return e.Detail }
 func newerOr(in *frameReader, fr frame, cause error) error {
 	for fr.Table != tableFeatures {
 		var err error
-		if fr, _, err = in.next(); err != nil || fr.Table == tableEnd {
+		fr, _, err = in.next()
+		if err != nil || fr.Table == tableEnd {
 			return cause
 		}
 	}
+
 	var row featuresRow
 	if wire.Unmarshal(fr.Row, &row) != nil || row.Level <= entry.MaxLevel {
 		return cause
@@ -190,6 +216,7 @@ func (r *restorer) end(in *frameReader, row []byte, digest fleet.Digest) error {
 	return r.checkWhole()
 }
 
+// checkWhole verifies the invariants that span tables, and that nothing is rolled back.
 func (r *restorer) checkWhole() error {
 	if !r.hasApplied {
 		return errors.New("the applied index is missing")
@@ -200,6 +227,7 @@ func (r *restorer) checkWhole() error {
 		}
 		return nil
 	}
+
 	s := r.step
 	if s.Trust() == nil || s.LastStamp() == 0 || !r.hasOperator {
 		return errors.New("trust.json, the last timestamp or the first operator is missing")
@@ -207,9 +235,35 @@ func (r *restorer) checkWhole() error {
 	if level, known := s.Features(), r.old.Features(); level < known {
 		return fmt.Errorf("the snapshot has feature level %d, below the committed level %d", level, known)
 	}
-	if err := r.checkAppointments(); err != nil {
-		return err
+
+	checks := []func() error{
+		r.checkAppointments,
+		r.checkActivationUse,
+		r.checkGossipKeys,
+		r.checkSecretKey,
+		r.checkRemovalsKept,
+		r.checkReplacements,
+		r.checkDefinitions,
+		r.checkRoles,
+		r.checkLeases,
+		r.checkEffects,
+		r.checkConfined,
+		r.checkExecutions,
+		r.checkAudit,
+		r.checkCommands,
+		r.checkCancels,
 	}
+	for _, check := range checks {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkActivationUse rejects a snapshot in which more hosts enrolled with an activation than it counted.
+func (r *restorer) checkActivationUse() error {
+	s := r.step
 	for _, ev := range s.Requests() {
 		if ev.Kind != entry.KindCreateActivation {
 			continue
@@ -218,35 +272,44 @@ func (r *restorer) checkWhole() error {
 		if err != nil {
 			return err
 		}
+
+		// A revoked activation has no row, so only its limit is known.
+		id := fleet.ActivationID(ev.Object)
 		used := uint32(req.RegistrationLimit)
-		if a := s.Activation(fleet.ActivationID(ev.Object)); a != nil {
+		if a := s.Activation(id); a != nil {
 			used = a.Used
 		}
-		id := fleet.ActivationID(ev.Object)
-		if n := len(s.NodesByActivation(id)) + len(s.RemovalsByActivation(id)); uint64(n) > uint64(used) {
-			return fmt.Errorf("%d nodes enrolled with activation %s, which was used %d times", n, ev.Object, used)
+
+		enrolled := len(s.NodesByActivation(id)) + len(s.RemovalsByActivation(id))
+		if uint64(enrolled) > uint64(used) {
+			return fmt.Errorf("%d nodes enrolled with activation %s, which was used %d times", enrolled, ev.Object, used)
 		}
 	}
-	if known := r.old.GossipKeys(); known != nil && s.GossipKeys().Version < known.Version {
-		return fmt.Errorf("version %d of the gossip keys would replace version %d", s.GossipKeys().Version, known.Version)
+	return nil
+}
+
+// checkGossipKeys rejects a snapshot that rolls back a gossip key rotation.
+func (r *restorer) checkGossipKeys() error {
+	keys := r.step.GossipKeys()
+	if known := r.old.GossipKeys(); known != nil && keys.Version < known.Version {
+		return fmt.Errorf("version %d of the gossip keys would replace version %d", keys.Version, known.Version)
 	}
-	if err := r.checkSecretKey(); err != nil {
-		return err
-	}
+	return nil
+}
+
+// checkRemovalsKept rejects a snapshot that would let a removed host back in.
+func (r *restorer) checkRemovalsKept() error {
 	for _, known := range r.old.Removals() {
-		if s.Removal(known.Node.ID) == nil {
+		if r.step.Removal(known.Node.ID) == nil {
 			return fmt.Errorf("%s, but the snapshot omits the removal", state.RemovedText(known))
 		}
 	}
-	if err := r.checkReplacements(); err != nil {
-		return err
-	}
-	for _, check := range []func() error{r.checkDefinitions, r.checkRoles, r.checkLeases, r.checkEffects, r.checkConfined, r.checkExecutions, r.checkAudit} {
-		if err := check(); err != nil {
-			return err
-		}
-	}
-	for _, c := range s.Commands(0, "") {
+	return nil
+}
+
+// checkCommands compares each command with its invocations or its archived history.
+func (r *restorer) checkCommands() error {
+	for _, c := range r.step.Commands(0, "") {
 		if err := r.checkHistory(c); err != nil {
 			return err
 		}
@@ -257,14 +320,16 @@ func (r *restorer) checkWhole() error {
 			return err
 		}
 	}
-	return r.checkCancels()
+	return nil
 }
 
 func (r *restorer) checkCounts(c *fleet.Command) error {
 	if c.History != nil {
 		return nil // archived, so there are no rows to compare the counts with
 	}
-	counts, timedOut := make([]uint32, len(c.Counts)), uint32(0)
+
+	counts := make([]uint32, len(c.Counts))
+	var timedOut uint32
 	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
 		for _, row := range r.step.Shard(c.ID, n) {
 			if int(row.State) >= len(counts) {
@@ -276,7 +341,9 @@ func (r *restorer) checkCounts(c *fleet.Command) error {
 			}
 		}
 	}
-	if !slices.Equal(counts, c.Counts) || timedOut != c.Silent || (c.Unfinished() > 0) != c.Open() {
+
+	unfinished := c.Unfinished() > 0
+	if !slices.Equal(counts, c.Counts) || timedOut != c.Silent || unfinished != c.Open() {
 		return fmt.Errorf("the counts of command %s do not match its invocations", c.ID)
 	}
 	return nil
@@ -286,7 +353,8 @@ func (r *restorer) loadApplied(row *appliedRow) error {
 	if r.hasApplied {
 		return errDuplicateRow
 	}
-	r.applied, r.hasApplied = row.Index, true
+	r.applied = row.Index
+	r.hasApplied = true
 	return nil
 }
 
@@ -299,6 +367,8 @@ func (r *restorer) loadFleet(row *bytesRow) error {
 		return err
 	}
 	r.genesis = p
+
+	// The snapshot must not reuse a proof that this replica knows for another object.
 	for _, ev := range r.old.Requests() {
 		if ev.Proof == nil {
 			continue
@@ -326,17 +396,21 @@ func (r *restorer) loadTrust(row *bytesRow) error {
 	if r.step.Trust() != nil {
 		return errDuplicateRow
 	}
+
 	t, err := identity.ParseTrust(row.Bytes, r.step.Fleet().Root)
 	if err != nil {
 		return err
 	}
-	if known := r.old.Trust(); known != nil && known.NewerThan(t.Epoch, t.Version) {
-		return fmt.Errorf("trust.json of epoch %d, version %d would replace epoch %d, version %d", t.Epoch, t.Version, known.Epoch, known.Version)
-	} else if known != nil {
+	if known := r.old.Trust(); known != nil {
+		if known.NewerThan(t.Epoch, t.Version) {
+			return fmt.Errorf("trust.json of epoch %d, version %d would replace epoch %d, version %d",
+				t.Epoch, t.Version, known.Epoch, known.Version)
+		}
 		if err := known.CheckRoot(t.Succession); err != nil {
 			return err
 		}
 	}
+
 	r.step.PutTrust(t)
 	return nil
 }
@@ -396,45 +470,29 @@ func (r *restorer) loadRequest(row *state.Request) error {
 	if r.step.Request(row.Kind, row.Object) != nil {
 		return errDuplicateRow
 	}
+
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
 	}
 	if row.Stamp > r.step.LastStamp() {
 		return errors.New("the request is newer than the snapshot's last entry")
 	}
+
 	if row.Attestation != nil { // checkEffects verifies it
 		if row.Kind != entry.KindAddTags || row.Proof != nil {
 			return fmt.Errorf("voters cannot sign for %s %s", row.Kind, row.Object)
 		}
 		r.step.PutRequest(row)
-		return cmp.Or(checkLabelObject(row), r.rejectBackdated(row))
+		if err := checkLabelObject(row); err != nil {
+			return err
+		}
+		return r.rejectBackdated(row)
 	}
+
 	switch row.Kind {
-	case entry.KindCreateActivation, entry.KindSendCommand, entry.KindRemoveNode, entry.KindRenameNode, entry.KindPutTarget, entry.KindCancelCommand,
-		entry.KindScheduleBackup, entry.KindAddTags, entry.KindSignal:
-		p, op, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, row.Kind.Operation(), row.Stamp, row.Request, row.Proof)
-		if err != nil {
-			return err
-		}
-		if err := checkMayReplace(row, op); err != nil {
-			return err
-		}
-		switch row.Kind { //nolint:exhaustive // the others need no more
-		case entry.KindScheduleBackup:
-			err = mayBackUp(op)
-		case entry.KindAddTags:
-			err = checkLabelObject(row)
-		case entry.KindSignal:
-			err = checkSignalObject(r.step.View, row)
-		}
-		if err != nil {
-			return err
-		}
-		r.confineLater(op, row.Kind.Operation(), row)
-		if err := r.useProof(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
-			return err
-		}
-		if err := r.rejectBackdated(row); err != nil {
+	case entry.KindCreateActivation, entry.KindSendCommand, entry.KindRemoveNode, entry.KindRenameNode, entry.KindPutTarget,
+		entry.KindCancelCommand, entry.KindScheduleBackup, entry.KindAddTags, entry.KindSignal:
+		if err := r.verifyOperatorRequest(row); err != nil {
 			return err
 		}
 	case entry.KindLeave, entry.KindDerive: // loadRemoval and loadCommand verify them
@@ -445,8 +503,41 @@ func (r *restorer) loadRequest(row *state.Request) error {
 	default:
 		return fmt.Errorf("unexpected stored request of kind %s", row.Kind)
 	}
+
 	r.step.PutRequest(row)
 	return nil
+}
+
+// verifyOperatorRequest verifies the proof of a stored request, and the permissions of its signer.
+func (r *restorer) verifyOperatorRequest(row *state.Request) error {
+	operation := row.Kind.Operation()
+	p, op, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, operation, row.Stamp, row.Request, row.Proof)
+	if err != nil {
+		return err
+	}
+
+	if err := checkMayReplace(row, op); err != nil {
+		return err
+	}
+	switch row.Kind { //nolint:exhaustive // the others need no more
+	case entry.KindScheduleBackup:
+		err = mayBackUp(op)
+	case entry.KindAddTags:
+		err = checkLabelObject(row)
+	case entry.KindSignal:
+		err = checkSignalObject(r.step.View, row)
+	}
+	if err != nil {
+		return err
+	}
+
+	// Role limits depend on the hosts' labels, which are not loaded yet.
+	r.confineLater(op, operation, row)
+
+	if err := r.useProof(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
+		return err
+	}
+	return r.rejectBackdated(row)
 }
 
 // rejectBackdated rejects a request that predates this replica's last entry but is not in its
@@ -485,6 +576,7 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 	if r.step.Activation(row.ID) != nil {
 		return errDuplicateRow
 	}
+
 	ev, op, err := r.signedBy(entry.KindCreateActivation, string(row.ID))
 	if err != nil {
 		return err
@@ -497,13 +589,15 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 	if err != nil {
 		return err
 	}
-	want.Used = row.Used
+
+	want.Used = row.Used // not signed; see checkActivationUse
 	if err := same("activation", string(row.ID), row, want); err != nil {
 		return err
 	}
 	if row.Used > row.Limit {
 		return fmt.Errorf("activation %s was used %d times, exceeding its limit of %d", row.ID, row.Used, row.Limit)
 	}
+
 	r.step.PutActivation(row)
 	return nil
 }
@@ -529,17 +623,27 @@ func (r *restorer) checkNode(row *fleet.Node) error {
 	want := &fleet.Node{}
 	var err error
 	if row.Activation == "" {
-		*want = r.genesis.Node
-	} else if want, err = r.enrolled(row.ID); err != nil {
+		*want = r.genesis.Node // only the first host has no activation
+	} else {
+		want, err = r.enrolled(row.ID)
+		if err != nil {
+			return err
+		}
+	}
+	want.Name, err = r.expectedName(want)
+	if err != nil {
 		return err
 	}
-	if want.Name, err = r.expectedName(want); err != nil {
-		return err
-	}
-	want.Address, want.AddressEpoch, want.Labels, want.Index = row.Address, row.AddressEpoch, row.Labels, row.Index
+
+	// These fields change after enrollment.
+	want.Address = row.Address
+	want.AddressEpoch = row.AddressEpoch
+	want.Labels = row.Labels
+	want.Index = row.Index
 	if err := same("node", string(row.ID), row, want); err != nil {
 		return err
 	}
+
 	if err := identity.CheckAddress(row.Address); err != nil {
 		return err
 	}
@@ -561,12 +665,14 @@ func (r *restorer) loadRemoval(row *fleet.Removal) error {
 	if r.step.Node(id) != nil || r.step.Removal(id) != nil {
 		return errDuplicateRow
 	}
+
 	if err := r.checkNode(&row.Node); err != nil {
 		return err
 	}
 	if r.step.Trust().HasVoter(id) {
 		return fmt.Errorf("node %s is removed, but trust.json lists it as a voter", id)
 	}
+
 	check := r.checkRemoved
 	switch {
 	case row.ReplacedBy != "":
@@ -605,6 +711,7 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 	if ev == nil {
 		return fmt.Errorf("node %s has no signed leave request", id)
 	}
+
 	l, err := identity.ParseLeave(ev.Request)
 	if err != nil {
 		return err
@@ -631,6 +738,7 @@ func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	activation, _, err := r.signedBy(entry.KindCreateActivation, string(p.Activation))
 	if err != nil {
 		return nil, err
@@ -639,6 +747,7 @@ func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if p.Fleet != r.step.fleet || fleet.NodeIDOf(p.Key) != id {
 		return nil, fmt.Errorf("the join request of node %s is for another node or fleet", id)
 	}
@@ -652,6 +761,7 @@ func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 	if ev.Stamp < activation.Stamp || ev.Stamp >= expires {
 		return nil, fmt.Errorf("node %s enrolled when activation %s was not valid", id, p.Activation)
 	}
+
 	n := newNode(&p, areq.DefaultInstanceName, ev.Stamp)
 	n.Replaces = fleet.NodeID(areq.Replaces)
 	return n, nil
@@ -671,6 +781,7 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	if r.step.Command(row.ID) != nil {
 		return errDuplicateRow
 	}
+
 	signed := r.sentCommand
 	if row.Execution != "" {
 		signed = r.derivedCommand
@@ -679,21 +790,32 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	if err != nil {
 		return err
 	}
-	want.Mint, want.Counts, want.Silent, want.Ended, want.Index = row.Mint, row.Counts, row.Silent, row.Ended, row.Index
+
+	// These fields change after the command is created.
+	want.Mint = row.Mint
+	want.Counts = row.Counts
+	want.Silent = row.Silent
+	want.Ended = row.Ended
+	want.Index = row.Index
 	want.History = row.History
 	if err := same("command", string(row.ID), row, want); err != nil {
 		return err
 	}
+
 	if err := checkTargets(row.Targets, req.InstanceIds); err != nil {
 		return fmt.Errorf("command %s: %w", row.ID, err)
 	}
 	if err := checkSelected(row.Targets, req.Targets); err != nil {
 		return fmt.Errorf("command %s: %w", row.ID, err)
 	}
+
 	// The voters signed a derived command with its targets.
-	if known := r.old.Command(row.ID); known != nil && row.Execution == "" && (known.Request != row.Request || !slices.Equal(known.Targets, row.Targets)) {
-		return fmt.Errorf("the request or targets of command %s differ from this replica's", row.ID)
+	if known := r.old.Command(row.ID); known != nil && row.Execution == "" {
+		if known.Request != row.Request || !slices.Equal(known.Targets, row.Targets) {
+			return fmt.Errorf("the request or targets of command %s differ from this replica's", row.ID)
+		}
 	}
+
 	m := row.Mint
 	if m.N == 0 || m.NotBefore < row.Created || m.NotBefore > row.Expires+int64(entry.Skew) {
 		return fmt.Errorf("command %s has an invalid ticket authorization (mint)", row.ID)
@@ -701,6 +823,7 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	if len(row.Counts) < countedStates {
 		return fmt.Errorf("command %s has invalid counts", row.ID)
 	}
+
 	r.step.PutCommand(row)
 	return nil
 }
@@ -718,10 +841,14 @@ func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendC
 	if err != nil {
 		return nil, nil, err
 	}
+
 	e := &entry.SendCommand{
-		Authority: entry.Authority{Stamp: ev.Stamp, ID: string(row.ID), Request: ev.Request, Proof: ev.Proof},
-		Document:  r.step.Content(row.Document), Version: row.DocumentVersion, ExecutionSeconds: row.ExecutionSeconds,
+		Authority:        entry.Authority{Stamp: ev.Stamp, ID: string(row.ID), Request: ev.Request, Proof: ev.Proof},
+		Document:         r.step.Content(row.Document),
+		Version:          row.DocumentVersion,
+		ExecutionSeconds: row.ExecutionSeconds,
 	}
+
 	if err := e.Check(); err != nil {
 		return nil, nil, err
 	}
@@ -755,6 +882,7 @@ func checkSelected(targets []fleet.NodeID, selectors []fleet.Target) error {
 		if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
 			continue
 		}
+
 		named := make(map[string]bool, len(s.Values))
 		for _, id := range s.Values {
 			named[id] = true
@@ -779,13 +907,17 @@ func (r *restorer) loadShard(row *state.Shard) error {
 	if c.History != nil {
 		return fmt.Errorf("command %s is archived but still has invocation rows", c.ID)
 	}
+
+	targets := uint64(len(c.Targets))
 	begin := uint64(row.N) * fleet.ShardSize
-	if begin >= uint64(len(c.Targets)) || uint64(len(row.Rows)) != min(uint64(len(c.Targets))-begin, fleet.ShardSize) {
+	if begin >= targets || uint64(len(row.Rows)) != min(targets-begin, fleet.ShardSize) {
 		return fmt.Errorf("shard %d of command %s does not match the number of targets", row.N, c.ID)
 	}
+
 	for i := range row.Rows {
 		inv := &row.Rows[i]
-		if uint64(inv.Index) != begin+uint64(i) || !inv.State.Valid() || inv.State.Final() != (inv.Decided > 0) {
+		decided := inv.Decided > 0
+		if uint64(inv.Index) != begin+uint64(i) || !inv.State.Valid() || inv.State.Final() != decided {
 			return fmt.Errorf("invocation %d of command %s is invalid", inv.Index, c.ID)
 		}
 	}
@@ -808,6 +940,7 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 	if r.step.SavedTarget(row.Name) != nil {
 		return errDuplicateRow
 	}
+
 	ev, op, err := r.signedBy(entry.KindPutTarget, string(row.Name))
 	if err != nil {
 		return err
@@ -819,6 +952,7 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 	if err := same("target", string(row.Name), row, newTarget(req, op, ev.Stamp)); err != nil {
 		return err
 	}
+
 	if known := r.old.SavedTarget(row.Name); known != nil && row.Modified < known.Modified {
 		return fmt.Errorf("target %s would be rolled back to an older version", row.Name)
 	}

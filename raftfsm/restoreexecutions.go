@@ -5,6 +5,7 @@ package raftfsm
 // removed.
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,6 +50,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 	if err != nil {
 		return err
 	}
+
 	id := req.ExecutionId
 	if req.Action == fleet.SignalStart {
 		pending, err := pendingExecution(row)
@@ -57,6 +59,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 		}
 		id = pending.ID
 	}
+
 	object := state.SignalObject(id, req.Action)
 	if req.Action != fleet.SignalStart && req.Action != fleet.SignalStop && req.Action != fleet.SignalForceStop {
 		object = answerObject(v, req, row.Proof)
@@ -67,6 +70,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 	return nil
 }
 
+// loadExecution rebuilds an execution from its start request and its last signed record.
 func (r *restorer) loadExecution(row *state.Execution) error {
 	if r.step.Execution(row.Key) != nil {
 		return errDuplicateRow
@@ -78,40 +82,73 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 		}
 		row.Execution = *pending
 	}
+
 	known := r.knownExecution(row)
 	if row.Record != nil {
-		d, err := entry.ParseDerived(row.Record)
+		d, err := r.verifyRecord(row, known)
 		if err != nil {
 			return err
 		}
-		if t := r.step.SigningTrust(d); t == nil || d.Fleet != r.step.fleet || !row.SignedBy(t.Trust) || d.Execution.StartedBy != row.StartedBy {
-			return fmt.Errorf("execution %s does not match the voters' signatures", row.Key)
-		}
-		// Reject backdating: this replica would already have a record that predates its trust.json or
-		// last entry.
-		if unseen := known == nil || known.Sequence != d.Execution.Sequence || string(known.Record) != string(row.Record); unseen && r.old.Trust() != nil &&
-			(r.old.Trust().NewerThan(d.Epoch, d.TrustVersion) || d.Stamp+int64(entry.DerivedLife) < r.old.LastStamp()) {
-			return fmt.Errorf("execution %s was signed at %s, but this replica never applied it", row.Key, formatTime(d.Stamp))
-		}
-		// The end time matters, because hosts use it to order versions of their association lists.
-		if e, off := &d.Execution, int64(entry.DerivedLife); e.Type == fleet.AssociationType && !e.Open() && (row.Stamp < d.Stamp-off || row.Stamp > d.Stamp+off) {
-			return fmt.Errorf("the end time of execution %s does not match its signed record", row.Key)
-		}
 		row.Execution = d.Execution
 	}
-	switch {
-	case row.ID == "" || row.ID != row.Key:
+	if row.ID == "" || row.ID != row.Key {
 		return fmt.Errorf("no signed request for execution %s", row.Key)
-	case known != nil && (row.Sequence < known.Sequence || r.old.StoppedBy(row.ID) != "" && r.step.StoppedBy(row.ID) == ""),
-		known != nil && r.old.ForceStopped(row.ID) && !r.step.ForceStopped(row.ID):
-		return fmt.Errorf("execution %s would be rolled back to an earlier state", row.ID)
 	}
-	for _, denial := range r.old.RequestsBelow(entry.KindSignal, state.SignalObject(row.ID, fleet.SignalDeny)) {
-		if known != nil && r.step.Request(denial.Kind, denial.Object) == nil {
-			return fmt.Errorf("execution %s was denied, but the snapshot omits the denial", row.ID)
+
+	if known != nil {
+		if err := r.checkProgressKept(row, known); err != nil {
+			return err
 		}
 	}
 	r.step.PutExecution(row)
+	return nil
+}
+
+// verifyRecord verifies and returns the signed record of an execution. known is this replica's
+// row for it, or nil.
+func (r *restorer) verifyRecord(row, known *state.Execution) (*entry.Derived, error) {
+	d, err := entry.ParseDerived(row.Record)
+	if err != nil {
+		return nil, err
+	}
+	signers := r.step.SigningTrust(d)
+	signed := signers != nil && d.Fleet == r.step.fleet && row.SignedBy(signers.Trust)
+	if !signed || d.Execution.StartedBy != row.StartedBy {
+		return nil, fmt.Errorf("execution %s does not match the voters' signatures", row.Key)
+	}
+	validFrom := d.Stamp - int64(entry.DerivedLife)
+	validUntil := d.Stamp + int64(entry.DerivedLife)
+
+	// Reject backdating: this replica would already have a record that predates its trust.json or
+	// last entry.
+	seen := known != nil && known.Sequence == d.Execution.Sequence && bytes.Equal(known.Record, row.Record)
+	if trust := r.old.Trust(); trust != nil && !seen {
+		if trust.NewerThan(d.Epoch, d.TrustVersion) || validUntil < r.old.LastStamp() {
+			return nil, fmt.Errorf("execution %s was signed at %s, but this replica never applied it", row.Key, formatTime(d.Stamp))
+		}
+	}
+
+	// The end time matters, because hosts use it to order versions of their association lists.
+	endsRollout := d.Execution.Type == fleet.AssociationType && !d.Execution.Open()
+	if endsRollout && (row.Stamp < validFrom || row.Stamp > validUntil) {
+		return nil, fmt.Errorf("the end time of execution %s does not match its signed record", row.Key)
+	}
+	return d, nil
+}
+
+// checkProgressKept rejects an execution that lacks a record, stop or denial that this replica has applied.
+func (r *restorer) checkProgressKept(row, known *state.Execution) error {
+	losesStop := r.old.StoppedBy(row.ID) != "" && r.step.StoppedBy(row.ID) == ""
+	losesForceStop := r.old.ForceStopped(row.ID) && !r.step.ForceStopped(row.ID)
+	if row.Sequence < known.Sequence || losesStop || losesForceStop {
+		return fmt.Errorf("execution %s would be rolled back to an earlier state", row.ID)
+	}
+
+	for _, denial := range r.old.RequestsBelow(entry.KindSignal, state.SignalObject(row.ID, fleet.SignalDeny)) {
+		if r.step.Request(denial.Kind, denial.Object) == nil {
+			return fmt.Errorf("execution %s was denied, but the snapshot omits the denial", row.ID)
+		}
+	}
 	return nil
 }
 
@@ -121,7 +158,12 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 // was deleted.
 func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
 	known := r.old.Execution(row.Key)
-	if d, err := entry.ParseDerived(row.Record); err == nil && known != nil && !known.Open() && d.Stamp > known.Stamp+int64(entry.DerivedLife) {
+	if known == nil || known.Open() {
+		return known
+	}
+
+	d, err := entry.ParseDerived(row.Record)
+	if err == nil && d.Stamp > known.Stamp+int64(entry.DerivedLife) {
 		return nil
 	}
 	return known
@@ -129,15 +171,23 @@ func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
 
 // derivedCommand returns the row that a derived command had when it was created.
 func (r *restorer) derivedCommand(row *fleet.Command) (*fleet.Command, *entry.SendCommandV1, error) {
-	e, stored := r.step.Execution(row.Execution), r.step.Request(entry.KindDerive, string(row.ID))
+	e := r.step.Execution(row.Execution)
+	stored := r.step.Request(entry.KindDerive, string(row.ID))
 	if e == nil || stored == nil || e.Step(row.ID) == nil {
 		return nil, nil, fmt.Errorf("no signed request for command %s", row.ID)
 	}
-	sent := &entry.DerivedCommand{Request: stored.Request, Document: r.step.Content(row.Document), Version: row.DocumentVersion, ExecutionSeconds: row.ExecutionSeconds}
+
+	sent := &entry.DerivedCommand{
+		Request:          stored.Request,
+		Document:         r.step.Content(row.Document),
+		Version:          row.DocumentVersion,
+		ExecutionSeconds: row.ExecutionSeconds,
+	}
 	step := e.Step(row.ID)
 	if sent.Digest() != step.Digest || stored.Stamp >= step.NotAfter {
 		return nil, nil, fmt.Errorf("command %s does not match the voters' signatures", row.ID)
 	}
+
 	req, err := entry.ParseSendCommand(sent.Request)
 	if err != nil {
 		return nil, nil, err
@@ -156,28 +206,46 @@ func (r *restorer) checkExecutions() error {
 	if level := s.Features(); level < entry.WindowLevel && len(s.Executions())+len(s.SigningTrusts()) > 0 {
 		return fmt.Errorf("the snapshot has executions, which feature level %d does not support", level)
 	}
+
 	for _, stored := range s.Requests() {
 		id, _, _ := strings.Cut(stored.Object, "/")
-		if c := s.Command(fleet.CommandID(id)); stored.Kind == entry.KindSignal && s.Execution(id) == nil || stored.Kind == entry.KindDerive && (c == nil || c.Execution == "") {
+		c := s.Command(fleet.CommandID(id))
+		lacksExecution := stored.Kind == entry.KindSignal && s.Execution(id) == nil
+		lacksCommand := stored.Kind == entry.KindDerive && (c == nil || c.Execution == "")
+		if lacksExecution || lacksCommand {
 			return errors.New("a stored request refers to " + id + ", which is not in the snapshot")
 		}
 	}
+
 	for _, c := range s.OpenCommands() {
 		if e := s.Execution(c.Execution); e != nil && c.Count(cancelledStates(s.View, e, c)...) > 0 {
 			return fmt.Errorf("command %s was cancelled, but the snapshot omits the cancellation", c.ID)
 		}
 	}
-	// Without its newest scheduled run, a window would run again.
+
+	if err := r.checkScheduledRuns(); err != nil {
+		return err
+	}
+	return r.checkRollouts()
+}
+
+// checkScheduledRuns requires that each window keeps its newest scheduled run. Without it, the
+// window would run again.
+func (r *restorer) checkScheduledRuns() error {
 	for _, known := range r.old.Executions() {
-		version := s.Window(known.Name)
-		if known.Type != fleet.WindowType || !known.Scheduled() || s.Execution(known.ID) != nil || version == nil || version.Index > known.Created {
+		if known.Type != fleet.WindowType || !known.Scheduled() || r.step.Execution(known.ID) != nil {
 			continue
 		}
-		if newest := newestScheduled(s.ExecutionsOf(known.Type, known.Name)); newest == nil || newest.Created < known.Created || r.wasOlder(newest, known) {
+		if version := r.step.Window(known.Name); version == nil || version.Index > known.Created {
+			continue // the window was removed or changed after this run
+		}
+
+		newest := newestScheduled(r.step.ExecutionsOf(known.Type, known.Name))
+		if newest == nil || newest.Created < known.Created || r.wasOlder(newest, known) {
 			return fmt.Errorf("run %s of window %s would be lost", known.ID, known.Name)
 		}
 	}
-	return r.checkRollouts()
+	return nil
 }
 
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
@@ -185,9 +253,12 @@ func (r *restorer) checkRollouts() error {
 	lost := func(known, e *state.Execution) bool {
 		return known != nil && known.Revision != "" && r.step.SourceOf(&known.Execution) != nil && known.Follows(e)
 	}
+
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
 		known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
-		if lost(known.Last, now.Last) || lost(known.Active, now.Active) || lost(known.Open, now.Open) && lost(known.Open, now.Last) {
+		// A rollout that was open may have finished since.
+		lostOpen := lost(known.Open, now.Open) && lost(known.Open, now.Last)
+		if lost(known.Last, now.Last) || lost(known.Active, now.Active) || lostOpen {
 			return fmt.Errorf("a rollout of association %s would be lost", d.Name)
 		}
 	}

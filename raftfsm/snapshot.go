@@ -29,6 +29,9 @@ const (
 	magic           = "FLEETFSM"
 	snapshotVersion = 1
 
+	// frameHeadSize is the size of a frame's length and checksum.
+	frameHeadSize = 8
+
 	// maxFrame bounds a reader's allocation for one row. A command row holds its target IDs, at 21
 	// bytes each.
 	maxFrame = 16 << 20
@@ -99,70 +102,66 @@ func rows(v state.View, emit func(table string, row any) error) error {
 	if !f.Genesis {
 		return nil
 	}
-	if err := emit(tableFleet, &bytesRow{f.Signed}); err != nil {
-		return err
+
+	// After the first error, nothing more is emitted.
+	out := &rowEmitter{emit: emit}
+	out.add(tableFleet, &bytesRow{f.Signed})
+	out.add(tableTrust, &bytesRow{v.Trust().Raw()})
+	out.add(tableClock, &clockRow{v.LastStamp()})
+	out.add(tableOperators, firstOperator(v))
+	addRows(out, tableAppoint, v.Appointments())
+	addRows(out, tableLeases, v.Leases())
+	addRows(out, tableRequests, v.Requests())
+	addRows(out, tableActivations, v.Activations())
+	addRows(out, tableNodes, v.Nodes())
+	addRows(out, tableRemovals, v.Removals())
+
+	for _, b := range v.Contents() {
+		out.add(tableContents, &bytesRow{b})
 	}
-	if err := emit(tableTrust, &bytesRow{v.Trust().Raw()}); err != nil {
-		return err
+	for _, t := range v.SigningTrusts() {
+		out.add(tableSigning, &bytesRow{t.Raw()})
 	}
-	if err := emit(tableClock, &clockRow{v.LastStamp()}); err != nil {
-		return err
+	addRows(out, tableExecutions, v.Executions())
+	addRows(out, tableCommands, v.Commands(0, ""))
+	addRows(out, tableShards, v.Shards())
+	addRows(out, tableNonces, v.Nonces())
+	addRows(out, tableTargets, v.SavedTargets())
+
+	if g := v.GossipKeys(); g.Version > 1 { // version 1 comes from genesis
+		out.add(tableGossipKeys, g)
 	}
-	for _, content := range []func() error{
-		func() error { return emit(tableOperators, firstOperator(v)) },
-		func() error { return emitAll(emit, tableAppoint, v.Appointments()) },
-		func() error { return emitAll(emit, tableLeases, v.Leases()) },
-		func() error { return emitAll(emit, tableRequests, v.Requests()) },
-		func() error { return emitAll(emit, tableActivations, v.Activations()) },
-		func() error { return emitAll(emit, tableNodes, v.Nodes()) },
-		func() error { return emitAll(emit, tableRemovals, v.Removals()) },
-		func() error {
-			for _, b := range v.Contents() {
-				if err := emit(tableContents, &bytesRow{b}); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
-		func() error {
-			for _, t := range v.SigningTrusts() {
-				if err := emit(tableSigning, &bytesRow{t.Raw()}); err != nil {
-					return err
-				}
-			}
-			return emitAll(emit, tableExecutions, v.Executions())
-		},
-		func() error { return emitAll(emit, tableCommands, v.Commands(0, "")) },
-		func() error { return emitAll(emit, tableShards, v.Shards()) },
-		func() error { return emitAll(emit, tableNonces, v.Nonces()) },
-		func() error { return emitAll(emit, tableTargets, v.SavedTargets()) },
-		func() error {
-			if g := v.GossipKeys(); g.Version > 1 { // version 1 comes from genesis
-				return emit(tableGossipKeys, g)
-			}
-			return nil
-		},
-		func() error {
-			if level := v.Features(); level != entry.BaseLevel {
-				return emit(tableFeatures, &featuresRow{level, v.RolesSince()})
-			}
-			return nil
-		},
-		func() error { return emitAll(emit, tableMarks, v.Marks()) },
-		func() error { return emitAll(emit, tableSchedules, v.BackupSchedules()) },
-		func() error {
-			if k := v.SecretKey(); k != nil {
-				return emit(tableSecretKey, k)
-			}
-			return nil
-		},
-		func() error { return auditRows(v, emit) },
-	} {
-		if err := content(); err != nil {
-			return err
-		}
+	if level := v.Features(); level != entry.BaseLevel {
+		out.add(tableFeatures, &featuresRow{level, v.RolesSince()})
 	}
-	return nil
+	addRows(out, tableMarks, v.Marks())
+	addRows(out, tableSchedules, v.BackupSchedules())
+	if k := v.SecretKey(); k != nil {
+		out.add(tableSecretKey, k)
+	}
+
+	if out.err != nil {
+		return out.err
+	}
+	return auditRows(v, emit)
+}
+
+// rowEmitter passes rows to emit until that fails.
+type rowEmitter struct {
+	emit func(table string, row any) error
+	err  error
+}
+
+func (e *rowEmitter) add(table string, row any) {
+	if e.err == nil {
+		e.err = e.emit(table, row)
+	}
+}
+
+func addRows[T any](e *rowEmitter, table string, rows []*T) {
+	for _, row := range rows {
+		e.add(table, row)
+	}
 }
 
 // definitionRows emits the definitions with their signed requests and contents.
@@ -252,6 +251,7 @@ func (f *FSM) WriteState(to io.Writer) error {
 func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) []fleet.Invocation) error {
 	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
 	s := &snapshot{applied: current.applied, store: current.store.Snapshot()}
+
 	txn := s.store.Write() // writes to a private snapshot, not the live state
 	for _, c := range s.store.Commands(0, "") {
 		if c.History == nil {
@@ -261,6 +261,7 @@ func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) 
 		if len(all) != len(c.Targets) {
 			continue
 		}
+
 		opened := *c
 		opened.History = nil
 		txn.PutCommand(&opened)
@@ -271,6 +272,7 @@ func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) 
 		}
 	}
 	txn.Commit()
+
 	if level < s.store.Features() {
 		return current.writeEnvelope(to, level, s)
 	}
@@ -340,6 +342,7 @@ func (w *frameWriter) body(body []byte) error {
 	if len(body) > maxFrame {
 		return fmt.Errorf("a row of %d bytes is over the limit of %d", len(body), maxFrame)
 	}
+
 	w.frames++
 	head := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
 	head = binary.BigEndian.AppendUint32(head, crc32.Checksum(body, castagnoli))
@@ -370,7 +373,7 @@ func (r *frameReader) read(n int) ([]byte, error) {
 // next reads one frame, and also returns the digest of all bytes before it.
 func (r *frameReader) next() (f frame, digest fleet.Digest, err error) {
 	digest = fleet.Digest(r.sum.Sum(nil))
-	head, err := r.read(8)
+	head, err := r.read(frameHeadSize)
 	if err != nil {
 		return f, digest, err
 	}
@@ -378,6 +381,7 @@ func (r *frameReader) next() (f frame, digest fleet.Digest, err error) {
 	if n > maxFrame {
 		return f, digest, fmt.Errorf("a frame of %d bytes is over the limit of %d", n, maxFrame)
 	}
+
 	body, err := r.read(int(n))
 	if err != nil {
 		return f, digest, err
@@ -388,6 +392,7 @@ func (r *frameReader) next() (f frame, digest fleet.Digest, err error) {
 	if err := wire.UnmarshalStrict(body, &f); err != nil {
 		return f, digest, err
 	}
+
 	r.sum.Write(head)
 	r.sum.Write(body)
 	return f, digest, nil
