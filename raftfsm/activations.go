@@ -14,18 +14,22 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 		return "", err
 	}
 	s.request = req
+
 	if req.Replaces != "" {
 		if err := s.replaceable(op, fleet.NodeID(req.Replaces)); err != nil {
 			return "", err
 		}
 	}
+
 	a, err := newActivation(fleet.ActivationID(e.ID), op.Name, s.stamp, req)
 	if err != nil {
 		return "", err
 	}
+	// A revoked activation has no row, but its request is kept if a host enrolled with it.
 	if s.Activation(a.ID) != nil || s.Request(entry.KindCreateActivation, e.ID) != nil {
 		return "", fleet.Errorf(fleet.Conflict, "activation ID %s was already used", a.ID)
 	}
+
 	s.PutActivation(a)
 	s.storeRequest(entry.KindCreateActivation, e.ID, &e.Authority)
 	return e.ID, nil
@@ -47,10 +51,18 @@ func newActivation(id fleet.ActivationID, op fleet.OperatorName, stamp int64,
 	if err != nil {
 		return nil, err
 	}
+
 	return &fleet.Activation{
-		ID: id, Key: req.Key(), Limit: uint32(req.RegistrationLimit), Expires: expires,
-		Labels: entry.Labels(req.Tags), DefaultName: req.DefaultInstanceName, Description: req.Description,
-		Operator: op, Created: stamp, Replaces: fleet.NodeID(req.Replaces),
+		ID:          id,
+		Key:         req.Key(),
+		Limit:       uint32(req.RegistrationLimit),
+		Expires:     expires,
+		Labels:      entry.Labels(req.Tags),
+		DefaultName: req.DefaultInstanceName,
+		Description: req.Description,
+		Operator:    op,
+		Created:     stamp,
+		Replaces:    fleet.NodeID(req.Replaces),
 	}, nil
 }
 
@@ -73,10 +85,12 @@ func deleteActivation(s *step, e *entry.DeleteActivation, _ *fleet.Operator) (st
 	if a == nil {
 		return "", noActivation("InvalidActivationId", fleet.ActivationID(req.ActivationId))
 	}
+
 	s.revokeActivation(a)
 	return string(a.ID), nil
 }
 
+// revokeActivation deletes an activation, and also its signed request if no host used it.
 func (s *step) revokeActivation(a *fleet.Activation) {
 	s.DeleteActivation(a)
 	if r := s.Request(entry.KindCreateActivation, string(a.ID)); r != nil && a.Used == 0 {

@@ -15,7 +15,8 @@ const opCreateBackup = "CreateBackup"
 // discloses all committed state to its recipients.
 func mayBackUp(op *fleet.Operator) error {
 	if missing, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s, which scheduled backups require", op.Name, missing)
+		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"operator %q may not %s, which scheduled backups require", op.Name, missing)
 	}
 	return nil
 }
@@ -33,10 +34,12 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 	if entry.NamesAudit(e.Request) && s.Features() < entry.RecoveryLevel {
 		return "", entry.ErrPatchLevel
 	}
+
 	known := s.BackupSchedule(fleet.ScheduleName(req.Name))
 	if req.Remove {
 		if known == nil {
-			return "", fleet.Errorf(fleet.NotFound, "backup schedule %q not found", req.Name).WithHint("list them with: fleet backup schedule ls")
+			return "", fleet.Errorf(fleet.NotFound, "backup schedule %q not found", req.Name).
+				WithHint("list them with: fleet backup schedule ls")
 		}
 		s.DeleteBackupSchedule(known)
 		if r := s.Request(entry.KindScheduleBackup, req.Name); r != nil {
@@ -44,6 +47,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 		}
 		return req.Name, nil
 	}
+
 	if err := mayBackUp(op); err != nil {
 		return "", err
 	}
@@ -51,6 +55,7 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d backup schedules", entry.MaxBackupSchedules).
 			WithHint("remove one with: fleet backup schedule rm NAME")
 	}
+
 	s.PutBackupSchedule(newSchedule(req, op.Name, s.stamp))
 	s.storeRequest(entry.KindScheduleBackup, req.Name, &e.Authority)
 	return req.Name, nil
@@ -59,8 +64,16 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 // newSchedule builds the row for a request applied at stamp.
 func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64) *fleet.BackupSchedule {
 	return &fleet.BackupSchedule{
-		Name: fleet.ScheduleName(req.Name), Schedule: req.Schedule, Timezone: req.Timezone, Directory: req.Directory, Keep: req.Keep,
-		Recipients: req.Recipients, Operator: op, Modified: stamp, Owner: fleet.OperatorName(req.Owner), Audit: req.Audit,
+		Name:       fleet.ScheduleName(req.Name),
+		Schedule:   req.Schedule,
+		Timezone:   req.Timezone,
+		Directory:  req.Directory,
+		Keep:       req.Keep,
+		Recipients: req.Recipients,
+		Operator:   op,
+		Modified:   stamp,
+		Owner:      fleet.OperatorName(req.Owner),
+		Audit:      req.Audit,
 	}
 }
 
@@ -84,6 +97,7 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 		}
 		return mayBackUp(owner)
 	}
+
 	op, err := v.Signer(entry.KindScheduleBackup, string(row.Name))
 	if err != nil || op.Over(v.LastStamp()) {
 		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key was revoked or has expired", row.Operator).
@@ -97,6 +111,7 @@ func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 	if r.step.BackupSchedule(row.Name) != nil {
 		return errDuplicateRow
 	}
+
 	ev, op, err := r.signedBy(entry.KindScheduleBackup, string(row.Name))
 	if err != nil {
 		return err
@@ -108,6 +123,7 @@ func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 	if err := same("schedule", string(row.Name), row, newSchedule(req, op, ev.Stamp)); err != nil {
 		return err
 	}
+
 	if known := r.old.BackupSchedule(row.Name); known != nil && row.Modified < known.Modified {
 		return fmt.Errorf("schedule %s would be rolled back to an older version", row.Name)
 	}

@@ -26,21 +26,25 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}
+
 	if req.NeedsRoleLevel() {
-		err = s.requireRoles()
+		if err := s.requireRoles(); err != nil {
+			return "", err
+		}
 	}
-	if err == nil && e.Type == fleet.RoleType && s.Features() >= entry.RoleLevel {
-		err = s.defineRoles(e, op)
+	if e.Type == fleet.RoleType && s.Features() >= entry.RoleLevel {
+		if err := s.defineRoles(e, op); err != nil {
+			return "", err
+		}
 	}
-	if err != nil {
-		return "", err
-	}
+
 	before := s.DefinedBytes()
 	for _, b := range e.Contents {
 		s.PutDefinedContent(b)
 	}
 	s.PutDefineRequest(&state.DefineRequest{Index: s.index, Stamp: s.stamp, Request: e.Request, Proof: e.Proof})
-	removes := true
+
+	onlyRemoves := true
 	for i := range req.Items {
 		item := &req.Items[i]
 		d, err := s.defined(e.Type, item, op.Name)
@@ -49,12 +53,18 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 		}
 		s.PutDefinition(d)
 		s.trackDelivery(d)
-		removes = removes && item.Remove
+		onlyRemoves = onlyRemoves && item.Remove
 	}
+
+	// Prune last, because an item's expected version may be a tombstone.
 	s.DropUnreferenced(s.index)
-	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruneLimit) // prune last, because an item's expected version may be a tombstone
-	if n := s.DefinedBytes(); n > entry.MaxDefined && n > before && !removes {
-		return "", fleet.Errorf(fleet.TooLarge, "documents and parameters use %d MiB of the fleet's %d MiB limit", before>>20, entry.MaxDefined>>20).
+	s.PruneRemovals(s.stamp-int64(entry.KeptRemoval), pruneLimit)
+
+	// A fleet that is over the limit must still be able to free space.
+	after := s.DefinedBytes()
+	if after > entry.MaxDefined && after > before && !onlyRemoves {
+		return "", fleet.Errorf(fleet.TooLarge,
+			"documents and parameters use %d MiB of the fleet's %d MiB limit", before>>20, entry.MaxDefined>>20).
 			WithHint(entry.DefinedRemedy)
 	}
 	return e.Type, nil
@@ -83,59 +93,101 @@ func checkContents(req *entry.DefineV1, contents [][]byte) error {
 // defined returns the definition's row after applying item.
 func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorName) (*fleet.Definition, error) {
 	noun := state.DefinitionNoun(typ)
-	old, d := s.Definition(typ, item.Name), &fleet.Definition{Type: typ, Name: item.Name}
-	newest, gone := uint32(0), true
+	old := s.Definition(typ, item.Name)
+	gone := old == nil || old.Newest().Removed
+	var newest uint32
 	if old != nil {
-		newest, gone = old.Newest().N, old.Newest().Removed
+		newest = old.Newest().N
 	}
+
 	if item.Expect != newest {
-		return nil, fleet.Errorf(fleet.Conflict, "%s %s has changed: its latest version is %d, not %d", noun, item.Name, newest, item.Expect).
+		return nil, fleet.Errorf(fleet.Conflict,
+			"%s %s has changed: its latest version is %d, not %d", noun, item.Name, newest, item.Expect).
 			WithHint("review the change, then try again")
 	}
 	if gone && item.SHA256 == "" {
 		return nil, fleet.Errorf(fleet.NotFound, "%s %s not found", noun, item.Name)
 	}
+
+	d := &fleet.Definition{Type: typ, Name: item.Name}
 	v := fleet.DefinitionVersion{
-		N: item.Next(), Removed: item.Remove, Content: item.Digest(), Attributes: item.Attributes, Operator: op, Stamp: s.stamp, Index: s.index,
+		N:          item.Next(),
+		Removed:    item.Remove,
+		Content:    item.Digest(),
+		Attributes: item.Attributes,
+		Operator:   op,
+		Stamp:      s.stamp,
+		Index:      s.index,
 	}
 	if item.Remove {
-		d.Versions = []fleet.DefinitionVersion{v}
+		d.Versions = []fleet.DefinitionVersion{v} // the tombstone replaces the history
 		return d, nil
 	}
+
 	if !gone {
 		d.Versions, d.Labels, d.Annotations, d.Unpinned = slices.Clone(old.Versions), slices.Clone(old.Labels), old.Annotations, old.Unpinned
 	}
 	var err error
-	if d.Annotations, err = annotate(d.Annotations, item, s.index); err != nil {
+	d.Annotations, err = annotate(d.Annotations, item, s.index)
+	if err != nil {
 		return nil, err
 	}
 	if item.SHA256 != "" {
 		d.Versions = append(d.Versions, v)
 	}
-	for _, l := range item.Labels {
-		if at := d.Labelled(l.Label); at != l.From {
-			return nil, fleet.Errorf(fleet.Conflict, "the label %s of %s %s is on version %d, not %d", l.Label, noun, item.Name, at, l.From).
+
+	// Labels move after the new version is added, so that they can point to it.
+	if err := s.moveLabels(d, item.Labels); err != nil {
+		return nil, err
+	}
+	d.Versions = retainedVersions(d)
+	return d, nil
+}
+
+// moveLabels sets, moves and removes labels of d, which must not be stored yet.
+func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error {
+	noun := state.DefinitionNoun(d.Type)
+	for _, move := range moves {
+		if at := d.Labelled(move.Label); at != move.From {
+			return fleet.Errorf(fleet.Conflict,
+				"the label %s of %s %s is on version %d, not %d", move.Label, noun, d.Name, at, move.From).
 				WithHint("review the change, then try again")
 		}
-		if l.To != 0 && d.Version(l.To) == nil {
-			return nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %d", noun, item.Name, l.To)
+		if move.To != 0 && d.Version(move.To) == nil {
+			return fleet.Errorf(fleet.NotFound, "%s %s has no version %d", noun, d.Name, move.To)
 		}
-		d.Labels = slices.DeleteFunc(d.Labels, func(was fleet.DefinitionLabel) bool { return was.Label == l.Label })
-		if l.To != 0 {
-			d.Labels = append(d.Labels, fleet.DefinitionLabel{Label: l.Label, Version: l.To, Index: s.index})
-		} else if l.Label == fleet.DefaultLabel && l.From != 0 && l.From != d.Newest().N && s.Features() >= entry.GuardLevel {
+
+		d.Labels = slices.DeleteFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == move.Label })
+		if move.To != 0 {
+			d.Labels = append(d.Labels, fleet.DefinitionLabel{Label: move.Label, Version: move.To, Index: s.index})
+			continue
+		}
+
+		// Removing the default label from an old version changes which version applies, but leaves
+		// no label whose index ChangedSince could compare.
+		unpins := move.Label == fleet.DefaultLabel && move.From != 0 && move.From != d.Newest().N
+		if unpins && s.Features() >= entry.GuardLevel {
 			d.Unpinned = s.index
 		}
 	}
+
 	if len(d.Labels) > entry.MaxDefinitionLabels {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s %s has more than %d labels", noun, item.Name, entry.MaxDefinitionLabels)
+		return fleet.Errorf(fleet.TooLarge, "%s %s has more than %d labels", noun, d.Name, entry.MaxDefinitionLabels)
 	}
 	slices.SortFunc(d.Labels, func(a, b fleet.DefinitionLabel) int { return strings.Compare(a.Label, b.Label) })
-	keep := max(0, len(d.Versions)-entry.KeptVersions)
-	d.Versions = slices.Concat(slices.DeleteFunc(slices.Clone(d.Versions[:keep]), func(v fleet.DefinitionVersion) bool {
+	return nil
+}
+
+// retainedVersions returns the newest entry.KeptVersions versions, and the older ones that have a label.
+func retainedVersions(d *fleet.Definition) []fleet.DefinitionVersion {
+	unlabeled := func(v fleet.DefinitionVersion) bool {
 		return !slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Version == v.N })
-	}), d.Versions[keep:])
-	return d, nil
+	}
+
+	firstRecent := max(0, len(d.Versions)-entry.KeptVersions)
+	older := slices.Clone(d.Versions[:firstRecent])
+	older = slices.DeleteFunc(older, unlabeled)
+	return slices.Concat(older, d.Versions[firstRecent:])
 }
 
 // checkUses verifies that the definitions a command uses are current, because the client read
@@ -148,7 +200,8 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 		case len(req.Uses) > 0:
 			return fleet.Errorf(fleet.Unavailable, "not all voters support custom documents yet")
 		case req.DeliverSeconds != 0:
-			return fleet.Errorf(fleet.Unavailable, "not all voters support a delivery timeout under %d seconds yet", entry.MinTimeoutSeconds)
+			return fleet.Errorf(fleet.Unavailable,
+				"not all voters support a delivery timeout under %d seconds yet", entry.MinTimeoutSeconds)
 		case req.InstanceName != "":
 			return fleet.Errorf(fleet.Unavailable, "not all voters support sessions yet").WithHint("upgrade them: fleet upgrade --help")
 		case req.Level() > entry.BaseLevel:
@@ -156,9 +209,11 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 		}
 		return nil
 	}
+
 	if err := s.checkSession(req); err != nil {
 		return err
 	}
+
 	named := builtIn(req.DocumentName)
 	for _, u := range req.Uses {
 		v, err := s.FindVersion(u.Type, u.Name, u.Selector)
@@ -166,14 +221,19 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 			return err
 		}
 		if v.N != u.Version || v.Content != u.Digest() {
-			return fleet.Errorf(fleet.Conflict, "%s %s is now at version %d, but the command was signed for a different version or content",
+			return fleet.Errorf(fleet.Conflict,
+				"%s %s is now at version %d, but the command was signed for a different version or content",
 				state.DefinitionNoun(u.Type), u.Name, v.N).WithHint("send it again")
 		}
-		named = named || u.Type == entry.DocumentType && u.Name == req.DocumentName && req.DocumentVersion == fmt.Sprint(u.Version) &&
-			u.SHA256 == req.DocumentHash
+
+		isDocument := u.Type == entry.DocumentType && u.Name == req.DocumentName
+		if isDocument && req.DocumentVersion == fmt.Sprint(u.Version) && u.SHA256 == req.DocumentHash {
+			named = true
+		}
 	}
 	if !named {
-		return fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the request does not specify a version of document %s", req.DocumentName)
+		return fleet.CodeErrorf(fleet.Invalid, "InvalidDocument",
+			"the request does not specify a version of document %s", req.DocumentName)
 	}
 	return nil
 }
@@ -206,6 +266,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if row.Stamp > r.step.LastStamp() {
 		return errors.New("the request is newer than the snapshot's last entry")
 	}
+
 	p, err := identity.ParseProof(row.Proof)
 	if err != nil {
 		return err
@@ -214,25 +275,41 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if !ok {
 		return fmt.Errorf("%s is not a Define operation", p.Operation)
 	}
+
 	// A role change was already verified as an appointment, against the roles in effect before it.
-	if a := r.step.Appointment(row.Index); a == nil || a.Stamp != row.Stamp || !bytes.Equal(a.Request, row.Request) || !bytes.Equal(a.Proof, row.Proof) {
+	a := r.step.Appointment(row.Index)
+	verified := a != nil && a.Stamp == row.Stamp && bytes.Equal(a.Request, row.Request) && bytes.Equal(a.Proof, row.Proof)
+	if !verified {
 		_, by, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, p.Operation, row.Stamp, row.Request, row.Proof)
 		if err != nil {
 			return err
 		}
-		r.confineLater(by, p.Operation, &state.Request{Kind: entry.KindDefine, Object: fmt.Sprint(row.Index), Stamp: row.Stamp, Request: row.Request, Proof: row.Proof})
+		r.confineLater(by, p.Operation, &state.Request{
+			Kind:    entry.KindDefine,
+			Object:  fmt.Sprint(row.Index),
+			Stamp:   row.Stamp,
+			Request: row.Request,
+			Proof:   row.Proof,
+		})
 	}
+
 	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
 	if r.old.DefineRequest(row.Index) == nil && row.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("the request is dated %s, but this replica never applied it or has already pruned it", formatTime(row.Stamp))
 	}
+
 	req, err := entry.ParseDefine(row.Request)
 	if err != nil {
 		return err
 	}
-	signed := &signedDefine{typ, p.Operator, row.Stamp, make(map[string]*entry.DefineItemV1, len(req.Items))}
+	signed := &signedDefine{
+		typ:      typ,
+		operator: p.Operator,
+		stamp:    row.Stamp,
+		items:    make(map[string]*entry.DefineItemV1, len(req.Items)),
+	}
 	for i := range req.Items {
 		signed.items[req.Items[i].Name] = &req.Items[i]
 	}
@@ -255,35 +332,71 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 	if r.step.Definition(row.Type, row.Name) != nil {
 		return errDuplicateRow
 	}
-	forged := fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)
-	if len(row.Versions) == 0 || !r.annotationsSigned(row) {
-		return forged
-	}
-	item := func(index uint64) (*signedDefine, *entry.DefineItemV1) {
-		if signed := r.defines[index]; signed != nil && signed.typ == row.Type {
-			return signed, signed.items[row.Name]
-		}
-		return nil, nil
-	}
-	last := uint32(0)
-	for _, v := range row.Versions {
-		signed, i := item(v.Index)
-		if i == nil || v.N <= last || v.N != i.Expect+1 || v.Removed != i.Remove || v.Content != i.Digest() || v.Removed != v.Content.IsZero() ||
-			v.Operator != signed.operator || v.Stamp != signed.stamp || !maps.Equal(v.Attributes, i.Attributes) ||
-			v.Removed && len(row.Versions) > 1 || !v.Removed && r.step.DefinedContent(v.Content) == nil {
-			return forged
-		}
-		last = v.N
-	}
-	for n, l := range row.Labels {
-		_, i := item(l.Index)
-		if i == nil || n > 0 && row.Labels[n-1].Label >= l.Label || row.Version(l.Version) == nil ||
-			!slices.ContainsFunc(i.Labels, func(m entry.LabelMoveV1) bool { return m.Label == l.Label && m.To == l.Version }) {
-			return forged
-		}
+
+	if !r.annotationsSigned(row) || !r.versionsSigned(row) || !r.labelsSigned(row) {
+		return fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)
 	}
 	r.step.PutDefinition(row)
 	return nil
+}
+
+// signedItem returns the Define request at a log index, and its item for d. The item is nil if
+// there is no such request, or if it does not mention d.
+func (r *restorer) signedItem(d *fleet.Definition, index uint64) (*signedDefine, *entry.DefineItemV1) {
+	signed := r.defines[index]
+	if signed == nil || signed.typ != d.Type {
+		return nil, nil
+	}
+	return signed, signed.items[d.Name]
+}
+
+// versionsSigned reports whether a snapshot's definition has versions, whether they are ordered,
+// and whether each was created by the signed request at its index.
+func (r *restorer) versionsSigned(d *fleet.Definition) bool {
+	var last uint32
+	for _, v := range d.Versions {
+		signed, item := r.signedItem(d, v.Index)
+		if item == nil || v.N <= last {
+			return false
+		}
+		last = v.N
+
+		sameChange := v.N == item.Expect+1 && v.Removed == item.Remove
+		sameContent := v.Content == item.Digest() && maps.Equal(v.Attributes, item.Attributes)
+		sameOrigin := v.Operator == signed.operator && v.Stamp == signed.stamp
+		if !sameChange || !sameContent || !sameOrigin {
+			return false
+		}
+
+		if v.Removed {
+			// A tombstone has no content, and is the only version.
+			return v.Content.IsZero() && len(d.Versions) == 1
+		}
+		if v.Content.IsZero() || r.step.DefinedContent(v.Content) == nil {
+			return false
+		}
+	}
+	return len(d.Versions) > 0
+}
+
+// labelsSigned reports whether the labels of a snapshot's definition are ordered, and whether
+// each was put on an existing version by the signed request at its index.
+func (r *restorer) labelsSigned(d *fleet.Definition) bool {
+	for n, l := range d.Labels {
+		if n > 0 && d.Labels[n-1].Label >= l.Label {
+			return false
+		}
+		if d.Version(l.Version) == nil {
+			return false
+		}
+
+		_, item := r.signedItem(d, l.Index)
+		setsLabel := func(m entry.LabelMoveV1) bool { return m.Label == l.Label && m.To == l.Version }
+		if item == nil || !slices.ContainsFunc(item.Labels, setsLabel) {
+			return false
+		}
+	}
+	return true
 }
 
 // checkDefinitions rejects a snapshot that rolls back a definition.
@@ -291,15 +404,21 @@ func (r *restorer) checkDefinitions() error {
 	if r.step.HasUnreferenced() {
 		return errors.New("the snapshot has content or a request that no definition references")
 	}
+
+	prunedBefore := r.step.LastStamp() - int64(entry.KeptRemoval)
+	knownUntil := r.old.LastStamp()
 	return r.old.AllDefinitions(func(known *fleet.Definition, _ fleet.Digest) error {
 		newest := known.Newest()
-		if newest.Removed && newest.Stamp < r.step.LastStamp()-int64(entry.KeptRemoval) {
+		if newest.Removed && newest.Stamp < prunedBefore {
 			return nil // the tombstone may have been pruned, and the name reused
 		}
+
 		d := r.step.Definition(known.Type, known.Name)
-		if since := r.old.LastStamp(); since < r.step.LastStamp()-int64(entry.KeptRemoval) && (d == nil || d.Versions[0].Stamp > since) {
+		goneOrRecreated := d == nil || d.Versions[0].Stamp > knownUntil
+		if knownUntil < prunedBefore && goneOrRecreated {
 			return nil // this replica is so far behind that it may have missed a removal whose tombstone was pruned
 		}
+
 		if d == nil || d.Newest().N < newest.N {
 			return fmt.Errorf("version %d of %s %s would be lost", newest.N, known.Type, known.Name)
 		}

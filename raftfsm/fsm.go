@@ -111,6 +111,7 @@ func (f *FSM) WaitApplied(ctx context.Context, index uint64) error {
 		if applied >= index {
 			return nil
 		}
+
 		select {
 		case <-advanced:
 		case <-ctx.Done():
@@ -137,6 +138,7 @@ func (f *FSM) Apply(log *raft.Log) any {
 	if err != nil {
 		panic(fmt.Sprintf("log entry %d: %v; this voter stops rather than diverge from the others", log.Index, err))
 	}
+
 	answer := f.evaluate(f.Store(), log.Index, body, true)
 	if body.Kind() == entry.KindMarks && answer.Err == nil {
 		f.mark(&marked{index: log.Index, store: f.Store().Snapshot()})
@@ -151,20 +153,25 @@ func (f *FSM) Try(body entry.Body) Answer {
 	return f.evaluate(f.Store().Snapshot(), f.Applied()+1, body, false)
 }
 
+// evaluate runs an entry in one transaction. A rejected entry aborts it, so handlers need not
+// undo their writes.
 func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit bool) Answer {
 	txn := store.Write()
 	defer txn.Abort()
+
 	s := &step{Txn: txn, fleet: f.fleet, index: index, draft: f.draft}
 	// Clear s on return to avoid a memory leak: a stored row may share an allocation with a
 	// pointer to s, which would keep earlier states reachable.
 	defer func() { *s = step{} }()
+
 	if commit && s.Features() >= entry.AuditLevel {
-		txn.Track()
+		txn.Track() // the audit trail describes the rows that changed
 	}
 	value, err := s.run(body)
 	if err != nil {
 		return Answer{Err: err, Index: index}
 	}
+
 	if commit {
 		s.audit(body, value, f.trail)
 		txn.Commit()
@@ -237,16 +244,21 @@ func on[B entry.Body](apply func(*step, B) (any, error)) handler {
 	return func(s *step, body entry.Body) (any, error) { return apply(s, body.(B)) }
 }
 
+// run validates an entry and passes it to its handler.
 func (s *step) run(body entry.Body) (any, error) {
 	if err := body.Check(); err != nil {
 		return nil, err
 	}
-	if s.Fleet().Genesis == (body.Kind() == entry.KindGenesis) {
-		if body.Kind() == entry.KindGenesis {
-			return nil, fleet.Errorf(fleet.Conflict, "fleet %s is already initialized", s.fleet)
-		}
+
+	initialized := s.Fleet().Genesis
+	isGenesis := body.Kind() == entry.KindGenesis
+	if initialized && isGenesis {
+		return nil, fleet.Errorf(fleet.Conflict, "fleet %s is already initialized", s.fleet)
+	}
+	if !initialized && !isGenesis {
 		return nil, fleet.Errorf(fleet.Invalid, "fleet %s is not initialized yet", s.fleet)
 	}
+
 	value, err := handlers[body.Kind()](s, body)
 	if err != nil {
 		return nil, err

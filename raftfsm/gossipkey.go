@@ -14,38 +14,32 @@ const rotateOperation = "RotateGossipKey"
 // gossipKey applies one step of a gossip key rotation.
 func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	s.setTime(e.Stamp)
-	recordNonce := func() {}
+
+	// Only a step that an operator requested has a proof.
 	if len(e.Proof) > 0 {
-		if _, err := entry.ParseRotateGossipKey(e.Request); err != nil {
-			return nil, err
-		}
-		p, op, err := Authorize(s.View, rotateOperation, s.stamp, e.Request, e.Proof)
+		retry, err := s.useRotationProof(e)
 		if err != nil {
 			return nil, err
 		}
-		if used := s.Nonce(p.Key, p.Nonce); used != nil {
-			if used.Kind != entry.KindGossipKey || used.Body != p.Body {
-				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused, "the nonce of this request was used for another request")
-			}
-			return s.GossipKeys(), nil // a retry
-		}
-		if s.NonceCount(p.Key) >= MaxNonces {
-			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests", p.Operator, MaxNonces).WithHint("wait a few minutes")
-		}
-		recordNonce = func() {
-			s.by = op
-			s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: entry.KindGossipKey, Body: p.Body})
+		if retry {
+			return s.GossipKeys(), nil
 		}
 	}
+
 	have := s.GossipKeys()
 	if e.Version != have.Version {
-		return nil, fleet.Errorf(fleet.Conflict, "the rotation step is for gossip key version %d, but the current version is %d", e.Version, have.Version)
+		return nil, fleet.Errorf(fleet.Conflict,
+			"the rotation step is for gossip key version %d, but the current version is %d", e.Version, have.Version)
 	}
+
+	// Hosts send with the first key. A new key is added second, then moved first, and then the old
+	// one is dropped.
 	next := &state.GossipKeys{Version: have.Version + 1, Stepped: s.stamp, Index: have.Index}
 	switch {
 	case e.Step == entry.GossipKeyMade && len(have.Keys) == 1:
 		made := state.GossipKey{N: have.Keys[0].N + 1, Key: e.Key, Made: s.stamp}
-		next.Keys, next.Index = []state.GossipKey{have.Keys[0], made}, s.index
+		next.Keys = []state.GossipKey{have.Keys[0], made}
+		next.Index = s.index
 	case e.Step == entry.GossipKeyMade:
 		return nil, fleet.Errorf(fleet.Conflict, "a gossip key rotation is already in progress").
 			WithHint("check its progress with: fleet gossip-key status")
@@ -56,9 +50,37 @@ func gossipKey(s *step, e *entry.GossipKey) (any, error) {
 	default:
 		return nil, fleet.Errorf(fleet.Conflict, "rotation step %d is not valid at gossip key version %d", e.Step, have.Version)
 	}
-	recordNonce()
+
 	s.PutGossipKeys(next)
 	return next, nil
+}
+
+// useRotationProof authorizes an operator's request for a rotation and records its nonce. It
+// reports whether the request was already applied.
+func (s *step) useRotationProof(e *entry.GossipKey) (retry bool, _ error) {
+	if _, err := entry.ParseRotateGossipKey(e.Request); err != nil {
+		return false, err
+	}
+	p, op, err := Authorize(s.View, rotateOperation, s.stamp, e.Request, e.Proof)
+	if err != nil {
+		return false, err
+	}
+
+	if used := s.Nonce(p.Key, p.Nonce); used != nil {
+		if used.Kind != entry.KindGossipKey || used.Body != p.Body {
+			return false, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
+				"the nonce of this request was used for another request")
+		}
+		return true, nil
+	}
+	if s.NonceCount(p.Key) >= MaxNonces {
+		return false, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests", p.Operator, MaxNonces).
+			WithHint("wait a few minutes")
+	}
+
+	s.by = op
+	s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: entry.KindGossipKey, Body: p.Body})
+	return false, nil
 }
 
 // loadGossipKeys checks only the format of the keys. They are unsigned, as in the log, and
@@ -70,6 +92,7 @@ func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 	if r.step.GossipKeys().Version > 1 {
 		return errDuplicateRow
 	}
+
 	if row.Version < 2 || len(row.Keys) < 1 || len(row.Keys) > 2 || row.Stepped > r.step.LastStamp() {
 		return fmt.Errorf("the gossip keys are malformed")
 	}
@@ -81,6 +104,7 @@ func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 	if len(row.Keys) == 2 && !row.Spreading() && !row.Retiring() {
 		return fmt.Errorf("two gossip keys have the number %d", row.Keys[0].N)
 	}
+
 	r.step.PutGossipKeys(row)
 	return nil
 }

@@ -28,7 +28,9 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	if a != nil {
 		s.storeRequest(entry.KindAddTags, labelObject(id, s.index), a)
 	}
-	labels, rows := s.Node(id).Labels, s.RequestsBelow(entry.KindAddTags, string(id)+"/")
+
+	labels := s.Node(id).Labels
+	rows := s.RequestsBelow(entry.KindAddTags, string(id)+"/")
 	oldest, newest := map[state.Label]int{}, map[state.Label]int{} // indexes into rows
 	for i, row := range rows {
 		req, err := entry.ParseAddTags(row.Request)
@@ -41,12 +43,16 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 			if _, seen := oldest[l]; access && !seen {
 				oldest[l] = i
 			}
-			if value, has := labels[l.Key]; access || has && value == l.Value {
+			value, has := labels[l.Key]
+			current := has && value == l.Value
+			if access || current {
 				newest[l] = i
 			}
 		}
 	}
-	needed := slices.AppendSeq(slices.Collect(maps.Values(oldest)), maps.Values(newest))
+
+	needed := slices.Collect(maps.Values(oldest))
+	needed = slices.AppendSeq(needed, maps.Values(newest))
 	for i, row := range rows {
 		if !slices.Contains(needed, i) {
 			s.DeleteRequest(row)
@@ -55,6 +61,7 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	return nil
 }
 
+// labelObject returns the object name of a label request. A host's names sort in log order.
 func labelObject(id fleet.NodeID, index uint64) string { return fmt.Sprintf("%s/%016x", id, index) }
 
 // labelSet maps each label to the storage key (Request.Object) of the first request that set
@@ -63,7 +70,8 @@ type labelSet map[state.Label]string
 
 func (set labelSet) add(labels map[string]string, object string) {
 	for key, value := range labels {
-		if l := (state.Label{Key: key, Value: value}); !set.has(l) {
+		l := state.Label{Key: key, Value: value}
+		if !set.has(l) {
 			set[l] = object
 		}
 	}
@@ -91,7 +99,12 @@ type labelProofs struct {
 }
 
 func newLabelProofs(v state.View, known *state.Store) *labelProofs {
-	return &labelProofs{View: v, known: known, hosts: map[fleet.NodeID]labelSet{}, activations: map[fleet.ActivationID]map[string]string{}}
+	return &labelProofs{
+		View:        v,
+		known:       known,
+		hosts:       map[fleet.NodeID]labelSet{},
+		activations: map[fleet.ActivationID]map[string]string{},
+	}
 }
 
 // of returns the provable labels of an enrolled or removed host. It skips requests that fail to parse.
@@ -100,7 +113,8 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 		return set
 	}
 	set := labelSet{}
-	p.hosts[id] = set
+	p.hosts[id] = set // cached before the recursion below, which therefore always ends
+
 	n := p.Node(id)
 	if r := p.Removal(id); r != nil {
 		n = &r.Node
@@ -117,9 +131,13 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	default:
 		set.add(p.enrolledWith(n.Activation), "")
 	}
+
 	for _, row := range p.RequestsBelow(entry.KindAddTags, string(id)+"/") {
+		if p.known != nil && p.known.Request(row.Kind, row.Object) != nil {
+			continue // the label may have been removed since
+		}
 		req, err := entry.ParseAddTags(row.Request)
-		if err == nil && req.ResourceId == string(id) && (p.known == nil || p.known.Request(row.Kind, row.Object) == nil) {
+		if err == nil && req.ResourceId == string(id) {
 			set.add(entry.Labels(req.Tags), row.Object)
 		}
 	}
@@ -132,6 +150,7 @@ func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {
 	if ok {
 		return labels
 	}
+
 	if id == "" {
 		if genesis, _, err := identity.ParseGenesis(p.Fleet().Signed, p.Fleet().ID); err == nil {
 			labels = genesis.Node.Labels
@@ -155,6 +174,7 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 			if s.IsAccessLabel(label) {
 				continue // checked when a role first used it
 			}
+
 			var names []string
 			for _, n := range s.Nodes() {
 				if value, has := n.Labels[key]; has && value == label.Value && !proofs.of(n.ID).has(label) {
@@ -165,7 +185,8 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 				hosts := nodeset.Fold(names)
 				return fleet.CodeErrorf(fleet.Conflict, fleet.CodeUnsignedLabels,
 					"the label %s=%s was set on %.400s by an earlier release, which did not keep its signature", key, label.Value, hosts).
-					WithHint("check that these hosts should have it, then set it again: fleet node label '%.400s' '%s=%s'", hosts, key, label.Value)
+					WithHint("check that these hosts should have it, then set it again: fleet node label '%.400s' '%s=%s'",
+						hosts, key, label.Value)
 			}
 		}
 	}
@@ -187,10 +208,12 @@ func (r *restorer) checkLabels(proofs *labelProofs) error {
 			nodes = append(nodes, &removal.Node)
 		}
 	}
+
 	for _, n := range nodes {
 		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
 			label := state.Label{Key: key, Value: n.Labels[key]}
-			if (proofs.known != nil || r.step.IsAccessLabel(label)) && !proofs.of(n.ID).has(label) {
+			needsProof := proofs.known != nil || r.step.IsAccessLabel(label)
+			if needsProof && !proofs.of(n.ID).has(label) {
 				return fmt.Errorf("no signed request for the label %s=%s of node %s", key, label.Value, n.ID)
 			}
 		}
@@ -201,8 +224,11 @@ func (r *restorer) checkLabels(proofs *labelProofs) error {
 // checkLabelObject requires that a request for labels is stored under its host.
 func checkLabelObject(row *state.Request) error {
 	req, err := entry.ParseAddTags(row.Request)
-	if err == nil && !strings.HasPrefix(row.Object, req.ResourceId+"/") {
-		err = fmt.Errorf("the request for labels of node %s is stored as %.64s", req.ResourceId, row.Object)
+	if err != nil {
+		return err
 	}
-	return err
+	if !strings.HasPrefix(row.Object, req.ResourceId+"/") {
+		return fmt.Errorf("the request for labels of node %s is stored as %.64s", req.ResourceId, row.Object)
+	}
+	return nil
 }

@@ -25,16 +25,25 @@ func marks(s *step, e *entry.Marks) (any, error) {
 	voter := map[fleet.NodeID]bool{}
 	for _, m := range e.Marks {
 		voter[m.Node] = true
-		if old := s.Mark(m.Node); old == nil || old.Term < m.Term || old.Term == m.Term && old.Index < m.Index {
+		if old := s.Mark(m.Node); old == nil || markBefore(old, &m) {
 			s.PutMark(&m)
 		}
 	}
+
 	for _, old := range s.Marks() {
 		if !voter[old.Node] {
 			s.DeleteMark(old)
 		}
 	}
 	return nil, nil
+}
+
+// markBefore reports whether a is earlier in the log than b.
+func markBefore(a, b *fleet.VoterMark) bool {
+	if a.Term != b.Term {
+		return a.Term < b.Term
+	}
+	return a.Index < b.Index
 }
 
 type featuresRow struct {
@@ -49,9 +58,16 @@ func (r *restorer) loadFeatures(row *featuresRow) error {
 	if row.Level <= entry.BaseLevel || row.Level > entry.MaxLevel {
 		return fmt.Errorf("the snapshot has feature level %d, this release supports %d", row.Level, entry.MaxLevel)
 	}
-	if known := r.old.RolesSince(); (row.Level >= entry.RoleLevel) != (row.RolesSince > 0) || known != 0 && row.Level >= entry.RoleLevel && known != row.RolesSince {
+
+	// The start time is set when the level is reached, and never changes.
+	hasRoles := row.Level >= entry.RoleLevel
+	hasStart := row.RolesSince > 0
+	known := r.old.RolesSince()
+	moved := hasRoles && known != 0 && known != row.RolesSince
+	if hasRoles != hasStart || moved {
 		return fmt.Errorf("the snapshot has the wrong start time for feature level %d", entry.RoleLevel)
 	}
+
 	r.step.SetFeatures(row.Level, row.RolesSince)
 	return nil
 }
@@ -63,6 +79,7 @@ func (r *restorer) loadMark(row *fleet.VoterMark) error {
 	if r.step.Mark(row.Node) != nil {
 		return errDuplicateRow
 	}
+
 	if len(r.step.Marks()) == entry.MaxMarks {
 		return errors.New("the snapshot records the log progress of too many voters")
 	}

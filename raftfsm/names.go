@@ -16,8 +16,10 @@ func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error)
 	if err != nil {
 		return "", err
 	}
+
 	changed := *n
-	changed.Name, changed.Index = req.Name, s.index
+	changed.Name = req.Name
+	changed.Index = s.index
 	s.PutNode(&changed)
 	s.storeRequest(entry.KindRenameNode, req.InstanceId, &e.Authority)
 	return req.InstanceId, nil

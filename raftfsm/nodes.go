@@ -26,12 +26,14 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 	if p.Fleet != s.fleet {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the join request is for fleet %s, this is fleet %s", p.Fleet, s.fleet)
 	}
+
 	if n := s.NodeByKey(p.Key); n != nil {
 		if !identity.Verify(p.Key, identity.UseJoin, req.Payload, req.AgentSig) {
 			return nil, fleet.Errorf(fleet.Unauthenticated, "the join request is not signed by its agent key")
 		}
 		return n, nil
 	}
+
 	id := fleet.NodeIDOf(p.Key)
 	if err := s.refuseRemoved(id); err != nil {
 		return nil, err
@@ -40,6 +42,7 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 		return nil, fleet.Errorf(fleet.Conflict, "host %s is enrolled with a different key", id).
 			WithHint("remove this host's data directory and join again to generate a new key")
 	}
+
 	a := s.Activation(p.Activation)
 	if a == nil {
 		return nil, noActivation("InvalidActivation", p.Activation)
@@ -55,14 +58,20 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 		return nil, fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s has reached its limit: %d of %d hosts enrolled",
 			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
 	}
-	if hosts := s.NodeCount(); hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
+
+	// A replacement does not change the number of hosts.
+	hosts := s.NodeCount()
+	if hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
 		// Do not return Throttled, because joining hosts would retry.
-		return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull, "the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
+		return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull,
+			"the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
 			WithHint("remove unused hosts with fleet node rm and join again, or create a second fleet")
 	}
+
 	used := *a
 	used.Used++
 	s.PutActivation(&used)
+
 	n := newNode(&p, a.DefaultName, s.stamp)
 	n.Labels = maps.Clone(a.Labels)
 	n.Index = s.index
@@ -74,6 +83,7 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 			return nil, err
 		}
 	}
+
 	s.PutNode(n)
 	s.PutRequest(&state.Request{Kind: entry.KindEnrol, Object: string(n.ID), Stamp: s.stamp, Request: e.Request})
 	return n, nil
@@ -81,14 +91,19 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 
 // newNode builds the row, without labels, for a join request applied at stamp.
 func newNode(p *identity.JoinPayload, defaultName string, stamp int64) *fleet.Node {
-	n := &fleet.Node{
-		ID: fleet.NodeIDOf(p.Key), Name: p.Name, Key: p.Key, Address: p.Address, AddressEpoch: p.Epoch,
-		Activation: p.Activation, Enrolled: stamp,
-	}
-	n.Name = cmp.Or(n.Name, defaultName, string(n.ID))
 	// Cap the epoch, so that clock skew at enrollment cannot block the next address change.
-	n.AddressEpoch = uint32(min(int64(p.Epoch), stamp/int64(time.Second)))
-	return n
+	epoch := min(int64(p.Epoch), stamp/int64(time.Second))
+
+	id := fleet.NodeIDOf(p.Key)
+	return &fleet.Node{
+		ID:           id,
+		Name:         cmp.Or(p.Name, defaultName, string(id)),
+		Key:          p.Key,
+		Address:      p.Address,
+		AddressEpoch: uint32(epoch),
+		Activation:   p.Activation,
+		Enrolled:     stamp,
+	}
 }
 
 // address applies a host's signed address change.
@@ -101,6 +116,7 @@ func address(s *step, e *entry.Address) (any, error) {
 	if c.Fleet != s.fleet {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the address change is for fleet %s, but this is fleet %s", c.Fleet, s.fleet)
 	}
+
 	n, err := s.FindNode(c.Node)
 	if err != nil {
 		return nil, err
@@ -108,8 +124,9 @@ func address(s *step, e *entry.Address) (any, error) {
 	if err := c.Verify(n.Key); err != nil {
 		return nil, err
 	}
+
 	if c.Epoch == n.AddressEpoch && c.Address == n.Address {
-		return n, nil
+		return n, nil // a retry
 	}
 	if c.Epoch <= n.AddressEpoch {
 		return nil, fleet.Errorf(fleet.Conflict, "the address change of %s is older than its current address", n.Name)
@@ -118,20 +135,24 @@ func address(s *step, e *entry.Address) (any, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "the address change of %s was signed at %s, but fleet time is %s",
 			n.Name, formatTime(int64(c.Epoch)*int64(time.Second)), formatTime(s.stamp)).WithHint("set the clock on %s", n.Name)
 	}
+
 	changed := *n
-	changed.Address, changed.AddressEpoch, changed.Index = c.Address, c.Epoch, s.index
+	changed.Address = c.Address
+	changed.AddressEpoch = c.Epoch
+	changed.Index = s.index
 	s.PutNode(&changed)
 	return &changed, nil
 }
 
 func addTags(s *step, e *entry.AddTags, by *fleet.Operator) (string, error) {
 	req, err := entry.ParseAddTags(e.Request)
-	if err == nil {
-		err = checkStillRecorded(s.View, by, req.ResourceId, req.Tags, nil)
-	}
 	if err != nil {
 		return "", err
 	}
+	if err := checkStillRecorded(s.View, by, req.ResourceId, req.Tags, nil); err != nil {
+		return "", err
+	}
+
 	s.request = req
 	return s.relabel(req.ResourceId, &e.Authority, func(labels map[string]string) error {
 		for _, t := range req.Tags {
@@ -147,12 +168,13 @@ func addTags(s *step, e *entry.AddTags, by *fleet.Operator) (string, error) {
 
 func removeTags(s *step, e *entry.RemoveTags, by *fleet.Operator) (string, error) {
 	req, err := entry.ParseRemoveTags(e.Request)
-	if err == nil {
-		err = checkStillRecorded(s.View, by, req.ResourceId, nil, req.TagKeys)
-	}
 	if err != nil {
 		return "", err
 	}
+	if err := checkStillRecorded(s.View, by, req.ResourceId, nil, req.TagKeys); err != nil {
+		return "", err
+	}
+
 	return s.relabel(req.ResourceId, nil, func(labels map[string]string) error {
 		for _, key := range req.TagKeys {
 			delete(labels, key)
@@ -170,6 +192,7 @@ func (s *step) relabel(id string, added *entry.Authority, change func(labels map
 		}
 		return "", fleet.CodeErrorf(fleet.NotFound, "InvalidResourceId", "host %s is not enrolled in this fleet", id)
 	}
+
 	changed := *n
 	changed.Labels = maps.Clone(n.Labels)
 	if changed.Labels == nil {
@@ -181,6 +204,7 @@ func (s *step) relabel(id string, added *entry.Authority, change func(labels map
 	if len(changed.Labels) == 0 {
 		changed.Labels = nil
 	}
+
 	changed.Index = s.index
 	s.PutNode(&changed)
 	return id, s.keepLabels(n.ID, added)

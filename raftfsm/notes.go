@@ -15,7 +15,8 @@ import (
 // lateNote is the delay beyond which an audit line also records when its activity was observed.
 const lateNote = int64(2 * time.Second)
 
-var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the audit trail and notifications yet").WithHint("upgrade them: fleet upgrade --help")
+var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the audit trail and notifications yet").
+	WithHint("upgrade them: fleet upgrade --help")
 
 // notes records a voter's observations in the audit trail, skipping duplicates.
 func notes(s *step, e *entry.Notes) (any, error) {
@@ -26,31 +27,38 @@ func notes(s *step, e *entry.Notes) (any, error) {
 	if _, err := s.FindNode(e.Voter); err != nil {
 		return nil, err
 	}
-	head, fresh := s.Audit(), e.Notes
+
+	// Take out this voter's position, which is put back below, and drop those of removed hosts.
+	head := s.Audit()
 	last := state.LastNote{Voter: e.Voter}
-	head.Noted = slices.DeleteFunc(slices.Clone(head.Noted), func(n state.LastNote) bool {
+	for _, n := range head.Noted {
 		if n.Voter == e.Voter {
 			last = n
 		}
+	}
+	head.Noted = slices.DeleteFunc(slices.Clone(head.Noted), func(n state.LastNote) bool {
 		return n.Voter == e.Voter || s.Node(n.Voter) == nil
 	})
-	if last.At != 0 {
-		fresh = fresh[slices.IndexFunc(fresh, func(n entry.Note) bool { return n.Condition == "" && n.At == last.At })+1:]
-	}
+
+	fresh := notesAfter(e.Notes, last.At)
 	for i := range fresh {
 		n := &fresh[i]
 		if n.Condition == "" {
 			last.At = cmp.Or(n.At, last.At)
-		}
-		if n.Condition != "" && !s.setCondition(&head, n) || n.Action == "" {
+		} else if changed := s.setCondition(&head, n); !changed {
 			continue
 		}
+		if n.Action == "" {
+			continue
+		}
+
 		r := fleet.AuditRecord{Activity: n.Activity, Voter: e.Voter}
 		if n.At < s.stamp-lateNote {
 			r.Observed = auditTime(n.At)
 		}
 		s.records = append(s.records, r)
 	}
+
 	if last.At != 0 {
 		head.Noted = append(head.Noted, last)
 		slices.SortFunc(head.Noted, func(a, b state.LastNote) int { return cmp.Compare(a.Voter, b.Voter) })
@@ -59,19 +67,37 @@ func notes(s *step, e *entry.Notes) (any, error) {
 	return nil, nil
 }
 
+// notesAfter returns the notes that follow the one observed at a time, or all of them if it is
+// not among them. Notes about conditions do not count: their duplicates are detected by value.
+func notesAfter(all []entry.Note, at int64) []entry.Note {
+	if at == 0 {
+		return all
+	}
+	for i, n := range all {
+		if n.Condition == "" && n.At == at {
+			return all[i+1:]
+		}
+	}
+	return all
+}
+
 // setCondition reports whether the note changed its condition.
 func (s *step) setCondition(head *state.Audit, n *entry.Note) bool {
 	old := s.Condition(n.Condition)
 	switch {
-	case old == nil && (n.Value == "" || head.Conditions >= entry.MaxConditions), old != nil && old.Value == n.Value:
+	case old == nil:
+		if n.Value == "" || head.Conditions >= entry.MaxConditions {
+			return false
+		}
+		head.Conditions++
+	case old.Value == n.Value:
 		return false
 	case n.Value == "":
 		s.DeleteCondition(old)
 		head.Conditions--
 		return true
-	case old == nil:
-		head.Conditions++
 	}
+
 	s.PutCondition(&state.Condition{Key: n.Condition, Value: n.Value, Since: s.stamp})
 	return true
 }
@@ -82,7 +108,10 @@ func (s *step) trackDelivery(d *fleet.Definition) {
 	if d.Type != fleet.NotificationType || s.Features() < entry.AuditLevel {
 		return
 	}
-	switch old, removed := s.Delivery(d.Name), d.Newest().Removed; {
+
+	old := s.Delivery(d.Name)
+	removed := d.Newest().Removed
+	switch {
 	case old == nil && !removed:
 		s.PutDelivery(&fleet.Delivery{Name: d.Name, Created: s.index, Seq: s.Audit().Seq})
 	case old != nil && removed:
@@ -90,6 +119,7 @@ func (s *step) trackDelivery(d *fleet.Definition) {
 	}
 }
 
+// delivered advances a notification's position in the audit trail.
 func delivered(s *step, e *entry.Delivered) (any, error) {
 	s.setTime(e.Stamp)
 	d := &e.Delivery
@@ -103,14 +133,19 @@ func delivered(s *step, e *entry.Delivered) (any, error) {
 	return nil, nil
 }
 
+// checkNotify checks that a command's notifications exist, and that all voters support them.
 func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
-	// Older voters reject the field even if it is null.
-	if s.Features() < entry.AuditLevel && (req.Notify != nil || bytes.Contains(request, []byte("null")) && entry.NeedsRoleLevel(request)) {
-		return errNoAudit
+	if s.Features() < entry.AuditLevel {
+		// Older voters reject the field even if it is null.
+		sentAsNull := bytes.Contains(request, []byte("null")) && entry.NeedsRoleLevel(request)
+		if req.Notify != nil || sentAsNull {
+			return errNoAudit
+		}
 	}
 	if s.Features() < entry.DestinationLevel && entry.NeedsDestinationLevel(request) {
 		return entry.ErrPatchLevel
 	}
+
 	for _, name := range req.Notify {
 		if s.Delivery(name) == nil {
 			return fleet.Errorf(fleet.NotFound, "notification %s not found", name).WithHint("list them with: fleet notify ls")
@@ -120,13 +155,16 @@ func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
 }
 
 func (r *restorer) loadCondition(row *state.Condition) error {
-	head := r.step.Audit()
-	switch {
-	case r.step.Condition(row.Key) != nil:
+	if r.step.Condition(row.Key) != nil {
 		return errDuplicateRow
-	case head.Seq == 0 || head.Conditions == entry.MaxConditions || len(row.Key) > entry.MaxConditionKey || len(row.Value) > entry.MaxConditionValue:
+	}
+
+	head := r.step.Audit()
+	tooLong := len(row.Key) > entry.MaxConditionKey || len(row.Value) > entry.MaxConditionValue
+	if head.Seq == 0 || head.Conditions == entry.MaxConditions || tooLong {
 		return errors.New("the snapshot's conditions exceed the count or size limits")
 	}
+
 	head.Conditions++
 	r.step.PutAudit(head)
 	r.step.PutCondition(row)

@@ -17,24 +17,41 @@ func (s *step) recover(r *entry.Recovery) error {
 	for _, m := range s.Marks() {
 		s.DeleteMark(m)
 	}
-	head, unsent := s.Audit(), uint64(0)
-	for _, d := range s.Deliveries() {
-		if moved := *d; r.LostTrail {
-			moved.Seq, unsent = head.Seq, max(unsent, head.Seq-d.Seq)
+
+	// Lost audit lines cannot be delivered, so notifications skip to the end of the trail.
+	head := s.Audit()
+	var unsent uint64
+	if r.LostTrail {
+		for _, d := range s.Deliveries() {
+			unsent = max(unsent, head.Seq-d.Seq)
+			moved := *d
+			moved.Seq = head.Seq
 			s.PutDelivery(&moved)
 		}
 	}
+
 	s.setCondition(&head, &entry.Note{Condition: state.RestoreCondition, Value: fmt.Sprint(s.Trust().Epoch)})
 	if r.Pause {
-		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition}) // clear any earlier pause, so that the new one gets the current time
-		if !s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition, Value: state.AutomationPaused}) {
+		// Clear any earlier pause, so that the new one gets the current time.
+		s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition})
+		paused := s.setCondition(&head, &entry.Note{Condition: state.AutomationCondition, Value: state.AutomationPaused})
+		if !paused {
 			return fleet.Errorf(fleet.TooLarge, "cannot pause automation: the state has %d conditions", head.Conditions)
 		}
 	}
 	s.PutAudit(head)
+
 	a := fleet.Activity{
-		Kind: fleet.AuditChange, Action: fleet.ActionRecover, Outcome: fleet.OutcomeSuccess, Operator: fleet.RootOperator, Target: r.Backup,
-		Hosts: AuditHosts(s.View, s.Trust().VoterIDs()...), Detail: detail{"LastChange": auditTime(s.LastStamp()), "AutomationPaused": fmt.Sprint(s.PausedSince() != 0)},
+		Kind:     fleet.AuditChange,
+		Action:   fleet.ActionRecover,
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: fleet.RootOperator,
+		Target:   r.Backup,
+		Hosts:    AuditHosts(s.View, s.Trust().VoterIDs()...),
+		Detail: detail{
+			"LastChange":       auditTime(s.LastStamp()),
+			"AutomationPaused": fmt.Sprint(s.PausedSince() != 0),
+		},
 	}
 	maps.Copy(a.Detail, r.Detail)
 	if r.Backup != "" {

@@ -19,6 +19,7 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 	if err != nil {
 		return "", err
 	}
+
 	s.remove(&fleet.Removal{Node: *n, At: s.stamp, Operator: op.Name, Index: s.index})
 	s.storeRequest(entry.KindRemoveNode, req.InstanceId, &e.Authority)
 	return req.InstanceId, nil
@@ -39,6 +40,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 	if l.Fleet != s.fleet {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the leave request is for fleet %s, but this is fleet %s", l.Fleet, s.fleet)
 	}
+
 	if r := s.Removal(l.Node); r != nil {
 		if err := l.Verify(r.Node.Key); err != nil {
 			return nil, err
@@ -48,6 +50,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 		}
 		return r, nil
 	}
+
 	n, err := s.FindNode(l.Node)
 	if err != nil {
 		return nil, err
@@ -61,6 +64,7 @@ func leave(s *step, e *entry.Leave) (any, error) {
 	if err := checkLeaveAge(l, n.Name, s.stamp); err != nil {
 		return nil, err
 	}
+
 	r := &fleet.Removal{Node: *n, At: s.stamp, Index: s.index}
 	s.remove(r)
 	s.PutRequest(&state.Request{Kind: entry.KindLeave, Object: string(n.ID), Stamp: s.stamp, Request: e.Request})
@@ -71,7 +75,8 @@ func leave(s *step, e *entry.Leave) (any, error) {
 func checkLeaveAge(l *identity.SignedLeave, name string, stamp int64) error {
 	at := int64(l.Epoch) * int64(time.Second)
 	if at > stamp+int64(maxLeaveAge) || at < stamp-int64(maxLeaveAge) {
-		return fleet.Errorf(fleet.Expired, "the leave request of %s was signed at %s, but fleet time is %s", name, formatTime(at), formatTime(stamp)).
+		return fleet.Errorf(fleet.Expired,
+			"the leave request of %s was signed at %s, but fleet time is %s", name, formatTime(at), formatTime(stamp)).
 			WithHint("set the clock on %s", name)
 	}
 	return nil
@@ -101,6 +106,7 @@ func VoterRemovalError(n *fleet.Node) error {
 // remove removes a node and finishes its open invocations, since its results are no longer accepted.
 func (s *step) remove(r *fleet.Removal) {
 	s.RemoveNode(r)
+
 	before, within := fleet.ReasonRemovedBefore, fleet.ReasonRemoved
 	switch {
 	case r.ReplacedBy != "":
@@ -108,6 +114,7 @@ func (s *step) remove(r *fleet.Removal) {
 	case r.Operator == "":
 		before, within = fleet.ReasonLeftBefore, fleet.ReasonLeft
 	}
+
 	for _, c := range s.OpenCommands() {
 		at, target := slices.BinarySearch(c.Targets, r.Node.ID)
 		if !target {
@@ -116,17 +123,21 @@ func (s *step) remove(r *fleet.Removal) {
 		shard := uint32(at) / fleet.ShardSize
 		rows := slices.Clone(s.Shard(c.ID, shard))
 		row := &rows[at%fleet.ShardSize]
+
 		end := fleet.Invocation{Index: row.Index, Code: -1, Started: row.Started}
 		switch row.State {
 		case fleet.Pending, fleet.CancelPending, fleet.Staged, fleet.Released:
 			// This includes released targets. A removal is deliberate, so it must not count toward
 			// MaxErrors and stop the command on other hosts.
-			end.State, end.Reason = fleet.Undeliverable, before
+			end.State = fleet.Undeliverable
+			end.Reason = before
 		case fleet.InProgress, fleet.CancelInProgress:
-			end.State, end.Reason = fleet.Interrupted, within
+			end.State = fleet.Interrupted
+			end.Reason = within
 		default:
 			continue
 		}
+
 		changed := s.changing(c)
 		changed.move(row, end)
 		changed.put(shard, rows)

@@ -39,7 +39,8 @@ func (s *step) replaceable(op *fleet.Operator, id fleet.NodeID) error {
 // created.
 func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	if r := s.Removal(a.Replaces); r != nil {
-		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation", "activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
+		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation",
+			"activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
 			WithHint("join with a new activation: fleet activation create")
 	}
 	old, err := s.removable(a.Replaces)
@@ -49,7 +50,10 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	if err := s.stillMayReplace(a); err != nil {
 		return err
 	}
-	n.Name, n.Labels, n.Replaces = inherited(old.Name, n.Name), maps.Clone(old.Labels), old.ID
+
+	n.Name = inherited(old.Name, n.Name)
+	n.Labels = maps.Clone(old.Labels)
+	n.Replaces = old.ID
 	s.remove(&fleet.Removal{Node: *old, At: s.stamp, Operator: a.Operator, ReplacedBy: n.ID, Index: s.index})
 	return nil
 }
@@ -58,8 +62,9 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 func (s *step) stillMayReplace(a *fleet.Activation) error {
 	op, err := s.Signer(entry.KindCreateActivation, string(a.ID))
 	if err != nil || op.Over(s.stamp) {
-		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation", "activation %s replaces a host, but its creator, operator %q, no longer has any permissions",
-			a.ID, a.Operator).WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
+		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
+			"activation %s replaces a host, but its creator, operator %q, no longer has any permissions", a.ID, a.Operator).
+			WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
 	}
 	return mayReplace(op)
 }
@@ -100,6 +105,7 @@ func (r *restorer) checkReplaced(row *fleet.Removal) error {
 	if n.Replaces != row.Node.ID || n.Enrolled != row.At || name != row.Operator {
 		return fmt.Errorf("the enrollment of node %s does not match its recorded replacement of node %s", row.ReplacedBy, row.Node.ID)
 	}
+
 	p, err := identity.ParseProof(activation.Proof)
 	if err != nil {
 		return err
@@ -127,6 +133,7 @@ func (r *restorer) checkReplacements() error {
 		}
 		return nil
 	}
+
 	for _, n := range s.Nodes() {
 		if err := checkReplaces(n); err != nil {
 			return err
@@ -153,22 +160,30 @@ func (r *restorer) expectedName(n *fleet.Node) (string, error) {
 		}
 		return *name, nil
 	}
-	r.names[n.ID] = nil
+
+	r.names[n.ID] = nil // in progress
 	name, given, err := r.renamed(n.ID)
-	if err == nil && !given {
-		name = n.Name
-		if n.Replaces != "" {
-			name, err = r.nameInherited(n)
-		}
-	}
 	if err != nil {
 		return "", err
 	}
+	if !given {
+		name, err = r.initialName(n)
+		if err != nil {
+			return "", err
+		}
+	}
+
 	r.names[n.ID] = &name
 	return name, nil
 }
 
-func (r *restorer) nameInherited(n *fleet.Node) (string, error) {
+// initialName returns the name that a host got when it enrolled.
+func (r *restorer) initialName(n *fleet.Node) (string, error) {
+	if n.Replaces == "" {
+		return n.Name, nil
+	}
+
+	// The first host has no join request.
 	old := &r.genesis.Node
 	if n.Replaces != old.ID {
 		var err error
@@ -176,6 +191,7 @@ func (r *restorer) nameInherited(n *fleet.Node) (string, error) {
 			return "", err
 		}
 	}
+
 	name, err := r.expectedName(old)
 	return inherited(name, n.Name), err
 }

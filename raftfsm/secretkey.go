@@ -35,18 +35,24 @@ func (s *step) installSecretKey(signed []byte) (*state.SecretKey, error) {
 	if !k.For(s.Trust()) {
 		return nil, fleet.Errorf(fleet.Conflict, "secret key %d is not for the voters of trust.json version %d", k.N, s.Trust().Version)
 	}
+
 	next := &state.SecretKey{Signed: signed, N: k.N, Made: s.stamp, Root: s.Trust().Succession.Changes()}
 	last := uint32(0)
 	if old := s.SecretKey(); old != nil {
-		last, next.Exposed = old.N, old.Exposed
+		last = old.N
+		next.Exposed = old.Exposed
 		before, err := identity.ParseSecretKey(old.Signed)
 		if err != nil {
 			return nil, err
 		}
-		if old.Root != next.Root || slices.ContainsFunc(before.Voters, func(v fleet.PublicKey) bool { return !slices.Contains(k.Voters, v) }) {
+
+		// A former voter or root key can still decrypt every key up to the previous one.
+		voterLeft := slices.ContainsFunc(before.Voters, func(v fleet.PublicKey) bool { return !slices.Contains(k.Voters, v) })
+		if old.Root != next.Root || voterLeft {
 			next.Exposed = old.N
 		}
 	}
+
 	if k.N != last+1 {
 		return nil, fleet.Errorf(fleet.Conflict, "secret key %d cannot follow %d", k.N, last)
 	}
@@ -64,6 +70,7 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 	if r.step.SecretKey() != nil {
 		return errDuplicateRow
 	}
+
 	k, err := identity.ParseSecretKey(row.Signed)
 	if err != nil {
 		return err
@@ -75,9 +82,17 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 	return nil
 }
 
+// checkSecretKey rejects a snapshot that rolls back or replaces the secret key.
 func (r *restorer) checkSecretKey() error {
-	known, k := r.old.SecretKey(), r.step.SecretKey()
-	if known != nil && (k == nil || k.N < known.N || k.N == known.N && !bytes.Equal(k.Signed, known.Signed)) {
+	known := r.old.SecretKey()
+	if known == nil {
+		return nil
+	}
+
+	k := r.step.SecretKey()
+	rolledBack := k == nil || k.N < known.N
+	replaced := k != nil && k.N == known.N && !bytes.Equal(k.Signed, known.Signed)
+	if rolledBack || replaced {
 		return fmt.Errorf("secret key %d would be lost or replaced by an older or different key", known.N)
 	}
 	return nil

@@ -13,11 +13,13 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 		return "", err
 	}
 	s.request = req
+
 	t := newTarget(req, op.Name, s.stamp)
 	if s.SavedTarget(t.Name) == nil && len(s.SavedTargets()) >= entry.MaxSavedTargets {
 		return "", fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d saved targets", entry.MaxSavedTargets).
 			WithHint("remove one: fleet target rm NAME")
 	}
+
 	s.PutSavedTarget(t)
 	s.storeRequest(entry.KindPutTarget, req.Name, &e.Authority)
 	return req.Name, nil
@@ -26,8 +28,12 @@ func putTarget(s *step, e *entry.PutTarget, op *fleet.Operator) (string, error) 
 // newTarget builds the row for a request applied at stamp.
 func newTarget(req *entry.PutTargetV1, op fleet.OperatorName, stamp int64) *fleet.SavedTarget {
 	return &fleet.SavedTarget{
-		Name: fleet.TargetName(req.Name), Description: req.Description, NodeSet: req.NodeSet, Selectors: req.Targets,
-		Operator: op, Modified: stamp,
+		Name:        fleet.TargetName(req.Name),
+		Description: req.Description,
+		NodeSet:     req.NodeSet,
+		Selectors:   req.Targets,
+		Operator:    op,
+		Modified:    stamp,
 	}
 }
 
@@ -48,6 +54,7 @@ func deleteTarget(s *step, e *entry.DeleteTarget, _ *fleet.Operator) (string, er
 	if t == nil {
 		return "", fleet.Errorf(fleet.NotFound, "saved target %q not found", req.Name).WithHint("list them with: fleet target ls")
 	}
+
 	s.DeleteSavedTarget(t)
 	if r := s.Request(entry.KindPutTarget, req.Name); r != nil {
 		s.DeleteRequest(r)

@@ -15,6 +15,7 @@ func genesis(s *step, e *entry.Genesis) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.PutTrust(t)
 	s.PutOperator(&p.Operator)
 	node := p.Node
@@ -37,12 +38,19 @@ func (s *step) readGenesis(signed []byte) (*identity.GenesisPayload, *identity.T
 	if err != nil {
 		return nil, nil, err
 	}
+
 	s.PutFleet(state.Fleet{
-		ID: s.fleet, Name: p.FleetName, Root: root, RootCertificate: p.RootCertificate,
-		Genesis: true, Signed: signed,
+		ID:              s.fleet,
+		Name:            p.FleetName,
+		Root:            root,
+		RootCertificate: p.RootCertificate,
+		Genesis:         true,
+		Signed:          signed,
 	})
 	s.PutGossipKeys(&state.GossipKeys{
-		Version: 1, Keys: []state.GossipKey{{N: 1, Key: p.GossipKey, Made: p.Node.Enrolled}}, Stepped: p.Node.Enrolled,
+		Version: 1,
+		Keys:    []state.GossipKey{{N: 1, Key: p.GossipKey, Made: p.Node.Enrolled}},
+		Stepped: p.Node.Enrolled,
 	})
 	return p, t, nil
 }
@@ -56,19 +64,24 @@ func trust(s *step, e *entry.Trust) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	current := s.Trust()
 	if !t.NewerThan(current.Epoch, current.Version) {
-		return nil, fleet.Errorf(fleet.Conflict, "trust.json of epoch %d, version %d cannot follow epoch %d, version %d", t.Epoch, t.Version, current.Epoch, current.Version)
+		return nil, fleet.Errorf(fleet.Conflict, "trust.json of epoch %d, version %d cannot follow epoch %d, version %d",
+			t.Epoch, t.Version, current.Epoch, current.Version)
 	}
 	for _, v := range t.Voters {
 		if r := s.Removal(v.Node); r != nil {
-			return nil, fleet.Errorf(fleet.Conflict, "trust.json version %d lists a voter that is no longer in the fleet: %s", t.Version, state.RemovedText(r)).
+			return nil, fleet.Errorf(fleet.Conflict,
+				"trust.json version %d lists a voter that is no longer in the fleet: %s", t.Version, state.RemovedText(r)).
 				WithHint("run fleet quorum add again without that host")
 		}
 	}
 	if err := current.CheckRoot(t.Succession); err != nil {
 		return nil, err
 	}
+
+	// Store it first: the steps below read the new voters and root key from the state.
 	s.PutTrust(t)
 	if e.Recovery != nil && t.Epoch > current.Epoch {
 		if err := s.recover(e.Recovery); err != nil {
@@ -92,15 +105,25 @@ func trust(s *step, e *entry.Trust) (any, error) {
 // changeRoot records a root key change in the audit trail. It also revokes all activations,
 // because their join tokens still trust the previous root key.
 func (s *step) changeRoot(before *identity.Trust) {
-	activations, approver := s.Activations(), "the previous key"
+	activations := s.Activations()
 	for _, a := range activations {
 		s.revokeActivation(a)
 	}
+
+	approver := "the previous key"
 	if s.Trust().Succession.ByVoters() {
 		approver = "all voters"
 	}
 	s.record(fleet.Activity{
-		Kind: fleet.AuditChange, Action: fleet.ActionChangeRoot, Outcome: fleet.OutcomeSuccess, Operator: fleet.RootOperator, Target: s.RootKey().Fingerprint(),
-		Detail: detail{"Previous": before.Succession.Key(s.Fleet().Root).Fingerprint(), "ApprovedBy": approver, "RevokedActivations": fmt.Sprint(len(activations))},
+		Kind:     fleet.AuditChange,
+		Action:   fleet.ActionChangeRoot,
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: fleet.RootOperator,
+		Target:   s.RootKey().Fingerprint(),
+		Detail: detail{
+			"Previous":           before.Succession.Key(s.Fleet().Root).Fingerprint(),
+			"ApprovedBy":         approver,
+			"RevokedActivations": fmt.Sprint(len(activations)),
+		},
 	})
 }
