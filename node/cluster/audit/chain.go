@@ -21,6 +21,8 @@ type span struct {
 	known bool         // hash is set
 }
 
+func (s span) contains(seq uint64) bool { return s.First <= seq && seq <= s.Last }
+
 // A chain locates damage in one file. It collapses each run of lines with an unbroken hash
 // chain into one piece, so an intact file of any size needs only one piece per span.
 type chain struct {
@@ -37,6 +39,7 @@ type chain struct {
 	problems []fleet.AuditProblem
 }
 
+// A piece is a run of chained audit lines, or a run of other text.
 type piece struct {
 	fleet.AuditRange     // zero for text that is not an audit line
 	line, lines      int // where it starts in the file, and its length
@@ -48,6 +51,14 @@ type piece struct {
 
 func (p *piece) lineOf(seq uint64) int { return p.line + int(seq-p.First) }
 
+// isStray reports whether p is unused, and is either other text or a single audit line.
+func (p *piece) isStray() bool {
+	if p.used {
+		return false
+	}
+	return p.First == 0 || p.lines == 1
+}
+
 // add takes the next line of the file, without its line feed.
 func (c *chain) add(line []byte, complete bool) {
 	c.line++
@@ -56,28 +67,69 @@ func (c *chain) add(line []byte, complete bool) {
 	if !ok || !complete {
 		seq = 0
 	}
-	var p *piece
-	if n := len(c.pieces); n > 0 && c.pieces[n-1].line+c.pieces[n-1].lines == c.line {
-		p = &c.pieces[n-1]
-	}
-	edge := slices.ContainsFunc(c.spans, func(s span) bool { return seq == s.First || seq == s.Last+1 })
-	if p == nil || (seq == 0) != (p.First == 0) || seq != 0 && (edge || seq != p.Last+1 || prev != p.hash) {
-		if c.overflow = c.overflow || len(c.pieces) == maxPieces; c.overflow {
+
+	p := c.openPiece()
+	if p == nil || !c.continues(p, seq, prev) {
+		if len(c.pieces) == maxPieces {
+			c.overflow = true
 			return
 		}
-		const opening = `{"Seq":`
-		cut := len(line) > 0 && bytes.HasPrefix([]byte(opening), line[:min(len(line), len(opening))]) && (!complete || !bytes.HasSuffix(line, []byte(`"}`)))
-		c.pieces = append(c.pieces, piece{AuditRange: fleet.AuditRange{First: seq}, line: c.line, prev: prev, good: seq - 1, cut: cut})
+		c.pieces = append(c.pieces, piece{
+			AuditRange: fleet.AuditRange{First: seq},
+			line:       c.line,
+			prev:       prev,
+			good:       seq - 1,
+			cut:        isTruncated(line, complete),
+		})
 		p = &c.pieces[len(c.pieces)-1]
 	}
-	p.lines, p.Last, p.hash = p.lines+1, seq, fleet.Sum(line)
-	if seq != 0 && p.bad == 0 && c.original != nil {
-		if same, known := c.original(seq, p.hash); same {
-			p.good = seq
-		} else if known {
-			p.bad = seq
-		}
+	p.lines++
+	p.Last = seq
+	p.hash = fleet.Sum(line)
+
+	// Only the first altered line matters, because it changes the hashes of all later ones.
+	if seq == 0 || p.bad != 0 || c.original == nil {
+		return
 	}
+	if same, known := c.original(seq, p.hash); same {
+		p.good = seq
+	} else if known {
+		p.bad = seq
+	}
+}
+
+// openPiece returns the piece that ends right before the current line, or nil.
+func (c *chain) openPiece() *piece {
+	if len(c.pieces) == 0 {
+		return nil
+	}
+	p := &c.pieces[len(c.pieces)-1]
+	if p.line+p.lines != c.line {
+		return nil
+	}
+	return p
+}
+
+// continues reports whether a line extends p. seq is 0 for text that is not an audit line.
+func (c *chain) continues(p *piece, seq uint64, prev fleet.Digest) bool {
+	if seq == 0 || p.First == 0 {
+		// Other text never shares a piece with audit lines.
+		return seq == 0 && p.First == 0
+	}
+
+	// Spans are verified separately, so no piece crosses the edge of one.
+	atEdge := slices.ContainsFunc(c.spans, func(s span) bool { return seq == s.First || seq == s.Last+1 })
+	return !atEdge && seq == p.Last+1 && prev == p.hash
+}
+
+// isTruncated reports whether a line starts like an audit line, but does not end like one.
+func isTruncated(line []byte, complete bool) bool {
+	const opening = `{"Seq":`
+	start := line[:min(len(line), len(opening))]
+	if len(start) == 0 || !bytes.HasPrefix([]byte(opening), start) {
+		return false
+	}
+	return !complete || !bytes.HasSuffix(line, []byte(`"}`))
 }
 
 func (c *chain) report(line int, format string, args ...any) {
@@ -91,10 +143,12 @@ func (c *chain) finish() (before fleet.Digest, known bool) {
 		c.report(c.pieces[1].line, "damaged throughout: the chain breaks here and in over %d other places", maxPieces-2)
 		return before, false
 	}
+
 	after := len(c.pieces)
 	for _, s := range slices.Backward(c.spans) {
 		before, known, after = c.follow(s, after)
 	}
+
 	for _, p := range c.pieces {
 		switch {
 		case p.used:
@@ -104,6 +158,7 @@ func (c *chain) finish() (before fleet.Digest, known bool) {
 			c.report(p.line, "inserted: Seq %s does not belong here", p.AuditRange)
 		}
 	}
+
 	slices.SortStableFunc(c.problems, func(a, b fleet.AuditProblem) int { return cmp.Compare(a.Line, b.Line) })
 	return before, known
 }
@@ -111,7 +166,8 @@ func (c *chain) finish() (before fleet.Digest, known bool) {
 // follow verifies a span backward, because each line contains the hash of the previous one.
 // The argument after is the index of the piece that follows the span.
 func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first int) {
-	want, known, proven := s.hash, s.known, true
+	want, known := s.hash, s.known // the expected hash of line seq
+	proven = true                  // want does not come from an edited line
 	for seq := s.Last; seq >= s.First; {
 		i := c.find(s.First, seq, want, after)
 		if i < 0 || c.pieces[i].Last < seq {
@@ -120,9 +176,11 @@ func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first in
 				lost.First = c.pieces[i].Last + 1
 			}
 			c.reportLost(lost, i, after)
-			seq, known = lost.First-1, false
+			seq = lost.First - 1
+			known = false
 			continue
 		}
+
 		p := &c.pieces[i]
 		p.used = true
 		if p.Last > seq {
@@ -130,23 +188,30 @@ func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first in
 			known = false
 		}
 		if i > after {
+			// Either piece could have moved. Report the shorter one.
 			moved := p
 			if c.pieces[after].lines < p.lines {
 				moved = &c.pieces[after]
 			}
 			c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
 		}
-		differs, edited := known && p.hash != want, p.bad != 0 && p.bad <= seq
+
+		differs := known && p.hash != want
+		edited := p.bad != 0 && p.bad <= seq
 		switch {
 		case edited && p.bad < seq:
 			c.report(p.lineOf(p.good+1), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
 				fleet.AuditRange{First: p.good + 1, Last: p.bad}, seq)
-		case edited || differs && proven:
+		case edited, differs && proven:
 			c.report(p.lineOf(seq), "edited: Seq %d does not match its hash", seq)
 		case differs && p.good != seq:
 			c.report(p.lineOf(seq), "possibly edited: Seq %d does not match the hash in the next line, which was edited", seq)
 		}
-		seq, want, known, proven, after = p.First-1, p.prev, true, !edited && !differs, i
+
+		seq = p.First - 1
+		want, known = p.prev, true
+		proven = !edited && !differs
+		after = i
 	}
 	return want, known && proven, after
 }
@@ -155,11 +220,17 @@ func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first in
 func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
 	best := -1
 	for i := range c.pieces {
-		switch p := &c.pieces[i]; {
-		case p.used || p.First < first || p.First > seq:
-		case p.Last == seq && p.hash == want:
+		p := &c.pieces[i]
+		if p.used || p.First < first || p.First > seq {
+			continue
+		}
+		if p.Last == seq && p.hash == want {
 			return i
-		case best < 0, min(p.Last, seq) > c.pieces[best].Last, p.Last >= seq && i < after:
+		}
+
+		endsCloser := best < 0 || min(p.Last, seq) > c.pieces[best].Last
+		holdsInOrder := p.Last >= seq && i < after
+		if endsCloser || holdsInOrder {
 			best = i
 		}
 	}
@@ -169,15 +240,18 @@ func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
 // reportLost reports a range of missing lines that belongs between the pieces at the indexes
 // before and after.
 func (c *chain) reportLost(lost fleet.AuditRange, before, after int) {
-	if i := after - 1; i >= 0 && i != before && !c.pieces[i].used && (c.pieces[i].First == 0 || c.pieces[i].lines == 1) {
+	// Stray text in the place of the missing lines is reported as what is left of them.
+	if i := after - 1; i >= 0 && i != before && c.pieces[i].isStray() {
 		p := &c.pieces[i]
-		if p.used = true; p.cut {
+		p.used = true
+		if p.cut {
 			c.report(p.line, "truncated: Seq %s is incomplete", lost)
 		} else {
 			c.report(p.line, "edited: this should be Seq %s", lost)
 		}
 		return
 	}
+
 	if after == len(c.pieces) {
 		c.report(c.line+1, fleet.ReasonLinesRemoved+"Seq %s is missing at the end of the file", lost)
 	} else {

@@ -18,35 +18,47 @@ import (
 // catchUp is how long a check waits for this voter to apply the requested audit line.
 const catchUp = 15 * time.Second
 
+// A copySource passes other voters' copies of segment k to enough, until that returns true.
+type copySource func(ctx context.Context, k uint64, enough func(text []byte) bool)
+
+// A repairFunc handles the damaged file of segment k. original is nil if there is no intact copy.
+type repairFunc func(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment)
+
 // CheckOn has a voter, which may be this one, check its files or sign a checkpoint. key is
 // this voter's quorum key.
-func (k *Maintainer) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.PrivateKey, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
-	if voter != k.host.ID() {
-		return rpc.MethodCheckAudit.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+func (m *Maintainer) CheckOn(ctx context.Context, voter fleet.NodeID, key identity.PrivateKey,
+	req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+	if voter != m.host.ID() {
+		return rpc.MethodCheckAudit.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 	}
-	if err := k.awaitLine(ctx, req.Head); err != nil {
+	if err := m.awaitLine(ctx, req.Head); err != nil {
 		return nil, err
 	}
-	head := func() state.Audit { return k.host.Store().Audit() }
+
+	head := func() state.Audit { return m.host.Store().Audit() }
 	if req.Export == (fleet.AuditRange{}) {
-		return k.CheckFiles(ctx, req.Head, head, k.copiesOf)
+		return m.CheckFiles(ctx, req.Head, head, m.copiesOf)
 	}
-	point, err := k.Checkpoint(ctx, k.host.Store().Fleet().ID, head(), req.Export, req.Gaps)
+
+	point, err := m.Checkpoint(ctx, m.host.Store().Fleet().ID, head(), req.Export, req.Gaps)
 	if err != nil {
 		return nil, err
 	}
 	return &rpc.CheckAuditResponse{Signature: key.Sign(identity.UseAudit, point.Encode())}, nil
 }
 
-func (k *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
+// awaitLine waits up to catchUp for the replicated state to reach line seq.
+func (m *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
 	late := time.NewTimer(catchUp)
 	defer late.Stop()
+
 	for {
-		store := k.host.Store()
+		store := m.host.Store()
 		grown := store.WatchAudit()
 		if store.Audit().Seq >= seq {
 			return nil
 		}
+
 		select {
 		case <-grown:
 		case <-store.Abandoned():
@@ -60,9 +72,9 @@ func (k *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
 
 // copiesOf fetches segment n from each of the other voters and passes it to the callback,
 // until the callback returns true.
-func (k *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
-	for _, voter := range k.host.OtherVoters() {
-		resp, err := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
+func (m *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
+	for _, voter := range m.host.OtherVoters() {
+		resp, err := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if err == nil && enough(resp.Lines) {
 			return
 		}
@@ -74,11 +86,12 @@ func (k *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []
 // chain starts. The argument compared is the number of a line whose hash to include in the
 // response.
 func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() state.Audit,
-	copies func(ctx context.Context, k uint64, enough func(text []byte) bool)) (*rpc.CheckAuditResponse, error) {
+	copies copySource) (*rpc.CheckAuditResponse, error) {
 	resp, err := s.checkFiles(ctx, compared, current(), current, copies, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	evidence, unrepaired := s.damage()
 	if len(resp.Problems)+unrepaired > 0 {
 		s.checkSoon()
@@ -89,75 +102,117 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 	return resp, nil
 }
 
-// checkFiles verifies the files up to head, and calls repair, if not nil, for each damaged
-// one. The last argument of repair is nil if there is no intact copy.
+// checkFiles verifies the files up to head, and calls repair, if not nil, for each damaged one.
 func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audit, current func() state.Audit,
-	copies func(ctx context.Context, k uint64, enough func(text []byte) bool),
-	repair func(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment)) (*rpc.CheckAuditResponse, error) {
-	resp := &rpc.CheckAuditResponse{}
+	copies copySource, repair repairFunc) (*rpc.CheckAuditResponse, error) {
 	if err := s.Flush(); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the voter cannot write its audit trail: %w", err)
 	}
 	s.scan()
-	var top uint64
+
+	var headSegment uint64
 	if head.Seq > 0 {
-		top, _ = locate(head.Seq)
+		headSegment, _ = locate(head.Seq)
 	}
-	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= top }) // files beyond head are new or forged
-	slices.Reverse(order)
-	for k := top + 1; head.Seq > 0 && k > 0 && (k > top || FirstLine(k) > s.Start()); k-- {
-		order = append(order, k-1)
-	}
-	want, known := head.Hash, true
-	var absent fleet.AuditRange // the lines of the missing files that were reported last
-	for _, k := range order {
+
+	resp := &rpc.CheckAuditResponse{}
+	var missing missingFiles
+
+	// Only the hash in the replicated state is trusted. Each file then proves the last hash of
+	// the file before it.
+	lastHash, known := head.Hash, true
+	for _, k := range s.checkOrder(head.Seq, headSegment) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		f := s.readForCheck(k, head.Seq, current, repair != nil)
-		if k > top {
-			addProblems(resp, f.path, f.check(nil, nil).problems, false)
+
+		checked := s.readForCheck(k, head.Seq, current, repair != nil)
+		if k > headSegment {
+			// readForCheck dropped the new lines, so any text that remains does not belong here.
+			addProblems(resp, checked.path, checked.check(nil, nil).problems, false)
 			continue
 		}
-		due := span{fleet.AuditRange{Last: min(head.Seq, FirstLine(k+1)-1)}, want, known}
-		due.First = min(max(FirstLine(k), s.Start()), due.Last)
-		c, lines, repairable := f.check([]span{due}, nil), parseSegment(k, f.text), false
-		if len(c.problems) > 0 || f.err != nil {
-			if FirstLine(k+1) <= s.Start() && k < top {
+
+		expected := span{hash: lastHash, known: known}
+		expected.Last = min(head.Seq, FirstLine(k+1)-1)
+		expected.First = min(max(FirstLine(k), s.Start()), expected.Last)
+		result := checked.check([]span{expected}, nil)
+		lines := parseSegment(k, checked.text)
+
+		repairable := false
+		if len(result.problems) > 0 || checked.err != nil {
+			if FirstLine(k+1) <= s.Start() && k < headSegment {
 				break // it expired during the check
 			}
-			if lines, repairable = s.original(ctx, k, due, lines, copies); lines != nil {
-				c = f.check([]span{due}, lines)
-				c.before, c.known = PrevOf(lines.line(due.First))
-			}
-			if f.err != nil && !errors.Is(f.err, fs.ErrNotExist) {
-				c.problems = append(c.problems, fleet.AuditProblem{Message: fmt.Sprintf("unreadable: %.200s", errors.Unwrap(f.err))})
-			}
+			lines, repairable = s.original(ctx, k, expected, lines, copies)
+			result = checked.diagnose(result, expected, lines)
 			if repair != nil {
-				repair(k, f, c.problems, lines)
+				repair(k, checked, result.problems, lines)
 			}
 		}
-		if want, known = c.before, c.known; lines != nil && due.known && due.First <= compared && compared <= due.Last {
+		lastHash, known = result.before, result.known
+
+		verified := lines != nil && expected.known
+		if verified && expected.contains(compared) {
 			resp.Hash = fleet.Sum(lines.line(compared))
 		}
-		switch last := len(resp.Problems) - 1; {
-		case errors.Is(f.err, fs.ErrNotExist) && absent.First == due.Last+1 && resp.More == 0 && resp.Problems[last].Repairable == repairable:
-			absent.First = due.First
-			resp.Problems[last].File, resp.Problems[last].Message = f.path, fmt.Sprintf("missing: this file and later ones, with Seq %s", absent)
-			continue
-		case errors.Is(f.err, fs.ErrNotExist):
-			absent = due.AuditRange
-			c.problems = []fleet.AuditProblem{{Message: fmt.Sprintf("missing: the file with Seq %s", absent)}}
+
+		if errors.Is(checked.err, fs.ErrNotExist) {
+			missing.report(resp, checked.path, expected.AuditRange, repairable)
+		} else {
+			addProblems(resp, checked.path, result.problems, repairable)
 		}
-		addProblems(resp, f.path, c.problems, repairable)
 	}
+
 	resp.First = s.Start()
 	return resp, nil
 }
 
+// checkOrder returns the segments to check, newest first: those after headSegment, which are new
+// or forged, and then all that this voter retains, whether or not their files exist.
+func (s *Store) checkOrder(head, headSegment uint64) []uint64 {
+	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= headSegment })
+	slices.Reverse(order)
+	if head == 0 {
+		return order
+	}
+
+	order = append(order, headSegment)
+	for k := headSegment; k > 0 && FirstLine(k) > s.Start(); k-- {
+		order = append(order, k-1)
+	}
+	return order
+}
+
+// missingFiles reports a run of adjacent missing files as one problem.
+type missingFiles struct {
+	run fleet.AuditRange // the lines of the run that was reported last
+}
+
+// report adds a missing file to resp. Files must be reported newest first.
+func (m *missingFiles) report(resp *rpc.CheckAuditResponse, path string, lines fleet.AuditRange, repairable bool) {
+	// Once resp is full, its last problem may not be that of the run.
+	if m.run.First == lines.Last+1 && resp.More == 0 {
+		last := &resp.Problems[len(resp.Problems)-1]
+		if last.Repairable == repairable {
+			m.run.First = lines.First
+			last.File = path
+			last.Message = fmt.Sprintf("missing: this file and later ones, with Seq %s", m.run)
+			return
+		}
+	}
+
+	m.run = lines
+	problem := fleet.AuditProblem{Message: fmt.Sprintf("missing: the file with Seq %s", lines)}
+	addProblems(resp, path, []fleet.AuditProblem{problem}, repairable)
+}
+
+// addProblems adds the problems of a file to resp. Those over the limit are only counted.
 func addProblems(resp *rpc.CheckAuditResponse, path string, problems []fleet.AuditProblem, repairable bool) {
 	for _, p := range problems {
-		if p.File, p.Repairable = path, repairable; len(resp.Problems) < maxProblems {
+		p.File = path
+		p.Repairable = repairable
+		if len(resp.Problems) < maxProblems {
 			resp.Problems = append(resp.Problems, p)
 		} else {
 			resp.More++
@@ -172,21 +227,34 @@ type checkedFile struct {
 	err  error
 }
 
+// readForCheck reads the file of segment k, and drops the lines that were appended after head.
 func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
-	inMemory := s.inMemory(k)                                      // read memory before the state, because a line leaves memory only after the state has it
-	if allowTorn && !s.file(k).compressed && inMemory.end() == 0 { // a crash may have left a partial last line
+
+	// Read memory before the state, because a line leaves memory only after the state has it.
+	inMemory := s.inMemory(k)
+	if allowTorn && !s.file(k).compressed && inMemory.end() == 0 {
+		// A crash may have left a partial last line.
 		f.text = f.text[:bytes.LastIndexByte(f.text, '\n')+1]
 	}
 	applied := current().Seq
-	for newer := applied + SegmentLines; bytes.HasSuffix(f.text, []byte("\n")); {
+
+	// Drop lines from the end. Anything unexpected stays, so that the check reports it.
+	following := applied + SegmentLines
+	for bytes.HasSuffix(f.text, []byte("\n")) {
 		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
 		line := f.text[start : len(f.text)-1]
 		seq := SeqOf(line)
-		if in, at := locate(seq); seq <= head || seq >= newer || in != k || seq > applied && !bytes.Equal(line, inMemory[at]) {
-			break
+		in, at := locate(seq)
+		if seq <= head || seq >= following || in != k {
+			break // not new, out of order, or in the wrong file
 		}
-		f.text, newer = f.text[:start], seq
+		if seq > applied && !bytes.Equal(line, inMemory[at]) {
+			break // the log has not produced this line
+		}
+
+		f.text = f.text[:start]
+		following = seq
 	}
 	return f
 }
@@ -202,20 +270,25 @@ func (s *Store) inMemory(k uint64) *segment {
 	return &lines
 }
 
+// A fileCheck is the result of checking one file.
 type fileCheck struct {
 	problems []fleet.AuditProblem
 	before   fleet.Digest // the hash of the line before the file
 	known    bool
 }
 
-func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
-	c := chain{spans: due}
+// check verifies that the file holds exactly the expected lines. original may be nil.
+func (f checkedFile) check(expected []span, original *segment) (result fileCheck) {
+	c := chain{spans: expected}
 	if original != nil {
 		c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
-			known = due[0].First <= seq && seq <= due[0].Last
-			return known && hash == fleet.Sum(original.line(seq)), known
+			if !expected[0].contains(seq) {
+				return false, false
+			}
+			return hash == fleet.Sum(original.line(seq)), true
 		}
 	}
+
 	for line := range bytes.Lines(f.text) {
 		c.add(bytes.CutSuffix(line, []byte("\n")))
 	}
@@ -224,19 +297,39 @@ func (f checkedFile) check(due []span, original *segment) (result fileCheck) {
 	return result
 }
 
+// diagnose refines the result for a damaged file. The original lines, if not nil, show where the
+// damage starts, and prove the hash of the line before the file.
+func (f checkedFile) diagnose(result fileCheck, expected span, original *segment) fileCheck {
+	if original != nil {
+		result = f.check([]span{expected}, original)
+		result.before, result.known = PrevOf(original.line(expected.First))
+	}
+	if f.err != nil && !errors.Is(f.err, fs.ErrNotExist) {
+		message := fmt.Sprintf("unreadable: %.200s", errors.Unwrap(f.err))
+		result.problems = append(result.problems, fleet.AuditProblem{Message: message})
+	}
+	return result
+}
+
 // original returns the lines that a damaged file should hold, or nil. repairable is true if
 // they all came from memory or from other voters, and none from the damaged file.
-func (s *Store) original(ctx context.Context, k uint64, due span, own *segment,
-	copies func(context.Context, uint64, func([]byte) bool)) (_ *segment, repairable bool) {
-	if !due.known {
+func (s *Store) original(ctx context.Context, k uint64, expected span, own *segment,
+	copies copySource) (_ *segment, repairable bool) {
+	if !expected.known {
 		return nil, false // there is no trusted hash to verify copies against
 	}
-	lines, first, last := new(segment), int(due.First-FirstLine(k)), int(due.Last-FirstLine(k))
+
+	// Verified lines accumulate, so several incomplete copies can make an intact one.
+	lines := new(segment)
+	first := int(expected.First - FirstLine(k))
+	last := int(expected.Last - FirstLine(k))
 	intactWith := func(more *segment) bool {
-		lines.merge(more, last, due.hash, true)
-		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == due.hash
+		lines.merge(more, last, expected.hash, true)
+		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == expected.hash
 	}
-	if repairable = intactWith(s.inMemory(k)); !repairable {
+
+	repairable = intactWith(s.inMemory(k))
+	if !repairable {
 		copies(ctx, k, func(text []byte) bool {
 			repairable = intactWith(parseSegment(k, text))
 			return repairable

@@ -42,9 +42,11 @@ func (p *Checkpoint) Encode() []byte {
 
 // spans returns the ranges between the gaps, or nil if the checkpoint is invalid or has no lines.
 func (p *Checkpoint) spans() (all []span) {
-	if p.Seq.First == 0 || p.Seq.First > p.Seq.Last || p.Seq.Last >= 1<<63 || len(p.Gaps) > maxGaps {
+	validRange := p.Seq.First != 0 && p.Seq.First <= p.Seq.Last && p.Seq.Last < 1<<63
+	if !validRange || len(p.Gaps) > maxGaps {
 		return nil
 	}
+
 	next := p.Seq.First
 	for _, gap := range p.Gaps {
 		if gap.First < next || gap.Last < gap.First || gap.Last > p.Seq.Last {
@@ -75,9 +77,12 @@ func markOf(hash fleet.Digest) string { return hex.EncodeToString(hash[:markDigi
 // Gaps returns the lines of a range that this voter lacks.
 func (s *Store) Gaps(ctx context.Context, r fleet.AuditRange) ([]fleet.AuditRange, error) {
 	var gaps []fleet.AuditRange
-	err := s.walk(ctx, r, func(gap fleet.AuditRange) { gaps = append(gaps, gap) }, func(uint64, []byte) error { return nil })
+	addGap := func(gap fleet.AuditRange) { gaps = append(gaps, gap) }
+	skipLine := func(uint64, []byte) error { return nil }
+	err := s.walk(ctx, r, addGap, skipLine)
 	if err == nil && len(gaps) > maxGaps {
-		return nil, fleet.Errorf(fleet.TooLarge, "the audit trail has %d gaps in this period, and an export can declare %d", len(gaps), maxGaps).
+		return nil, fleet.Errorf(fleet.TooLarge,
+			"the audit trail has %d gaps in this period, and an export can declare %d", len(gaps), maxGaps).
 			WithHint("export a shorter period")
 	}
 	return gaps, err
@@ -85,24 +90,31 @@ func (s *Store) Gaps(ctx context.Context, r fleet.AuditRange) ([]fleet.AuditRang
 
 // Checkpoint describes the lines of a range outside the gaps. It fails unless this voter has
 // them all, and its chain is unbroken from the first of them to head, apart from missing lines.
-func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r fleet.AuditRange, gaps []fleet.AuditRange) (*Checkpoint, error) {
+func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r fleet.AuditRange,
+	gaps []fleet.AuditRange) (*Checkpoint, error) {
 	p := &Checkpoint{Format: 1, FleetId: id, Seq: r, Gaps: gaps}
 	spans := p.spans()
 	if spans == nil || r.Last > head.Seq {
 		return nil, fleet.Errorf(fleet.NotFound, "the audit trail has no lines in this period")
 	}
+
 	var marks []byte
 	var links linkCheck
 	next := spans[0].First
+
+	// Read past the range up to head, because only the hash of head is in the replicated state.
 	err := s.Read(ctx, next, head.Seq, func(seq uint64, line []byte) error {
-		if links.add(seq, line); seq == head.Seq && links.hash != head.Hash {
+		links.add(seq, line)
+		if seq == head.Seq && links.hash != head.Hash {
 			links.fail(seq)
 		}
 		if links.damaged != 0 {
 			k, _ := locate(links.damaged)
 			s.suspect(k)
-			return fleet.Errorf(fleet.Conflict, "the audit trail is damaged near Seq %d", links.damaged).WithHint("locate the damage with: fleet audit verify")
+			return fleet.Errorf(fleet.Conflict, "the audit trail is damaged near Seq %d", links.damaged).
+				WithHint("locate the damage with: fleet audit verify")
 		}
+
 		if len(spans) == 0 || seq != next {
 			return nil
 		}
@@ -112,13 +124,18 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 			}
 			marks = append(marks, markOf(links.hash)...)
 		}
-		if next++; seq == spans[0].Last {
-			if p.Hashes, spans = append(p.Hashes, links.hash.String()), spans[1:]; len(spans) > 0 {
+
+		next++
+		if seq == spans[0].Last {
+			p.Hashes = append(p.Hashes, links.hash.String())
+			spans = spans[1:]
+			if len(spans) > 0 {
 				next = spans[0].First
 			}
 		}
 		return nil
 	})
+
 	if err == nil && len(spans) > 0 {
 		err = fleet.Errorf(fleet.NotFound, "the audit trail lacks Seq %d", next)
 	}
@@ -147,14 +164,17 @@ func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
 	fail := func(format string, args ...any) (*verifiedCheckpoint, error) {
 		return nil, fleet.Errorf(fleet.Invalid, format, args...)
 	}
+
+	// Read the format leniently first, so that the fields of a later format are not reported as an edit.
 	var version struct{ Checkpoint struct{ Format int } }
 	if err := json.Unmarshal(line, &version); err != nil {
 		return fail("the checkpoint is truncated or was edited: %v", err)
-	} else if format := version.Checkpoint.Format; format != 1 {
+	}
+	if format := version.Checkpoint.Format; format != 1 {
 		return fail("the checkpoint has format %d; this release supports format 1", format)
 	}
+
 	var signed SignedCheckpoint
-	var p Checkpoint
 	if err := wire.StrictJSON(line, &signed); err != nil {
 		return fail("the checkpoint was edited: %v", err)
 	}
@@ -166,6 +186,7 @@ func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
 	if err != nil {
 		return fail("the checkpoint was edited: %v", err)
 	}
+
 	var signers []fleet.NodeID
 	for _, v := range trust.Voters {
 		if identity.Verify(v.Key, identity.UseAudit, signed.Checkpoint, signed.Signatures[v.Node]) {
@@ -173,15 +194,19 @@ func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
 		}
 	}
 	if len(signers) < trust.K || len(signers) < len(signed.Signatures) {
-		return fail("the checkpoint was edited: %d of its %d signatures are valid, and it needs %d", len(signers), len(signed.Signatures), trust.K)
+		return fail("the checkpoint was edited: %d of its %d signatures are valid, and it needs %d",
+			len(signers), len(signed.Signatures), trust.K)
 	}
+
+	var p Checkpoint
 	err = wire.StrictJSON(signed.Checkpoint, &p)
 	spans := p.spans()
 	if err != nil || p.FleetId != trust.Fleet || spans == nil || len(spans) != len(p.Hashes) {
 		return fail("the checkpoint is signed, but invalid")
 	}
 	for i := range spans {
-		if spans[i].hash, err = fleet.ParseDigest(p.Hashes[i]); err != nil {
+		spans[i].hash, err = fleet.ParseDigest(p.Hashes[i])
+		if err != nil {
 			return fail("the checkpoint is signed, but invalid")
 		}
 		spans[i].known = true

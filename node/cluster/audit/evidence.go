@@ -33,6 +33,7 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 		if !complete || bytes.IndexByte(line, 0) >= 0 { // zeros are blocks that were never written
 			break
 		}
+
 		c.line++
 		seq := SeqOf(line)
 		in, at := locate(seq)
@@ -41,9 +42,11 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 			continue
 		}
 		if i := slices.IndexFunc(logged[next:at], func(line []byte) bool { return line != nil }); i >= 0 {
-			c.report(c.line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1})
+			missing := fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1}
+			c.report(c.line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
 		}
-		if next = at + 1; !bytes.Equal(line, lines[at]) {
+		next = at + 1
+		if !bytes.Equal(line, lines[at]) {
 			c.report(c.line, "edited: Seq %d does not match its hash", seq)
 		}
 	}
@@ -61,6 +64,7 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 	if err != nil {
 		return err
 	}
+
 	dir := filepath.Join(s.dir, evidenceDir)
 	if len(s.scanEvidence()) >= maxEvidence {
 		return nil
@@ -68,13 +72,16 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	report, err := json.Marshal(problems[:min(len(problems), maxProblems)])
 	if err != nil {
 		return err
 	}
 	kept := filepath.Join(dir, markOf(fleet.Sum(text))+"-"+filepath.Base(path))
 	defer s.scanEvidence()
-	return cmp.Or(private.Replace(kept+reportSuffix, report, 0o600), private.Replace(kept, text, 0o600))
+	reportErr := private.Replace(kept+reportSuffix, report, 0o600)
+	copyErr := private.Replace(kept, text, 0o600)
+	return cmp.Or(reportErr, copyErr)
 }
 
 // scanEvidence lists the copies, and deletes the reports of deleted ones. The caller holds s.disk.
@@ -83,12 +90,16 @@ func (s *Store) scanEvidence() (paths []string) {
 	entries, _ := os.ReadDir(dir) // the directory rarely exists
 	for _, e := range entries {
 		path, isReport := strings.CutSuffix(filepath.Join(dir, e.Name()), reportSuffix)
-		if isReport && !slices.Contains(paths, path) { // a copy sorts before its report
-			_ = remove(path + reportSuffix) // the next scan tries again
-		} else if !isReport && (strings.HasSuffix(path, ".jsonl") || strings.HasSuffix(path, ".jsonl.zst")) {
+		switch {
+		case isReport:
+			if !slices.Contains(paths, path) { // a copy sorts before its report
+				_ = remove(path + reportSuffix) // the next scan tries again
+			}
+		case strings.HasSuffix(path, ".jsonl"), strings.HasSuffix(path, ".jsonl.zst"):
 			paths = append(paths, path)
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.evidence = paths

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -28,67 +27,103 @@ type fillPass struct {
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
 // against the one after it. It returns the unreachable voters that may have more.
-func (k *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
-	f := &fillPass{head: k.host.Store().Audit(), voters: slices.Clone(k.host.OtherVoters())}
-	if f.head.Seq == 0 {
+func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
+	pass := &fillPass{head: m.host.Store().Audit(), voters: slices.Clone(m.host.OtherVoters())}
+	if pass.head.Seq == 0 {
 		return nil
 	}
-	newest, last := locate(f.head.Seq)
-	oldest, _ := locate(k.Start())
-	segments := k.Segments()
+
+	newest, _ := locate(pass.head.Seq)
+	oldest, _ := locate(m.Start())
+	held := m.Segments()
 	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
 		n := next - 1
-		switch own := k.file(n); {
-		case own.compressed, time.Since(k.lacking[n]) < refetchInterval:
+		if !m.shouldFill(n, pass.head.Seq) {
 			continue
-		case n < newest && own.size == 0 && k.file(next).size == 0:
-			continue // a copy cannot be verified without the next segment
-		case n == newest && k.verified && own.size > 0 && k.has(n, last):
-			continue // k.watch repairs damage to the open file
 		}
-		before := f.copied
-		whole, err := k.fillSegment(ctx, f, n)
+
+		copiedBefore := pass.copied
+		whole, err := m.fillSegment(ctx, pass, n)
 		if err != nil {
-			k.setErr(err)
+			m.setErr(err)
 			return nil // after a disk error, copies from other voters could not be stored either
 		}
-		if f.copied > before {
-			delete(k.lacking, n-1) // the previous segment's last line may be verifiable now
+		grew := pass.copied > copiedBefore
+		if grew {
+			delete(m.lacking, n-1) // the previous segment's last line may be verifiable now
 		}
+
 		switch {
 		case whole:
-			k.verified = k.verified || n == newest
-		case len(f.unreachable) > 0:
-			missed = f.unreachable
+			m.verified = m.verified || n == newest
+		case len(pass.unreachable) > 0:
+			missed = pass.unreachable
 		default:
-			k.lacking[n] = time.Now()
+			m.lacking[n] = time.Now()
 		}
-		if f.copied > before && (len(segments) == 0 || n <= segments[0]) && (k.expired(n) || k.Used() > k.room()) {
-			if err := k.StartAt(FirstLine(n)); err != nil {
-				k.log.Warn("cannot record where the audit trail starts", "err", err)
-			}
+
+		// Do not go on to copy older segments that trim would delete.
+		isOldest := len(held) == 0 || n <= held[0]
+		if grew && isOldest && m.atRetentionLimit(n) {
+			m.advanceStart(FirstLine(n))
 			break
 		}
 	}
-	// Lines that every other voter has deleted do not count as missing.
-	if len(f.unreachable) == 0 && f.start > k.Start() && f.start == k.firstHeld(ctx) {
-		if err := k.StartAt(f.start); err != nil {
-			k.log.Warn("cannot record where the audit trail starts", "err", err)
-		}
-	}
-	if k.Err() != nil {
-		k.Sync() // clears the error of an earlier pass
-	}
-	if f.copied > 0 {
-		if _, unrepaired := k.damage(); unrepaired > 0 {
-			k.checkSoon()
-		}
-		k.Notes.Add(fleet.Activity{
-			Kind: fleet.AuditEvent, Action: fleet.ActionCopyAudit, Outcome: fleet.OutcomeSuccess,
-			Hosts: raftfsm.AuditHosts(k.host.Store().View, k.host.ID()), Detail: map[string]string{"Lines": fmt.Sprint(f.copied)},
-		})
-	}
+
+	m.finishFill(ctx, pass)
 	return missed
+}
+
+// shouldFill reports whether to try to complete segment n now. head is the trail's last line.
+func (m *Maintainer) shouldFill(n, head uint64) bool {
+	newest, last := locate(head)
+	own := m.file(n)
+	switch {
+	case own.compressed, time.Since(m.lacking[n]) < refetchInterval:
+		return false
+	case n < newest && own.size == 0 && m.file(n+1).size == 0:
+		return false // a copy cannot be verified without the next segment
+	case n == newest && m.verified && own.size > 0 && m.has(n, last):
+		return false // watch repairs damage to the open file
+	}
+	return true
+}
+
+// atRetentionLimit reports whether the segments before n are too old or would not fit.
+func (m *Maintainer) atRetentionLimit(n uint64) bool {
+	return m.expired(n) || m.Used() > m.room()
+}
+
+// advanceStart is like StartAt, but only logs a failure.
+func (m *Maintainer) advanceStart(seq uint64) {
+	if err := m.StartAt(seq); err != nil {
+		m.log.Warn("cannot record where the audit trail starts", "err", err)
+	}
+}
+
+// finishFill records the results of a pass.
+func (m *Maintainer) finishFill(ctx context.Context, pass *fillPass) {
+	// Lines that every other voter has deleted do not count as missing.
+	if len(pass.unreachable) == 0 && pass.start > m.Start() && pass.start == m.firstHeld(ctx) {
+		m.advanceStart(pass.start)
+	}
+	if m.Err() != nil {
+		m.Sync() // clears the error of an earlier pass
+	}
+	if pass.copied == 0 {
+		return
+	}
+
+	if _, unrepaired := m.damage(); unrepaired > 0 {
+		m.checkSoon()
+	}
+	m.Notes.Add(fleet.Activity{
+		Kind:    fleet.AuditEvent,
+		Action:  fleet.ActionCopyAudit,
+		Outcome: fleet.OutcomeSuccess,
+		Hosts:   raftfsm.AuditHosts(m.host.Store().View, m.host.ID()),
+		Detail:  map[string]string{"Lines": fmt.Sprint(pass.copied)},
+	})
 }
 
 // firstHeld returns the first line that this voter has, or 0.
@@ -103,31 +138,43 @@ func (s *Store) firstHeld(ctx context.Context) (first uint64) {
 // has reports whether this voter has the lines of a segment up to a position.
 func (s *Store) has(k uint64, last int) bool {
 	first := min(s.firstKept(k), last)
-	return s.fromMemory(k, first, last) != nil || !slices.ContainsFunc(s.segment(k)[first:last+1], func(line []byte) bool { return line == nil })
+	if s.fromMemory(k, first, last) != nil {
+		return true
+	}
+	lines := s.segment(k)[first : last+1]
+	return !slices.ContainsFunc(lines, func(line []byte) bool { return line == nil })
 }
 
 // fillSegment fetches a segment from one voter after another until it is complete.
-func (k *Maintainer) fillSegment(ctx context.Context, f *fillPass, n uint64) (whole bool, err error) {
-	last, want := SegmentLines-1, f.head.Hash
-	if newest, at := locate(f.head.Seq); n == newest {
+func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) (whole bool, err error) {
+	last := SegmentLines - 1
+	want := pass.head.Hash
+	if newest, at := locate(pass.head.Seq); n == newest {
 		last = at
 	} else {
-		want, _ = PrevOf(k.segment(n + 1)[0])
+		want, _ = PrevOf(m.segment(n + 1)[0])
 	}
-	_, whole, err = k.merge(n, new(segment), last, want)
-	for _, voter := range slices.Clone(f.voters) {
+
+	// Merging an empty copy shows whether this voter's own lines are enough.
+	_, whole, err = m.merge(n, new(segment), last, want)
+	for _, voter := range slices.Clone(pass.voters) {
 		if whole || err != nil {
 			break
 		}
-		resp, callErr := rpc.MethodAuditLines.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
+
+		resp, callErr := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if callErr != nil {
-			f.voters, f.unreachable = slices.DeleteFunc(f.voters, func(id fleet.NodeID) bool { return id == voter }), append(f.unreachable, voter)
+			pass.voters = slices.DeleteFunc(pass.voters, func(id fleet.NodeID) bool { return id == voter })
+			pass.unreachable = append(pass.unreachable, voter)
 			continue
 		}
-		f.start = min(cmp.Or(f.start, math.MaxUint64), max(resp.Start, 1))
+		if start := max(resp.Start, 1); pass.start == 0 || start < pass.start {
+			pass.start = start
+		}
+
 		var taken int
-		taken, whole, err = k.merge(n, parseSegment(n, resp.Lines), last, want)
-		f.copied += taken
+		taken, whole, err = m.merge(n, parseSegment(n, resp.Lines), last, want)
+		pass.copied += taken
 	}
 	return whole, err
 }
@@ -137,15 +184,25 @@ func (k *Maintainer) fillSegment(ctx context.Context, f *fillPass, n uint64) (wh
 func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (taken int, whole bool, err error) {
 	s.disk.Lock()
 	defer s.disk.Unlock()
+
 	lines, err := s.load(k)
 	if err != nil {
 		return 0, false, err
 	}
+
 	taken = lines.merge(theirs, last, want, !want.IsZero())
-	whole = lines.chained(min(s.firstKept(k), last), last+1) && (want.IsZero() || fleet.Sum(lines[last]) == want)
-	if taken == 0 && (!whole || (last < SegmentLines-1 || lines[0] == nil) && s.file(k).size > 0) {
-		return 0, whole, nil
+	endMatches := want.IsZero() || fleet.Sum(lines[last]) == want
+	whole = endMatches && lines.chained(min(s.firstKept(k), last), last+1)
+
+	// Without new lines, a whole segment is saved only to compress it, or because it has no file.
+	if taken == 0 {
+		compressible := last >= SegmentLines-1 && lines[0] != nil
+		needsSave := compressible || s.file(k).size == 0
+		if !whole || !needsSave {
+			return 0, whole, nil
+		}
 	}
+
 	s.stopAppending(k)
 	return taken, whole, s.save(k, lines)
 }

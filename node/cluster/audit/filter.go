@@ -13,6 +13,9 @@ import (
 // maxFilterValues bounds the work for each line.
 const maxFilterValues = 1000
 
+// minCommandPrefix is the shortest abbreviation of a command ID that matches.
+const minCommandPrefix = 8
+
 // A filter matches lines. It is not safe for concurrent use.
 type filter struct {
 	tests []func(r *fleet.AuditRecord) bool
@@ -27,28 +30,25 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 	if req.Limit < 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the limit must not be negative")
 	}
-	if len(slices.Concat(req.Operators, req.Actions, req.Kinds, req.Outcomes, req.Hosts, req.Targets, req.Addresses)) > maxFilterValues {
+	values := slices.Concat(req.Operators, req.Actions, req.Kinds, req.Outcomes, req.Hosts, req.Targets, req.Addresses)
+	if len(values) > maxFilterValues {
 		return nil, fleet.Errorf(fleet.Invalid, "the filters have more than %d values", maxFilterValues)
 	}
-	f, hosts, same := new(filter), slices.Clone(req.Hosts), strings.EqualFold
+
+	hosts := slices.Clone(req.Hosts)
 	for _, name := range req.Hosts {
 		for _, id := range hostIDs(name) { // the host may have had another name
 			hosts = append(hosts, string(id))
 		}
 	}
-	f.anyOf(req.Operators, func(r *fleet.AuditRecord, v string) bool {
-		return same(string(r.Operator), v) || same(string(r.Parent), v) || same(r.Detail[fleet.DetailPerson], v) || same(r.Detail[fleet.DetailLease], v)
-	})
-	f.anyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return same(r.Action, v) })
-	f.anyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return same(string(r.Kind), v) })
-	f.anyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return same(r.Outcome, v) })
-	f.anyOf(req.Targets, func(r *fleet.AuditRecord, v string) bool {
-		return HasTarget(r.Target, v) || strings.Contains(strings.ToLower(r.Detail["Request"]), `"name":"`+strings.ToLower(v)+`"`) // a lease's Target is its key, so look for its name in the request
-	})
-	f.anyOf(hosts, func(r *fleet.AuditRecord, v string) bool {
-		return slices.ContainsFunc(r.Hosts, func(h fleet.AuditHost) bool { return same(string(h.ID), v) || same(h.Name, v) }) ||
-			r.Kind == fleet.AuditDenial && HasTarget(r.Target, v) // a denied request names hosts as it was typed
-	})
+
+	f := new(filter)
+	f.anyOf(req.Operators, matchesOperator)
+	f.anyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Action, v) })
+	f.anyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(string(r.Kind), v) })
+	f.anyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Outcome, v) })
+	f.anyOf(req.Targets, matchesTarget)
+	f.anyOf(hosts, matchesHost)
 	if req.Text != "" {
 		f.anyOf([]string{strings.ToLower(req.Text)}, hasText)
 	}
@@ -60,6 +60,34 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 	return f, f.addAddresses(req.Addresses)
 }
 
+func matchesOperator(r *fleet.AuditRecord, name string) bool {
+	return strings.EqualFold(string(r.Operator), name) ||
+		strings.EqualFold(string(r.Parent), name) ||
+		strings.EqualFold(r.Detail[fleet.DetailPerson], name) ||
+		strings.EqualFold(r.Detail[fleet.DetailLease], name)
+}
+
+func matchesTarget(r *fleet.AuditRecord, target string) bool {
+	if HasTarget(r.Target, target) {
+		return true
+	}
+
+	// A lease's Target is its key, so look for its name in the request.
+	request := strings.ToLower(r.Detail["Request"])
+	return strings.Contains(request, `"name":"`+strings.ToLower(target)+`"`)
+}
+
+func matchesHost(r *fleet.AuditRecord, host string) bool {
+	for _, h := range r.Hosts {
+		if strings.EqualFold(string(h.ID), host) || strings.EqualFold(h.Name, host) {
+			return true
+		}
+	}
+
+	// A denied request has its hosts in Target, as they were typed.
+	return r.Kind == fleet.AuditDenial && HasTarget(r.Target, host)
+}
+
 // anyOf adds the condition that at least one of the values matches. Only lines that contain a
 // value as a substring are tested.
 func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value string) bool) {
@@ -69,15 +97,23 @@ func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value
 	f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
 		return slices.ContainsFunc(values, func(v string) bool { return matches(r, v) })
 	})
+
 	needles := make([][]byte, len(values))
 	for i, v := range values {
-		for part := range strings.FieldsFuncSeq(v, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
-			if len(part) > len(needles[i]) { // JSON does not escape these characters
-				needles[i] = []byte(strings.ToLower(part))
-			}
-		}
+		needles[i] = needleOf(v)
 	}
 	f.needles = append(f.needles, needles)
+}
+
+// needleOf returns the longest part of a value that JSON does not escape, in lowercase.
+func needleOf(value string) (needle []byte) {
+	mayBeEscaped := func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }
+	for part := range strings.FieldsFuncSeq(value, mayBeEscaped) {
+		if len(part) > len(needle) {
+			needle = []byte(strings.ToLower(part))
+		}
+	}
+	return needle
 }
 
 // ParseAddress reads an IP address or a CIDR range. It ignores a port.
@@ -85,6 +121,7 @@ func ParseAddress(text string) (netip.Prefix, error) {
 	if p, err := netip.ParsePrefix(text); err == nil {
 		return p, nil
 	}
+
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	if withPort, portErr := netip.ParseAddrPort(text); portErr == nil {
 		ip, err = withPort.Addr(), nil
@@ -98,28 +135,41 @@ func ParseAddress(text string) (netip.Prefix, error) {
 func (f *filter) addAddresses(texts []string) (err error) {
 	ranges := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
-		if ranges[i], err = ParseAddress(text); err != nil {
+		ranges[i], err = ParseAddress(text)
+		if err != nil {
 			return err
 		}
 	}
-	if len(ranges) > 0 {
-		f.needles = append(f.needles, [][]byte{[]byte(`"address":`)})
-		f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
-			return slices.ContainsFunc([]string{r.Address, r.Detail[fleet.DetailClaimedAddress]}, func(address string) bool {
-				from, err := ParseAddress(address)
-				return err == nil && slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(from.Addr()) })
-			})
-		})
+	if len(ranges) == 0 {
+		return nil
 	}
+
+	inRanges := func(address string) bool {
+		from, err := ParseAddress(address)
+		if err != nil {
+			return false
+		}
+		return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(from.Addr()) })
+	}
+	f.needles = append(f.needles, [][]byte{[]byte(`"address":`)})
+	f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
+		return inRanges(r.Address) || inRanges(r.Detail[fleet.DetailClaimedAddress])
+	})
 	return nil
 }
 
 // HasTarget reports whether a target, or one of a list of targets, is want or is below that path.
 func HasTarget(target, want string) bool {
 	target, want = strings.ToLower(target), strings.ToLower(want)
-	if _, err := fleet.ParseCommandID(target); target == want || err == nil && len(want) >= 8 && strings.HasPrefix(target, want) {
+	if target == want {
 		return true
 	}
+
+	_, err := fleet.ParseCommandID(target)
+	if err == nil && len(want) >= minCommandPrefix && strings.HasPrefix(target, want) {
+		return true
+	}
+
 	for name := range strings.FieldsFuncSeq(target, func(r rune) bool { return r == ' ' || r == ',' || r == '\n' }) {
 		if name == want || strings.HasPrefix(name, strings.TrimSuffix(want, "/")+"/") {
 			return true
@@ -155,9 +205,15 @@ func (f *filter) match(line []byte) (bool, error) {
 			return false, nil
 		}
 	}
+
 	var r fleet.AuditRecord
 	if err := json.Unmarshal(line, &r); err != nil {
 		return false, err
 	}
-	return !slices.ContainsFunc(f.tests, func(test func(*fleet.AuditRecord) bool) bool { return !test(&r) }), nil
+	for _, test := range f.tests {
+		if !test(&r) {
+			return false, nil
+		}
+	}
+	return true, nil
 }

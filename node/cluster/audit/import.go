@@ -19,28 +19,42 @@ func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 	if err := os.Mkdir(s.dir, 0o700); err != nil {
 		return err
 	}
+
 	from, to := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() { to.CloseWithError(write(to)) })
 	defer wg.Wait()
 	defer from.Close() //nolint:errcheck // never fails
 
-	first, last := head.Seq+1, uint64(0)
+	first := head.Seq + 1
+	var last uint64
 	lines := bufio.NewScanner(from)
 	lines.Buffer(nil, entry.MaxLine+1)
 	for lines.Scan() {
 		seq := SeqOf(lines.Bytes())
 		if seq <= last {
-			return cmp.Or(lines.Err(), error(fleet.Errorf(fleet.Corrupt, "the line after Seq %d is invalid or out of order", last)))
+			// A read error can truncate the last line, and is then the real cause.
+			if err := lines.Err(); err != nil {
+				return err
+			}
+			return fleet.Errorf(fleet.Corrupt, "the line after Seq %d is invalid or out of order", last)
 		}
+
+		// Flush after each segment, because Append drops lines when too many wait in memory.
 		if (seq-1)/SegmentLines != (last-1)/SegmentLines {
 			if err := s.Flush(); err != nil {
 				return err
 			}
 		}
-		if first, last = min(first, seq), seq; seq <= head.Seq {
+
+		first = min(first, seq)
+		last = seq
+		if seq <= head.Seq {
 			s.Append(seq, []byte(lines.Text()))
 		}
 	}
-	return cmp.Or(lines.Err(), s.Flush(), s.StartAt(first))
+
+	flushErr := s.Flush()
+	startErr := s.StartAt(first)
+	return cmp.Or(lines.Err(), flushErr, startErr)
 }

@@ -50,7 +50,7 @@ type Maintainer struct {
 
 	requests chan chan []fleet.NodeID // from Complete; each gets the result of a pass
 
-	// Only k.maintain uses the next two fields.
+	// Only maintain uses the next two fields.
 	lacking  map[uint64]time.Time // by segment: when fetching last left it incomplete
 	verified bool                 // the newest segment was found to match the state
 
@@ -60,68 +60,88 @@ type Maintainer struct {
 // New returns a Maintainer for the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Maintainer {
 	log := h.Log("audit")
-	return &Maintainer{Store: Open(dir), Notes: openNotes(h, dir, log), host: h, log: log, retention: retention, requests: make(chan chan []fleet.NodeID), lacking: map[uint64]time.Time{}}
+	return &Maintainer{
+		Store:     Open(dir),
+		Notes:     openNotes(h, dir, log),
+		host:      h,
+		log:       log,
+		retention: retention,
+		requests:  make(chan chan []fleet.NodeID),
+		lacking:   map[uint64]time.Time{},
+	}
 }
 
 // Run writes, completes and trims the trail until ctx is done.
-func (k *Maintainer) Run(ctx context.Context) error {
+func (m *Maintainer) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { k.Notes.run(ctx) })
-	wg.Go(func() { k.maintain(ctx) })
-	wg.Go(func() { k.watch(ctx) })
-	k.write(ctx)
+	wg.Go(func() { m.Notes.run(ctx) })
+	wg.Go(func() { m.maintain(ctx) })
+	wg.Go(func() { m.watch(ctx) })
+	m.write(ctx)
 	wg.Wait()
-	k.Sync()
+	m.Sync()
 	return nil
 }
 
-func (k *Maintainer) write(ctx context.Context) {
+// write flushes lines as they arrive.
+func (m *Maintainer) write(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.wake:
+		case <-m.wake:
 		}
-		if err := k.Flush(); err != nil {
-			k.log.Error("cannot write the audit trail", "err", err)
-			for sleep.For(ctx, writeRetry) && k.Flush() != nil { //nolint:revive // the condition does the work
+
+		if err := m.Flush(); err != nil {
+			m.log.Error("cannot write the audit trail", "err", err)
+			for sleep.For(ctx, writeRetry) {
+				if m.Flush() == nil {
+					break
+				}
 			}
 		}
 		sleep.For(ctx, writePause)
 	}
 }
 
-func (k *Maintainer) maintain(ctx context.Context) {
-	store, retry := k.host.Store(), fillRetry
+// maintain fills and trims the trail periodically, after a snapshot, and when Complete asks.
+func (m *Maintainer) maintain(ctx context.Context) {
+	store := m.host.Store()
+	retry := fillRetry
 	var request chan []fleet.NodeID
 	for ctx.Err() == nil {
-		if current := k.host.Store(); current != store { // a snapshot may have skipped lines
-			store, k.verified = current, false
-			clear(k.lacking)
+		if current := m.host.Store(); current != store { // a snapshot may have skipped lines
+			store = current
+			m.verified = false
+			clear(m.lacking)
 		}
-		k.scan()
+
+		m.scan()
 		pause := maintainEvery
-		missed := k.fill(ctx)
+		missed := m.fill(ctx)
 		if len(missed) == 0 {
 			retry = fillRetry
 		} else {
-			pause, retry = retry, min(2*retry, maintainEvery)
+			pause = retry
+			retry = min(2*retry, maintainEvery)
 		}
 		if request != nil {
 			request <- missed
 			request = nil
 		}
-		k.noteRepairs()
-		if err := k.trim(); err != nil {
-			k.log.Warn("cannot delete old audit lines", "err", err)
+
+		m.noteRepairs()
+		if err := m.trim(); err != nil {
+			m.log.Warn("cannot delete old audit lines", "err", err)
 		}
+
 		timer := time.NewTimer(pause)
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
 		case <-store.Abandoned():
-		case request = <-k.requests:
-			clear(k.lacking)
+		case request = <-m.requests:
+			clear(m.lacking)
 		}
 		timer.Stop()
 	}
@@ -129,10 +149,10 @@ func (k *Maintainer) maintain(ctx context.Context) {
 
 // Complete copies the missing lines from the other voters now. It returns the unreachable
 // voters that may have more, unless ctx ends first.
-func (k *Maintainer) Complete(ctx context.Context) (missed []fleet.NodeID) {
+func (m *Maintainer) Complete(ctx context.Context) (missed []fleet.NodeID) {
 	done := make(chan []fleet.NodeID, 1)
 	select {
-	case k.requests <- done:
+	case m.requests <- done:
 	case <-ctx.Done():
 	}
 	select {
@@ -144,64 +164,76 @@ func (k *Maintainer) Complete(ctx context.Context) (missed []fleet.NodeID) {
 
 // room is the trail's share of the disk budget. It does not shrink with the free space: filling
 // the disk must not erase the trail.
-func (k *Maintainer) room() int64 { return k.host.Disk().Quarter() / 2 }
+func (m *Maintainer) room() int64 { return m.host.Disk().Quarter() / 2 }
 
 // expired reports whether a segment's first line is older than the retention. It uses the time
 // of the log, so that one wrong clock cannot erase the trail.
-func (k *Maintainer) expired(n uint64) bool {
-	cutoff, began := time.Unix(0, k.host.Store().LastStamp()).Add(-k.retention), k.startTime(n)
+func (m *Maintainer) expired(n uint64) bool {
+	cutoff := time.Unix(0, m.host.Store().LastStamp()).Add(-m.retention)
+	began := m.startTime(n)
 	return began != "" && began < cutoff.UTC().Format(fleet.AuditTimeLayout)
 }
 
 // trim deletes the oldest segments once all their lines have expired, or to make room.
-func (k *Maintainer) trim() error {
-	segments, used := k.Segments(), k.Used()
-	keep := 0
-	for keep < len(segments)-1 && (used > k.room() || k.expired(segments[keep+1])) {
-		used -= k.file(segments[keep]).size
+func (m *Maintainer) trim() error {
+	segments := m.Segments()
+	used := m.Used()
+
+	keep := 0 // index of the oldest segment to keep; the newest is always kept
+	for keep < len(segments)-1 {
+		// All lines of a segment have expired if the first line of the next one has.
+		if used <= m.room() && !m.expired(segments[keep+1]) {
+			break
+		}
+		used -= m.file(segments[keep]).size
 		keep++
 	}
 	if keep > 0 {
-		if err := k.StartAt(FirstLine(segments[keep])); err != nil {
+		if err := m.StartAt(FirstLine(segments[keep])); err != nil {
 			return err
 		}
 	}
+
+	// Warn if the disk budget, rather than the retention, limits the trail.
 	var oldestKept *string
-	if k.Start() > 1 && len(segments) > 0 && k.Start() == FirstLine(segments[keep]) && used > k.room()/2 {
-		if began := k.startTime(segments[keep]); began != "" && !k.expired(segments[keep]) {
+	trimmed := m.Start() > 1 && len(segments) > 0 && m.Start() == FirstLine(segments[keep])
+	if trimmed && used > m.room()/2 {
+		if began := m.startTime(segments[keep]); began != "" && !m.expired(segments[keep]) {
 			oldestKept = &began
 		}
 	}
-	k.oldestKept.Store(oldestKept)
+	m.oldestKept.Store(oldestKept)
 	return nil
 }
 
 // Warnings reports lines that are not written, damaged, or deleted early.
-func (k *Maintainer) Warnings() []fleet.Warning {
+func (m *Maintainer) Warnings() []fleet.Warning {
 	var all []fleet.Warning
-	if err := k.Err(); err != nil {
+	if err := m.Err(); err != nil {
 		all = append(all, warning.AuditUnwritable.With(err))
 	}
-	if evidence, unrepaired := k.damage(); unrepaired > 0 {
+	if evidence, unrepaired := m.damage(); unrepaired > 0 {
 		all = append(all, warning.AuditDamaged.With())
 	} else if len(evidence) > 0 {
 		all = append(all, warning.AuditRepaired.With())
 	}
-	if since := k.oldestKept.Load(); since != nil {
+	if since := m.oldestKept.Load(); since != nil {
 		all = append(all, warning.AuditBudget.With((*since)[:len(time.DateOnly)]))
 	}
 	return all
 }
 
 // Answer registers the RPC handlers for other voters.
-func (k *Maintainer) Answer(s *rpc.Server) {
-	rpc.MethodAuditLines.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
-		if !slices.Contains(k.Segments(), req.Segment) {
-			return &rpc.AuditLinesResponse{Start: k.Start()}, nil
-		}
-		return &rpc.AuditLinesResponse{Lines: k.segment(req.Segment).text(), Start: k.Start()}, nil
-	}))
+func (m *Maintainer) Answer(s *rpc.Server) {
+	rpc.MethodAuditLines.Handle(s, rpc.IgnorePeer(m.serveLines))
 	rpc.MethodNote.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.NoteRequest) (*rpc.Empty, error) {
-		return &rpc.Empty{}, k.Notes.propose(ctx, peer.Node, req.Notes)
+		return &rpc.Empty{}, m.Notes.propose(ctx, peer.Node, req.Notes)
 	})
+}
+
+func (m *Maintainer) serveLines(_ context.Context, req *rpc.AuditLinesRequest) (*rpc.AuditLinesResponse, error) {
+	if !slices.Contains(m.Segments(), req.Segment) {
+		return &rpc.AuditLinesResponse{Start: m.Start()}, nil
+	}
+	return &rpc.AuditLinesResponse{Lines: m.segment(req.Segment).text(), Start: m.Start()}, nil
 }

@@ -49,9 +49,9 @@ type Notes struct {
 
 	mu      sync.Mutex // guards the fields below
 	waiting []entry.Note
-	size    int // bytes that the waiting notes take in the file
-	last    int64
-	lost    int
+	size    int   // bytes that the waiting notes take in the file
+	last    int64 // the time of the newest queued note
+	lost    int   // dropped activities that are not yet reported
 	counted map[countKey]*entry.Note
 	changed chan struct{} // closed when notes are confirmed
 }
@@ -63,18 +63,30 @@ type countKey struct {
 
 func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 	n := &Notes{
-		host: h, path: filepath.Join(dir, notesFile), log: log, rate: quota.New[string](noteRate, 4096),
-		wake: make(chan struct{}, 1), counted: map[countKey]*entry.Note{}, changed: make(chan struct{}),
+		host:    h,
+		path:    filepath.Join(dir, notesFile),
+		log:     log,
+		rate:    quota.New[string](noteRate, 4096),
+		wake:    make(chan struct{}, 1),
+		counted: map[countKey]*entry.Note{},
+		changed: make(chan struct{}),
 	}
+
 	text, _ := os.ReadFile(n.path)
 	for line := range bytes.Lines(text) {
 		var note entry.Note
-		if err := json.Unmarshal(line, &note); err != nil || note.At <= 0 || note.At > entry.MaxStamp || note.Condition+note.Value != "" {
+		err := json.Unmarshal(line, &note)
+		validTime := 0 < note.At && note.At <= entry.MaxStamp
+		isCondition := note.Condition != "" || note.Value != "" // SetConditions does not use the queue
+		if err != nil || !validTime || isCondition {
 			n.lost++
 			continue
 		}
-		n.waiting, n.size, n.last = append(n.waiting, clipped(note)), n.size+len(line), max(n.last, note.At)
+		n.waiting = append(n.waiting, clipped(note))
+		n.size += len(line)
+		n.last = max(n.last, note.At)
 	}
+
 	if n.lost > 0 {
 		n.rewrite()
 	}
@@ -98,45 +110,67 @@ func clipped(note entry.Note) entry.Note {
 func (n *Notes) Add(a fleet.Activity) {
 	note := clipped(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
 	who := string(a.Kind) + "/" + string(cmp.Or(a.Parent, a.Operator))
-	if a.Parent != "" && n.host.Store().IsPerson(a.Operator) { // a flood from one person must not cause other people's lines to be aggregated
+	if a.Parent != "" && n.host.Store().IsPerson(a.Operator) {
+		// A flood from one person must not cause other people's lines to be aggregated.
 		who = string(a.Kind) + "/" + string(a.Operator)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if a.Kind == fleet.AuditEvent || a.Kind == fleet.AuditSession || n.rate.Take(who, time.Now()) == 0 {
+	unlimited := a.Kind == fleet.AuditEvent || a.Kind == fleet.AuditSession
+	if unlimited || n.rate.Take(who, time.Now()) == 0 {
 		n.enqueue(note)
 		return
 	}
-	key := countKey{action: a.Action, outcome: a.Outcome, operator: a.Operator}
-	if a.Outcome == fleet.OutcomeSuccess && len(n.counted) < maxCounted { // keep the targets and clients of successful reads; denied targets are unbounded
-		key.target, key.claimed = note.Target, note.Detail[fleet.DetailClaimedAddress]
+	n.aggregate(countKey{action: a.Action, outcome: a.Outcome, operator: a.Operator}, note)
+}
+
+// aggregate counts a note that is over the rate limit. The caller holds n.mu.
+func (n *Notes) aggregate(key countKey, note entry.Note) {
+	// Keep the targets and clients of successful reads apart. Denied targets are unbounded.
+	succeeded := key.outcome == fleet.OutcomeSuccess
+	if succeeded && len(n.counted) < maxCounted {
+		key.target = note.Target
+		key.claimed = note.Detail[fleet.DetailClaimedAddress]
 	}
-	first := n.counted[key]
+
 	count := max(1, note.Count)
-	switch {
-	case first == nil && len(n.counted) >= 2*maxCounted:
-		n.lost += count
-		return
-	case first == nil:
-		first, note.Count = &note, 0
-		n.counted[key] = first
-	}
-	claimed := hostOf(first.Detail[fleet.DetailClaimedAddress], note.Detail[fleet.DetailClaimedAddress])
-	if first.Count += count; first.Target != note.Target {
-		first.Target, first.Detail = "(several)", nil
-	}
-	first.SetDetail(fleet.DetailClaimedAddress, claimed)
-	if first.Address != note.Address {
-		first.Address = hostOf(first.Address, note.Address)
-	}
-	for _, h := range note.Hosts {
-		if len(first.Hosts) < entry.MaxLineHosts && !slices.Contains(first.Hosts, h) {
-			first.Hosts = append(first.Hosts, h)
+	total := n.counted[key]
+	if total == nil {
+		if len(n.counted) >= 2*maxCounted {
+			n.lost += count
+			return
 		}
+		total = &note
+		total.Count = 0
+		n.counted[key] = total
 	}
-	if len(first.Hosts) >= entry.MaxLineHosts && a.Outcome == fleet.OutcomeSuccess {
+	total.Count += count
+	mergeNote(total, &note)
+
+	// Start a new line when this one is full, so that further hosts are still recorded.
+	if succeeded && len(total.Hosts) >= entry.MaxLineHosts {
 		delete(n.counted, key)
-		n.enqueue(*first)
+		n.enqueue(*total)
+	}
+}
+
+// mergeNote widens the target, addresses and hosts of total to cover note.
+func mergeNote(total, note *entry.Note) {
+	claimed := hostOf(total.Detail[fleet.DetailClaimedAddress], note.Detail[fleet.DetailClaimedAddress])
+	if total.Target != note.Target {
+		total.Target = "(several)"
+		total.Detail = nil
+	}
+	total.SetDetail(fleet.DetailClaimedAddress, claimed)
+	if total.Address != note.Address {
+		total.Address = hostOf(total.Address, note.Address)
+	}
+
+	for _, h := range note.Hosts {
+		if len(total.Hosts) < entry.MaxLineHosts && !slices.Contains(total.Hosts, h) {
+			total.Hosts = append(total.Hosts, h)
+		}
 	}
 }
 
@@ -162,14 +196,19 @@ func encodeNote(note *entry.Note) []byte {
 	return append(text, '\n')
 }
 
+// enqueue adds a note to the queue and its file. The caller holds n.mu.
 func (n *Notes) enqueue(note entry.Note) {
 	if n.size > maxWaiting {
 		n.lost += max(1, note.Count)
 		return
 	}
+
 	note.At = max(note.At, n.last+1)
 	line := encodeNote(&note)
-	n.waiting, n.size, n.last = append(n.waiting, note), n.size+len(line), note.At
+	n.waiting = append(n.waiting, note)
+	n.size += len(line)
+	n.last = note.At
+
 	_ = os.Mkdir(filepath.Dir(n.path), 0o700)
 	f, err := os.OpenFile(n.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err == nil {
@@ -179,6 +218,7 @@ func (n *Notes) enqueue(note entry.Note) {
 	if err != nil { // Maintainer.Warnings already reports errors on this disk
 		n.log.Debug("cannot write an audit note to disk; keeping it in memory", "err", err)
 	}
+
 	select {
 	case n.wake <- struct{}{}:
 	default:
@@ -192,6 +232,7 @@ func (n *Notes) rewrite() {
 		text = append(text, encodeNote(&n.waiting[i])...)
 	}
 	n.size = len(text)
+
 	var err error
 	if len(text) == 0 {
 		err = remove(n.path)
@@ -208,10 +249,13 @@ func (n *Notes) rewrite() {
 func (n *Notes) release() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, note := range slices.SortedFunc(maps.Values(n.counted), func(a, b *entry.Note) int { return cmp.Compare(a.At, b.At) }) {
+
+	byTime := func(a, b *entry.Note) int { return cmp.Compare(a.At, b.At) }
+	for _, note := range slices.SortedFunc(maps.Values(n.counted), byTime) {
 		n.enqueue(*note)
 	}
 	clear(n.counted)
+
 	if lost := n.lost; lost > 0 && n.size <= maxWaiting {
 		n.lost = 0
 		n.enqueue(entry.Note{At: n.host.Stamp().UnixNano(), Activity: fleet.Activity{
@@ -226,8 +270,10 @@ func (n *Notes) Wait(ctx context.Context) {
 	if n.host.Store().Features() < entry.AuditLevel {
 		return
 	}
+
 	n.mu.Lock()
-	for upTo := n.last; len(n.waiting) > 0 && n.waiting[0].At <= upTo && ctx.Err() == nil; {
+	upTo := n.last
+	for len(n.waiting) > 0 && n.waiting[0].At <= upTo && ctx.Err() == nil {
 		changed := n.changed
 		n.mu.Unlock()
 		select {
@@ -239,14 +285,17 @@ func (n *Notes) Wait(ctx context.Context) {
 	n.mu.Unlock()
 }
 
+// run commits the waiting notes in batches until ctx is done.
 func (n *Notes) run(ctx context.Context) {
 	defer n.release()
 	counting := time.NewTicker(countEvery)
 	defer counting.Stop()
+
 	for ctx.Err() == nil {
 		n.mu.Lock()
 		batch := firstBatch(n.waiting)
 		n.mu.Unlock()
+
 		var again <-chan time.Time
 		if len(batch) > 0 {
 			if err := n.send(ctx, batch); err != nil {
@@ -255,9 +304,11 @@ func (n *Notes) run(ctx context.Context) {
 			} else {
 				n.confirm(len(batch))
 			}
+			// Continue through the select, so that a busy queue does not starve the ticker.
 			again = time.After(0)
 			sleep.For(ctx, notePause)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-counting.C:
@@ -268,6 +319,7 @@ func (n *Notes) run(ctx context.Context) {
 	}
 }
 
+// confirm removes the first count notes from the queue, once they are committed.
 func (n *Notes) confirm(count int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -281,7 +333,8 @@ func (n *Notes) confirm(count int) {
 func firstBatch(notes []entry.Note) []entry.Note {
 	size := 0
 	for i := range notes {
-		if size += len(wire.MustMarshal(&notes[i])); i == entry.MaxNotes || size > maxBatch {
+		size += len(wire.MustMarshal(&notes[i]))
+		if i == entry.MaxNotes || size > maxBatch {
 			return notes[:i:i]
 		}
 	}
@@ -314,17 +367,22 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 	if store.Features() < entry.AuditLevel {
 		return nil
 	}
+
 	room := entry.MaxConditions - store.Audit().Conditions
 	var changes []entry.Note
 	for _, note := range notes {
 		old := store.Condition(note.Condition)
-		if old == nil && note.Value != "" {
-			room--
-		}
-		if old == nil && note.Value != "" && room >= 0 || old != nil && old.Value != note.Value {
+		switch {
+		case old == nil && note.Value != "":
+			room-- // below zero, it counts the conditions that do not fit
+			if room >= 0 {
+				changes = append(changes, clipped(note))
+			}
+		case old != nil && old.Value != note.Value:
 			changes = append(changes, clipped(note))
 		}
 	}
+
 	for len(changes) > 0 {
 		batch := firstBatch(changes)
 		if err := n.propose(ctx, n.host.ID(), batch); err != nil {
@@ -332,6 +390,7 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 		}
 		changes = changes[len(batch):]
 	}
+
 	if room < 0 {
 		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", -room, entry.MaxConditions)
 	}

@@ -20,7 +20,8 @@ func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint
 }
 
 // read implements Read. It calls load to get the segments that are not in memory.
-func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64) *segment, each func(seq uint64, line []byte) error) error {
+func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64) *segment,
+	each func(seq uint64, line []byte) error) error {
 	for _, k := range s.Segments() {
 		if FirstLine(k+1) <= first || FirstLine(k) > last || first > last {
 			continue
@@ -28,11 +29,14 @@ func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		from, to := int(max(first, FirstLine(k))-FirstLine(k)), int(min(last, FirstLine(k+1)-1)-FirstLine(k))
+
+		from := int(max(first, FirstLine(k)) - FirstLine(k))
+		to := int(min(last, FirstLine(k+1)-1) - FirstLine(k))
 		lines := s.fromMemory(k, from, to)
 		if lines == nil {
 			lines = load(k)[from : to+1]
 		}
+
 		for i, line := range lines {
 			if line == nil {
 				continue
@@ -54,6 +58,7 @@ func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 	if r == nil {
 		return nil
 	}
+
 	lines := make([][]byte, 0, to+1-from)
 	for _, line := range r.lines[from : to+1] {
 		if line == nil {
@@ -66,7 +71,8 @@ func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 
 // Seek returns a lower bound for the sequence number of the first line at or after t.
 func (s *Store) Seek(t time.Time) uint64 {
-	segments, want := s.Segments(), t.UTC().Format(fleet.AuditTimeLayout)
+	segments := s.Segments()
+	want := t.UTC().Format(fleet.AuditTimeLayout)
 	i := sort.Search(len(segments), func(i int) bool {
 		began := s.startTime(segments[i])
 		return began == "" || began >= want
@@ -74,6 +80,7 @@ func (s *Store) Seek(t time.Time) uint64 {
 	if i == 0 {
 		return s.Start()
 	}
+	// The line may be anywhere in the last segment that began before t.
 	return FirstLine(segments[i-1])
 }
 
@@ -95,18 +102,22 @@ func (s *Store) File(k uint64) (path string, text []byte, err error) {
 	return s.readFile(k)
 }
 
+// readFile implements File. The caller holds s.disk.
 func (s *Store) readFile(k uint64) (path string, text []byte, err error) {
-	sealed := true
-	f, err := os.Open(s.path(k, sealed))
+	compressed := true
+	f, err := os.Open(s.path(k, compressed))
 	if errors.Is(err, fs.ErrNotExist) {
-		sealed = false
-		f, err = os.Open(s.path(k, sealed))
+		compressed = false
+		f, err = os.Open(s.path(k, compressed))
 	}
-	if path = s.path(k, sealed); err != nil {
+	path = s.path(k, compressed)
+	if err != nil {
 		return path, nil, err
 	}
 	defer f.Close() //nolint:errcheck // only read from
-	if text, err = readAll(f, s.file(k).size, sealed); err != nil {
+
+	text, err = readAll(f, s.file(k).size, compressed)
+	if err != nil {
 		err = fmt.Errorf("read %s: %w", path, err)
 	}
 	return path, text, err
@@ -132,6 +143,7 @@ func (s *Store) loadFile(k uint64) (*segment, error) {
 // not save the result: that would lose the unreadable lines.
 func (s *Store) load(k uint64) (*segment, error) {
 	lines, err := s.loadFile(k)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.recent[k]; r != nil {

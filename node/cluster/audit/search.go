@@ -10,6 +10,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// maxListedGaps limits the missing ranges that a search lists. All missing lines are counted.
+const maxListedGaps = 10
+
 var errStopRead = errors.New("stop reading")
 
 // Between returns the lines of a period up to line head. Missing lines at either edge are
@@ -30,7 +33,8 @@ func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (
 
 // around returns the last line before a time, or 0, and the first line from then on, or head+1.
 func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, from uint64, err error) {
-	want, from := t.UTC().Format(fleet.AuditTimeLayout), head+1
+	want := t.UTC().Format(fleet.AuditTimeLayout)
+	from = head + 1
 	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
 		switch at := TimeOf(line); {
 		case at >= want:
@@ -48,7 +52,8 @@ func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, f
 }
 
 // walk is like Read, but also reports the ranges that this voter lacks.
-func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet.AuditRange), each func(seq uint64, line []byte) error) error {
+func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet.AuditRange),
+	each func(seq uint64, line []byte) error) error {
 	next := r.First
 	err := s.Read(ctx, r.First, r.Last, func(seq uint64, line []byte) error {
 		if seq > next {
@@ -97,25 +102,35 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 	if err != nil {
 		return nil, err
 	}
+
 	result := new(fleet.ListAuditResult)
 	if req.Limit > 0 {
-		if r.First, result.More, err = s.newest(ctx, r, f, req.Limit); err != nil {
+		r.First, result.More, err = s.newest(ctx, r, f, req.Limit)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if start := s.Start(); r.First == start && (start > 1 || !req.Period.Since.IsZero()) {
+
+	// Report where the trail starts if the request may reach further back.
+	start := s.Start()
+	mayWantEarlier := start > 1 || !req.Period.Since.IsZero()
+	if r.First == start && mayWantEarlier {
 		k, _ := locate(start)
 		result.Oldest = s.startTime(k)
 	}
-	var links linkCheck
-	err = s.walk(ctx, r, func(gap fleet.AuditRange) {
-		if result.MissingLines += gap.Last + 1 - gap.First; len(result.Missing) < 10 {
+
+	addGap := func(gap fleet.AuditRange) {
+		result.MissingLines += gap.Last + 1 - gap.First
+		if len(result.Missing) < maxListedGaps {
 			result.Missing = append(result.Missing, gap)
 		}
-	}, func(seq uint64, line []byte) error {
+	}
+	var links linkCheck
+	err = s.walk(ctx, r, addGap, func(seq uint64, line []byte) error {
 		links.add(seq, line)
 		ok, err := f.match(line)
-		if err != nil || seq == head.Seq && links.hash != head.Hash {
+		wrongHead := seq == head.Seq && links.hash != head.Hash
+		if err != nil || wrongHead {
 			links.fail(seq)
 		}
 		if !ok {
@@ -123,7 +138,9 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 		}
 		return each(line)
 	})
-	if result.Damaged = links.damaged; links.damaged != 0 {
+
+	result.Damaged = links.damaged
+	if links.damaged != 0 {
 		k, _ := locate(links.damaged)
 		s.suspect(k)
 	}
@@ -143,6 +160,7 @@ func (s *Store) newest(ctx context.Context, r fleet.AuditRange, f *filter, limit
 		if err != nil {
 			return 0, false, err
 		}
+
 		if len(found) > limit {
 			return found[len(found)-limit-1] + 1, true, nil
 		}

@@ -14,14 +14,22 @@ const ActionGetSecrets = "GetSecrets"
 // as "NAME (v3)". It uses Target because Notes preserves that field when it aggregates
 // repeated activities.
 func SecretReads(a fleet.Activity, secrets []string) (all []fleet.Activity) {
-	a.Kind, a.Action, a.Outcome = fleet.AuditRead, ActionGetSecrets, fleet.OutcomeSuccess
+	a.Kind = fleet.AuditRead
+	a.Action = ActionGetSecrets
+	a.Outcome = fleet.OutcomeSuccess
+
 	for len(secrets) > 0 {
-		n, size := 1, len(secrets[0])
-		for ; n < len(secrets) && size+1+len(secrets[n]) <= entry.MaxLineText; n++ {
+		// Take as many as fit in a line, but at least one.
+		n := 1
+		size := len(secrets[0])
+		for n < len(secrets) && size+1+len(secrets[n]) <= entry.MaxLineText {
 			size += 1 + len(secrets[n])
+			n++
 		}
+
 		a.Target = strings.Join(secrets[:n], " ")
-		all, secrets = append(all, a), secrets[n:]
+		all = append(all, a)
+		secrets = secrets[n:]
 	}
 	return all
 }

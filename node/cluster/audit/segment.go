@@ -48,7 +48,11 @@ func SeqOf(line []byte) uint64 {
 
 // PrevOf returns the hash that a line ends with: that of the line before it.
 func PrevOf(line []byte) (fleet.Digest, bool) {
-	const opening, closing, digits = `,"Prev":"`, `"}`, 64
+	const (
+		opening = `,"Prev":"`
+		closing = `"}`
+		digits  = 64
+	)
 	start := len(line) - len(closing) - digits
 	if start < 0 || !bytes.HasSuffix(line, []byte(closing)) || !bytes.HasSuffix(line[:start], []byte(opening)) {
 		return fleet.Digest{}, false
@@ -71,10 +75,12 @@ func parseSegment(k uint64, text []byte) *segment {
 	lines := new(segment)
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
-		if seq := SeqOf(line); complete && seq != 0 && len(line) <= entry.MaxLine {
-			if in, at := locate(seq); in == k {
-				lines[at] = line
-			}
+		seq := SeqOf(line)
+		if !complete || seq == 0 || len(line) > entry.MaxLine {
+			continue
+		}
+		if in, at := locate(seq); in == k {
+			lines[at] = line
 		}
 	}
 	return lines
@@ -90,10 +96,12 @@ func (s *segment) text() []byte {
 	for _, line := range s {
 		size += len(line)
 	}
+
 	text := make([]byte, 0, size)
 	for _, line := range s {
 		if line != nil {
-			text = append(append(text, line...), '\n')
+			text = append(text, line...)
+			text = append(text, '\n')
 		}
 	}
 	return text
@@ -102,9 +110,14 @@ func (s *segment) text() []byte {
 // whole reports whether the first n lines are present and chained.
 func (s *segment) whole(n int) bool { return s.chained(0, n) }
 
+// chained reports whether the lines in [from, to) are present and linked by their hashes.
 func (s *segment) chained(from, to int) bool {
 	for at := from; at < to; at++ {
-		if prev, ok := PrevOf(s[at]); !ok || at > from && prev != fleet.Sum(s[at-1]) {
+		prev, ok := PrevOf(s[at])
+		if !ok {
+			return false
+		}
+		if at > from && prev != fleet.Sum(s[at-1]) {
 			return false
 		}
 	}
@@ -117,7 +130,10 @@ func (s *segment) chained(from, to int) bool {
 func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool) (taken int) {
 	for at := last; at >= 0; at-- {
 		switch {
-		case s[at] != nil && (!known || fleet.Sum(s[at]) == want):
+		case s[at] != nil && !known:
+		// Nothing contradicts this voter's own line, so the chain resumes from it.
+		case s[at] != nil && fleet.Sum(s[at]) == want:
+			// This voter's line is intact.
 		case known && theirs[at] != nil && fleet.Sum(theirs[at]) == want:
 			s[at] = theirs[at]
 			taken++
@@ -140,7 +156,10 @@ func (s *segment) end() int {
 }
 
 var encoders = sync.Pool{New: func() any {
-	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
+	z, err := zstd.NewWriter(nil,
+		zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(window),
+		zstd.WithLowerEncoderMem(true),
 		zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		panic(err) // the options are constants
@@ -165,6 +184,7 @@ func readAll(r io.Reader, size int64, compressed bool) ([]byte, error) {
 		defer z.Close()
 		r = z
 	}
+
 	text := bytes.NewBuffer(make([]byte, 0, min(size, maxSegment)+bytes.MinRead))
 	_, err := text.ReadFrom(io.LimitReader(r, maxSegment))
 	return text.Bytes(), err

@@ -69,7 +69,12 @@ type recent struct {
 
 // Open returns the store in a directory, which is created with the first line.
 func Open(dir string) *Store {
-	s := &Store{dir: dir, wake: make(chan struct{}, 1), suspected: make(chan struct{}, 1), recent: map[uint64]*recent{}}
+	s := &Store{
+		dir:       dir,
+		wake:      make(chan struct{}, 1),
+		suspected: make(chan struct{}, 1),
+		recent:    map[uint64]*recent{},
+	}
 	s.scan()
 	return s
 }
@@ -79,20 +84,27 @@ func (s *Store) Append(seq uint64, line []byte) {
 	k, at := locate(seq)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.derived.First == 0 || seq != s.derived.Last+1 {
 		s.derived.First = seq
 	}
 	s.derived.Last = seq
+
+	// Log replay repeats lines that are already in a complete file, or were deleted. Lines over the
+	// memory limit are copied from other voters later.
 	if s.files[k].compressed || seq < s.start || s.unwritten > maxUnwritten {
 		return
 	}
+
 	r := s.recent[k]
 	if r == nil {
 		r = new(recent)
 		s.recent[k] = r
 	}
-	r.lines[at], r.unwritten = line, append(r.unwritten, at)
+	r.lines[at] = line
+	r.unwritten = append(r.unwritten, at)
 	s.unwritten += len(line)
+
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -115,9 +127,11 @@ func (s *Store) DerivedFrom(head uint64) uint64 {
 func (s *Store) Flush() error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
+
 	s.mu.Lock()
 	waiting := slices.Sorted(maps.Keys(s.recent))
 	s.mu.Unlock()
+
 	var err error
 	for i, k := range waiting {
 		if err = s.flush(k, i == len(waiting)-1); err != nil {
@@ -128,27 +142,37 @@ func (s *Store) Flush() error {
 	return err
 }
 
+// flush writes the waiting lines of segment k. The caller holds s.disk. s.mu is released during
+// the write, so that Append never waits for the disk.
 func (s *Store) flush(k uint64, newest bool) error {
 	s.mu.Lock()
 	r := s.recent[k]
-	positions, next := slices.Clone(r.unwritten), r.next
+	positions := slices.Clone(r.unwritten)
+	next := r.next
 	text := make([]byte, 0, min(s.unwritten+len(positions), maxSegment))
 	appendable := next > 0
 	for i, at := range positions {
 		appendable = appendable && at == next+i
-		text = append(append(text, r.lines[at]...), '\n')
+		text = append(text, r.lines[at]...)
+		text = append(text, '\n')
 	}
 	r.next = 0 // a failed write may leave half a line
 	s.mu.Unlock()
 
 	if len(positions) > 0 {
+		next += len(positions)
+
 		// The last lines of a segment are not appended: it is saved compressed instead.
-		if next += len(positions); !appendable || next == SegmentLines || s.appendFile(k, text) != nil {
+		appended := false
+		if appendable && next != SegmentLines {
+			appended = s.appendFile(k, text) == nil
+		}
+		if !appended {
 			lines, err := s.load(k)
-			if err == nil {
-				err = s.save(k, lines)
-			}
 			if err != nil {
+				return err
+			}
+			if err := s.save(k, lines); err != nil {
 				return err
 			}
 			next = lines.end() // after a restart, the file is ahead of the log's replay
@@ -157,8 +181,9 @@ func (s *Store) flush(k uint64, newest bool) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unwritten -= len(text) - len(positions)
-	r.unwritten, r.next = r.unwritten[len(positions):], next
+	s.unwritten -= len(text) - len(positions) // line feeds are not counted
+	r.unwritten = r.unwritten[len(positions):]
+	r.next = next
 	if !newest && len(r.unwritten) == 0 {
 		delete(s.recent, k)
 	}
@@ -169,17 +194,21 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 	s.mu.Lock()
 	known := s.files[k]
 	s.mu.Unlock()
+
 	f, err := os.OpenFile(s.path(k, false), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(text)
-	if err = errors.Join(err, f.Close()); err == nil {
-		s.mu.Lock()
-		s.files[k] = file{size: known.size + int64(len(text)), unsynced: true}
-		s.mu.Unlock()
+	closeErr := f.Close()
+	if err := errors.Join(err, closeErr); err != nil {
+		return err
 	}
-	return err
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.files[k] = file{size: known.size + int64(len(text)), unsynced: true}
+	return nil
 }
 
 // save replaces the file of segment k. If that would overwrite damaged lines, it first copies
@@ -197,10 +226,13 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 			return err
 		}
 	}
-	text, compressed := lines.text(), lines.whole(SegmentLines)
+
+	text := lines.text()
+	compressed := lines.whole(SegmentLines)
 	if compressed {
 		text = compress(text)
 	}
+
 	// Not MkdirAll: a quorum store that was set aside must not reappear.
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -208,6 +240,7 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 	if err := private.Replace(s.path(k, compressed), text, 0o600); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	s.files[k] = file{size: int64(len(text)), compressed: compressed}
 	if len(problems) > 0 {
@@ -227,17 +260,26 @@ func remove(path string) error {
 // Sync makes all lines durable. Err reports a failure.
 func (s *Store) Sync() {
 	err := s.Flush()
+
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	for _, k := range s.Segments() {
 		if s.file(k).unsynced {
-			f, openErr := os.OpenFile(s.path(k, false), os.O_WRONLY, 0)
-			if err = cmp.Or(err, openErr); openErr == nil {
-				err = cmp.Or(err, f.Sync(), f.Close())
-			}
+			syncErr := syncFile(s.path(k, false))
+			err = cmp.Or(err, syncErr)
 		}
 	}
 	s.setErr(err)
+}
+
+func syncFile(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	syncErr := f.Sync()
+	closeErr := f.Close()
+	return cmp.Or(syncErr, closeErr)
 }
 
 func (s *Store) setErr(err error) {
@@ -301,6 +343,7 @@ func (s *Store) scan() {
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	s.scanEvidence()
+
 	entries, _ := os.ReadDir(s.dir) // the next write reports the error
 	files := map[uint64]file{}
 	for _, e := range entries {
@@ -310,18 +353,27 @@ func (s *Store) scan() {
 		}
 		k, _ := locate(first)
 		compressed := e.Name() == filepath.Base(s.path(k, true))
-		if info, err := e.Info(); err == nil && (compressed || e.Name() == filepath.Base(s.path(k, false))) {
-			files[k] = file{size: info.Size(), compressed: compressed, unsynced: !compressed} // a compressed file sorts last, and takes precedence
+		plain := e.Name() == filepath.Base(s.path(k, false))
+		if !compressed && !plain {
+			continue
+		}
+
+		// If both files exist, the compressed one sorts last, and takes precedence.
+		if info, err := e.Info(); err == nil {
+			files[k] = file{size: info.Size(), compressed: compressed, unsynced: !compressed}
 		}
 	}
+
 	var start uint64
 	text, _ := os.ReadFile(filepath.Join(s.dir, startFile))
 	if _, err := fmt.Fscan(bytes.NewReader(text), &start); err != nil || start == 0 {
 		start = 1
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.files, s.start = files, max(s.start, start)
+	s.files = files
+	s.start = max(s.start, start)
 }
 
 // StartAt permanently discards the lines before start, and deletes their segments.
@@ -329,18 +381,23 @@ func (s *Store) StartAt(start uint64) error {
 	if start <= 1 { // the trail may not exist yet
 		return nil
 	}
+
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	s.mu.Lock()
 	s.start = max(s.start, start)
 	s.mu.Unlock()
+
 	for _, k := range s.Segments() {
 		if FirstLine(k+1) > start {
 			break
 		}
-		if err := cmp.Or(remove(s.path(k, true)), remove(s.path(k, false))); err != nil {
+		compressedErr := remove(s.path(k, true))
+		plainErr := remove(s.path(k, false))
+		if err := cmp.Or(compressedErr, plainErr); err != nil {
 			return err
 		}
+
 		s.mu.Lock()
 		delete(s.files, k)
 		if r := s.recent[k]; r != nil && len(r.unwritten) == 0 {
@@ -348,5 +405,6 @@ func (s *Store) StartAt(start uint64) error {
 		}
 		s.mu.Unlock()
 	}
+
 	return private.Replace(filepath.Join(s.dir, startFile), fmt.Appendln(nil, s.Start()), 0o600)
 }

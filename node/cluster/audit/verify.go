@@ -20,6 +20,13 @@ import (
 // maxExportLine is the size of the longest line of an export, which is the checkpoint.
 const maxExportLine = 256 << 10
 
+// The first bytes of the encodings that VerifyExport accepts.
+const (
+	gzipMagic       = "\x1f\x8b"
+	bomLittleEndian = "\xff\xfe"
+	bomBigEndian    = "\xfe\xff"
+)
+
 // An ExportReport describes an export. Anyone can create a fleet and sign an export, so it
 // proves nothing until FleetId is compared with a known one.
 type ExportReport struct {
@@ -49,46 +56,65 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var c chain
 	var last []byte
 	for more := true; more; {
-		line, err := in.ReadSlice('\n')
-		for errors.Is(err, bufio.ErrBufferFull) {
-			line = []byte("too long")
-			_, err = in.ReadSlice('\n')
-		}
-		if more = err == nil; !more && err != io.EOF {
+		line, err := readExportLine(in)
+		if err != nil && err != io.EOF {
 			return nil, fmt.Errorf("after line %d: %w", c.line, err)
 		}
+		more = err == nil
 		if c.line == 0 {
 			line = bytes.TrimPrefix(line, []byte("\ufeff"))
 		}
+
 		switch text := bytes.TrimRight(line, "\r\n"); {
 		case len(line) == 0:
+			// The end of the file.
 		case len(text) == 0:
+			// A blank line only counts toward line numbers.
 			c.line++
 		case c.spans == nil:
-			if c.line++; !report.begin(&c, text) {
+			c.line++
+			if !report.begin(&c, text) {
 				return report, nil
 			}
 		default:
 			c.add(text, true)
 			last = append(last[:0], text...)
-			if report.Lines, report.To = report.Lines+1, TimeOf(text); report.Lines == 1 {
+			report.Lines++
+			report.To = TimeOf(text)
+			if report.Lines == 1 {
 				report.From = report.To
 			}
 		}
 	}
+
 	if c.spans == nil {
 		c.report(1, "no checkpoint: the file is empty")
 	}
 	c.finish()
+
 	var record fleet.AuditRecord
 	if json.Unmarshal(last, &record) == nil { // the chain check has already reported an unparsable line
 		report.Epoch = record.Epoch
 	}
-	report.Problems, report.MoreProblems = c.problems[:min(len(c.problems), maxProblems)], max(0, len(c.problems)-maxProblems)
+	listed := min(len(c.problems), maxProblems)
+	report.Problems = c.problems[:listed]
+	report.MoreProblems = len(c.problems) - listed
 	return report, nil
+}
+
+// readExportLine returns the next line, which is valid until the next read. It replaces an
+// oversized line with a placeholder, which then fails verification.
+func readExportLine(in *bufio.Reader) ([]byte, error) {
+	line, err := in.ReadSlice('\n')
+	for errors.Is(err, bufio.ErrBufferFull) {
+		line = []byte("too long")
+		_, err = in.ReadSlice('\n')
+	}
+	return line, err
 }
 
 // begin reads the checkpoint, and reports whether it is valid.
@@ -105,8 +131,13 @@ func (report *ExportReport) begin(c *chain, line []byte) bool {
 		report.Problems = []fleet.AuditProblem{{Line: c.line, Message: err.Error()}}
 		return false
 	}
-	report.FleetId, report.Signers, report.Seq, report.Gaps = p.FleetId, p.signers, p.Seq, p.Gaps
+
+	report.FleetId = p.FleetId
+	report.Signers = p.signers
+	report.Seq = p.Seq
+	report.Gaps = p.Gaps
 	report.Trust = p.trust
+
 	c.spans = p.spans
 	c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
 		at := p.mark(seq)
@@ -116,10 +147,11 @@ func (report *ExportReport) begin(c *chain, line []byte) bool {
 	return true
 }
 
+// decodeExport returns the text of an export as uncompressed UTF-8.
 func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 	in := bufio.NewReader(r)
 	start, err := in.Peek(2)
-	if string(start) == "\x1f\x8b" {
+	if string(start) == gzipMagic {
 		var z *gzip.Reader
 		if z, err = gzip.NewReader(in); err != nil {
 			return nil, fmt.Errorf("damaged gzip file: %w", err)
@@ -130,9 +162,16 @@ func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 	if err != nil && err != io.EOF {
 		return nil, err
 	}
-	r = in
-	if order := map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian}[string(start)]; order != nil {
-		r, report.UTF16 = &utf16Reader{in: in, order: order}, true
+
+	switch string(start) {
+	case bomLittleEndian:
+		r = &utf16Reader{in: in, order: binary.LittleEndian}
+		report.UTF16 = true
+	case bomBigEndian:
+		r = &utf16Reader{in: in, order: binary.BigEndian}
+		report.UTF16 = true
+	default:
+		r = in
 	}
 	return bufio.NewReaderSize(r, maxExportLine), nil
 }
@@ -151,20 +190,24 @@ func (u *utf16Reader) Read(b []byte) (int, error) {
 		if _, err := io.ReadFull(u.in, u.unit[:]); err != nil {
 			if err != io.EOF && err != io.ErrUnexpectedEOF {
 				return 0, err
-			} else if len(u.text) == 0 {
+			}
+			if len(u.text) == 0 {
 				return 0, io.EOF
 			}
 			break
 		}
+
 		switch r := rune(u.order.Uint16(u.unit[:])); {
 		case u.high != 0:
-			u.text, u.high = utf8.AppendRune(u.text, utf16.DecodeRune(u.high, r)), 0
+			u.text = utf8.AppendRune(u.text, utf16.DecodeRune(u.high, r))
+			u.high = 0
 		case utf16.IsSurrogate(r):
 			u.high = r
 		default:
 			u.text = utf8.AppendRune(u.text, r)
 		}
 	}
+
 	n := copy(b, u.text)
 	u.text = append(u.text[:0], u.text[n:]...)
 	return n, nil
