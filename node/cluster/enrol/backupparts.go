@@ -17,7 +17,10 @@ import (
 // hostFiles are the identity files of a quorum member that a backup can include. They are
 // enough to re-create the host on another machine.
 var hostFiles = []string{
-	"fleet.json", "trust.json", "gossip.keys", "keys/agent.key", "keys/agent.crt", "keys/quorum.key", "keys/quorum.crt", "keys/issuer.key", "keys/issuer.crt",
+	"fleet.json", "trust.json", "gossip.keys",
+	"keys/agent.key", "keys/agent.crt",
+	"keys/quorum.key", "keys/quorum.crt",
+	"keys/issuer.key", "keys/issuer.crt",
 }
 
 // hostPartPrefix is the prefix of their part names in a backup.
@@ -33,6 +36,7 @@ func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
 	if f.Fleet != fleetID {
 		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to a different fleet, %s", dataDir, f.Name)
 	}
+
 	parts := map[string][]byte{}
 	for _, name := range hostFiles {
 		b, err := os.ReadFile(d.File(name))
@@ -54,6 +58,7 @@ func BackupHost(parts map[string][]byte) (*Fleet, error) {
 	if !ok {
 		return nil, nil
 	}
+
 	var f Fleet
 	if err := wire.StrictJSON(b, &f); err != nil {
 		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup: %w", err)
@@ -61,6 +66,7 @@ func BackupHost(parts map[string][]byte) (*Fleet, error) {
 	if f.Version != 1 {
 		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup has version %d; this release supports version 1", f.Version)
 	}
+
 	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
 	if err != nil {
 		return nil, err
@@ -82,7 +88,9 @@ func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (
 			return nil, nil, fleet.Errorf(fleet.Corrupt, "the backup is missing %s for host %s", name, f.NodeName)
 		}
 	}
-	if d, err = createDir(path); err != nil {
+
+	d, err = createDir(path)
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, name := range hostFiles {

@@ -27,6 +27,9 @@ import (
 // version is rejected.
 const Format = "1"
 
+// gossipKeySize is the length of a gossip key in bytes.
+const gossipKeySize = 32
+
 // Dir is the data directory of one enrolled host:
 //
 //	FORMAT          version of this layout
@@ -105,31 +108,47 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	if err := refuseInsecure(path); err != nil {
 		return nil, nil, err
 	}
-	var f Fleet
-	if err := d.readJSON("fleet.json", &f); err != nil {
+
+	info, err := d.readFleet()
+	if err != nil {
 		return nil, nil, err
 	}
+	d.node = info.Node
+
+	gone, err := d.Gone()
+	if err != nil {
+		return nil, nil, err
+	}
+	if gone != nil && gone.How == GoneCopy {
+		return d, info, d.copyError(gone)
+	}
+	if gone != nil && gone.How == GoneLeft {
+		e := fleet.Errorf(fleet.NotFound, "%s", gone.Message)
+		e.Err = ErrLeft
+		return d, info, e.WithHint(`to enrol it as a new host, run "fleet join" with a new activation`)
+	}
+	return d, info, nil
+}
+
+// readFleet reads and validates fleet.json.
+func (d *Dir) readFleet() (*Fleet, error) {
+	var f Fleet
+	if err := d.readJSON("fleet.json", &f); err != nil {
+		return nil, err
+	}
+
+	path := d.File("fleet.json")
 	if f.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File("fleet.json"), f.Version)
+		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", path, f.Version)
 	}
 	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
 	if err != nil || len(f.RootKey) != len(root) || f.Root() != root {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: its root key does not belong to fleet %.40q", d.File("fleet.json"), f.Fleet)
+		return nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: its root key does not belong to fleet %.40q", path, f.Fleet)
 	}
 	if _, err := fleet.ParseNodeID(string(f.Node)); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", d.File("fleet.json"), err)
+		return nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", path, err)
 	}
-	d.node = f.Node
-	if gone, err := d.Gone(); err != nil {
-		return nil, nil, err
-	} else if gone != nil && gone.How == GoneCopy {
-		return d, &f, d.copyError(gone)
-	} else if gone != nil && gone.How == GoneLeft {
-		e := fleet.Errorf(fleet.NotFound, "%s", gone.Message)
-		e.Err = ErrLeft
-		return d, &f, e.WithHint(`to enrol it as a new host, run "fleet join" with a new activation`)
-	}
-	return d, &f, nil
+	return &f, nil
 }
 
 // Enrolled returns the fleet that a data directory's host belongs to, or nil if the host is
@@ -142,6 +161,8 @@ func Enrolled(path string) (*Fleet, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// OpenDir succeeds for a host that an operator removed.
 	if gone, err := d.Gone(); err != nil || gone != nil {
 		return nil, err
 	}
@@ -159,7 +180,8 @@ func refuseEnrolled(path string) error {
 
 // Alone reports whether the host in a data directory is its fleet's only voter.
 func (f *Fleet) Alone(path string) bool {
-	trust, err := (&Dir{path: path}).Trust(f.Root())
+	dir := &Dir{path: path}
+	trust, err := dir.Trust(f.Root())
 	return err == nil && len(trust.Voters) == 1 && trust.HasVoter(f.Node)
 }
 
@@ -194,6 +216,7 @@ func createDir(path string) (*Dir, error) {
 	if err := refuseEnrolled(path); err != nil {
 		return nil, err
 	}
+
 	_, err := os.Lstat(path)
 	fresh := errors.Is(err, fs.ErrNotExist)
 	if !fresh { // another user may have created its contents
@@ -204,9 +227,12 @@ func createDir(path string) (*Dir, error) {
 			return nil, err
 		}
 	}
-	if err := (&Dir{path: path}).forgetGone(); err != nil {
+
+	d := &Dir{path: path}
+	if err := d.forgetGone(); err != nil {
 		return nil, err
 	}
+
 	// Other users may traverse the directory, to reach the working directory of a command that
 	// runs as them, but may not list it.
 	if err := private.MakeTraversable(path); err != nil {
@@ -218,12 +244,13 @@ func createDir(path string) (*Dir, error) {
 	if err := refuseInsecure(path); err != nil { // another user may have created it since the first check
 		return nil, err
 	}
+
 	for _, dir := range []string{"keys", "blob"} {
 		if err := os.MkdirAll(filepath.Join(path, dir), 0o700); err != nil {
 			return nil, fmt.Errorf("create data directory: %w", err)
 		}
 	}
-	return &Dir{path: path}, nil
+	return d, nil
 }
 
 // finish writes FORMAT last. A directory without it is not enrolled, so an interrupted
@@ -289,10 +316,11 @@ func (d *Dir) GossipKeys() ([][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read gossip keys: %w", err)
 	}
+
 	var keys [][]byte
 	for _, line := range strings.Fields(string(b)) {
 		k, err := hex.DecodeString(line)
-		if err != nil || len(k) != 32 {
+		if err != nil || len(k) != gossipKeySize {
 			return nil, fleet.Errorf(fleet.Corrupt, "%s: a key is not 64 hex digits", d.File("gossip.keys"))
 		}
 		keys = append(keys, k)
@@ -342,9 +370,14 @@ const (
 	Issuer = "issuer"
 )
 
+// loadKey reads the private key of an identity.
+func (d *Dir) loadKey(name string) (identity.PrivateKey, error) {
+	return identity.LoadKey(d.File("keys/" + name + ".key"))
+}
+
 // LoadIdentity reads a key and its chain. It returns fs.ErrNotExist if they are missing.
 func (d *Dir) LoadIdentity(name string) (*Identity, error) {
-	key, err := identity.LoadKey(d.File("keys/" + name + ".key"))
+	key, err := d.loadKey(name)
 	if err != nil {
 		return nil, err
 	}
@@ -352,13 +385,15 @@ func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read certificate: %w", err)
 	}
+
 	id := &Identity{Key: key}
 	for {
-		var block *pem.Block
-		if block, b = pem.Decode(b); block == nil {
+		block, rest := pem.Decode(b)
+		if block == nil {
 			break
 		}
 		id.Chain = append(id.Chain, block.Bytes)
+		b = rest
 	}
 	if len(id.Chain) < 2 {
 		return nil, fleet.Errorf(fleet.Corrupt, "%s does not contain a certificate chain", d.File("keys/"+name+".crt"))
@@ -370,12 +405,15 @@ func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 func (d *Dir) LoadOrCreateKey(name string) (identity.PrivateKey, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	path := d.File("keys/" + name + ".key")
 	key, err := identity.LoadKey(path)
-	if err == nil || !errors.Is(err, fs.ErrNotExist) {
+	if !errors.Is(err, fs.ErrNotExist) {
 		return key, err
 	}
-	if key, err = identity.GenerateKey(); err != nil {
+
+	key, err = identity.GenerateKey()
+	if err != nil {
 		return key, err
 	}
 	return key, identity.SaveKey(path, key)

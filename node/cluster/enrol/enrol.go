@@ -85,7 +85,8 @@ type wirePeer struct {
 // unnamed host uses its own ID as its name.
 func refuseForeignID(name string, own fleet.NodeID) error {
 	if id, err := fleet.ParseNodeID(name); err == nil && id != own {
-		return fleet.Errorf(fleet.Invalid, "the name %s has the form of a node ID", name).WithHint("choose another with --node-name NAME")
+		return fleet.Errorf(fleet.Invalid, "the name %s has the form of a node ID", name).
+			WithHint("choose another with --node-name NAME")
 	}
 	return nil
 }

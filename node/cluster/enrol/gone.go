@@ -37,8 +37,12 @@ func (d *Dir) Gone() (*Gone, error) {
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case g.Version != 1 || g.How != GoneRemoved && g.How != GoneLeft && g.How != GoneCopy:
-		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d and state %.20q; this release supports version 1", d.File(GoneFile), g.Version, g.How)
+	}
+
+	knownReason := g.How == GoneRemoved || g.How == GoneLeft || g.How == GoneCopy
+	if g.Version != 1 || !knownReason {
+		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d and state %.20q; this release supports version 1",
+			d.File(GoneFile), g.Version, g.How)
 	}
 	return &g, nil
 }
@@ -54,6 +58,7 @@ func (d *Dir) SaveGone(g Gone) error {
 			return fleet.Errorf(fleet.Conflict, "%s now contains host %s, not %s", d.path, f.Node, d.node)
 		}
 	}
+
 	g.Version = 1
 	return d.writeJSON(GoneFile, &g, 0o600)
 }
@@ -61,21 +66,29 @@ func (d *Dir) SaveGone(g Gone) error {
 // forgetGone clears a former member's data, so that the directory can be enrolled again with
 // new keys. It removes FORMAT first, so that an interruption leaves an unenrolled directory.
 func (d *Dir) forgetGone() error {
-	if gone, err := d.Gone(); err != nil || gone == nil {
+	gone, err := d.Gone()
+	if err != nil || gone == nil {
 		return err
-	} else if gone.How == GoneCopy && HasLog(d.path) { // by now, it may be the last copy of the fleet's state
+	}
+	if gone.How == GoneCopy && HasLog(d.path) {
+		// By now, it may be the last copy of the fleet's state.
 		return d.copyError(gone)
 	}
-	err := RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json", "journal", "work", "blob", "facts", "once-runs",
-		"quorum", RetiredFile, RetiredDir)
+
+	err = RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json",
+		"journal", "work", "blob", "facts", "once-runs", "quorum", RetiredFile, RetiredDir)
 	if err != nil {
 		return fmt.Errorf("remove the previous host's data: %w", err)
 	}
+
 	for _, name := range []string{"keys/agent.key", "quorum/raft.db"} {
 		if _, err := os.Lstat(d.File(name)); err == nil {
-			return fleet.Errorf(fleet.Conflict, "%s belongs to the previous host, but fleet deletes nothing behind a mount point or link", d.File(name)).
+			return fleet.Errorf(fleet.Conflict,
+				"%s belongs to the previous host, but fleet deletes nothing behind a mount point or link", d.File(name)).
 				WithHint("delete the previous host's files in %s, and try again", filepath.Dir(d.File(name)))
 		}
 	}
+
+	// GoneFile goes last, so that an interrupted cleanup is repeated.
 	return RemoveOwn(d.path, MachineFile, GoneFile)
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,130 +58,243 @@ func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
 	if err := checkInit(&o); err != nil {
 		return nil, err
 	}
-	// On error, remove only the paths that did not exist before. An existing agent key, for
-	// example, may belong to an interrupted enrollment.
-	var undo []string
-	removeOnError := func(paths ...string) {
-		for _, path := range paths {
-			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-				undo = append(undo, path)
-			}
-		}
-	}
+
+	var created rollback
 	defer func() {
 		if err != nil {
-			for i := len(undo) - 1; i >= 0; i-- {
-				err = errors.Join(err, rmtree.All(undo[i]))
-			}
+			err = created.undo(err)
 		}
 	}()
-	dir := &Dir{path: o.DataDir}
-	removeOnError(dir.path, dir.File("keys"), dir.File("blob"), dir.File("gossip.keys"), dir.File("trust.json"), dir.File("peers.json"),
-		dir.File("fleet.json"), dir.File("FORMAT"), dir.File("journal"), dir.File(GenesisFile), dir.File(MachineFile))
-	for _, name := range []string{Agent, Quorum, Issuer} {
-		removeOnError(dir.File("keys/"+name+".key"), dir.File("keys/"+name+".crt"))
-	}
-	if dir, err = createDir(o.DataDir); err != nil {
+	created.addDataDir(o.DataDir)
+	dir, err := createDir(o.DataDir)
+	if err != nil {
 		return nil, err
 	}
+
 	now := o.Now()
-
-	root, err := identity.GenerateKey()
+	keys, err := createInitKeys(dir, o.Name, now)
 	if err != nil {
 		return nil, err
 	}
-	rootDER, err := identity.NewRootCertificate(root, o.Name, now)
-	if err != nil {
+	if err := o.writeGenesis(dir, keys, now); err != nil {
 		return nil, err
-	}
-	fleetID := fleet.IDOf(root.Public())
-	keys := map[string]identity.PrivateKey{}
-	for _, name := range []string{Agent, Quorum, Issuer} {
-		if keys[name], err = dir.LoadOrCreateKey(name); err != nil {
-			return nil, err
-		}
-	}
-	node := fleet.NodeIDOf(keys[Agent].Public())
-	if err := certify(dir, root, rootDER, keys, node, now); err != nil {
-		return nil, err
-	}
-
-	operatorKey, err := identity.GenerateKey()
-	if err != nil {
-		return nil, err
-	}
-	trust, err := identity.SignTrust(root, identity.Trust{
-		Fleet: fleetID, Epoch: 1, Version: 1, K: 1,
-		Issuers:       []identity.TrustIssuer{{Node: node, Key: keys[Issuer].Public()}},
-		Voters:        []identity.TrustVoter{{Node: node, Key: keys[Quorum].Public()}},
-		FirstOperator: &identity.TrustOperator{Name: o.Operator, Key: operatorKey.Public()},
-	})
-	if err != nil {
-		return nil, err
-	}
-	parsed, err := identity.ParseTrust(trust, root.Public())
-	if err != nil {
-		return nil, err
-	}
-	gossipKey := make([]byte, 32)
-	rand.Read(gossipKey)
-	genesis := identity.SignGenesis(root, identity.GenesisPayload{
-		Trust: trust, RootCertificate: rootDER, FleetName: o.Name, GossipKey: gossipKey,
-		Operator: fleet.Operator{Name: o.Operator, Keys: []fleet.PublicKey{operatorKey.Public()}, May: []string{"*"}, Created: now.UnixNano()},
-		Node: fleet.Node{
-			ID: node, Name: o.NodeName, Key: keys[Agent].Public(), Address: o.Advertise,
-			AddressEpoch: uint32(now.Unix()), Enrolled: now.UnixNano(),
-		},
-	})
-	for _, step := range []func() error{
-		func() error { return dir.claim(o.Advertise) },
-		func() error { return dir.SaveTrust(parsed) },
-		func() error { return dir.SaveGossipKeys([][]byte{gossipKey}) },
-		func() error { return dir.SavePeers([]Peer{{Node: node, Address: o.Advertise}}) },
-		func() error { return dir.write(GenesisFile, genesis, 0o600) },
-		func() error { return dir.createJournal(now.UnixNano()) },
-	} {
-		if err := step(); err != nil {
-			return nil, err
-		}
 	}
 
 	// Write the two files outside the data directory only after the steps inside it have
 	// succeeded. FORMAT, which marks the host as enrolled, comes last.
-	if err := identity.CreateRootKeyFile(o.RootKeyPath, o.Name, root, rootDER, o.Passphrase, now); err != nil {
+	if err := identity.CreateRootKeyFile(o.RootKeyPath, o.Name, keys.root, keys.rootDER, o.Passphrase, now); err != nil {
 		return nil, err
 	}
-	undo = append(undo, o.RootKeyPath)
-	removeOnError(filepath.Dir(o.CredentialPath))
-	cred := identity.Credential{
-		Fleet: fleetID, Name: o.Name, Operator: o.Operator, Key: operatorKey, Addresses: []string{o.Advertise},
+	created.add(o.RootKeyPath)
+
+	credential := identity.Credential{
+		Fleet:      keys.fleet,
+		Name:       o.Name,
+		Operator:   o.Operator,
+		Key:        keys.operator,
+		Addresses:  []string{o.Advertise},
 		TrustFloor: identity.FirstTrustFloor,
 	}
-	if err := os.MkdirAll(filepath.Dir(o.CredentialPath), 0o700); err != nil {
-		return nil, fmt.Errorf("create the credential's directory: %w", err)
-	}
-	if err := identity.SaveCredential(o.CredentialPath, cred); fleet.KindOf(err) == fleet.Conflict {
-		return nil, fleet.Errorf(fleet.Conflict, "%w", err).WithHint("write it elsewhere with --credential FILE, or move the old one away")
-	} else if err != nil {
+	created.addIfMissing(filepath.Dir(o.CredentialPath))
+	if err := saveFirstCredential(o.CredentialPath, credential); err != nil {
 		return nil, err
 	}
-	undo = append(undo, o.CredentialPath)
-	rootPublic := root.Public()
-	if err := dir.finish(&Fleet{
-		Fleet: fleetID, Name: o.Name, Node: node, NodeName: o.NodeName, RootCertificate: rootDER, RootKey: rootPublic[:],
-	}); err != nil {
+	created.add(o.CredentialPath)
+
+	rootPublic := keys.root.Public()
+	info := &Fleet{
+		Fleet:           keys.fleet,
+		Name:            o.Name,
+		Node:            keys.node,
+		NodeName:        o.NodeName,
+		RootCertificate: keys.rootDER,
+		RootKey:         rootPublic[:],
+	}
+	if err := dir.finish(info); err != nil {
 		return nil, err
 	}
+
 	return &InitResult{
-		Fleet: fleetID, Name: o.Name, Node: node, NodeName: o.NodeName, RootKeyPath: o.RootKeyPath,
-		Root: rootPublic, CredentialPath: o.CredentialPath, Credential: cred,
+		Fleet:          keys.fleet,
+		Name:           o.Name,
+		Node:           keys.node,
+		NodeName:       o.NodeName,
+		RootKeyPath:    o.RootKeyPath,
+		Root:           rootPublic,
+		CredentialPath: o.CredentialPath,
+		Credential:     credential,
 	}, nil
 }
 
+// A rollback lists the paths to remove if Init fails. It has only those that did not exist
+// before. An existing agent key, for example, may belong to an interrupted enrollment.
+type rollback struct {
+	paths []string
+}
+
+// add lists a path that was just created.
+func (r *rollback) add(path string) { r.paths = append(r.paths, path) }
+
+// addIfMissing lists a path that is about to be created.
+func (r *rollback) addIfMissing(path string) {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		r.add(path)
+	}
+}
+
+// addDataDir lists everything that Init is about to create in a data directory.
+func (r *rollback) addDataDir(path string) {
+	r.addIfMissing(path)
+
+	dir := &Dir{path: path}
+	names := []string{
+		"keys", "blob", "gossip.keys", "trust.json", "peers.json", "fleet.json", "FORMAT", "journal", GenesisFile, MachineFile,
+	}
+	for _, name := range names {
+		r.addIfMissing(dir.File(name))
+	}
+	for _, name := range []string{Agent, Quorum, Issuer} {
+		r.addIfMissing(dir.File("keys/" + name + ".key"))
+		r.addIfMissing(dir.File("keys/" + name + ".crt"))
+	}
+}
+
+// undo removes the paths, newest first. It returns err, joined with any errors from that.
+func (r *rollback) undo(err error) error {
+	for _, path := range slices.Backward(r.paths) {
+		err = errors.Join(err, rmtree.All(path))
+	}
+	return err
+}
+
+// initKeys holds the keys of a new fleet, and the IDs derived from them.
+type initKeys struct {
+	fleet fleet.ID
+	node  fleet.NodeID
+
+	root     identity.PrivateKey
+	rootDER  []byte                         // the root certificate
+	host     map[string]identity.PrivateKey // by identity name
+	operator identity.PrivateKey
+}
+
+// createInitKeys generates the keys of a new fleet. It saves only the host's, with their certificates.
+func createInitKeys(dir *Dir, fleetName string, now time.Time) (*initKeys, error) {
+	root, err := identity.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	rootDER, err := identity.NewRootCertificate(root, fleetName, now)
+	if err != nil {
+		return nil, err
+	}
+
+	host := map[string]identity.PrivateKey{}
+	for _, name := range []string{Agent, Quorum, Issuer} {
+		host[name], err = dir.LoadOrCreateKey(name)
+		if err != nil {
+			return nil, err
+		}
+	}
+	node := fleet.NodeIDOf(host[Agent].Public())
+	if err := certify(dir, root, rootDER, host, node, now); err != nil {
+		return nil, err
+	}
+
+	operator, err := identity.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	return &initKeys{
+		fleet:    fleet.IDOf(root.Public()),
+		node:     node,
+		root:     root,
+		rootDER:  rootDER,
+		host:     host,
+		operator: operator,
+	}, nil
+}
+
+// writeGenesis signs the first trust.json and the first log entry, and saves them with the other
+// files that the host needs to start.
+func (o *InitOptions) writeGenesis(dir *Dir, keys *initKeys, now time.Time) error {
+	signedTrust, err := identity.SignTrust(keys.root, identity.Trust{
+		Fleet:         keys.fleet,
+		Epoch:         1,
+		Version:       1,
+		K:             1,
+		Issuers:       []identity.TrustIssuer{{Node: keys.node, Key: keys.host[Issuer].Public()}},
+		Voters:        []identity.TrustVoter{{Node: keys.node, Key: keys.host[Quorum].Public()}},
+		FirstOperator: &identity.TrustOperator{Name: o.Operator, Key: keys.operator.Public()},
+	})
+	if err != nil {
+		return err
+	}
+	trust, err := identity.ParseTrust(signedTrust, keys.root.Public())
+	if err != nil {
+		return err
+	}
+
+	gossipKey := make([]byte, gossipKeySize)
+	rand.Read(gossipKey)
+	genesis := identity.SignGenesis(keys.root, identity.GenesisPayload{
+		Trust:           signedTrust,
+		RootCertificate: keys.rootDER,
+		FleetName:       o.Name,
+		GossipKey:       gossipKey,
+		Operator: fleet.Operator{
+			Name:    o.Operator,
+			Keys:    []fleet.PublicKey{keys.operator.Public()},
+			May:     []string{"*"},
+			Created: now.UnixNano(),
+		},
+		Node: fleet.Node{
+			ID:           keys.node,
+			Name:         o.NodeName,
+			Key:          keys.host[Agent].Public(),
+			Address:      o.Advertise,
+			AddressEpoch: uint32(now.Unix()),
+			Enrolled:     now.UnixNano(),
+		},
+	})
+
+	if err := dir.claim(o.Advertise); err != nil {
+		return err
+	}
+	if err := dir.SaveTrust(trust); err != nil {
+		return err
+	}
+	if err := dir.SaveGossipKeys([][]byte{gossipKey}); err != nil {
+		return err
+	}
+	if err := dir.SavePeers([]Peer{{Node: keys.node, Address: o.Advertise}}); err != nil {
+		return err
+	}
+	if err := dir.write(GenesisFile, genesis, 0o600); err != nil {
+		return err
+	}
+	return dir.createJournal(now.UnixNano())
+}
+
+func saveFirstCredential(path string, credential identity.Credential) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return fmt.Errorf("create the credential's directory: %w", err)
+	}
+
+	err := identity.SaveCredential(path, credential)
+	if fleet.KindOf(err) == fleet.Conflict {
+		return fleet.Errorf(fleet.Conflict, "%w", err).
+			WithHint("write it elsewhere with --credential FILE, or move the old one away")
+	}
+	return err
+}
+
+// checkInit validates the options, sets their defaults, and cleans up after an interrupted Init.
 func checkInit(o *InitOptions) error {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+
 	if err := fleet.CheckName(o.Name); err != nil {
 		return err
 	}
@@ -193,13 +307,16 @@ func checkInit(o *InitOptions) error {
 	if err := checkAdvertise(o.Advertise); err != nil {
 		return err
 	}
+
 	if o.RootKeyPath == "" {
 		return fleet.Errorf(fleet.Invalid, "no path specified for the root key, which is required to add, remove or recover voters").
 			WithHint("specify --root-key FILE, preferably on removable media")
 	}
 	if o.CredentialPath == "" {
-		return fleet.Errorf(fleet.Invalid, "no path specified for the first operator's credential").WithHint("specify --credential FILE")
+		return fleet.Errorf(fleet.Invalid, "no path specified for the first operator's credential").
+			WithHint("specify --credential FILE")
 	}
+
 	// Check this first. If the fleet already exists, so do the files below, and the user must not
 	// be told to move them.
 	if err := refuseEnrolled(o.DataDir); err != nil {
@@ -211,16 +328,25 @@ func checkInit(o *InitOptions) error {
 	if err := forgetUnfinished(o); err != nil {
 		return err
 	}
-	for _, file := range []struct{ what, path string }{{"root key file", o.RootKeyPath}, {"credential", o.CredentialPath}} {
-		if info, err := os.Lstat(file.path); err == nil && info.IsDir() {
-			return fleet.Errorf(fleet.Conflict, "%s %s is a directory", file.what, file.path).
-				WithHint("specify a new file, such as %s", filepath.Join(file.path, o.Name+".key"))
-		} else if err == nil {
-			return fleet.Errorf(fleet.Conflict, "%s %s already exists", file.what, file.path).
-				WithHint("specify another path, or move the existing file")
-		}
+
+	if err := o.refuseExisting("root key file", o.RootKeyPath); err != nil {
+		return err
 	}
-	return nil
+	return o.refuseExisting("credential", o.CredentialPath)
+}
+
+// refuseExisting returns an error if the path of a file to create is taken.
+func (o *InitOptions) refuseExisting(what, path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return nil // creating the file reports any other problem
+	}
+	if info.IsDir() {
+		return fleet.Errorf(fleet.Conflict, "%s %s is a directory", what, path).
+			WithHint("specify a new file, such as %s", filepath.Join(path, o.Name+".key"))
+	}
+	return fleet.Errorf(fleet.Conflict, "%s %s already exists", what, path).
+		WithHint("specify another path, or move the existing file")
 }
 
 // forgetUnfinished removes the root key and credential left by an interrupted Init. That is
@@ -233,6 +359,7 @@ func forgetUnfinished(o *InitOptions) error {
 	if _, err := os.Lstat(dir.File(GenesisFile)); err != nil {
 		return nil // a join or restore was interrupted, or the host has run: the fleet exists
 	}
+
 	key, err := identity.ReadRootKeyFile(o.RootKeyPath)
 	if err != nil {
 		return nil // missing, or not a root key file
@@ -244,6 +371,7 @@ func forgetUnfinished(o *InitOptions) error {
 	if _, err := dir.Trust(root); err != nil {
 		return nil // the key belongs to another fleet
 	}
+
 	if c, err := identity.LoadCredential(o.CredentialPath); err == nil && c.Fleet == key.Fleet {
 		if err := os.Remove(o.CredentialPath); err != nil {
 			return fmt.Errorf("remove the credential left by an interrupted init: %w", err)
@@ -255,20 +383,25 @@ func forgetUnfinished(o *InitOptions) error {
 	return nil
 }
 
+// maxLinks ends a loop of symbolic links.
+const maxLinks = 40
+
 // resolve follows the symbolic links in an absolute path, including dangling ones, which may
 // point into the data directory that Init is about to create.
-func resolve(path string) string { return resolveLinks(path, 40) }
+func resolve(path string) string { return resolveLinks(path, maxLinks) }
 
 func resolveLinks(path string, links int) string {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		return real
 	}
+
 	parent := filepath.Dir(path)
 	if parent == path {
 		return path
 	}
 	parent = resolveLinks(parent, links)
 	path = filepath.Join(parent, filepath.Base(path))
+
 	to, err := os.Readlink(path)
 	if err != nil || links == 0 {
 		return path
@@ -294,8 +427,10 @@ func CheckRootKeyPath(dataDir, path string) error {
 	if err != nil {
 		return fmt.Errorf("root key file: %w", err)
 	}
+
 	if within(resolve(data), resolve(key)) {
-		return fleet.Errorf(fleet.Invalid, "the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
+		return fleet.Errorf(fleet.Invalid,
+			"the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
 			WithHint("specify a file outside it, preferably on removable media")
 	}
 	return nil
@@ -311,7 +446,8 @@ func checkAdvertise(addr string) error {
 }
 
 // certify signs the three identities of a first host and saves their chains.
-func certify(dir *Dir, root identity.PrivateKey, rootDER []byte, keys map[string]identity.PrivateKey, node fleet.NodeID, now time.Time) error {
+func certify(dir *Dir, root identity.PrivateKey, rootDER []byte, keys map[string]identity.PrivateKey,
+	node fleet.NodeID, now time.Time) error {
 	quorum, err := identity.IssueQuorum(root, rootDER, node, keys[Quorum].Public(), now)
 	if err != nil {
 		return err
@@ -324,6 +460,7 @@ func certify(dir *Dir, root identity.PrivateKey, rootDER []byte, keys map[string
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(
 		dir.SaveChain(Quorum, quorum, rootDER),
 		dir.SaveChain(Issuer, issuer, rootDER),

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -87,6 +88,7 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 			return nil, err
 		}
 	}
+
 	dir, err := createDir(o.DataDir)
 	if err != nil {
 		return nil, err
@@ -95,35 +97,55 @@ func Join(ctx context.Context, o JoinOptions) (*JoinResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &joiner{dial: o.Dial, now: o.Now, onSlow: o.OnSlow, root: o.Token.Root, key: key, hello: func(peer identity.Peer) (hello, error) {
-		request, err := identity.NewJoinRequest(identity.JoinPayload{
-			Fleet: peer.Fleet, Activation: o.Token.Activation, Key: key.Public(),
-			Name: o.NodeName, Address: o.Advertise, Epoch: uint32(o.Now().Unix()),
-		}, key, o.Token.Code)
-		return hello{Request: request, RootPin: o.Token.RootPin}, err
-	}}
-	j.floor = o.Token.Floor()
+
 	if len(o.Token.Addresses) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").WithHint("create a new one with: fleet activation create --address IP:PORT")
+		return nil, fleet.Errorf(fleet.Invalid, "the join token contains no address").
+			WithHint("create a new one with: fleet activation create --address IP:PORT")
 	}
-	f, err := j.askWithRetry(ctx, o.Token.Addresses, o.Busy)
+	j := &joiner{
+		dial:   o.Dial,
+		now:    o.Now,
+		onSlow: o.OnSlow,
+		root:   o.Token.Root,
+		floor:  o.Token.Floor(),
+		key:    key,
+		hello:  func(peer identity.Peer) (hello, error) { return o.joinHello(peer.Fleet, key) },
+	}
+	reply, err := j.askWithRetry(ctx, o.Token.Addresses, o.Busy)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := dir.claim(o.Advertise); err != nil {
 		return nil, err
 	}
-	r, err := j.save(dir, f.answer, f.offset, o.Token.RootPin)
+	result, err := j.save(dir, reply.answer, reply.offset, o.Token.RootPin)
 	if err != nil {
 		return nil, err
 	}
+
 	// Save the address that worked, even if the fleet does not list it. It may be a DNS name, or
 	// in the only address family that this host has.
-	if here := (Peer{Node: f.peer.Node, Address: f.addr}); !slices.Contains(r.Quorum, here) {
-		r.Quorum = append(r.Quorum, here)
-		err = dir.SavePeers(r.Quorum)
+	responder := Peer{Node: reply.peer.Node, Address: reply.addr}
+	if !slices.Contains(result.Quorum, responder) {
+		result.Quorum = append(result.Quorum, responder)
+		err = dir.SavePeers(result.Quorum)
 	}
-	return r, err
+	return result, err
+}
+
+// joinHello builds the signed join request for the agent key.
+func (o *JoinOptions) joinHello(fleetID fleet.ID, key identity.PrivateKey) (hello, error) {
+	payload := identity.JoinPayload{
+		Fleet:      fleetID,
+		Activation: o.Token.Activation,
+		Key:        key.Public(),
+		Name:       o.NodeName,
+		Address:    o.Advertise,
+		Epoch:      uint32(o.Now().Unix()),
+	}
+	request, err := identity.NewJoinRequest(payload, key, o.Token.Code)
+	return hello{Request: request, RootPin: o.Token.RootPin}, err
 }
 
 // joiner finds a quorum member and sends it a join or rejoin request.
@@ -161,29 +183,39 @@ func (j *joiner) askWithRetry(ctx context.Context, addresses []string, busy func
 	until := time.Now().Add(busyFor)
 	wasBusy := false
 	for wait := minBusyBackoff; ; wait = min(2*wait, maxBusyBackoff) {
-		f, err := j.ask(ctx, addresses)
+		reply, err := j.ask(ctx, addresses)
 		wasBusy = wasBusy || errors.Is(err, errBusy)
-		left := time.Until(until)
-		if !wasBusy || !isTransient(f, err) || left <= 0 || ctx.Err() != nil {
-			return f, err
+		if !wasBusy || !isTransient(reply, err) {
+			return reply, err
 		}
+		left := time.Until(until)
+		if left <= 0 || ctx.Err() != nil {
+			return reply, err
+		}
+
 		if busy != nil {
 			busy()
 			busy = nil
 		}
-		if !sleep.For(ctx, min(left, time.Duration(float64(wait)*(0.5+rand.Float64())))) {
+		jittered := time.Duration(float64(wait) * (0.5 + rand.Float64()))
+		if !sleep.For(ctx, min(left, jittered)) {
 			return &quorumReply{}, interrupted(ctx)
 		}
+
 		j.mu.Lock()
-		j.tried, j.failures = nil, nil
+		j.tried = nil
+		j.failures = nil
 		j.mu.Unlock()
 	}
 }
 
 // isTransient reports whether a retry could succeed.
-func isTransient(f *quorumReply, err error) bool {
+func isTransient(reply *quorumReply, err error) bool {
+	if reply.refusal != nil {
+		return false
+	}
 	kind := fleet.KindOf(err)
-	return f.refusal == nil && (kind == fleet.Unavailable || kind == fleet.NoQuorum)
+	return kind == fleet.Unavailable || kind == fleet.NoQuorum
 }
 
 func interrupted(ctx context.Context) error {
@@ -193,13 +225,14 @@ func interrupted(ctx context.Context) error {
 // ask tries the addresses and any redirects in random order until a quorum member responds.
 // Attempts overlap, which is safe because requests with the same key are idempotent.
 func (j *joiner) ask(ctx context.Context, addresses []string) (*quorumReply, error) {
-	f := j.askAny(ctx, addresses, maxRounds)
+	reply := j.askAny(ctx, addresses, maxRounds)
 	switch {
-	case f != nil:
-		return f, f.refusal
+	case reply != nil:
+		return reply, reply.refusal
 	case ctx.Err() != nil:
 		return &quorumReply{}, interrupted(ctx)
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return &quorumReply{}, noAnswer(j.failures)
@@ -210,18 +243,19 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *qu
 	if rounds == 0 {
 		return nil
 	}
+
 	addrs := append([]string(nil), addresses...)
 	rand.Shuffle(len(addrs), func(i, k int) { addrs[i], addrs[k] = addrs[k], addrs[i] })
-	f, _ := stagger.First(ctx, len(addrs), joinStagger, func(ctx context.Context, i int, _ func()) (*quorumReply, error) {
+	reply, _ := stagger.First(ctx, len(addrs), joinStagger, func(ctx context.Context, i int, _ func()) (*quorumReply, error) {
 		if i > 0 {
 			j.reportSlow(addrs[i-1])
 		}
-		if f := j.askAt(ctx, addrs[i], rounds); f != nil {
-			return f, nil
+		if reply := j.askAt(ctx, addrs[i], rounds); reply != nil {
+			return reply, nil
 		}
 		return nil, errors.New("no response")
 	})
-	return f
+	return reply
 }
 
 // askAt tries one address and follows its redirects.
@@ -229,37 +263,65 @@ func (j *joiner) askAt(ctx context.Context, addr string, rounds int) *quorumRepl
 	if !j.markTried(addr) {
 		return nil
 	}
-	f, redirect, err := j.askOne(ctx, addr)
-	if f != nil || err == nil && ctx.Err() != nil {
-		return f
+
+	reply, redirect, err := j.askOne(ctx, addr)
+	switch {
+	case reply != nil:
+		return reply
+	case err != nil && isOwnAddress(addr):
+		j.noteFailure(addr, errItself(addr))
+		return nil
+	case err != nil:
+		j.noteFailure(addr, err)
+		return nil
+	case ctx.Err() != nil:
+		return nil
 	}
-	j.mu.Lock()
-	redirect = slices.DeleteFunc(redirect, func(to string) bool { return j.tried[to] || identity.CheckAddress(to) != nil })
-	if ap, bad := netip.ParseAddrPort(addr); err != nil && bad == nil && slices.Contains(OwnAddresses(), ap.Addr().Unmap()) {
-		err = errItself(addr)
-	}
-	if err == nil && len(redirect) == 0 {
-		err = errors.New("the host is not a voter and knows no other voter address")
-	}
-	if err != nil {
-		if !strings.Contains(err.Error(), addr) {
-			err = fmt.Errorf("%s: %w", addr, err)
-		}
-		j.failures = append(j.failures, err)
-	}
-	if err == nil || errors.Is(err, errBusy) {
-		j.answered[addr] = true
-	}
-	j.mu.Unlock()
-	if err != nil {
+
+	redirect = j.noteRedirect(addr, redirect)
+	if len(redirect) == 0 {
+		j.noteFailure(addr, errors.New("the host is not a voter and knows no other voter address"))
 		return nil
 	}
 	return j.askAny(ctx, redirect, rounds-1)
 }
 
+// noteRedirect returns the valid, untried addresses of a redirect. If there are any, addr counts
+// as having responded.
+func (j *joiner) noteRedirect(addr string, redirect []string) []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	redirect = slices.DeleteFunc(redirect, func(to string) bool { return j.tried[to] || identity.CheckAddress(to) != nil })
+	if len(redirect) > 0 {
+		j.answered[addr] = true
+	}
+	return redirect
+}
+
+// noteFailure records why an address did not work, for noAnswer.
+func (j *joiner) noteFailure(addr string, err error) {
+	if !strings.Contains(err.Error(), addr) {
+		err = fmt.Errorf("%s: %w", addr, err)
+	}
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.failures = append(j.failures, err)
+	if errors.Is(err, errBusy) {
+		j.answered[addr] = true // a busy host is not reported as slow
+	}
+}
+
+// isOwnAddress reports whether the IP address of an "ip:port" is one of OwnAddresses.
+func isOwnAddress(addr string) bool {
+	parsed, err := netip.ParseAddrPort(addr)
+	return err == nil && slices.Contains(OwnAddresses(), parsed.Addr().Unmap())
+}
+
 // errItself returns the permanent error for a host that was directed to its own address.
 func errItself(addr string) error {
-	return fleet.Errorf(fleet.Conflict, "%s is this host's own address, which can happen when NAT gives every machine the same one", addr).
+	return fleet.Errorf(fleet.Conflict,
+		"%s is this host's own address, which can happen when NAT gives every machine the same one", addr).
 		WithHint("set a reachable address on the intended host (advertise: IP:PORT in its fleet.yaml), restart fleet there, and create a new join token")
 }
 
@@ -274,6 +336,7 @@ func (j *joiner) markTried(addr string) bool {
 	if j.answered == nil {
 		j.answered = map[string]bool{}
 	}
+
 	if j.tried[addr] || len(j.tried) == maxTried {
 		return false
 	}
@@ -299,9 +362,13 @@ func noAnswer(failures []error) error {
 	all := errors.Join(failures...)
 	e := fleet.Errorf(fleet.Unavailable, "no voter responded: %w", all)
 	hint := fleet.HintOf(all)
-	if len(failures) > 0 && !slices.ContainsFunc(failures, func(err error) bool { return fleet.KindOf(err) != fleet.Conflict }) {
+
+	notConflict := func(err error) bool { return fleet.KindOf(err) != fleet.Conflict }
+	if len(failures) > 0 && !slices.ContainsFunc(failures, notConflict) {
 		e.Kind = fleet.Conflict
 	}
+
+	// The last match wins, so the kinds are in ascending order of priority.
 	for _, kind := range []fleet.Kind{fleet.NoQuorum, fleet.Expired, fleet.Unauthenticated} {
 		for _, err := range failures {
 			if fleet.KindOf(err) == kind {
@@ -326,46 +393,47 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 		return nil, nil, err
 	}
 	defer conn.Close() //nolint:errcheck // the response was read, or an earlier error is returned
+
 	// Stop waiting once another host has responded.
 	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // as above
 	defer stop()
+
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, nil, err
 	}
+
+	// Only a quorum member gets the request. Any other host is asked just for addresses.
 	var msg hello
-	f := &quorumReply{addr: addr, peer: conn.Peer}
-	if conn.Peer.Role == fleet.RoleQuorum {
-		if msg, err = j.hello(conn.Peer); err != nil {
+	isMember := conn.Peer.Role == fleet.RoleQuorum
+	if isMember {
+		msg, err = j.hello(conn.Peer)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
-	msg.Version, msg.Level = 1, entry.MaxLevel
+	msg.Version = 1
+	msg.Level = entry.MaxLevel
+
 	sent := j.now()
-	var a answer
-	if err = writeMessage(conn, &msg); err != nil {
-		err = fmt.Errorf("send join request: %w", err)
-	} else if err = wire.ReadMessage(conn, maxAnswer, &a); err != nil {
-		err = fmt.Errorf("read response: %w", err)
-	}
+	a, err := exchangeJoin(conn, &msg)
 	if ctx.Err() == nil && fleet.HungUp(err) {
 		return nil, nil, errBusy
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if a.Version != 1 {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "the host uses join protocol version %d; this release supports version 1", a.Version)
-	}
+
+	reply := &quorumReply{addr: addr, peer: conn.Peer, answer: a}
 	if a.Message != "" {
 		err := &fleet.Error{Kind: fleet.Kind(a.Kind), Code: a.Code, Message: a.Message, Hint: a.Hint}
-		if conn.Peer.Role == fleet.RoleQuorum && isFinal(err) {
-			f.answer, f.refusal = &a, err
-			return f, nil, nil
+		if isMember && isFinal(err) {
+			reply.refusal = err
+			return reply, nil, nil
 		}
 		return nil, nil, err
 	}
-	if conn.Peer.Role != fleet.RoleQuorum || len(a.Certificate) == 0 {
+	if !isMember || len(a.Certificate) == 0 {
 		for _, p := range a.Peers[:min(len(a.Peers), maxRedirects)] {
 			redirect = append(redirect, p.Address)
 		}
@@ -373,11 +441,27 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 	}
 
 	// This is checked for each host, so that the others are still asked if one is outdated.
-	if err := j.checkFloor(&a); err != nil {
+	if err := j.checkFloor(a); err != nil {
 		return nil, nil, err
 	}
-	f.answer, f.offset = &a, time.Unix(0, a.Time).Sub(sent.Round(0))
-	return f, nil, nil
+	reply.offset = time.Unix(0, a.Time).Sub(sent.Round(0))
+	return reply, nil, nil
+}
+
+// exchangeJoin sends a request, and reads the response.
+func exchangeJoin(conn io.ReadWriter, msg *hello) (*answer, error) {
+	if err := writeMessage(conn, msg); err != nil {
+		return nil, fmt.Errorf("send join request: %w", err)
+	}
+
+	var a answer
+	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
+		return nil, fmt.Errorf("read response: %w", err)
+	}
+	if a.Version != 1 {
+		return nil, fleet.Errorf(fleet.Invalid, "the host uses join protocol version %d; this release supports version 1", a.Version)
+	}
+	return &a, nil
 }
 
 // checkFloor rejects a response whose trust.json is older than the join token.
@@ -436,6 +520,7 @@ func (j *joiner) parseTrust(a *answer) (fleet.PublicKey, *identity.Trust, error)
 	return root, trust, err
 }
 
+// check verifies that a response certifies this host's key under the pinned root key.
 func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) {
 	root, trust, err := j.parseTrust(a)
 	if err != nil {
@@ -450,6 +535,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) 
 		}
 		chain = append(chain, cert)
 	}
+
 	// Verify with the fleet's time. A wrong local clock causes a warning, but does not prevent joining.
 	peer, err := identity.VerifyChain(chain, trust.Fleet, j.now().Add(offset))
 	if err != nil {
@@ -458,6 +544,7 @@ func (j *joiner) check(a *answer, offset time.Duration) (*verifiedReply, error) 
 	if peer.Key != j.key.Public() {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for another key")
 	}
+
 	peers := make([]Peer, 0, len(a.Peers))
 	for _, p := range a.Peers {
 		peers = append(peers, Peer(p))
@@ -471,32 +558,31 @@ func (j *joiner) save(dir *Dir, a *answer, offset time.Duration, rootPin string)
 	if err != nil {
 		return nil, err
 	}
-	root, trust, peer, peers := checked.root, checked.trust, checked.peer, checked.peers
-	if trust.Succession.Pin() != rootPin || rootPin != "" && !trust.Issuer(peer.Issuer, j.now().Add(offset)) {
+	trust, peer := checked.trust, checked.peer
+
+	// After the root key was replaced, the old one could still sign a valid chain. The token then has
+	// a pin, and the issuer must be listed in the trust.json that matches it.
+	wrongRoot := trust.Succession.Pin() != rootPin
+	unlistedIssuer := rootPin != "" && !trust.Issuer(peer.Issuer, j.now().Add(offset))
+	if wrongRoot || unlistedIssuer {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the response is not from a voter under the root key of the join token")
 	}
-	for _, step := range []func() error{
-		func() error { return dir.SaveTrust(trust) },
-		func() error { return dir.SaveGossipKeys(a.GossipKeys) },
-		func() error { return dir.SavePeers(peers) },
-		func() error { return dir.SaveChain(Agent, a.Certificate, a.Issuer, a.Root) },
-		func() error { return dir.SaveNodeRecord(a.NodeRecord) },
-		func() error { return dir.createJournal(a.Origin) },
-		func() error {
-			return dir.finish(&Fleet{
-				Fleet: trust.Fleet, Name: a.FleetName, Node: peer.Node, NodeName: a.NodeName,
-				RootCertificate: a.Root, RootKey: root[:],
-			})
-		},
-	} {
-		if err := step(); err != nil {
-			return nil, err
-		}
+	if err := dir.saveJoin(a, checked); err != nil {
+		return nil, err
 	}
-	r := &JoinResult{Fleet: trust.Fleet, Name: a.FleetName, Node: peer.Node, NodeName: a.NodeName, Quorum: peers, ClockOffset: offset}
+
+	r := &JoinResult{
+		Fleet:       trust.Fleet,
+		Name:        a.FleetName,
+		Node:        peer.Node,
+		NodeName:    a.NodeName,
+		Quorum:      checked.peers,
+		ClockOffset: offset,
+	}
 	if id, err := fleet.ParseNodeID(a.Replaces); err == nil {
 		r.Replaces = id
 	}
+
 	if weakness := trust.Weakness(); weakness != "" && j.floor.IsZero() {
 		r.Warnings = append(r.Warnings, weakness+", and the join token is too old to show that this is current: "+
 			"check that \"fleet node ls\" lists this host, and create a new token for other hosts")
@@ -508,6 +594,37 @@ func (j *joiner) save(dir *Dir, a *answer, offset time.Duration, rootPin string)
 		r.Warnings = append(r.Warnings, w)
 	}
 	return r, nil
+}
+
+// saveJoin writes the files of a verified response, and then marks the host as enrolled.
+func (d *Dir) saveJoin(a *answer, checked *verifiedReply) error {
+	if err := d.SaveTrust(checked.trust); err != nil {
+		return err
+	}
+	if err := d.SaveGossipKeys(a.GossipKeys); err != nil {
+		return err
+	}
+	if err := d.SavePeers(checked.peers); err != nil {
+		return err
+	}
+	if err := d.SaveChain(Agent, a.Certificate, a.Issuer, a.Root); err != nil {
+		return err
+	}
+	if err := d.SaveNodeRecord(a.NodeRecord); err != nil {
+		return err
+	}
+	if err := d.createJournal(a.Origin); err != nil {
+		return err
+	}
+
+	return d.finish(&Fleet{
+		Fleet:           checked.trust.Fleet,
+		Name:            a.FleetName,
+		Node:            checked.peer.Node,
+		NodeName:        a.NodeName,
+		RootCertificate: a.Root,
+		RootKey:         checked.root[:],
+	})
 }
 
 // twinWarning returns a warning if other hosts have the same name, or else "". Names need not

@@ -48,7 +48,8 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|secret-files|loaded-files|account-notes|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|` +
+	`secret-files|loaded-files|account-notes|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
 
 // temporary matches a file that private.Beside left in a crash.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)
@@ -75,8 +76,10 @@ func Contents(dataDir string) (own, others []string, err error) {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			return nil
-		case err != nil || name == "." || entry.IsDir() && sharedDir.MatchString(name):
+		case err != nil:
 			return err
+		case name == ".", entry.IsDir() && sharedDir.MatchString(name):
+			return nil // its entries are sorted one by one
 		case ownsEntry(path.Dir(name), entry):
 			own = append(own, name)
 		case name != "lost+found":
@@ -87,6 +90,8 @@ func Contents(dataDir string) (own, others []string, err error) {
 		}
 		return nil
 	})
+
+	// DirFS reports relative paths.
 	if failed, ok := errors.AsType[*fs.PathError](err); ok {
 		failed.Path = filepath.Join(dataDir, failed.Path)
 	}
@@ -101,18 +106,23 @@ func RemoveOwn(dataDir string, names ...string) error {
 		return err
 	}
 	defer root.Close()
+
 	for _, name := range names {
-		if info, err := root.Lstat(name); errors.Is(err, fs.ErrNotExist) {
+		info, err := root.Lstat(name)
+		if errors.Is(err, fs.ErrNotExist) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
-		} else if err := removeEntry(root, ".", fs.FileInfoToDirEntry(info)); err != nil {
+		}
+		if err := removeEntry(root, ".", fs.FileInfoToDirEntry(info)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// removeEntry removes an entry that fleet owns, or fleet's files from a shared directory.
 func removeEntry(parent *os.Root, parentName string, entry fs.DirEntry) error {
 	name := path.Join(parentName, entry.Name())
 	if ownsEntry(parentName, entry) {
@@ -121,6 +131,7 @@ func removeEntry(parent *os.Root, parentName string, entry fs.DirEntry) error {
 	if !entry.IsDir() || !sharedDir.MatchString(name) {
 		return nil
 	}
+
 	dir, err := rmtree.Enter(parent, name)
 	if dir == nil {
 		return ignoreKept(err)
@@ -129,7 +140,9 @@ func removeEntry(parent *os.Root, parentName string, entry fs.DirEntry) error {
 	for _, child := range entries {
 		err = errors.Join(err, removeEntry(dir, name, child))
 	}
-	return errors.Join(err, dir.Close(), ignoreKept(parent.Remove(name)))
+	closeErr := dir.Close()
+	removeErr := ignoreKept(parent.Remove(name))
+	return errors.Join(err, closeErr, removeErr)
 }
 
 // ignoreKept drops the error for a mount point, or for a directory that is not empty.
@@ -147,6 +160,7 @@ func Purge(dataDir string) error {
 	if err != nil {
 		return err
 	}
+
 	last := []string{MachineFile, GoneFile, "FORMAT", "trust.json", "fleet.json"}
 	var names []string
 	for _, entry := range entries {
@@ -157,7 +171,9 @@ func Purge(dataDir string) error {
 	if err := RemoveOwn(dataDir, append(names, last...)...); err != nil {
 		return err
 	}
-	if info, err := os.Lstat(filepath.Clean(dataDir)); err != nil || !info.IsDir() { // keep a symbolic link that the user created
+
+	// Keep a symbolic link that the user created.
+	if info, err := os.Lstat(filepath.Clean(dataDir)); err != nil || !info.IsDir() {
 		return err
 	}
 	return ignoreKept(os.Remove(dataDir))
@@ -169,13 +185,17 @@ func refuseCollisions(dataDir string) error {
 	if err != nil {
 		return err
 	}
+
 	usedBefore := func(name string) bool { return name == "keys/agent.key" || name == "gossip.keys" || name == GoneFile }
 	if filepath.Base(dataDir) == "fleet" || slices.ContainsFunc(own, usedBefore) {
 		return nil
 	}
+
 	for _, name := range slices.Concat(own, others) {
-		if (ownPath.MatchString(name) || ownPath.MatchString(name+"/")) && !strings.HasPrefix(name, "fleet.sock") {
-			return fleet.Errorf(fleet.Conflict, "%s already exists, and fleet needs that name for its own data", filepath.Join(dataDir, name)).
+		reserved := ownPath.MatchString(name) || ownPath.MatchString(name+"/")
+		if reserved && !strings.HasPrefix(name, "fleet.sock") {
+			taken := filepath.Join(dataDir, name)
+			return fleet.Errorf(fleet.Conflict, "%s already exists, and fleet needs that name for its own data", taken).
 				WithHint("give fleet its own directory: --data-dir %s", filepath.Join(dataDir, "fleet"))
 		}
 	}

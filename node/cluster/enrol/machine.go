@@ -31,7 +31,8 @@ type Machine struct {
 
 func thisMachine(address string) Machine {
 	hash := func(id string) string {
-		if id = strings.ToLower(strings.TrimSpace(id)); id == "" {
+		id = strings.ToLower(strings.TrimSpace(id))
+		if id == "" {
 			return ""
 		}
 		return fleet.Sum([]byte("fleet machine " + id)).String()[:32]
@@ -54,13 +55,14 @@ func (m Machine) Provisional(now time.Time) bool {
 
 // Moved reports whether a data directory came from another machine, and the move is not confirmed yet.
 func Moved(dataDir string, now time.Time) bool {
-	m := (&Dir{path: dataDir}).Machine()
+	dir := &Dir{path: dataDir}
+	m := dir.Machine()
 	return m.Elsewhere() || m.Provisional(now)
 }
 
 // Machine reads the record. It is empty if it is damaged, or if an earlier release wrote none.
 func (d *Dir) Machine() (m Machine) {
-	if d.readJSON(MachineFile, &m) != nil || m.Version != 1 {
+	if err := d.readJSON(MachineFile, &m); err != nil || m.Version != 1 {
 		return Machine{}
 	}
 	return m
@@ -68,12 +70,16 @@ func (d *Dir) Machine() (m Machine) {
 
 // NoteMachine records that the host runs on this machine, at an address.
 func (d *Dir) NoteMachine(address string, now time.Time) (Machine, error) {
-	last, next := d.Machine(), thisMachine(address)
+	last := d.Machine()
+	next := thisMachine(address)
 	if last.Elsewhere() {
-		next.Changed, next.Original = now.Unix(), last.Address
+		next.Changed = now.Unix()
+		next.Original = last.Address
 	} else if last.Provisional(now) {
-		next.Changed, next.Original = last.Changed, last.Original
+		next.Changed = last.Changed
+		next.Original = last.Original
 	}
+
 	if next == last {
 		return next, nil
 	}

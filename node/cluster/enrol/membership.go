@@ -23,6 +23,7 @@ const membershipTimeout = 4 * time.Second
 func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
 	defer cancel()
+
 	trust, err := r.Dir.Trust(r.Info.Root())
 	if err != nil {
 		return nil, err
@@ -34,15 +35,8 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !trust.HasVoter(p.Node) })
 
 	var mu sync.Mutex // guards trust, enrolled and removed
-	enrolled, removed := map[identity.TrustVoter]string{}, map[identity.TrustVoter]string{}
-	count := func(answers map[identity.TrustVoter]string) (n int, message string) {
-		for _, voter := range trust.Voters {
-			if text, ok := answers[voter]; ok {
-				n, message = n+1, text
-			}
-		}
-		return n, message
-	}
+	enrolled := voterReports{}
+	removed := voterReports{}
 	var wg sync.WaitGroup
 	for _, p := range peers {
 		wg.Go(func() {
@@ -50,39 +44,60 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 			if renewal == nil {
 				return
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			if next, err := identity.ParseTrust(renewal.Trust, r.Info.Root()); err == nil && next.Replaces(trust) {
 				trust = next
 			}
+
 			voter := identity.TrustVoter{Node: who.Node, Key: who.Key}
 			if err == nil {
 				enrolled[voter] = ""
 			} else if refusal, ok := errors.AsType[*fleet.Error](err); ok && refusal.Code == fleet.CodeNodeRemoved {
 				removed[voter] = refusal.Message
 			}
-			yes, _ := count(enrolled)
-			if no, _ := count(removed); max(yes, no) >= trust.K {
+
+			yes, _ := enrolled.count(trust)
+			no, _ := removed.count(trust)
+			if yes >= trust.K || no >= trust.K {
 				cancel() // do not wait for unreachable voters
 			}
 		})
 	}
 	wg.Wait()
 
-	yes, _ := count(enrolled)
-	no, message := count(removed)
+	yes, _ := enrolled.count(trust)
+	no, message := removed.count(trust)
 	switch {
 	case no == 0 && yes == 0:
 		return nil, errors.New("no voter confirmed it")
-	case no == 0 || no < trust.K && yes >= trust.K:
+	case no == 0:
 		return nil, nil
+	case no < trust.K && yes >= trust.K:
+		return nil, nil // K voters outweigh an unconfirmed removal
 	case no < trust.K:
 		return nil, fmt.Errorf("%d of the required %d voters reported that it was removed", no, trust.K)
 	}
+
 	if _, err := r.Dir.LoadIdentity(Quorum); !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.New("the voters reported that it was removed, but it still has a quorum identity")
 	}
 	return &Gone{How: GoneRemoved, Message: fmt.Sprintf("%.512s", message), At: fleet.InstantOf(r.Now().UnixNano())}, nil
+}
+
+// voterReports holds the messages of the hosts that gave the same answer.
+type voterReports map[identity.TrustVoter]string
+
+// count returns how many of the reports are from voters of trust, and the message of one of them.
+func (r voterReports) count(trust *identity.Trust) (n int, message string) {
+	for _, voter := range trust.Voters {
+		if text, ok := r[voter]; ok {
+			n++
+			message = text
+		}
+	}
+	return n, message
 }
 
 // Unknown reports whether a voter at one of the addresses has no record of the host.

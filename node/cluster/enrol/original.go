@@ -45,6 +45,7 @@ func (s Search) Original(ctx context.Context) string {
 	if err != nil {
 		return ""
 	}
+
 	addresses := slices.Clone(s.Addresses)
 	peers, _ := s.Dir.Peers() // without them, only Addresses are tried
 	for _, p := range peers {
@@ -54,6 +55,7 @@ func (s Search) Original(ctx context.Context) string {
 	}
 	slices.Sort(addresses)
 	addresses = slices.DeleteFunc(slices.Compact(addresses), func(a string) bool { return a == "" })
+
 	found, _ := stagger.First(ctx, len(addresses), time.Millisecond, func(ctx context.Context, i int, _ func()) (string, error) {
 		return s.askAt(ctx, addresses[i], trust)
 	})
@@ -62,6 +64,7 @@ func (s Search) Original(ctx context.Context) string {
 
 var errNoOriginal = errors.New("no other agent has this identity")
 
+// askAt returns the original's address if the host at addr is the original, or a voter that reaches it.
 func (s Search) askAt(ctx context.Context, addr string, trust *identity.Trust) (string, error) {
 	root := s.Info.Root()
 	conn, err := transport.DialJoin(ctx, s.Dial, addr, fleet.Sum(root[:]), s.Now)
@@ -69,18 +72,26 @@ func (s Search) askAt(ctx context.Context, addr string, trust *identity.Trust) (
 		return "", err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	peer, msg := conn.Peer, hello{Version: 1}
-	same := peer.Node == s.Info.Node && (peer.Role == fleet.RoleQuorum || peer.Key == s.Key.Public())
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
+	// A quorum member presents its quorum key instead of its agent key.
+	peer := conn.Peer
+	keyMatches := peer.Role == fleet.RoleQuorum || peer.Key == s.Key.Public()
+	same := peer.Node == s.Info.Node && keyMatches
+
+	msg := hello{Version: 1}
 	if !same {
 		if !s.Voters || !trust.IsVoter(peer.Node, peer.Key) {
 			return "", errNoOriginal
 		}
 		request := identity.Rejoin{Fleet: s.Info.Fleet, Key: s.Key.Public(), Epoch: uint32(s.Now().Unix())}
-		if msg.Locate, err = identity.NewRejoin(request, s.Key); err != nil {
+		msg.Locate, err = identity.NewRejoin(request, s.Key)
+		if err != nil {
 			return "", err
 		}
 	}
+
 	if err := writeMessage(conn, &msg); err != nil {
 		return "", err
 	}
@@ -88,8 +99,10 @@ func (s Search) askAt(ctx context.Context, addr string, trust *identity.Trust) (
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return "", err
 	}
+
+	reachedItself := s.Instance != "" && a.Instance == s.Instance
 	switch {
-	case same && (s.Instance == "" || a.Instance != s.Instance):
+	case same && !reachedItself:
 		return addr, nil
 	case !same && identity.CheckAddress(a.Located) == nil:
 		return a.Located, nil
@@ -120,21 +133,37 @@ func (s Search) Check(ctx context.Context) error {
 // corresponding error. The record is permanent; otherwise the copy would take over whenever
 // the original reboots.
 func (s Search) Yield(original string) error {
-	at, err := netip.ParseAddrPort(original)
-	if s.Dial == nil && err == nil && (at.Addr().IsLoopback() || slices.Contains(OwnAddresses(), at.Addr())) {
+	if s.Dial == nil && onThisMachine(original) {
 		// The other agent may be using this same directory.
-		return fleet.Errorf(fleet.Conflict, "%s, or a copy of it, already runs at this machine's address %s", s.Info.NodeName, original).
+		return fleet.Errorf(fleet.Conflict, "%s, or a copy of it, already runs at this machine's address %s",
+			s.Info.NodeName, original).
 			WithHint("to run a second host, join with an empty directory: fleet join --data-dir DIR --listen :PORT")
 	}
+
 	gone := Gone{
-		How: GoneCopy, At: fleet.InstantOf(s.Now().UnixNano()),
-		Message: fmt.Sprintf("this machine is a copy of %s, which was running at %s; the copy takes no commands and does not vote", s.Info.NodeName, original),
+		How: GoneCopy,
+		At:  fleet.InstantOf(s.Now().UnixNano()),
+		Message: fmt.Sprintf("this machine is a copy of %s, which was running at %s; the copy takes no commands and does not vote",
+			s.Info.NodeName, original),
 	}
-	if m := s.Dir.Machine(); m.Changed != 0 && !m.Elsewhere() && s.Info.Alone(s.Dir.path) {
+	m := s.Dir.Machine()
+	ranSinceMove := m.Changed != 0 && !m.Elsewhere()
+	if ranSinceMove && s.Info.Alone(s.Dir.path) {
 		gone.Message += fmt.Sprintf(". It acted as the only voter from %s: changes since then exist only here, and --purge deletes them",
 			time.Unix(m.Changed, 0).UTC().Format(time.RFC3339))
 	}
-	return errors.Join(s.Dir.copyError(&gone), s.Dir.SaveGone(gone))
+
+	saveErr := s.Dir.SaveGone(gone)
+	return errors.Join(s.Dir.copyError(&gone), saveErr)
+}
+
+// onThisMachine reports whether an "ip:port" is on loopback or one of OwnAddresses.
+func onThisMachine(addr string) bool {
+	parsed, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return false
+	}
+	return parsed.Addr().IsLoopback() || slices.Contains(OwnAddresses(), parsed.Addr())
 }
 
 // HasLog reports whether a data directory holds the fleet's state.
@@ -162,11 +191,12 @@ func IsCopy(err error) bool {
 
 // search prepares a Search for a data directory whose agent is not running.
 func (o *RejoinOptions) search(dir *Dir, info *Fleet) (Search, error) {
-	key, err := identity.LoadKey(dir.File("keys/" + Agent + ".key"))
+	key, err := dir.loadKey(Agent)
 	m := dir.Machine()
 	return Search{
 		Rejoiner:  Rejoiner{Dir: dir, Info: info, Key: key, Now: o.Now, Dial: o.Dial},
-		Addresses: []string{m.Address, m.Original}, Voters: true,
+		Addresses: []string{m.Address, m.Original},
+		Voters:    true,
 	}, err
 }
 
@@ -181,6 +211,7 @@ func CheckCopy(ctx context.Context, o RejoinOptions) error {
 	if err != nil || !dir.Machine().Elsewhere() {
 		return nil
 	}
+
 	s, err := o.search(dir, info)
 	if err != nil {
 		return err
@@ -198,7 +229,8 @@ func TakeOver(ctx context.Context, o RejoinOptions) (bool, error) {
 			return false, err
 		}
 		if original := s.Original(ctx); original != "" {
-			return false, fleet.Errorf(fleet.Conflict, "this machine is a copy of %s, which is still running at %s", info.NodeName, original).
+			return false, fleet.Errorf(fleet.Conflict, "this machine is a copy of %s, which is still running at %s",
+				info.NodeName, original).
 				WithHint("shut the original down first, or see how to add this machine as a new host: fleet status")
 		}
 		if err := dir.claim(""); err != nil {
@@ -209,6 +241,7 @@ func TakeOver(ctx context.Context, o RejoinOptions) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	if Moved(dir.path, o.Now()) {
 		return true, dir.claim(dir.Machine().Address)
 	}

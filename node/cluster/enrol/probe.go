@@ -31,11 +31,15 @@ const (
 // callBack tries to connect to a port on the request's source address.
 func (s *Server) callBack(ctx context.Context, from net.Addr, port uint16) string {
 	host, _, err := net.SplitHostPort(from.String())
+	if err != nil || port < minCallBack || s.cfg.Reaches == nil {
+		return callBackBusy
+	}
 	source := transport.SourceOf(from)
-	if err != nil || port < minCallBack || s.cfg.Reaches == nil || !s.calling.Acquire(source) {
+	if !s.calling.Acquire(source) {
 		return callBackBusy
 	}
 	defer s.calling.Release(source)
+
 	ctx, cancel := context.WithTimeout(ctx, callBackTime)
 	defer cancel()
 	err = s.cfg.Reaches(ctx, net.JoinHostPort(host, strconv.Itoa(int(port))))
@@ -79,17 +83,19 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	began := o.Now()
 	conn, root, err := transport.DialAny(ctx, o.Dial, o.Address, o.Now)
 	if err != nil {
 		return nil, err
 	}
-	answered := o.Now().Sub(began)
+	handshake := o.Now().Sub(began)
 	defer conn.Close() //nolint:errcheck // the response was read, or an earlier error is returned
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
+
 	sent := o.Now()
 	if err := writeMessage(conn, &hello{Version: 1, CallBack: o.CallBack}); err != nil {
 		return nil, fmt.Errorf("send probe to %s: %w", o.Address, err)
@@ -98,14 +104,23 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return nil, fmt.Errorf("read probe response from %s: %w", o.Address, err)
 	}
-	took := o.Now().Sub(sent)
+	roundTrip := o.Now().Sub(sent)
+
 	r := &ProbeResult{
-		Fleet: conn.Peer.Fleet, Root: root, Node: conn.Peer.Node, Role: conn.Peer.Role, Observed: a.Observed,
-		Took: answered, Offset: time.Unix(0, a.Time).Sub(sent.Round(0)) - took,
+		Fleet:    conn.Peer.Fleet,
+		Root:     root,
+		Node:     conn.Peer.Node,
+		Role:     conn.Peer.Role,
+		Observed: a.Observed,
+		Took:     handshake,
+
+		// The server reads its clock after the callback, near the end of the round trip.
+		Offset: time.Unix(0, a.Time).Sub(sent.Round(0)) - roundTrip,
 	}
 	if o.CallBack == 0 {
 		return r, nil
 	}
+
 	switch a.CallBack {
 	case callBackOpen:
 	case callBackRefused:

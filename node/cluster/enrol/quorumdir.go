@@ -48,7 +48,9 @@ func (d *Dir) LoadIssuer() (*Identity, error) {
 	if certified == id.Key.Public() {
 		return id, nil
 	}
-	next, err := identity.LoadKey(d.File("keys/" + NextIssuer + ".key"))
+
+	// UseNextIssuer may have been interrupted between renaming the certificate and the key.
+	next, err := d.loadKey(NextIssuer)
 	if err != nil || next.Public() != certified {
 		return nil, fleet.Errorf(fleet.Corrupt, "the issuing certificate in %s does not match its key", d.File("keys"))
 	}
@@ -66,11 +68,15 @@ const (
 
 // Retired records that the host is no longer a quorum member.
 type Retired struct {
-	Version int           `json:"version"` // always 1
-	Message string        `json:"message"` // human-readable reason
-	Fenced  bool          `json:"fenced"`  // the fleet was force-recovered without this host, whose log may hold the only copy of some entries
-	At      fleet.Instant `json:"at"`
-	Done    bool          `json:"done"` // false while the keys and log are still in place
+	Version int    `json:"version"` // always 1
+	Message string `json:"message"` // human-readable reason
+
+	// Fenced means that the fleet was force-recovered without this host, whose log may hold the
+	// only copy of some entries.
+	Fenced bool `json:"fenced"`
+
+	At   fleet.Instant `json:"at"`
+	Done bool          `json:"done"` // false while the keys and log are still in place
 }
 
 // Retired reads RetiredFile. It returns nil if the host is a quorum member or never was one.
@@ -94,7 +100,8 @@ func (d *Dir) Retired() (*Retired, error) {
 // contradict it. Retire records its intent first, so that an interruption is completed by
 // FinishRetiring and not mistaken for data loss.
 func (d *Dir) Retire(r Retired) error {
-	r.Version, r.Done = 1, false
+	r.Version = 1
+	r.Done = false
 	if err := d.writeJSON(RetiredFile, &r, 0o600); err != nil {
 		return err
 	}
@@ -111,18 +118,9 @@ func (d *Dir) FinishRetiring() error {
 	if err != nil || r == nil || r.Done {
 		return err
 	}
+
 	if _, err := os.Lstat(d.File("quorum")); err == nil {
-		_, err := os.Lstat(d.File(RetiredDir + fencedMark))
-		if err != nil {
-			err = RemoveOwn(d.path, RetiredDir)
-		}
-		if _, missing := os.Lstat(d.File(RetiredDir)); err == nil && missing == nil { // keep an earlier archive that is fenced or contains the user's files
-			err = os.Rename(d.File(RetiredDir), d.File(RetiredDir+"-"+rand.Text()[:8]))
-		}
-		if err != nil {
-			return fmt.Errorf("archive the log: %w", err)
-		}
-		if err := os.Rename(d.File("quorum"), d.File(RetiredDir)); err != nil {
+		if err := d.archiveLog(); err != nil {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 	}
@@ -131,6 +129,7 @@ func (d *Dir) FinishRetiring() error {
 			return fmt.Errorf("archive the log: %w", err)
 		}
 	}
+
 	if err := RemoveOwn(d.path, "facts", "once-runs"); err != nil {
 		return fmt.Errorf("remove inventory data: %w", err)
 	}
@@ -141,8 +140,27 @@ func (d *Dir) FinishRetiring() error {
 			}
 		}
 	}
+
 	r.Done = true
 	return d.writeJSON(RetiredFile, r, 0o600)
+}
+
+// archiveLog moves the Raft log to RetiredDir.
+func (d *Dir) archiveLog() error {
+	archive := d.File(RetiredDir)
+	if _, err := os.Lstat(d.File(RetiredDir + fencedMark)); err != nil {
+		if err := RemoveOwn(d.path, RetiredDir); err != nil {
+			return err
+		}
+	}
+
+	// An earlier archive that still exists is fenced or contains the user's files, so keep it.
+	if _, err := os.Lstat(archive); err == nil {
+		if err := os.Rename(archive, archive+"-"+rand.Text()[:8]); err != nil {
+			return err
+		}
+	}
+	return os.Rename(d.File("quorum"), archive)
 }
 
 // ForgetRetired removes RetiredFile when the host rejoins the quorum.

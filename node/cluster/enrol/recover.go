@@ -101,15 +101,14 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err != nil {
 		return nil, err
 	}
-	if o.File.Fleet != info.Fleet {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s", o.File.Path, o.File.Name, info.Name)
+	if err := checkRootFleet(o.File, info); err != nil {
+		return nil, err
 	}
-	keys := map[string]identity.PrivateKey{}
-	for _, name := range []string{Quorum, Issuer} {
-		if keys[name], err = identity.LoadKey(dir.File("keys/" + name + ".key")); err != nil {
-			return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name).WithHint("run this on a voter")
-		}
+	keys, notVoter := dir.loadVoterKeys()
+	if notVoter != nil {
+		return nil, notVoter.WithHint("run this on a voter")
 	}
+
 	store, err := openStopped(dir, info)
 	if err != nil {
 		return nil, err
@@ -119,56 +118,13 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := store.Load(state); err != nil {
 		return nil, err
 	}
-	trust, err := newestTrust(dir, info, state)
+
+	trust, found, err := o.survey(ctx, dir, info, state, keys[Quorum].Public())
 	if err != nil {
 		return nil, err
 	}
-	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
-		return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version).WithHint("run this on a voter")
-	}
-	if trust.Version < o.File.TrustShown && !o.Force {
-		return nil, fleet.Errorf(fleet.Conflict, "this host is out of date: it has trust.json version %d, but the root key file has recorded version %d",
-			trust.Version, o.File.TrustShown).
-			WithHint("another host was recovered, or the quorum changed without this host: start fleet here and check fleet status; " +
-				"if no other voter is left, use --force to recover from this one")
-	}
-	peers, err := dir.Peers()
-	if err != nil {
-		return nil, err
-	}
-	elsewhere, err := o.askSurvivors(ctx, state.Store(), trust, peers)
-	if err != nil {
-		return nil, err
-	}
-	if elsewhere.Epoch > trust.Epoch && !o.Force {
-		return nil, fleet.Errorf(fleet.Conflict, "the fleet has already been recovered or restored without this host, as epoch %d", elsewhere.Epoch).
-			WithHint("start fleet here and check fleet status; if the voters of that epoch are lost too, use --force")
-	}
-	if elsewhere.Replaces(trust) && !o.Force {
-		return nil, fleet.Errorf(fleet.Conflict, "this host is out of date: it has trust.json version %d, which another host has replaced with version %d",
-			trust.Version, elsewhere.Version).
-			WithHint("the quorum changed without this host: recover from a current voter; if none is left, use --force to recover from this one")
-	}
-
-	unproven := unprovenInLog(dir, state, currentTrust(elsewhere, o.File))
-
-	// Build on the newest file. An older one would bring back the issuing keys of compromised
-	// voters, and lack those of new voters.
-	ownVersion := trust.Version
-	trust = newestOf(elsewhere, o.File)
-	trust.Version = max(trust.Version, ownVersion)
-
-	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
-		return nil, err
-	}
-	found := &Recoverable{
-		Fleet: info.Name, Node: info.Node, NodeName: info.NodeName, Index: store.Index, Written: store.Written, Epoch: trust.Epoch + 1,
-		AutomationPaused: state.Store().PausedSince() != 0,
-		Unproven:         unproven,
-	}
-	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {
-		return nil, err
-	}
+	found.Index = store.Index
+	found.Written = store.Written
 	if err := o.Confirm(found); err != nil {
 		return nil, err
 	}
@@ -190,6 +146,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	if err := o.certify(dir, info, keys); err != nil {
 		return nil, err
 	}
@@ -200,19 +157,125 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := dir.claim(""); err != nil {
 		return nil, err
 	}
-	after, trail := raftfsm.New(info.Fleet), audit.Open(dir.File(audit.Dir))
-	after.SetTrail(trail) // the recovery snapshot syncs the trail
-	recovery := &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}}
-	if err := store.Run(after, &entry.Trust{Stamp: o.Now().UnixNano(), Trust: req.Trust, Secrets: key, Recovery: recovery}, o.Now()); err != nil {
+
+	after := raftfsm.New(info.Fleet)
+	after.SetTrail(audit.Open(dir.File(audit.Dir))) // the recovery snapshot syncs the trail
+	change := &entry.Trust{
+		Stamp:    o.Now().UnixNano(),
+		Trust:    req.Trust,
+		Secrets:  key,
+		Recovery: &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}},
+	}
+	if err := store.Run(after, change, o.Now()); err != nil {
 		return nil, err
 	}
-	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
+	if !appliedTrust(after, next) {
 		return nil, fmt.Errorf("recover: the log rejected trust.json version %d", next.Version)
 	}
+
 	if err := dir.SaveTrust(next); err != nil {
 		return nil, err
 	}
 	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+}
+
+// survey checks that it is safe to recover from this host, and changes nothing on it. It returns
+// the trust.json to build on, and the description to confirm.
+func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, state *raftfsm.FSM,
+	quorumKey fleet.PublicKey) (*identity.Trust, *Recoverable, error) {
+	own, err := newestTrust(dir, info, state)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !own.IsVoter(info.Node, quorumKey) {
+		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", own.Version).
+			WithHint("run this on a voter")
+	}
+	if own.Version < o.File.TrustShown && !o.Force {
+		return nil, nil, fleet.Errorf(fleet.Conflict,
+			"this host is out of date: it has trust.json version %d, but the root key file has recorded version %d",
+			own.Version, o.File.TrustShown).
+			WithHint("another host was recovered, or the quorum changed without this host: start fleet here and check fleet status; " +
+				"if no other voter is left, use --force to recover from this one")
+	}
+
+	peers, err := dir.Peers()
+	if err != nil {
+		return nil, nil, err
+	}
+	elsewhere, err := o.askSurvivors(ctx, state.Store(), own, peers)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := refuseSuperseded(own, elsewhere); err != nil && !o.Force {
+		return nil, nil, err
+	}
+	unproven := unprovenInLog(dir, state, currentTrust(elsewhere, o.File))
+
+	// Build on the newest file. An older one would bring back the issuing keys of compromised
+	// voters, and lack those of new voters.
+	trust := newestOf(elsewhere, o.File)
+	trust.Version = max(trust.Version, own.Version)
+
+	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
+		return nil, nil, err
+	}
+	found := &Recoverable{
+		Fleet:            info.Name,
+		Node:             info.Node,
+		NodeName:         info.NodeName,
+		Epoch:            trust.Epoch + 1,
+		AutomationPaused: state.Store().PausedSince() != 0,
+		Unproven:         unproven,
+	}
+	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {
+		return nil, nil, err
+	}
+	return trust, found, nil
+}
+
+// refuseSuperseded returns an error if another host has a newer trust.json than this one.
+func refuseSuperseded(own, elsewhere *identity.Trust) error {
+	if elsewhere.Epoch > own.Epoch {
+		return fleet.Errorf(fleet.Conflict,
+			"the fleet has already been recovered or restored without this host, as epoch %d", elsewhere.Epoch).
+			WithHint("start fleet here and check fleet status; if the voters of that epoch are lost too, use --force")
+	}
+	if elsewhere.Replaces(own) {
+		return fleet.Errorf(fleet.Conflict,
+			"this host is out of date: it has trust.json version %d, which another host has replaced with version %d",
+			own.Version, elsewhere.Version).
+			WithHint("the quorum changed without this host: recover from a current voter; if none is left, use --force to recover from this one")
+	}
+	return nil
+}
+
+// checkRootFleet rejects the root key of another fleet.
+func checkRootFleet(file *identity.RootKeyFile, info *Fleet) error {
+	if file.Fleet != info.Fleet {
+		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s",
+			file.Path, file.Name, info.Name)
+	}
+	return nil
+}
+
+// loadVoterKeys reads the quorum key and the issuing key.
+func (d *Dir) loadVoterKeys() (keys map[string]identity.PrivateKey, notVoter *fleet.Error) {
+	keys = map[string]identity.PrivateKey{}
+	for _, name := range []string{Quorum, Issuer} {
+		key, err := d.loadKey(name)
+		if err != nil {
+			return nil, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name)
+		}
+		keys[name] = key
+	}
+	return keys, nil
+}
+
+// appliedTrust reports whether the state has accepted next as its trust.json.
+func appliedTrust(state *raftfsm.FSM, next *identity.Trust) bool {
+	trust := state.Store().Trust()
+	return trust != nil && trust.Version == next.Version && trust.Epoch == next.Epoch
 }
 
 // openStopped opens the log of a voter whose agent must be stopped.
@@ -228,7 +291,8 @@ func openStopped(dir *Dir, info *Fleet) (*quorum.Recovery, error) {
 // that the next trust.json supersedes every one signed before.
 func newestOf(trust *identity.Trust, file *identity.RootKeyFile) *identity.Trust {
 	next := *trust
-	next.Version, next.Epoch = max(trust.Version, file.TrustShown), max(trust.Epoch, file.Epoch)
+	next.Version = max(trust.Version, file.TrustShown)
+	next.Epoch = max(trust.Epoch, file.Epoch)
 	return &next
 }
 
@@ -268,56 +332,80 @@ func (o *RecoverOptions) certify(dir *Dir, info *Fleet, keys map[string]identity
 // with this host, because a recovery would then split the fleet.
 func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raftfsm.FSM, trust *identity.Trust, peers []Peer,
 	found *Recoverable) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
-	defer cancel()
 	for _, v := range trust.Voters {
 		if v.Node == info.Node {
 			continue
 		}
 		other := RecoverableVoter{Node: v.Node, Name: string(v.Node)}
 		if n := state.Store().Node(v.Node); n != nil {
-			other.Name, other.Address = n.Name, n.Address
+			other.Name = n.Name
+			other.Address = n.Address
 		}
 		found.Voters = append(found.Voters, other)
 	}
+
+	o.probeVoters(ctx, info.Root(), found.Voters, peers)
+	if o.Force {
+		return nil
+	}
+	return refuseSplit(trust, info.Node, found.Voters)
+}
+
+// probeVoters sets Answered and Address for each of the voters that is running.
+func (o *RecoverOptions) probeVoters(ctx context.Context, root fleet.PublicKey, voters []RecoverableVoter, peers []Peer) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+
 	// Try both the log's addresses and peers.json, which has newer ones for voters that moved.
-	for _, v := range found.Voters {
+	byID := map[fleet.NodeID]*RecoverableVoter{}
+	for i, v := range voters {
+		byID[v.Node] = &voters[i]
 		peers = append(peers, Peer{Node: v.Node, Address: v.Address})
 	}
-	var mu sync.Mutex // guards found
+
+	var mu sync.Mutex // guards voters
 	var wg sync.WaitGroup
 	for _, p := range peers {
-		i := slices.IndexFunc(found.Voters, func(v RecoverableVoter) bool { return v.Node == p.Node && p.Address != "" })
-		if i < 0 {
+		voter := byID[p.Node]
+		if voter == nil || p.Address == "" {
 			continue
 		}
 		wg.Go(func() {
 			seen, err := transport.Peek(ctx, o.Dial, p.Address, o.Now)
-			if err == nil && seen.Root == info.Root() && seen.Node == p.Node {
+			if err == nil && seen.Root == root && seen.Node == p.Node {
 				mu.Lock()
 				defer mu.Unlock()
-				found.Voters[i].Answered, found.Voters[i].Address = true, p.Address
+				voter.Answered = true
+				voter.Address = p.Address
 			}
 		})
 	}
 	wg.Wait()
+}
+
+// refuseSplit returns an error if the running voters form a majority together with self.
+func refuseSplit(trust *identity.Trust, self fleet.NodeID, others []RecoverableVoter) error {
 	var running []string
-	for _, v := range found.Voters {
+	for _, v := range others {
 		if v.Answered {
 			running = append(running, v.Name)
 		}
 	}
-	slices.Sort(running)
-	if len(running)+1 >= len(trust.Voters)/2+1 && len(running) > 0 && !o.Force {
-		if !trust.HasVoter(info.Node) {
-			return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)", strings.Join(running, ", "), len(running), len(trust.Voters)).
-				WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
-		}
-		return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
-			strings.Join(running, ", "), len(trust.Voters)).
-			WithHint("start fleet on this host instead; recovery would split the fleet in two (use --force to recover anyway)")
+	majority := len(trust.Voters)/2 + 1
+	if len(running) == 0 || len(running)+1 < majority {
+		return nil
 	}
-	return nil
+
+	slices.Sort(running)
+	names := strings.Join(running, ", ")
+	if !trust.HasVoter(self) {
+		return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)",
+			names, len(running), len(trust.Voters)).
+			WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
+	}
+	return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
+		names, len(trust.Voters)).
+		WithHint("start fleet on this host instead; recovery would split the fleet in two (use --force to recover anyway)")
 }
 
 // RenewHere issues new certificates for the quorum keys of a stopped agent, and returns their
@@ -328,30 +416,32 @@ func RenewHere(dataDir string, root identity.PrivateKey, file *identity.RootKeyF
 	if err != nil {
 		return until, err
 	}
-	if file.Fleet != info.Fleet {
-		return until, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but this host belongs to %s", file.Path, file.Name, info.Name)
+	if err := checkRootFleet(file, info); err != nil {
+		return until, err
 	}
 	trust, err := dir.Trust(info.Root())
-	if err == nil {
-		err = file.Check(trust)
-	}
 	if err != nil {
 		return until, err
 	}
-	keys := map[string]identity.PrivateKey{}
-	for _, name := range []string{Quorum, Issuer} {
-		if keys[name], err = identity.LoadKey(dir.File("keys/" + name + ".key")); err != nil {
-			return until, fleet.Errorf(fleet.Conflict, "this host is not a voter: it has no %s key", name)
-		}
+	if err := file.Check(trust); err != nil {
+		return until, err
+	}
+
+	keys, notVoter := dir.loadVoterKeys()
+	if notVoter != nil {
+		return until, notVoter
 	}
 	if !trust.IsVoter(info.Node, keys[Quorum].Public()) {
 		return until, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", trust.Version)
 	}
-	store, err := openStopped(dir, info) // opened for its lock: a running agent would not notice the new certificates
+
+	// The store is opened only for its lock: a running agent would not notice the new certificates.
+	store, err := openStopped(dir, info)
 	if err != nil {
 		return until, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	o := RecoverOptions{Root: root, File: file, Now: func() time.Time { return now }}
 	if err := o.certify(dir, info, keys); err != nil {
 		return until, err

@@ -17,11 +17,21 @@ func (s *Server) noteRefusal(address string, h *hello, refused *answer) {
 	if s.cfg.Note == nil {
 		return
 	}
+
 	detail := map[string]string{"Error": cmp.Or(refused.Code, kind.String())}
 	if p, _, err := identity.ParseJoinRequest(h.Request); err == nil {
-		detail["ClaimedName"], detail["InstanceId"], detail["Activation"] = p.Name, string(fleet.NodeIDOf(p.Key)), string(p.Activation)
+		detail["ClaimedName"] = p.Name
+		detail["InstanceId"] = string(fleet.NodeIDOf(p.Key))
+		detail["Activation"] = string(p.Activation)
 	} else if len(h.Rejoin) > 0 {
 		detail["Rejoin"] = "true"
 	}
-	s.cfg.Note(fleet.Activity{Kind: fleet.AuditDenial, Action: fleet.ActionJoin, Outcome: fleet.OutcomeDenied, Address: address, Detail: detail})
+
+	s.cfg.Note(fleet.Activity{
+		Kind:    fleet.AuditDenial,
+		Action:  fleet.ActionJoin,
+		Outcome: fleet.OutcomeDenied,
+		Address: address,
+		Detail:  detail,
+	})
 }

@@ -47,29 +47,41 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 	if err != nil {
 		return identity.Peer{}, nil, err
 	}
+
 	root := r.Info.Root()
 	j := &joiner{
-		dial: r.Dial, now: r.Now, root: fleet.Sum(root[:]), key: r.Key,
+		dial:  r.Dial,
+		now:   r.Now,
+		root:  fleet.Sum(root[:]),
+		key:   r.Key,
 		hello: func(identity.Peer) (hello, error) { return hello{Rejoin: request}, nil },
 	}
-	f, err := j.ask(ctx, addresses)
+	reply, err := j.ask(ctx, addresses)
 	if err != nil {
-		if f.refusal != nil {
-			return f.peer, &Renewal{Trust: f.answer.Trust}, err
+		if reply.refusal != nil {
+			return reply.peer, &Renewal{Trust: reply.answer.Trust}, err
 		}
-		return f.peer, nil, err
+		return reply.peer, nil, err
 	}
-	a := f.answer
-	checked, err := j.check(a, f.offset)
+
+	a := reply.answer
+	checked, err := j.check(a, reply.offset)
 	if err != nil {
-		return f.peer, nil, err
+		return reply.peer, nil, err
 	}
 	if checked.peer.Node != r.Info.Node || checked.peer.Role != fleet.RoleAgent {
-		return f.peer, nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for %s", checked.peer.Node)
+		return reply.peer, nil, fleet.Errorf(fleet.Unauthenticated, "the certificate in the response is for %s", checked.peer.Node)
 	}
-	return f.peer, &Renewal{
-		Certificate: a.Certificate, Issuer: a.Issuer, Root: a.Root, NodeRecord: a.NodeRecord, Trust: checked.trust.Raw(), IssuedBy: checked.peer.Issuer,
-		NodeName: a.NodeName, ClockOffset: f.offset,
+
+	return reply.peer, &Renewal{
+		Certificate: a.Certificate,
+		Issuer:      a.Issuer,
+		Root:        a.Root,
+		NodeRecord:  a.NodeRecord,
+		Trust:       checked.trust.Raw(),
+		IssuedBy:    checked.peer.Issuer,
+		NodeName:    a.NodeName,
+		ClockOffset: reply.offset,
 	}, nil
 }
 
@@ -110,10 +122,12 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Rejoined{JoinResult: JoinResult{Fleet: info.Fleet, Name: info.Name, Node: info.Node, NodeName: info.NodeName}}
 	r.visit(ctx, &o, dir, info)
 	if len(r.Answered) > 0 {
-		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.Node == "" }) // drop the unresolved addresses of the previous rejoin
+		// Drop the unresolved addresses of the previous rejoin.
+		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.Node == "" })
 		peers = slices.Concat(r.Answered, peers)
 		for _, addr := range r.Silent {
 			peers = append(peers, Peer{Address: addr})
@@ -123,6 +137,8 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 		}
 	}
 	r.Quorum = peers
+
+	// If any given address responded, peers now starts with it.
 	addrs := slices.Clone(o.Addresses)
 	if len(addrs) == 0 || len(r.Answered) > 0 {
 		addrs = nil
@@ -134,8 +150,12 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "no fleet address is stored in %s", dir.Path()).
 			WithHint("specify one with: fleet join --rejoin IP:PORT")
 	}
-	_, renewal, err := (&Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}).Ask(ctx, addrs)
-	if kind := fleet.KindOf(err); len(r.Answered) > 0 && (kind == fleet.Unavailable || kind == fleet.NoQuorum) && o.Now().Before(id.TLS().Leaf.NotAfter) {
+
+	rejoiner := &Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: o.Now, Dial: o.Dial}
+	_, renewal, err := rejoiner.Ask(ctx, addrs)
+	kind := fleet.KindOf(err)
+	votersUnavailable := kind == fleet.Unavailable || kind == fleet.NoQuorum
+	if votersUnavailable && len(r.Answered) > 0 && o.Now().Before(id.TLS().Leaf.NotAfter) {
 		return r, nil // the voters have not reconnected yet, and the current certificate is still valid
 	}
 	if err != nil {
@@ -147,7 +167,8 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 // visit identifies the hosts at the given addresses.
 func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *Fleet) {
 	record, _ := os.ReadFile(dir.File("keys/node.record")) // without a record, there is no address to announce
-	var mu sync.Mutex                                      // guards r
+
+	var mu sync.Mutex // guards r
 	var wg sync.WaitGroup
 	for _, addr := range o.Addresses {
 		wg.Go(func() {
@@ -162,6 +183,7 @@ func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *
 		})
 	}
 	wg.Wait()
+
 	order := func(a, b string) int { return cmp.Compare(slices.Index(o.Addresses, a), slices.Index(o.Addresses, b)) }
 	slices.SortFunc(r.Silent, order)
 	slices.SortFunc(r.Answered, func(a, b Peer) int { return order(a.Address, b.Address) })
@@ -182,12 +204,16 @@ func (r *Rejoined) renew(dir *Dir, info *Fleet, renewal *Renewal) error {
 			return err
 		}
 	}
-	if err := errors.Join(
-		dir.SaveChain(Agent, renewal.Certificate, renewal.Issuer, renewal.Root),
-		dir.SaveNodeRecord(renewal.NodeRecord)); err != nil {
+
+	chainErr := dir.SaveChain(Agent, renewal.Certificate, renewal.Issuer, renewal.Root)
+	recordErr := dir.SaveNodeRecord(renewal.NodeRecord)
+	if err := errors.Join(chainErr, recordErr); err != nil {
 		return err
 	}
-	r.Renewed, r.NodeName, r.ClockOffset = true, renewal.NodeName, renewal.ClockOffset
+
+	r.Renewed = true
+	r.NodeName = renewal.NodeName
+	r.ClockOffset = renewal.ClockOffset
 	if w := clockWarning(renewal.ClockOffset); w != "" {
 		r.Warnings = append(r.Warnings, w)
 	}

@@ -55,77 +55,117 @@ type RestoreOptions struct {
 // backup. Changes committed after the backup are lost. It needs the root key, like
 // RecoverFleet, which loses less data if a voter survives.
 func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err error) {
-	b, store := o.Backup, o.Backup.State()
+	store := o.Backup.State()
 	if id := store.Fleet().ID; o.File.Fleet != id {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but the backup belongs to %s (%s)", o.File.Path, o.File.Name, store.Fleet().Name, id)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but the backup belongs to %s (%s)",
+			o.File.Path, o.File.Name, store.Fleet().Name, id)
 	}
-	if !b.SignerKnown() && !o.Force {
-		return nil, fleet.Errorf(fleet.Denied, "the backup is signed by %s with a key that did not belong to any operator or voter of the fleet", b.Signature.Operator).
+	if !o.Backup.SignerKnown() && !o.Force {
+		return nil, fleet.Errorf(fleet.Denied,
+			"the backup is signed by %s with a key that did not belong to any operator or voter of the fleet",
+			o.Backup.Signature.Operator).
 			WithHint("use --force if you trust its source; everything else in the backup was verified")
 	}
-	at, err := o.target()
+
+	target, err := o.target()
 	if err != nil {
 		return nil, err
 	}
-	info := at.info
-	node := store.Node(info.Node)
+	node := store.Node(target.info.Node)
 	if node == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", info.NodeName, info.Node).
+		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", target.info.NodeName, target.info.Node).
 			WithHint("run this on a host that was enrolled when the backup was created")
 	}
-	recovery, trust := &RecoverOptions{Root: o.Root, File: o.File, Force: o.Force, WithoutSecrets: o.WithoutSecrets, Now: o.Now, Dial: o.Dial}, store.Trust()
-	if err := o.File.Check(at.held); err != nil {
-		return nil, err
-	}
-	if at.held.Replaces(trust) {
-		trust = at.held
-	}
-	if trust, err = recovery.askSurvivors(ctx, store, trust, at.peers); err != nil {
-		return nil, err
-	}
-	unproven := Unproven(b, currentTrust(trust, o.File))
-	trust = newestOf(trust, o.File)
-	if _, err := recovery.secretKeyFor(store, trust); err != nil { // fail before using up an epoch
-		return nil, err
-	}
-	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
-		return nil, err
-	}
-	found := &Recoverable{
-		Fleet: store.Fleet().Name, Node: info.Node, NodeName: node.Name, Index: b.FSM.Applied(), Written: time.Unix(0, store.LastStamp()), Epoch: trust.Epoch + 1,
-		AutomationPaused: store.PausedSince() != 0,
-		Unproven:         unproven,
-	}
-	if err := recovery.askOthers(ctx, info, b.FSM, trust, at.peers, found); err != nil {
+
+	trust, found, err := o.survey(ctx, target, node)
+	if err != nil {
 		return nil, err
 	}
 	if err := o.Confirm(found); err != nil {
 		return nil, err
 	}
-	dir, finish, err := at.open()
+
+	next, err := o.restore(target, node, trust, found.AutomationPaused)
 	if err != nil {
 		return nil, err
 	}
-	keys := map[string]identity.PrivateKey{}
-	if keys[Agent], err = identity.LoadKey(dir.File("keys/" + Agent + ".key")); err != nil {
+	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+}
+
+// recovery returns the options for the steps that a restore shares with a recovery.
+func (o *RestoreOptions) recovery() *RecoverOptions {
+	return &RecoverOptions{
+		Root:           o.Root,
+		File:           o.File,
+		Force:          o.Force,
+		WithoutSecrets: o.WithoutSecrets,
+		Now:            o.Now,
+		Dial:           o.Dial,
+	}
+}
+
+// survey checks that it is safe to restore on target, and changes nothing on it. It returns the
+// trust.json to build on, and the description to confirm.
+func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
+	node *fleet.Node) (*identity.Trust, *Recoverable, error) {
+	store := o.Backup.State()
+	recovery := o.recovery()
+	if err := o.File.Check(target.held); err != nil {
+		return nil, nil, err
+	}
+
+	// The quorum may have changed since the backup. This host, other hosts and the root key file
+	// can each know of a newer trust.json.
+	trust := store.Trust()
+	if target.held.Replaces(trust) {
+		trust = target.held
+	}
+	trust, err := recovery.askSurvivors(ctx, store, trust, target.peers)
+	if err != nil {
+		return nil, nil, err
+	}
+	unproven := Unproven(o.Backup, currentTrust(trust, o.File))
+	trust = newestOf(trust, o.File)
+
+	// Try to decrypt the secrets now, to fail before using up an epoch.
+	if _, err := recovery.secretKeyFor(store, trust); err != nil {
+		return nil, nil, err
+	}
+	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
+		return nil, nil, err
+	}
+
+	found := &Recoverable{
+		Fleet:            store.Fleet().Name,
+		Node:             target.info.Node,
+		NodeName:         node.Name,
+		Index:            o.Backup.FSM.Applied(),
+		Written:          time.Unix(0, store.LastStamp()),
+		Epoch:            trust.Epoch + 1,
+		AutomationPaused: store.PausedSince() != 0,
+		Unproven:         unproven,
+	}
+	if err := recovery.askOthers(ctx, target.info, o.Backup.FSM, trust, target.peers, found); err != nil {
+		return nil, nil, err
+	}
+	return trust, found, nil
+}
+
+// restore makes target the only voter of the epoch after trust, and returns the new trust.json.
+func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust *identity.Trust,
+	pause bool) (*identity.Trust, error) {
+	info := target.info
+	dir, finish, err := target.open()
+	if err != nil {
 		return nil, err
 	}
-	if keys[Agent].Public() != node.Key {
-		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", info.Node)
+	keys, err := prepareRestoreKeys(dir, node)
+	if err != nil {
+		return nil, err
 	}
-	// Discard the old quorum key. Otherwise the lost machine, if it came back, would also count as
-	// a voter.
-	for _, name := range []string{"keys/quorum.crt", "keys/quorum.key"} {
-		if err := os.Remove(dir.File(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-	}
-	for _, name := range []string{Quorum, Issuer} {
-		if keys[name], err = dir.LoadOrCreateKey(name); err != nil {
-			return nil, err
-		}
-	}
-	req, err := planRestore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()).Sign(o.Root, o.File, o.Now())
+
+	plan := planRestore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -133,42 +173,78 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 	if err != nil {
 		return nil, err
 	}
+
+	recovery := o.recovery()
 	if err := recovery.certify(dir, info, keys); err != nil {
 		return nil, err
 	}
 	if err := o.certifyAgent(dir, info, keys); err != nil {
 		return nil, err
 	}
-	key, err := recovery.secretKeyFor(store, next)
+
+	secretKey, err := recovery.secretKeyFor(o.Backup.State(), next)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.createStore(dir, info.Node, next, key, found.AutomationPaused); err != nil {
+	if err := o.createStore(dir, info.Node, next, secretKey, pause); err != nil {
 		return nil, err
 	}
-	for _, step := range []func() error{
-		func() error { return dir.SaveTrust(next) },
-		func() error {
-			return dir.SavePeers(append([]Peer{{Node: info.Node, Address: node.Address}}, at.peers...))
-		},
-		dir.ForgetRetired,
-		func() error { return dir.claim("") },
-		finish,
-	} {
-		if err := step(); err != nil {
+
+	if err := dir.SaveTrust(next); err != nil {
+		return nil, err
+	}
+	peers := append([]Peer{{Node: info.Node, Address: node.Address}}, target.peers...)
+	if err := dir.SavePeers(peers); err != nil {
+		return nil, err
+	}
+	if err := dir.ForgetRetired(); err != nil {
+		return nil, err
+	}
+	if err := dir.claim(""); err != nil {
+		return nil, err
+	}
+	return next, finish()
+}
+
+// prepareRestoreKeys returns the three keys of the new voter, whose row in the backup is node.
+func prepareRestoreKeys(dir *Dir, node *fleet.Node) (map[string]identity.PrivateKey, error) {
+	agentKey, err := dir.loadKey(Agent)
+	if err != nil {
+		return nil, err
+	}
+	if agentKey.Public() != node.Key {
+		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", node.ID)
+	}
+
+	// Discard the old quorum key. Otherwise the lost machine, if it came back, would also count as
+	// a voter.
+	for _, name := range []string{"keys/quorum.crt", "keys/quorum.key"} {
+		if err := os.Remove(dir.File(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 	}
-	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+
+	keys := map[string]identity.PrivateKey{Agent: agentKey}
+	for _, name := range []string{Quorum, Issuer} {
+		keys[name], err = dir.LoadOrCreateKey(name)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return keys, nil
 }
 
 // createStore atomically creates the quorum store with the backup's state and audit trail.
 func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity.Trust, secretKey []byte, pause bool) error {
-	b, path := o.Backup, dir.File("quorum")
-	if err := rmtree.All(path + quorum.Staged); err != nil { // left over from an interrupted restore
+	b := o.Backup
+	path := dir.File("quorum")
+	staged := path + quorum.Staged
+	if err := rmtree.All(staged); err != nil { // left over from an interrupted restore
 		return err
 	}
-	after, trail := raftfsm.New(next.Fleet), audit.Open(filepath.Join(path+quorum.Staged, filepath.Base(audit.Dir)))
+
+	trail := audit.Open(filepath.Join(staged, filepath.Base(audit.Dir)))
+	after := raftfsm.New(next.Fleet)
 	after.SetTrail(trail) // the recovery snapshot syncs the trail
 	lines := o.Audit
 	if !b.HasAudit {
@@ -180,20 +256,31 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		}
 		return b.FSM.WriteState(to)
 	}
-	recovery := &entry.Recovery{Backup: cmp.Or(o.Path, "-"), Pause: pause, LostTrail: !b.HasAudit, Detail: map[string]string{
-		"Account": o.By, "SignedBy": b.Signer(), "Digest": b.Signature.Digest.String(),
-		"Made": time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
-	}}
+
+	recovery := &entry.Recovery{
+		Backup:    cmp.Or(o.Path, "-"),
+		Pause:     pause,
+		LostTrail: !b.HasAudit,
+		Detail: map[string]string{
+			"Account":  o.By,
+			"SignedBy": b.Signer(),
+			"Digest":   b.Signature.Digest.String(),
+			"Made":     time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
+		},
+	}
+	change := &entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}
+
 	// Add 1, because the state may include one entry beyond its applied index.
-	if err := quorum.CreateFrom(path, self, b.FSM.Applied()+1, write, after,
-		&entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}, o.Now()); err != nil {
+	if err := quorum.CreateFrom(path, self, b.FSM.Applied()+1, write, after, change, o.Now()); err != nil {
 		return err
 	}
+
 	err := trail.Err()
-	if t := after.Store().Trust(); t == nil || t.Version != next.Version || t.Epoch != next.Epoch {
+	if !appliedTrust(after, next) {
 		err = fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version)
 	}
 	if err != nil {
+		// A store that is left behind would block the next restore.
 		return errors.Join(err, rmtree.All(path))
 	}
 	return nil
@@ -206,6 +293,7 @@ func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]ide
 	if id, err := dir.LoadIdentity(Agent); err == nil && o.Now().Before(id.TLS().Leaf.NotAfter) {
 		return nil
 	}
+
 	issuer, err := identity.IssueIssuer(o.Root, o.File.Certificate, info.Node, keys[Issuer].Public(), o.Now())
 	if err != nil {
 		return err
@@ -238,19 +326,26 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if info.Fleet != o.File.Fleet {
-		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to fleet %s, but the backup belongs to %s", o.DataDir, info.Name, fleetName)
+		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to fleet %s, but the backup belongs to %s",
+			o.DataDir, info.Name, fleetName)
 	}
 	if entries, err := os.ReadDir(dir.File("quorum")); err == nil && len(entries) > 0 {
 		return nil, fleet.Errorf(fleet.Conflict, "this host already has a quorum log in %s", dir.File("quorum")).
 			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; if it is unreadable, move it away and restore again")
 	}
+
 	held, err := dir.Trust(info.Root())
 	if err != nil {
 		return nil, err
 	}
 	peers, _ := dir.Peers() // the backup has addresses too
-	return &restoreTarget{info, held, peers, func() (*Dir, func() error, error) { return dir, func() error { return nil }, nil }}, nil
+	open := func() (*Dir, func() error, error) {
+		finish := func() error { return nil } // the host is already enrolled
+		return dir, finish, nil
+	}
+	return &restoreTarget{info: info, held: held, peers: peers, open: open}, nil
 }
 
 func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
@@ -265,14 +360,17 @@ func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
 	if info.Fleet != o.File.Fleet {
 		return nil, fleet.Errorf(fleet.Corrupt, "the host data and the state in the backup belong to different fleets")
 	}
+
 	held, err := identity.ParseTrust(o.Backup.Parts[hostPartPrefix+"trust.json"], info.Root())
 	if err != nil {
 		return nil, err
 	}
-	return &restoreTarget{info, held, nil, func() (*Dir, func() error, error) {
+	open := func() (*Dir, func() error, error) {
 		// Any command committed so far may already have run on this host, so use the later of the two clocks.
-		return restoreHost(o.DataDir, info, o.Backup.Parts, max(o.Now().UnixNano(), o.Backup.State().LastStamp()))
-	}}, nil
+		origin := max(o.Now().UnixNano(), o.Backup.State().LastStamp())
+		return restoreHost(o.DataDir, info, o.Backup.Parts, origin)
+	}
+	return &restoreTarget{info: info, held: held, open: open}, nil
 }
 
 // planRestore plans the next epoch with self as the only voter, whether or not it was a voter before.
@@ -283,8 +381,11 @@ func planRestore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey 
 	for _, v := range trust.Voters {
 		plan.removeVoter(v.Node, false, now)
 	}
+
 	c := &identity.SignedCandidate{}
-	c.Node, c.Quorum, c.Issuer = self, quorumKey, issuerKey
+	c.Node = self
+	c.Quorum = quorumKey
+	c.Issuer = issuerKey
 	plan.addVoter(c)
 	return plan
 }

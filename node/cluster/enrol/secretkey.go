@@ -11,7 +11,7 @@ import (
 // fleet has none. Those hosts may never have been voters, so the root key supplies the earlier
 // keys that decrypt existing secrets.
 func (o *RecoverOptions) secretKeyFor(store *state.Store, next *identity.Trust) ([]byte, error) {
-	row, root := store.SecretKey(), o.Root
+	row := store.SecretKey()
 	if row == nil {
 		return nil, nil
 	}
@@ -19,14 +19,16 @@ func (o *RecoverOptions) secretKeyFor(store *state.Store, next *identity.Trust) 
 	if err != nil {
 		return nil, err
 	}
-	ring, err := secrets.OpenInherited(&last.SecretKey, root, o.File.Inherited)
+
+	ring, err := secrets.OpenInherited(&last.SecretKey, o.Root, o.File.Inherited)
 	if err != nil && !o.WithoutSecrets {
 		return nil, fleet.Errorf(fleet.KindOf(err), "decrypt the fleet's secrets with the root key: %w", err).
 			WithHint("use another backup, or add --without-secrets and then store every secret again")
 	}
-	k, err := secrets.Next(ring, last.N+1, next, root.Public())
+
+	key, err := secrets.Next(ring, last.N+1, next, o.Root.Public())
 	if err != nil {
 		return nil, err
 	}
-	return identity.SignSecretKey(k, root).Encode(), nil
+	return identity.SignSecretKey(key, o.Root).Encode(), nil
 }

@@ -88,7 +88,8 @@ type Issuing struct {
 
 // Certify signs an agent certificate and a node record for a committed row.
 func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []byte, err error) {
-	if certificate, err = identity.IssueAgent(i.Key, i.Issuer, n.ID, n.Key, now); err != nil {
+	certificate, err = identity.IssueAgent(i.Key, i.Issuer, n.ID, n.Key, now)
+	if err != nil {
 		return nil, nil, err
 	}
 	record, err = SignRecord(i.Key, n.ID, n.Address, i.Cell, now)
@@ -102,8 +103,12 @@ func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell str
 		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.100q for host %s: expected IP:PORT", address, node)
 	}
 	return identity.SignNodeRecord(issuer, identity.NodeRecord{
-		Role: fleet.RoleAgent, Node: node, Addr: addr, Cell: cell,
-		Epoch: uint32(now.Unix()), Expiry: uint32(now.Add(RecordValidity).Unix()),
+		Role:   fleet.RoleAgent,
+		Node:   node,
+		Addr:   addr,
+		Cell:   cell,
+		Epoch:  uint32(now.Unix()),
+		Expiry: uint32(now.Add(RecordValidity).Unix()),
 	})
 }
 
@@ -119,7 +124,11 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.FleetTime == nil {
 		cfg.FleetTime = cfg.Now
 	}
-	return &Server{cfg: cfg, enrolling: quota.NewSlots[netip.Addr](maxEnrolments, maxFromOne), calling: quota.NewSlots[netip.Addr](maxCallBacks, 1)}
+	return &Server{
+		cfg:       cfg,
+		enrolling: quota.NewSlots[netip.Addr](maxEnrolments, maxFromOne),
+		calling:   quota.NewSlots[netip.Addr](maxCallBacks, 1),
+	}
 }
 
 // Serve answers the connections of l until ctx is done or l is closed.
@@ -130,6 +139,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { l.Close() }) //nolint:errcheck // Accept reports it
 	defer stop()
+
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -138,6 +148,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			}
 			return err
 		}
+
 		source := transport.SourceOf(conn.RemoteAddr())
 		if !s.enrolling.Acquire(source) { // over the limit; the client tries another host
 			conn.Close() //nolint:errcheck // the connection is being rejected
@@ -151,11 +162,13 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
+// answer reads the one request of a connection, and sends the response.
 func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, serverDeadline)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // ends the reads below
 	defer stop()
+
 	var h hello
 	if err := wire.ReadMessage(conn, MaxMessage, &h); err != nil {
 		if !errors.Is(err, io.EOF) {
@@ -163,6 +176,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 		}
 		return
 	}
+
 	var held []byte
 	if len(h.Trust) > 0 && s.cfg.SwapTrust != nil {
 		held = s.cfg.SwapTrust(h.Trust)
@@ -170,6 +184,7 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	if len(h.Record) > 0 && s.cfg.OnRecord != nil {
 		s.cfg.OnRecord(h.Record)
 	}
+
 	a, err := s.handle(ctx, &h)
 	if err != nil {
 		s.cfg.Logger.Warn("join refused", "addr", conn.RemoteAddr().String(), "err", err)
@@ -182,61 +197,86 @@ func (s *Server) answer(ctx context.Context, conn net.Conn) {
 	if a.Trust == nil {
 		a.Trust = held
 	}
+
 	if h.CallBack != 0 {
 		a.CallBack = s.callBack(ctx, conn.RemoteAddr(), h.CallBack)
 	}
-	if a.Instance = s.cfg.Instance; len(h.Locate) > 0 {
+	if len(h.Locate) > 0 {
 		a.Located = s.locate(ctx, h.Locate)
 	}
-	a.Version, a.Time, a.Observed = 1, s.cfg.Now().UnixNano(), conn.RemoteAddr().String()
+
+	a.Version = 1
+	a.Instance = s.cfg.Instance
+	a.Time = s.cfg.Now().UnixNano()
+	a.Observed = conn.RemoteAddr().String()
 	if err := writeMessage(conn, a); err != nil {
 		s.cfg.Logger.Debug("cannot send join response", "addr", conn.RemoteAddr().String(), "err", err)
 	}
 }
 
+// handle serves a join or rejoin request. The response always lists the quorum members, so one
+// without a certificate acts as a redirect.
 func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
 	if h.Version != 1 {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported join protocol version %d; this host supports version 1", h.Version).
 			WithHint("join with the same fleet release as the voters")
 	}
+
 	a := &answer{}
 	for _, p := range s.cfg.Peers() {
 		a.Peers = append(a.Peers, wirePeer(p))
 	}
-	if len(h.Rejoin) > 0 && len(h.Request) == 0 {
-		if err := s.rejoin(ctx, a, h); err != nil {
-			return nil, err
-		}
-		return a, nil
+
+	var err error
+	switch {
+	case len(h.Request) > 0:
+		err = s.join(ctx, a, h)
+	case len(h.Rejoin) > 0:
+		err = s.rejoin(ctx, a, h)
 	}
-	if s.cfg.Enrol == nil || len(h.Request) == 0 {
-		return a, nil
-	}
-	// Do not enroll a host without being able to issue its certificate, which would waste a use of
-	// the activation.
-	if issuing, err := s.cfg.Issuing(); fleet.KindOf(err) == fleet.Unavailable {
-		return a, nil // this host is not a voter yet, so redirect to the voters
-	} else if err != nil {
-		return nil, err
-	} else if h.RootPin != issuing.RootPin {
-		return nil, fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
-			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
-	}
-	payload, _, err := identity.ParseJoinRequest(h.Request)
 	if err != nil {
 		return nil, err
 	}
+	return a, nil
+}
+
+// join enrolls a host, and adds its certificate to the response.
+func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
+	if s.cfg.Enrol == nil {
+		return nil // not a quorum member, so only redirect
+	}
+
+	// Do not enroll a host without being able to issue its certificate, which would waste a use of
+	// the activation.
+	issuing, err := s.cfg.Issuing()
+	if fleet.KindOf(err) == fleet.Unavailable {
+		return nil // this host is not a voter yet, so redirect to the voters
+	}
+	if err != nil {
+		return err
+	}
+	if h.RootPin != issuing.RootPin {
+		return fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
+			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
+	}
+
+	payload, _, err := identity.ParseJoinRequest(h.Request)
+	if err != nil {
+		return err
+	}
 	if err := checkAdvertise(payload.Address); err != nil {
-		return nil, err
+		return err
 	}
 	if err := refuseForeignID(payload.Name, fleet.NodeIDOf(payload.Key)); err != nil {
-		return nil, err
+		return err
 	}
+
 	began := s.cfg.FleetTime()
 	node, err := s.cfg.Enrol(ctx, h.Request)
 	if err != nil {
-		return nil, err
+		return err
 	}
+
 	// A preexisting row means that the host lost its data, so commands sent to it until now may
 	// already have run.
 	a.Origin = node.Enrolled
@@ -244,8 +284,9 @@ func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
 		a.Origin = began.UnixNano()
 	}
 	if err := s.certify(a, h, node); err != nil {
-		return nil, err
+		return err
 	}
+
 	a.Replaces = string(node.Replaces)
 	if s.cfg.Twins != nil {
 		for _, id := range s.cfg.Twins(node) {
@@ -255,7 +296,7 @@ func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
 		}
 	}
 	s.cfg.Logger.Info("node enrolled", "enrolled", node.ID, "addr", node.Address)
-	return a, nil
+	return nil
 }
 
 // trust returns the fleet's trust.json, or nil if it is unavailable. A removed host needs it
@@ -283,6 +324,7 @@ func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.certify(a, h, node); err != nil {
 		return err
 	}
@@ -296,11 +338,19 @@ func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 	if err != nil {
 		return err
 	}
-	if a.Certificate, a.NodeRecord, err = issuing.Certify(node, s.cfg.Now()); err != nil {
+	a.Certificate, a.NodeRecord, err = issuing.Certify(node, s.cfg.Now())
+	if err != nil {
 		return err
 	}
-	a.FleetName, a.NodeName = issuing.FleetName, node.Name
-	a.Issuer, a.Root, a.Trust, a.GossipKeys = issuing.Issuer, issuing.Root, issuing.Trust, issuing.GossipKeys
+
+	a.FleetName = issuing.FleetName
+	a.NodeName = node.Name
+	a.Issuer = issuing.Issuer
+	a.Root = issuing.Root
+	a.GossipKeys = issuing.GossipKeys
+
+	// An older release cannot verify a trust.json that a replacement root key signed.
+	a.Trust = issuing.Trust
 	if issuing.RootPin != "" && h.Level < entry.RecoveryLevel {
 		a.Trust = issuing.LegacyTrust
 	}

@@ -35,6 +35,7 @@ type VisitOptions struct {
 func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, visitTime)
 	defer cancel()
+
 	conn, err := transport.DialJoin(ctx, o.Dial, o.Address, fleet.Sum(o.Root[:]), o.Now)
 	if err != nil {
 		return identity.Peer{}, nil, err
@@ -44,6 +45,7 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	if err := conn.SetDeadline(deadline); err != nil {
 		return identity.Peer{}, nil, err
 	}
+
 	if err := writeMessage(conn, &hello{Version: 1, Record: o.Record, Trust: o.Trust}); err != nil {
 		return identity.Peer{}, nil, fmt.Errorf("query %s: %w", o.Address, err)
 	}
@@ -51,6 +53,7 @@ func Visit(ctx context.Context, o VisitOptions) (identity.Peer, []Peer, error) {
 	if err := wire.ReadMessage(conn, maxAnswer, &a); err != nil {
 		return identity.Peer{}, nil, fmt.Errorf("read response from %s: %w", o.Address, err)
 	}
+
 	if len(a.Trust) > 0 && o.Adopt != nil {
 		o.Adopt(a.Trust)
 	}

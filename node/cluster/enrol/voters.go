@@ -42,10 +42,13 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 			return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 		}
 	}
+
 	total := len(trust.Voters) + len(plan.Candidates)
 	if total > maxVoters {
-		return nil, fleet.Errorf(fleet.Invalid, "%d voters plus %d candidates would be %d voters: the maximum is %d", len(trust.Voters), len(plan.Candidates), total, maxVoters)
+		return nil, fleet.Errorf(fleet.Invalid, "%d voters plus %d candidates would be %d voters: the maximum is %d",
+			len(trust.Voters), len(plan.Candidates), total, maxVoters)
 	}
+
 	promoted := len(plan.Candidates)
 	if total%2 == 0 {
 		promoted--
@@ -56,6 +59,7 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 			plan.addVoter(c)
 		}
 	}
+
 	plan.Voters = trust.VoterIDs()
 	for _, c := range plan.Candidates[:promoted] {
 		plan.Voters = append(plan.Voters, c.Node)
@@ -77,18 +81,22 @@ func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool,
 	plan := &VoterPlan{}
 	plan.startFrom(trust)
 	for _, id := range remove {
-		if !trust.HasVoter(id) && !(compromised && Certifies(trust, id)) {
+		revokesIssuer := compromised && Certifies(trust, id)
+		if !trust.HasVoter(id) && !revokesIssuer {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", id)
 		}
 		plan.removeVoter(id, compromised, now)
 	}
+
 	switch left := len(plan.next.Voters); left {
-	case 1, 3, len(trust.Voters):
+	case 1, 3:
+	case len(trust.Voters): // only former voters are revoked
 	case 0:
 		return nil, fleet.Errorf(fleet.Invalid, "no voters would remain").
 			WithHint("replace the voter with another host: fleet quorum replace OLD NEW --root-key FILE")
 	default:
-		return nil, fleet.Errorf(fleet.Invalid, "%d of %d voters would remain: a fleet needs 1, 3 or 5, since an even number adds no fault tolerance",
+		return nil, fleet.Errorf(fleet.Invalid,
+			"%d of %d voters would remain: a fleet needs 1, 3 or 5, since an even number adds no fault tolerance",
 			left, len(trust.Voters)).
 			WithHint("replace the voter (fleet quorum replace OLD NEW --root-key FILE), or remove enough voters to leave %d", left-1)
 	}
@@ -103,7 +111,8 @@ func Certifies(trust *identity.Trust, id fleet.NodeID) bool {
 }
 
 // PlanReplacement plans replacing a voter with a candidate, in a single version of trust.json.
-func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool, now time.Time) (*VoterPlan, error) {
+func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool,
+	now time.Time) (*VoterPlan, error) {
 	plan := &VoterPlan{}
 	c, err := plan.addCandidate(trust, candidate, keys)
 	if err != nil {
@@ -111,10 +120,12 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 	}
 	switch {
 	case !trust.HasVoter(old):
-		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", old).WithHint("add a voter with: fleet quorum add NODE --root-key FILE")
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", old).
+			WithHint("add a voter with: fleet quorum add NODE --root-key FILE")
 	case trust.HasVoter(c.Node):
 		return nil, fleet.Errorf(fleet.Conflict, "%s is already a voter", c.Node)
 	}
+
 	plan.startFrom(trust)
 	plan.removeVoter(old, compromised, now)
 	plan.addVoter(c)
@@ -157,6 +168,7 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 		if slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer }) {
 			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s presented is not new", c.Node)
 		}
+
 		plan.retireIssuers(c.Node, false, now)
 		plan.next.Issuers = append(plan.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
 	}
@@ -171,6 +183,7 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
 			WithHint("run this on a voter")
 	}
+
 	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
 	plan.startFrom(trust)
 	plan.next.Epoch++
@@ -179,6 +192,7 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 			plan.removeVoter(v.Node, false, now)
 		}
 	}
+
 	// After an interrupted key rotation, list the issuing key that the host actually has.
 	if !slices.Contains(plan.next.Issuers, identity.TrustIssuer{Node: self, Key: issuer}) {
 		plan.retireIssuers(self, false, now)
@@ -208,12 +222,14 @@ func (p *VoterPlan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*
 	if err := c.Verify(key); err != nil {
 		return nil, err
 	}
+
 	if c.Fleet != trust.Fleet {
 		return nil, fleet.Errorf(fleet.Denied, "%s requested to become a voter in a different fleet, %s", c.Node, c.Fleet)
 	}
 	if slices.ContainsFunc(p.Candidates, func(o *identity.SignedCandidate) bool { return o.Node == c.Node }) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is specified twice", c.Node)
 	}
+
 	p.Candidates = append(p.Candidates, c)
 	return c, nil
 }
@@ -222,7 +238,8 @@ func (p *VoterPlan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*
 func (p *VoterPlan) startFrom(trust *identity.Trust) {
 	next := *trust
 	next.FirstOperator = nil
-	next.Voters, next.Issuers = slices.Clone(trust.Voters), slices.Clone(trust.Issuers)
+	next.Voters = slices.Clone(trust.Voters)
+	next.Issuers = slices.Clone(trust.Issuers)
 	p.next = &next
 }
 
@@ -277,29 +294,17 @@ func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, n
 		if err != nil {
 			return nil, err
 		}
-		req.Candidates = append(req.Candidates, fleet.NewVoter{InstanceId: c.Node, QuorumCertificate: quorum, IssuerCertificate: issuer})
+		req.Candidates = append(req.Candidates, fleet.NewVoter{
+			InstanceId:        c.Node,
+			QuorumCertificate: quorum,
+			IssuerCertificate: issuer,
+		})
 	}
 	if p.next == nil {
 		return req, nil
 	}
-	// Drop expired keys, because the list has a size limit.
-	p.next.Issuers = slices.DeleteFunc(p.next.Issuers, func(i identity.TrustIssuer) bool {
-		return i.Until != 0 && i.Until < now.UnixNano()
-	})
-	for len(p.next.Issuers) > identity.MaxIssuers {
-		// Rather than fail at the limit, drop the key that expires first. Hosts with certificates from
-		// it renew them immediately.
-		first := -1
-		for n, i := range p.next.Issuers {
-			if i.Until != 0 && (first < 0 || i.Until < p.next.Issuers[first].Until) {
-				first = n
-			}
-		}
-		if first < 0 {
-			break
-		}
-		p.next.Issuers = slices.Delete(p.next.Issuers, first, first+1)
-	}
+
+	p.next.Issuers = pruneIssuers(p.next.Issuers, now)
 	req.After = p.next.Version
 	trust, err := file.SignTrust(root, *p.next)
 	if err != nil {
@@ -307,4 +312,30 @@ func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, n
 	}
 	req.Trust = trust
 	return req, nil
+}
+
+// pruneIssuers drops expired keys, because the list has a size limit.
+func pruneIssuers(issuers []identity.TrustIssuer, now time.Time) []identity.TrustIssuer {
+	issuers = slices.DeleteFunc(issuers, func(i identity.TrustIssuer) bool {
+		return i.Until != 0 && i.Until < now.UnixNano()
+	})
+
+	// Rather than fail at the limit, drop the key that expires first. Hosts with certificates from
+	// it renew them immediately.
+	for len(issuers) > identity.MaxIssuers {
+		first := -1
+		for i, issuer := range issuers {
+			if issuer.Until == 0 {
+				continue // still in use
+			}
+			if first < 0 || issuer.Until < issuers[first].Until {
+				first = i
+			}
+		}
+		if first < 0 {
+			break
+		}
+		issuers = slices.Delete(issuers, first, first+1)
+	}
+	return issuers
 }
