@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"io"
+	"slices"
 	"sync"
 
 	"filippo.io/age"
@@ -21,29 +22,33 @@ type AuditSource func(each func(line []byte) error) error
 
 // writeAudit writes auditPart.
 func (w *Writer) writeAudit() error {
-	return pipe(func(to io.Writer) error {
+	compress := func(to io.Writer) error {
 		z, err := zstd.NewWriter(to, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(auditWindow))
 		if err != nil {
 			return err
 		}
 		err = w.Audit(func(line []byte) error {
-			_, err := z.Write(append(line[:len(line):len(line)], '\n'))
+			// Clip forces a copy, because the line's memory belongs to the audit store.
+			_, err := z.Write(append(slices.Clip(line), '\n'))
 			return err
 		})
 		return errors.Join(err, z.Close())
-	}, func(from io.Reader) error { return w.part(auditPart, from) })
+	}
+	return pipe(compress, func(from io.Reader) error { return w.part(auditPart, from) })
 }
 
 // CopyAudit reads the backup's file again, and writes its audit lines. After an error, they must
 // be discarded.
 func (b *Backup) CopyAudit(to io.Writer, file io.Reader, identities ...age.Identity) error {
-	return pipe(func(compressed io.Writer) error {
+	extract := func(compressed io.Writer) error {
 		again, err := read(file, compressed, identities)
 		if err == nil && again.Signature.Digest != b.Signature.Digest {
 			return fleet.Errorf(fleet.Corrupt, "the backup file has changed while it was read")
 		}
 		return err
-	}, func(compressed io.Reader) error {
+	}
+
+	decompress := func(compressed io.Reader) error {
 		z, err := zstd.NewReader(compressed, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(auditWindow))
 		if err != nil {
 			return err
@@ -51,7 +56,8 @@ func (b *Backup) CopyAudit(to io.Writer, file io.Reader, identities ...age.Ident
 		defer z.Close()
 		_, err = io.Copy(to, z)
 		return err
-	})
+	}
+	return pipe(extract, decompress)
 }
 
 // pipe connects a writer to a reader, which gets the writer's error.
@@ -60,6 +66,8 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { to.CloseWithError(write(to)) })
+
+	// Closing the pipe unblocks the writer if the reader stops early.
 	err := read(from)
 	from.CloseWithError(err)
 	return err

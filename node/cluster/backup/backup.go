@@ -56,8 +56,9 @@ const (
 	frameData      = 2
 	frameSignature = 3
 
-	maxData = 1 << 20
-	maxName = 64
+	frameHeaderLen = 5 // the kind and the length
+	maxData        = 1 << 20
+	maxName        = 64
 
 	// maxParts and maxSmall limit the memory that a reader uses for parts other than the state.
 	maxParts = 32 // the state included
@@ -68,6 +69,8 @@ const (
 const StatePart = "state"
 
 var partName = lazyregexp.New(`^[a-z][a-z0-9./-]*$`)
+
+func validPartName(name string) bool { return len(name) <= maxName && partName.MatchString(name) }
 
 // Writer writes a backup.
 type Writer struct {
@@ -92,7 +95,8 @@ func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer,
 
 // newWriter returns a Writer that writes the plaintext to encryptor.
 func newWriter(encryptor io.WriteCloser, id fleet.ID) *Writer {
-	header := append(append([]byte(magic), baseVersion), id...)
+	header := append([]byte(magic), baseVersion)
+	header = append(header, id...)
 	return &Writer{encryptor: encryptor, out: bufio.NewWriterSize(encryptor, 1<<16), header: header, sum: sha256.New()}
 }
 
@@ -118,6 +122,7 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if w.parts != 0 {
 		return nil, errors.New("the state must be the first part of a backup")
 	}
+
 	st := readState(id)
 	_, err := io.Copy(st, from)
 	if err == nil {
@@ -130,11 +135,13 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if w.Audit != nil {
 		w.header[len(magic)] = version
 	} else if st.fsm.Store().Features() >= entry.RoleLevel {
 		w.header[len(magic)] = roleVersion
 	}
+
 	err = pipe(st.fsm.WriteState, func(verified io.Reader) error { return w.part(StatePart, verified) })
 	if err == nil && w.Audit != nil {
 		err = w.writeAudit()
@@ -144,7 +151,7 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 
 // Part writes an additional part with the contents of from.
 func (w *Writer) Part(name string, from io.Reader) error {
-	if len(name) > maxName || !partName.MatchString(name) || name == StatePart || w.parts == 0 || w.parts == maxParts {
+	if !validPartName(name) || name == StatePart || w.parts == 0 || w.parts == maxParts {
 		return fmt.Errorf("a backup cannot have the part %q here", name)
 	}
 	return w.part(name, from)
@@ -155,6 +162,7 @@ func (w *Writer) part(name string, from io.Reader) error {
 	if err := w.frame(framePart, []byte(name)); err != nil {
 		return err
 	}
+
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := io.ReadFull(from, buf)
@@ -175,12 +183,17 @@ func (w *Writer) part(name string, from io.Reader) error {
 // Close signs and finishes the backup. The caller sets the fleet, operator and time in s;
 // Close fills in the rest.
 func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error {
-	s.Digest, s.Size = fleet.Digest(w.sum.Sum(nil)), w.size
+	s.Digest = fleet.Digest(w.sum.Sum(nil))
+	s.Size = w.size
 	signature, err := identity.SignBackup(key, s)
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.frame(frameSignature, signature), w.out.Flush(), w.encryptor.Close())
+
+	writeErr := w.frame(frameSignature, signature)
+	flushErr := w.out.Flush()
+	closeErr := w.encryptor.Close()
+	return errors.Join(writeErr, flushErr, closeErr)
 }
 
 // Backup is a decrypted and verified backup.
@@ -230,6 +243,7 @@ func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, 
 		}
 		return nil, fleet.Errorf(fleet.Corrupt, "not a fleet backup: %w", err)
 	}
+
 	b, err := readPlain(plain, audit)
 	var newer *raftfsm.NewerError
 	switch {
@@ -245,9 +259,11 @@ const upgradeHint = "upgrade fleet on this machine, then try again"
 
 // readPlain parses the decrypted stream.
 func readPlain(from io.Reader, audit io.Writer) (*Backup, error) {
-	return (&reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}).read(audit)
+	r := &reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
+	return r.read(audit)
 }
 
+// A reader reads the plaintext, and hashes it for the signature.
 type reader struct {
 	r    io.Reader
 	sum  hash.Hash
@@ -272,16 +288,20 @@ func (r *reader) addToSum(b []byte) {
 
 // frame reads one frame. signed and size describe all preceding bytes, for checking a signature frame.
 func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int64, err error) {
-	signed, size = fleet.Digest(r.sum.Sum(nil)), r.size
-	head, err := r.take(5)
+	signed = fleet.Digest(r.sum.Sum(nil))
+	size = r.size
+	head, err := r.take(frameHeaderLen)
 	if err != nil {
 		return 0, nil, signed, 0, err
 	}
+
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maxData {
 		return 0, nil, signed, 0, fmt.Errorf("a frame of %d bytes exceeds the limit of %d", n, maxData)
 	}
-	if body, err = r.take(int(n)); err != nil {
+
+	body, err = r.take(int(n))
+	if err != nil {
 		return 0, nil, signed, 0, err
 	}
 	r.addToSum(head)
@@ -289,79 +309,62 @@ func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int6
 	return head[0], body, signed, size, nil
 }
 
-// read parses the whole backup, streaming the state to a stateReader.
-func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
+// header reads the start of the plaintext, and returns the fleet that it names.
+func (r *reader) header() (fleet.ID, error) {
 	head, err := r.take(len(magic) + 1 + fleetLen)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
+	r.addToSum(head)
 	if string(head[:len(magic)]) != magic {
-		return nil, errors.New("invalid header")
+		return "", errors.New("invalid header")
 	}
-	if v := head[len(magic)]; v > version {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: fmt.Sprintf("it has version %d, this release supports version %d", v, version)})
-	} else if v < baseVersion {
-		return nil, fmt.Errorf("invalid version %d", v)
+
+	switch v := head[len(magic)]; {
+	case v > version:
+		detail := fmt.Sprintf("it has version %d, this release supports version %d", v, version)
+		return "", fleet.Errorf(fleet.Invalid, "%w", &raftfsm.NewerError{Detail: detail})
+	case v < baseVersion:
+		return "", fmt.Errorf("invalid version %d", v)
 	}
-	id, err := fleet.ParseID(string(head[len(magic)+1:]))
+	return fleet.ParseID(string(head[len(magic)+1:]))
+}
+
+// read parses the whole backup.
+func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
+	id, err := r.header()
 	if err != nil {
 		return nil, err
 	}
-	r.addToSum(head)
+
 	b := &Backup{Parts: map[string][]byte{}}
-	var st *stateReader
+	parts := &partReceiver{fleet: id, backup: b, audit: audit}
 	defer func() {
-		if st != nil {
-			st.stop(err)
+		if parts.state != nil {
+			parts.state.stop(err)
 		}
 	}()
-	part := ""
+
 	for {
 		kind, body, signed, size, err := r.frame()
 		if err != nil {
 			return nil, err
 		}
+
 		switch kind {
 		case framePart:
-			part = string(body)
-			if _, twice := b.Parts[part]; twice || len(part) > maxName || !partName.MatchString(part) || (st == nil) != (part == StatePart) || len(b.Parts) == maxParts-1 {
-				return nil, fmt.Errorf("unexpected part %.70q", part)
-			}
-			switch part {
-			case StatePart:
-				st = readState(id)
-			case auditPart:
-				b.HasAudit = true
-			default:
-				b.Parts[part] = []byte{}
+			if err := parts.begin(string(body)); err != nil {
+				return nil, err
 			}
 		case frameData:
-			switch {
-			case part == "":
-				return nil, errors.New("data before the first part")
-			case part == StatePart:
-				if _, err := st.Write(body); err != nil {
-					return nil, err
-				}
-			case part == auditPart:
-				if _, err := audit.Write(body); err != nil {
-					return nil, err
-				}
-			case len(b.Parts[part])+len(body) > maxSmall:
-				return nil, fmt.Errorf("part %s exceeds %d bytes", part, maxSmall)
-			default:
-				b.Parts[part] = append(b.Parts[part], body...)
+			if err := parts.add(body); err != nil {
+				return nil, err
 			}
 		case frameSignature:
-			if st == nil {
-				return nil, errors.New("the state is missing")
-			}
-			if err := st.end(); err != nil {
+			if err := parts.finish(); err != nil {
 				return nil, err
 			}
-			if b.FSM, err = st.fsm.Unwrap(); err != nil {
-				return nil, err
-			}
+			// The signature covers only the bytes before it, so nothing may follow.
 			if _, err := r.take(1); !errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil, errors.Join(errors.New("trailing data"), err)
 			}
@@ -370,6 +373,79 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 			return nil, fmt.Errorf("unknown frame type %d", kind)
 		}
 	}
+}
+
+// A partReceiver fills in a Backup from its parts. It streams the state and the audit trail, and
+// keeps the other parts in memory.
+type partReceiver struct {
+	fleet  fleet.ID
+	backup *Backup
+	audit  io.Writer
+
+	current string       // the name of the part that is being read
+	state   *stateReader // nil before the first part
+}
+
+// accepts reports whether a part of this name may come next.
+func (p *partReceiver) accepts(name string) bool {
+	if p.state == nil {
+		return name == StatePart
+	}
+	if _, seen := p.backup.Parts[name]; seen || name == StatePart {
+		return false
+	}
+	return validPartName(name) && len(p.backup.Parts) < maxParts-1
+}
+
+// begin starts the next part.
+func (p *partReceiver) begin(name string) error {
+	if !p.accepts(name) {
+		return fmt.Errorf("unexpected part %.70q", name)
+	}
+
+	p.current = name
+	switch name {
+	case StatePart:
+		p.state = readState(p.fleet)
+	case auditPart:
+		p.backup.HasAudit = true
+	default:
+		p.backup.Parts[name] = []byte{}
+	}
+	return nil
+}
+
+// add appends data to the current part.
+func (p *partReceiver) add(data []byte) error {
+	switch p.current {
+	case "":
+		return errors.New("data before the first part")
+	case StatePart:
+		_, err := p.state.Write(data)
+		return err
+	case auditPart:
+		_, err := p.audit.Write(data)
+		return err
+	}
+
+	part := p.backup.Parts[p.current]
+	if len(part)+len(data) > maxSmall {
+		return fmt.Errorf("part %s exceeds %d bytes", p.current, maxSmall)
+	}
+	p.backup.Parts[p.current] = append(part, data...)
+	return nil
+}
+
+// finish waits until the state is verified, and adds it to the backup.
+func (p *partReceiver) finish() (err error) {
+	if p.state == nil {
+		return errors.New("the state is missing")
+	}
+	if err := p.state.end(); err != nil {
+		return err
+	}
+	p.backup.FSM, err = p.state.fsm.Unwrap()
+	return err
 }
 
 // verify checks the signature, and that it names the same fleet as the state.
@@ -412,7 +488,7 @@ func (s *stateReader) Write(b []byte) (int, error) { return s.to.Write(b) }
 func (s *stateReader) end() error {
 	s.to.Close() //nolint:errcheck // never fails
 	err := <-s.done
-	s.done <- err
+	s.done <- err // stop waits for it too
 	return err
 }
 

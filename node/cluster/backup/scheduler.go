@@ -134,25 +134,22 @@ func NewScheduler(cfg SchedulerConfig) *Scheduler {
 }
 
 // Run makes backups until ctx is done.
-func (k *Scheduler) Run(ctx context.Context) error {
+func (s *Scheduler) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
+
 	for {
-		store := k.cfg.Store()
-		changed, abandoned := store.WatchBackupSchedules(), store.Abandoned()
-		for _, r := range k.claimJobs(store) {
-			wg.Go(func() { k.runJob(ctx, r) })
+		store := s.cfg.Store()
+		changed := store.WatchBackupSchedules()
+		abandoned := store.Abandoned()
+		for _, j := range s.claimJobs(store) {
+			wg.Go(func() { s.runJob(ctx, j) })
 		}
+
 		select {
 		case <-ctx.Done():
-			ended := make(chan struct{})
-			go func() { wg.Wait(); close(ended) }()
-			select {
-			case <-ended:
-			case <-time.After(shutdownTimeout):
-				k.cfg.Logger.Warn("shutting down without waiting for an unresponsive backup directory")
-			}
+			s.awaitJobs(&wg)
 			return nil
 		case <-changed:
 		case <-abandoned:
@@ -161,79 +158,109 @@ func (k *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
+// awaitJobs waits for the running jobs, for up to shutdownTimeout.
+func (s *Scheduler) awaitJobs(wg *sync.WaitGroup) {
+	ended := make(chan struct{})
+	go func() {
+		wg.Wait()
+		close(ended)
+	}()
+
+	select {
+	case <-ended:
+	case <-time.After(shutdownTimeout):
+		s.cfg.Logger.Warn("shutting down without waiting for an unresponsive backup directory")
+	}
+}
+
 // claimJobs returns the jobs to check now, and marks them busy. Each runs in its own
 // goroutine, so that a hung directory, such as a dead network mount, does not block the
 // others.
-func (k *Scheduler) claimJobs(store *state.Store) []*job {
+func (s *Scheduler) claimJobs(store *state.Store) []*job {
 	all := store.BackupSchedules()
-	if _, votes := k.cfg.Key(); !votes {
+	if _, votes := s.cfg.Key(); !votes {
 		all = nil
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for at, r := range k.jobs {
-		r.removed = !slices.ContainsFunc(all, func(s *fleet.BackupSchedule) bool { return destinationOf(s) == at })
-		if r.removed && !r.busy {
-			delete(k.jobs, at)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for at, j := range s.jobs {
+		j.removed = !slices.ContainsFunc(all, func(spec *fleet.BackupSchedule) bool { return destinationOf(spec) == at })
+		if j.removed && !j.busy {
+			delete(s.jobs, at)
 		}
 	}
+
 	var claimed []*job
-	for _, s := range all {
-		r := k.jobs[destinationOf(s)]
-		if r == nil {
-			r = &job{status: Status{Schedule: s.Name}}
-			k.jobs[destinationOf(s)] = r
+	for _, spec := range all {
+		j := s.jobs[destinationOf(spec)]
+		if j == nil {
+			j = &job{status: Status{Schedule: spec.Name}}
+			s.jobs[destinationOf(spec)] = j
 		}
+
 		switch {
-		case r.busy:
-			r.checks++
-		case r.checks > 0 && r.schedule.Modified == s.Modified:
-			r.checks--
+		case j.busy:
+			j.checks++
+		case j.checks > 0 && j.schedule.Modified == spec.Modified:
+			j.checks-- // back off after a failed write, unless the schedule was edited
 		default:
-			r.schedule, r.busy, r.checks = s, true, 0
-			claimed = append(claimed, r)
+			j.schedule = spec
+			j.busy = true
+			j.checks = 0
+			claimed = append(claimed, j)
 		}
 	}
 	return claimed
 }
 
 // runJob creates a backup if one is due, and records the result.
-func (k *Scheduler) runJob(ctx context.Context, r *job) {
-	k.mu.Lock()
-	s, before := r.schedule, r.status
-	k.mu.Unlock()
-	status, wrote, err := k.backUpIfDue(ctx, s, before)
+func (s *Scheduler) runJob(ctx context.Context, j *job) {
+	s.mu.Lock()
+	spec := j.schedule
+	before := j.status
+	s.mu.Unlock()
+
+	status, wrote, err := s.backUpIfDue(ctx, spec, before)
 	if ctx.Err() != nil {
 		err = nil // shutting down
 	}
+
+	// A lasting failure is logged once, not at every check.
+	repeated := err != nil && before.Err != nil && before.Err.Error() == err.Error()
 	switch {
-	case err != nil && (before.Err == nil || before.Err.Error() != err.Error()):
-		k.cfg.Logger.Error("scheduled backup failed", "schedule", s.Name, "err", err, "next", fleet.HintOf(err))
+	case err != nil && !repeated:
+		s.cfg.Logger.Error("scheduled backup failed", "schedule", spec.Name, "err", err, "next", fleet.HintOf(err))
 	case err == nil && wrote:
-		k.cfg.Logger.Info("scheduled backup created", "schedule", s.Name, "file", status.File, "size", status.Size)
+		s.cfg.Logger.Info("scheduled backup created", "schedule", spec.Name, "file", status.File, "size", status.Size)
 	}
+
 	status.Err = err
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r.status, r.busy, r.checks = status, false, 0
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	j.status = status
+	j.busy = false
+	j.checks = 0
 	if err != nil && wrote {
-		r.checks = backoffChecks
+		j.checks = backoffChecks
 	}
 }
 
 // Statuses returns the status of each schedule on this voter, sorted by name.
-func (k *Scheduler) Statuses() []Status {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	all := make([]Status, 0, len(k.jobs))
-	for _, r := range k.jobs {
-		if r.removed {
+func (s *Scheduler) Statuses() []Status {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	all := make([]Status, 0, len(s.jobs))
+	for _, j := range s.jobs {
+		if j.removed {
 			continue
 		}
-		status := r.status
-		if r.busy && r.checks >= overdueChecks {
-			status.Err = errLate{fleet.Errorf(fleet.Unavailable, "the backup has been running for more than %s", overdueChecks*checkInterval).
-				WithHint("check that the file system of %s is responding", r.schedule.Directory)}
+		status := j.status
+		if j.busy && j.checks >= overdueChecks {
+			err := fleet.Errorf(fleet.Unavailable, "the backup has been running for more than %s", overdueChecks*checkInterval).
+				WithHint("check that the file system of %s is responding", j.schedule.Directory)
+			status.Err = errLate{err}
 		}
 		all = append(all, status)
 	}
@@ -241,20 +268,23 @@ func (k *Scheduler) Statuses() []Status {
 	return all
 }
 
+// errLate marks the error of a backup that is still running, rather than failed.
 type errLate struct{ error }
 
 func (e errLate) Unwrap() error { return e.error }
 
 // Warnings reports failed and overdue backups on this host.
-func (k *Scheduler) Warnings() (ws []fleet.Warning) {
-	for _, status := range k.Statuses() {
+func (s *Scheduler) Warnings() (ws []fleet.Warning) {
+	for _, status := range s.Statuses() {
 		if status.Err == nil {
 			continue
 		}
-		kind, newest := warning.BackupFailed, "this host has no backup"
+
+		kind := warning.BackupFailed
 		if errors.As(status.Err, new(errLate)) {
 			kind = warning.BackupOverdue
 		}
+		newest := "this host has no backup"
 		if !status.Last.IsZero() {
 			newest = "the latest backup is from " + status.Last.UTC().Format(time.RFC3339)
 		}
@@ -281,7 +311,9 @@ func ParseRecipients(lines string) ([]age.Recipient, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "a recipient is not an age public key: %w", err).
 			WithHint("generate a key pair with fleet backup keygen FILE; the public key starts with age1")
 	}
-	if _, err := age.Encrypt(io.Discard, to...); err != nil { // a trial encryption, because age rejects some combinations of key types
+
+	// Run a trial encryption, because age rejects some combinations of key types.
+	if _, err := age.Encrypt(io.Discard, to...); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "these recipients cannot be combined: %w", err).
 			WithHint("keys that start with age1pq1 cannot be mixed with other key types")
 	}
@@ -295,58 +327,67 @@ func signedAt(s *fleet.BackupSchedule) time.Time {
 
 // backUpIfDue lists a schedule's files, creates a backup if one is due, and prunes old ones.
 // wrote reports whether it started writing.
-func (k *Scheduler) backUpIfDue(ctx context.Context, s *fleet.BackupSchedule, before Status) (status Status, wrote bool, err error) {
+func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
+	before Status) (status Status, wrote bool, err error) {
 	status = before
-	when, err := schedule.Parse(s.Schedule, s.Timezone, signedAt(s))
-	if err == nil {
-		err = raftfsm.StillMayBackUp(k.cfg.Store().View, s)
-	}
+	signed := signedAt(spec)
+	when, err := schedule.Parse(spec.Schedule, spec.Timezone, signed)
 	if err != nil {
 		return status, false, err
 	}
-	dir, err := openDirectory(k.cfg.DataDir, s.Directory)
+	if err := raftfsm.StillMayBackUp(s.cfg.Store().View, spec); err != nil {
+		return status, false, err
+	}
+
+	dir, err := openDirectory(s.cfg.DataDir, spec.Directory)
 	if err != nil {
 		return status, false, err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	now := k.cfg.Now()
-	if at := signedAt(s); at.After(now) && at.Sub(now) <= entry.Skew {
-		now = at // despite clock skew, a backup must not predate its schedule
+
+	now := s.cfg.Now()
+	if signed.After(now) && signed.Sub(now) <= entry.Skew {
+		now = signed // despite clock skew, a backup must not predate its schedule
 	}
-	all, err := k.files(dir, s.Name, now)
+	all, err := s.files(dir, spec.Name, now)
 	if err != nil {
 		return status, false, err
 	}
-	status = Status{Schedule: s.Name}
+
+	status = Status{Schedule: spec.Name}
 	if n := len(all); n > 0 && !all[n-1].at.IsZero() {
-		status = all[n-1].status(s)
+		status = all[n-1].status(spec)
 	}
 	due := when.Last(now)
-	if at := signedAt(s); at.After(due) && !at.After(now) {
-		due = at
+	if signed.After(due) && !signed.After(now) {
+		due = signed // a new or edited schedule runs at once
 	}
-	all, err = prune(dir, all, s.Keep) // prune first, since Keep may have been lowered to free space
+	all, err = prune(dir, all, spec.Keep) // prune first, since Keep may have been lowered to free space
 	if !status.Last.Before(due) {
 		return status, false, err
 	}
-	_, to, err := ParseSchedule(s) // deferred until needed, because checking the recipients runs an encryption
+
+	_, to, err := ParseSchedule(spec) // deferred until needed, because checking the recipients runs an encryption
 	if err != nil {
 		return status, false, err
 	}
 	select {
-	case k.writing <- struct{}{}:
-		defer func() { <-k.writing }()
+	case s.writing <- struct{}{}:
+		defer func() { <-s.writing }()
 	case <-time.After(overdueChecks * checkInterval):
+		// The running backups are probably hung, so start without a slot.
 	case <-ctx.Done():
 		return status, false, ctx.Err()
 	}
-	made, err := k.write(ctx, dir, s, to, now)
+
+	made, err := s.write(ctx, dir, spec, to, now)
 	if err != nil {
 		return status, true, err
 	}
-	all = slices.DeleteFunc(all, func(f file) bool { return f.name == made.name }) // an existing file with this name was overwritten
-	_, err = prune(dir, append(all, made), s.Keep)
-	return made.status(s), true, err
+	// If a file with this name existed, it was overwritten.
+	all = slices.DeleteFunc(all, func(f file) bool { return f.name == made.name })
+	_, err = prune(dir, append(all, made), spec.Keep)
+	return made.status(spec), true, err
 }
 
 // prune deletes files from the front of all until at most keep remain.
@@ -379,13 +420,15 @@ func openDirectory(dataDir, path string) (*os.Root, error) {
 	case err != nil:
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	case info.Mode()&fs.ModeSymlink != 0:
-		return nil, fleet.Errorf(fleet.Invalid, "%s is a symbolic link", path).WithHint("use the link's target as the backup directory")
+		return nil, fleet.Errorf(fleet.Invalid, "%s is a symbolic link", path).
+			WithHint("use the link's target as the backup directory")
 	case !info.IsDir():
 		return nil, fleet.Errorf(fleet.Invalid, "%s is not a directory", path)
 	case runtime.GOOS != "windows" && info.Mode().Perm()&0o022 != 0:
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory %s is writable by other users (mode %#o)", path, info.Mode().Perm()).
 			WithHint("chmod 700 %s", path)
 	}
+
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
@@ -398,10 +441,12 @@ func openDirectory(dataDir, path string) (*os.Root, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "%s is inside this host's data directory, so the backups would be lost with it", path).
 			WithHint("use another backup directory, preferably on another disk")
 	}
+
 	dir, err := os.OpenRoot(path)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	}
+	// The checks above used the path, so confirm that it still led to the same directory.
 	if opened, err := dir.Stat("."); err != nil || !os.SameFile(info, opened) {
 		return nil, errors.Join(fleet.Errorf(fleet.Conflict, "%s was replaced while it was being opened", path), err, dir.Close())
 	}
@@ -425,33 +470,40 @@ const (
 )
 
 // prefix returns the file name prefix for this host's backups of a schedule.
-func (k *Scheduler) prefix(name fleet.ScheduleName) string {
-	return fmt.Sprintf("%s.%s.", name, k.cfg.Self)
+func (s *Scheduler) prefix(name fleet.ScheduleName) string {
+	return fmt.Sprintf("%s.%s.", name, s.cfg.Self)
 }
 
 // file builds a backup's name from its time and size, so that truncation can be detected from
 // the name alone.
-func (k *Scheduler) file(name fleet.ScheduleName, at time.Time, size int64) file {
-	return file{fmt.Sprintf("%s%s.%d%s", k.prefix(name), at.UTC().Format(nameLayout), size, suffix), at.Truncate(time.Second), size}
+func (s *Scheduler) file(name fleet.ScheduleName, at time.Time, size int64) file {
+	return file{
+		name: fmt.Sprintf("%s%s.%d%s", s.prefix(name), at.UTC().Format(nameLayout), size, suffix),
+		at:   at.Truncate(time.Second),
+		size: size,
+	}
 }
 
 // files lists a schedule's backups in pruning order: first those with a wrong size or a future
 // date, then the oldest.
-func (k *Scheduler) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
+func (s *Scheduler) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
 	listed, err := fs.ReadDir(dir.FS(), ".")
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 	}
+
 	var all []file
 	for _, e := range listed {
-		rest, _ := strings.CutPrefix(e.Name(), k.prefix(name))
+		// Parse errors need no checks, because the name is built again and compared.
+		rest, _ := strings.CutPrefix(e.Name(), s.prefix(name))
 		made, rest, _ := strings.Cut(rest, ".")
 		at, _ := time.Parse(nameLayout, made)
 		size, _ := strconv.ParseInt(strings.TrimSuffix(rest, suffix), 10, 64)
-		f := k.file(name, at, size)
+		f := s.file(name, at, size)
 		if f.name != e.Name() || !e.Type().IsRegular() {
 			continue // not a backup of this schedule and host
 		}
+
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -464,20 +516,23 @@ func (k *Scheduler) files(dir *os.Root, name fleet.ScheduleName, now time.Time) 
 		}
 		all = append(all, f)
 	}
+
 	slices.SortFunc(all, func(a, b file) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.name, b.name)) })
 	return all, nil
 }
 
 // write creates a backup atomically.
-func (k *Scheduler) write(ctx context.Context, dir *os.Root, s *fleet.BackupSchedule, to []age.Recipient, now time.Time) (made file, err error) {
-	partial := "." + k.prefix(s.Name) + "partial"
+func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, to []age.Recipient,
+	now time.Time) (made file, err error) {
+	partial := "." + s.prefix(spec.Name) + "partial"
 	if err := dir.Remove(partial); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from a crash
 		return file{}, fmt.Errorf("remove an incomplete backup: %w", err)
 	}
-	checkSpace := disk.New(s.Directory, 0, k.cfg.Now).Check
+	checkSpace := disk.New(spec.Directory, 0, s.cfg.Now).Check
 	if err := checkSpace(); err != nil {
 		return file{}, err
 	}
+
 	f, err := dir.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
@@ -487,54 +542,65 @@ func (k *Scheduler) write(ctx context.Context, dir *os.Root, s *fleet.BackupSche
 			err = errors.Join(err, dir.Remove(partial))
 		}
 	}()
+
 	out := &output{ctx: ctx, to: f, sum: sha256.New(), checkSpace: checkSpace}
-	err = k.fill(ctx, out, s, to, now)
+	err = s.fill(ctx, out, spec, to, now)
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT) {
-			return file{}, fleet.Errorf(fleet.Unavailable, "the disk is full: %w", err).WithHint("free space on the backup disk, or keep fewer backups")
-		}
+	err = errors.Join(err, f.Close())
+	if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT) {
+		return file{}, fleet.Errorf(fleet.Unavailable, "the disk is full: %w", err).
+			WithHint("free space on the backup disk, or keep fewer backups")
+	}
+	if err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
+
 	if err := reread(dir, partial, out.sum.Sum(nil)); err != nil {
 		return file{}, err
 	}
-	made = k.file(s.Name, now, out.size)
+	made = s.file(spec.Name, now, out.size)
 	if err := dir.Rename(partial, made.name); err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
-	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot fsync a directory
+
+	// Some file systems cannot fsync a directory, and return EINVAL.
+	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) {
 		return made, fmt.Errorf("write a backup: %w", err)
 	}
 	return made, nil
 }
 
 // fill verifies the state and writes the backup's contents to out.
-func (k *Scheduler) fill(ctx context.Context, out io.Writer, s *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
-	key, votes := k.cfg.Key()
+func (s *Scheduler) fill(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
+	key, votes := s.cfg.Key()
 	if !votes {
 		return fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
 	}
-	w, err := NewWriter(out, k.cfg.Fleet, to...)
+
+	w, err := NewWriter(out, s.cfg.Fleet, to...)
 	if err != nil {
 		return err
 	}
-	if s.Audit {
+	if spec.Audit {
 		w.Audit = func(each func([]byte) error) error {
-			head := k.cfg.Store().Audit()
-			return k.cfg.Trail.ReadConfirmed(ctx, 1, head.Seq, head, func(_ uint64, line []byte) error { return each(line) })
+			head := s.cfg.Store().Audit()
+			return s.cfg.Trail.ReadConfirmed(ctx, 1, head.Seq, head, func(_ uint64, line []byte) error { return each(line) })
 		}
 	}
-	b := &Backup{Signature: identity.FileSignature{Fleet: k.cfg.Fleet, Operator: s.Operator, Key: key.Public(), Made: now.Unix()}}
-	err = pipe(func(to io.Writer) error { return k.cfg.State(ctx, to) }, func(from io.Reader) (err error) {
-		b.FSM, err = w.State(k.cfg.Fleet, from)
+
+	b := &Backup{Signature: identity.FileSignature{Fleet: s.cfg.Fleet, Operator: spec.Operator, Key: key.Public(), Made: now.Unix()}}
+	snapshot := func(to io.Writer) error { return s.cfg.State(ctx, to) }
+	err = pipe(snapshot, func(from io.Reader) (err error) {
+		b.FSM, err = w.State(s.cfg.Fleet, from)
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
+	// A restore would reject a backup whose signer is not in its state.
 	if !b.SignerKnown() {
 		return fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
 	}
@@ -573,6 +639,7 @@ func reread(dir *os.Root, name string, want []byte) error {
 	if err != nil {
 		return fmt.Errorf("read back the backup: %w", err)
 	}
+
 	sum := sha256.New()
 	_, err = io.Copy(sum, f)
 	if err := errors.Join(err, f.Close()); err != nil {
