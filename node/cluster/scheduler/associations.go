@@ -20,28 +20,48 @@ type outdatedAssociations struct {
 
 // jobs returns the rollouts that are due, and the time until the next scheduled one.
 func (o *outdatedAssociations) jobs(store *state.Store, now time.Time) ([]job, time.Duration) {
-	if now = now.Round(0); o.stale.fired() || now.Before(o.from) || !now.Before(o.until) {
-		o.found, o.stale = nil, watches{store.WatchDefinitions(), store.WatchExecutions(), store.Abandoned()}
-		o.from, o.until = now, now.Add(24*time.Hour)
-		for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-			switch due := derive.NextInstall(store.View, d.Name, now); {
-			case derive.Outdated(store.View, d.Name), !due.IsZero() && !due.After(now):
-				o.found = append(o.found, job{association: d.Name})
-			case !due.IsZero() && due.Before(o.until):
-				o.until = due
-			}
-		}
+	now = now.Round(0) // compare by the wall clock, which can jump
+	if o.stale.fired() || !between(now, o.from, o.until) {
+		o.refresh(store, now)
 	}
 	return o.found, o.until.Sub(now)
+}
+
+func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
+	o.found = nil
+	o.stale = watches{store.WatchDefinitions(), store.WatchExecutions(), store.Abandoned()}
+	o.from = now
+	o.until = now.Add(maxCacheAge)
+
+	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
+		due := derive.NextInstall(store.View, d.Name, now)
+		scheduled := !due.IsZero()
+		switch {
+		case derive.Outdated(store.View, d.Name), scheduled && !due.After(now):
+			o.found = append(o.found, job{association: d.Name})
+		case scheduled && due.Before(o.until):
+			o.until = due
+		}
+	}
 }
 
 // associationWarnings reports the rollouts that did not pass.
 func associationWarnings(v state.View, stamp int64) (all warnings) {
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
 		rollouts := v.Rollouts(d.Name)
-		switch last := rollouts.Last; {
-		case last == nil || rollouts.Open != nil || v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) || derive.Outdated(v, d.Name):
-		case (rollouts.Active == nil || rollouts.Active.Revision != last.Revision) && !cannotRun(v, d.Name, stamp):
+		last := rollouts.Last
+		if last == nil || rollouts.Open != nil {
+			continue
+		}
+		if v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) {
+			continue
+		}
+		if derive.Outdated(v, d.Name) {
+			continue // a new rollout is due
+		}
+
+		passed := rollouts.Active != nil && rollouts.Active.Revision == last.Revision
+		if !passed && !cannotRun(v, d.Name, stamp) {
 			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
 		}
 	}

@@ -9,6 +9,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// maxCacheAge is how long a search for due work stays valid if nothing changes or becomes due.
+const maxCacheAge = 24 * time.Hour
+
+// between reports whether t is in [from, until).
+func between(t, from, until time.Time) bool { return !t.Before(from) && t.Before(until) }
+
 // dueTimes caches when each window is next due, because parsing a schedule is slow.
 type dueTimes struct {
 	windows map[string]dueTime
@@ -38,44 +44,67 @@ type dueTime struct {
 	from, at time.Time // the cached entry is valid between these times; at is zero if the window is never due
 }
 
+// validFor reports whether the cached entry applies to a version of its window at now.
+func (d dueTime) validFor(version uint64, now time.Time) bool {
+	if d.version != version || now.Before(d.from) {
+		return false
+	}
+	return d.at.IsZero() || now.Before(d.at)
+}
+
 // jobs returns the work that is due, and the time until there is more. Open executions come
 // first: one that is about to end does not overlap the next run.
 func (d *dueTimes) jobs(store *state.Store, now time.Time) (jobs []job, wait time.Duration) {
-	v := store.View
-	for _, e := range v.OpenExecutions() {
+	runsChildren := func(step fleet.ExecutionStep) bool { return step.Children != nil && !step.Status.Final() }
+	for _, e := range store.OpenExecutions() {
 		jobs = append(jobs, job{execution: e.ID})
-		if slices.ContainsFunc(e.Steps, func(step fleet.ExecutionStep) bool { return step.Children != nil && !step.Status.Final() }) {
+		if slices.ContainsFunc(e.Steps, runsChildren) {
 			jobs = append(jobs, job{parent: e.ID})
 		}
 	}
-	if now = now.Round(0); !d.stale.fired() && !now.Before(d.quietFrom) && now.Before(d.quietUntil) {
-		return jobs, min(idleCheck, d.quietUntil.Sub(now))
+
+	now = now.Round(0) // compare by the wall clock, which can jump
+	if d.stale.fired() || !between(now, d.quietFrom, d.quietUntil) {
+		jobs = append(jobs, d.refresh(store, now)...)
 	}
-	known, wait := d.windows, 24*time.Hour
+	return jobs, min(idleCheck, d.quietUntil.Sub(now))
+}
+
+// refresh updates the cache, and returns the windows that are due.
+func (d *dueTimes) refresh(store *state.Store, now time.Time) (jobs []job) {
+	known := d.windows
 	d.windows = make(map[string]dueTime, len(known))
-	d.quietFrom, d.stale = now, watches{store.WatchDefinitions(), store.Abandoned()}
+	d.stale = watches{store.WatchDefinitions(), store.Abandoned()}
+
+	v := store.View
+	wait := maxCacheAge
 	for _, definition := range v.Definitions(fleet.WindowType, "", "", 0) {
 		name, version := definition.Name, definition.Newest()
 		if version.Removed {
 			continue
 		}
+
 		due := known[name]
-		if due.version != version.Index || now.Before(due.from) || !due.at.IsZero() && !now.Before(due.at) {
-			due = dueTime{version.Index, now, now} // an unreadable window is a job that fails, and is reported
+		if !due.validFor(version.Index, now) {
+			// An unreadable window stays due, so that its job fails and is reported.
+			due = dueTime{version: version.Index, from: now, at: now}
 			if _, calendar, err := derive.Calendar(v, version); err == nil {
 				due.at = derive.NextDue(v, name, calendar, now)
 			}
 		}
 		d.windows[name] = due
+
 		switch {
 		case due.at.IsZero():
 		case due.at.After(now):
 			wait = min(wait, due.at.Sub(now))
 		default:
 			jobs = append(jobs, job{window: name})
-			d.stale = nil
+			d.stale = nil // refresh on every pass until the window is no longer due
 		}
 	}
+
+	d.quietFrom = now
 	d.quietUntil = now.Add(wait)
-	return jobs, min(idleCheck, wait)
+	return jobs
 }

@@ -6,9 +6,7 @@ package scheduler
 import (
 	"bytes"
 	"context"
-	"slices"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 )
@@ -23,14 +21,25 @@ func (h *hostView) doubtful(c *fleet.Command, row *fleet.Invocation) bool {
 	if seen := h.seen(id); seen.Associations || seen.Version == h.host.Version() { // 0.3.0 added associations
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(h.ctx, outputTimeout)
 	defer cancel()
 	detail, err := h.host.Detail(ctx, c, row)
-	return err != nil || detail != nil && slices.ContainsFunc(detail.Steps, func(step runcmd.StepDetail) bool {
+	if err != nil {
+		return true
+	}
+	if detail == nil {
+		return false
+	}
+
+	for _, step := range detail.Steps {
 		if step.Plugin != definition.PatchAction {
-			return false
+			continue
 		}
 		output, err := readStream(ctx, h.host, id, &step.Stdout, maxPatchOutput)
-		return err != nil || bytes.Contains(output, []byte(definition.StaleListsNote))
-	})
+		if err != nil || bytes.Contains(output, []byte(definition.StaleListsNote)) {
+			return true
+		}
+	}
+	return false
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,46 +20,60 @@ import (
 // task's Like parameter.
 type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 
+// likeFunc is the type of derive.Input.Like.
+type likeFunc = func(task string, hosts []*fleet.Node) ([]string, error)
+
 // reportDelay is how long the inventory may lag behind an installation.
 const reportDelay = 20 * time.Second
 
 // leaderLike returns derive.Input.Like for the leader, when it proposes a record.
-func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) func(string, []*fleet.Node) ([]string, error) {
+func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
 		if derive.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
 			return nil, fmt.Errorf("%w: they are being patched", derive.ErrPostponed)
 		}
 		entries, err := s.Versions(ctx, hosts)
-		final := fleet.KindOf(err) == fleet.Conflict && view.settled() || o.err != nil && time.Since(o.since) >= outputPatience
-		switch {
-		case err == nil:
+		if err == nil {
 			return entries, nil
-		case !final:
+		}
+
+		// A conflict is final only once the hosts have had time to report.
+		final := fleet.KindOf(err) == fleet.Conflict && view.settled()
+		if !final && !o.outlastsPatience() {
 			return nil, fmt.Errorf("%w: %w", derive.ErrPostponed, err)
 		}
+
+		// The other voters need the same text to derive the same record.
 		text := fmt.Sprintf("%.200s", err)
 		req.Unlike = append(req.Unlike, task+" "+text)
 		return nil, errors.New(text)
 	}
 }
 
+// justPatched reports whether an installation on any of the hosts ended within reportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
-	return slices.ContainsFunc(v.Commands(0, ""), func(c *fleet.Command) bool {
-		return c.Ended > stamp-int64(reportDelay) && derive.Installs(v, c) && slices.ContainsFunc(hosts, func(n *fleet.Node) bool {
-			_, targeted := state.TargetIndex(c, n.ID)
-			return targeted
-		})
-	})
+	for _, c := range v.Commands(0, "") {
+		if c.Ended <= stamp-int64(reportDelay) || !derive.Installs(v, c) {
+			continue
+		}
+		for _, n := range hosts {
+			if _, targeted := state.TargetIndex(c, n.ID); targeted {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // voterLike returns derive.Input.Like for a voter, when it co-signs a record.
-func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) func(string, []*fleet.Node) ([]string, error) {
+func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
 		for _, entry := range req.Unlike {
 			if text, ok := strings.CutPrefix(entry, task+" "); ok {
 				return nil, errors.New(text)
 			}
 		}
+
 		entries, err := s.Versions(ctx, hosts)
 		if err != nil {
 			err = fmt.Errorf("%w: %w", derive.ErrPostponed, err)

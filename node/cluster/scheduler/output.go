@@ -25,6 +25,7 @@ func stdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Invocat
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%w", err)
 	}
+
 	output := []byte{}
 	if detail == nil {
 		return output, nil
@@ -32,8 +33,10 @@ func stdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Invocat
 	for i := range detail.Steps {
 		stream := &detail.Steps[i].Stdout
 		if stream.Truncated() || stream.Stored > uint64(runbook.MaxOutput-len(output)) {
-			return nil, fleet.Errorf(fleet.TooLarge, "its output exceeds the limit of %d KiB, or was not kept in full", runbook.MaxOutput>>10)
+			return nil, fleet.Errorf(fleet.TooLarge, "its output exceeds the limit of %d KiB, or was not kept in full",
+				runbook.MaxOutput>>10)
 		}
+
 		part, err := readStream(ctx, host, c.Targets[row.Index], stream, int64(stream.Stored))
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Unavailable, "%w", err)

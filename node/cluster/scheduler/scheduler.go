@@ -53,6 +53,7 @@ const (
 	busyCheck = time.Second // while an execution is open
 
 	minPause = 5 * time.Millisecond
+	maxPause = busyCheck / 10
 	maxRetry = 10 * time.Second
 
 	maxClockStep = 5 * time.Second // a larger difference from the monotonic clock means that the wall clock was set
@@ -92,6 +93,11 @@ type obstacle struct {
 // would explain.
 func (o obstacle) lasting() bool { return o.err != nil && time.Since(o.since) >= maxRetry }
 
+// outlastsPatience reports whether the job should stop waiting for output or inventory.
+func (o obstacle) outlastsPatience() bool {
+	return o.err != nil && time.Since(o.since) >= outputPatience
+}
+
 // New returns the scheduler of a host.
 func New(host Host, observe Observer) *Scheduler {
 	return &Scheduler{host: host, observe: observe, obstacles: map[job]obstacle{}}
@@ -106,36 +112,36 @@ func (s *Scheduler) Run(ctx context.Context) error {
 // Lead starts and advances executions until ctx is done.
 func (s *Scheduler) Lead(ctx context.Context) {
 	defer s.forget(func(job) bool { return true })
-	due, outdated, hosts := dueTimes{}, outdatedAssociations{}, &hostView{host: s.host, ctx: ctx}
+
+	var due dueTimes
+	var outdated outdatedAssociations
+	hosts := &hostView{host: s.host, ctx: ctx}
 	for {
-		began, store := time.Now(), s.host.FSM().Store().Snapshot()
-		definitions, executions := store.WatchDefinitions(), store.WatchExecutions()
+		began := time.Now()
+		store := s.host.FSM().Store().Snapshot()
+		definitions := store.WatchDefinitions()
+		executions := store.WatchExecutions()
+
 		jobs, wait := due.jobs(store, s.host.Now())
 		var commands <-chan struct{}
 		if len(jobs) > 0 {
-			commands, wait = store.WatchCommands(), min(wait, busyCheck)
+			commands = store.WatchCommands()
 		}
-		changed, untilInstall := outdated.jobs(store, s.host.Now())
-		if wait = min(wait, untilInstall); len(changed) > 0 {
-			jobs, wait = append(jobs, changed...), min(wait, busyCheck)
+		rollouts, untilInstall := outdated.jobs(store, s.host.Now())
+		jobs = append(jobs, rollouts...)
+		wait = min(wait, untilInstall)
+		if len(jobs) > 0 {
+			wait = min(wait, busyCheck)
 		}
-		if store.PausedSince() != 0 { // only what operators have started since the restore continues
-			jobs = slices.DeleteFunc(jobs, func(j job) bool {
-				e := store.Execution(cmp.Or(j.execution, j.parent))
-				return e == nil || store.HoldsExecution(e)
-			})
-		}
-		listed := map[job]bool{}
-		hosts.reset()
-		for _, j := range jobs {
-			listed[j] = true
-			s.attempt(ctx, j, hosts)
-		}
-		s.forget(func(j job) bool { return !listed[j] })
+
+		s.attemptAll(ctx, withoutPaused(store, jobs), hosts)
+
 		// Results change commands all the time; the pause bounds this loop's share of a core.
-		if !sleep.For(ctx, min(max(minPause, time.Since(began)), busyCheck/10)) {
+		pause := min(max(minPause, time.Since(began)), maxPause)
+		if !sleep.For(ctx, pause) {
 			return
 		}
+
 		timer := time.NewTimer(wait - time.Since(began))
 		select {
 		case <-ctx.Done():
@@ -149,6 +155,30 @@ func (s *Scheduler) Lead(ctx context.Context) {
 	}
 }
 
+// withoutPaused drops the jobs that wait while automation is paused. Only what operators have
+// started since the restore continues.
+func withoutPaused(store *state.Store, jobs []job) []job {
+	if store.PausedSince() == 0 {
+		return jobs
+	}
+	return slices.DeleteFunc(jobs, func(j job) bool {
+		e := store.Execution(cmp.Or(j.execution, j.parent))
+		return e == nil || store.HoldsExecution(e)
+	})
+}
+
+// attemptAll makes one pass over the jobs, and forgets the obstacles of all others.
+func (s *Scheduler) attemptAll(ctx context.Context, jobs []job, hosts *hostView) {
+	hosts.reset()
+	listed := map[job]bool{}
+	for _, j := range jobs {
+		listed[j] = true
+		s.attempt(ctx, j, hosts)
+	}
+	s.forget(func(j job) bool { return !listed[j] })
+}
+
+// forget deletes the obstacles of the selected jobs.
 func (s *Scheduler) forget(which func(job) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,6 +194,7 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 	if ctx.Err() != nil || time.Now().Before(o.retry) {
 		return
 	}
+
 	err := s.propose(ctx, j, hosts, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,46 +202,52 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 		delete(s.obstacles, j)
 		return
 	}
+
 	if o.err == nil {
 		o.since = time.Now()
 	}
-	s.host.Log("scheduler").Debug("cannot advance execution", "execution", j.execution, "window", j.window, "association", j.association, "err", err)
-	s.obstacles[j] = obstacle{o.since, time.Now().Add(min(time.Since(o.since), maxRetry)), err}
+	s.host.Log("scheduler").Debug("cannot advance execution",
+		"execution", j.execution, "window", j.window, "association", j.association, "err", err)
+	backoff := min(time.Since(o.since), maxRetry)
+	s.obstacles[j] = obstacle{since: o.since, retry: time.Now().Add(backoff), err: err}
 }
 
+// propose derives the next record of a job, if it has one, has it signed, and commits it.
 func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obstacle) error {
-	req := &rpc.DeriveRequest{Execution: j.execution, Window: j.window, Association: j.association, Parent: j.parent, Event: j.event, Index: s.host.FSM().Applied()}
+	req := &rpc.DeriveRequest{
+		Execution:   j.execution,
+		Window:      j.window,
+		Association: j.association,
+		Parent:      j.parent,
+		Event:       j.event,
+		Index:       s.host.FSM().Applied(),
+	}
 	store := s.host.FSM().Store().Snapshot()
-	req.Time, req.Stamp = s.host.Now().UnixNano(), s.host.Stamp().UnixNano()
+	req.Time = s.host.Now().UnixNano()
+	req.Stamp = s.host.Stamp().UnixNano()
 	if o.lasting() {
 		text := o.err.Error()
 		req.Obstacle = text[:min(len(text), rpc.MaxObstacle)]
 	}
-	offline := map[fleet.NodeID]bool{}
-	doubtful := map[uint32]bool{}
+
 	row := store.Execution(j.execution)
-	rollsOut := j.association != "" || row != nil && row.Type == fleet.AssociationType
-	absent := false // hosts with an outdated agent are also skipped, but waiting would not help them
+	continuesRollout := row != nil && row.Type == fleet.AssociationType
+	findings := &hostFindings{
+		hosts:    hosts,
+		req:      req,
+		rollout:  j.association != "" || continuesRollout,
+		skipped:  map[fleet.NodeID]bool{},
+		doubtful: map[uint32]bool{},
+	}
 	e, err := s.derive(ctx, store, req, derive.Input{
-		Like: s.leaderLike(ctx, store.View, req, hosts, o),
-		Offline: func(id fleet.NodeID) bool {
-			if !offline[id] && (hosts.offline(id) || rollsOut && !hosts.seen(id).Associations) {
-				offline[id], req.Offline, absent = true, append(req.Offline, id), absent || hosts.offline(id)
-			}
-			return offline[id]
-		},
-		Doubtful: func(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
-			if _, asked := doubtful[key]; !asked {
-				if doubtful[key] = hosts.doubtful(c, row); doubtful[key] {
-					req.Doubtful = append(req.Doubtful, key)
-				}
-			}
-			return doubtful[key]
-		},
+		Like:     s.leaderLike(ctx, store.View, req, hosts, o),
+		Offline:  findings.isSkipped,
+		Doubtful: findings.isDoubtful,
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 			output, err := stdout(ctx, s.host, c, row)
-			if fleet.KindOf(err) == fleet.Unavailable && o.err != nil && time.Since(o.since) >= outputPatience {
-				req.Doubtful, err = append(req.Doubtful, key), derive.ErrOutputLost
+			if fleet.KindOf(err) == fleet.Unavailable && o.outlastsPatience() {
+				req.Doubtful = append(req.Doubtful, key)
+				err = derive.ErrOutputLost
 			}
 			return output, err
 		},
@@ -218,34 +255,100 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	if err != nil || e == nil {
 		return err
 	}
-	if absent && !hosts.settled() {
+	if findings.anyOffline && !hosts.settled() {
 		return errSettling
 	}
+
 	if err := s.collect(ctx, store.Trust(), e, req); err != nil {
 		return err
 	}
+	return s.commit(ctx, e)
+}
+
+// commit proposes a signed record.
+func (s *Scheduler) commit(ctx context.Context, e *entry.Derive) error {
 	e.Stamp = s.host.Stamp().UnixNano()
+
+	// Try it first, so that a record that would be rejected costs no log entry.
 	if err := s.host.FSM().Try(e).Err; err != nil {
 		return err
 	}
+
 	answer, err := s.host.Propose(ctx, e)
-	if row, ok := answer.Value.(*state.Execution); ok && (row.Sequence == 1 || !row.Open()) {
-		s.host.Log("scheduler").Info("execution recorded", "execution", row.ID, "kind", row.Type, "name", row.Name, "status", row.Status, "reason", row.Reason)
+	if row, ok := answer.Value.(*state.Execution); ok {
+		if firstOrLast := row.Sequence == 1 || !row.Open(); firstOrLast {
+			s.host.Log("scheduler").Info("execution recorded",
+				"execution", row.ID, "kind", row.Type, "name", row.Name, "status", row.Status, "reason", row.Reason)
+		}
 	}
 	return cmp.Or(err, answer.Err)
 }
 
+// hostFindings answers questions about hosts while the leader derives one record. It adds the
+// answers to the request, so that the other voters derive the same bytes.
+type hostFindings struct {
+	hosts   *hostView
+	req     *rpc.DeriveRequest
+	rollout bool // the record belongs to an association
+
+	skipped    map[fleet.NodeID]bool
+	doubtful   map[uint32]bool
+	anyOffline bool // a host was skipped that may still come online
+}
+
+// isSkipped implements derive.Input.Offline.
+func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
+	switch {
+	case f.skipped[id]:
+		return true
+	case f.hosts.offline(id):
+		f.anyOffline = true
+	case f.rollout && !f.hosts.seen(id).Associations:
+	// A host with an outdated agent is also skipped, but waiting would not help it.
+	default:
+		return false
+	}
+
+	f.skipped[id] = true
+	f.req.Offline = append(f.req.Offline, id)
+	return true
+}
+
+// isDoubtful implements derive.Input.Doubtful.
+func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
+	if doubtful, asked := f.doubtful[key]; asked {
+		return doubtful
+	}
+
+	doubtful := f.hosts.doubtful(c, row)
+	f.doubtful[key] = doubtful
+	if doubtful {
+		f.req.Doubtful = append(f.req.Doubtful, key)
+	}
+	return doubtful
+}
+
 // derive computes the entry that req asks for. The caller passes an Input with the leader's
 // view of the hosts, and derive fills in the other fields.
-func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest, in derive.Input) (_ *entry.Derive, err error) {
-	in.Execution, in.Window, in.Association, in.Parent = req.Execution, req.Window, req.Association, req.Parent
-	in.Time, in.Stamp, in.Index, in.Obstacle = req.Time, req.Stamp, req.Index, req.Obstacle
+func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest,
+	in derive.Input) (_ *entry.Derive, err error) {
+	in.Execution = req.Execution
+	in.Window = req.Window
+	in.Association = req.Association
+	in.Parent = req.Parent
+	in.Time = req.Time
+	in.Stamp = req.Stamp
+	in.Index = req.Index
+	in.Obstacle = req.Obstacle
 	in.Platform = func(id fleet.NodeID) string { return s.Platform(ctx, id) }
-	if in.Eligible, err = s.host.Eligible(ctx); err != nil {
+
+	in.Eligible, err = s.host.Eligible(ctx)
+	if err != nil {
 		return nil, err
 	}
 	if req.Event != nil {
-		if in.Trigger, err = s.observe(ctx, store, *req.Event); err != nil {
+		in.Trigger, err = s.observe(ctx, store, *req.Event)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -257,7 +360,7 @@ type hostView struct {
 	host  Host
 	ctx   context.Context //nolint:containedctx // it lives as long as Lead
 	heard map[fleet.NodeID]presence.Seen
-	at    time.Time
+	at    time.Time // when heard was fetched; zero if this pass has not needed it yet
 
 	since      time.Time // monotonic: when this host began to lead, or its clock was last set
 	pass, wall time.Time // the start of this pass, by the monotonic and by the wall clock
@@ -265,11 +368,16 @@ type hostView struct {
 
 // reset starts a pass.
 func (h *hostView) reset() {
-	pass, wall := time.Now(), h.host.Now().Round(0)
-	if h.pass.IsZero() || (wall.Sub(h.wall)-pass.Sub(h.pass)).Abs() > maxClockStep {
+	pass := time.Now()
+	wall := h.host.Now().Round(0)
+	clockStep := wall.Sub(h.wall) - pass.Sub(h.pass)
+	if h.pass.IsZero() || clockStep.Abs() > maxClockStep {
 		h.since = pass
 	}
-	h.pass, h.wall, h.at = pass, wall, time.Time{}
+
+	h.pass = pass
+	h.wall = wall
+	h.at = time.Time{}
 }
 
 // settled reports whether hosts have had time to report. After a power failure, a network
@@ -278,7 +386,8 @@ func (h *hostView) settled() bool { return h.pass.Sub(h.since) >= h.host.LostAft
 
 func (h *hostView) seen(id fleet.NodeID) presence.Seen {
 	if h.at.IsZero() {
-		h.heard, h.at = h.host.Presence(h.ctx), h.host.Now()
+		h.heard = h.host.Presence(h.ctx)
+		h.at = h.host.Now()
 	}
 	return h.heard[id]
 }

@@ -30,9 +30,37 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	if err := s.host.FSM().WaitApplied(ctx, req.Index); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "it has not caught up with the log: %w", err)
 	}
-	if off := max(s.host.Now().Sub(time.Unix(0, req.Time)).Abs(), s.host.Stamp().Sub(time.Unix(0, req.Stamp)).Abs()); off > cosign.Freshness {
+
+	clockOffset := s.host.Now().Sub(time.Unix(0, req.Time))
+	stampOffset := s.host.Stamp().Sub(time.Unix(0, req.Stamp))
+	if off := max(clockOffset.Abs(), stampOffset.Abs()); off > cosign.Freshness {
 		return nil, fleet.Errorf(fleet.Expired, "its clock differs from the leader's by %s", off.Round(time.Second))
 	}
+
+	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot(), req, s.voterInput(ctx, req))
+	if err != nil {
+		return nil, err
+	}
+	if e == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "it finds nothing due")
+	}
+	derived, err := entry.ParseDerived(e.Record)
+	if err != nil {
+		return nil, err
+	}
+
+	// The record was derived with the leader's time, which alone must not start a window early.
+	early := time.Unix(0, derived.Execution.Due).Sub(s.host.Now())
+	if req.Window != "" && early > 0 {
+		if early > maxWait || !sleep.For(ctx, early) {
+			return nil, fleet.Errorf(fleet.Conflict, "by its clock the window is due in %s", early.Round(time.Second))
+		}
+	}
+	return sign(s.host.QuorumKey(), e), nil
+}
+
+// voterInput returns an Input with the leader's findings about the hosts.
+func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) derive.Input {
 	offline := make(map[fleet.NodeID]bool, len(req.Offline))
 	for _, id := range req.Offline {
 		offline[id] = true
@@ -41,7 +69,8 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	for _, key := range req.Doubtful {
 		doubtful[key] = true
 	}
-	e, err := s.derive(ctx, s.host.FSM().Store().Snapshot(), req, derive.Input{
+
+	return derive.Input{
 		Like:     s.voterLike(ctx, req),
 		Offline:  func(id fleet.NodeID) bool { return offline[id] },
 		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool { return doubtful[key] },
@@ -51,21 +80,7 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 			}
 			return stdout(ctx, s.host, c, row)
 		},
-	})
-	if err != nil {
-		return nil, err
 	}
-	if e == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "it finds nothing due")
-	}
-	d, err := entry.ParseDerived(e.Record)
-	if err != nil {
-		return nil, err
-	}
-	if early := time.Unix(0, d.Execution.Due).Sub(s.host.Now()); req.Window != "" && early > 0 && (early > maxWait || !sleep.For(ctx, early)) {
-		return nil, fleet.Errorf(fleet.Conflict, "by its clock the window is due in %s", early.Round(time.Second))
-	}
-	return sign(s.host.QuorumKey(), e), nil
 }
 
 func sign(key identity.PrivateKey, e *entry.Derive) *rpc.DeriveResponse {
@@ -85,57 +100,85 @@ func add(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveResponse) {
 	}
 }
 
+// A vote is a voter's verified signatures, or the reason why it did not sign.
+type vote struct {
+	voter fleet.PublicKey
+	resp  *rpc.DeriveResponse
+	err   error
+}
+
 // collect adds the signatures of k voters to an entry that this voter derived.
 func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry.Derive, req *rpc.DeriveRequest) error {
 	key := s.host.QuorumKey()
-	if add(e, key.Public(), sign(key, e)); trust.K <= 1 && (&state.Execution{Record: e.Record, Signatures: e.Signatures}).SignedBy(trust) {
+	add(e, key.Public(), sign(key, e))
+	signed := &state.Execution{Record: e.Record, Signatures: e.Signatures}
+	if trust.K <= 1 && signed.SignedBy(trust) {
 		return nil
 	}
-	type vote struct {
-		voter fleet.PublicKey
-		resp  *rpc.DeriveResponse
-		err   error
-	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	votes, asked := make(chan vote, len(trust.Voters)), 0
+
+	votes := make(chan vote, len(trust.Voters))
+	asked := 0
 	for _, voter := range trust.Voters {
 		if voter.Key == key.Public() {
 			continue
 		}
 		asked++
-		wg.Go(func() {
-			resp, err := rpc.MethodDerive.Call(ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
-			if err == nil && (!identity.Verify(voter.Key, identity.UseDerived, e.Record, resp.Signature) ||
-				e.Effect != nil && !identity.Verify(voter.Key, identity.UseEffect, e.Effect.Attestation.Statement, resp.Effect)) {
-				err = errors.New("it derives a different step; compare the releases and time zone data of the voters")
-			}
-			if err != nil {
-				votes <- vote{err: fmt.Errorf("%s did not sign: %w", s.host.FSM().Store().NodeName(voter.Node), err)}
-				return
-			}
-			votes <- vote{voter: voter.Key, resp: resp}
-		})
+		wg.Go(func() { votes <- s.askVoter(ctx, voter, e, req) })
 	}
+	return awaitVotes(e, votes, asked, trust.K)
+}
+
+// askVoter has another voter derive and sign e.
+func (s *Scheduler) askVoter(ctx context.Context, voter identity.TrustVoter, e *entry.Derive, req *rpc.DeriveRequest) vote {
+	resp, err := rpc.MethodDerive.Call(ctx, s.host.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
+	if err == nil && !validSignatures(e, voter.Key, resp) {
+		err = errors.New("it derives a different step; compare the releases and time zone data of the voters")
+	}
+	if err != nil {
+		return vote{err: fmt.Errorf("%s did not sign: %w", s.host.FSM().Store().NodeName(voter.Node), err)}
+	}
+	return vote{voter: voter.Key, resp: resp}
+}
+
+// validSignatures reports whether resp has the voter's signatures on the record and effect of e.
+func validSignatures(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveResponse) bool {
+	if !identity.Verify(voter, identity.UseDerived, e.Record, resp.Signature) {
+		return false
+	}
+	return e.Effect == nil || identity.Verify(voter, identity.UseEffect, e.Effect.Attestation.Statement, resp.Effect)
+}
+
+// awaitVotes adds other voters' signatures to e. One is enough, because k is at most 2, and the
+// leader has already signed.
+func awaitVotes(e *entry.Derive, votes <-chan vote, asked, k int) error {
 	err := errors.New("this host is not a voter")
-	var spareTimeout <-chan time.Time
+	var spareTimeout <-chan time.Time // set once there are enough signatures
 	for i := range asked {
 		select {
 		case <-spareTimeout:
 			return nil
 		case v := <-votes:
-			if v.err == nil {
-				if add(e, v.voter, v.resp); len(e.Signatures) > trust.K || !mayWaitLong(e) {
-					return nil
+			if v.err != nil {
+				// Keep the first error: a rejection arrives before a timeout, and is more informative.
+				if i == 0 {
+					err = v.err
 				}
-				spareTimeout = time.After(spareWait)
-			} else if i == 0 { // keep the first error: a rejection arrives before a timeout, and is more informative
-				err = v.err
+				continue
 			}
+
+			add(e, v.voter, v.resp)
+			if len(e.Signatures) > k || !mayWaitLong(e) {
+				return nil
+			}
+			spareTimeout = time.After(spareWait)
 		}
 	}
+
 	if spareTimeout != nil {
 		return nil
 	}

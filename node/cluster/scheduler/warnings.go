@@ -52,11 +52,20 @@ func (all *warnings) add(next fleet.Warning) {
 func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	store := fsm.Store().Snapshot()
 	if c.stale.fired() || stamp >= c.until {
-		c.stale = watches{store.WatchExecutions(), store.WatchDefinitions(), store.WatchOperators(), store.WatchNodes(), store.Abandoned()}
-		c.warnings, c.until = slices.Concat(windowWarnings(store.View, now), associationWarnings(store.View, stamp)), stamp+int64(time.Minute)
+		c.stale = watches{
+			store.WatchExecutions(),
+			store.WatchDefinitions(),
+			store.WatchOperators(),
+			store.WatchNodes(),
+			store.Abandoned(),
+		}
+		c.warnings = slices.Concat(windowWarnings(store.View, now), associationWarnings(store.View, stamp))
+		c.until = stamp + int64(time.Minute)
 	}
+
 	if store.PausedSince() != 0 {
 		return slices.Clone(c.warnings), nil
 	}
@@ -77,38 +86,61 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 		if v.Paused(d.Type, name) {
 			continue
 		}
+
 		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, name), func(e *state.Execution) bool {
 			return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
 		})
-		slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
+		slices.SortFunc(runs, newestFirst)
 		if len(runs) > 0 && runs[0].Status == fleet.ExecutionMissed && runs[0].Source == version.Index {
 			all.add(warning.WindowMissed.With(name, runs[0].Reason))
 		}
-		if hosts := missing(v, slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })); len(hosts) > 0 {
+
+		started := slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })
+		if hosts := missing(v, started); len(hosts) > 0 {
 			all.add(warning.HostsMissWindow.With(fleet.FewOf(hosts), name))
 		}
 	}
 	return all
 }
 
+func newestFirst(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
+
 // keepsSkipping returns why a window skipped its last two scheduled runs, unless that has ended.
 func keepsSkipping(v state.View, d *fleet.Definition, now time.Time) string {
-	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool { return !e.Scheduled() || v.SourceOf(&e.Execution) == nil })
-	slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
+	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
+		return !e.Scheduled() || v.SourceOf(&e.Execution) == nil
+	})
+	slices.SortFunc(runs, newestFirst)
 	if len(runs) < 2 || runs[0].Status != fleet.ExecutionSkipped || runs[1].Status != fleet.ExecutionSkipped {
 		return ""
 	}
-	w, calendar, err := derive.Calendar(v, d.Newest())
-	if err != nil || v.Paused(d.Type, d.Name) || len(w.Tasks) == 0 || derive.Frozen(v, d.Name, calendar.Next(now)) != "" ||
-		slices.ContainsFunc(v.ExecutionsOf(d.Type, d.Name), (*state.Execution).Open) {
-		return runs[0].Reason
+	if !blocksNextRun(v, d, now) {
+		return ""
 	}
-	return ""
+	return runs[0].Reason
+}
+
+// blocksNextRun reports whether a reason to skip a window's next run exists now.
+func blocksNextRun(v state.View, d *fleet.Definition, now time.Time) bool {
+	window, calendar, err := derive.Calendar(v, d.Newest())
+	if err != nil {
+		return true
+	}
+	if v.Paused(d.Type, d.Name) || len(window.Tasks) == 0 {
+		return true
+	}
+	if derive.Frozen(v, d.Name, calendar.Next(now)) != "" {
+		return true
+	}
+
+	// Runs of one window do not overlap.
+	return slices.ContainsFunc(v.ExecutionsOf(d.Type, d.Name), (*state.Execution).Open)
 }
 
 // approvalWarnings reports waiting requests that have lost an approval or an approver.
 func (s *Scheduler) approvalWarnings() (all warnings) {
-	v, in := s.host.FSM().Store().Snapshot().View, derive.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
+	v := s.host.FSM().Store().Snapshot().View
+	in := derive.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
 	for _, e := range v.OpenExecutions() {
 		if _, approvers := raftfsm.Awaited(v, &e.Execution); approvers == nil {
 			continue
@@ -117,6 +149,7 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 			all.add(warning.ApprovalBlocked.With(e.ID[:8], err))
 			continue
 		}
+
 		in.Eligible, _ = s.host.Eligible(context.Background()) // fails only while this voter stops
 		for _, a := range derive.Approval(v, e, in, false).Answers {
 			if a.Approved && a.Lapsed != "" {
@@ -130,36 +163,51 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 // FleetWarnings reports runs that were missed, were skipped or cannot continue.
 func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	all, overdue := s.checked.check(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
-	s.mu.Lock()
-	obstacles := maps.Clone(s.obstacles)
-	s.mu.Unlock()
-	overdue = slices.DeleteFunc(slices.Clone(overdue), func(j job) bool { return obstacles[j].err != nil })
-	maps.DeleteFunc(obstacles, func(_ job, o obstacle) bool { return time.Since(o.since) < stuckAfter || errors.Is(o.err, errSettling) })
-	for _, j := range overdue { // only the leader knows the reason
-		if j.window != "" {
-			obstacles[j] = obstacle{err: errors.New("its scheduled time has passed; run fleet status on the leader for the reason")}
+	stuck := s.stuckJobs(overdue)
+
+	name := func(j job) string { return j.window + j.execution + j.association + j.parent }
+	byName := func(a, b job) int { return cmp.Compare(name(a), name(b)) }
+	for _, j := range slices.SortedFunc(maps.Keys(stuck), byName) {
+		if j.association == "" {
+			all.add(stuckWarning(j, stuck[j]))
+		} else if !cannotRun(s.host.FSM().Store().Snapshot().View, j.association, s.host.Stamp().UnixNano()) {
+			all.addWaiting(j.association, stuck[j])
 		}
-	}
-	for _, j := range slices.SortedFunc(maps.Keys(obstacles), func(a, b job) int {
-		return cmp.Compare(a.window+a.execution+a.association+a.parent, b.window+b.execution+b.association+b.parent)
-	}) {
-		if j.association != "" {
-			if !cannotRun(s.host.FSM().Store().Snapshot().View, j.association, s.host.Stamp().UnixNano()) {
-				all.addWaiting(j.association, obstacles[j].err)
-			}
-			continue
-		}
-		what := "window " + j.window + " cannot start"
-		if j.window == "" {
-			what = "run " + j.execution + j.parent + " cannot continue"
-		}
-		kind := warning.WindowStuck
-		if errors.Is(obstacles[j].err, derive.ErrPostponed) {
-			kind = warning.WindowPostponed
-		}
-		all.add(kind.With(what, obstacles[j].err))
 	}
 	return append(all, s.approvalWarnings()...)
+}
+
+// stuckJobs returns the jobs to warn about, each with its reason.
+func (s *Scheduler) stuckJobs(overdue []job) map[job]error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	stuck := map[job]error{}
+	for j, o := range s.obstacles {
+		if time.Since(o.since) >= stuckAfter && !errors.Is(o.err, errSettling) {
+			stuck[j] = o.err
+		}
+	}
+
+	// Only the leader has obstacles. A follower can still see that a window has not started.
+	for _, j := range overdue {
+		if j.window != "" && s.obstacles[j].err == nil {
+			stuck[j] = errors.New("its scheduled time has passed; run fleet status on the leader for the reason")
+		}
+	}
+	return stuck
+}
+
+// stuckWarning describes a window that cannot start, or a run that cannot continue.
+func stuckWarning(j job, reason error) fleet.Warning {
+	what := "window " + j.window + " cannot start"
+	if j.window == "" {
+		what = "run " + j.execution + j.parent + " cannot continue"
+	}
+	if errors.Is(reason, derive.ErrPostponed) {
+		return warning.WindowPostponed.With(what, reason)
+	}
+	return warning.WindowStuck.With(what, reason)
 }
 
 // missing returns the names of the hosts that were offline or did not start a task in both of the
@@ -168,6 +216,7 @@ func missing(v state.View, runs []*state.Execution) (names []string) {
 	if len(runs) < 2 {
 		return nil
 	}
+
 	before := slices.Concat(runs[1].Hosts.Offline, runs[1].Hosts.NotStarted, runs[1].Hosts.Partial)
 	for _, id := range slices.Concat(runs[0].Hosts.Offline, runs[0].Hosts.NotStarted, runs[0].Hosts.Partial) {
 		if n := v.Node(id); n != nil && slices.Contains(before, id) {
