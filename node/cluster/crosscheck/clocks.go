@@ -52,12 +52,17 @@ func (s *clockState) err(now time.Time) error {
 	case s.disagreement != nil:
 		return s.disagreement
 	case s.offset.Abs() > entry.Skew:
-		return fleet.Errorf(fleet.Unavailable, "the leader's clock differs from the other voters' by %s: it cannot commit changes", s.offset.Abs().Round(time.Second)).
+		return fleet.Errorf(fleet.Unavailable, "the leader's clock differs from the other voters' by %s: it cannot commit changes",
+			s.offset.Abs().Round(time.Second)).
 			WithHint("set the clocks on the voters: chronyc makestep, or timedatectl set-ntp true")
 	}
 	return nil
 }
 
+// skewed reports whether the comparison found no voter with this host's time. s may be nil.
+func (s *clockState) skewed() bool { return s != nil && s.known && s.offset.Abs() > entry.Skew }
+
+// jumped reports whether the comparison is too old, or the wall clock has been set since.
 func (s *clockState) jumped(now time.Time) bool {
 	age := now.Sub(s.at) // monotonic
 	wall := now.Round(0).Sub(s.at.Round(0))
@@ -68,22 +73,27 @@ func (s *clockState) jumped(now time.Time) bool {
 func (c *Checker) watchClock(ctx context.Context) {
 	for {
 		s := c.compareClocks(ctx)
-		wait := clockCheck
+
+		// If no voter responded, the last comparison stays in effect until it is stale.
 		if s.known || c.clock.Load() == nil {
 			before := c.clock.Swap(&s)
-			if s.known && s.offset.Abs() > entry.Skew && (before == nil || before.offset.Abs() <= entry.Skew) {
+			if s.skewed() && !before.skewed() {
 				c.host.Log("crosscheck").Error("the leader's clock differs from the other voters'", "offset", s.offset.String())
 			}
 		}
-		if !s.known {
+
+		wait := clockCheck
+		switch {
+		case !s.known:
 			wait = clockRetry
-		} else if s.successor != "" {
+		case s.successor != "":
 			if err := c.host.Quorum().TransferTo(ctx, s.successor); err != nil {
 				c.host.Log("crosscheck").Debug("cannot transfer leadership", "peer", s.successor, "err", err)
 			}
-		} else if s.disagreement != nil {
+		case s.disagreement != nil:
 			wait = clockRetry // so that work resumes as soon as a clock is corrected
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -98,6 +108,7 @@ func (c *Checker) MayStamp() error {
 	if len(c.host.Trust().Voters) == 1 {
 		return nil // no other voter to compare with
 	}
+
 	err := c.clock.Load().err(c.host.Now())
 	if err != nil {
 		select {
@@ -108,11 +119,11 @@ func (c *Checker) MayStamp() error {
 	return err
 }
 
-// compareClocks fetches every other voter's time and uses the one closest to this host's, so
-// that a single wrong clock elsewhere does not make the leader step down.
-func (c *Checker) compareClocks(ctx context.Context) clockState {
+// fetchOffsets returns the clock of each other voter that responds, minus this host's.
+func (c *Checker) fetchOffsets(ctx context.Context) map[fleet.NodeID]time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
+
 	var mu sync.Mutex // guards offsets
 	offsets := map[fleet.NodeID]time.Duration{}
 	var wg sync.WaitGroup
@@ -126,6 +137,8 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 			if err != nil {
 				return
 			}
+
+			// Assume that the voter read its clock halfway through the call.
 			middle := sent.Add(c.host.Now().Sub(sent) / 2)
 			mu.Lock()
 			defer mu.Unlock()
@@ -133,14 +146,25 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 		})
 	}
 	wg.Wait()
+	return offsets
+}
+
+// compareClocks fetches every other voter's time and uses the one closest to this host's, so
+// that a single wrong clock elsewhere does not make the leader step down.
+func (c *Checker) compareClocks(ctx context.Context) clockState {
+	offsets := c.fetchOffsets(ctx)
 	if len(offsets) == 0 {
 		return clockState{}
 	}
-	nearest := slices.MinFunc(slices.Collect(maps.Values(offsets)), func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) })
+
+	byDistance := func(a, b time.Duration) int { return cmp.Compare(a.Abs(), b.Abs()) }
+	nearest := slices.MinFunc(slices.Collect(maps.Values(offsets)), byDistance)
 	s := clockState{known: true, offset: nearest, at: c.host.Now()}
 	if nearest.Abs() <= entry.Skew {
 		return s
 	}
+
+	// No voter agrees with this host. If two others agree, either of them can lead.
 	var differences []string
 	for id, offset := range offsets {
 		for other := range offsets {
@@ -151,6 +175,7 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 		}
 		differences = append(differences, fmt.Sprintf("%s is %s %s", c.host.NameOf(id), fleet.OffsetText(offset), c.host.Name()))
 	}
+
 	slices.Sort(differences)
 	s.disagreement = fleet.CodeErrorf(fleet.Unavailable, fleet.WarnClocksDisagree,
 		"the voters' clocks disagree, so the fleet accepts no commands or changes: %s", strings.Join(differences, ", ")).
@@ -160,10 +185,13 @@ func (c *Checker) compareClocks(ctx context.Context) clockState {
 
 // observeClocks periodically compares clocks on every quorum member, to produce warnings.
 func (c *Checker) observeClocks(ctx context.Context) {
-	for wait := clockCheck; sleep.For(ctx, wait); {
+	wait := clockCheck
+	for sleep.For(ctx, wait) {
 		s := c.compareClocks(ctx)
 		c.observed.Store(&s)
-		if wait = clockCheck; s.disagreement != nil {
+
+		wait = clockCheck
+		if s.disagreement != nil {
 			wait = clockRetry
 		}
 	}
@@ -186,6 +214,7 @@ func (c *Checker) clockWarnings() []fleet.Warning {
 	if s := c.observed.Load(); s != nil && s.successor != "" {
 		return []fleet.Warning{warning.VoterClockOff.With(c.host.Name(), fleet.OffsetText(-s.offset))}
 	}
+
 	if ahead := c.host.Ahead(); ahead > enrol.ClockWarning {
 		far := ahead.Round(time.Second).String()
 		if days := int(ahead.Hours() / 24); days > 1 {

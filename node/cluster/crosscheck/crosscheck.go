@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,7 +67,7 @@ func (c *Checker) Lead(ctx context.Context) {
 
 // FleetWarnings reports clock skew, rolled-back stores and diverged states.
 func (c *Checker) FleetWarnings() []fleet.Warning {
-	return append(append(c.clockWarnings(), c.storeWarnings()...), c.stateWarnings()...)
+	return slices.Concat(c.clockWarnings(), c.storeWarnings(), c.stateWarnings())
 }
 
 // ReplaceText returns the remedy for a voter whose store cannot be trusted.

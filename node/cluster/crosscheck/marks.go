@@ -16,17 +16,26 @@ const MarkEvery = time.Minute
 // recordMarks periodically proposes a Marks entry while this host is the leader.
 func (c *Checker) recordMarks(ctx context.Context) {
 	for sleep.For(ctx, MarkEvery) {
-		marks, err := c.host.Quorum().Marks()
-		if err == nil && (len(marks) < 2 || c.host.FSM().Store().Features() < entry.KindMarks.Level()) {
-			continue // there is no other voter, or not all voters support the entry
-		}
-		if err == nil {
-			_, err = c.host.Propose(ctx, &entry.Marks{Stamp: c.host.Stamp().UnixNano(), Marks: marks})
-		}
-		if err != nil && ctx.Err() == nil {
+		if err := c.proposeMarks(ctx); err != nil && ctx.Err() == nil {
 			c.host.Log("crosscheck").Debug("cannot record the voters' log positions", "err", err)
 		}
 	}
+}
+
+func (c *Checker) proposeMarks(ctx context.Context) error {
+	marks, err := c.host.Quorum().Marks()
+	if err != nil {
+		return err
+	}
+	if len(marks) < 2 {
+		return nil // there is no other voter
+	}
+	if c.host.FSM().Store().Features() < entry.KindMarks.Level() {
+		return nil // not all voters support the entry
+	}
+
+	_, err = c.host.Propose(ctx, &entry.Marks{Stamp: c.host.Stamp().UnixNano(), Marks: marks})
+	return err
 }
 
 // waitsWarning is how long a voter may wait for the others to confirm that its store was not

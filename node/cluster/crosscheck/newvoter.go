@@ -25,7 +25,8 @@ const UnconfirmedFile = enrol.UnconfirmedFile
 const confirmEvery = 200 * time.Millisecond
 
 // ErrUnconfirmed is returned by a new voter until its state is confirmed.
-var ErrUnconfirmed error = fleet.Errorf(fleet.Unavailable, "the other voters have not confirmed the state that this host received from the leader")
+var ErrUnconfirmed error = fleet.Errorf(fleet.Unavailable,
+	"the other voters have not confirmed the state that this host received from the leader")
 
 // BeginUnconfirmed creates the file that marks the state of a new quorum member as
 // unconfirmed. It does nothing if k is 1, because a single voter is trusted anyway.
@@ -44,16 +45,24 @@ func missing(path string) bool {
 // Confirmed reports whether this host may vouch for its state.
 func (c *Checker) Confirmed() bool { return c.confirmed.Load() }
 
+// awaitConfirmation returns when this host's state is confirmed, or ctx is done.
 func (c *Checker) awaitConfirmation(ctx context.Context) {
-	for pause := confirmEvery; !c.Confirmed(); pause = min(pause+confirmEvery/4, StatesTime) {
-		if c.votersAgree(ctx) {
-			c.confirmed.Store(true)
-			if err := os.Remove(c.host.File(UnconfirmedFile)); err != nil {
-				c.host.Log("crosscheck").Warn("cannot record that this voter's data matches the other voters; the check will run again after a restart", "err", err)
-			}
-		} else if !sleep.For(ctx, pause) {
+	if c.Confirmed() {
+		return
+	}
+
+	pause := confirmEvery
+	for !c.votersAgree(ctx) {
+		if !sleep.For(ctx, pause) {
 			return
 		}
+		pause = min(pause+confirmEvery/4, StatesTime)
+	}
+
+	c.confirmed.Store(true)
+	if err := os.Remove(c.host.File(UnconfirmedFile)); err != nil {
+		c.host.Log("crosscheck").Warn(
+			"cannot record that this voter's data matches the other voters; the check will run again after a restart", "err", err)
 	}
 }
 
@@ -61,11 +70,15 @@ func (c *Checker) awaitConfirmation(ctx context.Context) {
 // trust.json, because the leader controls Raft's configuration.
 func (c *Checker) votersAgree(ctx context.Context) bool {
 	trust := c.host.Trust()
+	if trust.K == 1 {
+		return true // a single voter is trusted anyway
+	}
 	index, _ := c.host.FSM().Marked()
 	mine, known := c.host.FSM().HashAt(index)
-	if !known || trust.K == 1 {
-		return trust.K == 1
+	if !known {
+		return false
 	}
+
 	ctx, enough := context.WithCancel(ctx)
 	defer enough()
 	agree := 0

@@ -42,12 +42,16 @@ func (c *Checker) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { c.observeClocks(ctx) })
+
 	c.awaitConfirmation(ctx)
 	for {
 		index, changed := c.host.FSM().Marked()
-		if index != 0 && (c.states.Load() == nil || c.states.Load().index != index) {
+		last := c.states.Load()
+		compared := last != nil && last.index == index
+		if index != 0 && !compared {
 			c.compareAt(ctx, index)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -58,37 +62,49 @@ func (c *Checker) Run(ctx context.Context) error {
 
 // Answer registers the RPC handler that returns this voter's state hash at a log index.
 func (c *Checker) Answer(s *rpc.Server) {
-	rpc.MethodStateHash.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
-		if !c.Confirmed() {
-			return nil, ErrUnconfirmed
-		}
-		ctx, cancel := context.WithTimeout(ctx, StatesTime)
-		defer cancel()
-		if err := c.host.FSM().WaitApplied(ctx, req.Index); err != nil {
-			return nil, fleet.Errorf(fleet.Unavailable, "%w", err)
-		}
-		hash, _ := c.host.FSM().HashAt(req.Index)
-		return &rpc.StateHashResponse{Hash: hash}, nil
-	})
+	rpc.MethodStateHash.Handle(s, c.serveHash)
 }
 
+func (c *Checker) serveHash(ctx context.Context, _ identity.Peer, req *rpc.StateHashRequest) (*rpc.StateHashResponse, error) {
+	// Otherwise new voters could confirm each other's copies of a state that the leader forged.
+	if !c.Confirmed() {
+		return nil, ErrUnconfirmed
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, StatesTime)
+	defer cancel()
+	if err := c.host.FSM().WaitApplied(ctx, req.Index); err != nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "%w", err)
+	}
+	hash, _ := c.host.FSM().HashAt(req.Index)
+	return &rpc.StateHashResponse{Hash: hash}, nil
+}
+
+// compareAt compares the voters' states at a log index, and records the result.
 func (c *Checker) compareAt(ctx context.Context, index uint64) {
 	mine, known := c.host.FSM().HashAt(index)
 	voters, err := c.host.Quorum().Voters()
 	if !known || err != nil {
 		return
 	}
+
 	hashes := map[fleet.NodeID]fleet.Digest{}
 	if slices.Contains(voters, c.host.ID()) {
 		hashes[c.host.ID()] = mine
 	}
 	c.askHashes(ctx, index, voters, func(id fleet.NodeID, hash fleet.Digest) { hashes[id] = hash })
+
 	next := &comparison{index: index, differs: outliers(hashes), voters: len(hashes)}
 	before := c.states.Swap(next)
-	if len(next.differs) > 0 && (before == nil || !slices.Equal(before.differs, next.differs)) {
-		c.host.Log("crosscheck").Error("the voters' states have diverged", "index", index, "peers", fmt.Sprint(next.differs), "of", next.voters)
+	alreadyLogged := before != nil && slices.Equal(before.differs, next.differs)
+	if len(next.differs) > 0 && !alreadyLogged {
+		c.host.Log("crosscheck").Error("the voters' states have diverged",
+			"index", index, "peers", fmt.Sprint(next.differs), "of", next.voters)
 	}
-	if c.host.Quorum().Leader() == c.host.ID() && slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.voters {
+
+	// Another leader helps only if a majority of the voters agree with each other.
+	outvoted := slices.Contains(next.differs, c.host.ID()) && 2*len(next.differs) < next.voters
+	if outvoted && c.host.Quorum().Leader() == c.host.ID() {
 		c.host.HandOver(ctx)
 	}
 }
@@ -97,6 +113,7 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.NodeID, each func(fleet.NodeID, fleet.Digest)) {
 	ctx, cancel := context.WithTimeout(ctx, StatesTime)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, id := range voters {
@@ -126,6 +143,7 @@ func outliers(hashes map[fleet.NodeID]fleet.Digest) []fleet.NodeID {
 	if len(votes) < 2 {
 		return nil
 	}
+
 	var differs []fleet.NodeID
 	for _, id := range slices.Sorted(maps.Keys(hashes)) {
 		if 2*votes[hashes[id]] <= len(hashes) {

@@ -86,11 +86,17 @@ func (k *Keys) Wanted() uint32 {
 		s = ring.Stats()
 	}
 	now := k.host.Now()
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if s.PacketsOpened != k.opened || s.PacketsRefused < k.refused || k.since.IsZero() { // the counters reset when gossip restarts
-		k.opened, k.refused, k.since = s.PacketsOpened, s.PacketsRefused, now
+	decrypted := s.PacketsOpened != k.opened
+	restarted := s.PacketsRefused < k.refused // the counters reset when gossip restarts
+	if decrypted || restarted || k.since.IsZero() {
+		k.opened = s.PacketsOpened
+		k.refused = s.PacketsRefused
+		k.since = now
 	}
+
 	if now.Sub(k.since) >= suspectAfter && s.PacketsRefused-k.refused >= suspectPackets {
 		return 0
 	}
@@ -104,14 +110,17 @@ func (k *Keys) Update(received *rpc.GossipKeys, reported uint32) {
 	if received == nil {
 		return
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if reported != 0 && reported != k.version && received.Version < k.version {
+	changedSinceHeartbeat := reported != 0 && reported != k.version
+	if changedSinceHeartbeat && received.Version < k.version {
 		return
 	}
 	if received.Version == k.version && slices.EqualFunc(received.Keys, k.keys, bytes.Equal) {
 		return
 	}
+
 	// Use the keys even if saving them fails. Stale keys on disk only isolate the host from a
 	// restart until its first heartbeat.
 	log := k.host.Log("gossip")
@@ -119,7 +128,9 @@ func (k *Keys) Update(received *rpc.GossipKeys, reported uint32) {
 		log.Warn("cannot save gossip keys", "err", err)
 	}
 	log.Info("gossip keys changed", "version", received.Version, "was", k.version)
-	k.version, k.keys = received.Version, received.Keys
+
+	k.version = received.Version
+	k.keys = received.Keys
 	k.host.Beat() // the leader is waiting for confirmation
 	k.useLocked()
 }

@@ -45,7 +45,7 @@ type policy struct {
 // NewRotation returns a Rotation. heartbeat is the hosts' heartbeat interval, and grace is the
 // maximum wait for lagging hosts after each step.
 func NewRotation(host QuorumHost, heartbeat, grace time.Duration) *Rotation {
-	return &Rotation{host, policy{age: control.GossipKeyAge, beats: 2 * heartbeat, grace: grace}}
+	return &Rotation{host: host, policy: policy{age: control.GossipKeyAge, beats: 2 * heartbeat, grace: grace}}
 }
 
 // For returns the keys to send to a host that has version held, or nil if it needs none. A
@@ -54,7 +54,10 @@ func NewRotation(host QuorumHost, heartbeat, grace time.Duration) *Rotation {
 // version.
 func (r *Rotation) For(held uint32) *rpc.GossipKeys {
 	g := r.host.Store().GossipKeys()
-	if g == nil || g.Version == held || g.Version < held && r.host.Leader() != r.host.ID() {
+	if g == nil || g.Version == held {
+		return nil
+	}
+	if g.Version < held && r.host.Leader() != r.host.ID() {
 		return nil
 	}
 	return &rpc.GossipKeys{Version: g.Version, Keys: g.Raw()}
@@ -64,14 +67,20 @@ func (r *Rotation) For(held uint32) *rpc.GossipKeys {
 // the current keys, and removed is the log index of the last host removal.
 func (p policy) next(keys *state.GossipKeys, behind int, removed uint64, now time.Time) entry.GossipStep {
 	since := now.Sub(time.Unix(0, keys.Stepped))
-	spread := since >= p.grace || behind == 0 && since >= p.beats
+	confirmedByAll := behind == 0 && since >= p.beats
+	spread := confirmedByAll || since >= p.grace
+
 	switch {
 	case keys.Spreading() && spread:
 		return entry.GossipKeyUsed
 	case keys.Retiring() && spread:
 		return entry.GossipKeyDropped
-	case len(keys.Keys) == 1 && (removed > keys.Index || now.Sub(time.Unix(0, keys.Newest().Made)) >= p.age):
-		return entry.GossipKeyMade
+	case len(keys.Keys) == 1:
+		knownToRemovedHost := removed > keys.Index
+		old := now.Sub(time.Unix(0, keys.Newest().Made)) >= p.age
+		if knownToRemovedHost || old {
+			return entry.GossipKeyMade
+		}
 	}
 	return 0
 }
@@ -91,19 +100,16 @@ func (r *Rotation) Lead(ctx context.Context) {
 		if keys == nil || r.host.Now().Sub(began) < r.policy.beats {
 			continue // a new leader must first learn which hosts are online
 		}
+
 		var removed uint64
 		for _, gone := range store.Removals() {
 			removed = max(removed, gone.Index)
 		}
 		behind := 0
 		if len(keys.Keys) > 1 { // a rotation is in progress
-			heartbeats := r.host.Presence(ctx)
-			for _, node := range store.Nodes() {
-				if seen := heartbeats[node.ID]; r.host.Live(seen) && seen.Keys != keys.Version {
-					behind++
-				}
-			}
+			behind = r.countBehind(ctx, store, keys.Version)
 		}
+
 		step := r.policy.next(keys, behind, removed, r.host.Stamp())
 		if step == 0 || ctx.Err() != nil {
 			continue
@@ -114,12 +120,24 @@ func (r *Rotation) Lead(ctx context.Context) {
 	}
 }
 
+// countBehind returns the number of online hosts that do not have this version of the keys.
+func (r *Rotation) countBehind(ctx context.Context, store *state.Store, version uint32) (behind int) {
+	heartbeats := r.host.Presence(ctx)
+	for _, node := range store.Nodes() {
+		if seen := heartbeats[node.ID]; r.host.Live(seen) && seen.Keys != version {
+			behind++
+		}
+	}
+	return behind
+}
+
 func (r *Rotation) proposeStep(ctx context.Context, step entry.GossipStep, version uint32) error {
 	e := &entry.GossipKey{Stamp: r.host.Stamp().UnixNano(), Step: step, Version: version}
 	if step == entry.GossipKeyMade {
 		e.Key = make([]byte, entry.GossipKeySize)
 		rand.Read(e.Key)
 	}
+
 	answer, err := r.host.Propose(ctx, e)
 	if err == nil {
 		err = answer.Err
@@ -127,12 +145,16 @@ func (r *Rotation) proposeStep(ctx context.Context, step entry.GossipStep, versi
 	if fleet.KindOf(err) == fleet.Conflict {
 		return nil // an operator's rotation came first; reevaluate on the next pass
 	}
-	if err == nil {
-		r.host.Log("gossip").Info("gossip key rotation advanced", "step", steps[step], "version", version+1)
+	if err != nil {
+		return err
 	}
-	return err
+
+	r.host.Log("gossip").Info("gossip key rotation advanced", "step", steps[step], "version", version+1)
+	return nil
 }
 
 var steps = map[entry.GossipStep]string{
-	entry.GossipKeyMade: "made", entry.GossipKeyUsed: "in use", entry.GossipKeyDropped: "old one dropped",
+	entry.GossipKeyMade:    "made",
+	entry.GossipKeyUsed:    "in use",
+	entry.GossipKeyDropped: "old one dropped",
 }

@@ -23,20 +23,21 @@ func (c *Compliance) gauges() []Gauge {
 	if c == nil {
 		return nil
 	}
-	all := []Gauge{{
-		Name: "fleet_compliance_evaluated_timestamp_seconds", Help: "When the last evaluation of compliance started; on the leader.", Value: float64(c.Time.Unix()),
-	}}
+
+	var all gaugeList
+	all.add("fleet_compliance_evaluated_timestamp_seconds", "When the last evaluation of compliance started; on the leader.",
+		float64(c.Time.Unix()))
 	for _, r := range c.Rules {
-		rule, failed := Label{Name: "rule", Value: r.Rule}, 0.0
-		if r.Failed {
-			failed = 1
-		}
-		all = append(all, Gauge{Name: "fleet_compliance_rule_error", Help: "1 if the rule cannot be evaluated; on the leader.", Labels: []Label{rule}, Value: failed})
-		for status, hosts := range map[string]int{"compliant": r.Compliant, "non_compliant": r.NonCompliant, "unknown": r.Unknown} {
-			all = append(all, Gauge{
-				Name: "fleet_compliance_hosts", Help: "Hosts by rule and status; on the leader.", Value: float64(hosts),
-				Labels: []Label{rule, {Name: "type", Value: r.Type}, {Name: "severity", Value: strings.ToLower(r.Severity)}, {Name: "status", Value: status}},
-			})
+		rule := Label{Name: "rule", Value: r.Rule}
+		all.add("fleet_compliance_rule_error", "1 if the rule cannot be evaluated; on the leader.", oneIf(r.Failed), rule)
+
+		byStatus := map[string]int{"compliant": r.Compliant, "non_compliant": r.NonCompliant, "unknown": r.Unknown}
+		for status, hosts := range byStatus {
+			all.add("fleet_compliance_hosts", "Hosts by rule and status; on the leader.", float64(hosts),
+				rule,
+				Label{Name: "type", Value: r.Type},
+				Label{Name: "severity", Value: strings.ToLower(r.Severity)},
+				Label{Name: "status", Value: status})
 		}
 	}
 	return all

@@ -63,7 +63,8 @@ var _ gometrics.MetricSink = (*Sink)(nil)
 func collect() (*Sink, error) {
 	s := &Sink{families: map[string]*family{}}
 	cfg := gometrics.DefaultConfig("")
-	cfg.EnableHostname, cfg.EnableRuntimeMetrics = false, false
+	cfg.EnableHostname = false
+	cfg.EnableRuntimeMetrics = false
 	if _, err := gometrics.NewGlobal(cfg, s); err != nil {
 		return nil, fmt.Errorf("collect metrics: %w", err)
 	}
@@ -74,6 +75,7 @@ func collect() (*Sink, error) {
 func (s *Sink) add(kind string, key []string, labels []Label, change func(*series)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	name := nameOf(strings.Join(key, "_"))
 	f := s.families[name]
 	if f == nil {
@@ -117,12 +119,14 @@ func (s *Sink) AddSample(key []string, v float32) { s.AddSampleWithLabels(key, v
 
 // AddSampleWithLabels sums samples and counts them.
 func (s *Sink) AddSampleWithLabels(key []string, v float32, labels []Label) {
-	s.add(summary, key, labels, func(x *series) { x.value += float64(v); x.count++ })
+	s.add(summary, key, labels, func(x *series) {
+		x.value += float64(v)
+		x.count++
+	})
 }
 
 // write writes own and the collected metrics in the Prometheus text format.
 func (s *Sink) write(w io.Writer, own []Gauge) error {
-	var out bytes.Buffer
 	families := map[string]*family{}
 	for _, g := range own {
 		f := families[g.Name]
@@ -135,10 +139,14 @@ func (s *Sink) write(w io.Writer, own []Gauge) error {
 		}
 		f.at(g.Labels).value = g.Value
 	}
+
+	// Format into a buffer, so that a slow client does not hold the lock that raft's updates need.
+	var out bytes.Buffer
 	writeFamilies(&out, families)
 	s.mu.Lock()
 	writeFamilies(&out, s.families)
 	s.mu.Unlock()
+
 	_, err := w.Write(out.Bytes())
 	return err
 }
@@ -146,13 +154,16 @@ func (s *Sink) write(w io.Writer, own []Gauge) error {
 func writeFamilies(out *bytes.Buffer, families map[string]*family) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]
-		fmt.Fprintf(out, "# HELP %s %s\n", name, cmp.Or(f.help, "Emitted by the library named in the prefix; times are in milliseconds."))
+		help := cmp.Or(f.help, "Emitted by the library named in the prefix; times are in milliseconds.")
+		fmt.Fprintf(out, "# HELP %s %s\n", name, help)
 		fmt.Fprintf(out, "# TYPE %s %s\n", name, f.kind)
+
 		for _, labels := range slices.Sorted(maps.Keys(f.series)) {
 			x := f.series[labels]
 			value := strconv.FormatFloat(x.value, 'g', -1, 64)
 			if f.kind == summary {
-				fmt.Fprintf(out, "%s_sum%s %s\n%s_count%s %d\n", name, labels, value, name, labels, x.count)
+				fmt.Fprintf(out, "%s_sum%s %s\n", name, labels, value)
+				fmt.Fprintf(out, "%s_count%s %d\n", name, labels, x.count)
 				continue
 			}
 			fmt.Fprintf(out, "%s%s %s\n", name, labels, value)
@@ -163,7 +174,8 @@ func writeFamilies(out *bytes.Buffer, families map[string]*family) {
 // nameOf replaces characters that are invalid in a metric name with underscores.
 func nameOf(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r == '_' || r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' {
+		switch {
+		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
 			return r
 		}
 		return '_'
@@ -176,9 +188,11 @@ func labelsText(labels []Label) string {
 	if len(labels) == 0 {
 		return ""
 	}
+
 	all := make([]string, 0, len(labels))
 	for _, l := range labels {
-		all = append(all, nameOf(l.Name)+`="`+labelEscapes.Replace(strings.ToValidUTF8(l.Value, "?"))+`"`)
+		value := labelEscapes.Replace(strings.ToValidUTF8(l.Value, "?"))
+		all = append(all, nameOf(l.Name)+`="`+value+`"`)
 	}
 	return "{" + strings.Join(all, ",") + "}"
 }

@@ -66,13 +66,16 @@ func (s *Server) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	log := s.Log("metrics")
 	for {
 		err := serve(ctx, s.addr, sink, s, log)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if s.listenWarning.Swap(new(warning.MetricsNotServed.With(err))) == nil {
+
+		notServed := warning.MetricsNotServed.With(err)
+		if previous := s.listenWarning.Swap(&notServed); previous == nil {
 			log.Error("cannot serve metrics; retrying", "err", err)
 		}
 		if !sleep.For(ctx, listenRetry) {
@@ -96,10 +99,16 @@ func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
+
 	server := &http.Server{
-		Handler: handler(sink, from), ReadTimeout: requestTimeout, WriteTimeout: 2 * requestTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: 8 << 10,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		Handler:        handler(sink, from),
+		ReadTimeout:    requestTimeout,
+		WriteTimeout:   2 * requestTimeout,
+		IdleTimeout:    time.Minute,
+		MaxHeaderBytes: 8 << 10,
+		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
+
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(closed)
@@ -109,6 +118,7 @@ func serve(ctx context.Context, addr string, sink *Sink, from source, log *slog.
 	if !stop() {
 		<-closed
 	}
+
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -123,21 +133,27 @@ func handler(sink *Sink, from source) http.Handler {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		_ = sink.write(w, from.Gauges(ctx)) // the client may be gone
 	})
-	for path, strict := range map[string]bool{"GET /health": false, "GET /health/strict": true} {
-		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
-			ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-			defer cancel()
-			var warnings []fleet.Warning
-			if strict {
-				warnings = from.LocalWarnings(ctx).Warnings
-			}
-			h := from.Health(ctx).Strict(warnings)
-			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-			if h.Status == fleet.HealthCritical || len(warnings) > 0 {
-				w.WriteHeader(http.StatusServiceUnavailable)
-			}
-			_, _ = fmt.Fprintf(w, "%s: %s\n", h.Status, h.Message)
-		})
-	}
+	mux.HandleFunc("GET /health", healthHandler(from, false))
+	mux.HandleFunc("GET /health/strict", healthHandler(from, true))
 	return mux
+}
+
+// healthHandler serves a health check. If strict is set, any warning fails it.
+func healthHandler(from source, strict bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+
+		var warnings []fleet.Warning
+		if strict {
+			warnings = from.LocalWarnings(ctx).Warnings
+		}
+		h := from.Health(ctx).Strict(warnings)
+
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		if h.Status == fleet.HealthCritical || len(warnings) > 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		_, _ = fmt.Fprintf(w, "%s: %s\n", h.Status, h.Message)
+	}
 }

@@ -65,11 +65,13 @@ type Replacement struct {
 // Open reads the host's own confirmation. A damaged one counts as withdrawn.
 func Open(host Host) *Replacement {
 	r := &Replacement{host: host, byVoter: map[fleet.NodeID]confirmation{}}
+
 	var c confirmation
 	text, err := bounded.ReadFile(host.File(fileName), maxFile)
 	if err == nil {
 		err = wire.StrictJSON(text, &c)
 	}
+
 	if err == nil && c.Version == 1 && !c.Due.IsZero() {
 		r.byVoter[host.ID()] = c
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -81,7 +83,9 @@ func Open(host Host) *Replacement {
 // current returns the confirmation of a voter if it is in effect under trust. r.mu must be held.
 func (r *Replacement) current(voter fleet.NodeID, trust *identity.Trust) (_ confirmation, _ fleet.PublicKey, ok bool) {
 	c := r.byVoter[voter]
-	if c.Epoch != trust.Epoch || c.Trust != trust.Version || !c.received.IsZero() && time.Since(c.received) > announcementTTL {
+	vetoed := c.Epoch != trust.Epoch || c.Trust != trust.Version
+	stale := !c.received.IsZero() && time.Since(c.received) > announcementTTL
+	if vetoed || stale {
 		return c, fleet.PublicKey{}, false
 	}
 	key, err := fleet.ParsePublicKey(c.Key)
@@ -93,7 +97,9 @@ func (r *Replacement) current(voter fleet.NodeID, trust *identity.Trust) (_ conf
 func (r *Replacement) Confirm(text string) (changed bool, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	self, trust := r.host.ID(), r.host.Trust()
+
+	self := r.host.ID()
+	trust := r.host.Trust()
 	_, before, pending := r.current(self, trust)
 	if text == "" {
 		if err := os.Remove(r.host.File(fileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -102,6 +108,7 @@ func (r *Replacement) Confirm(text string) (changed bool, _ error) {
 		delete(r.byVoter, self)
 		return pending, nil
 	}
+
 	key, err := fleet.ParsePublicKey(text)
 	switch {
 	case err != nil:
@@ -111,15 +118,23 @@ func (r *Replacement) Confirm(text string) (changed bool, _ error) {
 	case slices.Contains(r.host.RootKeys(), key):
 		return false, fleet.Errorf(fleet.Conflict, "%s is, or was, the root key already", key.Fingerprint())
 	}
-	c := confirmation{Version: 1, Key: key.Text(), Due: r.host.Now().Add(fleet.RootKeyWait).UTC().Round(time.Second), Epoch: trust.Epoch, Trust: trust.Version}
+
+	c := confirmation{
+		Version: 1,
+		Key:     key.Text(),
+		Due:     r.host.Now().Add(fleet.RootKeyWait).UTC().Round(time.Second),
+		Epoch:   trust.Epoch,
+		Trust:   trust.Version,
+	}
 	encoded, err := json.Marshal(c)
-	if err == nil {
-		err = private.Replace(r.host.File(fileName), encoded, 0o600)
+	if err != nil {
+		return false, err
 	}
-	if err == nil {
-		r.byVoter[self] = c
+	if err := private.Replace(r.host.File(fileName), encoded, 0o600); err != nil {
+		return false, err
 	}
-	return err == nil, err
+	r.byVoter[self] = c
+	return true, nil
 }
 
 // Pending returns this voter's confirmation without its approval, or nil.
@@ -135,12 +150,17 @@ func (r *Replacement) Pending() *fleet.RootKeyConfirmation {
 func (r *Replacement) Approve(quorumKey identity.PrivateKey) *fleet.RootKeyConfirmation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	answer, trust := new(fleet.RootKeyConfirmation), r.host.Trust()
-	if c, key, ok := r.current(r.host.ID(), trust); ok {
-		answer.Key, answer.Due = c.Key, fleet.InstantOf(c.Due.UnixNano())
-		if !quorumKey.IsZero() && !r.host.Now().Before(c.Due) {
-			answer.Approval = trust.ApproveRoot(quorumKey, key)
-		}
+
+	trust := r.host.Trust()
+	c, key, ok := r.current(r.host.ID(), trust)
+	if !ok {
+		return &fleet.RootKeyConfirmation{}
+	}
+
+	answer := &fleet.RootKeyConfirmation{Key: c.Key, Due: fleet.InstantOf(c.Due.UnixNano())}
+	waited := !r.host.Now().Before(c.Due)
+	if waited && !quorumKey.IsZero() {
+		answer.Approval = trust.ApproveRoot(quorumKey, key)
 	}
 	return answer
 }
@@ -149,15 +169,25 @@ func (r *Replacement) Approve(quorumKey identity.PrivateKey) *fleet.RootKeyConfi
 func (r *Replacement) RecordAnnouncement(voter fleet.NodeID, announced *fleet.RootKeyConfirmation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch trust := r.host.Trust(); {
-	case voter == r.host.ID():
-	case announced == nil:
+
+	if voter == r.host.ID() {
+		return // only Confirm changes this host's own confirmation
+	}
+	if announced == nil {
 		delete(r.byVoter, voter)
-	default:
-		if len(r.byVoter) == 0 {
-			r.host.Log("root key").Warn("a voter has started to replace the root key; see fleet status", "peer", voter)
-		}
-		r.byVoter[voter] = confirmation{Key: announced.Key, Due: time.Unix(0, announced.Due.Nanos()), Epoch: trust.Epoch, Trust: trust.Version, received: time.Now()}
+		return
+	}
+
+	if len(r.byVoter) == 0 {
+		r.host.Log("root key").Warn("a voter has started to replace the root key; see fleet status", "peer", voter)
+	}
+	trust := r.host.Trust()
+	r.byVoter[voter] = confirmation{
+		Key:      announced.Key,
+		Due:      time.Unix(0, announced.Due.Nanos()),
+		Epoch:    trust.Epoch,
+		Trust:    trust.Version,
+		received: time.Now(),
 	}
 }
 

@@ -45,18 +45,22 @@ func (p *AddressBook) Put(node fleet.NodeID, addr string) bool {
 }
 
 func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
-	known, limit := p.at[node], MaxAddressesPerHost
-	if node == UnknownHost {
-		limit = maxNamed
-	}
+	known := p.at[node]
 	if len(known) > 0 && known[0] == addr {
 		return false
 	}
 	if known == nil && len(p.at) >= maxRows {
 		return false
 	}
+
+	limit := MaxAddressesPerHost
+	if node == UnknownHost {
+		limit = maxNamed
+	}
 	others := slices.DeleteFunc(slices.Clone(known), func(a string) bool { return a == addr })
 	p.at[node] = append([]string{addr}, others[:min(len(others), limit-1)]...)
+
+	// The address's host is now known.
 	if node != UnknownHost {
 		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
 	}
@@ -95,7 +99,9 @@ func (p *AddressBook) Missed(addr string) {
 	if !slices.Contains(p.at[UnknownHost], addr) {
 		return
 	}
-	if p.misses[addr]++; p.misses[addr] >= maxMisses {
+
+	p.misses[addr]++
+	if p.misses[addr] >= maxMisses {
 		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
 		delete(p.misses, addr)
 	}
@@ -122,7 +128,8 @@ func (p *AddressBook) Changed(peers []enrol.Peer) bool {
 
 // markFirst maps each peer to whether it is its host's first address.
 func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
-	first, seen := map[enrol.Peer]bool{}, map[fleet.NodeID]bool{UnknownHost: true}
+	first := map[enrol.Peer]bool{}
+	seen := map[fleet.NodeID]bool{UnknownHost: true} // the order of its addresses does not matter
 	for _, peer := range peers {
 		first[peer] = first[peer] || !seen[peer.Node]
 		seen[peer.Node] = true

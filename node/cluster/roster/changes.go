@@ -22,7 +22,8 @@ const (
 	// maxPlain is the most rows sent unpacked to a host that supports packed pages.
 	maxPlain = 32
 
-	// A large list is rebuilt at most this often: rebuildPause for every 200 hosts.
+	// A large list is rebuilt at most this often: rebuildPause for every hostsPerPause hosts.
+	hostsPerPause   = 200
 	rebuildPause    = 200 * time.Millisecond
 	maxRebuildPause = 3 * time.Second
 )
@@ -34,6 +35,7 @@ type Changes struct {
 	pages []*page
 	keep  time.Time // earliest time of the next rebuild
 
+	// Watches that are closed when pages becomes stale. They are nil before the first build.
 	nodes, removals, abandoned <-chan struct{}
 }
 
@@ -56,9 +58,12 @@ func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rp
 		if p.last() <= req.ViewIndex {
 			continue
 		}
+
 		from := sort.Search(len(p.rows), func(i int) bool { return p.indexes[i] > req.ViewIndex })
 		rows := p.rows[from:]
-		if resp.ViewIndex = p.last(); req.Unpacks && len(rows) > maxPlain {
+		resp.ViewIndex = p.last()
+		if req.Unpacks && len(rows) > maxPlain {
+			// This can repeat a few rows, but lets hosts share one encoding.
 			resp.PackedView = p.packed[from/maxPlain]()
 		} else {
 			resp.View = rows
@@ -76,34 +81,48 @@ func (c *Changes) LastRemoval(store *state.Store) (index uint64) {
 	return index
 }
 
+// current returns the pages, after rebuilding them if that is needed and allowed.
 func (c *Changes) current(store *state.Store) []*page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if !c.staleLocked() || time.Now().Before(c.keep) {
+		return c.pages
+	}
+
+	// Watch before reading, so that no change in between is missed.
+	c.nodes = store.WatchNodes()
+	c.removals = store.WatchRemovals()
+	c.abandoned = store.Abandoned()
+
+	store = store.Snapshot()
+	nodes := store.Nodes()
+	c.pages = paginate(c.pages, nodes, store.Removals())
+
+	pause := rebuildPause * time.Duration(len(nodes)/hostsPerPause)
+	c.keep = time.Now().Add(min(pause, maxRebuildPause))
+	return c.pages
+}
+
+// staleLocked reports whether the pages were never built, or the registry has changed since.
+func (c *Changes) staleLocked() bool {
 	select {
 	case <-c.nodes:
 	case <-c.removals:
 	case <-c.abandoned:
 	default:
-		if c.nodes != nil {
-			return c.pages
-		}
+		return c.nodes == nil
 	}
-	if time.Now().Before(c.keep) {
-		return c.pages
-	}
-	c.nodes, c.removals, c.abandoned = store.WatchNodes(), store.WatchRemovals(), store.Abandoned()
-	store = store.Snapshot()
-	nodes, removals := store.Nodes(), store.Removals()
-	c.pages, c.keep = paginate(c.pages, nodes, removals), time.Now().Add(min(rebuildPause*time.Duration(len(nodes)/200), maxRebuildPause))
-	return c.pages
+	return true
+}
+
+// A change is a row, and the index of the log entry that last changed it.
+type change struct {
+	index uint64
+	row   rpc.ViewRow
 }
 
 // paginate splits nodes and removals into pages, reusing the old pages that have not changed.
 func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (pages []*page) {
-	type change struct {
-		index uint64
-		row   rpc.ViewRow
-	}
 	changes := make([]change, 0, len(nodes)+len(removals))
 	for _, n := range nodes {
 		changes = append(changes, change{n.Index, rpc.ViewRow{ID: n.ID, Name: n.Name, Labels: n.Labels, Address: n.Address}})
@@ -111,22 +130,41 @@ func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (page
 	for _, r := range removals {
 		changes = append(changes, change{r.Index, rpc.ViewRow{ID: r.Node.ID, Removed: true}})
 	}
-	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.row.ID, b.row.ID)) })
+	slices.SortFunc(changes, func(a, b change) int {
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.row.ID, b.row.ID))
+	})
+
 	for len(changes) > 0 {
-		p := new(page)
-		for size := 0; len(changes) > 0 && (len(p.rows) < maxView && size < maxViewBytes || changes[0].index == p.last()); changes = changes[1:] {
-			p.rows, p.indexes = append(p.rows, changes[0].row), append(p.indexes, changes[0].index)
-			if size += sizeOf(changes[0].row); changes[0].row.Removed {
-				p.removal = changes[0].index
-			}
-		}
-		for from := 0; from < len(p.rows); from += maxPlain {
-			p.packed = append(p.packed, sync.OnceValue(func() []byte { return rpc.PackView(p.rows[from:]) }))
-		}
+		p := firstPage(changes)
+		changes = changes[len(p.rows):]
 		if i := len(pages); i < len(old) && slices.Equal(p.indexes, old[i].indexes) {
 			p = old[i] // equal log indexes mean that no row changed
 		}
 		pages = append(pages, p)
 	}
 	return pages
+}
+
+// firstPage returns a page with as many of the sorted changes as fit.
+func firstPage(changes []change) *page {
+	p := new(page)
+	size := 0
+	for _, c := range changes {
+		full := len(p.rows) >= maxView || size >= maxViewBytes
+		if full && c.index != p.last() { // the rows of one log entry stay together
+			break
+		}
+
+		p.rows = append(p.rows, c.row)
+		p.indexes = append(p.indexes, c.index)
+		size += sizeOf(c.row)
+		if c.row.Removed {
+			p.removal = c.index
+		}
+	}
+
+	for from := 0; from < len(p.rows); from += maxPlain {
+		p.packed = append(p.packed, sync.OnceValue(func() []byte { return rpc.PackView(p.rows[from:]) }))
+	}
+	return p
 }

@@ -29,7 +29,13 @@ type View struct {
 
 // NewView returns an empty View.
 func NewView(now func() time.Time) *View {
-	return &View{now: now, rows: map[fleet.NodeID]rpc.ViewRow{}, gone: map[fleet.NodeID]bool{}, index: map[fleet.NodeID]uint64{}, leaders: map[fleet.NodeID]fleet.NodeID{}}
+	return &View{
+		now:     now,
+		rows:    map[fleet.NodeID]rpc.ViewRow{},
+		gone:    map[fleet.NodeID]bool{},
+		index:   map[fleet.NodeID]uint64{},
+		leaders: map[fleet.NodeID]fleet.NodeID{},
+	}
 }
 
 // Size limits, so that a voter that fabricates rows cannot exhaust every host's memory. A real
@@ -46,10 +52,13 @@ func (v *View) putLocked(row rpc.ViewRow) {
 	if known {
 		size -= sizeOf(before)
 	}
-	if size > maxRowBytes || !known && len(v.rows) >= maxRows {
+	tooManyRows := !known && len(v.rows) >= maxRows
+	if size > maxRowBytes || tooManyRows {
 		return // keep the previous row, if any
 	}
-	v.rows[row.ID], v.size = row, size
+
+	v.rows[row.ID] = row
+	v.size = size
 }
 
 // removeLocked permanently removes a host, and reports whether it was newly marked as removed.
@@ -73,20 +82,28 @@ func (v *View) Merge(voter fleet.NodeID, resp *rpc.HeartbeatResponse) (removed b
 	if resp.ViewIndex < v.index[voter] {
 		return false // a newer response has already been applied
 	}
-	var labels map[string]string // shared by consecutive rows, since hosts that join together have the same labels
+
+	// Consecutive rows share one map to save memory, since hosts that join together have the same labels.
+	var labels map[string]string
 	for _, row := range resp.View {
 		if !maps.Equal(row.Labels, labels) {
 			labels = row.Labels
 		}
 		row.Labels = labels
+
 		switch {
 		case row.Removed:
-			removed = v.removeLocked(row.ID) || removed
+			if v.removeLocked(row.ID) {
+				removed = true
+			}
 		case !v.gone[row.ID]:
 			v.putLocked(row)
 		}
 	}
-	v.index[voter], v.asOf, v.lead = resp.ViewIndex, v.now(), resp.Leader
+
+	v.index[voter] = resp.ViewIndex
+	v.asOf = v.now()
+	v.lead = resp.Leader
 	v.leaders[voter] = resp.Leader
 	return removed
 }
@@ -118,9 +135,16 @@ func (v *View) IsRemoved(node fleet.NodeID) bool {
 func (v *View) At(voter fleet.NodeID, voters []fleet.NodeID) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	var highest, second uint64
 	for _, id := range voters {
-		highest, second = max(highest, v.index[id]), max(second, min(highest, v.index[id]))
+		switch index := v.index[id]; {
+		case index > highest:
+			second = highest
+			highest = index
+		case index > second:
+			second = index
+		}
 	}
 	return max(v.index[voter], second)
 }

@@ -54,7 +54,10 @@ func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
 // RecordVersion records the version that a voter reported at now.
 func (t *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time) {
 	if version != "" {
-		t.change(voter, func(r *voterStatus) { r.version, r.versionAt = version, now })
+		t.change(voter, func(r *voterStatus) {
+			r.version = version
+			r.versionAt = now
+		})
 	}
 }
 
@@ -79,7 +82,12 @@ func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
 // unreached reports whether the voter counts as unreachable. A single failed heartbeat is not
 // enough, because the voter or this host may be starting up.
 func (r voterStatus) unreached(now time.Time, interval time.Duration) bool {
-	return !r.failed.IsZero() && r.at.Sub(r.failed) >= interval/2 && now.Sub(r.at) < failureTTLBeats*interval
+	if r.failed.IsZero() {
+		return false
+	}
+	repeated := r.at.Sub(r.failed) >= interval/2
+	recent := now.Sub(r.at) < failureTTLBeats*interval
+	return repeated && recent
 }
 
 // failureTTLBeats is how many heartbeat intervals a failure counts for. It must expire,
@@ -88,8 +96,10 @@ const failureTTLBeats = 4
 
 // Warnings reports unreachable voters and version skew. name and addressOf resolve a voter's
 // name and address.
-func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string, mine string, now time.Time, interval time.Duration) []fleet.Warning {
+func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string,
+	mine string, now time.Time, interval time.Duration) []fleet.Warning {
 	rows := t.current(voters)
+
 	// Only versions from the latest round of heartbeats count. A round asks two voters,
 	// so the others may have been upgraded since they last answered.
 	var latest time.Time
@@ -98,13 +108,16 @@ func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf 
 			latest = row.versionAt
 		}
 	}
+
 	var unreached, versions []string
-	for _, id := range slices.SortedFunc(maps.Keys(rows), func(a, b fleet.NodeID) int { return cmp.Compare(name(a), name(b)) }) {
+	byName := func(a, b fleet.NodeID) int { return cmp.Compare(name(a), name(b)) }
+	for _, id := range slices.SortedFunc(maps.Keys(rows), byName) {
 		row := rows[id]
 		if row.unreached(now, interval) {
 			unreached = append(unreached, strings.TrimSpace(name(id)+" "+addressOf(id)))
 		}
-		if row.version != "" && latest.Sub(row.versionAt) <= interval/2 && !slices.Contains(versions, row.version) {
+		inLatestRound := latest.Sub(row.versionAt) <= interval/2
+		if row.version != "" && inLatestRound && !slices.Contains(versions, row.version) {
 			versions = append(versions, row.version)
 		}
 	}
@@ -123,7 +136,8 @@ func unreachableWarning(unreached []string, voters int, restored bool) []fleet.W
 }
 
 func skewWarning(mine string, voters []string) []fleet.Warning {
-	if len(voters) == 0 || len(voters) == 1 && voters[0] == mine {
+	allMatch := len(voters) == 1 && voters[0] == mine
+	if len(voters) == 0 || allMatch {
 		return nil
 	}
 	return []fleet.Warning{warning.VersionSkew.With(mine, strings.Join(voters, " and "), skewRemedy(mine, voters))}
@@ -132,16 +146,24 @@ func skewWarning(mine string, voters []string) []fleet.Warning {
 // skewRemedy names the side to upgrade, if the versions have release numbers that differ.
 func skewRemedy(mine string, voters []string) string {
 	own := releaseNumber(mine)
-	differs := func(sign int) bool {
-		return slices.ContainsFunc(voters, func(v string) bool {
-			other := releaseNumber(v)
-			return own != nil && other != nil && slices.Compare(other, own) == sign
-		})
+	var newerVoter, olderVoter bool
+	for _, version := range voters {
+		other := releaseNumber(version)
+		if own == nil || other == nil {
+			continue
+		}
+		switch order := slices.Compare(other, own); {
+		case order > 0:
+			newerVoter = true
+		case order < 0:
+			olderVoter = true
+		}
 	}
+
 	switch {
-	case differs(+1):
+	case newerVoter:
 		return "upgrade this host: fleet upgrade --help"
-	case differs(-1):
+	case olderVoter:
 		return "upgrade the voters: fleet upgrade --help"
 	}
 	return "upgrade the hosts that run the older version: fleet node ls lists versions, fleet upgrade installs one"
