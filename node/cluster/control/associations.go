@@ -1,8 +1,6 @@
 package control
 
 import (
-	"slices"
-
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -18,20 +16,25 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 	if err != nil {
 		return err
 	}
+
 	a, err := association.Parse(content)
-	if err == nil {
-		_, err = association.TimetableOf(association.ScheduleOf(a), c.cfg.Wall())
-	}
 	if err != nil {
+		return withField(err)
+	}
+	if _, err := association.TimetableOf(association.ScheduleOf(a), c.cfg.Wall()); err != nil {
 		return withField(err)
 	}
 	if err := derive.CheckSchedule(store.View, a.Schedule); err != nil {
 		return err
 	}
-	if active := store.Rollouts(item.Name).Active; active != nil && item.Next()-active.Version >= entry.KeptVersions {
-		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which is still active on hosts", active.Version).Because(fleet.VersionInUse).
+
+	active := store.Rollouts(item.Name).Active
+	if active != nil && item.Next()-active.Version >= entry.KeptVersions {
+		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which is still active on hosts", active.Version).
+			Because(fleet.VersionInUse).
 			WithHint("remove the association, and put it again")
 	}
+
 	if err := checkHandover(store.View, item, a, owner); err != nil {
 		return err
 	}
@@ -49,10 +52,24 @@ func checkHandover(v state.View, item *entry.DefineItemV1, a *fleet.Association,
 	if previous == nil || !previous.Limited() || !policy.Of(previous).Has(policy.SendCommand) {
 		return nil
 	}
-	had, gets := derive.Intended(v, a, previous, nil), derive.Intended(v, a, owner, nil)
-	parts, _, _ := derive.Outlook(v, v.Definition(fleet.AssociationType, item.Name), old, derive.Input{}) // a new owner may restore dropped hosts
-	if added := slices.DeleteFunc(v.Nodes(), func(n *fleet.Node) bool { return had(n) || parts.Reach(n) == derive.Dropped || !gets(n) }); len(added) > 0 {
-		return fleet.Errorf(fleet.Invalid, "as owner, %s would extend it to hosts outside the roles of %s (%d more)", owner.Name, previous.Name, len(added)).
+
+	selectedBefore := derive.Intended(v, a, previous, nil)
+	selectedAfter := derive.Intended(v, a, owner, nil)
+	parts, _, _ := derive.Outlook(v, v.Definition(fleet.AssociationType, item.Name), old, derive.Input{})
+	added := 0
+	for _, n := range v.Nodes() {
+		// A new owner may restore dropped hosts.
+		if selectedBefore(n) || parts.Reach(n) == derive.Dropped {
+			continue
+		}
+		if selectedAfter(n) {
+			added++
+		}
+	}
+
+	if added > 0 {
+		return fleet.Errorf(fleet.Invalid, "as owner, %s would extend it to hosts outside the roles of %s (%d more)",
+			owner.Name, previous.Name, added).
 			WithHint("choose an owner with the same roles, or confirm the hosts by also editing the association")
 	}
 	return nil

@@ -19,11 +19,10 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	if entry.NeedsRoleLevel(body) {
-		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
-			return nil, err
-		}
+	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+		return nil, err
 	}
+
 	if req.Audit {
 		by, err := c.signer(proof)
 		if err != nil {
@@ -33,30 +32,36 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 			return nil, policy.Denied("operator %q may not back up the audit trail: that requires Read without limits", by.Name)
 		}
 	}
+
 	e := &entry.ScheduleBackup{Authority: c.authority(body, proof)}
 	if !req.Remove { // Apply checks only the syntax
-		if _, _, err := backup.ParseSchedule(&fleet.BackupSchedule{
-			Schedule: req.Schedule, Timezone: req.Timezone, Recipients: req.Recipients, Modified: e.Stamp,
-		}); err != nil {
+		schedule := &fleet.BackupSchedule{
+			Schedule:   req.Schedule,
+			Timezone:   req.Timezone,
+			Recipients: req.Recipients,
+			Modified:   e.Stamp,
+		}
+		if _, _, err := backup.ParseSchedule(schedule); err != nil {
 			return nil, err
 		}
 		if err := derive.CheckSchedule(c.cfg.FSM.Store().View, req.Schedule); err != nil {
 			return nil, err
 		}
 	}
+
 	// Each committed change triggers an immediate backup, which evicts the oldest one, so skip
 	// requests that change nothing.
 	store, err := c.Read(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	if known := store.BackupSchedule(fleet.ScheduleName(req.Name)); known != nil && raftfsm.StillMayBackUp(store.View, known) == nil &&
-		known.Schedule == req.Schedule && known.Timezone == req.Timezone && known.Directory == req.Directory && known.Keep == req.Keep &&
-		slices.Equal(known.Recipients, req.Recipients) && string(known.Owner) == req.Owner && known.Audit == req.Audit {
+	known := store.BackupSchedule(fleet.ScheduleName(req.Name))
+	if known != nil && sameSchedule(known, req) && raftfsm.StillMayBackUp(store.View, known) == nil {
 		view := fleet.BackupScheduleOf(known)
 		view.Unchanged = true
 		return json.Marshal(view)
 	}
+
 	s, err := proposeAs[*fleet.BackupSchedule](ctx, c, e)
 	if err != nil {
 		return nil, err
@@ -64,13 +69,23 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	return json.Marshal(fleet.BackupScheduleOf(s))
 }
 
+// sameSchedule reports whether a request has the settings of a stored schedule.
+func sameSchedule(known *fleet.BackupSchedule, req *entry.ScheduleBackupV1) bool {
+	return known.Schedule == req.Schedule &&
+		known.Timezone == req.Timezone &&
+		known.Directory == req.Directory &&
+		known.Keep == req.Keep &&
+		slices.Equal(known.Recipients, req.Recipients) &&
+		string(known.Owner) == req.Owner &&
+		known.Audit == req.Audit
+}
+
 // resumeAutomation ends the pause after a restore.
 func (c *Control) resumeAutomation(ctx context.Context, _, _ []byte) ([]byte, error) {
 	store, err := c.Read(ctx, false)
 	if err == nil && store.PausedSince() != 0 {
-		_, err = c.propose(ctx, &entry.Notes{Stamp: c.cfg.Now().UnixNano(), Voter: c.cfg.Self, Notes: []entry.Note{
-			{Condition: state.AutomationCondition, Value: state.AutomationResumed},
-		}})
+		resumed := entry.Note{Condition: state.AutomationCondition, Value: state.AutomationResumed}
+		_, err = c.propose(ctx, &entry.Notes{Stamp: c.cfg.Now().UnixNano(), Voter: c.cfg.Self, Notes: []entry.Note{resumed}})
 	}
 	return []byte("{}"), err
 }

@@ -22,6 +22,8 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 	if err != nil || len(steps) == 0 {
 		return err
 	}
+
+	// A dry run resolves the targets, whose patch groups select the baselines.
 	store := c.cfg.FSM.Store().Snapshot()
 	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
 	if cmd == nil || string(cmd.ID) != e.ID {
@@ -33,9 +35,11 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 			groups[id] = n.Labels[definition.PatchGroup]
 		}
 	}
+
 	stored := derive.Baselines(store.View)
 	for _, s := range steps {
-		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" { // an older agent would ignore Preview and install the patches
+		// An older agent would ignore Preview and install the patches.
+		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" {
 			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
 		}
 		if override, _ := s.Inputs["baselineOverride"].(string); strings.TrimSpace(override) != "" {

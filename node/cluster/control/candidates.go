@@ -34,7 +34,8 @@ func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, erro
 
 func portClosed(from string, n *fleet.Node) error {
 	_, port, _ := net.SplitHostPort(n.Address)
-	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections", from, n.Name, n.Address).
+	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections",
+		from, n.Name, n.Address).
 		WithHint("open port %[1]s (TCP and UDP) on %[2]s, for example with ufw allow %[1]s, and check that %[3]s allows outbound connections; "+
 			"fleet doctor on %[2]s tests it", port, n.Name, from)
 }
@@ -70,14 +71,21 @@ func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer time.AfterFunc(probeTime, func() {
-		if err := c.probeBack(ctx, id); err != nil {
-			resp := askOthers(ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)[0]
-			if resp == nil || resp.Index == 0 {
-				cancel(err)
-			}
+
+	slow := time.AfterFunc(probeTime, func() {
+		err := c.probeBack(ctx, id)
+		if err == nil {
+			return
 		}
-	}).Stop()
+
+		// The host may have reached this voter at another address, so give up only if it shows no progress.
+		responses := askOthers(ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)
+		if resp := responses[0]; resp == nil || resp.Index == 0 {
+			cancel(err)
+		}
+	})
+	defer slow.Stop()
+
 	err := c.cfg.Quorum.CaughtUp(ctx, id)
 	if err == nil {
 		return nil
@@ -93,21 +101,27 @@ func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 // CandidateWarnings reports what would make a host a poor voter.
 func (c *Control) CandidateWarnings(ctx context.Context, id fleet.NodeID) (all []fleet.Warning) {
 	store := c.cfg.FSM.Store()
-	n, self := store.Node(id), store.NodeName(c.cfg.Self)
+	n := store.Node(id)
 	if n == nil || store.Trust().HasVoter(id) {
 		return nil
 	}
+
+	self := store.NodeName(c.cfg.Self)
 	if offset, err := c.probe(ctx, n); err != nil {
 		all = append(all, warning.PortClosed.With(err, fleet.HintOf(err)))
 	} else if offset.Abs() > entry.Skew {
 		all = append(all, warning.CandidateClockOff.With(n.Name, fleet.OffsetText(offset), self))
 	}
+
 	seen := c.Presence(ctx)
 	if slices.Contains(seen[id].Warnings, warning.DiskFull.Code) {
 		all = append(all, warning.CandidateDiskLow.With(n.Name))
 	}
-	if its, own := seen[id].Version, seen[c.cfg.Self].Version; its != own && its != "" && own != "" {
-		all = append(all, warning.CandidateVersionSkew.With(n.Name, its, self, own))
+
+	version := seen[id].Version
+	ownVersion := seen[c.cfg.Self].Version
+	if version != "" && ownVersion != "" && version != ownVersion {
+		all = append(all, warning.CandidateVersionSkew.With(n.Name, version, self, ownVersion))
 	}
 	return all
 }

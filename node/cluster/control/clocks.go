@@ -22,7 +22,10 @@ func clocksDisagree(err error) bool {
 // mayStamp returns an error unless this leader's clock can be trusted to timestamp the entry.
 func (c *Control) mayStamp(body entry.Body) error {
 	err := c.cfg.Clock()
-	if _, changesQuorum := body.(*entry.Trust); err == nil || !changesQuorum {
+	if err == nil {
+		return nil
+	}
+	if _, changesQuorum := body.(*entry.Trust); !changesQuorum {
 		return err
 	}
 	if clocksDisagree(err) {
@@ -38,6 +41,7 @@ func (c *Control) executeFor(ctx context.Context, voter fleet.NodeID, operation 
 	if fleet.KindOf(err) != fleet.Expired {
 		return answer, err
 	}
+
 	clockErr := c.cfg.Clock()
 	switch {
 	case clockErr == nil:
@@ -47,7 +51,8 @@ func (c *Control) executeFor(ctx context.Context, voter fleet.NodeID, operation 
 	case operation == ops.ChangeQuorum.Name && voter != c.cfg.Self && c.keepsVoter(body, voter):
 		// Transfer leadership to the voter that forwarded the request. It accepted the client's
 		// connection, so its clock agrees with the client's.
-		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(clockErr, c.cfg.Quorum.TransferTo(ctx, voter)))
+		transferErr := c.cfg.Quorum.TransferTo(ctx, voter)
+		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(clockErr, transferErr))
 	}
 	return nil, clockErr
 }

@@ -134,7 +134,9 @@ func (c *Control) Mutate(ctx context.Context, operation string, body, proof []by
 
 // Forwarded executes a request that another quorum member forwarded. It does not forward it again.
 func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
-	body, err := c.executeFor(WithSource(clientaddr.With(ctx, req.Claimed), req.Source), from.Node, req.Operation, req.Body, req.Proof)
+	ctx = clientaddr.With(ctx, req.Claimed)
+	ctx = WithSource(ctx, req.Source)
+	body, err := c.executeFor(ctx, from.Node, req.Operation, req.Body, req.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -147,48 +149,77 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 	defer end()
 	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
 	defer cancel()
-	forward := quorumCtx // stop waiting for an unresponsive leader once quorum is lost
+
+	forwardCtx := quorumCtx // stop waiting for an unresponsive leader once quorum is lost
 	if operation == ops.ChangeQuorum.Name {
-		forward = ctx
+		forwardCtx = ctx
 	}
+
 	for {
-		leader := c.cfg.Quorum.Leader()
-		var err error
 		var answer []byte
-		switch {
-		case leader == c.cfg.Self:
+		var err error
+		switch leader := c.cfg.Quorum.Leader(); leader {
+		case c.cfg.Self:
 			answer, err = c.executeFor(ctx, leader, operation, body, proof)
-		case leader != "":
-			var resp *rpc.ForwardResponse
-			resp, err = rpc.MethodForward.Call(forward, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{
-				Operation: operation, Body: body, Proof: proof, Source: sourceOf(ctx), Claimed: clientaddr.From(ctx),
-			})
-			if err == nil {
-				answer = resp.Body
-			}
-		default:
+		case "":
 			err = fleet.Errorf(fleet.NotLeader, "no leader")
+		default:
+			answer, err = c.forward(forwardCtx, leader, operation, body, proof)
 		}
-		var fleetErr *fleet.Error
-		switch kind := fleet.KindOf(err); {
+
+		switch {
 		case clocksDisagree(err):
 			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
-		case kind == fleet.Denied && errors.As(err, &fleetErr) && fleetErr.Code == fleet.CodeNotOfQuorum:
+		case deniedAsNonMember(err):
 			// The forwarded change may have removed this host from the quorum.
 			return nil, fleet.Errorf(fleet.Unavailable, "this host is no longer a voter").WithHint("connect to another voter")
-		case kind == fleet.NotLeader, kind == fleet.NoQuorum, kind == fleet.Unavailable && operation != ops.ChangeQuorum.Name:
-			// The leader changed or is gone, and this attempt committed nothing, so retry. For
-			// ChangeQuorum, Unavailable is final, because it can refer to another host.
-		default:
+		case !retryable(operation, err):
 			return answer, err
 		}
-		if !sleep.For(deadline, leaderPoll) {
-			if errors.Is(ctx.Err(), context.Canceled) { // after NoQuorum, a client gives the other voters only a few seconds
-				return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
-			}
-			return nil, c.noQuorum(deadline, err)
+
+		if sleep.For(deadline, leaderPoll) {
+			continue
 		}
+		if errors.Is(ctx.Err(), context.Canceled) {
+			// Not NoQuorum, after which a client gives the other voters only a few seconds.
+			return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
+		}
+		return nil, c.noQuorum(deadline, err)
 	}
+}
+
+// forward sends a request to the leader, with the client's addresses for the audit trail.
+func (c *Control) forward(ctx context.Context, leader fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
+	resp, err := rpc.MethodForward.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{
+		Operation: operation,
+		Body:      body,
+		Proof:     proof,
+		Source:    sourceOf(ctx),
+		Claimed:   clientaddr.From(ctx),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+// deniedAsNonMember reports whether a call was rejected because this host is not in the quorum.
+func deniedAsNonMember(err error) bool {
+	e, ok := errors.AsType[*fleet.Error](err)
+	return ok && fleet.KindOf(err) == fleet.Denied && e.Code == fleet.CodeNotOfQuorum
+}
+
+// retryable reports whether err means that the leader changed or is gone, and that the attempt
+// committed nothing.
+func retryable(operation string, err error) bool {
+	switch fleet.KindOf(err) {
+	case fleet.NotLeader, fleet.NoQuorum:
+		return true
+	case fleet.Unavailable:
+		// For ChangeQuorum it is final, because it can refer to another host.
+		return operation != ops.ChangeQuorum.Name
+	}
+	return false
 }
 
 // cancelOnQuorumLoss returns a context that is canceled if too few voters are reachable to
@@ -206,6 +237,7 @@ func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func
 			abort(noMajority(voters, reachable, unreachable))
 		}
 	})
+
 	return ctx, func() {
 		timer.Stop()
 		abort(nil)
@@ -217,6 +249,8 @@ func (c *Control) execute(ctx context.Context, operation string, body, proof []b
 	if !c.cfg.Quorum.Ready() {
 		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
 	}
+
+	// These carry their own signatures instead of an operator's proof.
 	switch operation {
 	case opEnrol:
 		return c.enrol(ctx, body)
@@ -229,15 +263,19 @@ func (c *Control) execute(ctx context.Context, operation string, body, proof []b
 	case opAppoint:
 		return c.appointOperator(ctx, body, proof)
 	}
+
+	// Only a part of a definition's body is signed, so define authenticates it.
 	if t, err := definition.ByOperation(operation); err == nil {
 		return c.define(ctx, t, body, proof)
 	}
+
 	if err := c.authenticate(operation, body, proof); err != nil {
 		return nil, err
 	}
 	if operation == ops.ChangeQuorum.Name { // the one signed operation that is more than a log entry
 		return c.changeQuorum(ctx, body)
 	}
+
 	mutation, ok := mutations[operation]
 	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation).Because(fleet.UnknownOperation)
@@ -256,6 +294,8 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 	if err != nil {
 		return err
 	}
+
+	// A preview has no real signature. Its caller has already authenticated the operator.
 	if !c.cfg.FSM.IsDraft() {
 		if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
 			return err
@@ -276,7 +316,8 @@ func (c *Control) signer(proof []byte) (*fleet.Operator, error) {
 // VerifyProof checks that a proof was signed by one of the operator's keys, for this fleet,
 // operation and body, and is valid at now. It does not check for replay. If the cause is clock
 // skew, the error says so.
-func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator, operation string, body fleet.Digest, now time.Time) error {
+func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator, operation string,
+	body fleet.Digest, now time.Time) error {
 	var key fleet.PublicKey
 	for _, k := range operator.Keys {
 		if k.ID() == p.Key {
@@ -289,17 +330,10 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	if err := p.Verify(key); err != nil {
 		return err
 	}
-	if operator.Over(now.UnixNano()) && operator.Login != nil {
-		return fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry()).WithHint(sso.LoginHint)
-	}
-	if operator.Over(now.UnixNano()) && operator.Parent != "" {
-		return fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry()).
-			WithHint("ask an operator for a new one: fleet lease create")
-	}
 	if operator.Over(now.UnixNano()) {
-		return fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry()).
-			WithHint("an authorized operator can extend them with: fleet operator put %s --until DATE", operator.Name)
+		return expiredAccess(operator)
 	}
+
 	switch {
 	case p.Fleet != id:
 		return fleet.Errorf(fleet.Unauthenticated, "the request is for another fleet (%s)", p.Fleet)
@@ -308,16 +342,32 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	case p.Body != body:
 		return fleet.Errorf(fleet.Unauthenticated, "the request does not match its signature")
 	}
+
 	left := time.Unix(0, p.NotAfter).Sub(now)
 	if left < 0 {
-		return fleet.Errorf(fleet.Expired, "the signed request expired %s ago in fleet time (%s)", (-left).Round(time.Second), clock(now)).
+		return fleet.Errorf(fleet.Expired, "the signed request expired %s ago in fleet time (%s)",
+			(-left).Round(time.Second), clock(now)).
 			WithHint("set the clock on the signing machine, then try again")
 	}
 	if left > identity.ProofLifetime {
-		return fleet.Errorf(fleet.Expired, "the signed request is dated in the future: the signer's clock is at least %s ahead of fleet time (%s)",
-			(left - identity.ProofLifetime).Round(time.Second), clock(now)).WithHint("set the clock on the signing machine, then try again")
+		return fleet.Errorf(fleet.Expired,
+			"the signed request is dated in the future: the signer's clock is at least %s ahead of fleet time (%s)",
+			(left - identity.ProofLifetime).Round(time.Second), clock(now)).
+			WithHint("set the clock on the signing machine, then try again")
 	}
 	return nil
+}
+
+// expiredAccess returns the error for an expired login, lease or operator.
+func expiredAccess(operator *fleet.Operator) error {
+	err := fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry())
+	switch {
+	case operator.Login != nil:
+		return err.WithHint(sso.LoginHint)
+	case operator.Parent != "":
+		return err.WithHint("ask an operator for a new one: fleet lease create")
+	}
+	return err.WithHint("an authorized operator can extend them with: fleet operator put %s --until DATE", operator.Name)
 }
 
 func clock(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
@@ -333,34 +383,41 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	if c.cfg.FSM.IsDraft() {
 		return c.cfg.FSM.ApplyDraft(body)
 	}
+
 	if err := c.mayStamp(body); err != nil {
 		return nil, err
 	}
 	if err := c.requireLevel(ctx, body.Kind().Level()); err != nil {
 		return nil, err
 	}
-	if c.cfg.FSM.Try(body).Err != nil {
-		// A rejection such as "target not found" is a read, and must reflect every acknowledged write.
-		// A leader that was paused may not know what a newer leader has committed.
-		index, err := c.cfg.Quorum.ReadIndex(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if err := c.cfg.FSM.WaitApplied(ctx, index); err != nil {
-			return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
-		}
-		if a := c.cfg.FSM.Try(body); a.Err != nil {
-			return nil, a.Err
-		}
+
+	if err := c.dryRun(ctx, body); err != nil {
+		return nil, err
 	}
-	command, at := pointsOf(body)
-	c.cfg.At.Reach(at.before, command)
-	a, err := c.commit(ctx, body, log)
+
+	a, err := c.commitWithFailpoints(ctx, body, log)
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.At.Reach(at.after, command)
 	return a.Value, a.Err
+}
+
+// dryRun returns the error with which Apply would reject an entry.
+func (c *Control) dryRun(ctx context.Context, body entry.Body) error {
+	if c.cfg.FSM.Try(body).Err == nil {
+		return nil
+	}
+
+	// A rejection such as "target not found" is a read, and must reflect every acknowledged write.
+	// A leader that was paused may not know what a newer leader has committed.
+	index, err := c.cfg.Quorum.ReadIndex(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.cfg.FSM.WaitApplied(ctx, index); err != nil {
+		return fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
+	}
+	return c.cfg.FSM.Try(body).Err
 }
 
 // Propose commits the leader's own entries (results, mints, expirations), which need no
@@ -372,15 +429,23 @@ func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer,
 	if err := c.cfg.Clock(); err != nil {
 		return raftfsm.Answer{}, err
 	}
+
+	// requireLevel itself proposes the Features entry.
 	if kind := body.Kind(); kind != entry.KindFeatures {
 		if err := c.requireLevel(ctx, kind.Level()); err != nil {
 			return raftfsm.Answer{}, err
 		}
 	}
+
 	log, err := entry.Encode(body)
 	if err != nil {
 		return raftfsm.Answer{}, err
 	}
+	return c.commitWithFailpoints(ctx, body, log)
+}
+
+// commitWithFailpoints is like commit, but calls the test hook before and after.
+func (c *Control) commitWithFailpoints(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
 	command, at := pointsOf(body)
 	c.cfg.At.Reach(at.before, command)
 	a, err := c.commit(ctx, body, log)
@@ -416,10 +481,12 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	if stale {
 		return c.cfg.FSM.Store(), nil
 	}
+
 	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
 	defer end()
 	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
 	defer cancel()
+
 	for {
 		index, err := c.readIndex(deadline)
 		if err == nil {
@@ -428,6 +495,7 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 			}
 			return c.cfg.FSM.Store(), nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -441,6 +509,7 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	}
 }
 
+// readIndex asks the leader for a log index that covers every acknowledged write.
 func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	leader := c.cfg.Quorum.Leader()
 	switch leader {
@@ -449,6 +518,7 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	case c.cfg.Self:
 		return c.cfg.Quorum.ReadIndex(ctx)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	resp, err := rpc.MethodReadIndex.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
@@ -464,12 +534,14 @@ func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	if known, ok := errors.AsType[*fleet.Error](context.Cause(ctx)); ok && known.Kind == fleet.NoQuorum {
 		return known
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
 	defer cancel()
 	view, err := c.Quorum(ctx)
 	if err != nil {
 		return fleet.Errorf(fleet.NoQuorum, "no quorum: %w", errors.Join(cause, err))
 	}
+
 	voters, reachable, unreachable := c.countVoters(view)
 	if len(unreachable) == 0 {
 		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).WithHint("try again in a moment")
@@ -496,9 +568,11 @@ func (c *Control) countVoters(view QuorumView) (voters, reachable int, unreachab
 }
 
 func noMajority(voters, reachable int, unreachable []string) error {
-	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s", reachable, voters, strings.Join(unreachable, ", ")).
+	names := strings.Join(unreachable, ", ")
+	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s",
+		reachable, voters, names).
 		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s; "+
-			"if they are lost or damaged, see fleet quorum recover --help", voters/2+1, strings.Join(unreachable, ", "))
+			"if they are lost or damaged, see fleet quorum recover --help", voters/2+1, names)
 }
 
 // QuorumView is this host's view of the quorum.
@@ -524,24 +598,36 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 	if err != nil {
 		return QuorumView{}, err
 	}
-	view := QuorumView{Leader: c.cfg.Quorum.Leader(), Trust: c.cfg.FSM.Store().Trust(), Servers: make([]ServerView, len(servers))}
+
+	view := QuorumView{
+		Leader:  c.cfg.Quorum.Leader(),
+		Trust:   c.cfg.FSM.Store().Trust(),
+		Servers: make([]ServerView, len(servers)),
+	}
 	for i, s := range servers {
 		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter}
 		if s.ID == c.cfg.Self {
-			view.Servers[i].Reachable, view.Servers[i].Applied, view.Servers[i].Level = true, c.cfg.FSM.Applied(), c.cfg.Level()
-			view.Servers[i].Expires = c.cfg.Expires()
+			self := &view.Servers[i]
+			self.Reachable = true
+			self.Applied = c.cfg.FSM.Applied()
+			self.Level = c.cfg.Level()
+			self.Expires = c.cfg.Expires()
 		}
 	}
+
 	for i, resp := range askOthers(ctx, c, idsOf(servers), rpc.MethodApplied) {
 		if resp == nil {
 			continue
 		}
 		s := &view.Servers[i]
-		s.Reachable, s.Applied, s.Level = true, resp.Index, max(resp.Level, entry.BaseLevel)
+		s.Reachable = true
+		s.Applied = resp.Index
+		s.Level = max(resp.Level, entry.BaseLevel)
 		if resp.Expires > 0 {
 			s.Expires = time.Unix(0, resp.Expires)
 		}
 	}
+
 	slices.SortFunc(view.Servers, func(a, b ServerView) int { return cmp.Compare(a.ID, b.ID) })
 	return view, nil
 }
@@ -552,6 +638,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method rpc.Op[rpc.Empty, Resp]) []*Resp {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	responses := make([]*Resp, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
@@ -583,6 +670,7 @@ func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var ids []fleet.NodeID
 	trust := c.cfg.FSM.Store().Trust()
 	for _, s := range servers {

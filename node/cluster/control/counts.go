@@ -12,6 +12,7 @@ func checkCount(v state.View, t definition.Type, items []entry.DefineItemV1) err
 	if t.Max == 0 {
 		return nil
 	}
+
 	names := map[string]bool{}
 	for _, d := range v.Definitions(t.Name, "", "", 0) {
 		if !d.Newest().Removed {
@@ -19,11 +20,16 @@ func checkCount(v state.View, t definition.Type, items []entry.DefineItemV1) err
 		}
 	}
 	before := len(names)
+
 	for _, item := range items {
-		if names[item.Name] = true; item.Remove {
+		if item.Remove {
 			delete(names, item.Name)
+		} else {
+			names[item.Name] = true
 		}
 	}
+
+	// A fleet that is already over the limit can still edit and remove definitions.
 	if len(names) > max(before, t.Max) {
 		return fleet.Errorf(fleet.TooLarge, "the fleet has reached the limit of %d %s", t.Max, t.Plural()).Because(fleet.TooManyOfType)
 	}

@@ -24,6 +24,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
 		return nil, err
 	}
+
 	req, err := entry.ParseDefine(sent.Request)
 	if err != nil {
 		return nil, err
@@ -33,6 +34,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 			return nil, err
 		}
 	}
+
 	contents := map[fleet.Digest][]byte{}
 	for _, b := range sent.Contents {
 		contents[fleet.Sum(b)] = b
@@ -40,57 +42,7 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
 	for i := range req.Items {
 		item := &req.Items[i]
-		for _, l := range item.Labels {
-			if !t.Labels.Allows(l.Label) {
-				return nil, fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
-			}
-		}
-		if b, there := contents[item.Digest()]; there {
-			if err := t.Check(item.Name, b, item.Attributes); err != nil {
-				return nil, fmt.Errorf("%s: %w", item.Name, err)
-			}
-			if err := c.checkEncryptionKey(item.Name, item.Attributes); err != nil {
-				return nil, err
-			}
-			switch t.Name {
-			case fleet.GrantType:
-				err = c.mayGrant(item, b, proof)
-			case fleet.RoleType:
-				err = cmp.Or(checkRole(item.Name, b), c.requireAccessLevel(ctx, b))
-			case "Baseline":
-				err = window.In(item.Name, checkBaseline(c.cfg.FSM.Store().View, b))
-			case fleet.ProviderType:
-				err = checkProvider(c.cfg.FSM.Store().View, b, c.cfg.Now().UnixNano())
-			case fleet.SnapshotType:
-				err = checkSnapshot(c.cfg.FSM.Store().View, item.Name, b)
-			case fleet.SnapshotLabelType:
-				err = checkSnapshotLabel(c.cfg.FSM.Store().View, item.Name, b)
-			case fleet.RunbookType:
-				err = window.In(item.Name, c.checkRunbook(ctx, b))
-			case fleet.WindowType:
-				err = window.In(item.Name, c.checkWindow(item, b, proof))
-			case fleet.AssociationType:
-				err = window.In(item.Name, c.checkAssociation(item, b, proof))
-			case fleet.NotificationType:
-				err = window.In(item.Name, c.checkNotification(item, b, proof))
-			}
-			if err := cmp.Or(err, checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, b)); err != nil {
-				return nil, err
-			}
-		}
-		if item.Remove && t.Name == fleet.RunbookType {
-			if err := c.checkRunbookRemoval(item, proof); err != nil {
-				return nil, err
-			}
-		}
-		if item.Remove && t.Name == fleet.SnapshotType {
-			err = checkSnapshotRemoval(c.cfg.FSM.Store().View, item.Name)
-		} else if item.Remove && t.Name == fleet.SnapshotLabelType {
-			err = checkUnused(c.cfg.FSM.Store().View, t.Noun, item.Name)
-		} else if item.Remove && t.Name == fleet.HardeningContentType {
-			err = checkContentRemoval(c.cfg.FSM.Store().View, item.Name)
-		}
-		if err != nil {
+		if err := c.checkItem(ctx, t, item, contents, proof); err != nil {
 			return nil, err
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
@@ -98,11 +50,89 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err := checkCount(c.cfg.FSM.Store().View, t, req.Items); err != nil {
 		return nil, err
 	}
+
 	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
 	if _, err := c.propose(ctx, e); err != nil {
 		return nil, err
 	}
 	return json.Marshal(result)
+}
+
+// checkItem validates the change of one definition. contents holds the request's contents.
+func (c *Control) checkItem(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+	contents map[fleet.Digest][]byte, proof []byte) error {
+	for _, l := range item.Labels {
+		if !t.Labels.Allows(l.Label) {
+			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
+		}
+	}
+
+	if content, ok := contents[item.Digest()]; ok {
+		if err := t.Check(item.Name, content, item.Attributes); err != nil {
+			return fmt.Errorf("%s: %w", item.Name, err)
+		}
+		if err := c.checkEncryptionKey(item.Name, item.Attributes); err != nil {
+			return err
+		}
+		if err := c.checkAgainstState(ctx, t, item, content, proof); err != nil {
+			return err
+		}
+		if err := checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
+			return err
+		}
+	}
+
+	if item.Remove {
+		return c.checkItemRemoval(t, item, proof)
+	}
+	return nil
+}
+
+// checkAgainstState runs the checks of a type that need the fleet's state or the signer.
+func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+	content, proof []byte) error {
+	v := c.cfg.FSM.Store().View
+	switch t.Name {
+	case fleet.GrantType:
+		return c.mayGrant(item, content, proof)
+	case fleet.RoleType:
+		roleErr := checkRole(item.Name, content)
+		levelErr := c.requireAccessLevel(ctx, content)
+		return cmp.Or(roleErr, levelErr)
+	case "Baseline":
+		return window.In(item.Name, checkBaseline(v, content))
+	case fleet.ProviderType:
+		return checkProvider(v, content, c.cfg.Now().UnixNano())
+	case fleet.SnapshotType:
+		return checkSnapshot(v, item.Name, content)
+	case fleet.SnapshotLabelType:
+		return checkSnapshotLabel(v, item.Name, content)
+	case fleet.RunbookType:
+		return window.In(item.Name, c.checkRunbook(ctx, content))
+	case fleet.WindowType:
+		return window.In(item.Name, c.checkWindow(item, content, proof))
+	case fleet.AssociationType:
+		return window.In(item.Name, c.checkAssociation(item, content, proof))
+	case fleet.NotificationType:
+		return window.In(item.Name, c.checkNotification(item, content, proof))
+	}
+	return nil
+}
+
+// checkItemRemoval rejects the removal of a definition that is in use.
+func (c *Control) checkItemRemoval(t definition.Type, item *entry.DefineItemV1, proof []byte) error {
+	v := c.cfg.FSM.Store().View
+	switch t.Name {
+	case fleet.RunbookType:
+		return c.checkRunbookRemoval(item, proof)
+	case fleet.SnapshotType:
+		return checkSnapshotRemoval(v, item.Name)
+	case fleet.SnapshotLabelType:
+		return checkUnused(v, t.Noun, item.Name)
+	case fleet.HardeningContentType:
+		return checkContentRemoval(v, item.Name)
+	}
+	return nil
 }
 
 // documentOf returns the content and version of a request's document, which is either built in
@@ -114,6 +144,7 @@ func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version 
 	if versions := document.BuiltinVersions(req.DocumentName); versions != nil {
 		return versions[0], "1", nil // Apply rejects the unknown digest
 	}
+
 	store := c.cfg.FSM.Store().Snapshot()
 	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
 	if err != nil {

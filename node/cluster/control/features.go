@@ -43,8 +43,10 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 		return nil
 	}
 	if c.cfg.FSM.IsDraft() {
-		return fleet.Errorf(fleet.Conflict, "this change requires feature level %d", need).WithHint("upgrade the voters: fleet upgrade --help")
+		return fleet.Errorf(fleet.Conflict, "this change requires feature level %d", need).
+			WithHint("upgrade the voters: fleet upgrade --help")
 	}
+
 	select {
 	case c.raising.turn <- struct{}{}:
 		defer func() { <-c.raising.turn }()
@@ -52,19 +54,31 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 		return context.Cause(ctx)
 	}
 	if need <= c.cfg.FSM.Store().Features() {
-		return nil
+		return nil // another request raised it during the wait
 	}
+
 	c.raising.mu.Lock()
 	at, err := c.raising.at, c.raising.err
 	c.raising.mu.Unlock()
 	if err != nil && c.cfg.Now().Sub(at).Abs() < raiseRetry {
 		return err
 	}
+
 	err = c.raise(ctx, need)
 	c.raising.mu.Lock()
-	c.raising.at, c.raising.err = c.cfg.Now(), err
+	c.raising.at = c.cfg.Now()
+	c.raising.err = err
 	c.raising.mu.Unlock()
 	return err
+}
+
+// requireLevelIf is like requireLevel, but only if needs reports that the request uses the level.
+// It skips that parsing once the level is in effect.
+func (c *Control) requireLevelIf(ctx context.Context, level uint32, needs func(body []byte) bool, body []byte) error {
+	if c.cfg.FSM.Store().Features() >= level || !needs(body) {
+		return nil
+	}
+	return c.requireLevel(ctx, level)
 }
 
 // raise raises the level to the highest that all quorum members support. It fails if that is
@@ -77,6 +91,7 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 	if err := c.checkNoneBehind(levels, need); err != nil {
 		return err
 	}
+
 	var unreachable []string
 	lowest := c.cfg.Level()
 	for id, level := range levels {
@@ -85,14 +100,17 @@ func (c *Control) raise(ctx context.Context, need uint32) error {
 		}
 		lowest = min(lowest, level)
 	}
-	slices.Sort(unreachable)
-	switch {
-	case len(unreachable) > 0:
-		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which cannot be confirmed: no response from voter %s",
-			need, strings.Join(unreachable, ", ")).WithHint("start fleet on %s, then try again", strings.Join(unreachable, ", "))
-	case lowest < need:
+	if len(unreachable) > 0 {
+		slices.Sort(unreachable)
+		names := strings.Join(unreachable, ", ")
+		return fleet.Errorf(fleet.Conflict,
+			"this requires feature level %d, which cannot be confirmed: no response from voter %s", need, names).
+			WithHint("start fleet on %s, then try again", names)
+	}
+	if lowest < need {
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, but this host supports level %d", need, lowest)
 	}
+
 	a, err := c.Propose(ctx, &entry.Features{Stamp: c.cfg.Now().UnixNano(), Level: lowest})
 	if err != nil {
 		return err
@@ -117,9 +135,11 @@ func (c *Control) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) e
 	if len(behind) == 0 {
 		return nil
 	}
+
 	slices.Sort(behind)
 	names := strings.Join(behind, ", ")
-	return fleet.Errorf(fleet.Conflict, "this requires feature level %d, which is not supported by the release on voter %s", need, names).
+	return fleet.Errorf(fleet.Conflict,
+		"this requires feature level %d, which is not supported by the release on voter %s", need, names).
 		WithHint("upgrade fleet on %s, then try again", names)
 }
 
@@ -137,16 +157,24 @@ func (c *Control) checkForwardable(ctx context.Context, operation string, body [
 }
 
 func needsRoleLevel(operation string, body []byte) bool {
+	switch operation {
+	case entry.KindSignal.Operation(), entry.KindCreateLease.Operation(), entry.KindRevokeLease.Operation():
+		return true
+	}
 	t, err := definition.ByOperation(operation)
 	if err != nil {
-		return operation == entry.KindSignal.Operation() || operation == entry.KindCreateLease.Operation() || operation == entry.KindRevokeLease.Operation() || entry.NeedsRoleLevel(body)
+		return entry.NeedsRoleLevel(body) // not a definition
 	}
+
 	var sent fleet.SignedDefine
 	if json.Unmarshal(body, &sent) != nil {
 		return false // the leader reports it
 	}
 	req, err := entry.ParseDefine(sent.Request)
-	return err == nil && (t.Level > 0 || req.NeedsRoleLevel())
+	if err != nil {
+		return false
+	}
+	return t.Level > 0 || req.NeedsRoleLevel()
 }
 
 // levels returns the feature level supported by each host in trust.json or the Raft
@@ -162,6 +190,7 @@ func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
+
 	levels := map[fleet.NodeID]uint32{}
 	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
 		switch id := ids[i]; {
@@ -189,10 +218,12 @@ func (c *Control) RaiseFeatures(ctx context.Context) {
 }
 
 func (c *Control) tryRaise(ctx context.Context) error {
-	committed, lowest := c.cfg.FSM.Store().Features(), c.cfg.Level()
+	committed := c.cfg.FSM.Store().Features()
+	lowest := c.cfg.Level()
 	if lowest <= committed {
 		return nil
 	}
+
 	levels, err := c.levels(ctx)
 	if err != nil {
 		return err

@@ -20,11 +20,16 @@ func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]by
 	if _, err := entry.ParseRotateGossipKey(body); err != nil {
 		return nil, err
 	}
+
 	key := make([]byte, entry.GossipKeySize)
 	rand.Read(key)
 	keys, err := proposeAs[*state.GossipKeys](ctx, c, &entry.GossipKey{
-		Stamp: c.cfg.Now().UnixNano(), Step: entry.GossipKeyMade, Version: c.cfg.FSM.Store().GossipKeys().Version, Key: key,
-		Request: body, Proof: proof,
+		Stamp:   c.cfg.Now().UnixNano(),
+		Step:    entry.GossipKeyMade,
+		Version: c.cfg.FSM.Store().GossipKeys().Version,
+		Key:     key,
+		Request: body,
+		Proof:   proof,
 	})
 	if err != nil {
 		return nil, err

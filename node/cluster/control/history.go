@@ -30,21 +30,26 @@ func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invo
 	if digest == cmd.History.Digest {
 		return rows, nil
 	}
+
 	b, err := c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
 	if err != nil { // missing, or corrupt and now deleted
 		if err := c.FetchHistory(ctx, cmd); err != nil {
 			return nil, err
 		}
-		if b, err = c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory); err != nil {
+		b, err = c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if rows, err = entry.ParseHistory(b, cmd); err != nil {
+	rows, err = entry.ParseHistory(b, cmd)
+	if err != nil {
 		return nil, err
 	}
+
 	c.history.mu.Lock()
 	defer c.history.mu.Unlock()
-	c.history.digest, c.history.rows = cmd.History.Digest, rows
+	c.history.digest = cmd.History.Digest
+	c.history.rows = rows
 	return rows, nil
 }
 
@@ -52,7 +57,8 @@ func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invo
 func (c *Control) ForgetHistory() {
 	c.history.mu.Lock()
 	defer c.history.mu.Unlock()
-	c.history.digest, c.history.rows = fleet.Digest{}, nil
+	c.history.digest = fleet.Digest{}
+	c.history.rows = nil
 }
 
 // FetchHistory copies a command's archive from another quorum member.
@@ -67,12 +73,15 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 			targets = append(targets, rpc.QuorumHost(s.ID))
 		}
 	}
+
 	failures := c.fetchAny(ctx, c.cfg.Histories, (*blob.Store).Create, targets, cmd.History.Digest)
 	if c.cfg.Histories.Has(cmd.History.Digest) {
 		return nil
 	}
+
 	err = cmp.Or(errors.Join(failures...), errors.New("no other voter"))
-	return fleet.Errorf(fleet.Unavailable, "the per-host results of command %s are archived, and no reachable voter has the archive: %w", cmd.ID, err).
+	return fleet.Errorf(fleet.Unavailable,
+		"the per-host results of command %s are archived, and no reachable voter has the archive: %w", cmd.ID, err).
 		WithHint("start the offline voters; fleet command ls shows how many hosts succeeded, and a backup from that time contains the details")
 }
 

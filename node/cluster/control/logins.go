@@ -19,9 +19,10 @@ import (
 // Login commits a login that k voters have signed.
 func (c *Control) Login(ctx context.Context, e *entry.Login) error {
 	body, err := entry.Encode(e)
-	if err == nil {
-		_, err = c.route(ctx, opLogin, body, nil)
+	if err != nil {
+		return err
 	}
+	_, err = c.route(ctx, opLogin, body, nil)
 	return err
 }
 
@@ -43,8 +44,10 @@ func checkProvider(v state.View, content []byte, stamp int64) error {
 		return err
 	}
 	for _, g := range p.Groups {
-		if i := slices.IndexFunc(g.Roles, func(role string) bool { return v.RulesAt(role, state.Present) == nil }); i >= 0 {
-			return fleet.Errorf(fleet.NotFound, "role %q not found", g.Roles[i]).WithHint("list them with: fleet role ls")
+		for _, role := range g.Roles {
+			if v.RulesAt(role, state.Present) == nil {
+				return fleet.Errorf(fleet.NotFound, "role %q not found", role).WithHint("list them with: fleet role ls")
+			}
 		}
 	}
 	return ProviderProblem(v, p, stamp)
@@ -52,6 +55,15 @@ func checkProvider(v state.View, content []byte, stamp int64) error {
 
 // ProviderProblem reports that a provider's secret is missing, or that a console cannot issue its logins.
 func ProviderProblem(v state.View, p *fleet.IdentityProvider, stamp int64) error {
+	if p.OIDC != nil {
+		_, err := FindSecret(v, p.OIDC.ClientSecret)
+		return err
+	}
+	secret, err := FindSecret(v, p.LDAP.BindPassword)
+	if err != nil {
+		return err
+	}
+
 	var roles []string
 	for _, g := range p.Groups {
 		for _, role := range g.Roles {
@@ -60,17 +72,13 @@ func ProviderProblem(v state.View, p *fleet.IdentityProvider, stamp int64) error
 			}
 		}
 	}
-	if p.OIDC != nil {
-		_, err := FindSecret(v, p.OIDC.ClientSecret)
-		return err
-	}
-	secret, err := FindSecret(v, p.LDAP.BindPassword)
+
 	for _, name := range p.LDAP.Consoles {
-		if err == nil {
-			err = checkConsole(v, fleet.OperatorName(name), roles, secret, stamp)
+		if err := checkConsole(v, fleet.OperatorName(name), roles, secret, stamp); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // checkConsole requires an operator who can issue leases with each role, and read a secret.
@@ -80,10 +88,12 @@ func checkConsole(v state.View, name fleet.OperatorName, roles []string, secret 
 		return fleet.Errorf(fleet.NotFound, "operator %q, the console, does not exist, has expired or has no key", name).
 			WithHint("add it with the mapped roles and one that has CreateLease: fleet operator add %s --role ROLE --new console.key", name)
 	}
+
 	may := policy.Of(v.WithRules(o, state.Present))
 	lacking := func(what, role string) error {
+		suggested := append(slices.Clip(o.Roles), role)
 		return fleet.Errorf(fleet.Invalid, "operator %q, the console, lacks %s", name, what).
-			WithHint("add a role: fleet operator put %s --role %s", name, strings.Join(append(slices.Clip(o.Roles), role), ","))
+			WithHint("add a role: fleet operator put %s --role %s", name, strings.Join(suggested, ","))
 	}
 	switch {
 	case !may.Has(ops.CreateLease.Name):
@@ -91,6 +101,8 @@ func checkConsole(v state.View, name fleet.OperatorName, roles []string, secret 
 	case secret != nil && !may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: secret.Name}):
 		return lacking("GetSecrets for "+secret.Name, "ROLE")
 	}
+
+	// Each login is a lease from the console, so it cannot have more permissions than the console.
 	for _, role := range roles {
 		login := v.WithRules(&fleet.Operator{Roles: []string{role}, Parent: name}, state.Present)
 		if role == policy.Admin {
@@ -109,13 +121,22 @@ func FindSecret(v state.View, field string) (*Secret, error) {
 	if name == "" {
 		return nil, nil //nolint:nilnil // no secret is needed
 	}
-	if other := definition.OtherSpelling(name); v.Newest(definition.Parameter, name) == nil && v.Newest(definition.Parameter, other) != nil {
-		name = other
-	}
+
+	name = storedSpelling(v, name)
 	if v.Newest(definition.Parameter, name) == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "the secret parameter %s does not exist", name).WithHint("store it with: fleet param put %s --secret", name)
+		return nil, fleet.Errorf(fleet.NotFound, "the secret parameter %s does not exist", name).
+			WithHint("store it with: fleet param put %s --secret", name)
 	}
 	return secretVersion(v, name, selector)
+}
+
+// storedSpelling returns the other spelling of a parameter's name if only that exists, or else name.
+func storedSpelling(v state.View, name string) string {
+	other := definition.OtherSpelling(name)
+	if v.Newest(definition.Parameter, name) == nil && v.Newest(definition.Parameter, other) != nil {
+		return other
+	}
+	return name
 }
 
 func secretVersion(v state.View, name, selector string) (*Secret, error) {
@@ -127,5 +148,5 @@ func secretVersion(v state.View, name, selector string) (*Secret, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "parameter %s is not a secret", name).
 			WithHint("remove it, and store it again with: fleet param put --secret %s", name)
 	}
-	return &Secret{name, version}, nil
+	return &Secret{Name: name, Version: version}, nil
 }

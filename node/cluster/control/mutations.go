@@ -69,11 +69,10 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 	if err != nil {
 		return nil, err
 	}
-	if entry.NeedsRoleLevel(body) {
-		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
-			return nil, err
-		}
+	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+		return nil, err
 	}
+
 	tags := req.Tags
 	if old := c.cfg.FSM.Store().Node(fleet.NodeID(req.Replaces)); old != nil { // the new host inherits the old host's labels
 		for key, value := range old.Labels {
@@ -83,11 +82,13 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 	if err := c.mayLabel(proof, tags, true); err != nil {
 		return nil, err
 	}
+
 	done, err := c.refuseMember(ctx, fleet.NodeID(req.Replaces))
 	if err != nil {
 		return nil, err
 	}
 	defer done()
+
 	activation, err := proposeAs[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.creation(body, proof)})
 	if err != nil {
 		return nil, err
@@ -137,30 +138,18 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.mayRunSomewhere(req, proof); err != nil {
 		return nil, err
 	}
+
 	earlier, id, err := commandFor(c.cfg.FSM.Store().Snapshot().View, proof)
 	if err != nil {
 		return nil, err
-	} else if earlier != nil {
+	}
+	if earlier != nil { // a repeated request
 		return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(earlier)})
 	}
-	if c.cfg.FSM.Store().Features() < entry.RoleLevel && entry.NeedsRoleLevel(body) {
-		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
-			return nil, err
-		}
-	}
-	if c.cfg.FSM.Store().Features() < entry.DestinationLevel && entry.NeedsDestinationLevel(body) {
-		if err := c.requireLevel(ctx, entry.DestinationLevel); err != nil {
-			return nil, err
-		}
-	}
-	if c.cfg.FSM.Store().Features() < entry.PatchRunLevel && entry.NeedsPatchRunLevel(body) {
-		if err := c.requireLevel(ctx, entry.PatchRunLevel); err != nil {
-			return nil, err
-		}
-	}
-	if err := c.requireAccessLevel(ctx, body); err != nil {
+	if err := c.requireCommandLevels(ctx, body); err != nil {
 		return nil, err
 	}
+
 	content, version, err := c.documentOf(req)
 	if err != nil {
 		return nil, err
@@ -176,7 +165,13 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkSecrets(req, doc, proof); err != nil {
 		return nil, err
 	}
-	e := &entry.SendCommand{Authority: c.authority(body, proof), Document: content, Version: version, ExecutionSeconds: uint32(seconds)}
+
+	e := &entry.SendCommand{
+		Authority:        c.authority(body, proof),
+		Document:         content,
+		Version:          version,
+		ExecutionSeconds: uint32(seconds),
+	}
 	e.ID = id
 	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
 		return nil, err
@@ -184,12 +179,28 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkPatchSteps(req, doc, e); err != nil {
 		return nil, err
 	}
+
 	cmd, err := proposeAs[*fleet.Command](ctx, c, e)
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("command accepted", "command", cmd.ID, "document", cmd.DocumentName, "operator", cmd.Operator, "targets", len(cmd.Targets))
+	c.cfg.Logger.Info("command accepted",
+		"command", cmd.ID, "document", cmd.DocumentName, "operator", cmd.Operator, "targets", len(cmd.Targets))
 	return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(cmd)})
+}
+
+// requireCommandLevels requires the feature levels that a SendCommand request uses.
+func (c *Control) requireCommandLevels(ctx context.Context, body []byte) error {
+	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+		return err
+	}
+	if err := c.requireLevelIf(ctx, entry.DestinationLevel, entry.NeedsDestinationLevel, body); err != nil {
+		return err
+	}
+	if err := c.requireLevelIf(ctx, entry.PatchRunLevel, entry.NeedsPatchRunLevel, body); err != nil {
+		return err
+	}
+	return c.requireAccessLevel(ctx, body)
 }
 
 func (c *Control) cancelCommand(ctx context.Context, body, proof []byte) ([]byte, error) {
@@ -216,25 +227,33 @@ func (c *Control) enrol(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	body := &entry.Enrol{Stamp: c.cfg.Now().UnixNano(), Request: request}
+
 	// A retry gets the existing row; only actual changes are written to the log.
-	if row := c.cfg.FSM.Store().NodeByKey(p.Key); row != nil && row.Address == p.Address {
+	row := c.cfg.FSM.Store().NodeByKey(p.Key)
+	if row != nil && row.Address == p.Address {
+		// The dry run verifies the request, which Apply will not see.
 		if a := c.cfg.FSM.Try(body); a.Err != nil {
 			return nil, a.Err
 		}
 		return wire.Marshal(row)
-	} else if a := c.cfg.FSM.Store().Activation(p.Activation); row == nil && a != nil {
-		if a.Replaces != "" {
-			done, err := c.refuseMember(ctx, a.Replaces)
+	}
+
+	activation := c.cfg.FSM.Store().Activation(p.Activation)
+	if row == nil && activation != nil {
+		if activation.Replaces != "" {
+			done, err := c.refuseMember(ctx, activation.Replaces)
 			if err != nil {
 				return nil, err
 			}
 			defer done()
-		} else if p.Name == "" && a.DefaultName == "" {
+		} else if p.Name == "" && activation.DefaultName == "" {
 			// The name would default to the ID, so make the host supply a better one.
-			return nil, fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName, "the host has no name, and activation %s has no default name", a.ID).
+			return nil, fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName,
+				"the host has no name, and activation %s has no default name", activation.ID).
 				WithHint("specify one with --node-name NAME")
 		}
 	}
+
 	node, err := proposeAs[*fleet.Node](ctx, c, body)
 	if err != nil {
 		return nil, err
@@ -255,9 +274,13 @@ func (c *Control) changeAddress(ctx context.Context, change []byte) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	if row := c.cfg.FSM.Store().Node(p.Node); row != nil && row.Address == p.Address && p.Verify(row.Key) == nil {
+
+	// An unchanged address needs no log entry.
+	row := c.cfg.FSM.Store().Node(p.Node)
+	if row != nil && row.Address == p.Address && p.Verify(row.Key) == nil {
 		return wire.Marshal(row)
 	}
+
 	node, err := proposeAs[*fleet.Node](ctx, c, &entry.Address{Stamp: c.cfg.Now().UnixNano(), Request: change})
 	if err != nil {
 		return nil, err

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
@@ -53,35 +52,33 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	if err != nil {
 		return nil, err
 	}
-	if v.Features() < entry.PatchLevel && (slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)) {
-		return nil, window.In("On", entry.ErrPatchLevel)
+	if err := checkNotificationLevel(v.Features(), n, content); err != nil {
+		return nil, err
 	}
-	if v.Features() < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
-		return nil, window.In("On", entry.ErrPatchLevel)
-	}
-	if v.Features() < entry.SinkLevel && entry.NeedsSinkLevel(content) {
-		return nil, entry.ErrPatchLevel
-	}
+
 	may := policy.Of(owner)
 	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
 		return nil, policy.Denied("its owner %s needs %s on all hosts to upload recordings", owner.Name, policy.ReplaySession)
 	}
-	if !slices.ContainsFunc([]string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadParameters}, may.Has) {
+	eventPermissions := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadParameters}
+	if !slices.ContainsFunc(eventPermissions, may.Has) {
 		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)
 	}
+
+	readable := func(name string) bool { return may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name}) }
 	p := &PermittedNotification{Notification: n, Owner: owner, Secrets: map[string]Secret{}}
 	for _, field := range notification.SecretFields(n) {
 		name, selector := fleet.CutSelector(notification.SecretName(*field))
 		if name == "" {
 			continue
 		}
-		readable := func(name string) bool { return may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name}) }
-		if other := definition.OtherSpelling(name); v.Newest(definition.Parameter, name) == nil && v.Newest(definition.Parameter, other) != nil && readable(other) {
-			name = other
+		if stored := storedSpelling(v, name); readable(stored) {
+			name = stored
 		}
 		if !readable(name) {
 			return nil, policy.Denied("its owner %s may not read the secret %s: that requires GetSecrets", owner.Name, name)
 		}
+
 		secret, err := secretVersion(v, name, selector)
 		if err != nil {
 			return nil, err
@@ -89,4 +86,19 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 		p.Secrets[*field] = *secret
 	}
 	return p, nil
+}
+
+// checkNotificationLevel rejects events and sinks that require a higher feature level.
+func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
+	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
+	if level < entry.PatchLevel && patchEvents {
+		return window.In("On", entry.ErrPatchLevel)
+	}
+	if level < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
+		return window.In("On", entry.ErrPatchLevel)
+	}
+	if level < entry.SinkLevel && entry.NeedsSinkLevel(content) {
+		return entry.ErrPatchLevel
+	}
+	return nil
 }

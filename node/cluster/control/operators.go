@@ -35,10 +35,8 @@ func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	if entry.NeedsRoleLevel(body) {
-		if err := c.requireLevel(ctx, entry.RoleLevel); err != nil {
-			return nil, err
-		}
+	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+		return nil, err
 	}
 	return c.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
 }
@@ -71,7 +69,12 @@ func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byt
 // OperatorView returns the API representation of an operator.
 func OperatorView(o *fleet.Operator) fleet.OperatorView {
 	v := fleet.OperatorView{
-		Name: o.Name, Keys: []string{}, May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Roles, Service: o.Service(),
+		Name:    o.Name,
+		Keys:    []string{}, // empty lists are encoded as [], not null
+		May:     append([]string{}, o.May...),
+		Created: fleet.InstantOf(o.Created),
+		Roles:   o.Roles,
+		Service: o.Service(),
 	}
 	if o.Until != 0 {
 		v.Until = fleet.InstantOf(o.Until)

@@ -15,11 +15,15 @@ func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
 	if err != nil {
 		c.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
 	}
+
 	var others []*rpc.PresenceResponse
 	var asked sync.WaitGroup
 	asked.Go(func() { others = askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) })
+
+	// Merge this voter's heartbeats while the calls are in flight.
 	var all presence.Merger
 	all.Add(c.cfg.Self, c.cfg.Presence())
+
 	asked.Wait()
 	for i, resp := range others {
 		if resp != nil {

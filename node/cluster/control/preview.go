@@ -22,28 +22,55 @@ var previewable = []string{
 
 // Preview runs the handlers of changes on a copy of this voter's state, for a principal whom the
 // caller has authenticated. If a change is rejected, after has only the earlier ones.
-func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID, changes []fleet.ProposedChange) (before, after *state.Store, _ error) {
+func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
+	changes []fleet.ProposedChange) (before, after *state.Store, _ error) {
 	draft := &Control{cfg: c.cfg, membership: make(chan struct{}, 1)}
-	draft.cfg.FSM, draft.cfg.Logger = c.cfg.FSM.Draft(), slog.New(slog.DiscardHandler)
-	before, after = draft.cfg.FSM.Store().Snapshot(), draft.cfg.FSM.Store()
+	draft.cfg.FSM = c.cfg.FSM.Draft()
+	draft.cfg.Logger = slog.New(slog.DiscardHandler)
+	after = draft.cfg.FSM.Store() // changes as the handlers run
+	before = after.Snapshot()
+
 	throwaway, err := identity.GenerateKey() // a proof needs a signature to be well-formed
-	for i := 0; err == nil && i < len(changes); i++ {
-		change := &changes[i]
-		p := identity.Proof{Fleet: before.Fleet().ID, Operator: by, Key: key, Operation: change.Operation, NotAfter: c.cfg.Now().UnixNano()}
-		rand.Read(p.Nonce[:])
-		switch t, other := definition.ByOperation(change.Operation); {
-		case ctx.Err() != nil:
-			err = context.Cause(ctx)
-		case other == nil:
-			_, err = draft.define(ctx, t, change.Body, identity.SignProof(throwaway, p))
-		case !slices.Contains(previewable, change.Operation):
-			err = fleet.Errorf(fleet.Invalid, "the operation %.64q has no preview", change.Operation)
-		default:
-			proof := identity.SignProof(throwaway, p)
-			if err = draft.authenticate(change.Operation, change.Body, proof); err == nil {
-				_, err = mutations[change.Operation](draft, ctx, change.Body, proof)
-			}
+	if err != nil {
+		return before, after, err
+	}
+
+	for _, change := range changes {
+		if ctx.Err() != nil {
+			return before, after, context.Cause(ctx)
+		}
+
+		proof := identity.Proof{
+			Fleet:     before.Fleet().ID,
+			Operator:  by,
+			Key:       key,
+			Operation: change.Operation,
+			NotAfter:  c.cfg.Now().UnixNano(),
+		}
+		rand.Read(proof.Nonce[:])
+		if err := draft.previewChange(ctx, change, throwaway, proof); err != nil {
+			return before, after, err
 		}
 	}
-	return before, after, err
+	return before, after, nil
+}
+
+// previewChange runs the handler of one change. c must have a draft state.
+func (c *Control) previewChange(ctx context.Context, change fleet.ProposedChange, key identity.PrivateKey,
+	unsigned identity.Proof) error {
+	if t, err := definition.ByOperation(change.Operation); err == nil {
+		_, err = c.define(ctx, t, change.Body, identity.SignProof(key, unsigned))
+		return err
+	}
+	if !slices.Contains(previewable, change.Operation) {
+		return fleet.Errorf(fleet.Invalid, "the operation %.64q has no preview", change.Operation)
+	}
+
+	proof := identity.SignProof(key, unsigned)
+	if err := c.authenticate(change.Operation, change.Body, proof); err != nil {
+		return err
+	}
+	mutation := mutations[change.Operation]
+	_, err := mutation(c, ctx, change.Body, proof)
+	return err
 }

@@ -16,6 +16,9 @@ import (
 // like any other blob.
 const maxPrograms = 4
 
+// programCopies is how many voters store an uploaded binary.
+const programCopies = 2
+
 // copyGrace plus fleet.BinaryTime is the timeout for copying a binary to another voter.
 const copyGrace = 45 * time.Second
 
@@ -36,29 +39,26 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 	if err := c.storeProgram(d, size, body); err != nil {
 		return 0, err
 	}
-	servers, err := c.cfg.Quorum.Servers()
+
+	voters, err := c.currentVoters()
 	if err != nil {
 		return 0, err
 	}
-	required, voters := 0, []fleet.NodeID{}
-	for _, s := range servers {
-		switch {
-		case !s.Voter:
-		case s.ID == c.cfg.Self:
-			copies++
-			required++
-		default:
-			voters = append(voters, s.ID)
-			required++
-		}
+	required := min(programCopies, len(voters))
+	if slices.Contains(voters, c.cfg.Self) {
+		copies++
 	}
-	required = min(2, required)
+
 	var failures []error
 	rejected := 0
 	for _, v := range voters {
 		if copies >= required {
 			break
 		}
+		if v == c.cfg.Self {
+			continue
+		}
+
 		copyCtx, cancel := context.WithTimeout(ctx, copyGrace+fleet.BinaryTime(size))
 		err := c.cfg.Spread(copyCtx, v, d)
 		cancel()
@@ -72,15 +72,18 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 		}
 		copies++
 	}
-	if copies < required && rejected == len(failures) {
+	if copies >= required {
+		return copies, nil
+	}
+
+	if rejected == len(failures) {
 		// Retrying cannot help. A copy left here would make the next attempt skip the upload.
 		failures = append(failures, c.removeProgram(d))
-		return 0, fleet.Errorf(fleet.TooLarge, "no second voter can store the binary: %w", errors.Join(failures...)).WithHint(noRoomHint)
+		return 0, fleet.Errorf(fleet.TooLarge, "no second voter can store the binary: %w", errors.Join(failures...)).
+			WithHint(noRoomHint)
 	}
-	if copies < required {
-		return copies, fleet.Errorf(fleet.Unavailable, "the binary is stored on %d voters, but %d are required: %w", copies, required, errors.Join(failures...))
-	}
-	return copies, nil
+	return copies, fleet.Errorf(fleet.Unavailable, "the binary is stored on %d voters, but %d are required: %w",
+		copies, required, errors.Join(failures...))
 }
 
 // storeProgram stores an upload. It drains the body even if the binary is already stored,
@@ -91,20 +94,27 @@ func (c *Control) storeProgram(d fleet.Digest, size int64, body io.Reader) error
 		_, err := io.Copy(io.Discard, body)
 		return uploadError(err)
 	}
-	if !c.cfg.Blobs.Fits(size, false) { // before any output is evicted for it
-		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", c.cfg.FSM.Store().NodeName(c.cfg.Self), size).WithHint(noRoomHint)
+
+	// Check this before any output is evicted to make room.
+	if !c.cfg.Blobs.Fits(size, false) {
+		self := c.cfg.FSM.Store().NodeName(c.cfg.Self)
+		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", self, size).WithHint(noRoomHint)
 	}
+
 	w, err := c.cfg.Blobs.Create(size)
 	if err != nil {
 		return err
 	}
 	n, err := io.Copy(w, body)
-	if err = uploadError(err); err == nil && (n != size || w.Digest() != d) {
+	if err != nil {
+		err = uploadError(err)
+	} else if n != size || w.Digest() != d {
 		err = fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
 	}
 	if err != nil {
 		return errors.Join(err, w.Abort())
 	}
+
 	if _, err := w.Commit(); err != nil {
 		return err
 	}
@@ -132,10 +142,13 @@ func (c *Control) pinProgram(d fleet.Digest) {
 	p := &c.programs
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if i := slices.Index(p.pinned, d); i >= 0 {
+		// It is already pinned, and now counts as the newest.
 		p.pinned = append(slices.Delete(p.pinned, i, i+1), d)
 		return
 	}
+
 	if !c.cfg.Blobs.Pin(d) {
 		return // just evicted; it is uploaded again when found missing
 	}

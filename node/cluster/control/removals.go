@@ -24,6 +24,7 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 		return nil, err
 	}
 	defer done()
+
 	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
@@ -47,6 +48,7 @@ func (c *Control) leave(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer done()
+
 	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.Leave{Stamp: c.cfg.Now().UnixNano(), Request: request})
 	if err != nil {
 		return nil, err
@@ -63,9 +65,11 @@ func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(
 	if n == nil {
 		return func() {}, nil // Apply reports the unknown host
 	}
-	if done, err = c.lockMembership(ctx); err != nil {
+	done, err = c.lockMembership(ctx)
+	if err != nil {
 		return nil, err
 	}
+
 	servers, err := c.cfg.Quorum.Servers()
 	if err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id }) {
 		err = raftfsm.VoterRemovalError(n)

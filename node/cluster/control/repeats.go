@@ -20,6 +20,7 @@ func commandFor(v state.View, proof []byte) (earlier *fleet.Command, id string, 
 	if err != nil {
 		return nil, "", err
 	}
+
 	prefix := fleet.DerivedID(string(p.Operator), string(p.Nonce[:]))[:derivedPrefix]
 	for _, row := range v.RequestsBelow(entry.KindSendCommand, prefix) {
 		first, err := identity.ParseProof(row.Proof)
@@ -29,8 +30,11 @@ func commandFor(v state.View, proof []byte) (earlier *fleet.Command, id string, 
 		if first.Operator != p.Operator || first.Nonce != p.Nonce {
 			continue
 		}
-		if earlier = v.Command(fleet.CommandID(row.Object)); earlier == nil || first.Body != p.Body {
-			return nil, "", fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused, "the nonce of this request was used for another request")
+
+		earlier = v.Command(fleet.CommandID(row.Object))
+		if earlier == nil || first.Body != p.Body {
+			return nil, "", fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
+				"the nonce of this request was used for another request")
 		}
 		return earlier, "", nil
 	}

@@ -22,12 +22,14 @@ func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, 
 	if err := wire.StrictJSON(body, &req); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
+
 	key := c.cfg.FSM.Store().SecretKey()
 	if key == nil || int64(key.N) == int64(req.After) {
-		var err error
-		if key, err = c.cfg.NextSecretKey(ctx); err != nil {
+		next, err := c.cfg.NextSecretKey(ctx)
+		if err != nil {
 			return nil, err
 		}
+		key = next
 	}
 	return json.Marshal(fleet.RotateSecretKeyResult{Number: int(key.N)})
 }
@@ -38,9 +40,13 @@ func (c *Control) checkEncryptionKey(name string, attributes map[string]string) 
 	if attributes[definition.ParameterType] != definition.TypeSecureString {
 		return nil
 	}
+
 	store := c.cfg.FSM.Store().Snapshot()
-	if key := store.SecretKey(); key == nil || attributes[definition.ParameterKey] != fmt.Sprint(key.N) || store.SecretKeyDue() {
-		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeOldSecretKey, "%s is encrypted with secret key %.20s, which is not the latest", name, attributes[definition.ParameterKey]).
+	latest := store.SecretKey()
+	used := attributes[definition.ParameterKey]
+	if latest == nil || used != fmt.Sprint(latest.N) || store.SecretKeyDue() {
+		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeOldSecretKey,
+			"%s is encrypted with secret key %.20s, which is not the latest", name, used).
 			WithHint("encrypt it again with: fleet param put %s --secret", name)
 	}
 	return nil
@@ -54,40 +60,60 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 	if err != nil {
 		return err
 	}
-	store, may := c.cfg.FSM.Store(), policy.Of(operator)
+
+	store := c.cfg.FSM.Store()
+	may := policy.Of(operator)
 	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
 		if d.Newest().Removed || may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
 			continue
 		}
-		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
+		grant, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
 		if err != nil {
 			return err
 		}
-		for _, r := range g.Readers {
-			who := ""
-			if joins && len(r.Labels) == 0 {
-				who = "every host that joins"
+
+		for _, reader := range grant.Readers {
+			hosts := selectedBy(reader, tags, joins)
+			if hosts == "" {
+				continue
 			}
-			for _, tag := range tags {
-				if value, ok := r.Labels[tag.Key]; ok && value == tag.Value {
-					who = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
-				}
+			if operator.Limited() && hasRoot(may, reader, tags) {
+				continue
 			}
-			if who != "" && (!operator.Limited() || !hasRoot(may, r, tags)) {
-				path := d.Name
-				if !may.Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
-					path = "parameters outside your roles"
-				}
-				hint := "ask an operator who has the permission GetSecrets"
-				if operator.Limited() {
-					hint = "this requires a role with GetSecrets for those parameters, or one that allows any command as root on those hosts"
-				}
-				return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not", who, path, operator.Name).
-					WithHint("%s", hint)
-			}
+			return labelDenied(operator, hosts, d.Name)
 		}
 	}
 	return nil
+}
+
+// selectedBy describes the hosts that the tags could add to a grant's reader, or returns "". One
+// matching label is enough, because a host may already have the others.
+func selectedBy(reader fleet.Reader, tags []entry.Tag, joins bool) (hosts string) {
+	if joins && len(reader.Labels) == 0 {
+		return "every host that joins"
+	}
+	for _, tag := range tags {
+		if value, ok := reader.Labels[tag.Key]; ok && value == tag.Value {
+			hosts = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
+		}
+	}
+	return hosts
+}
+
+// labelDenied returns the error for a label that would let hosts read the secrets below path.
+func labelDenied(operator *fleet.Operator, hosts, path string) error {
+	// Do not reveal the names of parameters that the operator cannot list.
+	if !policy.Of(operator).Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
+		path = "parameters outside your roles"
+	}
+
+	hint := "ask an operator who has the permission GetSecrets"
+	if operator.Limited() {
+		hint = "this requires a role with GetSecrets for those parameters, or one that allows any command as root on those hosts"
+	}
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not",
+		hosts, path, operator.Name).
+		WithHint("%s", hint)
 }
 
 // hasRoot reports whether the permissions allow running any command as root on the hosts that
@@ -115,6 +141,7 @@ func (c *Control) mayGrant(item *entry.DefineItemV1, content, proof []byte) erro
 	if err := policy.Of(operator).Check(read); err != nil {
 		return err
 	}
+
 	g, err := definition.ParseGrant(content)
 	if err != nil {
 		return err
@@ -125,7 +152,9 @@ func (c *Control) mayGrant(item *entry.DefineItemV1, content, proof []byte) erro
 			return err
 		}
 	}
-	if owner := c.cfg.FSM.Store().ServiceAccountAt(fleet.OperatorName(item.Attributes[fleet.OwnerAttribute]), state.Present); owner != nil {
+
+	ownerName := fleet.OperatorName(item.Attributes[fleet.OwnerAttribute])
+	if owner := c.cfg.FSM.Store().ServiceAccountAt(ownerName, state.Present); owner != nil {
 		return policy.Of(owner).Check(read)
 	}
 	return nil // Apply rejects an unknown owner

@@ -24,8 +24,11 @@ func checkSnapshot(v state.View, name string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	if old, err := snapshot.Parse(currentContent(v, fleet.SnapshotType, name)); err == nil && !old.SameFiles(s) {
-		return fleet.Errorf(fleet.Invalid, "snapshot %s exists with other files, and they cannot change", name).WithHint("choose another name")
+
+	old, err := snapshot.Parse(currentContent(v, fleet.SnapshotType, name))
+	if err == nil && !old.SameFiles(s) {
+		return fleet.Errorf(fleet.Invalid, "snapshot %s exists with other files, and they cannot change", name).
+			WithHint("choose another name")
 	}
 	if currentContent(v, fleet.SnapshotLabelType, name) != nil {
 		return fleet.Errorf(fleet.Invalid, "%s is a snapshot label", name).WithHint("choose another name")
@@ -33,13 +36,15 @@ func checkSnapshot(v state.View, name string, content []byte) error {
 	return nil
 }
 
+// checkSnapshotLabel requires a label to point to a snapshot, and not to have the name of one.
 func checkSnapshotLabel(v state.View, name string, content []byte) error {
 	l, err := snapshot.ParseLabel(content)
 	switch {
 	case err != nil:
 		return err
 	case currentContent(v, fleet.SnapshotType, name) != nil:
-		return fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", name).WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
+		return fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", name).
+			WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
 	case currentContent(v, fleet.SnapshotType, l.Snapshot) == nil:
 		return fleet.Errorf(fleet.NotFound, "snapshot %q not found", l.Snapshot).WithHint("list them with: fleet snapshot ls")
 	}
@@ -57,15 +62,18 @@ func checkSnapshotRemoval(v state.View, name string) error {
 	return checkUnused(v, "snapshot", name)
 }
 
+// checkUnused returns an error if a host, window or association uses a snapshot or snapshot label.
 func checkUnused(v state.View, noun, name string) error {
 	if slices.ContainsFunc(v.Nodes(), func(n *fleet.Node) bool { return n.Labels[snapshot.HostLabel] == name }) {
 		return fleet.Errorf(fleet.Conflict, "hosts use the %s %s by default", noun, name).
 			WithHint("change their label first; list them with: fleet node ls --label %s=%s", snapshot.HostLabel, name)
 	}
+
 	for _, typ := range []string{fleet.WindowType, fleet.AssociationType} {
 		for _, d := range v.Definitions(typ, "", "", 0) {
 			if slices.Contains(snapshotsOf(typ, currentContent(v, typ, d.Name)), name) {
-				return fleet.Errorf(fleet.Conflict, "%s %s uses the %s %s", state.DefinitionNoun(typ), d.Name, noun, name).WithHint("change or remove it first")
+				return fleet.Errorf(fleet.Conflict, "%s %s uses the %s %s", state.DefinitionNoun(typ), d.Name, noun, name).
+					WithHint("change or remove it first")
 			}
 		}
 	}

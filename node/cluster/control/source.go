@@ -21,16 +21,20 @@ func sourceOf(ctx context.Context) string {
 
 // addSource puts the client's addresses into a signed entry or a login, once all voters can read them.
 func (c *Control) addSource(ctx context.Context, body entry.Body) {
-	level, claimed := c.cfg.FSM.Store().Features(), ""
+	level := c.cfg.FSM.Store().Features()
+	var claimed string
 	if level >= entry.PersonLevel {
 		claimed = clientaddr.From(ctx)
 	}
+
 	switch e := body.(type) {
 	case *entry.Login: // it has its Source already
 		e.Claimed = claimed
 	case interface{ Signed() *entry.Authority }:
 		if level >= entry.AuditLevel {
-			e.Signed().Source, e.Signed().Claimed = sourceOf(ctx), claimed
+			authority := e.Signed()
+			authority.Source = sourceOf(ctx)
+			authority.Claimed = claimed
 		}
 	}
 }

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"fleet/node/fleet"
@@ -18,17 +17,19 @@ func (c *Control) CopyHistory(ctx context.Context, cmd *fleet.Command, from flee
 
 // secureFiles has a future voter copy the files that only a leaving voter may have. New voters
 // otherwise do that in the background, which a second change can overtake.
-func (c *Control) secureFiles(ctx context.Context, now, next *identity.Trust) error {
-	leaving := slices.DeleteFunc(now.VoterIDs(), next.HasVoter)
-	if !slices.Contains(slices.Collect(maps.Values(c.Reachability(ctx, leaving))), true) {
-		return nil
+func (c *Control) secureFiles(ctx context.Context, current, next *identity.Trust) error {
+	leaving := slices.DeleteFunc(current.VoterIDs(), next.HasVoter)
+	reachable := c.Reachability(ctx, leaving)
+	if !slices.ContainsFunc(leaving, func(id fleet.NodeID) bool { return reachable[id] }) {
+		return nil // there is no voter to copy from
 	}
+
 	if next.HasVoter(c.cfg.Self) {
 		return c.cfg.TakeOver(ctx)
 	}
 	_, err := rpc.MethodTakeOver.Call(ctx, c.cfg.RPC, rpc.QuorumHost(next.Voters[0].Node), &rpc.Empty{})
 	if fleet.UnknownMethod.In(err) {
-		return nil
+		return nil // that voter runs an older release
 	}
 	return err
 }

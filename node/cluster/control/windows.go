@@ -16,26 +16,37 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// maxBacklog is how long ago the second run of a new schedule may have been due.
+const maxBacklog = 24 * time.Hour
+
 // ownerOf returns the owner of a new version. Call it before other checks, whose errors reveal
 // which objects exist.
 func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
-	owner, err := c.signer(proof)
-	if err == nil && owner.Limited() {
-		err = policy.Of(owner).Check(policy.Request{Operation: operation, Name: item.Name})
+	signer, err := c.signer(proof)
+	if err != nil {
+		return nil, err
 	}
-	if name := item.Attributes[fleet.OwnerAttribute]; name != "" && err == nil {
-		return raftfsm.CheckOwner(v, owner, name, c.cfg.Now().UnixNano())
+	if signer.Limited() {
+		if err := policy.Of(signer).Check(policy.Request{Operation: operation, Name: item.Name}); err != nil {
+			return nil, err
+		}
 	}
-	return owner, err
+
+	if name := item.Attributes[fleet.OwnerAttribute]; name != "" {
+		return raftfsm.CheckOwner(v, signer, name, c.cfg.Now().UnixNano())
+	}
+	return signer, nil
 }
 
 // checkWindow rejects a window that could not run now, before it is stored.
 func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
-	store, now := c.cfg.FSM.Store().Snapshot(), c.cfg.Now().UnixNano()
+	store := c.cfg.FSM.Store().Snapshot()
+	now := c.cfg.Now().UnixNano()
 	owner, err := c.ownerOf(store.View, policy.DefineWindow, item, proof)
 	if err != nil {
 		return err
 	}
+
 	w, err := window.Parse(content)
 	if err != nil {
 		return withField(err)
@@ -48,11 +59,17 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 	if err := derive.CheckSchedule(store.View, w.Schedule); err != nil {
 		return err
 	}
+
 	// Reject a schedule that starts far in the past. The voters would record every run since then
 	// as missed, which delays other windows.
-	if old := store.Window(item.Name); old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute] {
-		if second := calendar.Next(calendar.Next(since)); !second.IsZero() && c.cfg.Wall().Sub(second) > 24*time.Hour {
-			return fleet.Errorf(fleet.Invalid, "the schedule would count from %s, which is too far in the past: check the client's clock", since.UTC().Format(window.TimeLayout))
+	old := store.Window(item.Name)
+	newStart := old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute]
+	if newStart {
+		secondRun := calendar.Next(calendar.Next(since))
+		if !secondRun.IsZero() && c.cfg.Wall().Sub(secondRun) > maxBacklog {
+			return fleet.Errorf(fleet.Invalid,
+				"the schedule would count from %s, which is too far in the past: check the client's clock",
+				since.UTC().Format(window.TimeLayout))
 		}
 	}
 	return withField(derive.Check(store.View, w, owner))
@@ -79,6 +96,7 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	if err := c.checkSignal(ctx, req, body, proof); err != nil {
 		return nil, err
 	}
+
 	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
@@ -98,24 +116,46 @@ func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, pr
 	if err != nil {
 		return err
 	}
+
 	in := derive.Input{Time: c.cfg.Wall().UnixNano(), Stamp: c.cfg.Now().UnixNano()}
-	if in.Eligible, err = c.Eligible(ctx); err != nil {
+	in.Eligible, err = c.Eligible(ctx)
+	if err != nil {
 		return err
 	}
+
 	v := c.cfg.FSM.Store().Snapshot().View
-	if p, err := identity.ParseProof(proof); err != nil || v.Nonce(p.Key, p.Nonce) != nil { // a retried request gets its original response
+	p, err := identity.ParseProof(proof)
+	if err != nil {
 		return err
 	}
+	if v.Nonce(p.Key, p.Nonce) != nil {
+		return nil // a retried request gets its original response
+	}
+
 	if req.Action == fleet.SignalStart {
 		return withField(derive.CheckStart(v, req, by, in))
 	}
+	return checkApprovalSubject(v, req, by, in)
+}
+
+// checkApprovalSubject rejects an approval if what would run has changed since the approver saw
+// it. Any other problem is left to Apply.
+func checkApprovalSubject(v state.View, req *entry.SignalV1, by *fleet.Operator, in derive.Input) error {
 	row := v.Execution(req.ExecutionId)
 	if row == nil {
 		return nil
 	}
-	a := derive.Approval(v, row, in, true)
-	if a != nil && a.Waiting && a.Step == req.Step && raftfsm.MayAnswer(v, by, &row.Execution, &a.Approvers, state.Present) == nil && fleet.Sum([]byte(a.Subject)).String() != req.SHA256 {
-		return fleet.Errorf(fleet.Conflict, "what would run has changed since it was shown").WithHint("review it again: fleet approve %s", row.ID[:8])
+	approval := derive.Approval(v, row, in, true)
+	if approval == nil || !approval.Waiting || approval.Step != req.Step {
+		return nil
+	}
+	if raftfsm.MayAnswer(v, by, &row.Execution, &approval.Approvers, state.Present) != nil {
+		return nil
+	}
+
+	if fleet.Sum([]byte(approval.Subject)).String() != req.SHA256 {
+		return fleet.Errorf(fleet.Conflict, "what would run has changed since it was shown").
+			WithHint("review it again: fleet approve %s", row.ID[:8])
 	}
 	return nil
 }
