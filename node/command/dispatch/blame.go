@@ -41,6 +41,7 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 	now := d.cfg.Now()
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
+
 	b := d.blamed[f.Child]
 	if b == nil {
 		if len(d.blamed) >= maxBlamed {
@@ -50,16 +51,25 @@ func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
 		b = &Blame{Relay: f.Child}
 		d.blamed[f.Child] = b
 	}
-	if f.Reason != missedHosts || b.Command != command && now.Sub(b.At) < unfitTime {
+
+	firstMiss := b.Command == command || now.Sub(b.At) >= unfitTime
+	secondChance := f.Reason == missedHosts && firstMiss
+	if !secondChance {
 		b.unfitUntil = now.Add(unfitTime)
 	}
+
 	if b.Command != command {
 		d.cfg.Logger.Warn("relay failed, using another route", "relay", f.Child, "command", command, "reason", f.Reason,
 			"taken", f.Reassigned, "false", f.Invalid, "again", f.Duplicates)
 		b.Times++
 	}
-	b.Command, b.Reason, b.At = command, f.Reason, now
-	b.Reassigned, b.Invalid, b.Duplicates = b.Reassigned+f.Reassigned, b.Invalid+f.Invalid, b.Duplicates+f.Duplicates
+
+	b.Command = command
+	b.Reason = f.Reason
+	b.At = now
+	b.Reassigned += f.Reassigned
+	b.Invalid += f.Invalid
+	b.Duplicates += f.Duplicates
 }
 
 // persistentFailures is the number of affected commands at which a relay's failure is no
@@ -83,6 +93,7 @@ func (d *Dispatcher) Blamed() []Blame {
 	now := d.cfg.Now()
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
+
 	var all []Blame
 	for id, b := range d.blamed {
 		if now.Sub(b.At) > blamedTime {
@@ -91,6 +102,7 @@ func (d *Dispatcher) Blamed() []Blame {
 		}
 		all = append(all, *b)
 	}
+
 	slices.SortFunc(all, func(a, b Blame) int { return cmp.Compare(a.Relay, b.Relay) })
 	return all
 }

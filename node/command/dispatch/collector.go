@@ -74,8 +74,15 @@ func (c *collector) mark(cmd *fleet.Command, index uint32, reported fleet.Invoca
 	if cmd.Staged() {
 		delay = turnBatch // releasing other targets depends on this update
 	}
+
+	it := item{
+		command: cmd.ID,
+		attempt: cmd.Attempt,
+		row:     fleet.Invocation{Index: index, State: reported, Code: -1, Reason: why},
+		due:     c.cfg.Now().Add(delay),
+	}
 	select {
-	case c.in <- item{command: cmd.ID, attempt: cmd.Attempt, due: c.cfg.Now().Add(delay), row: fleet.Invocation{Index: index, State: reported, Code: -1, Reason: why}}:
+	case c.in <- it:
 	default:
 	}
 }
@@ -97,14 +104,23 @@ type waiting struct {
 	replies []chan<- commitResult
 }
 
+// supersedes reports whether a newly reported state replaces the one that is queued for a target.
+func supersedes(reported, queued fleet.InvocationState) bool {
+	finished := !queued.Final() && reported.Final()
+	started := queued == fleet.Staged && reported == fleet.InProgress
+	return finished || started
+}
+
 func (g group) put(it item) {
 	w := g[it.row.Index]
 	if w == nil {
 		w = &waiting{row: it.row, due: it.due}
 		g[it.row.Index] = w
-	} else if !w.row.State.Final() && it.row.State.Final() || w.row.State == fleet.Staged && it.row.State == fleet.InProgress {
-		w.row, w.due = it.row, it.due
+	} else if supersedes(it.row.State, w.row.State) {
+		w.row = it.row
+		w.due = it.due
 	}
+
 	w.urgent = w.urgent || it.urgent
 	if len(it.detail) > 0 && it.row.Detail == w.row.Detail {
 		w.detail = it.detail
@@ -128,10 +144,13 @@ func (b *backlog) put(it item) {
 		b.groups[key] = group{}
 	}
 	g := b.groups[key]
-	old := g[it.row.Index]
-	if old != nil {
-		b.rows, b.bytes = b.rows-1, b.bytes-len(old.detail)
+
+	// A row that is already queued is counted again below, after the merge.
+	if old := g[it.row.Index]; old != nil {
+		b.rows--
+		b.bytes -= len(old.detail)
 	}
+
 	if it.expected > 0 && b.rows+1 >= it.expected {
 		it.due = time.Time{}
 	}
@@ -143,13 +162,15 @@ func (b *backlog) count(w *waiting) {
 	if b.rows == 0 || w.due.Before(b.due) {
 		b.due = w.due
 	}
-	b.rows, b.bytes, b.urgent = b.rows+1, b.bytes+len(w.detail), b.urgent || w.urgent
+	b.rows++
+	b.bytes += len(w.detail)
+	b.urgent = b.urgent || w.urgent
 }
 
 // take removes up to maxGroups of the selected groups.
 func (b *backlog) take(which func(group) bool) map[shard]group {
 	batch := map[shard]group{}
-	*b = backlog{groups: b.groups}
+	*b = backlog{groups: b.groups} // the totals are rebuilt from the groups that stay
 	for key, g := range b.groups {
 		if len(batch) < maxGroups && which(g) {
 			batch[key] = g
@@ -173,6 +194,7 @@ func (c *collector) run(ctx context.Context) {
 			g.answer(commitResult{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
 		}
 	}()
+
 	for {
 		in := c.in
 		if b.rows >= maxWaiting || b.bytes >= maxWaitingBytes {
@@ -185,6 +207,7 @@ func (c *collector) run(ctx context.Context) {
 		if flushed == nil && b.rows > 0 {
 			timer = time.After(max(0, b.due.Sub(c.cfg.Now())))
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -227,6 +250,7 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 		copied.Go(func() { c.cfg.Copy(ctx, details) })
 		replies.Go(copied.Wait)
 	}
+
 	for key, g := range batch {
 		wg.Go(func() {
 			e := &entry.Results{Stamp: c.cfg.Now().UnixNano(), Command: key.command, Attempt: key.attempt}
@@ -234,12 +258,17 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 				e.Rows = append(e.Rows, w.row)
 			}
 			slices.SortFunc(e.Rows, func(a, b fleet.Invocation) int { return cmp.Compare(a.Index, b.Index) })
+
 			a, err := c.cfg.Propose(ctx, e)
-			if err = cmp.Or(err, a.Err); err != nil {
+			if err == nil {
+				err = a.Err
+			}
+			if err != nil {
 				c.cfg.Logger.Warn("failed to commit results", "command", key.command, "err", err)
 				g.answer(commitResult{err: err})
 				return
 			}
+
 			replies.Go(func() {
 				copied.Wait()
 				g.answer(commitResult{index: a.Index})
@@ -269,10 +298,12 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	if len(details) == 0 {
 		return nil
 	}
+
 	err := c.keep(details)
 	if err == nil {
 		return details
 	}
+
 	c.cfg.Logger.Warn("failed to commit results", "err", err)
 	for key, g := range batch {
 		for index, w := range g {

@@ -117,8 +117,13 @@ type Dispatcher struct {
 
 // New returns a Dispatcher. Call Lead to start it.
 func New(cfg Config) *Dispatcher {
-	return &Dispatcher{cfg: cfg, slots: make(chan struct{}, maxDeliveries), coll: newCollector(cfg),
-		blamed: map[fleet.NodeID]*Blame{}, fanouts: map[fleet.CommandID]*fanout{}}
+	return &Dispatcher{
+		cfg:     cfg,
+		slots:   make(chan struct{}, maxDeliveries),
+		coll:    newCollector(cfg),
+		blamed:  map[fleet.NodeID]*Blame{},
+		fanouts: map[fleet.CommandID]*fanout{},
+	}
 }
 
 // Lead dispatches until ctx is done, that is until leadership is lost.
@@ -128,6 +133,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 	defer d.trees.Wait()
 	defer wg.Wait()
 	defer cancel()
+
 	wg.Go(func() { d.coll.run(ctx) })
 	d.since = d.cfg.Now()
 
@@ -135,7 +141,9 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 	ended := make(chan fleet.CommandID)
 	for {
 		store := d.cfg.Store()
-		changed, abandoned := store.WatchCommands(), store.Abandoned()
+		changed := store.WatchCommands()
+		abandoned := store.Abandoned()
+
 		var resumed <-chan time.Time
 		for _, c := range store.OpenCommands() {
 			if store.HoldsCommand(c) {
@@ -145,6 +153,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 			if following[c.ID] {
 				continue
 			}
+
 			following[c.ID] = true
 			wg.Go(func() {
 				if err := d.follow(ctx, c.ID); err != nil && ctx.Err() == nil {
@@ -156,6 +165,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 				}
 			})
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -180,16 +190,19 @@ func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, deta
 	if c == nil {
 		return 0, fleet.Errorf(fleet.NotFound, "no command %s", r.Command)
 	}
+
 	reply := make(chan commitResult, 1)
 	if err := d.submit(ctx, c, node, result, detail, reply); err != nil {
 		return 0, err
 	}
+
 	d.fanoutsMu.Lock()
-	k := d.fanouts[c.ID]
+	tree := d.fanouts[c.ID]
 	d.fanoutsMu.Unlock()
-	if k != nil {
-		k.reportedDirectly(r.Index, detail)
+	if tree != nil {
+		tree.reportedDirectly(r.Index, detail)
 	}
+
 	select {
 	case a := <-reply:
 		return a.index, a.err
@@ -200,24 +213,27 @@ func (d *Dispatcher) Report(ctx context.Context, node fleet.NodeID, result, deta
 
 // submit validates a result against the command and passes it to the collector. If reply is
 // not nil, it receives the outcome of the commit.
-func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.NodeID, result, detail []byte, reply chan<- commitResult) error {
+func (d *Dispatcher) submit(
+	ctx context.Context, c *fleet.Command, node fleet.NodeID, result, detail []byte, reply chan<- commitResult,
+) error {
 	store := d.cfg.Store()
 	row, err := Accept(store, c, node, result, detail)
 	if err != nil {
 		return err
 	}
+
 	// Acknowledge an already final result again. The host missed the first acknowledgement, and
 	// the previous leader may have died with the only copy of the details.
 	var committedAt uint64
-	wanted := len(detail) > 0
+	keepDetail := len(detail) > 0
 	if c.History != nil {
 		committedAt = c.Index // the row is archived, so use the index of the Seal entry
 	} else if old := store.Invocation(c.ID, row.Index); old != nil && old.State.Final() {
 		committedAt = old.Decided
-		wanted = wanted && old.Detail == row.Detail
+		keepDetail = keepDetail && old.Detail == row.Detail
 	}
 	if committedAt != 0 {
-		if wanted {
+		if keepDetail {
 			if err := d.coll.keep([][]byte{detail}); err != nil {
 				return err
 			}
@@ -228,12 +244,20 @@ func (d *Dispatcher) submit(ctx context.Context, c *fleet.Command, node fleet.No
 		}
 		return nil
 	}
+
 	it := item{
-		command: c.ID, attempt: c.Attempt, row: row, reply: reply, detail: detail,
-		urgent: c.Staged() && row.State.IsError(), // commit failures before more targets start
+		command: c.ID,
+		attempt: c.Attempt,
+		row:     row,
+		reply:   reply,
+		detail:  detail,
+		urgent:  c.Staged() && row.State.IsError(), // commit failures before more targets start
 	}
-	if now := store.Command(c.ID); now != nil && !c.Staged() && now.Unfinished() > MaxDirect {
-		it.expected = now.Unfinished()
+
+	// The results of a large command wait to share an entry. The counts in c may be out of date.
+	current := store.Command(c.ID)
+	if current != nil && !c.Staged() && current.Unfinished() > MaxDirect {
+		it.expected = current.Unfinished()
 		it.due = d.cfg.Now().Add(min(time.Duration(it.expected)*gatherEach, gatherMost))
 	}
 	return d.coll.add(ctx, it)
@@ -247,6 +271,7 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	if err != nil {
 		return none, fleet.Errorf(fleet.Invalid, "cannot parse result: %w", err)
 	}
+
 	n := store.Node(node)
 	if n == nil {
 		return none, fleet.Errorf(fleet.Denied, "node %s is not enrolled", node)
@@ -254,6 +279,7 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	if err := vouched(r, n.Key); err != nil {
 		return none, err
 	}
+
 	info := store.Fleet()
 	switch {
 	case r.Fleet != info.ID:
@@ -261,7 +287,8 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	case r.Node != node:
 		return none, fleet.Errorf(fleet.Denied, "node %s sent a result that belongs to node %s", node, r.Node)
 	case r.Command != c.ID || r.Attempt != c.Attempt:
-		return none, fleet.Errorf(fleet.Denied, "the result is for command %s attempt %d, not %s attempt %d", r.Command, r.Attempt, c.ID, c.Attempt)
+		return none, fleet.Errorf(fleet.Denied, "the result is for command %s attempt %d, not %s attempt %d",
+			r.Command, r.Attempt, c.ID, c.Attempt)
 	case int64(r.Index) >= int64(len(c.Targets)) || c.Targets[r.Index] != node:
 		return none, fleet.Errorf(fleet.Denied, "node %s is not target %d of command %s", node, r.Index, c.ID)
 	case !r.State.Final() || !r.State.Valid() || r.State == fleet.Terminated:
@@ -269,10 +296,19 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	case len(detail) > 0 && fleet.Sum(detail) != r.Detail:
 		return none, fleet.Errorf(fleet.Denied, "result details do not match the signed digest")
 	}
+
 	row := fleet.Invocation{
-		Index: r.Index, State: r.State, Code: r.Code, Started: r.Started, Ended: r.Ended,
-		Detail: r.Detail, DetailSize: r.DetailSize, Reason: r.Reason, Signature: r.Signature,
+		Index:      r.Index,
+		State:      r.State,
+		Code:       r.Code,
+		Started:    r.Started,
+		Ended:      r.Ended,
+		Detail:     r.Detail,
+		DetailSize: r.DetailSize,
+		Reason:     r.Reason,
+		Signature:  r.Signature,
 	}
+
 	// Rows from many hosts share an entry, so check this one now: if Apply rejected it, the others
 	// would be lost too.
 	alone := &entry.Results{Stamp: c.Created, Command: c.ID, Attempt: c.Attempt, Rows: []fleet.Invocation{row}}

@@ -72,7 +72,14 @@ const (
 	orderQuery // asks for a result that a restore may have lost; the host does not send it twice
 )
 
-func (o order) String() string { return [...]string{"deliver", "release", "cancel", "query"}[o] }
+var orderNames = [...]string{
+	orderDeliver: "deliver",
+	orderRelease: "release",
+	orderCancel:  "cancel",
+	orderQuery:   "query",
+}
+
+func (o order) String() string { return orderNames[o] }
 
 // outcome is the result of sending one order.
 type outcome struct {
@@ -88,18 +95,22 @@ type outcome struct {
 
 // follow drives one command until it finishes.
 func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
-	lead := ctx
+	lead := ctx // for the relay tree, which outlives the follower
 	ctx, cancel := context.WithCancel(ctx)
 	f := &follower{d: d, hosts: map[uint32]*host{}, backoff: firstRetry, outcomes: make(chan outcome, maxPerCommand)}
 	defer f.wg.Wait()
 	defer f.endFanout(id)
 	defer cancel()
+
 	var ended time.Time
 	var warned string // last logged error; the same error can repeat until the command expires
 	for {
+		// Watch before reading, so that no change is missed.
 		store := d.cfg.Store()
-		changed, abandoned := store.WatchCommand(id), store.Abandoned() // watch before reading, so no change is missed
+		changed := store.WatchCommand(id)
+		abandoned := store.Abandoned()
 		trustChanged := store.WatchTrust()
+
 		c := store.Command(id)
 		if c == nil {
 			return fmt.Errorf("command %s no longer exists", id)
@@ -113,11 +124,13 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 				return nil
 			}
 		}
+
 		wait, err := f.step(lead, ctx, store, c)
 		if err != nil && err.Error() != warned {
 			warned = err.Error()
 			d.cfg.Logger.Warn("command delivery delayed", "command", id, "err", err)
 		}
+
 		due := time.After(wait)
 		if f.throttle(ctx, c) {
 			continue
@@ -147,14 +160,19 @@ func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool
 	if len(c.Targets) <= relay.Crowd {
 		return false
 	}
+
 	pause := time.Duration(len(c.Targets)) * throttlePerTarget
 	if c.Staged() {
 		pause /= 10 // the pause delays the next releases
 	}
-	for over, busy := time.After(pause), f.busy; busy-f.busy < maxPerCommand/2; handled = true {
+	over := time.After(pause)
+
+	busyBefore := f.busy
+	for busyBefore-f.busy < maxPerCommand/2 {
 		select {
 		case o := <-f.outcomes:
 			f.handleOutcome(ctx, c, o)
+			handled = true
 		case <-over:
 			return handled
 		case <-ctx.Done():
@@ -170,99 +188,44 @@ const throttlePerTarget = 25 * time.Microsecond // pause per target
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
-	f.rows, f.restored = store.AppendInvocations(f.rows[:0], c.ID), store.PredatesRestore(c.Created)
-	rows := f.rows
-	var due [4][]uint32 // targets that are due, by kind of order
-	var again time.Time // when the next host is due
-	apart := func(fleet.NodeID) bool { return false }
-	if !c.Staged() { // staged commands check this when targets are released
-		apart = f.apart(c)
-	}
-	giveUp := c.Created // earliest stamp at which a row expires
-	for first, i := true, 0; i < len(rows); i++ {
-		row := &rows[i]
-		kind, wanted := f.order(c, row)
-		h := f.hosts[row.Index]
-		if h == nil && wanted {
-			h = f.host(row.Index)
-		}
-		if wanted && kind != h.kind {
-			released := h.kind == orderRelease
-			if h.setOrder(kind, now); released && kind == orderDeliver && c.Stopped() {
-				h.next = now.Add(releaseGrace)
-			}
-		}
-		if !row.State.Final() {
-			at := giveUpAt(c, row, h != nil && h.accepted, h.since())
-			if first || at < giveUp {
-				giveUp, first = at, false
-			}
-		}
-		if !wanted {
-			continue
-		}
-		if h.stale && h.sentTrust < trust {
-			h.next = time.Time{} // a newer trust.json may change the answer, so retry immediately, once per version
-		}
-		late := kind == orderDeliver && row.State == fleet.Pending && now.UnixNano() >= c.ReachBy() && !h.accepted
-		switch {
-		case h.busy, late:
-		case kind != orderCancel && (f.holds(c, row.Index) || row.State == fleet.Pending && apart(c.Targets[row.Index])):
-			if look := now.Add(maxRetry); again.IsZero() || look.Before(again) {
-				again = look
-			}
-		case !now.Before(h.next):
-			due[kind] = append(due[kind], row.Index)
-		case again.IsZero() || h.next.Before(again):
-			again = h.next
-		}
-	}
+	f.rows = store.AppendInvocations(f.rows[:0], c.ID)
+	f.restored = store.PredatesRestore(c.Created)
+	todo := f.survey(c, trust, now)
+
 	wait := cleanupTime
 	if c.Open() {
-		at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
-		if earliest := f.d.since.Add(takeover); c.Created < f.d.since.UnixNano() && at.Before(earliest) {
-			at = earliest
-		}
-		if !now.Before(at) {
-			_, err := f.d.cfg.Propose(ctx, &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.refusals()})
+		expiry := f.expiryTime(c, todo.giveUp)
+		if !now.Before(expiry) {
+			expire := &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.refusals()}
+			_, err := f.d.cfg.Propose(ctx, expire)
 			return time.Second, err
 		}
-		wait = at.Sub(now)
+		wait = expiry.Sub(now)
 	}
-	if !again.IsZero() {
-		wait = min(wait, again.Sub(now))
+	if !todo.nextDue.IsZero() {
+		wait = min(wait, todo.nextDue.Sub(now))
 	}
-	soon, err := f.releaseNext(ctx, store, c, rows, now)
+
+	untilRelease, err := f.releaseNext(ctx, store, c, f.rows, now)
 	if err != nil {
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
-	wait = min(wait, soon)
-	if due[orderCancel], err = f.carryCancel(c, due[orderCancel]); err != nil {
+	wait = min(wait, untilRelease)
+
+	// These orders need no ticket, so they go out even if none can be signed.
+	if err := f.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {
 		return min(wait, time.Second), err
 	}
-	if due[orderRelease], err = f.carryRelease(store, c, due[orderRelease]); err != nil {
-		return min(wait, time.Second), err
+	for _, index := range f.withinLimit(todo.due[orderQuery]) {
+		f.query(ctx, c, index)
 	}
-	room := func(indexes []uint32) []uint32 { return indexes[:max(0, min(len(indexes), maxPerCommand-f.busy))] }
-	if some := room(due[orderCancel]); len(some) > 0 {
-		if err := f.cancel(ctx, store, c, some); err != nil {
-			return min(wait, time.Second), err
-		}
-	}
-	if some := room(due[orderRelease]); len(some) > 0 {
-		if err := f.release(ctx, store, c, some); err != nil {
-			return min(wait, time.Second), err
-		}
-	}
-	for _, index := range room(due[orderQuery]) {
-		f.send(ctx, outcome{index: index, kind: orderQuery}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
-			return f.d.cfg.Query(ctx, c.Targets[index], &rpc.QueryCommandRequest{Command: c.ID, Attempt: c.Attempt})
-		})
-	}
-	waiting := f.waiting(c, rows)
-	if len(due[orderDeliver])+len(waiting) == 0 || f.busy >= maxPerCommand {
+
+	ready := todo.due[orderDeliver]
+	waiting := f.waiting(c, f.rows)
+	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
 	}
+
 	if now.Before(f.next) {
 		return min(wait, f.next.Sub(now)), nil
 	}
@@ -272,10 +235,132 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		return min(wait, f.next.Sub(now)), err
 	}
 	f.backoff = firstRetry
-	for _, index := range room(f.carry(lead, ctx, store, c, due[orderDeliver], waiting)) {
+
+	direct := f.carry(lead, ctx, store, c, ready, waiting)
+	for _, index := range f.withinLimit(direct) {
 		f.deliver(ctx, store, c, index)
 	}
 	return wait, nil
+}
+
+// agenda is the work that one pass over a command's rows found.
+type agenda struct {
+	due     [len(orderNames)][]uint32 // targets that are due, by kind of order
+	nextDue time.Time                 // when the next host is due; zero if none is
+	giveUp  int64                     // earliest stamp at which a row expires
+}
+
+// wakeBy makes the next step happen at t or earlier.
+func (a *agenda) wakeBy(t time.Time) {
+	if a.nextDue.IsZero() || t.Before(a.nextDue) {
+		a.nextDue = t
+	}
+}
+
+// survey updates each host's order from its row, and returns what is due. trust is the current
+// version of trust.json.
+func (f *follower) survey(c *fleet.Command, trust uint32, now time.Time) agenda {
+	apart := func(fleet.NodeID) bool { return false }
+	if !c.Staged() { // staged commands check this when targets are released
+		apart = f.apart(c)
+	}
+	mustWait := func(row *fleet.Invocation) bool {
+		if f.holds(c, row.Index) {
+			return true
+		}
+		return row.State == fleet.Pending && apart(c.Targets[row.Index])
+	}
+
+	todo := agenda{giveUp: c.Created}
+	anyOpen := false
+	for i := range f.rows {
+		row := &f.rows[i]
+		kind, wanted := f.order(c, row)
+		h := f.hosts[row.Index]
+		if h == nil && wanted {
+			h = f.host(row.Index)
+		}
+		if wanted && kind != h.kind {
+			wasReleased := h.kind == orderRelease
+			h.setOrder(kind, now)
+			if wasReleased && kind == orderDeliver && c.Stopped() {
+				h.next = now.Add(releaseGrace)
+			}
+		}
+
+		if !row.State.Final() {
+			at := giveUpAt(c, row, h != nil && h.accepted, h.since())
+			if !anyOpen || at < todo.giveUp {
+				todo.giveUp = at
+			}
+			anyOpen = true
+		}
+		if !wanted {
+			continue
+		}
+
+		// A newer trust.json may change the answer, so retry immediately, once per version.
+		if h.stale && h.sentTrust < trust {
+			h.next = time.Time{}
+		}
+
+		undelivered := kind == orderDeliver && row.State == fleet.Pending && !h.accepted
+		switch {
+		case h.busy:
+		// The outcome starts another step.
+		case undelivered && now.UnixNano() >= c.ReachBy():
+		// It is too late to deliver, and the row will expire.
+		case kind != orderCancel && mustWait(row):
+			todo.wakeBy(now.Add(maxRetry)) // poll, because a lifted hold does not wake the follower
+		case now.Before(h.next):
+			todo.wakeBy(h.next)
+		default:
+			todo.due[kind] = append(todo.due[kind], row.Index)
+		}
+	}
+	return todo
+}
+
+// expiryTime returns when to propose an Expire entry for a row whose deadline is giveUp.
+func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
+	at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
+
+	inherited := c.Created < f.d.since.UnixNano()
+	afterTakeover := f.d.since.Add(takeover)
+	if inherited && at.Before(afterTakeover) {
+		return afterTakeover
+	}
+	return at
+}
+
+// cancelAndRelease sends cancellations and releases through the relay tree, and directly to the
+// targets that the tree does not cover.
+func (f *follower) cancelAndRelease(ctx context.Context, store *state.Store, c *fleet.Command, cancels, releases []uint32) error {
+	directCancels, err := f.carryCancel(c, cancels)
+	if err != nil {
+		return err
+	}
+	directReleases, err := f.carryRelease(store, c, releases)
+	if err != nil {
+		return err
+	}
+
+	// Cancellations get the free delivery slots first.
+	if some := f.withinLimit(directCancels); len(some) > 0 {
+		if err := f.cancel(ctx, store, c, some); err != nil {
+			return err
+		}
+	}
+	if some := f.withinLimit(directReleases); len(some) > 0 {
+		return f.release(ctx, store, c, some)
+	}
+	return nil
+}
+
+// withinLimit returns as many of indexes as the command has free delivery slots.
+func (f *follower) withinLimit(indexes []uint32) []uint32 {
+	free := max(0, maxPerCommand-f.busy)
+	return indexes[:min(len(indexes), free)]
 }
 
 // order returns the order to send to a row's host, or false if there is none.
@@ -310,13 +395,16 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 // waiting for a release that will never come. This happens if the command was stopped or the
 // host's acceptance arrived too late.
 func mayBeStranded(c *fleet.Command, row *fleet.Invocation) bool {
-	return c.Staged() && row.Released == 0 && (row.State == fleet.Terminated || row.State == fleet.DeliveryTimedOut)
+	neverReleased := c.Staged() && row.Released == 0
+	return neverReleased && (row.State == fleet.Terminated || row.State == fleet.DeliveryTimedOut)
 }
 
 // notified reports whether a host knows that it will not be released.
 func (f *follower) notified(index uint32) bool {
-	h := f.hosts[index]
-	return h != nil && h.cancelAcked || f.fanout != nil && f.fanout.has(index)
+	if h := f.hosts[index]; h != nil && h.cancelAcked {
+		return true
+	}
+	return f.fanout != nil && f.fanout.has(index)
 }
 
 // allNotified reports whether every stranded host knows that it will not be released.
@@ -355,7 +443,11 @@ func (f *follower) host(index uint32) *host {
 
 // setOrder switches a host to a new order and abandons the previous one, whether or not it arrived.
 func (h *host) setOrder(kind order, now time.Time) {
-	h.kind, h.orderedAt, h.relayed, h.next, h.backoff = kind, now, false, time.Time{}, firstRetry
+	h.kind = kind
+	h.orderedAt = now
+	h.relayed = false
+	h.next = time.Time{}
+	h.backoff = firstRetry
 	if h.busy {
 		h.stop()
 	}
@@ -377,25 +469,54 @@ func (f *follower) ensureTicket(ctx context.Context, c *fleet.Command, now time.
 	if f.ticket != nil && f.mint == c.Mint.N && f.trust == trust {
 		return nil
 	}
+
 	signed, err := f.d.cfg.Collect(ctx, c)
 	if errors.Is(err, f.d.cfg.StaleMint) {
-		a, err := f.d.cfg.Propose(ctx, &entry.Mint{
-			Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, N: c.Mint.N + 1, NotBefore: now.UnixNano(),
-		})
-		if err = cmp.Or(err, a.Err); err != nil {
-			return fmt.Errorf("start a new signing round: %w", err)
-		}
-		if c = f.d.cfg.Store().Command(c.ID); c == nil {
-			return errors.New("the command no longer exists")
-		}
-		if signed, err = f.d.cfg.Collect(ctx, c); err != nil {
+		c, err = f.mintAgain(ctx, c, now)
+		if err != nil {
 			return err
 		}
-	} else if err != nil {
+		signed, err = f.d.cfg.Collect(ctx, c)
+	}
+	if err != nil {
 		return err
 	}
-	f.ticket, f.mint, f.trust = signed.Encode(), c.Mint.N, trust
+
+	f.ticket = signed.Encode()
+	f.mint = c.Mint.N
+	f.trust = trust
 	return nil
+}
+
+// mintAgain commits a new signing round and returns the updated command.
+func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Time) (*fleet.Command, error) {
+	a, err := f.d.cfg.Propose(ctx, &entry.Mint{
+		Stamp:     now.UnixNano(),
+		Command:   c.ID,
+		Attempt:   c.Attempt,
+		N:         c.Mint.N + 1,
+		NotBefore: now.UnixNano(),
+	})
+	if err := cmp.Or(err, a.Err); err != nil {
+		return nil, fmt.Errorf("start a new signing round: %w", err)
+	}
+
+	updated := f.d.cfg.Store().Command(c.ID)
+	if updated == nil {
+		return nil, errors.New("the command no longer exists")
+	}
+	return updated, nil
+}
+
+// trustUpdate returns the trust.json to attach to an order, and records that it was sent. It
+// returns nil unless the host may need a newer one.
+func (h *host) trustUpdate(store *state.Store) []byte {
+	if !h.stale {
+		return nil
+	}
+	trust := store.Trust()
+	h.sentTrust = trust.Version
+	return trust.Raw()
 }
 
 // paths returns the Merkle tree of the targets, building it on first use.
@@ -409,14 +530,26 @@ func (f *follower) paths(c *fleet.Command) *ticket.Tree {
 // deliver sends the command to one host. The outcome goes to handleOutcome.
 func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Command, index uint32) {
 	req := &rpc.DeliverRequest{
-		Ticket: f.ticket, Index: index, Path: f.paths(c).Path(int(index)),
-		Document: store.Content(c.Document), DocumentName: c.DocumentName, Parameters: c.Parameters, Operator: c.Operator,
+		Ticket:       f.ticket,
+		Index:        index,
+		Path:         f.paths(c).Path(int(index)),
+		Document:     store.Content(c.Document),
+		DocumentName: c.DocumentName,
+		Parameters:   c.Parameters,
+		Operator:     c.Operator,
 	}
-	if h := f.host(index); h.stale {
-		req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
-	}
-	f.send(ctx, outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+	req.Trust = f.host(index).trustUpdate(store)
+
+	pending := outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}
+	f.send(ctx, pending, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 		return f.d.cfg.Deliver(ctx, c.Targets[index], req)
+	})
+}
+
+// query asks one host for the state of the command. The outcome goes to handleOutcome.
+func (f *follower) query(ctx context.Context, c *fleet.Command, index uint32) {
+	f.send(ctx, outcome{index: index, kind: orderQuery}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+		return f.d.cfg.Query(ctx, c.Targets[index], &rpc.QueryCommandRequest{Command: c.ID, Attempt: c.Attempt})
 	})
 }
 
@@ -430,11 +563,10 @@ func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Comm
 	if err != nil {
 		return fmt.Errorf("cancel: %w", err)
 	}
+
 	for _, index := range indexes {
 		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: f.paths(c).Path(int(index))}
-		if h := f.host(index); h.stale {
-			req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
-		}
+		req.Trust = f.host(index).trustUpdate(store)
 		f.send(ctx, outcome{index: index, kind: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 			return f.d.cfg.Cancel(ctx, c.Targets[index], req)
 		})
@@ -447,8 +579,10 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 	h := f.host(o.index)
 	following := ctx
 	ctx, stop := context.WithCancel(ctx)
-	h.busy, h.stop = true, stop
+	h.busy = true
+	h.stop = stop
 	f.busy++
+
 	f.wg.Go(func() {
 		defer stop()
 		select {
@@ -460,6 +594,7 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 		case <-ctx.Done():
 			o.err = ctx.Err()
 		}
+
 		select {
 		case f.outcomes <- o:
 		case <-following.Done(): // the follower has exited, and relayed outcomes may have filled the channel
@@ -474,31 +609,39 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	if !o.relayed {
 		f.busy--
 	}
+
 	now := f.d.cfg.Now()
 	answered := f.answered(ctx, c, h, o)
 	h.accepted = h.accepted || answered
+
 	switch {
 	case o.failedRelay != "":
 		h.failedRelay = o.failedRelay
 	case answered && h.failedRelay != "": // the relay reported this host as unreachable
 		f.d.blame(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
 		h.failedRelay = ""
-		if f.missed++; f.missed <= maxMissed && f.d.cfg.Tree.Missed != nil {
+		f.missed++
+		if f.missed <= maxMissed && f.d.cfg.Tree.Missed != nil {
 			f.d.cfg.Tree.Missed(c.Targets[o.index])
 		}
 	}
+
 	if o.kind != h.kind {
 		return // superseded; setOrder has scheduled the next send
 	}
 	switch {
-	case h.missing && o.kind == orderRelease, answered && h.missing && o.kind == orderDeliver:
-		h.missing, h.next = o.kind == orderRelease, time.Time{} // deliver and then release without delay
+	case h.missing && o.kind == orderRelease:
+		h.next = time.Time{} // deliver without delay
+	case h.missing && o.kind == orderDeliver && answered:
+		h.missing = false
+		h.next = time.Time{} // release without delay
 	case answered:
 		h.cancelAcked = o.kind == orderCancel
 		if h.relayed && !h.queued && o.kind == orderRelease {
 			f.fanout.released(o.index)
 		}
-		h.next, h.backoff = now.Add(redeliver), firstRetry
+		h.next = now.Add(redeliver)
+		h.backoff = firstRetry
 	case o.relayed:
 		h.next = time.Time{} // retry directly without delay
 	default:
@@ -517,13 +660,15 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 		log.Debug("host did not answer", "order", o.kind, "err", o.err)
 		return false
 	}
+
 	switch o.resp.State {
 	case rpc.DeliverAccepted:
 		f.d.recordAccepted(c, o.index, fleet.InProgress, o.resp.Reason)
 		return true
 	case rpc.DeliverStaged:
 		f.d.recordAccepted(c, o.index, fleet.Staged, "")
-		h.notStarted, h.queued = o.kind == orderDeliver && o.stopped, o.kind == orderRelease
+		h.notStarted = o.kind == orderDeliver && o.stopped
+		h.queued = o.kind == orderRelease
 		return o.kind == orderDeliver // a release is resent until the command starts
 	case rpc.DeliverNotHere:
 		h.missing = true
@@ -532,7 +677,8 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 		if len(o.resp.Result) == 0 {
 			// An unsigned refusal is not final: the host's trust.json or clock may be behind. Retry with
 			// our trust.json.
-			h.stale, h.refusal = true, refusalText("refused: ", o.resp.Reason)
+			h.stale = true
+			h.refusal = refusalText("refused: ", o.resp.Reason)
 			log.Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
 			return false
 		}
@@ -542,7 +688,8 @@ func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o ou
 		}
 		return true
 	case rpc.DeliverNotReady:
-		h.stale, h.refusal = true, refusalText("not ready: ", o.resp.Reason)
+		h.stale = true
+		h.refusal = refusalText("not ready: ", o.resp.Reason)
 		log.Debug("host is not ready", "reason", o.resp.Reason)
 	}
 	return false

@@ -41,17 +41,25 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 	if !c.Staged() || c.Stopped() {
 		return nil
 	}
-	limit, _ := c.Limits()
+
 	released, reported := 0, 0
 	for i := range rows {
-		if row := &rows[i]; row.Released != 0 {
-			released++
-			if row.State == fleet.InProgress || row.State.Final() || now > c.StartBy(row.Released)+int64(Skew) {
-				reported++
-			}
+		row := &rows[i]
+		if row.Released == 0 {
+			continue
+		}
+		released++
+		overdue := now > c.StartBy(row.Released)+int64(Skew)
+		if row.State == fleet.InProgress || row.State.Final() || overdue {
+			reported++
 		}
 	}
-	room := min(limit-c.Held(), 2*reported+1-released, entry.MaxReleased)
+
+	limit, _ := c.Limits()
+	freeSlots := limit - c.Held()
+	leftInWave := 2*reported + 1 - released
+	room := min(freeSlots, leftInWave, entry.MaxReleased)
+
 	var next []uint32
 	for i := range rows {
 		if len(next) >= room {
@@ -68,7 +76,8 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 // confirmed the command but this is not committed yet; cancelled is when this leader first saw
 // the cancellation.
 func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled time.Time) int64 {
-	switch unconfirmed := row.State == fleet.Pending || row.State == fleet.CancelPending; {
+	unconfirmed := row.State == fleet.Pending || row.State == fleet.CancelPending
+	switch {
 	case row.State.Holds() && row.Released != 0:
 		return c.OverBy(row.Released)
 	case row.State == fleet.Staged, row.State == fleet.Pending && accepted && c.Staged():
@@ -84,16 +93,23 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled 
 
 // releaseNext proposes the next release if one is due, and returns how long to wait before
 // checking again.
-func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, rows []fleet.Invocation, now time.Time) (time.Duration, error) {
+func (f *follower) releaseNext(
+	ctx context.Context, store *state.Store, c *fleet.Command, rows []fleet.Invocation, now time.Time,
+) (time.Duration, error) {
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
 	}
-	// The removal of a window or association and the halt of its run are separate entries. No host may start in between.
-	if e := store.Execution(c.Execution); e != nil && (e.Type == fleet.WindowType || e.Type == fleet.AssociationType && c.Turns) && store.SourceOf(&e.Execution) == nil {
+
+	// The removal of a window or association and the halt of its run are separate entries. No host
+	// may start in between.
+	if sourceRemoved(store, c) {
 		return maxRetry, nil
 	}
+
 	apart := f.apart(c)
-	next := nextTurns(c, rows, now.UnixNano(), func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) })
+	held := func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) }
+	next := nextTurns(c, rows, now.UnixNano(), held)
+
 	limit, _ := c.Limits()
 	switch {
 	case len(next) == 0 || now.UnixNano() >= c.NotAfter:
@@ -105,6 +121,7 @@ func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet
 	if now.Before(f.turnAt) {
 		return f.turnAt.Sub(now), nil
 	}
+
 	f.turnAt = time.Time{}
 	a, err := f.d.cfg.Propose(ctx, &entry.Release{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Indexes: next})
 	if err = cmp.Or(err, a.Err); err != nil {
@@ -113,6 +130,19 @@ func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet
 	}
 	f.d.cfg.Logger.Debug("targets released", "command", c.ID, "targets", len(next))
 	return maxRetry, nil
+}
+
+// sourceRemoved reports whether c belongs to a run of a window or association that no longer exists.
+func sourceRemoved(store *state.Store, c *fleet.Command) bool {
+	run := store.Execution(c.Execution)
+	if run == nil {
+		return false
+	}
+	associationTurns := run.Type == fleet.AssociationType && c.Turns
+	if run.Type != fleet.WindowType && !associationTurns {
+		return false
+	}
+	return store.SourceOf(&run.Execution) == nil
 }
 
 func (f *follower) holds(c *fleet.Command, index uint32) bool {
@@ -173,9 +203,7 @@ func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Com
 			}
 			for _, index := range some {
 				req := &rpc.ReleaseRequest{Release: signed}
-				if h := f.host(index); h.stale {
-					req.Trust, h.sentTrust = store.Trust().Raw(), store.Trust().Version
-				}
+				req.Trust = f.host(index).trustUpdate(store)
 				f.send(ctx, outcome{index: index, kind: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 					return f.d.cfg.Release(ctx, c.Targets[index], req)
 				})

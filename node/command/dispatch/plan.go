@@ -28,20 +28,28 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	if n <= direct {
 		return nil
 	}
+
 	// Consecutive targets share a relay, so that their results share log entries.
 	items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
+
 	// If items has most of the targets, split by target index. A few hosts that are left out then
 	// do not move the others to new relays.
-	span, place := n, func(i int) int { return i }
+	span := n
+	place := func(i int) int { return i }
 	if all := int(items[n-1].Index) + 1; all <= n+n/4 {
-		span, place = all, func(i int) int { return int(items[i].Index) }
+		span = all
+		place = func(i int) int { return int(items[i].Index) }
 	}
-	count, begin := int(math.Ceil(math.Sqrt(float64(span)))), 0
+
+	// With the square root, the leader and each relay have about the same number of children.
+	count := int(math.Ceil(math.Sqrt(float64(span))))
+	begin := 0
 	var branches [][]rpc.CarryItem
 	for i := range count {
 		end := sort.Search(n, func(j int) bool { return place(j) >= (i+1)*span/count })
-		if b := hashOrder(created, items[begin:end]); len(b) > 0 {
-			b[0].Below, branches = uint32(len(b)-1), append(branches, b)
+		if branch := hashOrder(created, items[begin:end]); len(branch) > 0 {
+			branch[0].Below = uint32(len(branch) - 1) // the first item relays to the others
+			branches = append(branches, branch)
 		}
 		begin = end
 	}
@@ -55,12 +63,14 @@ func hashOrder(created time.Time, items []rpc.CarryItem) []rpc.CarryItem {
 		sum  [sha256.Size]byte
 		item rpc.CarryItem
 	}
+
 	keyed := make([]keyedItem, len(items))
 	for i, item := range items {
 		item.Below = 0
 		keyed[i] = keyedItem{sha256.Sum256([]byte(hour + string(item.Node))), item}
 	}
 	slices.SortFunc(keyed, func(a, b keyedItem) int { return bytes.Compare(a.sum[:], b.sum[:]) })
+
 	order := make([]rpc.CarryItem, len(keyed))
 	for i, l := range keyed {
 		order[i] = l.item

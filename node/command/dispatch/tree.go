@@ -53,6 +53,8 @@ type TreeConfig struct {
 	SignAck func(index uint64, results []ticket.ResultID) []byte
 }
 
+func (cfg *TreeConfig) directLimit() int { return cmp.Or(cfg.Direct, MaxDirect) }
+
 // fanout is the leader's end of one command's relay tree. It outlives the command by lastAcks.
 type fanout struct {
 	d        *Dispatcher
@@ -86,9 +88,13 @@ type relayedTarget struct {
 // which is harmless. This is tried only once.
 func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
-	if cfg == nil || f.fanout != nil || f.redelivered || !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cmp.Or(cfg.Direct, MaxDirect) {
+	if cfg == nil || f.fanout != nil || f.redelivered {
 		return nil
 	}
+	if !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cfg.directLimit() {
+		return nil
+	}
+
 	for i := range rows {
 		if rows[i].State == fleet.Staged {
 			indexes = append(indexes, rows[i].Index)
@@ -103,29 +109,54 @@ func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes [
 func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
 	cfg := f.d.cfg.Tree
 	f.redelivered = f.redelivered || len(waiting) > 0
-	if cfg == nil || f.fanout != nil || len(ready)+len(waiting) <= cmp.Or(cfg.Direct, MaxDirect) {
+	if cfg == nil || f.fanout != nil || len(ready)+len(waiting) <= cfg.directLimit() {
 		return ready
 	}
+
 	fit := cfg.Fit()
 	var items []rpc.CarryItem
 	for i, index := range slices.Concat(ready, waiting) {
 		h := f.host(index)
-		if node := c.Targets[index]; !h.stale && !f.d.unfit(node) && fit(node) {
+		node := c.Targets[index]
+		if !h.stale && !f.d.unfit(node) && fit(node) {
 			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.paths(c).Path(int(index))})
-		} else if i < len(ready) {
+		} else if i < len(ready) { // a waiting target already has the command
 			direct = append(direct, index)
 		}
 	}
-	plan := Plan(time.Unix(0, c.Created), items, cmp.Or(cfg.Direct, MaxDirect))
+
+	plan := Plan(time.Unix(0, c.Created), items, cfg.directLimit())
 	if plan == nil {
 		return ready
 	}
-	k := &fanout{d: f.d, cmd: c, ended: make(chan struct{}), answered: make(chan struct{}, 1),
-		items: make(map[uint32]*relayedTarget, len(items)), late: map[fleet.NodeID]int{}}
+
+	tree := f.newFanout(lead, ctx, store, c, items)
+	f.fanout = tree
+	f.d.fanoutsMu.Lock()
+	f.d.fanouts[c.ID] = tree
+	f.d.fanoutsMu.Unlock()
+
+	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
+	f.d.trees.Go(func() { tree.run(lead, plan) })
+	return direct
+}
+
+// newFanout prepares a relay tree for items, and marks their hosts as busy until it reports on them.
+func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *fleet.Command, items []rpc.CarryItem) *fanout {
+	k := &fanout{
+		d:        f.d,
+		cmd:      c,
+		ended:    make(chan struct{}),
+		answered: make(chan struct{}, 1),
+		items:    make(map[uint32]*relayedTarget, len(items)),
+		late:     map[fleet.NodeID]int{},
+	}
+
 	for _, item := range items {
 		k.items[item.Index] = &relayedTarget{}
 		h := f.host(item.Index)
-		h.busy, h.stop = true, func() { // runs on the follower's goroutine
+		h.busy = true
+		h.stop = func() { // runs on the follower's goroutine
 			k.markReported(item.Index, false)
 			h.busy = false
 		}
@@ -136,27 +167,33 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 		case <-ctx.Done(): // the command has ended
 		}
 	}
-	k.parent = relay.NewParent(relay.ParentConfig{
-		Open: cfg.Open, OnReports: k.reportHandler(lead), Lost: func(item rpc.CarryItem, why string) {
+
+	cfg := relay.ParentConfig{
+		Open:      f.d.cfg.Tree.Open,
+		OnReports: k.reportHandler(lead),
+		Lost: func(item rpc.CarryItem, why string) {
 			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
-		OnDetached: k.detachAll, Failed: func(failure relay.Failure) { k.d.blame(failure, c.ID) }, Pace: &f.d.pace, Targets: len(c.Targets),
-	}, &rpc.CarryOrder{
-		Ticket: f.ticket, Document: store.Content(c.Document), DocumentName: c.DocumentName, Parameters: c.Parameters, Operator: c.Operator,
+		OnDetached: k.detachAll,
+		Failed:     func(failure relay.Failure) { k.d.blame(failure, c.ID) },
+		Pace:       &f.d.pace,
+		Targets:    len(c.Targets),
+	}
+	k.parent = relay.NewParent(cfg, &rpc.CarryOrder{
+		Ticket:       f.ticket,
+		Document:     store.Content(c.Document),
+		DocumentName: c.DocumentName,
+		Parameters:   c.Parameters,
+		Operator:     c.Operator,
 	})
-	f.fanout = k
-	f.d.fanoutsMu.Lock()
-	f.d.fanouts[c.ID] = k
-	f.d.fanoutsMu.Unlock()
-	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
-	f.d.trees.Go(func() { k.run(lead, plan) })
-	return direct
+	return k
 }
 
 // run operates the tree until lastAcks after the command ends, or until leadership is lost.
 func (k *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	wg.Go(func() { k.startBranches(ctx, &wg, plan) })
 	select {
@@ -164,6 +201,7 @@ func (k *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
 		sleep.For(lead, lastAcks)
 	case <-lead.Done():
 	}
+
 	cancel()
 	wg.Wait()
 	k.acks.Wait()
@@ -189,7 +227,9 @@ func (k *fanout) first(index uint32, o outcome) bool {
 	if !k.markReported(index, o.err == nil) {
 		return false
 	}
-	o.index, o.relayed, o.stopped = index, true, k.cmd.Stopped()
+	o.index = index
+	o.relayed = true
+	o.stopped = k.cmd.Stopped()
 	k.deliver(o)
 	return true
 }
@@ -201,44 +241,8 @@ func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.Ca
 	return func(child fleet.NodeID, reports []rpc.CarrySaid) {
 		var batch []*pendingAck
 		for i := range reports {
-			s := &reports[i]
-			node := k.cmd.Targets[s.Index]
-			var o outcome
-			switch {
-			case len(s.Result) > 0:
-				if k.has(s.Index) {
-					k.note(s, child)
-					continue // the result already arrived by another route and is being acknowledged
-				}
-				reply := make(chan commitResult, 1)
-				if err := k.d.submit(lead, k.cmd, node, s.Result, s.Detail, reply); err != nil {
-					k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-					if fleet.KindOf(err) == fleet.Unavailable {
-						k.first(s.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
-					} else {
-						s.State = 0
-					}
-					continue
-				}
-				batch = append(batch, &pendingAck{ticket.ResultIDOf(s.Result), reply})
-				o.submitted = true
-			case s.State == rpc.DeliverAccepted || s.State == rpc.DeliverStaged:
-				if err := k.receipt(node, s); err != nil {
-					k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-					s.State = 0
-					continue
-				}
-				o.resp = &rpc.DeliverResponse{State: s.State}
-			case s.State == rpc.CarryUnreached:
-				o.err = fleet.Errorf(fleet.Unavailable, "relay %s could not reach the host: %s", child, s.Reason)
-				o.failedRelay = child
-			default:
-				o.resp = &rpc.DeliverResponse{State: s.State, Reason: s.Reason}
-				o.failedRelay = child
-			}
-			k.note(s, child)
-			if !k.first(s.Index, o) && s.State == rpc.DeliverAccepted {
-				k.d.recordAccepted(k.cmd, s.Index, fleet.InProgress, "") // a staged target has started
+			if ack := k.handleReport(lead, child, &reports[i]); ack != nil {
+				batch = append(batch, ack)
 			}
 		}
 		if len(batch) > 0 {
@@ -247,6 +251,58 @@ func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.Ca
 	}
 }
 
+// handleReport handles one report that child forwarded. It returns a pendingAck if it submitted a
+// result. It rejects an invalid report by clearing its State, which relay.Parent checks.
+func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
+	node := k.cmd.Targets[report.Index]
+	var ack *pendingAck
+	var o outcome
+
+	switch {
+	case len(report.Result) > 0:
+		if k.has(report.Index) {
+			k.note(report, child)
+			return nil // the result already arrived by another route and is being acknowledged
+		}
+		reply := make(chan commitResult, 1)
+		if err := k.d.submit(lead, k.cmd, node, report.Result, report.Detail, reply); err != nil {
+			k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
+			if fleet.KindOf(err) == fleet.Unavailable {
+				k.first(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
+			} else {
+				report.State = 0
+			}
+			return nil
+		}
+		ack = &pendingAck{ticket.ResultIDOf(report.Result), reply}
+		o.submitted = true
+
+	case report.State == rpc.DeliverAccepted || report.State == rpc.DeliverStaged:
+		if err := k.receipt(node, report); err != nil {
+			k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
+			report.State = 0
+			return nil
+		}
+		o.resp = &rpc.DeliverResponse{State: report.State}
+
+	case report.State == rpc.CarryUnreached:
+		o.err = fleet.Errorf(fleet.Unavailable, "relay %s could not reach the host: %s", child, report.Reason)
+		o.failedRelay = child
+
+	default:
+		o.resp = &rpc.DeliverResponse{State: report.State, Reason: report.Reason}
+		o.failedRelay = child
+	}
+
+	k.note(report, child)
+	wasFirst := k.first(report.Index, o)
+	if !wasFirst && report.State == rpc.DeliverAccepted {
+		k.d.recordAccepted(k.cmd, report.Index, fleet.InProgress, "") // a staged target has started
+	}
+	return ack
+}
+
+// has reports whether a target's result has arrived.
 func (k *fanout) has(index uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -261,16 +317,21 @@ func (k *fanout) note(s *rpc.CarrySaid, child fleet.NodeID) {
 	it := k.items[s.Index]
 	switch {
 	case len(s.Result) > 0:
-		it.result, it.withheld = true, false
+		it.result = true
+		it.withheld = false
 	case len(s.Receipt) > 0:
-		it.via, it.began = child, s.State == rpc.DeliverAccepted
+		it.via = child
+		it.began = s.State == rpc.DeliverAccepted
 	default:
 		it.detach()
 	}
 }
 
 // detach records that the tree no longer reaches the target.
-func (it *relayedTarget) detach() { it.via, it.withheld = "", false }
+func (it *relayedTarget) detach() {
+	it.via = ""
+	it.withheld = false
+}
 
 // detachAll handles targets that lost their route through a child of the leader.
 func (k *fanout) detachAll(items []rpc.CarryItem) {
@@ -288,9 +349,15 @@ func (k *fanout) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 	if row == nil {
 		return fleet.Errorf(fleet.Denied, "node %s is not enrolled", node)
 	}
-	return ticket.VerifyReceipt(s.Receipt, ticket.Receipt{
-		Fleet: store.Fleet().ID, Command: k.cmd.ID, Attempt: k.cmd.Attempt, Index: s.Index, Staged: s.State == rpc.DeliverStaged,
-	}, row.Key)
+
+	want := ticket.Receipt{
+		Fleet:   store.Fleet().ID,
+		Command: k.cmd.ID,
+		Attempt: k.cmd.Attempt,
+		Index:   s.Index,
+		Staged:  s.State == rpc.DeliverStaged,
+	}
+	return ticket.VerifyReceipt(s.Receipt, want, row.Key)
 }
 
 type pendingAck struct {
@@ -307,12 +374,14 @@ func (k *fanout) acknowledge(lead context.Context, batch []*pendingAck) {
 		select {
 		case d := <-p.reply:
 			if d.err == nil {
-				results, index = append(results, p.result), max(index, d.index)
+				results = append(results, p.result)
+				index = max(index, d.index)
 			}
 		case <-lead.Done():
 			return
 		}
 	}
+
 	for some := range slices.Chunk(results, ticket.MaxAcked) {
 		if signed := k.d.cfg.Tree.SignAck(index, some); signed != nil {
 			k.parent.Forward(&rpc.CarryDown{Ack: signed})
@@ -327,6 +396,7 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 	if f.fanout == nil {
 		return indexes, nil
 	}
+
 	var relayed []uint32
 	for _, index := range indexes {
 		if h := f.host(index); !h.relayed && f.fanout.reaches(index) {
@@ -335,6 +405,7 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 			direct = append(direct, index)
 		}
 	}
+
 	now := f.d.cfg.Now()
 	for some := range slices.Chunk(relayed, limit) {
 		m, err := sign(some)
@@ -344,7 +415,8 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 		f.fanout.parent.Forward(m)
 		for _, index := range some {
 			h := f.host(index)
-			h.relayed, h.next = true, now.Add(relayedRetry)
+			h.relayed = true
+			h.next = now.Add(relayedRetry)
 		}
 	}
 	return direct, nil
@@ -380,11 +452,14 @@ func (k *fanout) reaches(index uint32) bool {
 func (k *fanout) reportedDirectly(index uint32, detail []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	it := k.items[index]
 	if it == nil || it.result {
 		return
 	}
 	it.result = true
+
+	// Large details, and details that refer to blobs, are never relayed.
 	if len(detail) > runcmd.MaxRelayedDetail {
 		return
 	}
@@ -404,6 +479,7 @@ func (k *fanout) blameWithholders() {
 		}
 	}
 	k.mu.Unlock()
+
 	for via, n := range withheld {
 		k.d.blame(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, k.cmd.ID)
 	}
@@ -418,6 +494,7 @@ func (k *fanout) released(index uint32) {
 		k.mu.Unlock()
 		return
 	}
+
 	via := it.via
 	k.late[via]++
 	n := k.late[via]
@@ -429,6 +506,7 @@ func (k *fanout) released(index uint32) {
 		}
 	}
 	k.mu.Unlock()
+
 	if n == maxLate {
 		k.d.blame(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: n}, k.cmd.ID)
 	}

@@ -27,9 +27,12 @@ var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule"
 // of the time that is left for delivery. A branch that misses its turn gets direct delivery:
 // another relay would open new connections to hosts that are already overloaded.
 func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
-	began, period := time.Now(), time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now())/2
+	began := time.Now()
+	period := time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now()) / 2
+
 	for i, branch := range plan {
-		late := time.After(time.Until(began.Add(period / time.Duration(len(plan)) * time.Duration(i))))
+		turn := began.Add(period / time.Duration(len(plan)) * time.Duration(i))
+		late := time.After(time.Until(turn))
 		for len(branch) > 0 && k.windowFull() {
 			select {
 			case <-k.answered:
@@ -42,6 +45,7 @@ func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][
 				return
 			}
 		}
+
 		if items := k.start(branch); len(items) > 0 {
 			wg.Go(func() { k.parent.Carry(ctx, [][]rpc.CarryItem{items}) })
 		}
@@ -51,24 +55,31 @@ func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][
 func (k *fanout) windowFull() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for len(k.answers) > 0 && time.Since(k.answers[0]) > time.Second {
 		k.answers = k.answers[1:]
 	}
-	return len(k.cmd.Targets) > relay.Crowd && k.unanswered >= min(max(len(k.answers), minWindow), maxWindow)
+	window := min(max(len(k.answers), minWindow), maxWindow)
+	return len(k.cmd.Targets) > relay.Crowd && k.unanswered >= window
 }
 
 // start counts a branch's targets as unanswered. It leaves out those that ended or were cancelled meanwhile.
 func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	items := slices.DeleteFunc(slices.Clone(branch), func(item rpc.CarryItem) bool {
 		row := k.d.cfg.Store().Invocation(k.cmd.ID, item.Index)
 		return k.items[item.Index].reported || row == nil || row.State == fleet.CancelPending || row.State.Final()
 	})
+
 	for _, item := range items {
 		k.items[item.Index].started = true
 	}
-	if k.unanswered += len(items); len(items) > 0 && len(items) < len(branch) {
+	k.unanswered += len(items)
+
+	// Removing items invalidates the layout of the branch, and may have removed its relay.
+	if len(items) > 0 && len(items) < len(branch) {
 		return relay.Flat(items)
 	}
 	return items
@@ -79,14 +90,17 @@ func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
 func (k *fanout) markReported(index uint32, answered bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	it := k.items[index]
 	if it.reported {
 		return false
 	}
+
 	if answered {
 		k.answers = append(k.answers, time.Now())
 	}
-	if it.reported = true; it.started {
+	it.reported = true
+	if it.started {
 		k.unanswered--
 		select {
 		case k.answered <- struct{}{}:

@@ -56,6 +56,7 @@ func (d *Dispatcher) DeliverCancels(ctx context.Context, isLeader func() bool) e
 			<-answers
 		}
 	}()
+
 	tick := time.NewTicker(withheldCheck)
 	defer tick.Stop()
 	for {
@@ -64,37 +65,52 @@ func (d *Dispatcher) DeliverCancels(ctx context.Context, isLeader func() bool) e
 			return nil
 		case a := <-answers:
 			busy--
-			if x := retries[a.target]; x != nil {
-				x.busy, x.acked = false, a.acked
-				x.due, x.backoff = d.cfg.Now().Add(x.backoff), min(2*x.backoff, lastWithheld)
+			if retry := retries[a.target]; retry != nil {
+				retry.busy = false
+				retry.acked = a.acked
+				retry.due = d.cfg.Now().Add(retry.backoff)
+				retry.backoff = min(2*retry.backoff, lastWithheld)
 			}
 			continue
 		case <-tick.C:
 		}
+
 		if isLeader() {
 			clear(retries)
 			continue
 		}
+
 		for id, indexes := range d.withheld(retries, maxWithheld-busy) {
 			for node, req := range d.cancels(id, indexes) {
 				target := cancelTarget{id, req.Index}
 				retries[target].busy = true
 				busy++
 				go func() { // awaited above
-					ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
-					defer cancel()
-					resp, err := d.cfg.Cancel(ctx, node, req)
-					answers <- answer{target, err == nil && (resp.State == rpc.DeliverAccepted || len(resp.Result) > 0)}
+					answers <- answer{target, d.sendCancel(ctx, node, req)}
 				}()
 			}
 		}
 	}
 }
 
+// sendCancel sends one cancellation and reports whether the host acknowledged it.
+func (d *Dispatcher) sendCancel(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) bool {
+	ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
+	defer cancel()
+
+	resp, err := d.cfg.Cancel(ctx, node, req)
+	if err != nil {
+		return false
+	}
+	return resp.State == rpc.DeliverAccepted || len(resp.Result) > 0
+}
+
 // withheld syncs retries with the state and returns up to limit targets that are due, grouped
 // by command.
 func (d *Dispatcher) withheld(retries map[cancelTarget]*cancelRetry, limit int) map[fleet.CommandID][]uint32 {
-	store, now := d.cfg.Store(), d.cfg.Now()
+	store := d.cfg.Store()
+	now := d.cfg.Now()
+
 	open := map[cancelTarget]bool{}
 	var due []cancelTarget
 	for _, c := range store.OpenCommands() {
@@ -105,19 +121,21 @@ func (d *Dispatcher) withheld(retries map[cancelTarget]*cancelRetry, limit int) 
 			if !row.State.Cancelling() {
 				continue
 			}
+
 			target := cancelTarget{c.ID, row.Index}
 			open[target] = true
-			x := retries[target]
-			if x == nil {
-				x = &cancelRetry{due: now.Add(withheldAfter + rand.N(withheldAfter)), backoff: firstWithheld}
-				retries[target] = x
+			retry := retries[target]
+			if retry == nil {
+				retry = &cancelRetry{due: now.Add(withheldAfter + rand.N(withheldAfter)), backoff: firstWithheld}
+				retries[target] = retry
 			}
-			if !x.busy && !x.acked && !now.Before(x.due) {
+			if !retry.busy && !retry.acked && !now.Before(retry.due) {
 				due = append(due, target)
 			}
 		}
 	}
 	maps.DeleteFunc(retries, func(target cancelTarget, _ *cancelRetry) bool { return !open[target] })
+
 	// Shuffle so that the voters cover different targets first and finish sooner.
 	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
 	some := map[fleet.CommandID][]uint32{}
@@ -134,11 +152,14 @@ func (d *Dispatcher) cancels(id fleet.CommandID, indexes []uint32) map[fleet.Nod
 	if c == nil {
 		return nil
 	}
+
 	signed, err := d.cfg.SignCancel(c, indexes)
 	if err != nil {
-		d.cfg.Logger.Debug("failed to sign cancellation", "command", id, "err", err) // the command has ended, or this host is not a voter
+		// The command has ended, or this host is not a voter.
+		d.cfg.Logger.Debug("failed to sign cancellation", "command", id, "err", err)
 		return nil
 	}
+
 	tree := ticket.NewTree(c.Targets)
 	reqs := map[fleet.NodeID]*rpc.CancelRequest{}
 	for _, index := range indexes {
