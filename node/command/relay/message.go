@@ -34,20 +34,29 @@ func parseMessage(m *rpc.CarryDown) (w *voterMessage, err error) {
 // verify checks that a voter signed the message and that it is for the ticket's command. The
 // target host does the remaining checks (node/command/runcmd).
 func (w *voterMessage) verify(trust *identity.Trust, t *ticket.Ticket) error {
-	command, attempt := t.Command, t.Attempt
-	var err error
 	switch {
 	case w.ack != nil:
-		err = w.ack.Verify(trust)
+		return w.ack.Verify(trust) // an acknowledgement names results, not a command
 	case w.cancel != nil:
-		command, attempt, err = w.cancel.Command, w.cancel.Attempt, w.cancel.Verify(trust)
+		if err := w.cancel.Verify(trust); err != nil {
+			return err
+		}
+		return checkCommand(t, w.cancel.Command, w.cancel.Attempt)
 	default:
-		command, attempt, err = w.release.Command, w.release.Attempt, w.release.Verify(trust)
+		if err := w.release.Verify(trust); err != nil {
+			return err
+		}
+		return checkCommand(t, w.release.Command, w.release.Attempt)
 	}
-	if err == nil && (command != t.Command || attempt != t.Attempt) {
-		err = fleet.Errorf(fleet.Denied, "received a message for command %s attempt %d on the stream of command %s attempt %d", command, attempt, t.Command, t.Attempt)
+}
+
+// checkCommand returns an error unless a message's command and attempt are those of the ticket.
+func checkCommand(t *ticket.Ticket, command fleet.CommandID, attempt uint32) error {
+	if command != t.Command || attempt != t.Attempt {
+		return fleet.Errorf(fleet.Denied, "received a message for command %s attempt %d on the stream of command %s attempt %d",
+			command, attempt, t.Command, t.Attempt)
 	}
-	return err
+	return nil
 }
 
 // covers reports whether a cancel or a release is for the target at an index.

@@ -124,6 +124,8 @@ func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 			p.failed(failure)
 			return
 		}
+
+		// The failed child is not tried again, even as a plain target.
 		head := left[0]
 		if head.Node == failure.Child {
 			p.cfg.Lost(head, failure.Reason)
@@ -134,6 +136,7 @@ func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
 		if len(left) == 0 {
 			return
 		}
+
 		if len(left) <= direct {
 			var alone [][]rpc.CarryItem
 			for _, item := range left {
@@ -168,13 +171,16 @@ func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.CarryItem, failure Failure) {
 	node := items[0].Node
 	failure = Failure{Child: node}
+
+	// The slot is held only until the child accepts the order.
 	select {
 	case p.slots <- struct{}{}:
 	case <-ctx.Done():
 		return items, failure
 	}
-	freed := sync.OnceFunc(func() { <-p.slots })
-	defer freed()
+	freeSlot := sync.OnceFunc(func() { <-p.slots })
+	defer freeSlot()
+
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -182,112 +188,58 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 
 	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), missing: len(items)}
 	if p.cfg.Targets > Crowd {
-		w.accept, w.slack = w.accept+crowdSlack, crowdSlack
+		w.accept += crowdSlack
+		w.slack = crowdSlack
 	}
-	order := p.order
-	order.Items = items
-	type opening struct {
-		s   Stream
-		err error
-	}
-	opened := make(chan opening, 1)
-	wg.Go(func() {
-		s, err := p.cfg.Open(ctx, node, &order)
-		opened <- opening{s, err}
-	})
-	timer := time.NewTimer(w.accept)
-	defer timer.Stop()
-	var stream Stream
-	select {
-	case o := <-opened:
-		if o.err != nil {
-			failure.Reason = "did not receive the command: " + cut(o.err.Error())
-			failure.Busy = fleet.KindOf(o.err) == fleet.Throttled
-			return items, failure
-		}
-		stream = o.s
-	case <-timer.C:
-		p.cfg.Pace.Missed(w.opened, time.Now())
-		cancel()
-		if o := <-opened; o.err == nil {
-			_ = o.s.Close() // opened after the timeout; another child takes over
-		}
-		_, failure.Reason = w.due()
-		return items, failure
-	case <-ctx.Done():
-		if o := <-opened; o.err == nil {
-			_ = o.s.Close() // the parent is shutting down
-		}
+	stream, ok := p.open(ctx, cancel, items, w, &failure)
+	if !ok {
 		return items, failure
 	}
-	c := &child{node: node, items: items, stream: stream, down: make(chan *rpc.CarryDown, maxDown), results: map[ticket.ResultID]bool{}}
+
+	c := &child{
+		node:    node,
+		items:   items,
+		stream:  stream,
+		down:    make(chan *rpc.CarryDown, maxDown),
+		results: map[ticket.ResultID]bool{},
+	}
 	defer p.forget(c)
 	defer stream.Close() //nolint:errcheck // closes both directions; lost messages are resent directly
-	wg.Go(func() {       // sends until the stream or ctx ends
-		for {
-			select {
-			case m := <-c.down:
-				if stream.Send(m) != nil {
-					return // Recv reports the error too
-				}
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
-	p.remember(c)
 
+	wg.Go(func() { c.sendLoop(ctx) })
+	p.remember(c)
 	messages := make(chan *rpc.CarryUp)
 	ended := make(chan error, 1)
-	wg.Go(func() {
-		for {
-			up, err := stream.Recv()
-			if err != nil {
-				ended <- err
-				return
-			}
-			select {
-			case messages <- up:
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
+	wg.Go(func() { c.receiveLoop(ctx, messages, ended) })
+
 	known := map[uint32]rpc.DeliverState{} // last reported state of each item; 0 if none
 	for i := range items {
 		known[items[i].Index] = 0
 	}
-	rest := func() []rpc.CarryItem {
-		var left, detached []rpc.CarryItem
-		for _, item := range items {
-			switch rank(known[item.Index]) {
-			case rankNothing:
-				left = append(left, item)
-			case rankStaged, rankAccepted:
-				detached = append(detached, item)
-			}
-		}
-		if len(detached) > 0 && ctx.Err() == nil {
-			p.cfg.OnDetached(detached)
-		}
-		return left
-	}
+
+	timer := time.NewTimer(w.accept)
+	defer timer.Stop()
 	for {
 		due, why := w.due()
 		timer.Reset(time.Until(due))
+
 		select {
 		case up := <-messages:
 			if w.accepted.IsZero() {
 				p.cfg.Pace.Observe(time.Since(w.opened))
-				freed()
+				freeSlot()
 			}
-			w.got(time.Now(), p.handleReports(c, up.Said, known, &failure))
+			received := time.Now()
+			fresh := p.handleReports(c, up.Said, known, &failure)
+			w.got(received, fresh)
 			if failure.Invalid > maxInvalid*len(items) {
-				return rest(), failure
+				return p.detach(ctx, items, known), failure
 			}
+
 		case err := <-ended:
 			failure.Reason = "connection lost: " + cut(err.Error())
-			return rest(), failure
+			return p.detach(ctx, items, known), failure
+
 		case <-timer.C:
 			if time.Now().Before(due) {
 				continue
@@ -296,17 +248,111 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 				p.cfg.Pace.Missed(w.opened, time.Now())
 			}
 			failure.Reason = why
-			return rest(), failure
+			return p.detach(ctx, items, known), failure
+
 		case <-ctx.Done():
-			return rest(), failure
+			return p.detach(ctx, items, known), failure
 		}
 	}
+}
+
+// open sends the order for a subtree to its first item, or records in failure why it could not.
+// The stream lives as long as ctx, so the timeout cannot be a deadline of ctx: open calls cancel
+// instead.
+func (p *Parent) open(ctx context.Context, cancel func(), items []rpc.CarryItem, w *watch, failure *Failure) (Stream, bool) {
+	order := p.order
+	order.Items = items
+
+	type opening struct {
+		stream Stream
+		err    error
+	}
+	opened := make(chan opening, 1)
+	go func() { // every case below waits for its result
+		stream, err := p.cfg.Open(ctx, items[0].Node, &order)
+		opened <- opening{stream, err}
+	}()
+
+	timer := time.NewTimer(w.accept)
+	defer timer.Stop()
+	select {
+	case o := <-opened:
+		if o.err == nil {
+			return o.stream, true
+		}
+		failure.Reason = "did not receive the command: " + cut(o.err.Error())
+		failure.Busy = fleet.KindOf(o.err) == fleet.Throttled
+
+	case <-timer.C:
+		p.cfg.Pace.Missed(w.opened, time.Now())
+		cancel()
+		if o := <-opened; o.err == nil {
+			_ = o.stream.Close() // opened after the timeout; another child takes over
+		}
+		_, failure.Reason = w.due()
+
+	case <-ctx.Done():
+		if o := <-opened; o.err == nil {
+			_ = o.stream.Close() // the parent is shutting down
+		}
+	}
+	return nil, false
+}
+
+// sendLoop sends queued messages to the child until the stream or ctx ends.
+func (c *child) sendLoop(ctx context.Context) {
+	for {
+		select {
+		case m := <-c.down:
+			if c.stream.Send(m) != nil {
+				return // Recv reports the error too
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// receiveLoop passes on the child's messages until the stream or ctx ends. The stream's error
+// goes to ended, which must have a buffer.
+func (c *child) receiveLoop(ctx context.Context, messages chan<- *rpc.CarryUp, ended chan<- error) {
+	for {
+		up, err := c.stream.Recv()
+		if err != nil {
+			ended <- err
+			return
+		}
+		select {
+		case messages <- up:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// detach handles the end of a child's stream. It passes the items that accepted the order but have
+// no result to OnDetached, and returns those that never responded.
+func (p *Parent) detach(ctx context.Context, items []rpc.CarryItem, known map[uint32]rpc.DeliverState) (left []rpc.CarryItem) {
+	var detached []rpc.CarryItem
+	for _, item := range items {
+		switch rank(known[item.Index]) {
+		case rankNothing:
+			left = append(left, item)
+		case rankStaged, rankAccepted:
+			detached = append(detached, item)
+		}
+	}
+
+	if len(detached) > 0 && ctx.Err() == nil {
+		p.cfg.OnDetached(detached)
+	}
+	return left
 }
 
 // handleReports passes on a child's new reports and returns how many targets reported for the
 // first time.
 func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, known map[uint32]rpc.DeliverState, failure *Failure) (fresh int) {
-	news := reports[:0:0]
+	var news []rpc.CarrySaid
 	for _, s := range reports {
 		before, mine := known[s.Index]
 		switch {
@@ -322,15 +368,17 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, known map[uint
 	if len(news) == 0 {
 		return 0
 	}
+
 	for _, s := range news { // register first, because the acknowledgement may arrive immediately
 		if len(s.Result) > 0 {
 			c.expect(ticket.ResultIDOf(s.Result))
 		}
 	}
 	p.cfg.OnReports(c.node, news)
+
 	for _, s := range news {
 		switch {
-		case s.State == 0:
+		case s.State == 0: // rejected by OnReports
 			failure.Invalid++
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
@@ -380,6 +428,7 @@ func (c *child) wants(w *voterMessage) bool {
 	if w.ack == nil {
 		return slices.ContainsFunc(c.items, func(item rpc.CarryItem) bool { return w.covers(item.Index) })
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	found := false

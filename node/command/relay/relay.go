@@ -132,6 +132,7 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case t.Fleet != r.cfg.Fleet:
 		return nil, fleet.Errorf(fleet.Denied, "the ticket belongs to another fleet")
@@ -140,6 +141,7 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	case fleet.Sum(o.Document) != t.Document || fleet.Sum(o.Parameters) != t.Parameters:
 		return nil, fleet.Errorf(fleet.Denied, "the document or parameters do not match the ticket")
 	}
+
 	now, known := r.cfg.Time()
 	switch {
 	case !known:
@@ -147,6 +149,7 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	case now.UnixNano() > t.NotAfter:
 		return nil, fleet.Errorf(fleet.Denied, "the command's start deadline has passed")
 	}
+
 	seen := make(map[uint32]bool, len(o.Items))
 	for i := range o.Items {
 		item := &o.Items[i]
@@ -165,21 +168,28 @@ func (r *Relay) left(t *ticket.Ticket) time.Duration {
 }
 
 // Serve handles one Carry stream. It implements rpc.CarryHandler.
-func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryOrder, recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error) error {
+func (r *Relay) Serve(
+	ctx context.Context, peer identity.Peer, order *rpc.CarryOrder,
+	recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error,
+) error {
 	select {
 	case r.slots <- struct{}{}:
 		defer func() { <-r.slots }()
 	default:
 		return fleet.Errorf(fleet.Throttled, "this host is already relaying %d commands", MaxOrders)
 	}
+
 	t, err := r.check(order)
 	if err != nil {
 		return err
 	}
 	carries := len(order.Items) > 1
-	if carries && peer.Role != fleet.RoleQuorum && r.asked.Take(peer.Node, time.Now()) > 0 {
-		return fleet.Errorf(fleet.Throttled, "%s exceeded the rate limit for relay requests", peer.Node)
+	if carries && peer.Role != fleet.RoleQuorum {
+		if wait := r.asked.Take(peer.Node, time.Now()); wait > 0 {
+			return fleet.Errorf(fleet.Throttled, "%s exceeded the rate limit for relay requests", peer.Node)
+		}
 	}
+
 	if carries {
 		r.cfg.At.Reach(failpoint.Relay, t.Command)
 	}
@@ -190,77 +200,106 @@ func (r *Relay) Serve(ctx context.Context, peer identity.Peer, order *rpc.CarryO
 		r.cfg.At.Reach(failpoint.Relayed, t.Command)
 	}
 	r.carried.Add(1)
+
+	// The stream ends when the command expires, the parent closes it or this host stops.
 	ctx, expire := context.WithTimeout(ctx, r.left(t))
 	defer expire()
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel(nil)
-	defer context.AfterFunc(r.cfg.Life, func() { cancel(context.Cause(r.cfg.Life)) })()
+	unwatch := context.AfterFunc(r.cfg.Life, func() { cancel(context.Cause(r.cfg.Life)) })
+	defer unwatch()
 
-	local := &localTarget{r: r, t: t, item: order.Items[0], up: newUpward(len(order.Items)), down: make(chan *voterMessage, maxDown)}
+	local := &localTarget{
+		r:    r,
+		t:    t,
+		item: order.Items[0],
+		up:   newUpward(len(order.Items)),
+		down: make(chan *voterMessage, maxDown),
+	}
 	if t.Targets > Crowd && !t.Staged() {
 		local.up.delay = crowdedFlush
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
+
 	var parent *Parent
 	if carries {
-		parent = NewParent(ParentConfig{
-			Open: r.cfg.Open,
-			OnReports: func(_ fleet.NodeID, reports []rpc.CarrySaid) {
-				if slices.ContainsFunc(reports, func(s rpc.CarrySaid) bool { return len(s.Result) > 0 }) {
-					r.cfg.At.Reach(failpoint.Forward, t.Command)
-				}
-				local.up.add(ctx, reports...)
-			},
-			Lost: func(item rpc.CarryItem, why string) {
-				local.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: cut(why)})
-			},
-			OnDetached: func(items []rpc.CarryItem) {
-				for _, item := range items {
-					local.up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: "the relay lost its connection to the host"})
-				}
-			},
-			Pace: &r.pace, Targets: int(t.Targets),
-		}, order)
+		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
 		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
 	}
 	wg.Go(func() { local.run(ctx, job, order) })
 	wg.Go(func() {
-		if local.listen(ctx, job); !carries {
+		local.listen(ctx, job)
+		if !carries {
 			cancel(nil) // a leaf would otherwise send heartbeats until the slowest target finishes
 		}
 	})
 	go func() { // exits when the stream closes, after Serve returns
-		for refused := 0; ; {
-			m, err := recv()
-			if err != nil {
-				cancel(err) // the parent closed the stream
-				return
-			}
-			w, err := parseMessage(m)
-			if err == nil {
-				err = w.verify(r.cfg.Trust(), t)
-			}
-			if err != nil {
-				r.refusals.Log(time.Now(), func(suppressed int) {
-					r.cfg.Logger.Warn("dropped invalid message from parent relay", "peer", peer.Node, "command", t.Command, "err", err, "suppressed", suppressed)
-				})
-				if refused++; refused == maxRefused {
-					cancel(err)
-					return
-				}
-				continue
-			}
-			if parent != nil {
-				parent.forward(w)
-			}
-			local.enqueue(w)
-		}
+		err := r.receive(peer.Node, recv, parent, local)
+		cancel(err)
 	}()
+
 	err = local.up.run(ctx, send)
 	cancel(err)
 	return err
+}
+
+// parentConfig configures this host as the parent of its children, whose reports go to up.
+func (r *Relay) parentConfig(ctx context.Context, t *ticket.Ticket, up *upward) ParentConfig {
+	unreached := func(item rpc.CarryItem, why string) {
+		up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: cut(why)})
+	}
+	return ParentConfig{
+		Open: r.cfg.Open,
+		OnReports: func(_ fleet.NodeID, reports []rpc.CarrySaid) {
+			if slices.ContainsFunc(reports, func(s rpc.CarrySaid) bool { return len(s.Result) > 0 }) {
+				r.cfg.At.Reach(failpoint.Forward, t.Command)
+			}
+			up.add(ctx, reports...)
+		},
+		Lost: unreached,
+		OnDetached: func(items []rpc.CarryItem) {
+			for _, item := range items {
+				unreached(item, "the relay lost its connection to the host")
+			}
+		},
+		Pace:    &r.pace,
+		Targets: int(t.Targets),
+	}
+}
+
+// receive verifies the voters' messages that peer sends, and passes them to this host's children
+// and to local. parent is nil on a leaf. It returns the reason to end the stream.
+func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), parent *Parent, local *localTarget) error {
+	refused := 0
+	for {
+		down, err := recv()
+		if err != nil {
+			return err // the peer closed the stream
+		}
+
+		message, err := parseMessage(down)
+		if err == nil {
+			err = message.verify(r.cfg.Trust(), local.t)
+		}
+		if err != nil {
+			r.refusals.Log(time.Now(), func(suppressed int) {
+				r.cfg.Logger.Warn("dropped invalid message from parent relay",
+					"peer", peer, "command", local.t.Command, "err", err, "suppressed", suppressed)
+			})
+			refused++
+			if refused == maxRefused {
+				return err
+			}
+			continue
+		}
+
+		if parent != nil {
+			parent.forward(message)
+		}
+		local.enqueue(message)
+	}
 }
 
 // Children returns the subtrees directly below items[0].
@@ -292,8 +331,13 @@ type localTarget struct {
 func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	defer job.Close() // unsubscribe promptly, so that a later result goes straight to a voter
 	resp, err := job.Deliver(ctx, &rpc.DeliverRequest{
-		Ticket: order.Ticket, Index: o.item.Index, Path: o.item.Path,
-		Document: order.Document, DocumentName: order.DocumentName, Parameters: order.Parameters, Operator: order.Operator,
+		Ticket:       order.Ticket,
+		Index:        o.item.Index,
+		Path:         o.item.Path,
+		Document:     order.Document,
+		DocumentName: order.DocumentName,
+		Parameters:   order.Parameters,
+		Operator:     order.Operator,
 	})
 	if err != nil {
 		o.decline(ctx, rpc.DeliverNotReady, err.Error())
@@ -302,6 +346,7 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	if o.answer(ctx, resp) {
 		return
 	}
+
 	delay := receiptDelay
 	if resp.State == rpc.DeliverStaged {
 		delay = 0 // a staged command has no result until it is released
@@ -329,9 +374,15 @@ func (o *localTarget) receipt(ctx context.Context, state rpc.DeliverState) {
 		return
 	}
 	o.held = state
-	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Receipt: ticket.SignReceipt(o.r.cfg.Key, ticket.Receipt{
-		Fleet: o.t.Fleet, Command: o.t.Command, Attempt: o.t.Attempt, Index: o.item.Index, Staged: state == rpc.DeliverStaged,
-	})})
+
+	receipt := ticket.SignReceipt(o.r.cfg.Key, ticket.Receipt{
+		Fleet:   o.t.Fleet,
+		Command: o.t.Command,
+		Attempt: o.t.Attempt,
+		Index:   o.item.Index,
+		Staged:  state == rpc.DeliverStaged,
+	})
+	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Receipt: receipt})
 }
 
 // answer sends resp to the parent and returns true, unless resp only means that a result will follow.
@@ -368,6 +419,7 @@ func (o *localTarget) result(ctx context.Context, result, detail []byte) {
 	if o.sent.Load() != nil || rank(o.held) == rankLast {
 		return
 	}
+
 	id := ticket.ResultIDOf(result)
 	o.sent.Store(&id)
 	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: rpc.DeliverDone, Result: result, Detail: detail})
@@ -376,7 +428,9 @@ func (o *localTarget) result(ctx context.Context, result, detail []byte) {
 // enqueue queues a message if it is for this host. If the queue is full, it drops the message,
 // and the direct retry takes over.
 func (o *localTarget) enqueue(w *voterMessage) {
-	if sent := o.sent.Load(); !w.covers(o.item.Index) && (w.ack == nil || sent == nil || !w.ack.Contains(*sent)) {
+	sent := o.sent.Load()
+	acksResult := w.ack != nil && sent != nil && w.ack.Contains(*sent)
+	if !acksResult && !w.covers(o.item.Index) {
 		return
 	}
 	select {
@@ -391,7 +445,8 @@ func (o *localTarget) listen(ctx context.Context, job Job) {
 	for {
 		select {
 		case w := <-o.down:
-			if o.handle(ctx, job, w); w.ack != nil {
+			o.handle(ctx, job, w)
+			if w.ack != nil {
 				return // this host is done
 			}
 		case <-ctx.Done():
@@ -412,6 +467,7 @@ func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 	default:
 		resp, err = o.r.cfg.Release(ctx, &rpc.ReleaseRequest{Release: w.message.Release})
 	}
+
 	switch {
 	case err != nil:
 		o.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", o.t.Command, "err", err)
@@ -430,7 +486,8 @@ type upward struct {
 }
 
 func newUpward(total int) *upward {
-	return &upward{in: make(chan rpc.CarrySaid, min(rankLast*total, rpc.MaxCarrySaid)), total: total, delay: flushAfter}
+	capacity := min(rankLast*total, rpc.MaxCarrySaid) // a target reports at most once per rank
+	return &upward{in: make(chan rpc.CarrySaid, capacity), total: total, delay: flushAfter}
 }
 
 func (u *upward) add(ctx context.Context, reports ...rpc.CarrySaid) {
@@ -449,46 +506,53 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 	defer beat.Stop()
 	flush := time.NewTimer(time.Hour)
 	defer flush.Stop()
+
 	var batch []rpc.CarrySaid
 	size := 0
-	reported := map[uint32]bool{}
-	results := map[uint32]bool{}
-	out := func() error {
-		up := &rpc.CarryUp{Heard: uint32(len(reported)), Said: batch}
-		batch, size = nil, 0
-		return send(up)
-	}
+	reported := map[uint32]bool{} // targets with any report
+	finished := map[uint32]bool{} // targets with a final report
+
 	for {
-		var now bool
+		var sendNow bool
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-beat.C:
-			now = true
+			sendNow = true
 		case <-flush.C:
-			now = len(batch) > 0
+			sendNow = len(batch) > 0
 		case s := <-u.in:
 			if len(batch) == 0 {
 				flush.Reset(u.delay)
 			}
-			if reported[s.Index] && len(s.Result) > 0 { // the result supersedes the receipt, which saves the leader a signature check
+
+			// The result supersedes the receipt, which saves the leader a signature check.
+			if reported[s.Index] && len(s.Result) > 0 {
 				batch = slices.DeleteFunc(batch, func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 })
 			}
-			batch, size = append(batch, s), size+s.Size()
-			if !reported[s.Index] && len(reported) == u.total-1 && u.delay > flushAfter {
+			batch = append(batch, s)
+			size += s.Size()
+
+			lastToReport := !reported[s.Index] && len(reported) == u.total-1
+			if lastToReport && u.delay > flushAfter {
 				flush.Reset(flushAfter) // the next relay may be waiting for this one
 			}
 			reported[s.Index] = true
 			if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
-				results[s.Index] = true
+				finished[s.Index] = true
 			}
-			// Flush immediately for a full batch, the last result, a single target or a failure.
-			now = len(batch) == rpc.MaxCarrySaid || size >= rpc.MaxCarryBytes || len(results) == u.total || u.total == 1 || failed(&s)
+
+			full := len(batch) == rpc.MaxCarrySaid || size >= rpc.MaxCarryBytes
+			nothingToWaitFor := len(finished) == u.total || u.total == 1
+			sendNow = full || nothingToWaitFor || failed(&s)
 		}
-		if now {
-			if err := out(); err != nil {
+
+		if sendNow {
+			if err := send(&rpc.CarryUp{Heard: uint32(len(reported)), Said: batch}); err != nil {
 				return err
 			}
+			batch = nil
+			size = 0
 		}
 	}
 }
@@ -500,11 +564,11 @@ func failed(s *rpc.CarrySaid) bool {
 	case rpc.DeliverAccepted, rpc.DeliverStaged:
 		return false
 	case rpc.DeliverDone:
+		r, err := ticket.ParseResult(s.Result)
+		return err == nil && r.State.IsError()
 	default:
 		return true
 	}
-	r, err := ticket.ParseResult(s.Result)
-	return err == nil && r.State.IsError()
 }
 
 // maxReason is the maximum length in bytes of a relayed error.

@@ -35,20 +35,25 @@ type Pace struct {
 	doubled  time.Time // when the estimate was last doubled
 }
 
-const firstEstimate = 300 * time.Millisecond
+const (
+	firstEstimate = 300 * time.Millisecond
+	acceptMargin  = 100 * time.Millisecond
+)
 
 // Accept returns how long to wait for a child to accept.
 func (p *Pace) Accept() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return min(max(3*p.getLocked()+100*time.Millisecond, minAccept), maxAccept)
+	timeout := 3*p.getLocked() + acceptMargin
+	return min(max(timeout, minAccept), maxAccept)
 }
 
 // Observe records how long a child took to accept.
 func (p *Pace) Observe(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.estimate = max((7*p.getLocked()+took)/8, time.Millisecond)
+	movingAverage := (7*p.getLocked() + took) / 8
+	p.estimate = max(movingAverage, time.Millisecond)
 }
 
 // Missed records a timeout of a wait that started at since.
@@ -58,7 +63,8 @@ func (p *Pace) Missed(since, now time.Time) {
 	if since.Before(p.doubled) {
 		return
 	}
-	p.estimate, p.doubled = min(2*p.getLocked(), maxAccept), now
+	p.estimate = min(2*p.getLocked(), maxAccept)
+	p.doubled = now
 }
 
 func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstimate) }
@@ -86,11 +92,13 @@ type watch struct {
 // got records a message from the child, in which fresh targets were reported for the first time.
 func (w *watch) got(now time.Time, fresh int) {
 	if w.accepted.IsZero() {
-		w.accepted, w.progress = now, now
+		w.accepted = now
+		w.progress = now
 	}
 	w.message = now
 	if fresh > 0 {
-		w.progress, w.missing = now, w.missing-fresh
+		w.progress = now
+		w.missing -= fresh
 	}
 }
 
@@ -99,11 +107,13 @@ func (w *watch) due() (time.Time, string) {
 	if w.accepted.IsZero() {
 		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
+
 	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
 	quiet := w.progress.Add(Quiet(w.accept))
 	if last := w.accepted.Add(maxQuietPeriods * Quiet(w.accept)); last.Before(quiet) {
 		quiet = last
 	}
+
 	if w.missing > 0 && quiet.Before(silent) {
 		return quiet, "did not reach its remaining targets in time"
 	}
