@@ -165,9 +165,11 @@ func OpenHooked(path string, hooks Hooks) (*Journal, error) {
 }
 
 func open(path string, hooks Hooks) (*Journal, error) {
+	// A crash in createFile may have left its temporary file behind.
 	if err := os.Remove(newName(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	f, err := openFile(path, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = createFile(path, encode(record{Kind: kindMarks}), false)
@@ -175,9 +177,12 @@ func open(path string, hooks Hooks) (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := private.SyncDirWith(filepath.Dir(path), hooks.Sync); err != nil { // an earlier process may have crashed before this fsync
+
+	// An earlier process may have crashed before it made the file's name durable.
+	if err := private.SyncDirWith(filepath.Dir(path), hooks.Sync); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	j := &Journal{path: path, hooks: hooks, f: f, entries: map[Key]*Entry{}}
 	if err := j.load(); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -190,6 +195,7 @@ func (j *Journal) load() error {
 	if err := lock(j.f); err != nil {
 		return fleet.Errorf(fleet.Conflict, "in use by another agent on this data directory (%w)", err)
 	}
+
 	b, err := os.ReadFile(j.path)
 	if err != nil {
 		return err
@@ -203,11 +209,14 @@ func (j *Journal) load() error {
 			return fmt.Errorf("truncate an incomplete record: %w", err)
 		}
 	}
+
 	// The replayed data may be only in the page cache. Make it durable before acting on it.
 	if err := j.hooks.Sync(j.f); err != nil {
 		return err
 	}
-	j.size, j.synced = int64(good), int64(good)
+	j.size = int64(good)
+	j.synced = j.size
+
 	// Record that the whole file is durable, so that later corruption is not mistaken for a torn write.
 	err = j.appendLocked(record{Kind: kindMarks, Origin: j.origin, Expired: j.expired})
 	if fleet.KindOf(err) == fleet.Unavailable {
@@ -223,6 +232,7 @@ func (j *Journal) Close() error {
 	if j.f == nil {
 		return nil
 	}
+
 	err := errors.Join(unlock(j.f), j.f.Close())
 	j.f = nil
 	if j.failed == nil {
@@ -374,6 +384,7 @@ func (j *Journal) appendLocked(r record) error {
 	if err := j.check(r); err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
+
 	at := points[r.Kind]
 	j.hooks.At.Reach(at.before, r.Command)
 	r.Durable = j.synced
@@ -381,6 +392,7 @@ func (j *Journal) appendLocked(r record) error {
 	if len(frame) > maxFrame {
 		return fleet.Errorf(fleet.TooLarge, "journal: record of %d bytes exceeds the limit of %d", len(frame), maxFrame)
 	}
+
 	if _, err := j.f.WriteAt(frame, j.size); err != nil {
 		return j.rollBackLocked(err)
 	}
@@ -391,6 +403,7 @@ func (j *Journal) appendLocked(r record) error {
 		}
 		j.synced = j.size
 	}
+
 	j.apply(r)
 	j.hooks.At.Reach(at.after, r.Command)
 	return nil
@@ -431,6 +444,7 @@ func (j *Journal) Compact(now int64) error {
 	if j.failed != nil {
 		return fmt.Errorf("journal: %w", j.failed)
 	}
+
 	drop := map[Key]bool{}
 	expired := j.expired
 	for k, e := range j.entries {
@@ -439,21 +453,27 @@ func (j *Journal) Compact(now int64) error {
 			expired = max(expired, e.Expires)
 		}
 	}
-	b := j.snapshot(expired, drop)
-	if len(drop) == 0 && (j.size < compactAbove || 2*int64(len(b)) > j.size) {
+
+	frames := j.snapshot(expired, drop)
+	worthRewriting := j.size >= compactAbove && 2*int64(len(frames)) <= j.size
+	if len(drop) == 0 && !worthRewriting {
 		return nil
 	}
+
 	j.hooks.At.Reach(failpoint.Forget, "")
-	f, err := createFile(j.path, b, true)
+	f, err := createFile(j.path, frames, true)
 	if err != nil {
 		return fmt.Errorf("compact journal: %w", err)
 	}
+
 	_ = j.f.Close() // the old file has been replaced
-	j.f, j.expired = f, expired
-	j.size = int64(len(header) + len(b))
+	j.f = f
+	j.expired = expired
+	j.size = int64(len(header) + len(frames))
 	j.synced = j.size
 	maps.DeleteFunc(j.entries, func(k Key, _ *Entry) bool { return drop[k] })
 	j.order = slices.DeleteFunc(j.order, func(k Key) bool { return drop[k] })
+
 	if err := private.SyncDirWith(filepath.Dir(j.path), j.hooks.Sync); err != nil {
 		return j.failLocked(err) // either file could survive a power loss
 	}
@@ -490,6 +510,7 @@ func createFile(path string, frames []byte, replace bool) (_ *os.File, err error
 			_ = os.Remove(tmp) // best effort; return the original error
 		}
 	}()
+
 	if err := lock(f); err != nil {
 		return nil, err
 	}
@@ -499,6 +520,7 @@ func createFile(path string, frames []byte, replace bool) (_ *os.File, err error
 	if err := f.Sync(); err != nil {
 		return nil, err
 	}
+
 	if _, err := os.Lstat(path); err == nil && !replace {
 		return nil, fmt.Errorf("%s: %w", path, fs.ErrExist)
 	}

@@ -13,7 +13,8 @@ import (
 // file, so it survives neither exec nor a crash. It retries because a child of a killed agent
 // still holds the file between fork and exec.
 func lock(f *os.File) error {
-	for deadline := time.Now().Add(lockTimeout); ; {
+	deadline := time.Now().Add(lockTimeout)
+	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		if err == nil || !errors.Is(err, syscall.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err

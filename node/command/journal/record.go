@@ -38,7 +38,11 @@ const (
 
 // durableKinds are synced before the call that writes them returns.
 var durableKinds = map[kind]bool{
-	kindMarks: true, kindAccepted: true, kindStarted: true, kindFinished: true, kindRefused: true,
+	kindMarks:     true,
+	kindAccepted:  true,
+	kindStarted:   true,
+	kindFinished:  true,
+	kindRefused:   true,
 	kindCancelled: true,
 }
 
@@ -79,10 +83,21 @@ type finished struct {
 }
 
 func acceptedRecord(a Accepted) *accepted {
-	return &accepted{a.Ticket, a.Index, a.DocumentName, a.Document, a.Parameters, a.Created, a.Expires, string(a.By)}
+	return &accepted{
+		Ticket:       a.Ticket,
+		Index:        a.Index,
+		DocumentName: a.DocumentName,
+		Document:     a.Document,
+		Parameters:   a.Parameters,
+		Created:      a.Created,
+		Expires:      a.Expires,
+		By:           string(a.By),
+	}
 }
 
-func finishedRecord(f Finished) *finished { return &finished{f.Result, f.Detail, f.Blobs} }
+func finishedRecord(f Finished) *finished {
+	return &finished{Result: f.Result, Detail: f.Detail, Blobs: f.Blobs}
+}
 
 // of returns a copy of r with its key set to k.
 func (r record) of(k Key) record {
@@ -102,15 +117,21 @@ func frameOf(body []byte) []byte {
 	return append(frame, body...)
 }
 
+// validBodySize reports whether the frame at the front of b can have a body of size bytes.
+func validBodySize(size uint32, b []byte) bool {
+	return size != 0 && size <= maxFrame-frameHead && int(size) <= len(b)-frameHead
+}
+
 // decode reads the frame at the front of b; n is its length.
 func decode(b []byte) (r record, n int, err error) {
 	if len(b) < frameHead {
 		return r, 0, fmt.Errorf("truncated frame header (%d bytes)", len(b))
 	}
 	size := binary.BigEndian.Uint32(b)
-	if size == 0 || size > maxFrame-frameHead || int(size) > len(b)-frameHead {
+	if !validBodySize(size, b) {
 		return r, 0, fmt.Errorf("invalid frame length %d with %d bytes remaining", size, len(b)-frameHead)
 	}
+
 	body := b[frameHead : frameHead+int(size)]
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(b[4:]) {
 		return r, 0, fmt.Errorf("checksum mismatch in a frame of %d bytes", size)
@@ -127,9 +148,16 @@ func looksLikeFrame(b []byte) bool {
 	if len(b) < frameHead+4 {
 		return false
 	}
-	size := binary.BigEndian.Uint32(b)
-	return size != 0 && size <= maxFrame-frameHead && int(size) <= len(b)-frameHead &&
-		b[frameHead]&0xf0 == 0x80 && b[frameHead+1] == 0xa1 && b[frameHead+2] == 'k'
+	if !validBodySize(binary.BigEndian.Uint32(b), b) {
+		return false
+	}
+
+	const (
+		fixmap        = 0x80 // msgpack map, with the number of keys in the low four bits
+		oneByteString = 0xa1
+	)
+	body := b[frameHead:]
+	return body[0]&0xf0 == fixmap && body[1] == oneByteString && body[2] == 'k'
 }
 
 // replay applies a whole file and returns the length of its valid prefix. Unless the remainder
@@ -138,12 +166,14 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 	if len(b) < len(header) || string(b[:len(header)]) != header {
 		return 0, damaged("missing header %q: the file is damaged or from another version", header[:len(header)-1])
 	}
+
 	good = len(header)
 	for good < len(b) {
 		r, n, err := decode(b[good:])
 		if err != nil {
 			return good, j.tornAt(b, good, err)
 		}
+
 		err = j.check(r)
 		if err == nil && r.Durable > int64(good) {
 			err = fmt.Errorf("its durable size %d exceeds its offset", r.Durable)
@@ -151,9 +181,11 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 		if err != nil {
 			return good, damaged("the record at byte %d contradicts earlier records: %w", good, err)
 		}
+
 		j.apply(r)
 		good += n
 	}
+
 	if good == len(header) {
 		return good, damaged("the file is empty")
 	}
@@ -172,6 +204,8 @@ func (j *Journal) tornAt(b []byte, offset int, cause error) error {
 		// The first frame is synced before the file is renamed into place, so it cannot be torn.
 		return damaged("the first record is damaged: %w", cause)
 	}
+
+	// The length of the bad frame cannot be trusted, so try every later offset.
 	for at := offset + 1; at < len(b); at++ {
 		if !looksLikeFrame(b[at:]) {
 			continue
@@ -186,18 +220,22 @@ func (j *Journal) tornAt(b []byte, offset int, cause error) error {
 // check returns an error if r is not valid in the journal's current state.
 func (j *Journal) check(r record) error {
 	if r.Kind == kindMarks {
-		if r.Origin < 0 || r.Expired < j.expired || j.origin != 0 && r.Origin != j.origin {
+		originChanged := j.origin != 0 && r.Origin != j.origin
+		if r.Origin < 0 || originChanged || r.Expired < j.expired {
 			return fmt.Errorf("inconsistent journal start time %d or compaction watermark %d", r.Origin, r.Expired)
 		}
 		return nil
 	}
+
 	if _, err := fleet.ParseCommandID(string(r.Command)); err != nil {
 		return err
 	}
 	e := j.entries[r.key()]
 	switch r.Kind {
 	case kindAccepted, kindRefused:
-		if r.Accepted == nil || (r.Kind == kindRefused) != (r.Finished != nil) {
+		needsResult := r.Kind == kindRefused
+		hasResult := r.Finished != nil
+		if r.Accepted == nil || needsResult != hasResult {
 			return fmt.Errorf("record of kind %d has missing or unexpected fields", r.Kind)
 		}
 		if e != nil {
@@ -205,58 +243,80 @@ func (j *Journal) check(r record) error {
 		}
 		return nil
 	case kindStarted, kindSpawned, kindFinished, kindAcknowledged, kindCancelled:
+		// These continue an entry, and are checked below.
 	default:
 		return fmt.Errorf("unknown record kind %d", r.Kind)
 	}
+
 	if e == nil {
 		return fmt.Errorf("%s was never accepted", r.key())
 	}
-	ok := false
-	switch r.Kind {
-	case kindStarted:
-		ok = e.Finished == nil && e.Cancel == nil
-	case kindCancelled:
-		ok = len(r.Cancel) > 0 && e.Finished == nil && e.Cancel == nil
-	case kindSpawned:
-		ok = r.Spawned != nil && e.Starts > 0 && e.Finished == nil && e.Cancel == nil
-	case kindFinished:
-		ok = r.Finished != nil && e.Finished == nil
-	case kindAcknowledged:
-		ok = r.Index > 0 && e.Finished != nil && e.Acknowledged == 0
-	}
-	if !ok {
+	if !r.canFollow(e) {
 		return fmt.Errorf("%s: record of kind %d is out of order", r.key(), r.Kind)
 	}
 	return nil
+}
+
+// canFollow reports whether r is complete and is a valid next record for an accepted command.
+func (r record) canFollow(e *Entry) bool {
+	runnable := e.Finished == nil && e.Cancel == nil
+	switch r.Kind {
+	case kindStarted:
+		return runnable
+	case kindCancelled:
+		return len(r.Cancel) > 0 && runnable
+	case kindSpawned:
+		return r.Spawned != nil && e.Starts > 0 && runnable
+	case kindFinished:
+		return r.Finished != nil && e.Finished == nil
+	case kindAcknowledged:
+		return r.Index > 0 && e.Finished != nil && e.Acknowledged == 0
+	}
+	return false
 }
 
 // apply updates the in-memory state with a checked record. It replaces slices and pointers
 // instead of modifying them, so entries already returned do not change.
 func (j *Journal) apply(r record) {
 	if r.Kind == kindMarks {
-		j.origin, j.expired = r.Origin, r.Expired
+		j.origin = r.Origin
+		j.expired = r.Expired
 		return
 	}
+
 	k := r.key()
 	if r.Accepted != nil {
 		a := r.Accepted
 		j.entries[k] = &Entry{Key: k, Accepted: Accepted{
-			a.Ticket, a.Index, a.DocumentName, a.Document, a.Parameters, a.Created, a.Expires, r.At, fleet.NodeID(a.By),
+			Ticket:       a.Ticket,
+			Index:        a.Index,
+			DocumentName: a.DocumentName,
+			Document:     a.Document,
+			Parameters:   a.Parameters,
+			Created:      a.Created,
+			Expires:      a.Expires,
+			At:           r.At,
+			By:           fleet.NodeID(a.By),
 		}}
 		j.order = append(j.order, k)
 	}
+
 	e := j.entries[k]
 	switch r.Kind {
 	case kindStarted:
 		e.Starts++
-		e.Started, e.StartBy, e.Spawned = r.At, r.StartBy, nil
+		e.Started = r.At
+		e.StartBy = r.StartBy
+		e.Spawned = nil
 	case kindSpawned:
 		e.Spawned = append(slices.Clip(e.Spawned), *r.Spawned)
 	case kindCancelled:
 		e.Cancel = r.Cancel
 	case kindFinished, kindRefused:
-		e.Finished = &Finished{r.Finished.Result, r.Finished.Detail, r.Finished.Blobs, r.At}
-		e.Document, e.Parameters, e.Cancel = nil, nil, nil
+		e.Finished = &Finished{Result: r.Finished.Result, Detail: r.Finished.Detail, Blobs: r.Finished.Blobs, At: r.At}
+		e.Document = nil
+		e.Parameters = nil
+		e.Cancel = nil
 	case kindAcknowledged:
 		e.Acknowledged = r.Index
 		f := *e.Finished
@@ -274,6 +334,7 @@ func (j *Journal) snapshot(expired int64, without map[Key]bool) []byte {
 		r.Durable = int64(len(header) + len(b))
 		b = append(b, encode(r)...)
 	}
+
 	add(record{Kind: kindMarks, Origin: j.origin, Expired: expired})
 	for _, k := range j.order {
 		if without[k] {
