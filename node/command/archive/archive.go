@@ -78,11 +78,12 @@ func (a *Archivist) seal(ctx context.Context) {
 		if store.Features() < entry.KindSeal.Level() {
 			continue
 		}
+
 		for _, c := range slices.Backward(store.Commands(0, "")) {
-			old := a.host.Stamp().UnixNano() >= c.Ended+int64(entry.SealedAfter)
-			if c.Open() || !old || c.History != nil || len(c.Targets) == 0 || tooLarge[c.ID] || store.Running(c.Execution) {
+			if tooLarge[c.ID] || !a.sealable(store, c) {
 				continue
 			}
+
 			err := a.sealCommand(ctx, store, c)
 			if fleet.KindOf(err) == fleet.TooLarge {
 				tooLarge[c.ID] = true
@@ -96,19 +97,33 @@ func (a *Archivist) seal(ctx context.Context) {
 	}
 }
 
+// sealable reports whether a command has rows in the state that are ready to be archived.
+func (a *Archivist) sealable(store *state.Store, c *fleet.Command) bool {
+	hasRows := c.History == nil && len(c.Targets) > 0
+	if c.Open() || !hasRows {
+		return false
+	}
+	old := a.host.Stamp().UnixNano() >= c.Ended+int64(entry.SealedAfter)
+	return old && !store.Running(c.Execution)
+}
+
 func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *fleet.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, sealTime)
 	defer cancel()
+
 	digest, err := a.makeHistory(store, c)
 	if err != nil {
 		return err
 	}
+
+	// The Seal entry deletes the rows, so a second voter must have the history first.
 	others := a.host.OtherVoters()
 	failures := make([]error, len(others))
 	var asked sync.WaitGroup
 	for i, voter := range others {
 		asked.Go(func() {
-			_, failures[i] = rpc.MethodMakeHistory.Call(ctx, a.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.MakeHistoryRequest{Command: c.ID, Digest: digest})
+			req := &rpc.MakeHistoryRequest{Command: c.ID, Digest: digest}
+			_, failures[i] = rpc.MethodMakeHistory.Call(ctx, a.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 		})
 	}
 	asked.Wait()
@@ -116,7 +131,9 @@ func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *flee
 	if len(others) > 0 && len(failures) == len(others) {
 		return fleet.Errorf(fleet.Unavailable, "no other voter stored the command history: %w", failures[0])
 	}
-	answer, err := a.host.Propose(ctx, &entry.Seal{Stamp: a.host.Stamp().UnixNano(), Command: c.ID, Attempt: c.Attempt, Digest: digest})
+
+	seal := &entry.Seal{Stamp: a.host.Stamp().UnixNano(), Command: c.ID, Attempt: c.Attempt, Digest: digest}
+	answer, err := a.host.Propose(ctx, seal)
 	if err != nil {
 		return err
 	}
@@ -141,6 +158,7 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 	if a.host.Histories().Has(req.Digest) {
 		return &rpc.Empty{}, nil
 	}
+
 	store := a.host.FSM().Store().Snapshot()
 	c, err := store.FindCommand(req.Command)
 	if err != nil {
@@ -149,6 +167,7 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 	if c.Open() || c.History != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is still running or already archived on this voter", c.ID)
 	}
+
 	digest, err := a.makeHistory(store, c)
 	if err == nil && digest != req.Digest {
 		err = fleet.Errorf(fleet.Conflict, "history of command %s has digest %s on this voter, expected %s", c.ID, digest, req.Digest)
@@ -159,16 +178,24 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 // Run keeps the history store in sync with the state: it fetches missing histories and removes
 // unreferenced ones. It judges only a current state, and does so soon after this voter returns.
 func (a *Archivist) Run(ctx context.Context) error {
-	k := &historySyncer{a: a, before: a.host.FSM().Store().Snapshot(), orphaned: map[fleet.Digest]time.Time{}, missing: map[fleet.Digest]time.Time{}}
+	syncer := &historySyncer{
+		a:        a,
+		before:   a.host.FSM().Store().Snapshot(),
+		orphaned: map[fleet.Digest]time.Time{},
+		missing:  map[fleet.Digest]time.Time{},
+	}
+
 	for {
 		pause := catchUpRetry
 		reading, cancel := context.WithTimeout(ctx, sealTime)
 		_, err := a.host.Read(reading)
-		if cancel(); err == nil {
-			k.round(ctx)
+		cancel()
+		if err == nil {
+			syncer.round(ctx)
 			a.host.ForgetHistory()
 			pause = Every
 		}
+
 		if !sleep.For(ctx, pause) {
 			return nil
 		}
@@ -183,7 +210,9 @@ type historySyncer struct {
 }
 
 func (k *historySyncer) round(ctx context.Context) {
-	store, now := k.a.host.FSM().Store().Snapshot(), k.a.host.Now()
+	store := k.a.host.FSM().Store().Snapshot()
+	now := k.a.host.Now()
+
 	referenced := map[fleet.Digest]bool{}
 	for _, c := range store.Commands(0, "") {
 		if c.History == nil {
@@ -204,7 +233,13 @@ func (k *historySyncer) round(ctx context.Context) {
 		}
 		delete(k.missing, d)
 	}
+
 	k.before = store
+	k.removeOrphans(referenced, now)
+}
+
+// removeOrphans removes the histories that have been unreferenced for orphanGrace.
+func (k *historySyncer) removeOrphans(referenced map[fleet.Digest]bool, now time.Time) {
 	for _, ref := range k.a.host.Histories().List() {
 		since, known := k.orphaned[ref.Digest]
 		switch {
@@ -229,6 +264,7 @@ func (k *historySyncer) recover(ctx context.Context, c *fleet.Command) error {
 			return nil
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sealTime)
 	defer cancel()
 	return k.a.host.FetchHistory(ctx, c)

@@ -22,11 +22,14 @@ func (a *Archivist) retire(ctx context.Context) {
 		if a.host.FSM().Store().Features() < entry.KindRetire.Level() {
 			continue
 		}
+
 		for ctx.Err() == nil {
+			// A dry run keeps entries that would remove nothing out of the log.
 			e := &entry.Retire{Stamp: a.host.Stamp().UnixNano()}
 			if n, _ := a.host.FSM().Try(e).Value.(int); n == 0 {
 				break
 			}
+
 			answer, err := a.host.Propose(ctx, e)
 			if err != nil || answer.Err != nil {
 				a.host.Log("archive").Debug("failed to remove old commands", "err", err)

@@ -80,7 +80,8 @@ type lane struct {
 // New returns a Replicator for host.
 func New(host Host) *Replicator {
 	return &Replicator{
-		host: host, pending: map[fleet.Digest]bool{},
+		host:    host,
+		pending: map[fleet.Digest]bool{},
 		details: lane{timeout: detailsTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
 		blobs:   lane{timeout: blobTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
 	}
@@ -90,10 +91,16 @@ func New(host Host) *Replicator {
 func (k *Replicator) Answer(s *rpc.Server) {
 	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
 		d, err := k.receive(head, body, rpc.MaxBlob)
-		if err == nil && (peer.Node == k.host.ID() || !slices.Contains(k.host.Voters(), peer.Node)) { // a blob uploaded by another voter already has two copies
+		if err != nil {
+			return err
+		}
+
+		// A blob uploaded by another voter already has two copies.
+		fromOtherVoter := peer.Node != k.host.ID() && slices.Contains(k.host.Voters(), peer.Node)
+		if !fromOtherVoter {
 			k.CopyBlob(ctx, d)
 		}
-		return err
+		return nil
 	})
 	rpc.MethodCopyBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
 		_, err := k.receive(head, body, fleet.MaxBinary)
@@ -108,15 +115,19 @@ func (k *Replicator) Answer(s *rpc.Server) {
 // receive stores an uploaded blob after verifying its size and digest.
 func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
 	h, err := rpc.ParseBlobHead(head)
-	if err == nil && h.Size > limit {
-		err = fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", h.Size, limit)
-	}
-	if err != nil || k.host.Blobs().Has(h.Digest) {
+	if err != nil {
 		return h.Digest, err
+	}
+	if h.Size > limit {
+		return h.Digest, fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", h.Size, limit)
+	}
+	if k.host.Blobs().Has(h.Digest) {
+		return h.Digest, nil
 	}
 	if !k.host.Blobs().Fits(h.Size, h.Spare) { // check before evicting other blobs to make room
 		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s does not have space to store %d bytes", k.host.Name(), h.Size)
 	}
+
 	w, err := k.host.Blobs().Create(h.Size)
 	if err != nil {
 		return h.Digest, err
@@ -138,19 +149,26 @@ func (k *Replicator) CopyBlob(ctx context.Context, d fleet.Digest) {
 	k.copy(ctx, &k.blobs, []fleet.Digest{d}, k.sender(rpc.BlobHead{Digest: d}))
 }
 
-func (k *Replicator) sender(head rpc.BlobHead) func(context.Context, fleet.NodeID) error {
+// sendFunc sends a copy to one voter.
+type sendFunc func(ctx context.Context, voter fleet.NodeID) error
+
+func (k *Replicator) sender(head rpc.BlobHead) sendFunc {
 	return func(ctx context.Context, voter fleet.NodeID) error {
 		return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
 	}
 }
 
 // Send uploads a blob from a store to a voter.
-func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID, method rpc.StreamOp[rpc.BlobHead], head rpc.BlobHead) (err error) {
+func Send(
+	ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID,
+	method rpc.StreamOp[rpc.BlobHead], head rpc.BlobHead,
+) (err error) {
 	r, err := from.Get(head.Digest)
 	if err != nil {
 		return fmt.Errorf("read output: %w", err)
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+
 	head.Size = r.Size()
 	answer, err := method.Call(ctx, as, rpc.QuorumHost(voter), head, r)
 	if err != nil {
@@ -163,7 +181,7 @@ func Send(ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.Nod
 // copy sends data to one other voter, or marks the copy as pending. Only a timeout makes later
 // copies back off: a rejection is fast, and a host that disconnects or uploads an oversized
 // blob must not delay other hosts' copies.
-func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send func(ctx context.Context, voter fleet.NodeID) error) {
+func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send sendFunc) {
 	select {
 	case l.slots <- struct{}{}:
 		defer func() { <-l.slots }()
@@ -175,6 +193,7 @@ func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, 
 		k.addPending(digests, nil)
 		return
 	}
+
 	timedOut, err := k.sendToAny(ctx, l.timeout, send)
 	switch {
 	case err == nil:
@@ -189,16 +208,17 @@ func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, 
 
 // sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
 // other voters. timedOut reports whether an attempt hit the timeout.
-func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send func(ctx context.Context, voter fleet.NodeID) error) (timedOut bool, err error) {
+func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send sendFunc) (timedOut bool, err error) {
 	order := k.host.OtherVoters()
 	k.mu.Lock()
 	rpc.AskFirst(order, k.first)
 	k.mu.Unlock()
+
 	var failures []error
 	for _, voter := range order {
 		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
 		err := send(attemptCtx, voter)
-		timedOut = timedOut || err != nil && attemptCtx.Err() != nil && ctx.Err() == nil
+		attemptExpired := attemptCtx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err == nil {
 			k.mu.Lock()
@@ -206,6 +226,8 @@ func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send 
 			k.mu.Unlock()
 			return false, nil
 		}
+
+		timedOut = timedOut || attemptExpired
 		failures = append(failures, fmt.Errorf("%s: %w", k.host.NameOf(voter), err))
 	}
 	return timedOut, errors.Join(failures...)
@@ -232,6 +254,7 @@ func (k *Replicator) addPending(digests []fleet.Digest, cause error) {
 func (k *Replicator) Run(ctx context.Context) error {
 	ticker := time.NewTicker(copyBackoff)
 	defer ticker.Stop()
+
 	sweep := k.host.Now().Add(sweepFirst)
 	changed := k.host.TrustChanged()
 	for {
@@ -263,6 +286,7 @@ func (k *Replicator) retryPending(ctx context.Context) {
 	k.mu.Lock()
 	pending := slices.Collect(maps.Keys(k.pending))
 	k.mu.Unlock()
+
 	for _, d := range pending {
 		if k.host.Blobs().Has(d) {
 			_, err := k.sendToAny(ctx, retryTimeout, k.sender(rpc.BlobHead{Digest: d}))
@@ -275,6 +299,7 @@ func (k *Replicator) retryPending(ctx context.Context) {
 		delete(k.pending, d)
 		k.mu.Unlock()
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lastErr = nil
@@ -288,12 +313,15 @@ func (k *Replicator) sweep(ctx context.Context) error {
 	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
 		return nil
 	}
+
 	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
 	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
 		ask := &rpc.MissingBlobs{}
 		for _, ref := range batch {
 			ask.Digests = append(ask.Digests, ref.Digest)
 		}
+
+		// Each voter is asked only about the blobs that all earlier ones lack.
 		for _, voter := range others {
 			answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
 			if err != nil {
@@ -301,11 +329,13 @@ func (k *Replicator) sweep(ctx context.Context) error {
 			}
 			ask = answer
 		}
+
 		for _, ref := range batch {
 			if ref.Size >= room || !slices.Contains(ask.Digests, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
 				continue
 			}
-			_, err := k.sendToAny(ctx, retryTimeout+fleet.BinaryTime(ref.Size), k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
+			timeout := retryTimeout + fleet.BinaryTime(ref.Size)
+			_, err := k.sendToAny(ctx, timeout, k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
 			switch {
 			case err == nil, !k.host.Blobs().Has(ref.Digest): // copied, or evicted or found corrupt in the meantime
 			case fleet.KindOf(err) == fleet.TooLarge:

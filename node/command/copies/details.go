@@ -29,12 +29,19 @@ func (k *Replicator) Keep(details [][]byte) error {
 func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
 	ctx, cancel := context.WithTimeout(ctx, 2*detailsTimeout)
 	defer cancel()
+
 	for len(details) > 0 {
+		// Fill a request for as long as another detail of the maximum size would fit.
 		var digests []fleet.Digest
-		for size := 0; len(digests) < len(details) && size+runcmd.MaxDetail <= rpc.MaxDetails; {
-			d := details[len(digests)]
-			digests, size = append(digests, fleet.Sum(d)), size+len(d)
+		size := 0
+		for _, detail := range details {
+			if size+runcmd.MaxDetail > rpc.MaxDetails {
+				break
+			}
+			digests = append(digests, fleet.Sum(detail))
+			size += len(detail)
 		}
+
 		req := &rpc.CopyDetailsRequest{Details: details[:len(digests)]}
 		k.copy(ctx, &k.details, digests, func(ctx context.Context, voter fleet.NodeID) error {
 			_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
@@ -51,6 +58,7 @@ func (k *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests 
 	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
 		return
 	}
+
 	resp, err := rpc.MethodGetDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 	if err == nil {
 		err = k.Keep(resp.Details)
@@ -64,11 +72,15 @@ func (k *Replicator) answerDetails(s *rpc.Server) {
 	rpc.MethodCopyDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Keep(req.Details)
 	}))
+
 	rpc.MethodGetDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
-		resp, room := &rpc.CopyDetailsRequest{}, rpc.MaxDetails
-		for _, d := range req.Digests {
-			if b, err := k.host.Blobs().Bytes(d, int64(min(room, runcmd.MaxDetail))); err == nil {
-				resp.Details, room = append(resp.Details, b), room-len(b)
+		resp := &rpc.CopyDetailsRequest{}
+		room := rpc.MaxDetails
+		for _, digest := range req.Digests {
+			limit := int64(min(room, runcmd.MaxDetail))
+			if detail, err := k.host.Blobs().Bytes(digest, limit); err == nil {
+				resp.Details = append(resp.Details, detail)
+				room -= len(detail)
 			}
 		}
 		return resp, nil

@@ -69,13 +69,17 @@ func (s *Signer) Answer(ctx context.Context, req *rpc.CoSignRequest) (*rpc.CoSig
 	if err := s.cfg.WaitApplied(ctx, req.Index); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter has not caught up to log index %d: %w", req.Index, err)
 	}
+
 	c := s.cfg.Store().Command(req.Command)
 	if c == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "no command %s at log index %d", req.Command, req.Index)
 	}
 	if c.Attempt != req.Attempt || c.Mint.N != req.Mint {
-		return nil, fleet.Errorf(fleet.Conflict, "command %s is at attempt %d, signing round %d on this voter, but the request is for attempt %d, round %d", c.ID, c.Attempt, c.Mint.N, req.Attempt, req.Mint)
+		return nil, fleet.Errorf(fleet.Conflict,
+			"command %s is at attempt %d, signing round %d on this voter, but the request is for attempt %d, round %d",
+			c.ID, c.Attempt, c.Mint.N, req.Attempt, req.Mint)
 	}
+
 	_, sig, _, err := s.sign(c)
 	if err != nil {
 		return nil, err
@@ -94,9 +98,14 @@ func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Tru
 	if err := Signable(c, s.cfg.Now()); err != nil {
 		return nil, none, nil, err
 	}
-	if e := s.cfg.Store().Execution(c.Execution); c.Execution != "" && (e == nil || !e.Open() || !s.cfg.Store().Endorsed(e)) {
-		return nil, none, nil, fleet.Errorf(fleet.Conflict, "the run that sent command %s has ended, or was signed by former voters", c.ID)
+	if c.Execution != "" {
+		run := s.cfg.Store().Execution(c.Execution)
+		if run == nil || !run.Open() || !s.cfg.Store().Endorsed(run) {
+			return nil, none, nil, fleet.Errorf(fleet.Conflict,
+				"the run that sent command %s has ended, or was signed by former voters", c.ID)
+		}
 	}
+
 	b := ticket.ForCommand(c, trust.Fleet, trust.Epoch).Bytes()
 	return b, ticket.Sign(s.cfg.Key(), b), trust, nil
 }
@@ -113,7 +122,8 @@ func Signable(c *fleet.Command, now time.Time) error {
 		return fleet.Errorf(fleet.Expired, "command %s has expired according to this voter's clock", c.ID)
 	}
 	if off := now.Sub(time.Unix(0, c.Mint.NotBefore)); off.Abs() > Freshness {
-		return fleet.Errorf(fleet.Expired, "the time of signing round %d of command %s differs from this voter's clock by %s: %w", c.Mint.N, c.ID, off.Round(time.Second), ErrStaleMint)
+		return fleet.Errorf(fleet.Expired, "the time of signing round %d of command %s differs from this voter's clock by %s: %w",
+			c.Mint.N, c.ID, off.Round(time.Second), ErrStaleMint)
 	}
 	return nil
 }
@@ -121,51 +131,40 @@ func Signable(c *fleet.Command, now time.Time) error {
 // Collect returns the ticket for c's newest mint, signed by k voters including this one. It
 // returns ErrStaleMint if a new mint must be committed first.
 func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed, error) {
-	b, own, trust, err := s.sign(c)
+	body, own, trust, err := s.sign(c)
 	if err != nil {
 		return nil, err
 	}
 	if trust.K <= 1 {
-		alone := &ticket.Signed{Ticket: b, Signatures: []ticket.Signature{own}}
+		alone := &ticket.Signed{Ticket: body, Signatures: []ticket.Signature{own}}
 		if _, err := alone.Verify(trust); err != nil {
 			return nil, fleet.Errorf(fleet.Unavailable, "this host's signature is not a valid voter signature: %w", err)
 		}
 		return alone, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	type vote struct {
-		voter fleet.NodeID
-		sig   ticket.Signature
-		err   error
-	}
-	votes := make(chan vote, len(trust.Voters))
-	asked := 0
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
+	// Ask all other voters at once. The first valid signature completes the ticket.
+	votes := make(chan vote, len(trust.Voters))
+	asked := 0
 	for _, v := range trust.Voters {
 		if v.Node == s.cfg.Self {
 			continue
 		}
 		asked++
-		wg.Go(func() {
-			resp, err := s.cfg.Ask(ctx, v.Node, &rpc.CoSignRequest{Command: c.ID, Attempt: c.Attempt, Mint: c.Mint.N, Index: c.Index})
-			out := vote{voter: v.Node, err: err}
-			if err == nil {
-				if len(resp.Signature) != len(out.sig) {
-					out.err = fmt.Errorf("invalid signature length of %d bytes", len(resp.Signature))
-				}
-				copy(out.sig[:], resp.Signature)
-			}
-			votes <- out
-		})
+		wg.Go(func() { votes <- s.ask(ctx, v.Node, c) })
 	}
+
 	var failures []error
 	for range asked {
 		v := <-votes
 		if v.err == nil {
 			// The other voter built the ticket itself, so only verification shows that both signed the same bytes.
-			try := &ticket.Signed{Ticket: b, Signatures: []ticket.Signature{own, v.sig}}
+			try := &ticket.Signed{Ticket: body, Signatures: []ticket.Signature{own, v.sig}}
 			if _, err := try.Verify(trust); err == nil {
 				s.recordResult(v.voter, nil)
 				return try, nil
@@ -175,7 +174,27 @@ func (s *Signer) Collect(ctx context.Context, c *fleet.Command) (*ticket.Signed,
 		s.recordResult(v.voter, v.err)
 		failures = append(failures, fmt.Errorf("%s: %w", s.cfg.Store().NodeName(v.voter), v.err))
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "too few voters signed the ticket of command %s (%d are needed): %w", c.ID, trust.K, errors.Join(failures...))
+	return nil, fleet.Errorf(fleet.Unavailable, "too few voters signed the ticket of command %s (%d are needed): %w",
+		c.ID, trust.K, errors.Join(failures...))
+}
+
+// vote is another voter's answer to a request for its signature.
+type vote struct {
+	voter fleet.NodeID
+	sig   ticket.Signature // not verified
+	err   error
+}
+
+// ask requests a voter's signature for the newest mint of c.
+func (s *Signer) ask(ctx context.Context, voter fleet.NodeID, c *fleet.Command) vote {
+	resp, err := s.cfg.Ask(ctx, voter, &rpc.CoSignRequest{Command: c.ID, Attempt: c.Attempt, Mint: c.Mint.N, Index: c.Index})
+	if err != nil {
+		return vote{voter: voter, err: err}
+	}
+	if len(resp.Signature) != len(ticket.Signature{}) {
+		return vote{voter: voter, err: fmt.Errorf("invalid signature length of %d bytes", len(resp.Signature))}
+	}
+	return vote{voter: voter, sig: ticket.Signature(resp.Signature)}
 }
 
 func (s *Signer) recordResult(voter fleet.NodeID, err error) {
@@ -185,6 +204,7 @@ func (s *Signer) recordResult(voter fleet.NodeID, err error) {
 		delete(s.refusals, voter)
 		return
 	}
+
 	if s.refusals[voter] == nil {
 		s.cfg.Logger.Warn("voter did not sign ticket", "peer", voter, "err", err)
 	}

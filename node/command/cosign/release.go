@@ -21,15 +21,19 @@ func (s *Signer) Release(c *fleet.Command, released int64, indexes []uint32) ([]
 	if !trust.IsVoter(s.cfg.Self, key.Public()) {
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot sign a start order: this host is not a voter")
 	}
+
 	if current := store.Command(c.ID); current == nil || current.Stopped() {
 		return nil, fleet.Errorf(fleet.Conflict, "command %s was stopped and will not start on any more hosts", c.ID)
 	}
 	for _, index := range indexes {
 		row := store.Invocation(c.ID, index)
-		if row == nil || row.Released != released || row.State != fleet.Released && row.State != fleet.InProgress {
-			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s was not released at that time, or can no longer start", index, c.ID)
+		mayStart := row != nil && (row.State == fleet.Released || row.State == fleet.InProgress)
+		if !mayStart || row.Released != released {
+			return nil, fleet.Errorf(fleet.Conflict,
+				"target %d of command %s was not released at that time, or can no longer start", index, c.ID)
 		}
 	}
+
 	b := ticket.SignRelease(key, ticket.ReleaseOf(c, s.roots.of(c), trust.Fleet, trust.Epoch, released, indexes))
 	if b == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the start order for command %s", c.ID)
@@ -55,13 +59,15 @@ type rootKey struct {
 func (r *rootCache) of(c *fleet.Command) [32]byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	root, known := r.roots[rootKey{c.ID, c.Created}]
+
+	key := rootKey{c.ID, c.Created}
+	root, known := r.roots[key]
 	if !known {
 		if r.roots == nil || len(r.roots) >= maxRoots {
 			r.roots = map[rootKey][32]byte{}
 		}
 		root = ticket.Root(c.Targets)
-		r.roots[rootKey{c.ID, c.Created}] = root
+		r.roots[key] = root
 	}
 	return root
 }

@@ -56,19 +56,40 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Self, cfg.Fleet, cfg.Key, cfg.Journal, cfg.Dir = host.ID(), host.Fleet(), host.Key(), j, host.File("work")
-	cfg.Trust, cfg.Clock, cfg.Logger = host.Trust, host, host.Log("runcmd")
+
+	cfg.Self = host.ID()
+	cfg.Fleet = host.Fleet()
+	cfg.Key = host.Key()
+	cfg.Journal = j
+	cfg.Dir = host.File("work")
+	cfg.Trust = host.Trust
+	cfg.Clock = host
+	cfg.Logger = host.Log("runcmd")
 	o := &Orders{Journal: j, host: host, cfg: cfg, at: hooks.At}
-	cfg.Report, cfg.Starter = o.report, o.starter(cfg.Starter)
-	if o.Runner, err = runcmd.New(cfg); err != nil {
+
+	cfg.Report = o.report
+	cfg.Starter = o.starter(cfg.Starter)
+	o.Runner, err = runcmd.New(cfg)
+	if err != nil {
 		return nil, errors.Join(err, j.Close())
 	}
+
 	o.Relay = relay.New(relay.Config{
-		Self: cfg.Self, Fleet: cfg.Fleet, Key: cfg.Key, Trust: host.Trust, Tickets: &o.Tickets, Time: host.FleetTime,
+		Self:    cfg.Self,
+		Fleet:   cfg.Fleet,
+		Key:     cfg.Key,
+		Trust:   host.Trust,
+		Tickets: &o.Tickets,
+		Time:    host.FleetTime,
 		Job: func(command fleet.CommandID, attempt uint32) relay.Job {
 			return job{o, o.WatchResult(command, attempt)}
 		},
-		Cancel: o.cancel, Release: o.release, Open: Open(host.RPC()), Life: host.Life(), At: o.at, Logger: host.Log("relay"),
+		Cancel:  o.cancel,
+		Release: o.release,
+		Open:    Open(host.RPC()),
+		Life:    host.Life(),
+		At:      o.at,
+		Logger:  host.Log("relay"),
 	})
 	return o, nil
 }
@@ -109,8 +130,13 @@ func (o *Orders) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.Del
 	return o.handle(req.Trust, func() (runcmd.Answer, error) {
 		o.AtTicket(failpoint.Arrived, req.Ticket)
 		a, err := o.Deliver(ctx, runcmd.Delivery{
-			Ticket: req.Ticket, Index: req.Index, Path: req.Path,
-			Document: req.Document, DocumentName: req.DocumentName, Parameters: req.Parameters, Operator: req.Operator,
+			Ticket:       req.Ticket,
+			Index:        req.Index,
+			Path:         req.Path,
+			Document:     req.Document,
+			DocumentName: req.DocumentName,
+			Parameters:   req.Parameters,
+			Operator:     req.Operator,
 		})
 		if err == nil {
 			o.AtTicket(failpoint.Answer, req.Ticket)
@@ -147,11 +173,12 @@ func (o *Orders) handle(trust []byte, order func() (runcmd.Answer, error)) (*rpc
 // notReady converts a local failure, such as a full disk, into a not-ready response that gives
 // the reason. Errors in the order itself are returned unchanged.
 func notReady(err error) (*rpc.DeliverResponse, error) {
-	switch fleet.KindOf(err) {
-	case fleet.Other, fleet.Unavailable, fleet.Unknown:
-	default:
+	kind := fleet.KindOf(err)
+	local := kind == fleet.Other || kind == fleet.Unavailable || kind == fleet.Unknown
+	if !local {
 		return nil, err
 	}
+
 	reason := err.Error()
 	if disk.IsFull(err) {
 		reason = "the disk is full: " + reason
@@ -171,11 +198,15 @@ func (o *Orders) query(_ context.Context, req *rpc.QueryCommandRequest) (*rpc.De
 func (o *Orders) readOutput(ctx context.Context, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.ReadWait)
 	defer cancel()
+
 	from := runcmd.Cursor{Step: int(req.From.Step), Stdout: int64(req.From.Stdout), Stderr: int64(req.From.Stderr)}
 	p := o.Read(ctx, req.Command, req.Attempt, from, int(req.Limit), req.Newest)
+
 	resp := &rpc.ReadOutputResponse{
 		Next:   rpc.OutputPlace{Step: uint32(p.Next.Step), Stdout: uint64(p.Next.Stdout), Stderr: uint64(p.Next.Stderr)},
-		Stdout: p.Stdout, Stderr: p.Stderr, Over: p.Over,
+		Stdout: p.Stdout,
+		Stderr: p.Stderr,
+		Over:   p.Over,
 	}
 	if !p.Started.IsZero() {
 		resp.Started = p.Started.UnixNano()

@@ -20,6 +20,7 @@ func (o *Orders) report(ctx context.Context, result, detail []byte, blobs []flee
 		return 0, runcmd.ErrLeftFleet
 	}
 	o.AtResult(failpoint.Send, result)
+
 	order := o.host.Voters()
 	rpc.AskFirst(order, o.host.Leader())
 	var failures []error
@@ -51,6 +52,7 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 			return 0, err
 		}
 	}
+
 	for _, d := range blobs {
 		if err := o.uploadBlob(ctx, voter, d); err != nil {
 			// A failed upload must not block the result. This host keeps its copy of the output, which is
@@ -59,6 +61,7 @@ func (o *Orders) reportTo(ctx context.Context, voter fleet.NodeID, result, detai
 			break
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, voterTime)
 	defer cancel()
 	resp, err := rpc.MethodReport.Call(ctx, o.host.RPC(), rpc.QuorumHost(voter), &rpc.ReportRequest{Result: result, Detail: detail})
@@ -75,6 +78,7 @@ const blobTime = 45 * time.Second
 func (o *Orders) uploadBlob(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 	order := o.host.Voters()
 	rpc.AskFirst(order, voter)
+
 	var failures []error
 	for _, v := range order {
 		err := o.PutBlob(ctx, v, d)

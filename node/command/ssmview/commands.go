@@ -23,11 +23,26 @@ const (
 func Command(c *fleet.Command) ssm.Command {
 	status, details := c.Status()
 	v := ssm.Command{
-		CommandId: string(c.ID), DocumentName: c.DocumentName, DocumentVersion: c.DocumentVersion, Comment: c.Comment,
-		RequestedDateTime: ssm.TimeOf(c.Created), ExpiresAfter: ssm.TimeOf(c.Expires), Status: status, StatusDetails: details,
-		MaxConcurrency: c.MaxConcurrency, MaxErrors: c.MaxErrors, TargetCount: len(c.Targets), TimeoutSeconds: int(c.DeliverySeconds),
-		Operator: string(c.Operator), RunAs: c.RunAs, ExecutionId: c.Execution, Notify: c.Notify, ServiceRole: c.ServiceRole, Destinations: c.Destinations,
+		CommandId:         string(c.ID),
+		DocumentName:      c.DocumentName,
+		DocumentVersion:   c.DocumentVersion,
+		Comment:           c.Comment,
+		RequestedDateTime: ssm.TimeOf(c.Created),
+		ExpiresAfter:      ssm.TimeOf(c.Expires),
+		Status:            status,
+		StatusDetails:     details,
+		MaxConcurrency:    c.MaxConcurrency,
+		MaxErrors:         c.MaxErrors,
+		TargetCount:       len(c.Targets),
+		TimeoutSeconds:    int(c.DeliverySeconds),
+		Operator:          string(c.Operator),
+		RunAs:             c.RunAs,
+		ExecutionId:       c.Execution,
+		Notify:            c.Notify,
+		ServiceRole:       c.ServiceRole,
+		Destinations:      c.Destinations,
 	}
+
 	var params wire.StringMap
 	if err := wire.Unmarshal(c.Parameters, &params); err == nil {
 		maps.DeleteFunc(params, func(name string, _ []string) bool { return document.IsCarried(name) })
@@ -35,6 +50,7 @@ func Command(c *fleet.Command) ssm.Command {
 			v.Parameters = params
 		}
 	}
+
 	for _, t := range c.Selectors {
 		v.Targets = append(v.Targets, ssm.Target(t))
 	}
@@ -43,6 +59,7 @@ func Command(c *fleet.Command) ssm.Command {
 			v.InstanceIds = append(v.InstanceIds, string(id))
 		}
 	}
+
 	for s, n := range c.Counts {
 		st := fleet.InvocationState(s)
 		if st.Final() {
@@ -62,7 +79,10 @@ func Command(c *fleet.Command) ssm.Command {
 // their invocations, rows. Invocation indexes do not match the reduced target list.
 func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation) *fleet.Command {
 	cmd := *c
-	cmd.Targets, cmd.Counts, cmd.Silent = targets, make([]uint32, len(cmd.Counts)), 0
+	cmd.Targets = targets
+	cmd.Counts = make([]uint32, len(c.Counts))
+	cmd.Silent = 0
+
 	for i := range rows {
 		inv := &rows[i]
 		cmd.Counts[inv.State]++
@@ -70,6 +90,7 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 			cmd.Silent++
 		}
 	}
+
 	if cmd.Unfinished() == 0 {
 		cmd.Ended = cmp.Or(cmd.Ended, cmd.Created) // only used to tell that it has ended
 	}
@@ -79,21 +100,35 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 // Invocation returns an invocation without its plugins. name is the host's name.
 func Invocation(c *fleet.Command, row *fleet.Invocation, name string) ssm.CommandInvocation {
 	return ssm.CommandInvocation{
-		CommandId: string(c.ID), InstanceId: string(c.Targets[row.Index]), InstanceName: name, Comment: c.Comment,
-		DocumentName: c.DocumentName, DocumentVersion: c.DocumentVersion, RequestedDateTime: ssm.TimeOf(c.Created),
-		Status: row.State.Status(), StatusDetails: row.State.Details(), TraceOutput: row.Reason,
-		CommandPlugins: []ssm.CommandPlugin{}, ServiceRole: c.ServiceRole,
+		CommandId:         string(c.ID),
+		InstanceId:        string(c.Targets[row.Index]),
+		InstanceName:      name,
+		Comment:           c.Comment,
+		DocumentName:      c.DocumentName,
+		DocumentVersion:   c.DocumentVersion,
+		RequestedDateTime: ssm.TimeOf(c.Created),
+		Status:            row.State.Status(),
+		StatusDetails:     row.State.Details(),
+		TraceOutput:       row.Reason,
+		CommandPlugins:    []ssm.CommandPlugin{},
+		ServiceRole:       c.ServiceRole,
 	}
 }
 
 // InvocationResult returns the outcome of a whole invocation, without output.
 func InvocationResult(c *fleet.Command, row *fleet.Invocation) *ssm.GetCommandInvocationResult {
 	return &ssm.GetCommandInvocationResult{
-		CommandId: string(c.ID), InstanceId: string(c.Targets[row.Index]), Comment: c.Comment,
-		DocumentName: c.DocumentName, DocumentVersion: c.DocumentVersion,
-		ResponseCode: int(row.Code), Status: row.State.Status(), StatusDetails: row.State.Details(),
-		ExecutionStartDateTime: ssm.ISO(row.Started), ExecutionEndDateTime: ssm.ISO(row.Ended),
-		ExecutionElapsedTime: Elapsed(row.Started, row.Ended),
+		CommandId:              string(c.ID),
+		InstanceId:             string(c.Targets[row.Index]),
+		Comment:                c.Comment,
+		DocumentName:           c.DocumentName,
+		DocumentVersion:        c.DocumentVersion,
+		ResponseCode:           int(row.Code),
+		Status:                 row.State.Status(),
+		StatusDetails:          row.State.Details(),
+		ExecutionStartDateTime: ssm.ISO(row.Started),
+		ExecutionEndDateTime:   ssm.ISO(row.Ended),
+		ExecutionElapsedTime:   Elapsed(row.Started, row.Ended),
 	}
 }
 
@@ -105,47 +140,29 @@ func Elapsed(from, to int64) string {
 	return fmt.Sprintf("PT%.3fS", time.Duration(to-from).Seconds())
 }
 
+const maxFilters = 5
+
+type predicate = func(cmd *fleet.Command, status string) bool
+
 // CommandFilter returns a predicate over a command and a status, either the command's or an
 // invocation's. ExecutionStage is accepted only if stages is set, and ssm.PersonFilter only if
-// personOf is not nil.
-func CommandFilter(filters []ssm.CommandFilter, stages bool, peopleOf func(*fleet.Command) []fleet.OperatorName) (func(cmd *fleet.Command, status string) bool, error) {
-	if len(filters) > 5 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "%d filters exceed the limit of 5", len(filters))
+// peopleOf is not nil.
+func CommandFilter(
+	filters []ssm.CommandFilter, stages bool, peopleOf func(*fleet.Command) []fleet.OperatorName,
+) (func(cmd *fleet.Command, status string) bool, error) {
+	if len(filters) > maxFilters {
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "%d filters exceed the limit of %d", len(filters), maxFilters)
 	}
-	var all []func(*fleet.Command, string) bool
+
+	var all []predicate
 	for _, f := range filters {
-		value := f.Value
-		switch {
-		case f.Key == "InvokedAfter" || f.Key == "InvokedBefore":
-			at, err := ssm.ParseISO(value)
-			if err != nil || !strings.HasSuffix(value, "Z") {
-				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue,
-					"invalid %s %.40q: expected a time such as 2026-07-07T00:00:00Z", f.Key, value)
-			}
-			limit, after := at.UnixNano(), f.Key == "InvokedAfter"
-			all = append(all, func(cmd *fleet.Command, _ string) bool {
-				return after && cmd.Created > limit || !after && cmd.Created < limit
-			})
-		case f.Key == "Status":
-			all = append(all, func(_ *fleet.Command, status string) bool { return status == value })
-		case f.Key == "DocumentName":
-			all = append(all, func(cmd *fleet.Command, _ string) bool { return cmd.DocumentName == value })
-		case f.Key == "Operator": // a fleet extension
-			all = append(all, func(cmd *fleet.Command, _ string) bool { return string(cmd.Operator) == value })
-		case f.Key == ssm.PersonFilter && peopleOf != nil:
-			all = append(all, func(cmd *fleet.Command, _ string) bool {
-				return value != "" && slices.Contains(peopleOf(cmd), fleet.OperatorName(value))
-			})
-		case f.Key == "ExecutionStage" && stages:
-			if value != stageExecuting && value != stageComplete {
-				return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue, "ExecutionStage must be %s or %s, not %.40q",
-					stageExecuting, stageComplete, value)
-			}
-			all = append(all, func(cmd *fleet.Command, _ string) bool { return cmd.Open() == (value == stageExecuting) })
-		default:
-			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported command filter %.40q", f.Key)
+		keep, err := parseFilter(f, stages, peopleOf)
+		if err != nil {
+			return nil, err
 		}
+		all = append(all, keep)
 	}
+
 	return func(cmd *fleet.Command, status string) bool {
 		for _, keep := range all {
 			if !keep(cmd, status) {
@@ -154,4 +171,44 @@ func CommandFilter(filters []ssm.CommandFilter, stages bool, peopleOf func(*flee
 		}
 		return true
 	}, nil
+}
+
+// parseFilter returns the predicate for one of CommandFilter's filters.
+func parseFilter(f ssm.CommandFilter, stages bool, peopleOf func(*fleet.Command) []fleet.OperatorName) (predicate, error) {
+	switch {
+	case f.Key == "InvokedAfter" || f.Key == "InvokedBefore":
+		at, err := ssm.ParseISO(f.Value)
+		if err != nil || !strings.HasSuffix(f.Value, "Z") {
+			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue,
+				"invalid %s %.40q: expected a time such as 2026-07-07T00:00:00Z", f.Key, f.Value)
+		}
+		limit := at.UnixNano()
+		if f.Key == "InvokedAfter" {
+			return func(cmd *fleet.Command, _ string) bool { return cmd.Created > limit }, nil
+		}
+		return func(cmd *fleet.Command, _ string) bool { return cmd.Created < limit }, nil
+
+	case f.Key == "Status":
+		return func(_ *fleet.Command, status string) bool { return status == f.Value }, nil
+
+	case f.Key == "DocumentName":
+		return func(cmd *fleet.Command, _ string) bool { return cmd.DocumentName == f.Value }, nil
+
+	case f.Key == "Operator": // a fleet extension
+		return func(cmd *fleet.Command, _ string) bool { return string(cmd.Operator) == f.Value }, nil
+
+	case f.Key == ssm.PersonFilter && peopleOf != nil:
+		return func(cmd *fleet.Command, _ string) bool {
+			return f.Value != "" && slices.Contains(peopleOf(cmd), fleet.OperatorName(f.Value))
+		}, nil
+
+	case f.Key == "ExecutionStage" && stages:
+		if f.Value != stageExecuting && f.Value != stageComplete {
+			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue, "ExecutionStage must be %s or %s, not %.40q",
+				stageExecuting, stageComplete, f.Value)
+		}
+		wantOpen := f.Value == stageExecuting
+		return func(cmd *fleet.Command, _ string) bool { return cmd.Open() == wantOpen }, nil
+	}
+	return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported command filter %.40q", f.Key)
 }

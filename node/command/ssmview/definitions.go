@@ -8,23 +8,31 @@ import (
 // Definition returns a version of a definition, which is also the input of node/spec/paramstore.
 func Definition(store state.View, d *fleet.Definition, v *fleet.DefinitionVersion, content bool) fleet.DefinitionView {
 	view := fleet.DefinitionView{
-		Name: d.Name, Version: v.N, Newest: d.Newest().N, Removed: v.Removed, Attributes: v.Attributes,
-		Operator: v.Operator, Modified: fleet.InstantOf(v.Stamp),
+		Name:       d.Name,
+		Version:    v.N,
+		Newest:     d.Newest().N,
+		Removed:    v.Removed,
+		Attributes: v.Attributes,
+		Operator:   v.Operator,
+		Modified:   fleet.InstantOf(v.Stamp),
 	}
 	if !v.Removed {
 		view.SHA256 = v.Content.String()
 	}
+
 	for _, l := range d.Labels {
 		if l.Version == v.N {
 			view.Labels = append(view.Labels, l.Label)
 		}
 	}
+
 	if len(d.Annotations) > 0 {
 		view.Annotations = make(map[string]string, len(d.Annotations))
 	}
 	for _, a := range d.Annotations {
 		view.Annotations[a.Key] = a.Value
 	}
+
 	if content && !v.Removed {
 		view.SetBytes(store.DefinedContent(v.Content))
 	}

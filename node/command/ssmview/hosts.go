@@ -21,24 +21,36 @@ type Activations struct {
 
 // Request returns an empty request if there is none, as for the first host.
 func (r *Activations) Request(id fleet.ActivationID) entry.CreateActivationV1 {
-	if _, known := r.parsed[id]; !known && id != "" {
-		if r.parsed == nil {
-			r.parsed = map[fleet.ActivationID]entry.CreateActivationV1{}
-		}
-		if row := r.View.Request(entry.KindCreateActivation, string(id)); row != nil {
-			if req, err := entry.ParseCreateActivation(row.Request); err == nil {
-				r.parsed[id] = *req
-			}
-		}
+	if req, known := r.parsed[id]; known || id == "" {
+		return req
 	}
-	return r.parsed[id]
+
+	row := r.View.Request(entry.KindCreateActivation, string(id))
+	if row == nil {
+		return entry.CreateActivationV1{}
+	}
+	req, err := entry.ParseCreateActivation(row.Request)
+	if err != nil {
+		return entry.CreateActivationV1{}
+	}
+
+	if r.parsed == nil {
+		r.parsed = map[fleet.ActivationID]entry.CreateActivationV1{}
+	}
+	r.parsed[id] = *req
+	return *req
 }
 
 // Instance returns a host's SSM description, without the fields that come from heartbeats.
 func Instance(n *fleet.Node, activations *Activations) ssm.InstanceInformation {
 	info := ssm.InstanceInformation{
-		InstanceId: string(n.ID), ActivationId: string(n.Activation), IamRole: activations.Request(n.Activation).IamRole,
-		RegistrationDate: ssm.Time(fleet.InstantOf(n.Enrolled)), ResourceType: ssm.ResourceManagedInstance, Name: n.Name, ComputerName: n.Name,
+		InstanceId:       string(n.ID),
+		ActivationId:     string(n.Activation),
+		IamRole:          activations.Request(n.Activation).IamRole,
+		RegistrationDate: ssm.Time(fleet.InstantOf(n.Enrolled)),
+		ResourceType:     ssm.ResourceManagedInstance,
+		Name:             n.Name,
+		ComputerName:     n.Name,
 	}
 	if host, _, err := net.SplitHostPort(n.Address); err == nil {
 		info.IPAddress = host
@@ -59,11 +71,16 @@ func MatchesInstance(n *fleet.Node, f ssm.InstanceInformationStringFilter, activ
 	case "ResourceType":
 		return has(ssm.ResourceManagedInstance)
 	case "tag-key":
-		return slices.ContainsFunc(f.Values, func(k string) bool { _, ok := n.Labels[k]; return ok }), nil
+		hasLabel := func(key string) bool {
+			_, ok := n.Labels[key]
+			return ok
+		}
+		return slices.ContainsFunc(f.Values, hasLabel), nil
 	}
+
 	if label, ok := strings.CutPrefix(f.Key, "tag:"); ok {
-		value, has := n.Labels[label]
-		return has && slices.Contains(f.Values, value), nil
+		value, labeled := n.Labels[label]
+		return labeled && slices.Contains(f.Values, value), nil
 	}
 	return false, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterKey, "unsupported host filter %.80q", f.Key)
 }
