@@ -4,7 +4,6 @@ package derive
 // permissions as node/api applies a caller's.
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -45,11 +44,13 @@ var readOperations = map[string]readOperation{
 func (r *run) read(api string, request any) (runbook.Value, error) {
 	op, known := readOperations[api]
 	if !known {
-		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "unsupported operation %.80q: expected one of %s", api, strings.Join(runbook.Reads, ", "))
+		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "unsupported operation %.80q: expected one of %s",
+			api, strings.Join(runbook.Reads, ", "))
 	}
 	if r.owner == nil {
 		return runbook.Value{}, policy.Denied("the owner of the run no longer exists")
 	}
+
 	response, err := op.serve(r, request)
 	if e, ok := errors.AsType[*fleet.Error](err); ok && strings.HasSuffix(e.Code, "NotFound") {
 		e.Kind = fleet.NotFound // as for hosts and commands, so that a step can wait for a parameter
@@ -57,6 +58,7 @@ func (r *run) read(api string, request any) (runbook.Value, error) {
 	if err != nil {
 		return runbook.Value{}, err
 	}
+
 	value := valueOf(response, op.origin)
 	formatTimes(value.Data)
 	return value, nil
@@ -74,12 +76,17 @@ func serving[Request any](serve func(*run, *Request) (any, error)) func(*run, an
 }
 
 func decodeRequest[Request any](request any) (*Request, error) {
-	if fields, _ := request.(map[string]any); fields["NextToken"] != nil && fields["NextToken"] != "" {
+	fields, _ := request.(map[string]any)
+	if token := fields["NextToken"]; token != nil && token != "" {
 		return nil, fleet.Errorf(fleet.Invalid, "NextToken is not supported: a read returns all results at once")
 	}
+
 	req := new(Request)
 	encoded, err := json.Marshal(coerce(request, reflect.TypeFor[Request]()))
-	if err = cmp.Or(err, wire.StrictJSON(encoded, req)); err != nil {
+	if err == nil {
+		err = wire.StrictJSON(encoded, req)
+	}
+	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid or unsupported input: %s", strings.TrimPrefix(err.Error(), "JSON: "))
 	}
 	return req, nil
@@ -88,7 +95,6 @@ func decodeRequest[Request any](request any) (*Request, error) {
 // coerce converts the scalars and lists in v to the types in t, where YAML or a parameter gave
 // them another. It leaves the rest for the decoder to reject.
 func coerce(v any, t reflect.Type) any {
-	text, isText := v.(string)
 	switch t.Kind() {
 	case reflect.Struct:
 		fields, ok := v.(map[string]any)
@@ -97,21 +103,26 @@ func coerce(v any, t reflect.Type) any {
 		}
 		out := maps.Clone(fields)
 		for i := range t.NumField() {
-			if name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ","); fields[name] != nil {
-				out[name] = coerce(fields[name], t.Field(i).Type)
+			field := t.Field(i)
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if fields[name] != nil {
+				out[name] = coerce(fields[name], field.Type)
 			}
 		}
 		return out
+
 	case reflect.Slice:
 		items, ok := v.([]any)
 		if !ok {
 			return []any{coerce(v, t.Elem())}
 		}
+		// Coercing each item to the list type flattens nested lists.
 		out := []any{}
 		for _, item := range items {
 			out = append(out, coerce(item, t).([]any)...)
 		}
 		return out
+
 	case reflect.String:
 		switch v := v.(type) {
 		case json.Number, bool:
@@ -122,8 +133,11 @@ func coerce(v any, t reflect.Type) any {
 				return coerce(v[0], t)
 			}
 		}
+
 	case reflect.Bool, reflect.Int:
-		if word := strings.ToLower(strings.TrimSpace(text)); isText && json.Valid([]byte(word)) {
+		text, isText := v.(string)
+		word := strings.ToLower(strings.TrimSpace(text))
+		if isText && json.Valid([]byte(word)) {
 			return json.RawMessage(word)
 		}
 	}
@@ -162,11 +176,13 @@ func (r *run) reading(need policy.Request) func(*fleet.Node) bool {
 	if r.readsAll() {
 		return func(*fleet.Node) bool { return true }
 	}
-	test, trust := policy.Of(r.owner).Hosts(need), r.Trust()
+	test := policy.Of(r.owner).Hosts(need)
+	trust := r.Trust()
 	return func(n *fleet.Node) bool { return test(policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}) }
 }
 
 // errTooMany is the error for a list that exceeds runbook.MaxListed.
 func errTooMany(what, remedy string) error {
-	return fleet.Errorf(fleet.TooLarge, "more than %d %s match, which is the limit for one read: %s", runbook.MaxListed, what, remedy)
+	return fleet.Errorf(fleet.TooLarge, "more than %d %s match, which is the limit for one read: %s",
+		runbook.MaxListed, what, remedy)
 }

@@ -38,6 +38,7 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 	if len(req.CalendarNames) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "CalendarNames is required")
 	}
+
 	var periods []fleet.FreezePeriod
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(req.CalendarNames))) {
 		f, err := r.readableFreeze(document.NameOf(strings.TrimSpace(name)))
@@ -46,6 +47,7 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 		}
 		periods = append(periods, f.Periods...)
 	}
+
 	result := calendarState{State: "OPEN", AtTime: at.UTC().Format(time.RFC3339)}
 	closed, next := NextTransition(periods, at)
 	if closed {
@@ -59,7 +61,8 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 
 func (r *run) readableFreeze(name string) (*fleet.Freeze, error) {
 	if !raftfsm.ReadsFreeze(r.owner, name) {
-		return nil, policy.Denied("operator %q may not read change freeze %.140q: that requires Read or %s", r.owner.Name, name, policy.SendCommand)
+		return nil, policy.Denied("operator %q may not read change freeze %.140q: that requires Read or %s",
+			r.owner.Name, name, policy.SendCommand)
 	}
 	version := r.Newest(fleet.FreezeType, name)
 	if version == nil {
@@ -74,12 +77,16 @@ func NextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, ne
 	for _, p := range periods {
 		switch {
 		case !p.Until.After(at):
+		// The period is over.
 		case !p.From.After(at):
-			closed, at = true, p.Until
+			// Continue from its end, because another period may overlap or adjoin it.
+			closed = true
+			at = p.Until
 		case !closed:
 			return false, p.From
 		}
 	}
+
 	if closed {
 		return true, at
 	}

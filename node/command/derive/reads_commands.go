@@ -41,14 +41,18 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "CommandId must be the ID of a command, not %.80q", command)
 	}
+
 	c := &readCommand{Command: r.Command(id)}
 	notFound := fleet.Errorf(fleet.NotFound, "command %s does not exist, or operator %q may not read it", id, r.owner.Name)
 	if c.Command == nil {
 		return nil, notFound
 	}
+
 	c.whole = r.readsAll() || r.SentBy(c.Command, r.owner)
-	readable := r.reading(policy.Request{Operation: policy.ReadCommands, Document: c.DocumentName, Account: policy.Account(c.RunAs)})
+	need := policy.Request{Operation: policy.ReadCommands, Document: c.DocumentName, Account: policy.Account(c.RunAs)}
+	readable := r.reading(need)
 	sees := func(id fleet.NodeID) bool { return c.whole || readable(r.knownHost(id)) }
+
 	switch {
 	case !c.whole && !slices.ContainsFunc(c.Targets, sees):
 		return nil, notFound
@@ -58,6 +62,7 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 		c.rows = slices.DeleteFunc(r.Invocations(id), func(row fleet.Invocation) bool { return !sees(c.Targets[row.Index]) })
 		return c, nil
 	}
+
 	target, err := fleet.ParseNodeID(strings.TrimSpace(host)) // a removed host's ID is accepted too
 	if err != nil {
 		n, err := r.readableHost("InstanceId", host)
@@ -75,8 +80,11 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 // failUnsigned turns each success that its host has not signed into a failure.
 func (r *run) failUnsigned(c *readCommand) {
 	for i := range c.rows {
-		if row := &c.rows[i]; row.State == fleet.Success && !signedByHost(r.View, c.Command, row) {
-			row.State, row.Code, row.Reason = fleet.Failed, -1, "the result lacks the host's signature"
+		row := &c.rows[i]
+		if row.State == fleet.Success && !signedByHost(r.View, c.Command, row) {
+			row.State = fleet.Failed
+			row.Code = -1
+			row.Reason = "the result lacks the host's signature"
 		}
 	}
 }
@@ -86,21 +94,26 @@ func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	result := ssm.ListCommandsResult{Commands: []ssm.Command{}}
 	c, err := r.readableCommand(req.CommandId, req.InstanceId)
 	if err == nil && req.InstanceId != "" {
 		if len(c.rows) == 0 {
 			return result, nil
 		}
+		// InstanceId only selects the command. The counts cover all readable hosts.
 		c, err = r.readableCommand(req.CommandId, "")
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	// Only an ended command can be a success, so a waiting step verifies no signature before then.
-	if !slices.ContainsFunc(c.rows, func(row fleet.Invocation) bool { return !row.State.Final() }) {
+	running := slices.ContainsFunc(c.rows, func(row fleet.Invocation) bool { return !row.State.Final() })
+	if !running {
 		r.failUnsigned(c)
 	}
+
 	targets := make([]fleet.NodeID, len(c.rows))
 	for i := range c.rows {
 		targets[i] = c.Targets[c.rows[i].Index]
@@ -109,6 +122,7 @@ func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 	if !c.whole {
 		shown.Selectors = nil // they can name hidden hosts
 	}
+
 	if view := ssmview.Command(shown); keep(shown, view.Status) {
 		result.Commands = append(result.Commands, view)
 	}
@@ -123,6 +137,7 @@ func (r *run) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, erro
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := r.readableCommand(req.CommandId, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -130,6 +145,7 @@ func (r *run) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, erro
 	if len(c.rows) > runbook.MaxListed {
 		return nil, errTooMany("invocations", "specify InstanceId, or use ListCommands")
 	}
+
 	r.failUnsigned(c)
 	list := []ssm.CommandInvocation{}
 	for i := range c.rows {
@@ -141,7 +157,8 @@ func (r *run) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, erro
 }
 
 func errNoOutput(field string) error {
-	return fleet.Errorf(fleet.Invalid, "%s is not supported, because reads return no output: use the outputs of the %s step", field, runbook.ActionCommand)
+	return fleet.Errorf(fleet.Invalid, "%s is not supported, because reads return no output: use the outputs of the %s step",
+		field, runbook.ActionCommand)
 }
 
 // invocationOutcome is an invocation result without the output fields, which would otherwise
@@ -159,6 +176,7 @@ func (r *run) getInvocation(req *ssm.GetCommandInvocationRequest) (any, error) {
 	case req.InstanceId == "":
 		return nil, fleet.Errorf(fleet.Invalid, "InstanceId is required")
 	}
+
 	c, err := r.readableCommand(req.CommandId, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -166,6 +184,7 @@ func (r *run) getInvocation(req *ssm.GetCommandInvocationRequest) (any, error) {
 	if len(c.rows) == 0 {
 		return nil, fleet.Errorf(fleet.NotFound, "command %s was not sent to %.80s", c.ID, req.InstanceId)
 	}
+
 	r.failUnsigned(c)
 	return invocationOutcome{GetCommandInvocationResult: ssmview.InvocationResult(c.Command, &c.rows[0])}, nil
 }
@@ -188,10 +207,17 @@ type automationStatus struct {
 func (r *run) getAutomation(req *automationRequest) (any, error) {
 	e := r.Execution(strings.TrimSpace(req.AutomationExecutionId))
 	if e == nil || e.Type != fleet.RunbookType || !raftfsm.ReadsExecution(r.View, r.owner, &e.Execution) {
-		return nil, fleet.Errorf(fleet.NotFound, "AutomationExecutionId: run %.80q does not exist, or operator %q may not read it", req.AutomationExecutionId, r.owner.Name)
+		return nil, fleet.Errorf(fleet.NotFound, "AutomationExecutionId: run %.80q does not exist, or operator %q may not read it",
+			req.AutomationExecutionId, r.owner.Name)
 	}
+
 	return map[string]automationStatus{"AutomationExecution": {
-		AutomationExecutionId: e.ID, AutomationExecutionStatus: e.Status, DocumentName: e.Name, DocumentVersion: strconv.FormatUint(uint64(e.Version), 10),
-		ExecutionStartTime: ssm.ISO(e.Started), ExecutionEndTime: ssm.ISO(e.Ended), ParentAutomationExecutionId: e.Parent(),
+		AutomationExecutionId:       e.ID,
+		AutomationExecutionStatus:   e.Status,
+		DocumentName:                e.Name,
+		DocumentVersion:             strconv.FormatUint(uint64(e.Version), 10),
+		ExecutionStartTime:          ssm.ISO(e.Started),
+		ExecutionEndTime:            ssm.ISO(e.Ended),
+		ParentAutomationExecutionId: e.Parent(),
 	}}, nil
 }

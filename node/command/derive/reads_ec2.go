@@ -24,6 +24,7 @@ func (r *run) describeEC2(req *ec2.Request) (any, error) {
 	if len(req.InstanceIds) > runbook.MaxListed {
 		return nil, errTooMany("hosts", "list fewer")
 	}
+
 	var hosts []*fleet.Node
 	for _, id := range req.InstanceIds {
 		n, err := r.readableHost("InstanceIds", id)
@@ -38,12 +39,19 @@ func (r *run) describeEC2(req *ec2.Request) (any, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "the list for InstanceIds is empty, so it selects no hosts")
 	}
 	slices.SortFunc(hosts, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
+
 	list := []ec2.Reservation{}
 	for _, n := range slices.Compact(hosts) {
-		if reservation, matches := q.Describe(ec2.Host{
-			ID: n.ID, Name: n.Name, Address: n.Address, Labels: n.Labels, Enrolled: n.Enrolled,
-			Platform: r.in.Platform(n.ID), Online: func() bool { return !r.in.Offline(n.ID) },
-		}, ssm.Region); matches {
+		host := ec2.Host{
+			ID:       n.ID,
+			Name:     n.Name,
+			Address:  n.Address,
+			Labels:   n.Labels,
+			Enrolled: n.Enrolled,
+			Platform: r.in.Platform(n.ID),
+			Online:   func() bool { return !r.in.Offline(n.ID) },
+		}
+		if reservation, matches := q.Describe(host, ssm.Region); matches {
 			list = append(list, reservation)
 		}
 		if len(list) > runbook.MaxListed {
@@ -60,7 +68,13 @@ func trustInstances(outputs map[string]runbook.Value, s *runbook.Step, response 
 	if err != nil {
 		return
 	}
-	if q, err := ec2.Compile(req.Filters); err == nil && !q.Uses(ec2.Enrollment) && !q.Uses(ec2.Inventory) {
+	q, err := ec2.Compile(req.Filters)
+	if err != nil {
+		return
+	}
+
+	hostControlled := q.Uses(ec2.Enrollment) || q.Uses(ec2.Inventory)
+	if !hostControlled {
 		trustUnchanged(outputs, s, withoutReported(response), request.Origin)
 	}
 }
@@ -77,8 +91,10 @@ func withoutReported(v any) any {
 	case map[string]any:
 		fields := maps.Clone(v)
 		for name := range fields {
-			if fields[name] = withoutReported(fields[name]); slices.Contains(ec2.ReportedFields, name) {
+			if slices.Contains(ec2.ReportedFields, name) {
 				fields[name] = ""
+			} else {
+				fields[name] = withoutReported(fields[name])
 			}
 		}
 		return fields

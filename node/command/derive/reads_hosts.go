@@ -41,18 +41,27 @@ func (r *run) readableHosts(names ...string) []*fleet.Node {
 		found = append(found, slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return n == nil || !readable(n) })...)
 		return len(found) > before
 	}
+
+	// A name without an exact match is compared again, ignoring case.
 	otherCase := map[string]bool{}
 	for _, name := range names {
 		name = strings.TrimSpace(name)
 		if id, err := fleet.ParseNodeID(name); err == nil {
 			add(r.Node(id))
-		} else if !add(r.NodesByName(name)...) {
+			continue
+		}
+		if matched := add(r.NodesByName(name)...); !matched {
 			otherCase[strings.ToLower(name)] = true
 		}
 	}
 	if len(otherCase) > 0 {
-		add(slices.DeleteFunc(r.Nodes(), func(n *fleet.Node) bool { return !otherCase[strings.ToLower(n.Name)] })...)
+		for _, n := range r.Nodes() {
+			if otherCase[strings.ToLower(n.Name)] {
+				add(n)
+			}
+		}
 	}
+
 	slices.SortFunc(found, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return slices.Compact(found)
 }
@@ -61,7 +70,8 @@ func (r *run) readableHosts(names ...string) []*fleet.Node {
 func (r *run) readableHost(field, name string) (*fleet.Node, error) {
 	switch found := r.readableHosts(name); len(found) {
 	case 0:
-		return nil, fleet.Errorf(fleet.NotFound, "%s: host %.80q does not exist, or operator %q may not read it", field, name, r.owner.Name)
+		return nil, fleet.Errorf(fleet.NotFound, "%s: host %.80q does not exist, or operator %q may not read it",
+			field, name, r.owner.Name)
 	case 1:
 		return found[0], nil
 	default:
@@ -80,6 +90,7 @@ func (q *hostQuery) add(key string, values []string, activations *ssmview.Activa
 	if len(values) == 0 || len(values) > runbook.MaxListed {
 		return fleet.Errorf(fleet.Invalid, "filter %.80q has %d values: expected 1 to %d", key, len(values), runbook.MaxListed)
 	}
+
 	switch key {
 	case "InstanceIds", "SourceIds":
 		q.names = append(q.names, values)
@@ -87,7 +98,8 @@ func (q *hostQuery) add(key string, values []string, activations *ssmview.Activa
 	case "PingStatus":
 		for _, value := range values {
 			if value != ssm.PingOnline && value != ssm.PingConnectionLost && value != ssm.PingInactive {
-				return fleet.Errorf(fleet.Invalid, "invalid PingStatus %.80q: expected %s or %s", value, ssm.PingOnline, ssm.PingConnectionLost)
+				return fleet.Errorf(fleet.Invalid, "invalid PingStatus %.80q: expected %s or %s",
+					value, ssm.PingOnline, ssm.PingConnectionLost)
 			}
 		}
 		q.pings = append(q.pings, values)
@@ -99,9 +111,12 @@ func (q *hostQuery) add(key string, values []string, activations *ssmview.Activa
 			values = append(values, definition.PatchGroup)
 		}
 	}
+
+	// Try the filter on an empty host, so that an unsupported key fails even if no host is a candidate.
 	f := ssm.InstanceInformationStringFilter{Key: key, Values: values}
 	if _, err := ssmview.MatchesInstance(&fleet.Node{}, f, activations); err != nil {
-		return fleet.Errorf(fleet.Invalid, "%v: expected InstanceIds, tag:KEY, tag-key, PingStatus, ActivationIds, IamRole or ResourceType", err)
+		return fleet.Errorf(fleet.Invalid,
+			"%v: expected InstanceIds, tag:KEY, tag-key, PingStatus, ActivationIds, IamRole or ResourceType", err)
 	}
 	q.filters = append(q.filters, f)
 	return nil
@@ -113,6 +128,7 @@ func (q *hostQuery) candidates(r *run) []*fleet.Node {
 		readable := r.reading(policy.Request{Operation: policy.ReadHosts})
 		return slices.DeleteFunc(r.Nodes(), func(n *fleet.Node) bool { return !readable(n) })
 	}
+
 	nodes := r.readableHosts(q.names[0]...)
 	for _, names := range q.names[1:] {
 		also := r.readableHosts(names...)
@@ -121,12 +137,24 @@ func (q *hostQuery) candidates(r *run) []*fleet.Node {
 	return nodes
 }
 
-func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (any, error) {
+// passesFilters reports whether a host matches all of q.filters.
+func (q *hostQuery) passesFilters(n *fleet.Node, activations *ssmview.Activations) bool {
+	for _, f := range q.filters {
+		if matches, err := ssmview.MatchesInstance(n, f, activations); err != nil || !matches {
+			return false
+		}
+	}
+	return true
+}
+
+// parseHostQuery combines both filter lists of a request.
+func (r *run) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
 	filters := req.Filters
 	for _, f := range req.InstanceInformationFilterList {
 		filters = append(filters, ssm.InstanceInformationStringFilter{Key: f.Key, Values: f.ValueSet})
 	}
-	q, activations := &hostQuery{}, &ssmview.Activations{View: r.View}
+
+	q := &hostQuery{}
 	for _, f := range filters {
 		if key, isTag := strings.CutPrefix(f.Key, "tag:"); isTag {
 			f.Key = "tag:" + r.labelKey(key)
@@ -139,18 +167,26 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 			return nil, err
 		}
 	}
+	return q, nil
+}
+
+func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (any, error) {
+	activations := &ssmview.Activations{View: r.View}
+	q, err := r.parseHostQuery(req, activations)
+	if err != nil {
+		return nil, err
+	}
+
 	type instance struct {
 		ssm.InstanceInformation
 		PlatformType string `json:"PlatformType,omitempty"`
 	}
 	list := []instance{}
 	for _, n := range q.candidates(r) {
-		if slices.ContainsFunc(q.filters, func(f ssm.InstanceInformationStringFilter) bool {
-			matches, err := ssmview.MatchesInstance(n, f, activations)
-			return err != nil || !matches
-		}) {
+		if !q.passesFilters(n, activations) {
 			continue
 		}
+
 		ping := ssm.PingOnline
 		if r.in.Offline(n.ID) {
 			ping = ssm.PingConnectionLost
@@ -161,6 +197,7 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 		if len(list) == runbook.MaxListed {
 			return nil, errTooMany("hosts", "add a filter")
 		}
+
 		info := instance{InstanceInformation: ssmview.Instance(n, activations)}
 		info.PingStatus = ping
 		if r.Features() >= entry.RunbookLevel {
@@ -176,10 +213,13 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response any, request runbook.Origin) {
 	fields, _ := response.(map[string]any)
 	hosts, _ := fields["InstanceInformationList"].([]any)
+
 	blanked := make([]any, len(hosts))
 	for i := range hosts {
 		host := maps.Clone(hosts[i].(map[string]any))
-		host["Name"], host["ComputerName"], host["IPAddress"] = "", "", ""
+		host["Name"] = ""
+		host["ComputerName"] = ""
+		host["IPAddress"] = ""
 		if host["PlatformType"] != nil {
 			host["PlatformType"] = ""
 		}
@@ -203,12 +243,15 @@ func trustUnchanged(outputs map[string]runbook.Value, s *runbook.Step, blanked a
 
 func (r *run) listTags(req *ssm.ListTagsForResourceRequest) (any, error) {
 	if req.ResourceType != ssm.ResourceManagedInstance {
-		return nil, fleet.Errorf(fleet.Invalid, "unsupported ResourceType %.80q: expected %s", req.ResourceType, ssm.ResourceManagedInstance)
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported ResourceType %.80q: expected %s",
+			req.ResourceType, ssm.ResourceManagedInstance)
 	}
+
 	n, err := r.readableHost("ResourceId", req.ResourceId)
 	if err != nil {
 		return nil, err
 	}
+
 	tags := ssmview.Tags(n.Labels)
 	if r.Features() >= entry.RunbookLevel {
 		for i := range tags {

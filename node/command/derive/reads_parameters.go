@@ -30,7 +30,8 @@ type parameterSource struct {
 }
 
 func (r *run) parameterStore(listing bool) paramstore.Store {
-	return paramstore.Store{Source: parameterSource{r.View, r.owner, policy.Of(r.owner), listing}, TagPrefix: "tag:"}
+	source := parameterSource{view: r.View, owner: r.owner, may: policy.Of(r.owner), listing: listing}
+	return paramstore.Store{Source: source, TagPrefix: "tag:"}
 }
 
 func (s parameterSource) sees(name string) bool {
@@ -38,17 +39,28 @@ func (s parameterSource) sees(name string) bool {
 }
 
 func (s parameterSource) Allow(name string) error {
-	if other := definition.OtherSpelling(name); name == "" || s.sees(name) || other != "" && s.sees(other) {
+	if name == "" || s.sees(name) {
 		return nil
 	}
+	if other := definition.OtherSpelling(name); other != "" && s.sees(other) {
+		return nil
+	}
+	if s.listing && s.hasRuleBelow(name) {
+		return nil // List omits the parameters that the owner may not read
+	}
+	return s.may.Check(policy.Request{Operation: policy.ReadParameters, Name: name})
+}
+
+// hasRuleBelow reports whether one of the owner's rules names a path below parent.
+func (s parameterSource) hasRuleBelow(parent string) bool {
 	for _, role := range s.owner.Held {
 		for _, rule := range role.Rules {
-			if s.listing && slices.ContainsFunc(rule.Paths, func(path string) bool { return strings.HasPrefix(path, name+"/") }) {
-				return nil
+			if slices.ContainsFunc(rule.Paths, func(path string) bool { return strings.HasPrefix(path, parent+"/") }) {
+				return true
 			}
 		}
 	}
-	return s.may.Check(policy.Request{Operation: policy.ReadParameters, Name: name})
+	return false
 }
 
 // version returns the selected version, or nil if it is missing or hidden from the owner.
@@ -60,7 +72,9 @@ func (s parameterSource) version(d *fleet.Definition, selector string, value boo
 	if v == nil || v.Removed {
 		return nil
 	}
-	return new(ssmview.Definition(s.view, d, v, value && v.Attributes[definition.ParameterType] != definition.TypeSecureString))
+
+	secret := v.Attributes[definition.ParameterType] == definition.TypeSecureString
+	return new(ssmview.Definition(s.view, d, v, value && !secret))
 }
 
 func (s parameterSource) Find(_ context.Context, references []string) (map[string]*paramstore.Version, error) {
@@ -83,7 +97,10 @@ func (s parameterSource) List(_ context.Context, r paramstore.Range) (found []pa
 			}
 			r.After = d.Name
 		}
-		if more = len(batch) == r.Limit; !more || len(found) > 0 {
+
+		// Skip the batches in which every parameter is hidden or removed.
+		more = len(batch) == r.Limit
+		if !more || len(found) > 0 {
 			return found, more, nil
 		}
 	}
@@ -97,7 +114,8 @@ func (parameterSource) History(context.Context, []string) ([]paramstore.Version,
 func (parameterSource) Decrypt(_ context.Context, versions []paramstore.Version) error {
 	for i := range versions {
 		if v := &versions[i]; v.Attributes[definition.ParameterType] == definition.TypeSecureString {
-			return fleet.Errorf(fleet.Invalid, "WithDecryption: a runbook cannot read the secret %s: pass it to a command as {{ssm-secure:NAME}}", v.Name)
+			return fleet.Errorf(fleet.Invalid,
+				"WithDecryption: a runbook cannot read the secret %s: pass it to a command as {{ssm-secure:NAME}}", v.Name)
 		}
 	}
 	return nil
@@ -112,8 +130,12 @@ func (r *run) getParameters(req *ssm.GetParametersRequest) (any, error) {
 }
 
 func (r *run) getParametersByPath(req *ssm.GetParametersByPathRequest) (any, error) {
-	store, all, size := r.parameterStore(true), []ssm.Parameter{}, 0
-	for req.MaxResults = 0; ; {
+	store := r.parameterStore(true)
+	req.MaxResults = 0 // a read returns all results at once
+
+	all := []ssm.Parameter{}
+	size := 0
+	for {
 		page, err := store.GetParametersByPath(context.Background(), req)
 		if err != nil {
 			return nil, err
@@ -121,11 +143,15 @@ func (r *run) getParametersByPath(req *ssm.GetParametersByPathRequest) (any, err
 		for i := range page.Parameters {
 			size += len(page.Parameters[i].Value)
 		}
-		switch all, req.NextToken = append(all, page.Parameters...), page.NextToken; {
+		all = append(all, page.Parameters...)
+		req.NextToken = page.NextToken
+
+		switch {
 		case len(all) > runbook.MaxListed:
 			return nil, errTooMany("parameters", "use a longer Path")
 		case size > maxListedBytes:
-			return nil, fleet.Errorf(fleet.TooLarge, "the values exceed the limit of %d bytes for one read: use a longer Path", maxListedBytes)
+			return nil, fleet.Errorf(fleet.TooLarge,
+				"the values exceed the limit of %d bytes for one read: use a longer Path", maxListedBytes)
 		case req.NextToken == "":
 			return ssm.GetParametersByPathResult{Parameters: all}, nil
 		}
