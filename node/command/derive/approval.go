@@ -30,9 +30,11 @@ func (r *run) checkQuorum(approvers *fleet.Approvers) error {
 	if r.starter != nil {
 		requester = r.starter.Person()
 	}
+
 	able := ableApprovers(r.View, approvers, requester, r.in.Stamp)
 	if len(able) < approvers.Required && !r.MayLogInAs(approvers) {
-		return fleet.Errorf(fleet.Invalid, "%s besides %s, who cannot approve their own request", tooFewApprovers(approvers, len(able)), cmp.Or(requester, "the requester"))
+		return fleet.Errorf(fleet.Invalid, "%s besides %s, who cannot approve their own request",
+			tooFewApprovers(approvers, len(able)), cmp.Or(requester, "the requester"))
 	}
 	return nil
 }
@@ -76,15 +78,22 @@ func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string
 	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
 		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
 			req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
-			a := fleet.AnswerView{Person: r.PersonOf(signal.Proof), Approved: action == fleet.SignalApprove, Comment: req.Comment, Time: fleet.InstantOf(signal.Stamp)}
+			a := fleet.AnswerView{
+				Person:   r.PersonOf(signal.Proof),
+				Approved: action == fleet.SignalApprove,
+				Comment:  req.Comment,
+				Time:     fleet.InstantOf(signal.Stamp),
+			}
+
 			by, err := r.signer(signal)
 			switch {
 			case digest == nil:
 				if a.Approved && err == nil {
 					a.Lapsed = r.lapsedAtEnd(step, approvers, signal, by)
 				}
-			case err != nil || raftfsm.MayAnswer(r.View, by, &r.e, approvers, signal.Stamp) != nil,
-				a.Approved && !r.stillApproves(by, approvers, signal.Stamp):
+			case err != nil || raftfsm.MayAnswer(r.View, by, &r.e, approvers, signal.Stamp) != nil:
+				a.Lapsed = lapsedApprover
+			case a.Approved && !r.stillApproves(by, approvers, signal.Stamp): // a denial outlasts its author's role
 				a.Lapsed = lapsedApprover
 			case a.Approved && req.SHA256 != digest():
 				a.Lapsed = lapsedSubject
@@ -92,6 +101,7 @@ func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string
 			all = append(all, a)
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) })
 	return all
 }
@@ -116,45 +126,62 @@ func (r *run) waitedUntil(step int) int64 {
 	if at == 0 { // the run was stopped but has not ended yet
 		return r.in.Stamp
 	}
-	return at + r.in.Stamp - r.in.Time
+	return at + r.in.Stamp - r.in.Time // convert from wall clock time to fleet time
 }
 
 // lapsedAtEnd returns why an approval did not count when its step ended, or "". It is for
 // display only: the subject can no longer be derived, so the newest approval's digest is used
 // instead.
 func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Request, by *fleet.Operator) string {
-	name, key := by.Name, by.Keys[0].ID()
-	l, end := r.Lease(key), max(r.waitedUntil(step), signal.Stamp)
-	if l != nil {
-		name, key = l.Parent, l.ParentKey
-	}
-	if by.Login != nil {
-		if !r.ApprovalsValid(l, end) || !policy.IsApprover(approvers, by) {
-			return lapsedApprover
-		}
-	} else if person, err := r.PrincipalAt(name, key, end); err != nil || person.Over(end) || !policy.IsApprover(approvers, person) {
+	end := max(r.waitedUntil(step), signal.Stamp)
+	if !r.wasApproverAt(by, approvers, end) {
 		return lapsedApprover
 	}
-	newest := slices.MaxFunc(r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalApprove, step)),
-		func(a, b *state.Request) int { return cmp.Compare(a.Stamp, b.Stamp) })
+
+	approvals := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalApprove, step))
+	newest := slices.MaxFunc(approvals, func(a, b *state.Request) int { return cmp.Compare(a.Stamp, b.Stamp) })
 	own, _ := entry.ParseSignal(signal.Request) // Apply or Restore has parsed both
-	if last, _ := entry.ParseSignal(newest.Request); own.SHA256 != last.SHA256 {
+	last, _ := entry.ParseSignal(newest.Request)
+	if own.SHA256 != last.SHA256 {
 		return lapsedSubject
 	}
 	return ""
 }
 
+// wasApproverAt reports whether the person behind a principal was an approver at stamp.
+func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stamp int64) bool {
+	name, key := by.Name, by.Keys[0].ID()
+	lease := r.Lease(key)
+	if by.Login != nil {
+		return r.ApprovalsValid(lease, stamp) && policy.IsApprover(approvers, by)
+	}
+
+	if lease != nil {
+		name, key = lease.Parent, lease.ParentKey
+	}
+	person, err := r.PrincipalAt(name, key, stamp)
+	return err == nil && !person.Over(stamp) && policy.IsApprover(approvers, person)
+}
+
 // decide counts the answers to a step. It returns what was approved, or the denial, or neither.
 func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
+	// The subject is derived only if there is an approval to compare it with.
 	var p *plan
-	counted = slices.DeleteFunc(r.answers(step, approvers, func() string {
+	digest := func() string {
 		if p == nil {
 			p = r.plan(step)
 		}
 		return p.digest
-	}), func(a fleet.AnswerView) bool { return a.Lapsed != "" })
-	if i := slices.IndexFunc(counted, func(a fleet.AnswerView) bool { return !a.Approved }); i >= 0 {
-		return nil, counted, errFinal{errors.New(strings.TrimSuffix("denied by "+string(counted[i].Person)+": "+counted[i].Comment, ": "))}
+	}
+	answers := r.answers(step, approvers, digest)
+	counted = slices.DeleteFunc(answers, func(a fleet.AnswerView) bool { return a.Lapsed != "" })
+
+	// One denial outweighs any number of approvals.
+	for _, answer := range counted {
+		if !answer.Approved {
+			reason := strings.TrimSuffix("denied by "+string(answer.Person)+": "+answer.Comment, ": ")
+			return nil, counted, errFinal{errors.New(reason)}
+		}
 	}
 	if len(counted) < approvers.Required {
 		return nil, counted, nil
@@ -169,9 +196,11 @@ func (r *run) approvedWith(p *plan, index uint64) *fleet.Approved {
 	if r.e.Approved != nil {
 		approved = *r.e.Approved
 	}
+
 	approved.Hosts = slices.Clone(approved.Hosts)
 	for _, c := range p.Commands {
-		if c.HostsDigest != "" && !slices.ContainsFunc(approved.Hosts, func(h fleet.ApprovedHosts) bool { return h.Step == c.Step }) {
+		pinned := slices.ContainsFunc(approved.Hosts, func(h fleet.ApprovedHosts) bool { return h.Step == c.Step })
+		if c.HostsDigest != "" && !pinned {
 			approved.Hosts = append(approved.Hosts, fleet.ApprovedHosts{Step: c.Step, Digest: c.HostsDigest})
 		}
 	}
@@ -186,20 +215,35 @@ func approvedBy(counted []fleet.AnswerView) string {
 	return "approved by " + strings.Join(names, ", ")
 }
 
+// decisionText returns SSM's name for a decision.
+func decisionText(approved bool) string {
+	if approved {
+		return "Approved"
+	}
+	return "Rejected"
+}
+
 func (r *run) pollApproval(i int, s *runbook.Step) {
 	approved, counted, err := r.decide(i+1, r.e.Steps[i].Approvers)
 	if approved == nil && err == nil {
 		return
 	}
-	decisions, status := []map[string]string{}, map[bool]string{true: "Approved", false: "Rejected"}
+
+	decisions := []map[string]string{}
 	for _, a := range counted {
-		decisions = append(decisions, map[string]string{"Approver": string(a.Person), "Decision": status[a.Approved], "Comment": a.Comment})
+		decisions = append(decisions, map[string]string{
+			"Approver": string(a.Person),
+			"Decision": decisionText(a.Approved),
+			"Comment":  a.Comment,
+		})
 	}
-	problem := r.keepResults(s, valueOf(map[string]any{"ApprovalStatus": status[err == nil], "ApproverDecisions": decisions}, fleet.FromFleet))
+	result := map[string]any{"ApprovalStatus": decisionText(err == nil), "ApproverDecisions": decisions}
+	problem := r.keepResults(s, valueOf(result, fleet.FromFleet))
 	if err = cmp.Or(err, problem); err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
 		return
 	}
+
 	r.e.Approved = r.approvedWith(approved, r.in.Index)
 	r.endStep(i, fleet.ExecutionSuccess, errors.New(approvedBy(counted)))
 }
@@ -208,10 +252,16 @@ func (r *run) pollApproval(i int, s *runbook.Step) {
 // names no digest can be told of a later change. If this record has an effect, which may change
 // the subject, the next record does that.
 func (r *run) recordAsked() {
-	step, approvers := raftfsm.Awaited(r.View, &r.e)
-	if approvers == nil || step == 0 || r.e.Steps[step-1].Asked != "" || r.effect != nil || r.Features() < entry.GuardLevel {
+	if r.effect != nil || r.Features() < entry.GuardLevel {
 		return
 	}
+	step, approvers := raftfsm.Awaited(r.View, &r.e)
+	stepWaits := approvers != nil && step != 0
+	if !stepWaits || r.e.Steps[step-1].Asked != "" {
+		return
+	}
+
+	// Derive the subject as an approver will: from this record, once it is stored.
 	stored := &run{View: r.View, in: r.in, e: r.e}
 	stored.e.Sequence++
 	r.e.Steps[step-1].Asked = stored.planOf(step).digest
@@ -239,33 +289,55 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 	step, approvers := raftfsm.Awaited(v, &row.Execution)
 	view := &fleet.ApprovalView{Waiting: approvers != nil}
 	for i := len(row.Steps); i > 0 && approvers == nil; i-- {
-		step, approvers = i, row.Steps[i-1].Approvers
+		step = i
+		approvers = row.Steps[i-1].Approvers
 	}
+
 	r := &run{View: v, in: in, e: row.Execution}
 	if approvers == nil && row.Role != "" {
+		// Step 0 is the request for the role. If the role had no approvers by the end, use the original ones.
 		asked := v.Signal(row.ID, fleet.SignalStart).Stamp
-		step, approvers = 0, cmp.Or(v.ApproversAt(row.Role, max(asked, r.waitedUntil(0))), v.ApproversAt(row.Role, asked))
+		ended := max(asked, r.waitedUntil(0))
+		step = 0
+		approvers = cmp.Or(v.ApproversAt(row.Role, ended), v.ApproversAt(row.Role, asked))
 	}
 	if approvers == nil {
 		return nil
 	}
-	view.Step, view.Requester, view.Approvers, view.Message = step, raftfsm.Requester(v, &r.e), *approvers, raftfsm.ApprovalMessage(v, &r.e, step)
+
+	view.Step = step
+	view.Requester = raftfsm.Requester(v, &r.e)
+	view.Approvers = *approvers
+	view.Message = raftfsm.ApprovalMessage(v, &r.e, step)
+
 	var digest func() string
 	if view.Waiting {
-		if view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife)); step > 0 {
+		view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife))
+		if step > 0 {
 			view.Expires = fleet.InstantOf(r.e.Steps[step-1].Deadline)
 		}
+
 		subject := sync.OnceValue(func() *plan { return r.planOf(step) })
-		if digest = func() string { return subject().digest }; detailed {
-			if view.Subject = string(subject().text); subject().err != nil {
-				view.Obstacle = subject().err.Error()
-			} else if step > 0 && r.e.Steps[step-1].Asked != "" {
-				view.Changed = r.e.Steps[step-1].Asked != digest()
-			}
+		digest = func() string { return subject().digest }
+		if detailed {
+			r.describeSubject(view, subject())
 		}
 	}
 	view.Answers = append([]fleet.AnswerView{}, r.answers(step, approvers, digest)...)
 	return view
+}
+
+// describeSubject adds the current subject of a waiting request to its view.
+func (r *run) describeSubject(view *fleet.ApprovalView, subject *plan) {
+	view.Subject = string(subject.text)
+	if subject.err != nil {
+		view.Obstacle = subject.err.Error()
+		return
+	}
+	if view.Step > 0 {
+		asked := r.e.Steps[view.Step-1].Asked
+		view.Changed = asked != "" && asked != subject.digest
+	}
 }
 
 // planOf loads the stored execution and returns the result of r.plan for a step.
@@ -283,9 +355,16 @@ func (r *run) planOf(step int) *plan {
 
 // CheckStart reports why an execution that a principal asks for could not start.
 func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input) error {
-	r := &run{View: v, in: in, signal: req, starter: by, e: fleet.Execution{
-		ID: fleet.DerivedID("sample"), Type: req.Type, Name: cmp.Or(req.Name, string(by.Name)), StartedBy: by.Name, Due: in.Stamp, Role: req.Role,
-	}}
+	r := &run{View: v, in: in, signal: req, starter: by}
+	r.e = fleet.Execution{
+		ID:        fleet.DerivedID("sample"),
+		Type:      req.Type,
+		Name:      cmp.Or(req.Name, string(by.Name)),
+		StartedBy: by.Name,
+		Due:       in.Stamp,
+		Role:      req.Role,
+	}
+
 	if err := r.prepare(); err != nil {
 		return err
 	}
@@ -294,6 +373,7 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 			return err
 		}
 	}
+
 	switch {
 	case req.Type == fleet.AccessType:
 		return r.issueLease(req)
@@ -315,10 +395,13 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 // checkFirstHosts rejects a run before approval is requested if its first step names hosts
 // that it cannot use.
 func (r *run) checkFirstHosts() error {
-	s, known := r.book.Steps[0], true
+	s := r.book.Steps[0]
 	if !s.SendsCommand() || s.OnFailure != nil {
 		return nil
 	}
+
+	// An error counts only if the hosts do not depend on a value that is still unknown.
+	known := true
 	fixed := r.fixedScope(r.book.Steps)
 	_, err := r.targetOf(s, func(name string) (runbook.Value, error) {
 		v, err := fixed(name)

@@ -49,46 +49,68 @@ type Active struct {
 func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
 	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
-		rollouts := v.Rollouts(d.Name)
-		c.changed = max(c.changed, d.Versions[0].Stamp)  // when it was removed, or re-created after a removal
-		if rollouts.Last != nil && !d.Newest().Removed { // a removed association's rollout may be pruned, and List.Changed must not decrease early
-			c.changed = max(c.changed, rollouts.Last.Stamp)
-		}
-		if rollouts.Active == nil {
-			continue
-		}
-		r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
-		a := r.active(rollouts.Last.Stamp)
-		if a == nil {
-			continue
-		}
-		// Changes made during the pause roll out first, or hosts would briefly revert to the old revision.
-		superseded := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt() && (rollouts.Open != nil || Outdated(v, d.Name))
-		a.Paused = a.Paused || c.PausedSince != 0 || superseded
-		if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
-			a.PausedAt = d.Labels[i].Index
-		}
-		if r.owner != nil && r.owner.Until != 0 {
-			c.Expires = min(c.Expires, r.owner.Until)
-		}
-		if a.bound != nil && a.job == nil && c.baselines == nil {
-			c.baselines = Baselines(v)
-		}
-		c.Active = append(c.Active, a)
+		c.addAssociation(v, d, eligible)
 	}
 	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
-		newest := d.Newest()
-		c.changed = max(c.changed, newest.Stamp)
-		if p, err := recording.Parse(v.DefinedContent(newest.Content)); err == nil { // a removal has no content
-			c.recordings = append(c.recordings, recordingPolicy{association.Recording{Name: d.Name, Version: newest.N, Auditors: p.Auditors, Syslog: p.Syslog}, p})
-		}
+		c.addRecordingPolicy(v, d)
 	}
+
 	// Include permission changes in the timestamp, so that hosts treat a list from before an owner
 	// lost permissions as stale.
 	if changes := v.Appointments(); len(changes) > 0 && !c.Unused() {
 		c.changed = max(c.changed, changes[len(changes)-1].Stamp)
 	}
 	return c
+}
+
+func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []fleet.NodeID) {
+	c.changed = max(c.changed, d.Versions[0].Stamp) // when it was removed, or re-created after a removal
+
+	// A removed association's rollout may be pruned, and List.Changed must not decrease early.
+	rollouts := v.Rollouts(d.Name)
+	if rollouts.Last != nil && !d.Newest().Removed {
+		c.changed = max(c.changed, rollouts.Last.Stamp)
+	}
+	if rollouts.Active == nil {
+		return
+	}
+
+	r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
+	a := r.active(rollouts.Last.Stamp)
+	if a == nil {
+		return
+	}
+
+	// Changes made during the pause roll out first, or hosts would briefly revert to the old revision.
+	predatesResume := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt()
+	superseded := predatesResume && (rollouts.Open != nil || Outdated(v, d.Name))
+	if c.PausedSince != 0 || superseded {
+		a.Paused = true
+	}
+	if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
+		a.PausedAt = d.Labels[i].Index
+	}
+
+	if r.owner != nil && r.owner.Until != 0 {
+		c.Expires = min(c.Expires, r.owner.Until)
+	}
+	needsBaselines := a.bound != nil && a.job == nil
+	if needsBaselines && c.baselines == nil {
+		c.baselines = Baselines(v)
+	}
+	c.Active = append(c.Active, a)
+}
+
+func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
+	newest := d.Newest()
+	c.changed = max(c.changed, newest.Stamp)
+
+	content, err := recording.Parse(v.DefinedContent(newest.Content))
+	if err != nil {
+		return // a removal has no content
+	}
+	assigned := association.Recording{Name: d.Name, Version: newest.N, Auditors: content.Auditors, Syslog: content.Syslog}
+	c.recordings = append(c.recordings, recordingPolicy{assigned, content})
 }
 
 // Unused reports whether every host's list has the digest association.Unused.
@@ -101,25 +123,44 @@ func (r *run) active(settled int64) *Active {
 	if err != nil {
 		return nil
 	}
-	a := &Active{Association: content, Owner: state.OwnerName(version), Assignment: association.Assignment{
-		Name: r.e.Name, Version: version.N, Defined: version.Stamp, Revision: r.e.Revision, Settled: settled,
-		Schedule: association.ScheduleOf(content), Severity: association.Severity(content), Paused: r.Paused(r.e.Type, r.e.Name),
-	}}
-	r.association, r.window, r.pins = content, association.Rollout(content), append([]fleet.ExecutionUse{}, r.e.Uses...)
+
+	a := &Active{Association: content, Owner: state.OwnerName(version)}
+	a.Assignment = association.Assignment{
+		Name:     r.e.Name,
+		Version:  version.N,
+		Defined:  version.Stamp,
+		Revision: r.e.Revision,
+		Settled:  settled,
+		Schedule: association.ScheduleOf(content),
+		Severity: association.Severity(content),
+		Paused:   r.Paused(r.e.Type, r.e.Name),
+	}
+
+	r.association = content
+	r.window = association.Rollout(content)
+	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...) // not nil, even if the rollout read nothing
 	if r.installs() {
 		r.pins = nil
 	}
-	if r.owner, a.Err = r.ActiveOwner(version, r.LastStamp()); a.Err == nil {
-		a.bound, a.Err = r.bind(&r.window.Tasks[0], nil)
+
+	task := &r.window.Tasks[0]
+	r.owner, a.Err = r.ActiveOwner(version, r.LastStamp())
+	if a.Err == nil {
+		a.bound, a.Err = r.bind(task, nil)
 	}
+
 	if a.Err != nil {
-		a.bound, a.Problem = nil, short(a.Err.Error())
-		if need := partialPermission(&r.window.Tasks[0]); r.owner != nil && policy.Of(r.owner).Allows(need) {
+		a.bound = nil
+		a.Problem = short(a.Err.Error())
+		need := partialPermission(task)
+		if r.owner != nil && policy.Of(r.owner).Allows(need) {
 			a.permitted = r.permitted(need)
 		}
 		return a
 	}
-	if a.permitted = r.permitted(a.bound.need); !bind.NeedsBaselines(a.bound.req) {
+
+	a.permitted = r.permitted(a.bound.need)
+	if !bind.NeedsBaselines(a.bound.req) {
 		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs}.Encode()
 		a.Job = fleet.Sum(a.job)
 	}
@@ -134,8 +175,10 @@ func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	for i := range targets {
 		targets[i] = matcher(v, &a.Association.Targets[i])
 	}
+
 	return func(n *fleet.Node) bool {
-		return slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) }) && (a.permitted == nil || a.permitted(n))
+		targeted := slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) })
+		return targeted && (a.permitted == nil || a.permitted(n))
 	}
 }
 
@@ -151,28 +194,48 @@ func (c *Catalog) Recordings(n *fleet.Node) (all []association.Recording) {
 
 // List returns the associations of a host, and their jobs by digest.
 func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[fleet.Digest][]byte) {
-	list := &association.List{Fleet: v.Fleet().ID, Node: n.ID, Epoch: v.Trust().Epoch, Labels: n.Index, Changed: c.changed, Recordings: c.Recordings(n)}
+	list := &association.List{
+		Fleet:      v.Fleet().ID,
+		Node:       n.ID,
+		Epoch:      v.Trust().Epoch,
+		Labels:     n.Index,
+		Changed:    c.changed,
+		Recordings: c.Recordings(n),
+	}
+
 	jobs := map[fleet.Digest][]byte{}
 	for _, a := range c.Active {
 		if !a.Selector(v)(n) {
 			continue
 		}
-		assigned, job := a.Assignment, a.job
-		if a.bound != nil && a.bound.installs {
-			assigned.Problem, assigned.Job, job = association.VotersInstall, fleet.Digest{}, nil
-		} else if a.bound != nil && job == nil {
-			req := *a.bound.req
-			if err := bind.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
-				assigned.Problem = short(err.Error())
-			} else {
-				job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs}.Encode()
-				assigned.Job = fleet.Sum(job)
-			}
-		}
+		assigned, job := c.assign(a, n)
 		if job != nil {
 			jobs[assigned.Job] = job
 		}
 		list.Assignments = append(list.Assignments, assigned)
 	}
 	return list, jobs
+}
+
+// assign returns an association as one host receives it. job is nil if the host must not run it.
+func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignment, job []byte) {
+	assigned = a.Assignment
+	if a.bound != nil && a.bound.installs {
+		assigned.Problem = association.VotersInstall
+		assigned.Job = fleet.Digest{}
+		return assigned, nil
+	}
+	if a.bound == nil || a.job != nil {
+		return assigned, a.job
+	}
+
+	// The job includes the patch baselines, which depend on the host's labels.
+	req := *a.bound.req
+	if err := bind.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
+		assigned.Problem = short(err.Error())
+		return assigned, nil
+	}
+	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs}.Encode()
+	assigned.Job = fleet.Sum(job)
+	return assigned, job
 }

@@ -36,13 +36,14 @@ func (o *outlook) expose(r *run, b *bound, reach Reach, followsDocuments bool) {
 	if !o.exposing {
 		return
 	}
+
 	follows := slices.DeleteFunc(slices.Clone(r.uses), func(u fleet.ExecutionUse) bool {
 		return u.Type == entry.DocumentType && (!followsDocuments || !r.runsAnyDocument())
 	})
 	if b.installs && bind.NeedsBaselines(b.req) {
 		follows = append(follows, fleet.ExecutionUse{Type: "Baseline"})
 	}
-	o.exposures = append(o.exposures, Exposure{reach, b.need.Account, follows})
+	o.exposures = append(o.exposures, Exposure{Reach: reach, Account: b.need.Account, Follows: follows})
 }
 
 // exposeStep adds a step. Its command and reach are nil if they depend on the run.
@@ -50,15 +51,18 @@ func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reac
 	if !o.exposing || !s.SendsCommand() {
 		return
 	}
+
 	if reach == nil {
-		if reach = o.taskHosts; reach == nil {
-			reach = r.ownersHosts()
-		}
+		reach = o.taskHosts
+	}
+	if reach == nil {
+		reach = r.ownersHosts()
 	}
 	if command != nil {
 		o.expose(r, command, reach, r.book.FollowDocuments)
 		return
 	}
+
 	e := Exposure{Reach: reach}
 	if s.Action == runbook.ActionCommand && r.book.FollowDocuments && r.runsAnyDocument() {
 		name, _ := fleet.CutSelector(s.Reference(scope).Name)
@@ -69,9 +73,14 @@ func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reac
 
 // exposeRunbook adds a runbook that is not pinned. Its editors can add steps for any host.
 func (o *outlook) exposeRunbook(r *run, reference string, followed bool) {
-	if name, _ := fleet.CutSelector(reference); o.exposing && followed {
-		o.exposures = append(o.exposures, Exposure{Reach: r.ownersHosts(), Follows: []fleet.ExecutionUse{{Type: fleet.RunbookType, Name: name}}})
+	if !o.exposing || !followed {
+		return
 	}
+	name, _ := fleet.CutSelector(reference)
+	o.exposures = append(o.exposures, Exposure{
+		Reach:   r.ownersHosts(),
+		Follows: []fleet.ExecutionUse{{Type: fleet.RunbookType, Name: name}},
+	})
 }
 
 // runsAnyDocument is false if the owner's roles pin their documents, so that an edit only stops the work.

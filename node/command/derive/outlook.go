@@ -3,7 +3,6 @@ package derive
 // What stored work would do if it ran now. No record depends on this file.
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -37,17 +36,24 @@ type Package struct {
 // packages returns the software packages that a command changes on any platform.
 func (b *bound) packages() (all []Package) {
 	for _, platform := range []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows} {
-		steps, _ := document.StepsOf(b.document, b.req.Parameters, platform, document.ActionConfigurePackage) //nolint:errcheck // bind has reported it
+		//nolint:errcheck // bind has reported it
+		steps, _ := document.StepsOf(b.document, b.req.Parameters, platform, document.ActionConfigurePackage)
 		for _, s := range steps {
 			input := func(name string) string {
 				text, _ := document.Spelled(s.Inputs[name]).(string)
 				return strings.TrimSpace(text)
 			}
-			p := Package{document.NameOf(input("name")), input("version"), input("action") == "Uninstall"}
+			p := Package{
+				Name:      document.NameOf(input("name")),
+				Version:   input("version"),
+				Uninstall: input("action") == "Uninstall",
+			}
 			if p.Version == distributor.Latest {
 				p.Version = ""
 			}
-			if !strings.Contains(p.Name+p.Version, "{{") && !slices.Contains(all, p) {
+
+			resolved := !strings.Contains(p.Name+p.Version, "{{")
+			if resolved && !slices.Contains(all, p) {
 				all = append(all, p)
 			}
 		}
@@ -103,23 +109,28 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 }
 
 func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Input) {
-	d, content := o.of, v.DefinedContent(version.Content)
+	d := o.of
+	content := v.DefinedContent(version.Content)
 	r := &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}
+
 	switch d.Type { // each problem includes the error of parsing
 	case fleet.WindowType:
 		o.problem = Problem(v, version, in.Stamp)
-		if r.window, _ = window.Parse(content); r.window != nil && r.window.Schedule != "" {
+		r.window, _ = window.Parse(content)
+		if r.window != nil && r.window.Schedule != "" {
 			o.author = authorOf(v, version)
 		}
 	case fleet.AssociationType:
 		o.problem = AssociationProblem(v, version, in.Stamp)
-		if r.association, _ = association.Parse(content); r.association != nil {
+		r.association, _ = association.Parse(content)
+		if r.association != nil {
 			r.window = association.Rollout(r.association)
 		}
 	default:
 		o.problem = RunbookProblem(v, d.Name, version, in.Stamp)
 		o.addRunbook(r, d.Name, version, nil, "")
 	}
+
 	for _, task := range r.tasks() {
 		o.addTask(r, &task)
 	}
@@ -130,42 +141,65 @@ func authorOf(v state.View, version *fleet.DefinitionVersion) fleet.OperatorName
 }
 
 func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
-	part, need := Part{Name: "task " + task.Name}, partialPermission(task)
+	part := Part{Name: "task " + task.Name}
+	need := partialPermission(task)
+
 	switch {
 	case r.owner == nil:
+		// Nothing can be bound without an owner, but the task still has targets.
 	case task.Runbook != "":
-		name, selector := fleet.CutSelector(task.Runbook)
-		if !task.FollowDocuments {
-			selector = fmt.Sprint(task.Pinned[task.Runbook].Version)
-		}
-		if o.exposeRunbook(r, task.Runbook, task.FollowDocuments); task.TargetParameter != "" {
-			o.taskHosts = r.reach(o.of, window.TargetsOf(r.window, task), need)
-			defer func() { o.taskHosts = nil }()
-		}
-		given := runbook.Given(task.Parameters, fleet.FromPerson)
-		if version, err := r.FindVersion(fleet.RunbookType, name, selector); err == nil { // Problem reports the error
-			part.Secrets = o.addRunbook(r, name, version, &runbook.Child{Parameters: given, TargetParameter: task.TargetParameter}, " of "+part.Name)
-		}
+		part.Secrets = o.addRunbookTask(r, task, part.Name)
 	case r.owner.Limited() || task.Document != "" || o.exposing:
 		if b, err := r.bind(task, bind.SamplePseudoParameters(task.Name)); err == nil {
-			need, part.Secrets, part.Packages = b.need, b.secrets, b.packages()
+			need = b.need
+			part.Secrets = b.secrets
+			part.Packages = b.packages()
 			o.expose(r, b, r.reach(o.of, window.TargetsOf(r.window, task), need), task.FollowDocuments)
 		}
 	}
+
 	if task.Runbook == "" || task.TargetParameter != "" {
 		part.Reach = r.reach(o.of, window.TargetsOf(r.window, task), need)
 		o.parts = append(o.parts, part)
 	}
 }
 
+// addRunbookTask adds the runbook that a task starts, and returns the secrets that the task's hosts need.
+func (o *outlook) addRunbookTask(r *run, task *fleet.WindowTask, partName string) (secrets []string) {
+	o.exposeRunbook(r, task.Runbook, task.FollowDocuments)
+	if task.TargetParameter != "" {
+		o.taskHosts = r.reach(o.of, window.TargetsOf(r.window, task), partialPermission(task))
+		defer func() { o.taskHosts = nil }()
+	}
+
+	name, selector := fleet.CutSelector(task.Runbook)
+	if !task.FollowDocuments {
+		selector = fmt.Sprint(task.Pinned[task.Runbook].Version)
+	}
+	version, err := r.FindVersion(fleet.RunbookType, name, selector)
+	if err != nil {
+		return nil // Problem reports the error
+	}
+
+	start := &runbook.Child{Parameters: runbook.Given(task.Parameters, fleet.FromPerson), TargetParameter: task.TargetParameter}
+	return o.addRunbook(r, name, version, start, " of "+partName)
+}
+
 // addRunbook adds the steps whose inputs are known before the run. If a task or step starts the
 // runbook, start has its inputs, and suffix names it. Otherwise both are empty. It returns the
 // secrets of the steps that run on the host in start.TargetParameter.
-func (o *outlook) addRunbook(parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string) (secrets []string) {
+func (o *outlook) addRunbook(
+	parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string,
+) (secrets []string) {
 	book, err := Runbook(parent.View, version)
-	if err != nil || parent.owner == nil || slices.Contains(o.callers, version) || len(o.called) == maxOutlookRunbooks {
+	if err != nil || parent.owner == nil {
 		return nil
 	}
+	recursive := slices.Contains(o.callers, version)
+	if recursive || len(o.called) == maxOutlookRunbooks {
+		return nil
+	}
+
 	if start != nil {
 		o.called = append(o.called, Called{name, version})
 	} else if len(book.Triggers) > 0 {
@@ -173,60 +207,116 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 	}
 	o.callers = append(o.callers, version)
 	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
-	r := &run{View: parent.View, in: parent.in, owner: parent.owner, book: book, source: version, e: fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}}
+
+	r := &run{
+		View:   parent.View,
+		in:     parent.in,
+		owner:  parent.owner,
+		book:   book,
+		source: version,
+		e:      fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}},
+	}
 	for _, s := range book.Steps {
-		if s.Unreachable {
-			continue
+		if !s.Unreachable {
+			secrets = append(secrets, o.addStep(r, s, start, suffix)...)
 		}
-		// constant: the inputs have no references. given: they refer only to values that the window supplies.
-		constant, given := true, true
-		scope := func(name string) (runbook.Value, error) {
-			value, err := expectedValue(book, start, name)
-			constant, given = false, given && o.of.Type == fleet.WindowType && start.Parameters[name].Data != nil && !strings.Contains(fmt.Sprint(value.Data), "{{")
-			return value, err
-		}
-		// An error may be due to a value that the run gets later, unless the inputs are constant.
-		check := func(err error) bool {
-			if err != nil && (constant || given && fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Denied) {
-				o.problem = cmp.Or(o.problem, error(StepError{fmt.Errorf("step %s of runbook %s: %w", s.Name, name, err)}))
-			}
-			constant, given = true, true
-			return err == nil
-		}
-		part, need := Part{Name: "step " + s.Name + suffix}, anyCommand
-		var command *bound // nil if it depends on the run
-		switch approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(book, start, name) }); {
-		case approvers != nil:
-			check(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
-			continue
-		case s.SendsCommand():
-			check(policy.Of(r.owner).Check(anyCommand))
-			if _, b, err := r.bindStep(s, scope); check(err) {
-				need, part.Secrets, part.Packages, command = b.need, b.secrets, b.packages(), b
-			}
-		case s.Action == runbook.ActionRunbook:
-			if c, err := s.Child(scope); check(err) {
-				o.exposeRunbook(r, c.Runbook, book.FollowDocuments)
-				if child, version, err := r.childRunbook(c.Runbook); check(err) {
-					part.Secrets = o.addRunbook(r, child, version, c, " of "+part.Name)
-				}
-			}
-		default:
-			continue
-		}
-		hostScope := func(name string) (runbook.Value, error) {
-			if start != nil && name == start.TargetParameter {
-				secrets = append(secrets, part.Secrets...)
-			}
-			return scope(name)
-		}
-		if target, err := r.targetOf(s, hostScope); check(err) && target != nil {
-			part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
-			o.parts = append(o.parts, part)
-		}
-		o.exposeStep(r, s, command, part.Reach, scope)
 	}
 	return secrets
+}
+
+// addStep adds one step of r's runbook. The other arguments and the result are those of addRunbook.
+func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix string) (secrets []string) {
+	inputs := &expectedInputs{book: r.book, start: start, inWindow: o.of.Type == fleet.WindowType}
+	check := func(err error) bool {
+		if err != nil && o.problem == nil && inputs.certain(err) {
+			o.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.Name, r.e.Name, err)}
+		}
+		inputs.reset()
+		return err == nil
+	}
+
+	approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(r.book, start, name) })
+	if approvers != nil {
+		check(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
+		return nil
+	}
+
+	part := Part{Name: "step " + s.Name + suffix}
+	need := anyCommand
+	var command *bound // nil if it depends on the run
+	switch {
+	case s.SendsCommand():
+		check(policy.Of(r.owner).Check(anyCommand))
+		if _, b, err := r.bindStep(s, inputs.scope); check(err) {
+			command = b
+			need = b.need
+			part.Secrets = b.secrets
+			part.Packages = b.packages()
+		}
+	case s.Action == runbook.ActionRunbook:
+		if c, err := s.Child(inputs.scope); check(err) {
+			o.exposeRunbook(r, c.Runbook, r.book.FollowDocuments)
+			if child, version, err := r.childRunbook(c.Runbook); check(err) {
+				part.Secrets = o.addRunbook(r, child, version, c, " of "+part.Name)
+			}
+		}
+	default:
+		return nil
+	}
+
+	// A step whose hosts come from the target parameter runs on the hosts of its caller.
+	hostScope := func(name string) (runbook.Value, error) {
+		if start != nil && name == start.TargetParameter {
+			secrets = append(secrets, part.Secrets...)
+		}
+		return inputs.scope(name)
+	}
+	if target, err := r.targetOf(s, hostScope); check(err) && target != nil {
+		part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
+		o.parts = append(o.parts, part)
+	}
+
+	o.exposeStep(r, s, command, part.Reach, inputs.scope)
+	return secrets
+}
+
+// expectedInputs evaluates the inputs of a step before the run, and tracks what they refer to.
+type expectedInputs struct {
+	book     *runbook.Runbook
+	start    *runbook.Child // not nil if inWindow is set
+	inWindow bool
+
+	referenced bool // a value was read since the last reset
+	guessed    bool // one of those values is not a literal that the window supplies
+}
+
+// scope is a runbook.Scope of the expected values.
+func (in *expectedInputs) scope(name string) (runbook.Value, error) {
+	value, err := expectedValue(in.book, in.start, name)
+	in.referenced = true
+
+	supplied := in.inWindow && in.start.Parameters[name].Data != nil
+	if !supplied || strings.Contains(fmt.Sprint(value.Data), "{{") {
+		in.guessed = true
+	}
+	return value, err
+}
+
+// certain reports whether to expect err in the run too. Other errors may be due to a value that
+// the run gets later.
+func (in *expectedInputs) certain(err error) bool {
+	switch fleet.KindOf(err) {
+	case fleet.Denied:
+		return true
+	case fleet.NotFound:
+		return !in.guessed
+	}
+	return !in.referenced
+}
+
+func (in *expectedInputs) reset() {
+	in.referenced = false
+	in.guessed = false
 }
 
 // expectedValue returns the value that a parameter has in every unattended run.
@@ -257,7 +347,8 @@ func ApproversProblem(v state.View, approvers *fleet.Approvers, requester fleet.
 // RequestProblem returns an error if an execution waits for more approvals than it can still get.
 func RequestProblem(v state.View, row *state.Execution, in Input) error {
 	if _, approvers := raftfsm.Awaited(v, &row.Execution); approvers != nil {
-		return (&run{View: v, in: in, e: row.Execution}).checkQuorum(approvers)
+		r := &run{View: v, in: in, e: row.Execution}
+		return r.checkQuorum(approvers)
 	}
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 
 // StartProblem reports why an Outdated association cannot start its rollout now, or nil.
 func StartProblem(v state.View, in Input) error {
-	_, err := (&run{View: v, in: in}).changed()
+	r := &run{View: v, in: in}
+	_, err := r.changed()
 	return err
 }
 
