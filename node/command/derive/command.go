@@ -5,7 +5,6 @@ package derive
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -46,15 +45,29 @@ func (r *run) start(task *fleet.WindowTask) {
 	step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionInProgress, Started: r.in.Time}
 	err := r.send(task, &step)
 	r.e.Steps = append(r.e.Steps, step)
-	if err = cmp.Or(err, r.checkSize()); err != nil {
-		r.e.Steps[len(r.e.Steps)-1] = fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionFailed, Reason: short(err.Error()), Started: r.in.Time}
-		r.command, r.offline = nil, nil
+
+	if err == nil {
+		err = r.checkSize()
+	}
+	if err != nil {
+		r.e.Steps[len(r.e.Steps)-1] = fleet.ExecutionStep{
+			Task:    task.Name,
+			Status:  fleet.ExecutionFailed,
+			Reason:  short(err.Error()),
+			Started: r.in.Time,
+		}
+		r.command = nil
+		r.offline = nil
 	}
 }
 
+// send fills in the next step of a task, and sets its command as that of the record. A task has
+// several steps if it has canaries, or more hosts than fit in one command.
 func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
-	first, splits := r.lastStep(task.Name) == nil, r.Features() >= entry.RoundLevel
+	first := r.lastStep(task.Name) == nil
+	splits := r.Features() >= entry.RoundLevel
 	earlier := r.tally(task.Name)
+
 	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
 	// it twice.
 	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
@@ -64,29 +77,28 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	}
 	pseudo := bind.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
 	if task.Runbook != "" {
-		hosts := r.remaining(task, anyCommand)
-		if task.TargetParameter != "" {
-			r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
-		}
-		if len(hosts) == 0 && task.TargetParameter != "" {
-			return errNoHosts
-		}
-		all, err := r.taskChildren(task, hosts, pseudo)
-		step.Children = all
-		return err
+		return r.startRunbookTask(task, step, pseudo)
 	}
+
 	b, err := r.bind(task, pseudo)
-	if err = cmp.Or(err, r.checkApprovedHosts(task.Name, window.TargetsOf(r.window, task))); err != nil {
+	if err != nil {
 		return err
 	}
-	r.noteLeftOut(window.TargetsOf(r.window, task), b.need)
+	targets := window.TargetsOf(r.window, task)
+	if err := r.checkApprovedHosts(task.Name, targets); err != nil {
+		return err
+	}
+	r.noteLeftOut(targets, b.need)
+
 	hosts := r.remaining(task, b.need)
 	if r.association != nil {
-		b.req.Parameters[document.Association] = association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}.Values()
+		mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
+		b.req.Parameters[document.Association] = mark.Values()
 		if !b.installs && !splits { // hosts that are left out would never install
 			hosts = r.rolloutHosts(task, b, hosts, first)
 		}
 	}
+
 	switch {
 	case first && len(hosts) == 0:
 		return errNoHosts
@@ -98,62 +110,111 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if err := r.checkHosts(b, hosts); err != nil {
 		return err
 	}
+
 	hosts = r.withholdVoters(task, step, hosts, b.installs)
 	if len(hosts) == 0 {
-		if step.Status, step.Counts.NotStarted = fleet.ExecutionSuccess, step.Withheld; step.Withheld > 0 {
+		step.Counts.NotStarted = step.Withheld
+		step.Status = fleet.ExecutionSuccess
+		if step.Withheld > 0 {
 			step.Status = fleet.ExecutionIncomplete
 		}
 		return nil
 	}
-	var canaries []*fleet.Node
-	if first {
-		if canaries, err = r.canaries(task, hosts, b.installs); err != nil {
-			return err
-		}
-	}
-	if canaries != nil {
-		step.Canaries, hosts = len(canaries) < len(hosts), canaries
-	}
-	b.req.Comment = r.comment(step)
-	limits := *task
-	if canaries != nil && r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
-		limits.MaxConcurrency = fleet.Unlimited
-	}
-	limit(&limits, b, canaries != nil, earlier.hosts+len(hosts))
-	var command *entry.DerivedCommand
-	if all := len(hosts); splits && canaries == nil {
-		if hosts, command, err = r.nextRound(b, hosts, earlier); len(hosts) < all {
-			step.Round, step.More = earlier.rounds+1, true
-		}
-	} else {
-		command, err = r.commandFor(b, hosts)
-	}
+
+	command, hosts, err := r.nextCommand(task, step, b, hosts)
 	if err != nil {
 		return err
 	}
-	if (step.Round > 0 || first && (task.Canary > 0 || task.CanaryHosts != nil)) && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
+
+	startsWithCanaries := first && (task.Canary > 0 || task.CanaryHosts != nil)
+	severalCommands := step.Round > 0 || startsWithCanaries
+	if severalCommands && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
 		return errMayRepeat
 	}
+
 	if step.Canaries || step.More { // the next step re-evaluates which voters to include
-		step.Withheld, step.Reason = 0, ""
+		step.Withheld = 0
+		step.Reason = ""
 	}
 	for i, n := range hosts {
 		if window.Delivery(task) == 0 && r.in.Offline(n.ID) {
 			r.offline = append(r.offline, uint32(i))
 		}
 	}
-	r.command, step.Turns = command, r.takesTurns(b, hosts)
-	step.Command, step.Digest, step.Installs, step.NotAfter = id, command.Digest(), b.installs, r.in.Stamp+r.e.StartBy-r.in.Time
+
+	step.Turns = r.takesTurns(b, hosts)
+	step.Command = id
+	step.Digest = command.Digest()
+	step.Installs = b.installs
+	step.NotAfter = r.in.Stamp + r.e.StartBy - r.in.Time // the cutoff, in fleet time
+	r.command = command
 	return nil
+}
+
+// startRunbookTask fills in the step of a task that starts child runs instead of a command.
+func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep, pseudo map[string]string) error {
+	hosts := r.remaining(task, anyCommand)
+	if task.TargetParameter != "" {
+		r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
+		if len(hosts) == 0 {
+			return errNoHosts
+		}
+	}
+
+	all, err := r.taskChildren(task, hosts, pseudo)
+	step.Children = all
+	return err
+}
+
+// nextCommand returns the command of a step and its hosts, which are the canaries, the next round
+// or all remaining hosts. It marks the step if others must follow.
+func (r *run) nextCommand(
+	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
+) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
+	var canaries []*fleet.Node
+	if r.lastStep(task.Name) == nil {
+		canaries, err = r.canaries(task, remaining, b.installs)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	hosts = remaining
+	limits := *task
+	if canaries != nil {
+		hosts = canaries
+		step.Canaries = len(canaries) < len(remaining)
+		if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
+			limits.MaxConcurrency = fleet.Unlimited
+		}
+	}
+
+	earlier := r.tally(task.Name)
+	b.req.Comment = r.comment(step)
+	limit(&limits, b, canaries != nil, earlier.hosts+len(hosts))
+
+	if canaries != nil || r.Features() < entry.RoundLevel {
+		command, err = r.commandFor(b, hosts)
+		return command, hosts, err
+	}
+
+	hosts, command, err = r.nextRound(b, remaining, earlier)
+	if len(hosts) < len(remaining) {
+		step.Round = earlier.rounds + 1
+		step.More = true
+	}
+	return command, hosts, err
 }
 
 // errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
 // differently than in the lost run, and would not recognize the task under another ID.
-var errMayRepeat = fleet.Errorf(fleet.Conflict, "the fleet was restored, and hosts may have run this task already; start it again if they have not")
+var errMayRepeat = fleet.Errorf(fleet.Conflict,
+	"the fleet was restored, and hosts may have run this task already; start it again if they have not")
 
 // repeatable reports whether a second run of a task does no harm.
 func (r *run) repeatable(b *bound) bool {
-	return b.installs || r.association != nil && r.association.Schedule != fleet.ScheduleOnce
+	recurs := r.association != nil && r.association.Schedule != fleet.ScheduleOnce
+	return b.installs || recurs
 }
 
 func (r *run) comment(step *fleet.ExecutionStep) string {
@@ -172,17 +233,25 @@ func (r *run) comment(step *fleet.ExecutionStep) string {
 
 // limit sets the rate control and the delivery time of a step.
 func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
-	concurrency, errors, within := fleet.Unlimited, fleet.Unlimited, delivery
+	concurrency := fleet.Unlimited
+	maxErrors := fleet.Unlimited
+	within := delivery
 	if b.installs {
-		concurrency, errors, within = "10%", "0", installDelivery
+		concurrency = "10%"
+		maxErrors = "0"
+		within = installDelivery
 	} else if task.Patch != "" {
 		concurrency = "50"
 	}
+
 	req := b.req
-	req.MaxConcurrency, req.MaxErrors = cmp.Or(task.MaxConcurrency, concurrency), cmp.Or(task.MaxErrors, errors)
+	req.MaxConcurrency = cmp.Or(task.MaxConcurrency, concurrency)
+	req.MaxErrors = cmp.Or(task.MaxErrors, maxErrors)
 	req.TimeoutSeconds = int(cmp.Or(window.Delivery(task), within) / time.Second)
+
 	if canaries {
-		if req.MaxErrors = "0"; strings.HasSuffix(req.MaxConcurrency, "%") {
+		req.MaxErrors = "0"
+		if strings.HasSuffix(req.MaxConcurrency, "%") {
 			req.MaxConcurrency = fleet.Unlimited
 		}
 		if task.Patch == fleet.PatchInstall && req.Parameters["WatchServices"] == nil {
@@ -197,16 +266,20 @@ func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
 // find reads a definition that the owner may read.
 func (r *run) find(typ, reference string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(reference)
-	if d := r.Definition(typ, name); typ == definition.Parameter && (d == nil || d.Newest().Removed) {
+	d := r.Definition(typ, name)
+	missing := d == nil || d.Newest().Removed
+	if missing && typ == definition.Parameter {
 		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil {
 			name = other.Name
 		}
 	}
+
 	if typ != "Baseline" {
 		if err := policy.Of(r.owner).Check(raftfsm.ReadOf(&entry.UseV1{Type: typ, Name: name})); err != nil {
 			return nil, err
 		}
 	}
+
 	v, err := r.findVersion(typ, name, selector)
 	if err != nil {
 		return nil, err
@@ -233,9 +306,11 @@ func Baselines(v state.View) (stored []fleet.DefinitionView) {
 // bind binds a task to the current documents and parameters, and runs the checks that do not
 // depend on hosts.
 func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
-	if r.uses = nil; r.association != nil {
+	r.uses = nil
+	if r.association != nil {
 		pseudo = nil
 	}
+
 	task, err := r.withSources(task)
 	if err != nil {
 		return nil, err
@@ -244,52 +319,93 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
-	delete(req.Parameters, document.Association) // a task must not set this parameter, because hosts trust it in derived commands
-	b := &bound{req: req, need: (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()}
-	may, anywhere := policy.Of(r.owner), b.need
+	// A task must not set this parameter, because hosts trust it in derived commands.
+	delete(req.Parameters, document.Association)
+
+	send := &entry.SendCommandV1{
+		DocumentName: req.DocumentName,
+		DocumentHash: req.DocumentHash,
+		Parameters:   req.Parameters,
+		RunAs:        req.RunAs,
+	}
+	b := &bound{req: req, need: send.Permission()}
+
+	// Permission on any host is enough here. checkHosts checks the actual hosts.
+	may := policy.Of(r.owner)
+	anywhere := b.need
 	anywhere.Partial = true
 	if err := may.Check(anywhere); err != nil {
 		return nil, err
 	}
-	var builtIn bool
-	if b.content, b.version, builtIn = document.BuiltinByDigest(req.DocumentName, req.DocumentHash); !builtIn {
-		b.content, b.version = r.DefinedContent((&entry.UseV1{SHA256: req.DocumentHash}).Digest()), req.DocumentVersion
-	}
-	if b.document, err = document.Parse(b.content); err != nil {
+
+	if err := r.bindDocument(b); err != nil {
 		return nil, err
 	}
-	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
-		return nil, window.In("Parameters", err)
-	}
-	if r.Features() < entry.QuoteLevel {
-		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
-			return nil, window.In("Document", err)
-		}
-	}
-	if b.installs, err = bind.Installs(b.document, req.Parameters); err != nil {
-		return nil, window.In("Parameters", err)
-	}
-	if err := r.checkInstalls(); b.installs && r.association != nil && err != nil {
-		return nil, window.In("Parameters", err)
-	}
-	if r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters) && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
-		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
-	}
+
 	if err := r.checkTemplateReads(b); err != nil {
 		return nil, err
 	}
+
 	b.secrets, err = document.SecretsOf(b.document, req.Parameters)
-	for _, name := range b.secrets {
-		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}))
+	if err != nil {
+		return b, err
 	}
-	return b, err
+	for _, name := range b.secrets {
+		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
+			return b, err
+		}
+	}
+	return b, nil
+}
+
+// bindDocument loads the document of b's request, and checks the parameters against it.
+func (r *run) bindDocument(b *bound) (err error) {
+	req := b.req
+	var builtIn bool
+	b.content, b.version, builtIn = document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	if !builtIn {
+		use := &entry.UseV1{SHA256: req.DocumentHash}
+		b.content = r.DefinedContent(use.Digest())
+		b.version = req.DocumentVersion
+	}
+	b.document, err = document.Parse(b.content)
+	if err != nil {
+		return err
+	}
+
+	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
+		return window.In("Parameters", err)
+	}
+	if r.Features() < entry.QuoteLevel {
+		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
+			return window.In("Document", err)
+		}
+	}
+
+	b.installs, err = bind.Installs(b.document, req.Parameters)
+	if err != nil {
+		return window.In("Parameters", err)
+	}
+	if b.installs && r.association != nil {
+		if err := r.checkInstalls(); err != nil {
+			return window.In("Parameters", err)
+		}
+	}
+
+	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
+	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
+		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
+	}
+	return nil
 }
 
 // checkHosts denies a named host on which the owner may not run a command.
 func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
 	permitted := r.permitted(b.need)
-	if i := slices.IndexFunc(hosts, func(n *fleet.Node) bool { return !permitted(n) }); i >= 0 {
-		return policy.Denied("operator %q may not run this on host %s", r.owner.Name, hosts[i].ID)
+	for _, n := range hosts {
+		if !permitted(n) {
+			return policy.Denied("operator %q may not run this on host %s", r.owner.Name, n.ID)
+		}
 	}
 	return nil
 }
@@ -299,10 +415,15 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	if err := r.checkCount(hosts); err != nil {
 		return nil, err
 	}
-	req, ids, views := new(*b.req), make([]string, len(hosts)), make([]fleet.NodeView, len(hosts))
+
+	ids := make([]string, len(hosts))
+	views := make([]fleet.NodeView, len(hosts))
 	for i, n := range hosts {
-		ids[i], views[i] = string(n.ID), fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
+		ids[i] = string(n.ID)
+		views[i] = fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
 	}
+
+	req := new(*b.req)
 	if bind.NeedsBaselines(req) {
 		if r.e.Approved != nil && raftfsm.ChangedSince(r.View, "Baseline", r.e.Approved.Index) {
 			return nil, errFinal{fleet.Errorf(fleet.Conflict, "a patch baseline changed after the approval")}
@@ -311,6 +432,7 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 			return nil, err
 		}
 	}
+
 	seconds, err := document.ExecutionSeconds(b.document, req.Parameters)
 	if err != nil {
 		return nil, err
@@ -320,46 +442,66 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 		return nil, err
 	}
 	if size := len(request) + len(b.content); size > entry.MaxDerivedCommand {
-		return nil, fleet.Errorf(fleet.TooLarge, "the command and the IDs of its %d hosts total %d bytes; the limit is %d", len(hosts), size, entry.MaxDerivedCommand)
+		return nil, fleet.Errorf(fleet.TooLarge, "the command and the IDs of its %d hosts total %d bytes; the limit is %d",
+			len(hosts), size, entry.MaxDerivedCommand)
 	}
+
 	parsed, err := entry.ParseSendCommand(request)
 	if err != nil {
 		return nil, err
 	}
 	command := &entry.DerivedCommand{Request: request, Document: b.content, Version: b.version, ExecutionSeconds: uint32(seconds)}
-	return command, cmp.Or(command.Check(), raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp))
+	if err := command.Check(); err != nil {
+		return command, err
+	}
+	return command, raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp)
 }
 
 // Check reports why a task of a valid window would fail before it reaches a host: a missing
 // document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
 func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
-	return (&run{View: v, window: w, owner: owner}).check()
+	r := &run{View: v, window: w, owner: owner}
+	return r.check()
 }
 
 func (r *run) check() error {
 	for i := range r.window.Tasks {
 		task := &r.window.Tasks[i]
-		if task.Runbook != "" {
-			if err := r.checkRunbookTask(task); err != nil {
-				return window.In("task "+task.Name, err)
-			}
-			continue
-		}
-		b, err := r.bind(task, bind.SamplePseudoParameters(task.Name))
-		if err == nil && b.installs && task.CutoffBehavior == fleet.CancelTask {
-			err = window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid, "an installation cannot be cancelled at the cutoff: it could break the package database"))
-		}
-		if err == nil && r.owner.Limited() {
-			err = window.In("Targets", r.checkHosts(b, r.remaining(task, b.need)))
-		}
-		if err == nil && (r.association == nil || b.installs) && r.e.Type == "" {
-			err = r.checkRunnable(task, b)
-		}
-		if err = cmp.Or(err, window.In("RunAs", entry.CheckRunAs(task.RunAs))); err != nil {
+		if err := r.checkTask(task); err != nil {
 			return window.In("task "+task.Name, err)
 		}
 	}
 	return nil
+}
+
+func (r *run) checkTask(task *fleet.WindowTask) error {
+	if task.Runbook != "" {
+		return r.checkRunbookTask(task)
+	}
+
+	b, err := r.bind(task, bind.SamplePseudoParameters(task.Name))
+	if err != nil {
+		return err
+	}
+	if b.installs && task.CutoffBehavior == fleet.CancelTask {
+		return window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid,
+			"an installation cannot be cancelled at the cutoff: it could break the package database"))
+	}
+
+	if r.owner.Limited() {
+		if err := r.checkHosts(b, r.remaining(task, b.need)); err != nil {
+			return window.In("Targets", err)
+		}
+	}
+
+	startedByVoters := r.association == nil || b.installs
+	isExecution := r.e.Type != ""
+	if startedByVoters && !isExecution {
+		if err := r.checkRunnable(task, b); err != nil {
+			return err
+		}
+	}
+	return window.In("RunAs", entry.CheckRunAs(task.RunAs))
 }
 
 // Problem is Check for a stored window. It also reports an owner who no longer exists.
@@ -377,9 +519,11 @@ func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error 
 
 // Matching returns how many hosts each task of a valid window selects for its owner.
 func Matching(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
-	r, counts := &run{View: v, window: w, owner: owner}, map[string]int{}
+	r := &run{View: v, window: w, owner: owner}
+	counts := map[string]int{}
 	for i := range w.Tasks {
-		counts[w.Tasks[i].Name] = len(r.remaining(&w.Tasks[i], partialPermission(&w.Tasks[i])))
+		task := &w.Tasks[i]
+		counts[task.Name] = len(r.remaining(task, partialPermission(task)))
 	}
 	return counts
 }

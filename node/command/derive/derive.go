@@ -60,8 +60,9 @@ type Input struct {
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.
 func Next(v state.View, in Input) (*entry.Derive, error) {
 	r := &run{View: v, in: in}
-	var before []byte
-	due, err := true, error(nil)
+	var before []byte // the stored record; nil forces a new one, even if nothing changes
+	var err error
+	due := true
 	switch row := v.Execution(in.Execution); {
 	case row != nil && row.Open():
 		if !r.needsSpare(row) {
@@ -80,21 +81,37 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 	default:
 		due, err = r.scheduled()
 	}
-	if err != nil || !due || r.e.Status == fleet.ExecutionPending { // a run stays pending until its role is approved
+	if err != nil || !due {
 		return nil, err
 	}
+	if r.e.Status == fleet.ExecutionPending {
+		return nil, nil // a run stays pending until its role is approved
+	}
+
 	if r.e.Open() && r.e.Run != nil {
 		r.advanceRunbook()
 		r.recordAsked()
 	} else if r.e.Open() {
 		r.advance()
 	}
-	if r.retry != nil || bytes.Equal(before, wire.MustMarshal(&r.e)) {
+	if r.retry != nil {
 		return nil, r.retry
 	}
+	if bytes.Equal(before, wire.MustMarshal(&r.e)) {
+		return nil, nil
+	}
+
 	r.e.Sequence++
 	trust := v.Trust()
-	record := entry.Derived{Fleet: trust.Fleet, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: in.Stamp, Index: in.Index, Execution: r.e, Offline: r.offline}
+	record := entry.Derived{
+		Fleet:        trust.Fleet,
+		Epoch:        trust.Epoch,
+		TrustVersion: trust.Version,
+		Stamp:        in.Stamp,
+		Index:        in.Index,
+		Execution:    r.e,
+		Offline:      r.offline,
+	}
 	if r.effect != nil {
 		record.Effect = new(fleet.Sum(r.effect.Attestation.Statement))
 	}
@@ -107,15 +124,27 @@ const resignAfter = 5 * time.Minute
 // needsSpare reports whether a waiting run should be signed again. Without a spare signature,
 // replacing one voter could end the run.
 func (r *run) needsSpare(row *state.Execution) bool {
+	if row.Run == nil || r.in.Stamp < row.Stamp+int64(resignAfter) {
+		return false
+	}
+
 	trust := r.Trust()
-	present := slices.DeleteFunc(slices.Clone(row.Signatures), func(s identity.KeySignature) bool {
-		return !slices.ContainsFunc(trust.Voters, func(voter identity.TrustVoter) bool { return voter.Key.ID() == s.Key })
-	})
-	return row.Run != nil && len(present) <= trust.K && len(trust.Voters) > trust.K && r.in.Stamp >= row.Stamp+int64(resignAfter)
+	byCurrentVoters := 0
+	for _, signature := range row.Signatures {
+		if slices.ContainsFunc(trust.Voters, func(voter identity.TrustVoter) bool { return voter.Key.ID() == signature.Key }) {
+			byCurrentVoters++
+		}
+	}
+	return byCurrentVoters <= trust.K && len(trust.Voters) > trust.K
 }
 
-// maxOpenRecord leaves room in a record for the outputs of a step and for the end of the execution.
-const maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - 8<<10
+const (
+	// sizeMargin is left free for the parts of a record or entry that the size checks do not count.
+	sizeMargin = 8 << 10
+
+	// maxOpenRecord leaves room in a record for the outputs of a step and for the end of the execution.
+	maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - sizeMargin
+)
 
 // checkSize rejects a step that has just been added, if the entry would be too large.
 func (r *run) checkSize() error {
@@ -128,7 +157,8 @@ func (r *run) checkSize() error {
 // checkRoom checks that an entry can hold the record and a command of this many bytes.
 func (r *run) checkRoom(command int) error {
 	record := len(wire.MustMarshal(&r.e))
-	if limit := min(maxOpenRecord, entry.MaxSize-8<<10-command); record > limit {
+	limit := min(maxOpenRecord, entry.MaxSize-sizeMargin-command)
+	if record > limit {
 		return fleet.Errorf(fleet.TooLarge, "the record of its steps and targets has %d bytes; the limit is %d", record, limit)
 	}
 	return nil
@@ -171,12 +201,15 @@ const notEndorsed = "the voters that signed it were replaced, or the fleet was r
 
 // resume continues from the stored execution.
 func (r *run) resume(row *state.Execution) {
+	// The row belongs to the store, so copy the parts that are modified in place.
 	r.e = row.Execution
-	if r.e.Steps = slices.Clone(row.Steps); row.Run != nil {
+	r.e.Steps = slices.Clone(row.Steps)
+	if row.Run != nil {
 		r.e.Run = new(*row.Run)
 	}
+
 	switch {
-	case row.Sequence == 0:
+	case row.Sequence == 0: // requested by an operator, and not yet signed by the voters
 		r.requested()
 	case r.Endorsed(row):
 		r.load()
@@ -201,6 +234,7 @@ func (r *run) load() {
 		content = []byte(req.Content)
 		hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
 	}
+
 	switch {
 	case r.owner != nil: // inherited from the parent run
 	case r.starter != nil && r.e.Personal():
@@ -208,20 +242,26 @@ func (r *run) load() {
 	default:
 		r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
 	}
+
 	switch r.e.Type {
 	case fleet.AssociationType:
 		r.loadAssociation(content)
 		return
 	case fleet.RunbookType:
-		r.broken = cmp.Or(r.loadRunbook(), r.broken)
+		if err := r.loadRunbook(); err != nil {
+			r.broken = err
+		}
 		return
 	case fleet.AccessType:
 		return
 	}
+
 	w, err := window.ParseFor(content, hosts)
-	if r.broken = cmp.Or(r.broken, err); err == nil {
-		r.window = w
+	if err != nil {
+		r.broken = cmp.Or(r.broken, err)
+		return
 	}
+	r.window = w
 }
 
 func (r *run) startSignal() *entry.SignalV1 {
@@ -235,16 +275,20 @@ func (r *run) startSignal() *entry.SignalV1 {
 
 // use binds an execution to the newest version of its window or association.
 func (r *run) use(version *fleet.DefinitionVersion) {
-	r.e.Version, r.e.Source, r.e.Owner = version.N, version.Index, state.OwnerName(version)
+	r.e.Version = version.N
+	r.e.Source = version.Index
+	r.e.Owner = state.OwnerName(version)
 }
 
 // prepare checks and loads an execution that an operator asked for.
 func (r *run) prepare() (err error) {
-	req, by := r.startSignal(), r.starter
+	req := r.startSignal()
 	r.e.Owner = r.e.StartedBy
 	if version := r.Newest(req.Type, req.Name); version != nil && req.Type != fleet.RunbookType {
 		r.use(version)
 	}
+
+	by := r.starter
 	if by == nil {
 		by, err = r.Starter(&r.e, r.in.Stamp)
 	}
@@ -260,29 +304,36 @@ func (r *run) prepare() (err error) {
 	case req.Type == fleet.RunbookType:
 		return r.prepareRun(req, by)
 	}
+
 	r.load()
 	return r.broken
 }
 
 // requested starts or declines an execution that an operator asked for.
 func (r *run) requested() {
-	req, err := r.startSignal(), r.prepare()
+	req := r.startSignal()
+	err := r.prepare()
 	switch {
 	case r.StoppedBy(r.e.ID) != "":
 		r.decline(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
 	case err != nil:
 		r.decline(fleet.ExecutionFailed, err.Error())
 	case req.Role != "" && r.awaitRole():
-		r.e.Due = r.in.Stamp
+		r.e.Due = r.in.Stamp // the run is due from its approval
 	}
 	r.e.Due += r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
-	if !r.e.Open() || req.Role != "" && r.e.Approved == nil {
+
+	awaitsApproval := req.Role != "" && r.e.Approved == nil
+	if !r.e.Open() || awaitsApproval {
 		return
 	}
-	switch frozen := r.frozen(); {
+
+	frozen := r.frozen()
+	switch {
 	case req.Type == fleet.RunbookType:
 		r.beginRun(nil)
 	case req.Type == fleet.AccessType:
+		// An access request has no steps. It ends in the record that issues its lease.
 		r.decline(fleet.ExecutionSuccess, "")
 		if err := r.issueLease(req); err != nil {
 			r.decline(fleet.ExecutionFailed, err.Error())
@@ -312,27 +363,54 @@ func (r *run) scheduled() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	now := time.Unix(0, r.in.Time)
 	due := NextDue(r.View, r.in.Window, calendar, now)
 	if due.IsZero() || due.After(now) {
 		return false, nil
 	}
+
 	// If several runs are due, only the last can start.
+	passed := func(t time.Time) bool { return !t.IsZero() && !t.After(now) }
 	late := func(t time.Time) bool {
-		next := calendar.Next(t)
-		return !t.IsZero() && !t.After(now) && (!now.Before(t.Add(window.StartWithin(w))) || !next.IsZero() && !next.After(now))
+		if !passed(t) {
+			return false
+		}
+		pastCutoff := !now.Before(t.Add(window.StartWithin(w)))
+		return pastCutoff || passed(calendar.Next(t))
 	}
-	runs, missed := 1, late(due)
-	for next := calendar.Next(due); missed && runs < maxMissed && late(next) && !recorded(r.View, r.in.Window, next); next = calendar.Next(due) {
-		due, runs = next, runs+1
+
+	missed := late(due)
+	runs := 1
+	for missed && runs < maxMissed {
+		next := calendar.Next(due)
+		if !late(next) || recorded(r.View, r.in.Window, next) {
+			break
+		}
+		due = next
+		runs++
 	}
-	r.e = fleet.Execution{ID: fleet.ScheduledID(r.Fleet().ID, r.in.Window, due.UnixNano()), Type: fleet.WindowType, Name: r.in.Window, Due: due.UnixNano()}
+
+	r.e = fleet.Execution{
+		ID:   fleet.ScheduledID(r.Fleet().ID, r.in.Window, due.UnixNano()),
+		Type: fleet.WindowType,
+		Name: r.in.Window,
+		Due:  due.UnixNano(),
+	}
 	r.use(version)
 	r.load()
-	switch frozen := r.frozen(); {
+
+	// A freeze excuses a missed run only if it already applied when the run was due.
+	frozen := r.frozen()
+	skippedByFreeze := frozen != "" && runs == 1
+	if skippedByFreeze && missed {
+		skippedByFreeze = Frozen(r.View, r.e.Name, due) != ""
+	}
+
+	switch {
 	case r.Paused(fleet.WindowType, r.e.Name):
 		r.decline(fleet.ExecutionSkipped, "the window is paused"+earlier(runs))
-	case frozen != "" && runs == 1 && (!missed || Frozen(r.View, r.e.Name, due) != ""):
+	case skippedByFreeze:
 		r.decline(fleet.ExecutionSkipped, frozen)
 	case missed:
 		r.miss(runs)
@@ -353,9 +431,11 @@ func earlier(runs int) string {
 }
 
 func (r *run) miss(runs int) {
-	reason := "it could not start in time" + earlier(runs) + ": " + cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
+	obstacle := cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
+	reason := "it could not start in time" + earlier(runs) + ": " + obstacle
 	if r.PredatesRestore(r.e.Due) {
-		reason = "the fleet was restored, so it may have run without a record" + earlier(runs) + "; check the hosts before you repeat it"
+		reason = "the fleet was restored, so it may have run without a record" + earlier(runs) +
+			"; check the hosts before you repeat it"
 	}
 	r.decline(fleet.ExecutionMissed, reason)
 }
@@ -366,8 +446,10 @@ func (r *run) begin(runs int) {
 		r.decline(fleet.ExecutionFailed, r.broken.Error())
 		return
 	}
+
 	r.e.StartBy = r.e.Due + int64(window.StartWithin(r.window))
-	switch other := raftfsm.OtherOpen(r.View, &r.e); {
+	other := raftfsm.OtherOpen(r.View, &r.e)
+	switch {
 	case r.in.Time >= r.e.StartBy:
 		r.miss(runs)
 	case other != nil && r.e.Type == fleet.WindowType:
@@ -375,18 +457,23 @@ func (r *run) begin(runs int) {
 	case len(r.window.Tasks) == 0:
 		r.decline(fleet.ExecutionSkipped, "the window has no tasks")
 	default:
-		r.e.Status, r.e.Started = fleet.ExecutionInProgress, r.in.Time
+		r.e.Status = fleet.ExecutionInProgress
+		r.e.Started = r.in.Time
 	}
 }
 
 // decline ends an execution that has not started.
 func (r *run) decline(status fleet.ExecutionStatus, reason string) {
-	r.e.Status, r.e.Reason, r.e.Ended = status, short(reason), r.in.Time
+	r.e.Status = status
+	r.e.Reason = short(reason)
+	r.e.Ended = r.in.Time
 }
 
 // frozen describes the change freeze, if any, that covers the due time or the current time.
 func (r *run) frozen() string {
-	if name := cmp.Or(Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due)), Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))); name != "" {
+	whenDue := Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due))
+	current := Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))
+	if name := cmp.Or(whenDue, current); name != "" {
 		return fleet.ReasonFreeze + name
 	}
 	return ""

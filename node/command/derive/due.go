@@ -44,6 +44,7 @@ func NextDue(v state.View, name string, calendar *window.Calendar, now time.Time
 			last = max(last, e.Due)
 		}
 	}
+
 	due := calendar.Next(time.Unix(0, last))
 	for !due.IsZero() && recorded(v, name, due) {
 		due = calendar.Next(due)
@@ -62,7 +63,8 @@ func Frozen(v state.View, name string, t time.Time) string {
 		if d.Newest().Removed {
 			continue
 		}
-		if f, err := window.ParseFreeze(v.DefinedContent(d.Newest().Content)); err != nil || window.Frozen(f, name, t) != nil {
+		freeze, err := window.ParseFreeze(v.DefinedContent(d.Newest().Content))
+		if err != nil || window.Frozen(freeze, name, t) != nil {
 			return d.Name
 		}
 	}

@@ -34,10 +34,22 @@ func currentIDs(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 
 // matcher returns a predicate for the hosts that a target selects.
 func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
-	named, excluded := currentIDs(v, t.InstanceIds), currentIDs(v, t.ExcludeIds)
+	named := currentIDs(v, t.InstanceIds)
+	excluded := currentIDs(v, t.ExcludeIds)
+
 	return func(n *fleet.Node) bool {
-		return (len(named) == 0 || named[n.ID]) && !excluded[n.ID] && fleet.HasLabels(n.Labels, t.Labels) &&
-			!slices.ContainsFunc(t.Without, func(f fleet.LabelFilter) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) })
+		if len(named) > 0 && !named[n.ID] {
+			return false
+		}
+		if excluded[n.ID] || !fleet.HasLabels(n.Labels, t.Labels) {
+			return false
+		}
+		for _, unwanted := range t.Without {
+			if fleet.HasLabels(n.Labels, []fleet.LabelFilter{unwanted}) {
+				return false
+			}
+		}
+		return true
 	}
 }
 
@@ -65,7 +77,9 @@ func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fle
 	if r.owner == nil {
 		return nil
 	}
-	found, permitted := map[fleet.NodeID]*fleet.Node{}, r.permitted(need)
+
+	found := map[fleet.NodeID]*fleet.Node{}
+	permitted := r.permitted(need)
 	for _, t := range targets {
 		var nodes []*fleet.Node
 		for id := range currentIDs(r.View, t.InstanceIds) {
@@ -74,9 +88,13 @@ func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fle
 		if nodes == nil {
 			nodes = r.Nodes()
 		}
+
 		matches := matcher(r.View, &t)
 		for _, n := range nodes {
-			if n != nil && matches(n) && (len(t.InstanceIds) > 0 || permitted(n)) {
+			if n == nil || !matches(n) {
+				continue
+			}
+			if len(t.InstanceIds) > 0 || permitted(n) {
 				found[n.ID] = n
 			}
 		}
@@ -89,6 +107,7 @@ func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.No
 	if task.Runbook != "" && task.TargetParameter == "" {
 		return nil
 	}
+
 	done := map[fleet.NodeID]bool{}
 	for _, step := range r.e.Steps {
 		if c := r.Command(step.Command); c != nil && step.Task == task.Name {
@@ -97,7 +116,9 @@ func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.No
 			}
 		}
 	}
-	return slices.DeleteFunc(r.selected(window.TargetsOf(r.window, task), need), func(n *fleet.Node) bool { return done[n.ID] })
+
+	hosts := r.selected(window.TargetsOf(r.window, task), need)
+	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool { return done[n.ID] })
 }
 
 var errNoHosts = fleet.Errorf(fleet.NotFound, "no hosts match")
@@ -107,7 +128,8 @@ func (r *run) checkCount(hosts []*fleet.Node) error {
 	case len(hosts) == 0:
 		return errNoHosts
 	case len(hosts) > r.maxHosts():
-		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label", len(hosts), r.maxHosts())
+		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label",
+			len(hosts), r.maxHosts())
 	}
 	return nil
 }
@@ -120,10 +142,12 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 	if !installs || window.Delivery(task) > 0 || !slices.ContainsFunc(hosts, isOnlineVoter) {
 		return hosts
 	}
+
 	for _, voter := range trust.Voters {
 		if r.in.Offline(voter.Node) {
 			rest := slices.DeleteFunc(slices.Clone(hosts), isOnlineVoter)
-			step.Withheld, step.Reason = len(hosts)-len(rest), "the voters were not patched, because one of them was offline"
+			step.Withheld = len(hosts) - len(rest)
+			step.Reason = "the voters were not patched, because one of them was offline"
 			return rest
 		}
 	}
@@ -134,20 +158,28 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 // leader reports which hosts are offline and must not be able to make itself the canary, so a
 // voter is a canary only if it is named or the task has no other hosts.
 func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
-	candidates, want := slices.DeleteFunc(slices.Clone(hosts), r.storesLog), task.Canary
+	candidates := slices.DeleteFunc(slices.Clone(hosts), r.storesLog)
+	want := task.Canary
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
+
 	switch {
 	case task.CanaryHosts != nil:
 		matches := matcher(r.View, task.CanaryHosts)
-		candidates, want = slices.DeleteFunc(slices.Clone(hosts), func(n *fleet.Node) bool { return !matches(n) }), len(hosts)
+		candidates = slices.DeleteFunc(slices.Clone(hosts), func(n *fleet.Node) bool { return !matches(n) })
+		want = len(hosts)
 		if len(candidates) == 0 {
 			return nil, fleet.Errorf(fleet.NotFound, "none of the canaries is among the hosts of the task")
 		}
-	case want == 0, len(candidates) == 0 && installs: // voters are patched one at a time anyway
+	case want == 0:
 		return nil, nil
+	case len(candidates) == 0 && installs:
+		return nil, nil // voters are patched one at a time anyway
 	case len(candidates) == 0:
-		candidates, isOffline = slices.Clone(hosts), func(*fleet.Node) bool { return false }
+		// Among voters, the leader's report of offline hosts must not influence the choice.
+		candidates = slices.Clone(hosts)
+		isOffline = func(*fleet.Node) bool { return false }
 	}
+
 	slices.SortStableFunc(candidates, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
 	var chosen []*fleet.Node
 	for _, n := range candidates {
@@ -158,6 +190,7 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 	if len(chosen) == 0 {
 		return nil, errNoCanary
 	}
+
 	slices.SortFunc(chosen, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return chosen, nil
 }

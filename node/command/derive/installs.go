@@ -15,29 +15,35 @@ import (
 
 // NextInstall returns when the next scheduled installation of an association is due, or zero.
 // Of several times that are not after now, it returns the last.
-func NextInstall(v state.View, name string, now time.Time) (due time.Time) {
+func NextInstall(v state.View, name string, now time.Time) time.Time {
 	version := v.Newest(fleet.AssociationType, name)
 	if version == nil || v.Features() < entry.PatchLevel || v.Paused(fleet.AssociationType, name) {
-		return due
+		return time.Time{}
 	}
 	a, err := association.Parse(v.DefinedContent(version.Content))
 	if err != nil || !association.Installs(a) {
-		return due
+		return time.Time{}
 	}
+
+	// The schedule applies only after the newest version has been rolled out.
 	rollouts := v.Rollouts(name)
 	if rollouts.Open != nil || rollouts.Last == nil || rollouts.Last.Source != version.Index {
-		return due
+		return time.Time{}
 	}
+
 	last := time.Unix(0, rollouts.Last.Due)
 	timetable, err := association.TimetableOf(association.ScheduleOf(a), last)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur
-		return due
+		return time.Time{}
 	}
-	due = timetable.Due(last)
+
+	// Skip the times that passed during the last installation, and all but the last overdue one.
+	due := timetable.Due(last)
 	for i := 0; i < maxMissed && !due.IsZero(); i++ {
 		next := timetable.Due(due)
 		overlapped := len(rollouts.Last.Steps) > 0 && due.UnixNano() <= rollouts.Last.Ended
-		if !overlapped && (next.IsZero() || next.After(now)) {
+		superseded := !next.IsZero() && !next.After(now)
+		if !overlapped && !superseded {
 			break
 		}
 		due = next
@@ -67,7 +73,8 @@ func (r *run) installObstacle() (fleet.ExecutionStatus, string) {
 	case r.frozen() != "":
 		return fleet.ExecutionSkipped, r.frozen()
 	case r.in.Time >= r.e.Due+int64(association.InstallTime):
-		return fleet.ExecutionMissed, "it could not start in time: " + cmp.Or(r.in.Obstacle, "it was paused, the fleet had no quorum, or the clocks were changed")
+		obstacle := cmp.Or(r.in.Obstacle, "it was paused, the fleet had no quorum, or the clocks were changed")
+		return fleet.ExecutionMissed, "it could not start in time: " + obstacle
 	}
 	return "", ""
 }

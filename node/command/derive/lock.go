@@ -21,10 +21,13 @@ func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 		return err
 	}
 	hosts, err := r.hostsToLock(s)
-	if err == nil {
-		step.Status, step.Lock = fleet.ExecutionWaiting, &fleet.Lock{Name: name, Hosts: hosts}
+	if err != nil {
+		return err
 	}
-	return err
+
+	step.Status = fleet.ExecutionWaiting
+	step.Lock = &fleet.Lock{Name: name, Hosts: hosts}
+	return nil
 }
 
 func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
@@ -32,10 +35,14 @@ func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 	if target == nil {
 		return nil, err
 	}
-	hosts, permitted := r.selected([]fleet.WindowTarget{*target}, anyCommand), r.permitted(anyCommand)
+
+	hosts := r.selected([]fleet.WindowTarget{*target}, anyCommand)
 	if len(hosts) > runbook.MaxTargets {
-		return nil, fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for a lock", len(hosts), runbook.MaxTargets).WithHint("use only a Name")
+		return nil, fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for a lock", len(hosts), runbook.MaxTargets).
+			WithHint("use only a Name")
 	}
+
+	permitted := r.permitted(anyCommand)
 	for _, n := range hosts {
 		if !permitted(n) {
 			return nil, policy.Denied("operator %q may not lock %s: that requires %s", r.owner.Name, n.Name, policy.SendCommand)
@@ -51,7 +58,8 @@ func (r *run) pollLock(i int, s *runbook.Step) error {
 	obstacle := LockObstacle(r.View, &r.e, r.owner)
 	switch {
 	case r.missedWindow():
-		r.endStep(i, fleet.ExecutionCutOff, errFinal{errors.New("its window reached the cutoff or was stopped before the run got the lock")})
+		err := errors.New("its window reached the cutoff or was stopped before the run got the lock")
+		r.endStep(i, fleet.ExecutionCutOff, errFinal{err})
 	case obstacle == nil:
 		r.endStep(i, fleet.ExecutionSuccess, nil)
 	case !s.WaitsForLock():
@@ -63,12 +71,19 @@ func (r *run) pollLock(i int, s *runbook.Step) error {
 // missedWindow reports whether a run has not begun its work on hosts, and its window no longer
 // starts work.
 func (r *run) missedWindow() bool {
-	worked := func(s fleet.ExecutionStep) bool { return s.Command != "" || s.Children != nil && s.Status.Final() }
+	worked := func(s fleet.ExecutionStep) bool {
+		ranChildren := s.Children != nil && s.Status.Final() // an open step is the one that started this run
+		return s.Command != "" || ranChildren
+	}
+
 	for e := range r.Lineage(&r.e) {
 		if e.Type == fleet.WindowType {
-			return r.in.Time >= e.StartBy || e.Halted || r.StoppedBy(e.ID) != "" || r.SourceOf(e) == nil
-		} else if slices.ContainsFunc(e.Steps, worked) {
-			break
+			stopped := e.Halted || r.StoppedBy(e.ID) != ""
+			removed := r.SourceOf(e) == nil
+			return r.in.Time >= e.StartBy || stopped || removed
+		}
+		if slices.ContainsFunc(e.Steps, worked) {
+			return false
 		}
 	}
 	return false
@@ -82,10 +97,12 @@ func LockObstacle(v state.View, e *fleet.Execution, reader *fleet.Operator) erro
 	if step == nil {
 		return nil
 	}
+
 	other := raftfsm.LockHolder(v, e, step.Lock)
 	if other == nil {
 		other = earlierWaiter(v, e, step)
 	}
+
 	switch {
 	case other == nil:
 		return nil
@@ -100,10 +117,19 @@ func LockObstacle(v state.View, e *fleet.Execution, reader *fleet.Operator) erro
 func earlierWaiter(v state.View, e *fleet.Execution, step *fleet.ExecutionStep) (first *state.Execution) {
 	since, id := step.Started, e.ID
 	for _, other := range v.OpenExecutions() {
-		s := awaitedLock(&other.Execution)
-		if s != nil && other.ID != e.ID && cmp.Or(cmp.Compare(s.Started, since), cmp.Compare(other.ID, id)) < 0 &&
-			step.Lock.Conflicts(s.Lock) && raftfsm.LockHolder(v, &other.Execution, s.Lock) == nil {
-			first, since, id = other, s.Started, other.ID
+		waiting := awaitedLock(&other.Execution)
+		if waiting == nil || other.ID == e.ID {
+			continue
+		}
+
+		// The run that has waited longest goes first, and the ID breaks ties.
+		order := cmp.Or(cmp.Compare(waiting.Started, since), cmp.Compare(other.ID, id))
+		if order >= 0 || !step.Lock.Conflicts(waiting.Lock) {
+			continue
+		}
+		if raftfsm.LockHolder(v, &other.Execution, waiting.Lock) == nil {
+			first = other
+			since, id = waiting.Started, other.ID
 		}
 	}
 	return first

@@ -30,7 +30,9 @@ const (
 type outcomes map[fleet.NodeID]outcome
 
 func (o outcomes) set(id fleet.NodeID, to outcome) {
-	if was, known := o[id]; known && min(was, to) == succeeded && max(was, to) == notStarted {
+	// A host that succeeded in one step and did not start another is partly done.
+	was, known := o[id]
+	if known && min(was, to) == succeeded && max(was, to) == notStarted {
 		to = partial
 	}
 	o[id] = max(o[id], to)
@@ -43,12 +45,16 @@ func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int)
 	patches := r.e.Steps[i].Installs || c.DocumentName == definition.PatchDocument
 	for _, row := range r.Invocations(c.ID) {
 		to := outcomeOf(&row)
+		key := uint32(i)<<16 | row.Index // identifies the invocation within the execution
 		switch {
 		case to != succeeded:
+		// Only a success needs proof.
 		case !signedByHost(r.View, c, &row):
-			to, forged = failed, forged+1
-		case patches && r.in.Doubtful(uint32(i)<<16|row.Index, c, &row):
-			to, doubtful = failed, doubtful+1
+			to = failed
+			forged++
+		case patches && r.in.Doubtful(key, c, &row):
+			to = failed
+			doubtful++
 		}
 		o.set(c.Targets[row.Index], to)
 	}
@@ -58,7 +64,8 @@ func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int)
 // recall is verify for a step that may have ended. If that step counted every success, their
 // signatures are not verified again: those of a large window would outlast the leader's request.
 func (r *run) recall(o outcomes, i int, c *fleet.Command) {
-	if step := &r.e.Steps[i]; r.Features() < entry.RoundLevel || c.Open() || step.Counts.Succeeded != c.Count(fleet.Success) {
+	verified := !c.Open() && r.e.Steps[i].Counts.Succeeded == c.Count(fleet.Success)
+	if !verified || r.Features() < entry.RoundLevel {
 		r.verify(o, i, c)
 		return
 	}
@@ -73,34 +80,59 @@ func outcomeOf(row *fleet.Invocation) outcome {
 		return running
 	case s == fleet.Success:
 		return succeeded
-	case fleet.HostOffline.In(row.Reason) && s == fleet.Undeliverable, fleet.HostNotReached.In(row.Reason) && s == fleet.DeliveryTimedOut:
+	case s == fleet.Undeliverable && fleet.HostOffline.In(row.Reason):
 		return offline
-	case s == fleet.Terminated, row.Started == 0 && (s == fleet.Cancelled || s == fleet.DeliveryTimedOut && !fleet.HostSilent.In(row.Reason) && !fleet.HostDeclined.In(row.Reason)):
+	case s == fleet.DeliveryTimedOut && fleet.HostNotReached.In(row.Reason):
+		return offline
+	case s == fleet.Terminated:
+		return notStarted
+	case row.Started != 0:
+		return failed
+	case s == fleet.Cancelled:
+		return notStarted
+	case s == fleet.DeliveryTimedOut && !fleet.HostSilent.In(row.Reason) && !fleet.HostDeclined.In(row.Reason):
 		return notStarted
 	}
 	return failed
 }
 
+// signedByHost reports whether a row has a valid signature of its host, which may have been removed since.
 func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 	id := c.Targets[row.Index]
 	n := v.Node(id)
 	if removal := v.Removal(id); removal != nil {
 		n = &removal.Node
 	}
-	result := ticket.Result{
-		Fleet: v.Fleet().ID, Command: c.ID, Attempt: c.Attempt, Index: row.Index, Node: id, State: row.State, Code: row.Code,
-		Started: row.Started, Ended: row.Ended, Detail: row.Detail, DetailSize: row.DetailSize, Reason: row.Reason,
+	if n == nil {
+		return false
 	}
-	return n != nil && identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
+
+	result := ticket.Result{
+		Fleet:      v.Fleet().ID,
+		Command:    c.ID,
+		Attempt:    c.Attempt,
+		Index:      row.Index,
+		Node:       id,
+		State:      row.State,
+		Code:       row.Code,
+		Started:    row.Started,
+		Ended:      row.Ended,
+		Detail:     row.Detail,
+		DetailSize: row.DetailSize,
+		Reason:     row.Reason,
+	}
+	return identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
 }
 
 func (o outcomes) sum() (h fleet.HostOutcomes) {
 	for _, id := range slices.Sorted(maps.Keys(o)) {
 		list := func(count *int, names *[]fleet.NodeID) {
-			if *count++; *count <= fleet.MaxListedHosts {
+			*count++
+			if *count <= fleet.MaxListedHosts {
 				*names = append(*names, id)
 			}
 		}
+
 		switch o[id] {
 		case succeeded:
 			h.Counts.Succeeded++

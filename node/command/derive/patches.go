@@ -35,12 +35,18 @@ func (r *run) takesTurns(b *bound, hosts []*fleet.Node) bool {
 
 // BeingPatched reports whether any of hosts has an unfinished patch installation.
 func BeingPatched(v state.View, hosts []*fleet.Node) bool {
-	return slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool {
-		return Installs(v, c) && slices.ContainsFunc(hosts, func(n *fleet.Node) bool {
+	for _, c := range v.OpenCommands() {
+		if !Installs(v, c) {
+			continue
+		}
+		for _, n := range hosts {
 			i, targeted := state.TargetIndex(c, n.ID)
-			return targeted && !v.Invocation(c.ID, i).State.Final()
-		})
-	})
+			if targeted && !v.Invocation(c.ID, i).State.Final() {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Installs reports whether a command is an installation by the patch document, or by any step of an execution.
@@ -64,7 +70,9 @@ func Parameter(c *fleet.Command, name string) []string {
 func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
 	read := policy.Request{Operation: policy.ReadHosts}
 	readable := r.permitted(read)
-	switch hosts := r.selected([]fleet.WindowTarget{*t}, read); {
+	hosts := r.selected([]fleet.WindowTarget{*t}, read)
+
+	switch {
 	case r.Features() < entry.PatchLevel:
 		return nil, window.In(field, entry.ErrPatchLevel)
 	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
@@ -73,10 +81,10 @@ func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error
 		return nil, window.In(field, errNoHosts)
 	case slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !readable(n) }):
 		return nil, window.In(field, policy.Denied("operator %q may not read all of these hosts", r.owner.Name))
-	default:
-		slices.SortStableFunc(hosts, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
-		return hosts, nil
 	}
+
+	slices.SortStableFunc(hosts, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	return hosts, nil
 }
 
 // withSources returns a copy of task with its Like and Via fields resolved into document parameters.
@@ -84,6 +92,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	resolved := *task
 	resolved.Parameters = map[string][]string{}
 	maps.Copy(resolved.Parameters, task.Parameters)
+
 	if task.Via != nil {
 		peers, err := r.sources("Via", task.Via)
 		if err != nil {
@@ -96,23 +105,36 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 			resolved.Parameters["Via"] = append(resolved.Parameters["Via"], n.Name+"="+string(n.ID))
 		}
 	}
+
 	if task.Like == nil {
 		return &resolved, nil
 	}
 	references, err := r.sources("Like", task.Like)
-	switch canaries := r.lastStep(task.Name); {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case r.in.Like == nil: // validating only
-		resolved.Parameters["Like"] = []string{"sample"}
-	case canaries != nil && r.Command(canaries.Command) != nil: // the remaining hosts get the versions that the canaries tested
-		resolved.Parameters["Like"] = Parameter(r.Command(canaries.Command), "Like")
-	default:
-		if resolved.Parameters["Like"], err = r.in.Like(task.Name, references); errors.Is(err, ErrPostponed) {
-			r.retry = err
+	}
+	resolved.Parameters["Like"], err = r.likeVersions(task.Name, references)
+	return &resolved, window.In("Like", err)
+}
+
+// likeVersions returns the value of the Like parameter for the next step of a task.
+func (r *run) likeVersions(task string, references []*fleet.Node) ([]string, error) {
+	if r.in.Like == nil {
+		return []string{"sample"}, nil // validating only
+	}
+
+	// The remaining hosts get the versions that the canaries tested.
+	if canaries := r.lastStep(task); canaries != nil {
+		if c := r.Command(canaries.Command); c != nil {
+			return Parameter(c, "Like"), nil
 		}
 	}
-	return &resolved, window.In("Like", err)
+
+	versions, err := r.in.Like(task, references)
+	if errors.Is(err, ErrPostponed) {
+		r.retry = err
+	}
+	return versions, err
 }
 
 // checkRunnable rejects a window task that is certain to fail when it runs.
@@ -120,8 +142,12 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 	invalid := func(field, format string, args ...any) error {
 		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
 	}
-	hosts, values := r.remaining(task, b.need), b.req.Parameters
+
+	hosts := r.remaining(task, b.need)
+	values := b.req.Parameters
 	only := strings.Join(values["InstallOverrideList"], "")
+	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
+
 	switch {
 	case task.CanaryHosts != nil && len(hosts) > 0 && !slices.ContainsFunc(hosts, matcher(r.View, task.CanaryHosts)):
 		return invalid("CanaryHosts", "none of the canaries is among the hosts of the task")
@@ -129,20 +155,27 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 		return nil
 	case task.RunAs != "" && task.RunAs != "root":
 		return invalid("RunAs", "patching requires root")
-	case slices.ContainsFunc(task.Parameters["Like"], func(entry string) bool { return strings.Count(entry, "\n") < 3 }):
-		return invalid("Parameters", "Like holds package versions here; to name reference hosts, give the task the key Like, or use --like")
+	case slices.ContainsFunc(task.Parameters["Like"], lacksVersions):
+		return invalid("Parameters",
+			"Like holds package versions here; to name reference hosts, give the task the key Like, or use --like")
 	case len(values["Like"]) > 0 && only != "":
 		return invalid("Like", "it cannot be used with Only")
 	case strings.Contains(only, "://"):
 		return invalid("Parameters", "InstallOverrideList takes names of patches, not a URL")
 	}
+
 	for _, peer := range task.Parameters["Via"] {
-		if _, err := fleet.ParseNodeID(peer[strings.IndexByte(peer, '=')+1:]); err != nil {
+		id := peer[strings.IndexByte(peer, '=')+1:] // peer is ID or NAME=ID
+		if _, err := fleet.ParseNodeID(id); err != nil {
 			return invalid("Parameters", "Via holds node IDs here; to name peers, give the task the key Via, or use --via")
 		}
 	}
-	if task.Like != nil && len(hosts) > 0 && len(slices.DeleteFunc(hosts, matcher(r.View, task.Like))) == 0 {
-		return invalid("Like", "all hosts of the task are reference hosts, so nothing would be installed")
+
+	if task.Like != nil && len(hosts) > 0 {
+		others := slices.DeleteFunc(hosts, matcher(r.View, task.Like))
+		if len(others) == 0 {
+			return invalid("Like", "all hosts of the task are reference hosts, so nothing would be installed")
+		}
 	}
 	return nil
 }
@@ -153,38 +186,58 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries || last.More {
 		return
 	}
-	succeeded, incomplete, risks := 0, 0, 0
-	var unmatched []string // patterns that matched nothing on any host
+	gaps := r.patchGapsOf(last.Task)
+
+	reasons := []string{last.Reason}
+	passed := last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete
+	if passed && len(gaps.unmatched) > 0 {
+		last.Status = fleet.ExecutionFailed
+		reasons = append(reasons, "--only "+strings.Join(gaps.unmatched, ",")+fleet.ReasonUnmatched)
+	}
+	if n := gaps.incomplete; n > 0 {
+		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
+	}
+	if n := gaps.risks; n > 0 {
+		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
+	}
+	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+}
+
+// patchGaps sums up the caveats of all steps of a patch installation.
+type patchGaps struct {
+	unmatched  []string // patterns that matched nothing on any successful host
+	incomplete int      // successful hosts that are not fully patched
+	risks      int      // hosts that were patched while another cluster member was down
+}
+
+func (r *run) patchGapsOf(task string) (gaps patchGaps) {
+	firstHost := true
 	for _, step := range r.e.Steps {
-		if step.Task != last.Task {
+		if step.Task != task {
 			continue
 		}
-		risks += len(r.Conditions(state.InvocationKey(state.PatchRiskPrefix, step.Command, "")))
+		gaps.risks += len(r.Conditions(state.InvocationKey(state.PatchRiskPrefix, step.Command, "")))
+
 		for _, row := range r.Invocations(step.Command) {
 			if row.State != fleet.Success {
 				continue
 			}
 			remark := r.remarkOf(row.Reason)
-			if succeeded++; succeeded == 1 {
-				unmatched = slices.Clone(remark.Unmatched)
-			}
-			unmatched = slices.DeleteFunc(unmatched, func(pattern string) bool { return !slices.Contains(remark.Unmatched, pattern) })
 			if remark.Left != "" {
-				incomplete++
+				gaps.incomplete++
 			}
+
+			// Keep the intersection of the hosts' lists.
+			if firstHost {
+				gaps.unmatched = slices.Clone(remark.Unmatched)
+				firstHost = false
+			}
+			gaps.unmatched = slices.DeleteFunc(gaps.unmatched, func(pattern string) bool {
+				return !slices.Contains(remark.Unmatched, pattern)
+			})
 		}
 	}
-	reasons := []string{last.Reason}
-	if len(unmatched) > 0 && (last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete) {
-		last.Status, reasons = fleet.ExecutionFailed, append(reasons, "--only "+strings.Join(unmatched, ",")+fleet.ReasonUnmatched)
-	}
-	if incomplete > 0 {
-		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", incomplete))
-	}
-	if risks > 0 {
-		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", risks))
-	}
-	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+	return gaps
 }
 
 func (r *run) remarkOf(reason string) fleet.PatchRemark {
@@ -199,34 +252,49 @@ func (r *run) remarkOf(reason string) fleet.PatchRemark {
 // current labels.
 func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
 	// An association's rollout can pass without a command, as when it waits for its schedule.
-	mayInstall := e.Type == fleet.AssociationType && (!e.Activated || len(e.Steps) > 0 && e.Steps[0].Installs)
+	sentInstall := len(e.Steps) > 0 && e.Steps[0].Installs
+	mayInstall := e.Type == fleet.AssociationType && (!e.Activated || sentInstall)
 	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType && !mayInstall {
 		return nil, nil
 	}
+
 	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
 	r.load()
 	tasks = slices.DeleteFunc(r.tasks(), func(t fleet.WindowTask) bool {
 		last := r.lastStep(t.Name)
-		return t.Patch != fleet.PatchInstall && !r.installs() && (last == nil || !last.Installs)
+		declared := t.Patch == fleet.PatchInstall || r.installs()
+		recorded := last != nil && last.Installs
+		return !declared && !recorded
 	})
+
 	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
-		if last := r.lastStep(t.Name); last != nil && !last.Canaries && !last.More && last.Command != "" && last.Withheld == 0 {
+		last := r.lastStep(t.Name)
+		if last != nil && last.Command != "" && !leavesHosts(last) {
 			return nil
 		}
-		return slices.DeleteFunc(r.remaining(t, partialPermission(t)), func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp })
+		joinedAfterRun := func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp }
+		return slices.DeleteFunc(r.remaining(t, partialPermission(t)), joinedAfterRun)
 	}
 }
 
 // PatchOutcome returns the outcome of a row of an installation, as in fleet.PatchRunHost.
 func PatchOutcome(row *fleet.Invocation) string {
-	switch o := outcomeOf(row); {
-	case o == running && !row.State.Holds():
-		return fleet.PatchWaiting
-	case o == succeeded && fleet.ParsePatchRemark(row.Reason).Left != "":
-		return fleet.PatchIncomplete
+	switch outcomeOf(row) {
+	case running:
+		if !row.State.Holds() {
+			return fleet.PatchWaiting
+		}
+		return fleet.PatchRunning
+	case succeeded:
+		if fleet.ParsePatchRemark(row.Reason).Left != "" {
+			return fleet.PatchIncomplete
+		}
+		return fleet.PatchSuccess
+	case notStarted:
+		return fleet.PatchNotStarted
+	case offline:
+		return fleet.PatchOffline
 	default:
-		return map[outcome]string{
-			succeeded: fleet.PatchSuccess, notStarted: fleet.PatchNotStarted, offline: fleet.PatchOffline, running: fleet.PatchRunning, failed: fleet.PatchFailed,
-		}[o]
+		return fleet.PatchFailed
 	}
 }

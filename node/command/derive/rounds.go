@@ -17,7 +17,10 @@ import (
 
 // The size of a round is a power of two, so that small changes to a task do not move hosts
 // between rounds. Below minRound, the hosts are not what makes a command too large.
-const minRound, maxRound = 128, 4096
+const (
+	minRound = 128
+	maxRound = 4096
+)
 
 // maxHosts returns how many hosts one command can list.
 func (r *run) maxHosts() int {
@@ -33,13 +36,15 @@ func (r *run) encode(req ssm.SendCommandRequest, ids []string) (_ []byte, err er
 		*ssm.SendCommandRequest
 		PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 	}{SendCommandRequest: &req}
+
 	switch {
 	case len(ids) <= entry.MaxInstanceIDs:
 		req.InstanceIds = ids
 	case r.Features() < entry.RoundLevel:
 		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: ids}}
 	default:
-		if listed.PackedInstanceIds, err = entry.PackIDs(ids); err != nil {
+		listed.PackedInstanceIds, err = entry.PackIDs(ids)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -63,17 +68,26 @@ func (r *run) tally(task string) (t tally) {
 		if step.Task != task || step.Canaries {
 			continue
 		}
+
 		if slices.Index(severity, step.Status) > slices.Index(severity, t.status) {
 			t.status = step.Status
 		}
 		if step.Status == fleet.ExecutionFailed {
 			t.reason = cmp.Or(t.reason, step.Reason)
 		}
-		t.rounds, t.failed = t.rounds+1, t.failed+step.Counts.Failed
-		t.unstarted = t.unstarted || step.Counts.NotStarted > 0 || step.Command == "" && step.Status != fleet.ExecutionSuccess
+
+		t.rounds++
+		t.failed += step.Counts.Failed
+		unsent := step.Command == "" && step.Status != fleet.ExecutionSuccess
+		if unsent || step.Counts.NotStarted > 0 {
+			t.unstarted = true
+		}
+
 		if c := r.Command(step.Command); c != nil {
 			t.maxErrors = cmp.Or(t.maxErrors, c.MaxErrors)
-			t.hosts, t.failures, t.cancelled = t.hosts+len(c.Targets), t.failures+c.Failures(), t.cancelled+c.Count(fleet.Cancelled)
+			t.hosts += len(c.Targets)
+			t.failures += c.Failures()
+			t.cancelled += c.Count(fleet.Cancelled)
 		} else if step.Command != "" { // only in a forged snapshot; another round would repeat its hosts
 			t.cancelled++
 		}
@@ -81,8 +95,10 @@ func (r *run) tally(task string) (t tally) {
 	return t
 }
 
+// allowed returns how many failures MaxErrors allows among this many hosts.
 func (t tally) allowed(hosts int) int {
-	_, allowed := (&fleet.Command{MaxErrors: t.maxErrors, Targets: make([]fleet.NodeID, hosts)}).Limits()
+	whole := fleet.Command{MaxErrors: t.maxErrors, Targets: make([]fleet.NodeID, hosts)}
+	_, allowed := whole.Limits()
 	return allowed
 }
 
@@ -95,9 +111,11 @@ func (t tally) exceeded() string {
 func stopRounds(step *fleet.ExecutionStep, earlier tally, remaining int) bool {
 	switch {
 	case earlier.failures > earlier.allowed(earlier.hosts+remaining):
-		step.Status, step.Reason = fleet.ExecutionFailed, earlier.exceeded()
+		step.Status = fleet.ExecutionFailed
+		step.Reason = earlier.exceeded()
 	case earlier.cancelled > 0:
-		step.Status, step.Reason = fleet.ExecutionCancelled, "an earlier round was cancelled"
+		step.Status = fleet.ExecutionCancelled
+		step.Reason = "an earlier round was cancelled"
 	default:
 		return false
 	}
@@ -108,28 +126,55 @@ func stopRounds(step *fleet.ExecutionStep, earlier tally, remaining int) bool {
 // nextRound returns the hosts that the next command of a task can hold, by ID, and the command.
 // Voters go last. The rate control in b is for the whole task.
 func (r *run) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.Node, *entry.DerivedCommand, error) {
-	whole := fleet.Command{MaxConcurrency: b.req.MaxConcurrency, MaxErrors: cmp.Or(earlier.maxErrors, b.req.MaxErrors), Targets: make([]fleet.NodeID, earlier.hosts+len(hosts))}
+	whole := fleet.Command{
+		MaxConcurrency: b.req.MaxConcurrency,
+		MaxErrors:      cmp.Or(earlier.maxErrors, b.req.MaxErrors),
+		Targets:        make([]fleet.NodeID, earlier.hosts+len(hosts)),
+	}
 	concurrency, allowed := whole.Limits()
-	trust := r.Trust()
-	isVoter := func(n *fleet.Node) bool { return trust.HasVoter(n.ID) }
-	ordered := slices.Concat(slices.DeleteFunc(slices.Clone(hosts), isVoter), slices.DeleteFunc(slices.Clone(hosts), func(n *fleet.Node) bool { return !isVoter(n) }))
-	for size, next := len(hosts), maxRound; ; size = next {
+	ordered := r.votersLast(hosts)
+
+	// Try all hosts, and then smaller and smaller rounds.
+	size := len(hosts)
+	for {
+		// A percentage refers to the whole task, so a round gets absolute numbers.
 		if size < len(whole.Targets) {
 			b.req.MaxConcurrency = strconv.Itoa(concurrency)
 			if whole.MaxErrors != fleet.Unlimited {
 				b.req.MaxErrors = strconv.Itoa(allowed - earlier.failures)
 			}
 		}
+
 		round := slices.SortedFunc(slices.Values(ordered[:size]), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 		command, err := r.commandFor(b, round)
-		if err == nil { // leave room for the step and for all hosts to be offline, so that offline hosts do not change the rounds
-			err = r.checkRoom(len(command.Request) + len(command.Document) + 4*size + 1<<10)
+		if err == nil {
+			// Leave room for the step and for all hosts to be offline, so that offline hosts do not
+			// change the rounds.
+			const stepSize = 1 << 10
+			err = r.checkRoom(len(command.Request) + len(command.Document) + 4*size + stepSize)
 		}
 		if fleet.KindOf(err) != fleet.TooLarge || size <= minRound {
 			return round, command, err
 		}
+
+		next := maxRound
 		for next >= size {
 			next /= 2
 		}
+		size = next
 	}
+}
+
+// votersLast returns a copy of hosts with the voters moved to the end.
+func (r *run) votersLast(hosts []*fleet.Node) []*fleet.Node {
+	trust := r.Trust()
+	var others, voters []*fleet.Node
+	for _, n := range hosts {
+		if trust.HasVoter(n.ID) {
+			voters = append(voters, n)
+		} else {
+			others = append(others, n)
+		}
+	}
+	return append(others, voters...)
 }

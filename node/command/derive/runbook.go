@@ -32,12 +32,14 @@ func (e errFinal) Unwrap() error { return e.error }
 func (r *run) advanceRunbook() {
 	for r.e.Open() && r.command == nil && r.effect == nil && r.retry == nil {
 		r.e.Halted = r.e.Halted || r.broken != nil
-		if r.e.Run.Stopping == 0 && (stopReason(r.View, &r.e) != "" || r.mustLeave()) && !r.atCleanupStep() {
+		if r.startsStopping() {
 			r.e.Run.Stopping = r.in.Time
 		}
+
 		r.e.Status = fleet.ExecutionInProgress
-		if i := len(r.e.Steps) - 1; i >= 0 && !r.e.Steps[i].Status.Final() && !isLoop(&r.e.Steps[i]) {
-			if r.poll(i); !r.e.Steps[i].Status.Final() {
+		if i, open := r.openStep(); open {
+			r.poll(i)
+			if !r.e.Steps[i].Status.Final() {
 				r.e.Status = r.e.Steps[i].Status
 				return
 			}
@@ -49,29 +51,57 @@ func (r *run) advanceRunbook() {
 	}
 }
 
+// startsStopping reports whether a stop takes effect now.
+func (r *run) startsStopping() bool {
+	if r.e.Run.Stopping != 0 {
+		return false
+	}
+	mustStop := stopReason(r.View, &r.e) != "" || r.mustLeave()
+	return mustStop && !r.atCleanupStep()
+}
+
+// openStep returns the index of the step that is running, if there is one. Loops do not count.
+func (r *run) openStep() (i int, open bool) {
+	i = len(r.e.Steps) - 1
+	return i, i >= 0 && !r.e.Steps[i].Status.Final() && !isLoop(&r.e.Steps[i])
+}
+
 func isLoop(step *fleet.ExecutionStep) bool { return "aws:"+step.Action == runbook.ActionLoop }
 
 // stopReason describes why an execution was stopped, or returns "" if it was not. A child run
 // does not wait for its parent's record of a stop, which a leader could withhold. Like a host,
 // a child run that has started finishes even if its window is stopped.
 func stopReason(v state.View, e *fleet.Execution) string {
-	if by := v.StoppedBy(e.ID); v.ForceStopped(e.ID) {
+	by := v.StoppedBy(e.ID)
+	if v.ForceStopped(e.ID) {
 		return "stopped by " + string(by) + " without cleanup"
-	} else if by != "" {
+	}
+	if by != "" {
 		return "stopped by " + string(by)
 	}
+
 	parent := v.Execution(e.Parent())
 	if parent == nil {
 		return ""
 	}
-	// The step index can be out of range only in a forged snapshot.
-	switch i, stopped := e.Run.Step, parent.Run != nil && stopReason(v, &parent.Execution) != ""; {
-	case i >= len(parent.Steps), stopped && (!parent.Steps[i].SurvivesStop() || forced(v, e)):
+	if stopsWithParent(v, e, parent) {
 		return "run " + parent.ID[:8] + ", which started it, was stopped"
-	case parent.Steps[i].Cancelled:
+	}
+	if parent.Steps[e.Run.Step].Cancelled {
 		return "the step of run " + parent.ID[:8] + " that started it timed out"
 	}
 	return ""
+}
+
+// stopsWithParent reports whether the parent of a child run was stopped, and the stop extends to the child.
+func stopsWithParent(v state.View, child *fleet.Execution, parent *state.Execution) bool {
+	if child.Run.Step >= len(parent.Steps) {
+		return true // possible only in a forged snapshot
+	}
+	if parent.Run == nil || stopReason(v, &parent.Execution) == "" {
+		return false
+	}
+	return !parent.Steps[child.Run.Step].SurvivesStop() || forced(v, child)
 }
 
 // mustLeave reports whether a run stops because its starter has expired or logged out. Unlike a
@@ -80,7 +110,7 @@ func (r *run) mustLeave() bool {
 	if !r.outlivedStarter() {
 		return false
 	}
-	if i := len(r.e.Steps) - 1; i >= 0 && !r.e.Steps[i].Status.Final() && !isLoop(&r.e.Steps[i]) {
+	if i, open := r.openStep(); open {
 		return r.e.Steps[i].Command == "" && r.e.Steps[i].Children == nil
 	}
 	return r.e.Run.Next != ""
@@ -92,7 +122,8 @@ func (r *run) outlivedStarter() bool {
 		return false
 	}
 	for e := range r.Lineage(&r.e) {
-		if parent := r.Execution(e.Parent()); parent != nil && e.Run.Step < len(parent.Steps) && parent.Steps[e.Run.Step].SurvivesStop() {
+		parent := r.Execution(e.Parent())
+		if parent != nil && e.Run.Step < len(parent.Steps) && parent.Steps[e.Run.Step].SurvivesStop() {
 			return false
 		}
 	}
@@ -123,39 +154,61 @@ func (r *run) survivesStop(step *fleet.ExecutionStep) bool {
 	return step.SurvivesStop() && !forced(r.View, &r.e)
 }
 
+// haltReason explains why a halted execution fails.
+func (r *run) haltReason() string {
+	if r.broken != nil {
+		return r.broken.Error()
+	}
+	return "its owner lost their permissions during the run"
+}
+
 // startNext starts the next step or ends the run. It reports false while an attempt is not due.
 func (r *run) startNext() bool {
 	progress := r.e.Run
 	if r.e.Halted {
-		r.endRun(fleet.ExecutionFailed, cmp.Or(r.broken, error(fleet.Errorf(fleet.Denied, "its owner lost their permissions during the run"))).Error())
+		r.endRun(fleet.ExecutionFailed, r.haltReason())
 		return false
 	}
+
+	// After a stop, the run continues with the onCancel step of the last step, if it has one.
 	cleaning := progress.Stopping != 0
 	if cleaning && !slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Cleanup }) {
 		r.closeLoops(nil, fleet.ExecutionCancelled)
-		if r.goTo(nil); len(r.e.Steps) > 0 {
-			r.goTo(r.book.Step(r.e.Steps[len(r.e.Steps)-1].Task).OnCancel)
+		r.goTo(nil)
+		if len(r.e.Steps) > 0 {
+			last := r.book.Step(r.e.Steps[len(r.e.Steps)-1].Task)
+			r.goTo(last.OnCancel)
 		}
 	}
-	switch s := r.book.Step(progress.Next); {
-	case cleaning && (s == nil || r.in.Time >= r.limit() || forced(r.View, &r.e)):
-		status, reason := fleet.ExecutionCancelled, stopReason(r.View, &r.e)
-		if reason == "" && r.Features() >= entry.AccessLevel { // see mustLeave
-			status, reason = fleet.ExecutionFailed, "it stopped early, because the operator who started it expired or logged out"
-		}
-		r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))
+
+	s := r.book.Step(progress.Next)
+	outOfTime := r.in.Time >= r.limit()
+	switch {
+	case cleaning && (s == nil || outOfTime || forced(r.View, &r.e)):
+		r.endStoppedRun()
 	case s == nil:
 		r.endRun(cmp.Or(progress.Failure, fleet.ExecutionSuccess), r.e.Reason)
-	case r.in.Time >= r.limit():
+	case outOfTime:
 		r.endRun(fleet.ExecutionCutOff, "it exceeded the limit of 30 days")
 	case len(r.e.Steps) >= runbook.MaxStepRuns:
-		r.endRun(fleet.ExecutionFailed, fmt.Sprintf("it exceeded the limit of %d steps, counting each attempt and iteration", runbook.MaxStepRuns))
+		reason := fmt.Sprintf("it exceeded the limit of %d steps, counting each attempt and iteration", runbook.MaxStepRuns)
+		r.endRun(fleet.ExecutionFailed, reason)
 	case r.in.Time < progress.NotBefore:
 		return false
 	default:
 		r.startStep(s)
 	}
 	return true
+}
+
+func (r *run) endStoppedRun() {
+	status := fleet.ExecutionCancelled
+	reason := stopReason(r.View, &r.e)
+	if reason == "" && r.Features() >= entry.AccessLevel { // see mustLeave
+		status = fleet.ExecutionFailed
+		reason = "it stopped early, because the operator who started it expired or logged out"
+	}
+	r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))
 }
 
 // limit returns the time after which no step starts or waits.
@@ -167,25 +220,45 @@ func (r *run) limit() int64 {
 }
 
 func (r *run) startStep(s *runbook.Step) {
-	i, progress := len(r.e.Steps), r.e.Run
+	progress := r.e.Run
 	step := fleet.ExecutionStep{
-		Task: s.Name, Action: strings.TrimPrefix(s.Action, "aws:"), Attempt: progress.Attempt, Status: fleet.ExecutionInProgress,
-		Started: r.in.Time, Cleanup: progress.Stopping != 0, Protected: s.Cleanup,
+		Task:      s.Name,
+		Action:    strings.TrimPrefix(s.Action, "aws:"),
+		Attempt:   progress.Attempt,
+		Status:    fleet.ExecutionInProgress,
+		Started:   r.in.Time,
+		Cleanup:   progress.Stopping != 0,
+		Protected: s.Cleanup,
 	}
-	if s.Timeout > 0 || step.Cleanup && !step.Protected {
-		step.Deadline = min(r.in.Time+int64(cmp.Or(s.Timeout, cleanupTime)), r.limit())
+	limitedByStop := step.Cleanup && !step.Protected
+	if s.Timeout > 0 || limitedByStop {
+		timeout := cmp.Or(s.Timeout, cleanupTime)
+		step.Deadline = min(r.in.Time+int64(timeout), r.limit())
 	}
+
+	i := len(r.e.Steps)
 	r.e.Steps = append(r.e.Steps, step)
 	r.dropOutputs(s) // a failed step must not keep outputs from an earlier attempt or iteration
+
 	before := *progress
 	if err := r.act(i, s); err != nil {
-		if (s.SendsCommand() || s.Action == runbook.ActionRunbook) && slices.Contains(s.Used, "Status") {
-			err = cmp.Or(r.set(map[string]runbook.Value{s.Name + ".Status": valueOf(fleet.ExecutionFailed, fleet.FromFleet)}), err)
+		// Later steps may read the Status output, even if this one never started its work.
+		hasStatus := s.SendsCommand() || s.Action == runbook.ActionRunbook
+		if hasStatus && slices.Contains(s.Used, "Status") {
+			status := map[string]runbook.Value{s.Name + ".Status": valueOf(fleet.ExecutionFailed, fleet.FromFleet)}
+			if setErr := r.set(status); setErr != nil {
+				err = setErr
+			}
 		}
 		r.endStep(i, fleet.ExecutionFailed, err)
 	}
+
 	if err := r.checkSize(); err != nil {
-		*progress, r.e.Steps, r.command, r.effect = before, append(r.e.Steps[:i], step), nil, nil
+		// Undo what the step added, so that the record of the failure fits.
+		*progress = before
+		r.e.Steps = append(r.e.Steps[:i], step)
+		r.command = nil
+		r.effect = nil
 		r.endRun(fleet.ExecutionFailed, err.Error())
 	}
 }
@@ -193,44 +266,72 @@ func (r *run) startStep(s *runbook.Step) {
 // endStep records the end of an attempt, and chooses what follows. With a successful status, err
 // is only a remark.
 func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
-	step, progress := &r.e.Steps[i], r.e.Run
-	step.Status, step.Ended, step.Message = status, r.in.Time, ""
+	step := &r.e.Steps[i]
+	step.Status = status
+	step.Ended = r.in.Time
+	step.Message = ""
 	if err != nil {
 		step.Reason = short(explain(err))
 	}
 	if status != fleet.ExecutionSuccess {
 		step.Lock = nil
 	}
-	if r.e.Halted || progress.Stopping != 0 && !r.survivesStop(step) {
+
+	progress := r.e.Run
+	stopped := progress.Stopping != 0 && !r.survivesStop(step)
+	if r.e.Halted || stopped {
 		return // startNext decides
 	}
+
 	s := r.book.Step(step.Task)
 	if status == fleet.ExecutionSuccess {
 		r.proceed(s)
 		return
 	}
-	if _, final := errors.AsType[errFinal](err); !final && step.Attempt+1 < s.MaxAttempts && !isLoop(step) {
-		progress.Next, progress.Attempt = s.Name, step.Attempt+1
-		progress.NotBefore = r.in.Time + int64(min(time.Second<<step.Attempt, maxBackoff))
+
+	_, final := errors.AsType[errFinal](err)
+	attemptsLeft := step.Attempt+1 < s.MaxAttempts
+	if attemptsLeft && !final && !isLoop(step) {
+		backoff := min(time.Second<<step.Attempt, maxBackoff)
+		progress.Next = s.Name
+		progress.Attempt = step.Attempt + 1
+		progress.NotBefore = r.in.Time + int64(backoff)
 		return
 	}
-	if progress.Failure == "" && (s.Critical || !s.Continue && s.OnFailure == nil) {
-		progress.Failure, r.e.Reason = fleet.ExecutionFailed, short("step "+s.Name+": "+step.Reason)
-		if status == fleet.ExecutionCutOff {
-			progress.Failure = status
-		}
-		if progress.Spreads {
-			r.e.Reason = step.Reason
-		}
-	} else if s.Cleanup && progress.Failure != "" {
-		r.e.Reason = short("cleanup step " + s.Name + " failed, after " + r.e.Reason)
-	}
+
+	r.noteFailure(s, step)
 	if s.Continue {
 		r.proceed(s)
 		return
 	}
 	r.closeLoops(s.OnFailure, fleet.ExecutionFailed)
 	r.goTo(s.OnFailure)
+}
+
+// noteFailure records how the last failed attempt of a step affects the result of the run. The
+// first failure that is critical or unhandled determines that result.
+func (r *run) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
+	progress := r.e.Run
+	if progress.Failure != "" {
+		if s.Cleanup {
+			r.e.Reason = short("cleanup step " + s.Name + " failed, after " + r.e.Reason)
+		}
+		return
+	}
+
+	handled := s.Continue || s.OnFailure != nil
+	if handled && !s.Critical {
+		return
+	}
+
+	progress.Failure = fleet.ExecutionFailed
+	if step.Status == fleet.ExecutionCutOff {
+		progress.Failure = fleet.ExecutionCutOff
+	}
+	r.e.Reason = short("step " + s.Name + ": " + step.Reason)
+	if progress.Spreads {
+		r.e.Reason = step.Reason
+	}
 }
 
 // explain returns an error's text with its hint appended, for storing as a step's reason.
@@ -241,8 +342,12 @@ func explain(err error) string {
 	return err.Error()
 }
 
+// goTo makes the first attempt of s the next step. If s is nil, no step follows.
 func (r *run) goTo(s *runbook.Step) {
-	if r.e.Run.Next, r.e.Run.Attempt, r.e.Run.NotBefore = "", 0, 0; s != nil {
+	r.e.Run.Next = ""
+	r.e.Run.Attempt = 0
+	r.e.Run.NotBefore = 0
+	if s != nil {
 		r.e.Run.Next = s.Name
 	}
 }
@@ -254,10 +359,15 @@ func (r *run) proceed(s *runbook.Step) {
 		r.goTo(s.Next)
 		return
 	}
-	i := slices.IndexFunc(r.e.Steps, func(step fleet.ExecutionStep) bool { return step.Task == s.Loop.Name && !step.Status.Final() })
+
+	i := slices.IndexFunc(r.e.Steps, func(step fleet.ExecutionStep) bool {
+		return step.Task == s.Loop.Name && !step.Status.Final()
+	})
 	if i < 0 { // the loop was closed when the run was stopped
 		r.goTo(nil)
-	} else if err := r.iterate(i, s.Loop); err != nil {
+		return
+	}
+	if err := r.iterate(i, s.Loop); err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
 	}
 }
@@ -265,8 +375,13 @@ func (r *run) proceed(s *runbook.Step) {
 // closeLoops ends the open loops that do not contain a step, which can be nil.
 func (r *run) closeLoops(target *runbook.Step, status fleet.ExecutionStatus) {
 	for i := range r.e.Steps {
-		if step := &r.e.Steps[i]; isLoop(step) && !step.Status.Final() && (target == nil || !target.In(r.book.Step(step.Task))) {
-			step.Status, step.Ended = status, r.in.Time
+		step := &r.e.Steps[i]
+		if !isLoop(step) || step.Status.Final() {
+			continue
+		}
+		if target == nil || !target.In(r.book.Step(step.Task)) {
+			step.Status = status
+			step.Ended = r.in.Time
 		}
 	}
 }
@@ -284,7 +399,8 @@ func (r *run) startLoop(i int, s *runbook.Step) error {
 	if items != nil {
 		values[s.Name+loopItems] = *items
 	}
-	if err = cmp.Or(err, r.set(values)); err != nil {
+	setErr := r.set(values) // the counter is part of the record, even if the items are invalid
+	if err := cmp.Or(err, setErr); err != nil {
 		return err
 	}
 	return r.iterate(i, s)
@@ -292,21 +408,26 @@ func (r *run) startLoop(i int, s *runbook.Step) error {
 
 // iterate starts the next iteration of the loop at step i, or ends it.
 func (r *run) iterate(i int, s *runbook.Step) (err error) {
-	done, more := r.integer(s.Name+loopIteration), true
+	done := r.integer(s.Name + loopIteration)
 	values := map[string]runbook.Value{s.Name + loopIteration: valueOf(done+1, fleet.FromPerson)}
+
+	more := true // a loop with a condition runs at least once
 	if items, found := r.value(s.Name + loopItems); found {
 		list, _ := items.Data.([]any)
-		if more = done < len(list); more {
+		more = done < len(list)
+		if more {
 			values[s.Name+loopItem] = runbook.Value{Data: list[done], Origin: items.Origin}
 		}
 	} else if done > 0 {
 		more, err = s.Repeats(r.scope, done)
 	}
-	switch deadline := r.e.Steps[i].Deadline; {
+
+	deadline := r.e.Steps[i].Deadline
+	switch {
 	case err != nil:
 		return err
 	case !more:
-		r.e.Run.Values = slices.DeleteFunc(slices.Clone(r.e.Run.Values), func(v fleet.RunValue) bool { return v.Name == s.Name+loopItems })
+		r.dropValues(func(v fleet.RunValue) bool { return v.Name == s.Name+loopItems })
 		var remark error
 		if s.Unfinished(r.scope) {
 			remark = fmt.Errorf("it stopped at MaxIterations %d, although its condition still holds", done)
@@ -328,11 +449,16 @@ func timedOut(step *fleet.ExecutionStep) error {
 // endRun ends a run and the steps that are still open.
 func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 	for i := range r.e.Steps {
-		if step := &r.e.Steps[i]; !step.Status.Final() {
-			step.Status, step.Ended, step.Message, step.Children = status, r.in.Time, "", withoutInputs(step.Children)
+		step := &r.e.Steps[i]
+		if !step.Status.Final() {
+			step.Status = status
+			step.Ended = r.in.Time
+			step.Message = ""
+			step.Children = withoutInputs(step.Children)
 		}
-		r.e.Steps[i].Lock = nil
+		step.Lock = nil
 	}
+
 	hosts := outcomes{}
 	hosts.addRun(r.View, &r.e)
 	r.e.Hosts = hosts.sum()

@@ -3,7 +3,6 @@ package derive
 // This file loads a run's runbook and starts the run.
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -34,11 +33,12 @@ func Runbook(v state.View, version *fleet.DefinitionVersion) (*runbook.Runbook, 
 	if book := parsed.books[version.Content]; book != nil {
 		return book, nil
 	}
+
 	book, err := runbook.Parse(v.DefinedContent(version.Content))
 	if err != nil {
 		return nil, err
 	}
-	if len(parsed.books)%maxParsed == 0 {
+	if len(parsed.books) == 0 || len(parsed.books) >= maxParsed {
 		parsed.books = map[fleet.Digest]*runbook.Runbook{}
 	}
 	parsed.books[version.Content] = book
@@ -56,16 +56,21 @@ func InputOf(req *entry.SignalV1) (*fleet.RunbookInput, error) {
 
 // loadRunbook reads the steps of a run.
 func (r *run) loadRunbook() (err error) {
-	if r.source = r.SourceOf(&r.e); r.source == nil {
+	r.source = r.SourceOf(&r.e)
+	if r.source == nil {
 		return fleet.Errorf(fleet.NotFound, "version %d of runbook %s was removed", r.e.Version, r.e.Name)
 	}
-	if r.book, err = Runbook(r.View, r.source); err != nil || !r.e.Run.Spreads {
+	r.book, err = Runbook(r.View, r.source)
+	if err != nil || !r.e.Run.Spreads {
 		return err
 	}
+
+	// A rate-controlled run follows a generated runbook, which starts the stored one for each target.
 	in, err := InputOf(r.startSignal())
-	if err == nil {
-		r.book, err = runbook.RateControlled(fmt.Sprintf("%s:%d", r.e.Name, r.e.Version), in)
+	if err != nil {
+		return err
 	}
+	r.book, err = runbook.RateControlled(fmt.Sprintf("%s:%d", r.e.Name, r.e.Version), in)
 	return err
 }
 
@@ -76,15 +81,21 @@ func (r *run) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
 	if err != nil {
 		return err
 	}
+
 	r.use(version)
-	r.e.Run = &fleet.Run{Requester: by.Person(), Delegated: raftfsm.Delegates(r.View, req.Name, req.Version), Spreads: in.RateControlled()}
+	r.e.Run = &fleet.Run{
+		Requester: by.Person(),
+		Delegated: raftfsm.Delegates(r.View, req.Name, req.Version),
+		Spreads:   in.RateControlled(),
+	}
 	if !r.e.Run.Delegated {
 		r.e.Owner = by.Name
 	}
+
 	if r.e.Run.Spreads {
 		return r.setInputs(nil)
 	}
-	if in.TargetParameterName+in.MaxConcurrency+in.MaxErrors != "" {
+	if in.TargetParameterName != "" || in.MaxConcurrency != "" || in.MaxErrors != "" {
 		return fleet.Errorf(fleet.Invalid, "TargetParameterName, MaxConcurrency and MaxErrors require targets")
 	}
 	return r.setInputs(runbook.Given(in.Parameters, fleet.FromPerson))
@@ -92,9 +103,11 @@ func (r *run) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
 
 // setInputs loads a new run, and checks its parameters.
 func (r *run) setInputs(given map[string]runbook.Value) error {
-	if r.load(); r.broken != nil {
+	r.load()
+	if r.broken != nil {
 		return r.broken
 	}
+
 	// Defaults use the time of the request, so that they do not change while approvers read them.
 	values, err := r.book.Inputs(given, func(name string) (runbook.Value, error) { return r.lookUp(name, r.e.Due) })
 	if err != nil {
@@ -109,23 +122,24 @@ func (r *run) beginRun(problem error) {
 		r.decline(fleet.ExecutionFailed, explain(problem))
 		return
 	}
-	r.e.Status, r.e.Started, r.e.StartBy = fleet.ExecutionInProgress, r.in.Time, r.in.Time+int64(runbook.MaxWait)
+	r.e.Status = fleet.ExecutionInProgress
+	r.e.Started = r.in.Time
+	r.e.StartBy = r.in.Time + int64(runbook.MaxWait)
 	r.goTo(r.book.Steps[0])
 }
 
 // allowedVersion resolves a reference of a run, or of an execution that was approved.
 func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
 	// A document's editor must not gain the permissions of a runbook's owner.
-	pinned := r.book != nil && r.e.Run.Delegated && !r.book.FollowDocuments && (typ == entry.DocumentType || typ == fleet.RunbookType)
-	var pins runbook.Pins
+	executable := typ == entry.DocumentType || typ == fleet.RunbookType
+	delegated := r.book != nil && r.e.Run.Delegated
+	pinned := executable && delegated && !r.book.FollowDocuments
+
+	var pin fleet.DocumentPin
+	var hasPin bool
 	if pinned {
-		_ = json.Unmarshal([]byte(r.source.Attributes[runbook.PinnedAttribute]), &pins) // without pins, nothing may change
+		pin, hasPin = r.pinOf(typ, name, selector)
 	}
-	reference := typ + "/" + name
-	if selector != "" {
-		reference += ":" + selector
-	}
-	pin, hasPin := pins[reference]
 	resolved := selector
 	if hasPin {
 		resolved = fmt.Sprint(pin.Version)
@@ -134,25 +148,66 @@ func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersi
 	if err != nil {
 		return nil, err
 	}
-	noun := state.DefinitionNoun(typ)
-	if hasPin && !isPinned(typ, v, pin, r.source) || pinned && !hasPin && r.changedAfter(typ, name, resolved, v, r.source.Index) {
-		return nil, fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", noun, name, r.e.Name).WithHint("put the runbook again, with --force")
+
+	// A reference without a pin must still resolve as it did when the runbook was stored.
+	changed := false
+	if hasPin {
+		changed = !isPinned(typ, v, pin, r.source)
+	} else if pinned {
+		changed = r.changedAfter(typ, name, resolved, v, r.source.Index)
 	}
-	if approved := r.e.Approved; approved != nil {
-		seen := slices.DeleteFunc(slices.Clone(approved.Uses), func(u fleet.ExecutionUse) bool { return u.Type != typ || u.Name != name || u.Selector != selector })
-		same := slices.ContainsFunc(seen, func(u fleet.ExecutionUse) bool { return u.Version == v.N && u.Stamp == v.Stamp })
-		if !same && (len(seen) > 0 || r.changedAfter(typ, name, resolved, v, approved.Index)) {
-			return nil, errFinal{fleet.Errorf(fleet.Conflict, "%s %s changed after the approval", noun, name)}
+	noun := state.DefinitionNoun(typ)
+	if changed {
+		return nil, fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", noun, name, r.e.Name).
+			WithHint("put the runbook again, with --force")
+	}
+
+	approved := r.e.Approved
+	if approved == nil {
+		return v, nil
+	}
+
+	// The approvers must have seen this version. If they saw none, it must predate the approval.
+	sawOther := false
+	for _, use := range approved.Uses {
+		if use.Type != typ || use.Name != name || use.Selector != selector {
+			continue
 		}
+		if use.Version == v.N && use.Stamp == v.Stamp {
+			return v, nil
+		}
+		sawOther = true
+	}
+	if sawOther || r.changedAfter(typ, name, resolved, v, approved.Index) {
+		return nil, errFinal{fleet.Errorf(fleet.Conflict, "%s %s changed after the approval", noun, name)}
 	}
 	return v, nil
+}
+
+// pinOf returns the pin that was stored with the run's runbook for a reference.
+func (r *run) pinOf(typ, name, selector string) (fleet.DocumentPin, bool) {
+	var pins runbook.Pins
+	_ = json.Unmarshal([]byte(r.source.Attributes[runbook.PinnedAttribute]), &pins) // without pins, nothing may change
+
+	reference := typ + "/" + name
+	if selector != "" {
+		reference += ":" + selector
+	}
+	pin, found := pins[reference]
+	return pin, found
 }
 
 // isPinned reports whether v is the version pinned by the definition by, which is nil if not
 // yet stored. The digest does not cover a runbook's own pins and host, so its version number
 // must not have been reused.
 func isPinned(typ string, v *fleet.DefinitionVersion, pin fleet.DocumentPin, by *fleet.DefinitionVersion) bool {
-	return v.Content.String() == pin.SHA256 && (typ != fleet.RunbookType || by == nil || v.Stamp < by.Stamp+int64(entry.KeptRemoval))
+	if v.Content.String() != pin.SHA256 {
+		return false
+	}
+	if typ != fleet.RunbookType || by == nil {
+		return true
+	}
+	return v.Stamp < by.Stamp+int64(entry.KeptRemoval)
 }
 
 // changedAfter reports whether a reference started resolving to v after the given log index.
@@ -164,22 +219,33 @@ func (r *run) changedAfter(typ, name, selector string, v *fleet.DefinitionVersio
 	if selector == fleet.DefaultLabel && d.Unpinned > index {
 		return true
 	}
-	if typ == definition.Parameter && r.Features() >= entry.GuardLevel { // find falls back to the other spelling of a removed name
-		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil && other.Newest().Removed && other.Newest().Index > index {
+
+	// find falls back to the other spelling of a removed name.
+	if typ == definition.Parameter && r.Features() >= entry.GuardLevel {
+		other := r.Definition(typ, definition.OtherSpelling(name))
+		if other != nil && other.Newest().Removed && other.Newest().Index > index {
 			return true
 		}
 	}
-	return v.Index > index || slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == selector && l.Index > index })
+
+	labelMoved := slices.ContainsFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == selector && l.Index > index })
+	return v.Index > index || labelMoved
 }
 
 // RunbookProblem reports why a run with the permissions of a version's owner would fail.
 func RunbookProblem(v state.View, name string, version *fleet.DefinitionVersion, stamp int64) error {
 	book, err := Runbook(v, version)
-	owner, gone := v.ActiveOwner(version, stamp)
-	if err = cmp.Or(err, gone); err != nil {
+	if err != nil {
 		return err
 	}
-	r := &run{View: v, book: book, source: version, owner: owner, e: fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}}
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return err
+	}
+
+	r := &run{View: v, book: book, source: version, owner: owner}
+	r.e = fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}
+
 	for _, ref := range book.References() {
 		if _, err := r.reference(ref); err != nil {
 			return err
@@ -197,7 +263,11 @@ func OwnedRunbooks(v state.View) iter.Seq2[string, *fleet.DefinitionVersion] {
 				continue
 			}
 			book, err := Runbook(v, version)
-			if (raftfsm.Delegates(v, d.Name, version.N) || err == nil && len(book.Triggers) > 0) && !yield(d.Name, version) {
+			triggered := err == nil && len(book.Triggers) > 0
+			if !triggered && !raftfsm.Delegates(v, d.Name, version.N) {
+				continue
+			}
+			if !yield(d.Name, version) {
 				return
 			}
 		}

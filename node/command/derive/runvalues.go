@@ -67,20 +67,28 @@ func (r *run) set(values map[string]runbook.Value) error {
 			all = append(all, v)
 		}
 	}
+
 	size := 0
 	for _, v := range all {
 		size += len(v.Name) + len(v.JSON)
 	}
 	if size > runbook.MaxValues {
-		return fleet.Errorf(fleet.TooLarge, "the parameters, variables and outputs of the run would total %d bytes; the limit is %d", size, runbook.MaxValues)
+		return fleet.Errorf(fleet.TooLarge,
+			"the parameters, variables and outputs of the run would total %d bytes; the limit is %d", size, runbook.MaxValues)
 	}
+
 	slices.SortFunc(all, func(a, b fleet.RunValue) int { return strings.Compare(a.Name, b.Name) })
 	r.e.Run.Values = all
 	return nil
 }
 
 func (r *run) dropOutputs(s *runbook.Step) {
-	r.e.Run.Values = slices.DeleteFunc(slices.Clone(r.e.Run.Values), func(v fleet.RunValue) bool { return strings.HasPrefix(v.Name, s.Name+".") })
+	r.dropValues(func(v fleet.RunValue) bool { return strings.HasPrefix(v.Name, s.Name+".") })
+}
+
+// dropValues removes the matching values from a copy of the list, which the stored execution shares.
+func (r *run) dropValues(matches func(fleet.RunValue) bool) {
+	r.e.Run.Values = slices.DeleteFunc(slices.Clone(r.e.Run.Values), matches)
 }
 
 // scope is the runbook.Scope of a step that starts now.
@@ -90,37 +98,60 @@ func (r *run) lookUp(name string, at int64) (runbook.Value, error) {
 	if v, found := r.value(name); found {
 		return v, nil
 	}
-	now := time.Unix(0, at).UTC()
-	if text, found := map[string]string{
-		"global:DATE": now.Format("2006-01-02"), "global:DATE_TIME": now.Format("2006-01-02_15.04.05"),
-		"global:REGION": ssm.Region, "global:ACCOUNT_ID": ssm.Account, "global:AWS_PARTITION": "aws", "automation:EXECUTION_ID": r.e.ID,
-	}[name]; found {
+	if text, found := r.systemVariable(name, time.Unix(0, at).UTC()); found {
 		return runbook.Value{Data: text}, nil
 	}
 	if reference, stored := strings.CutPrefix(name, "ssm:"); stored {
 		return r.storedValue(reference)
 	}
+
 	step, _, _ := strings.Cut(name, ".")
-	if last := r.lastStep(step); last != nil && last.Counts.Succeeded+last.Counts.Failed+last.Counts.Offline+last.Counts.NotStarted > 1 {
-		return runbook.Value{}, fleet.Errorf(fleet.NotFound, "it has no value, because step %s had several targets", step)
+	if last := r.lastStep(step); last != nil {
+		n := last.Counts
+		if n.Succeeded+n.Failed+n.Offline+n.NotStarted > 1 {
+			return runbook.Value{}, fleet.Errorf(fleet.NotFound, "it has no value, because step %s had several targets", step)
+		}
 	}
 	return runbook.Value{}, fleet.Errorf(fleet.NotFound, "it has no value, because step %s has not run or did not produce it", step)
 }
 
+// systemVariable returns the value of one of SSM's Automation system variables.
+func (r *run) systemVariable(name string, now time.Time) (text string, found bool) {
+	switch name {
+	case "global:DATE":
+		return now.Format("2006-01-02"), true
+	case "global:DATE_TIME":
+		return now.Format("2006-01-02_15.04.05"), true
+	case "global:REGION":
+		return ssm.Region, true
+	case "global:ACCOUNT_ID":
+		return ssm.Account, true
+	case "global:AWS_PARTITION":
+		return "aws", true
+	case "automation:EXECUTION_ID":
+		return r.e.ID, true
+	}
+	return "", false
+}
+
 func (r *run) storedValue(reference string) (runbook.Value, error) {
-	if r.unapproved != nil && r.e.Approved == nil { // the requester sees the value before approval, so check their own permissions
+	// The requester sees the value before approval, so check their own permissions.
+	if r.unapproved != nil && r.e.Approved == nil {
 		name, _ := fleet.CutSelector(reference)
 		if err := policy.Of(r.unapproved).Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
 			return runbook.Value{}, err
 		}
 	}
+
 	v, err := r.find(definition.Parameter, reference)
 	if err != nil {
 		return runbook.Value{}, err
 	}
+
 	switch v.Attributes[definition.ParameterType] {
 	case definition.TypeSecureString:
-		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "a runbook cannot read the secret %s", v.Name).WithHint("refer to it in a document that a step runs")
+		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "a runbook cannot read the secret %s", v.Name).
+			WithHint("refer to it in a document that a step runs")
 	case string(document.StringList):
 		return valueOf(strings.Split(string(v.Bytes()), ","), fleet.FromFleet), nil
 	}

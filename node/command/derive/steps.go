@@ -13,21 +13,37 @@ import (
 
 // advance records the steps that have ended, and sends the next command or ends the execution.
 func (r *run) advance() {
-	stopped, cutOff := r.StoppedBy(r.e.ID), r.in.Time >= r.e.StartBy
-	r.e.Halted = r.e.Halted || stopped != "" || r.broken != nil
+	stopped := r.StoppedBy(r.e.ID)
+	cutOff := r.in.Time >= r.e.StartBy
+	if stopped != "" || r.broken != nil {
+		r.e.Halted = true
+	}
 	r.settle(false)
-	for task := r.nextTask(); task != nil && !r.e.Halted && !cutOff && r.command == nil; task = r.nextTask() {
+
+	// A record carries at most one command. Tasks that send none can share it.
+	for !r.e.Halted && !cutOff && r.command == nil {
+		task := r.nextTask()
+		if task == nil {
+			break
+		}
 		r.start(task)
 	}
+
 	running := false
 	for i := range r.e.Steps {
-		if step := &r.e.Steps[i]; !step.Status.Final() {
-			running = true
-			step.Cancelled = step.Cancelled || cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask
+		step := &r.e.Steps[i]
+		if step.Status.Final() {
+			continue
+		}
+		running = true
+		if cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask {
+			step.Cancelled = true
 		}
 	}
+
 	switch {
 	case running:
+		// Even a halted execution waits for the steps that it has started.
 	case stopped != "":
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
 	case r.window == nil:
@@ -35,7 +51,7 @@ func (r *run) advance() {
 	case r.e.Halted && r.association != nil:
 		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
 	case r.e.Halted && !r.complete():
-		r.finish(fleet.ExecutionFailed, cmp.Or(r.broken, error(fleet.Errorf(fleet.Denied, "its owner lost their permissions during the run"))).Error())
+		r.finish(fleet.ExecutionFailed, r.haltReason())
 	default:
 		r.finish("", "")
 		if r.association != nil {
@@ -49,7 +65,8 @@ func (r *run) tasks() []fleet.WindowTask {
 	if r.window == nil {
 		return nil
 	}
-	return slices.SortedStableFunc(slices.Values(r.window.Tasks), func(a, b fleet.WindowTask) int { return cmp.Compare(a.Priority, b.Priority) })
+	byPriority := func(a, b fleet.WindowTask) int { return cmp.Compare(a.Priority, b.Priority) }
+	return slices.SortedStableFunc(slices.Values(r.window.Tasks), byPriority)
 }
 
 // task returns a task by name; it is empty if the window is gone.
@@ -75,7 +92,12 @@ func (r *run) lastStep(task string) *fleet.ExecutionStep {
 // waits reports whether a task has a step left to start.
 func (r *run) waits(task string) bool {
 	last := r.lastStep(task)
-	return last == nil || last.Canaries && last.Status == fleet.ExecutionSuccess || last.More && last.Status.Final()
+	if last == nil {
+		return true
+	}
+	canariesPassed := last.Canaries && last.Status == fleet.ExecutionSuccess
+	roundEnded := last.More && last.Status.Final()
+	return canariesPassed || roundEnded
 }
 
 // blockedBy returns the earlier task that blocks task because it is running or did not
@@ -83,7 +105,13 @@ func (r *run) waits(task string) bool {
 func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		last := r.lastStep(t.Name)
-		if t.Priority < task.Priority && last != nil && (!last.Status.Final() || t.StopOnFailure && !r.passed(last)) {
+		if t.Priority >= task.Priority || last == nil {
+			continue
+		}
+		if !last.Status.Final() {
+			return &t
+		}
+		if t.StopOnFailure && !r.passed(last) {
 			return &t
 		}
 	}
@@ -93,7 +121,9 @@ func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 // passed reports whether the task that ended with a step succeeded on all hosts that were
 // online, and on at least one.
 func (r *run) passed(last *fleet.ExecutionStep) bool {
-	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Task == last.Task && s.Counts.Succeeded > 0 })
+	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool {
+		return s.Task == last.Task && s.Counts.Succeeded > 0
+	})
 	status := cmp.Or(r.tally(last.Task).status, last.Status)
 	return ran && (status == fleet.ExecutionSuccess || status == fleet.ExecutionIncomplete)
 }
@@ -122,16 +152,22 @@ var (
 
 func (r *run) settleRunbookTask(i int, all bool) {
 	over, err := r.settleChildren(i, all)
-	switch step := &r.e.Steps[i]; {
-	case !over:
+	if !over {
+		return
+	}
+
+	step := &r.e.Steps[i]
+	switch {
 	case err == nil:
 		step.Status = fleet.ExecutionSuccess
 	case r.StoppedBy(r.e.ID) != "":
 		step.Status = fleet.ExecutionCancelled
 	case r.in.Time >= r.e.StartBy && (step.Cancelled || step.Counts.Failed == 0):
-		step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before all runs had finished or started"
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before all runs had finished or started"
 	default:
-		step.Status, step.Reason = fleet.ExecutionFailed, short(err.Error())
+		step.Status = fleet.ExecutionFailed
+		step.Reason = short(err.Error())
 	}
 }
 
@@ -140,53 +176,81 @@ func (r *run) settleRunbookTask(i int, all bool) {
 func (r *run) settle(all bool) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
-		if step.Children != nil && !step.Status.Final() {
+		if step.Status.Final() {
+			continue
+		}
+		if step.Children != nil {
 			r.settleRunbookTask(i, all)
 			continue
 		}
+
 		c := r.Command(step.Command)
-		if step.Status.Final() || c != nil && c.Open() && !all {
+		running := c != nil && c.Open()
+		if running && !all {
 			continue
 		}
-		if c == nil || c.Open() || c.History != nil { // the command can be archived only in a forged snapshot
-			step.Status, step.Reason = fleet.ExecutionFailed, "its result is unknown"
+		if c == nil || running || c.History != nil { // the command can be archived only in a forged snapshot
+			step.Status = fleet.ExecutionFailed
+			step.Reason = "its result is unknown"
 			continue
 		}
-		hosts := outcomes{}
-		forged, doubtful := r.verify(hosts, i, c)
-		broke := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool { return outcomeOf(&row) == failed && row.State != fleet.Cancelled })
-		step.Counts = hosts.sum().Counts
-		switch n, cancelled := step.Counts, c.Count(fleet.Cancelled); {
-		case forged > 0:
-			step.Status, step.Reason = fleet.ExecutionFailed, errForged.Error()
-		case doubtful > 0:
-			step.Status, step.Reason = fleet.ExecutionFailed, errDoubtful.Error()
-		case broke:
-			step.Status = fleet.ExecutionFailed
-			if c.Count(fleet.Terminated) > 0 {
-				step.Reason = r.tally(step.Task).exceeded()
-			}
-		case cancelled > 0 && !step.Cancelled:
-			step.Status = fleet.ExecutionCancelled
-		case cancelled+n.NotStarted > 0:
-			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before all hosts had finished or started"
-		case n.Offline > 0 && step.Canaries:
-			step.Status = fleet.ExecutionFailed
-		case n.Offline+step.Withheld > 0:
-			step.Status = fleet.ExecutionIncomplete
-		default:
-			step.Status = fleet.ExecutionSuccess
+		r.settleCommand(i, c)
+	}
+}
+
+// settleCommand records the result of step i, whose command c has ended.
+func (r *run) settleCommand(i int, c *fleet.Command) {
+	step := &r.e.Steps[i]
+	hosts := outcomes{}
+	forged, doubtful := r.verify(hosts, i, c)
+	n := hosts.sum().Counts
+	step.Counts = n
+
+	cancelled := c.Count(fleet.Cancelled)
+	anyFailed := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool {
+		return outcomeOf(&row) == failed && row.State != fleet.Cancelled
+	})
+
+	switch {
+	case forged > 0:
+		step.Status = fleet.ExecutionFailed
+		step.Reason = errForged.Error()
+	case doubtful > 0:
+		step.Status = fleet.ExecutionFailed
+		step.Reason = errDoubtful.Error()
+	case anyFailed:
+		step.Status = fleet.ExecutionFailed
+		if c.Count(fleet.Terminated) > 0 {
+			step.Reason = r.tally(step.Task).exceeded()
 		}
-		step.Counts.NotStarted += step.Withheld
-		r.qualify(step)
-		if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
-			step.Reason = "a canary did not succeed, so the other hosts were not started"
-		}
+	case cancelled > 0 && !step.Cancelled: // the cutoff was not the cause
+		step.Status = fleet.ExecutionCancelled
+	case cancelled+n.NotStarted > 0:
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before all hosts had finished or started"
+	case n.Offline > 0 && step.Canaries:
+		step.Status = fleet.ExecutionFailed
+	case n.Offline+step.Withheld > 0:
+		step.Status = fleet.ExecutionIncomplete
+	default:
+		step.Status = fleet.ExecutionSuccess
+	}
+
+	step.Counts.NotStarted += step.Withheld
+	r.qualify(step)
+	if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
+		step.Reason = "a canary did not succeed, so the other hosts were not started"
 	}
 }
 
 // severity orders step statuses from best to worst. An execution gets the worst status of its steps.
-var severity = []fleet.ExecutionStatus{fleet.ExecutionSuccess, fleet.ExecutionIncomplete, fleet.ExecutionCutOff, fleet.ExecutionCancelled, fleet.ExecutionFailed}
+var severity = []fleet.ExecutionStatus{
+	fleet.ExecutionSuccess,
+	fleet.ExecutionIncomplete,
+	fleet.ExecutionCutOff,
+	fleet.ExecutionCancelled,
+	fleet.ExecutionFailed,
+}
 
 // finish ends an execution. If status is empty, the worst step status is used.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
@@ -202,51 +266,84 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 			hosts[id] = failed
 		}
 	}
+
 	for _, task := range r.tasks() {
-		if last := r.lastStep(task.Name); last == nil || last.Canaries || last.More || last.Command == "" && last.Children == nil || last.Withheld > 0 {
-			for _, n := range r.remaining(&task, partialPermission(&task)) {
-				hosts.set(n.ID, notStarted)
-			}
+		r.markNotStarted(hosts, &task)
+		if r.waits(task.Name) {
+			r.e.Steps = append(r.e.Steps, r.unstartedStep(&task))
 		}
-		if last := r.lastStep(task.Name); last != nil && last.Children != nil && last.Counts.NotStarted > 0 {
-			for _, n := range r.remaining(&task, anyCommand) {
-				if _, ran := hosts[n.ID]; !ran {
-					hosts.set(n.ID, notStarted)
-				}
-			}
-		}
-		if !r.waits(task.Name) {
-			continue
-		}
-		step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionCancelled}
-		if earlier := r.tally(task.Name).rounds; earlier > 0 {
-			step.Round = earlier + 1
-		}
-		switch blocker := r.blockedBy(&task); {
-		case r.e.Halted:
-		case blocker != nil && r.lastStep(blocker.Name).Status != fleet.ExecutionCutOff:
-			step.Status, step.Reason = fleet.ExecutionSkipped, "task "+blocker.Name+" did not succeed"
-		default:
-			step.Status, step.Reason = fleet.ExecutionCutOff, "the cutoff passed before it could start"
-		}
-		r.e.Steps = append(r.e.Steps, step)
 	}
+
 	if status == "" {
 		worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
 			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
 		})
-		status, reason = worst.Status, r.explain(worst.Status)
+		status = worst.Status
+		reason = r.explain(status)
 	}
+
 	r.e.Hosts = hosts.sum()
 	r.decline(r.withLeftOut(status, reason))
+}
+
+// markNotStarted adds the hosts that a task selects, but that none of its steps included.
+func (r *run) markNotStarted(hosts outcomes, task *fleet.WindowTask) {
+	last := r.lastStep(task.Name)
+	if last == nil || leavesHosts(last) {
+		for _, n := range r.remaining(task, partialPermission(task)) {
+			hosts.set(n.ID, notStarted)
+		}
+	}
+
+	// r.remaining includes the targets of child runs that did start, which already have an outcome.
+	if last != nil && last.Children != nil && last.Counts.NotStarted > 0 {
+		for _, n := range r.remaining(task, anyCommand) {
+			if _, ran := hosts[n.ID]; !ran {
+				hosts.set(n.ID, notStarted)
+			}
+		}
+	}
+}
+
+// leavesHosts reports whether some hosts of a task may be left after its step.
+func leavesHosts(step *fleet.ExecutionStep) bool {
+	startedNothing := step.Command == "" && step.Children == nil
+	return startedNothing || step.Canaries || step.More || step.Withheld > 0
+}
+
+// unstartedStep returns the step that records why a task did not start or continue.
+func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
+	step := fleet.ExecutionStep{Task: task.Name}
+	if earlier := r.tally(task.Name).rounds; earlier > 0 {
+		step.Round = earlier + 1
+	}
+
+	blocker := r.blockedBy(task)
+	switch {
+	case r.e.Halted:
+		step.Status = fleet.ExecutionCancelled
+	case blocker != nil && r.lastStep(blocker.Name).Status != fleet.ExecutionCutOff:
+		step.Status = fleet.ExecutionSkipped
+		step.Reason = "task " + blocker.Name + " did not succeed"
+	default:
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before it could start"
+	}
+	return step
 }
 
 // explain returns the reason of the first step with a status, and names the other tasks that failed.
 func (r *run) explain(status fleet.ExecutionStatus) string {
 	var parts []string
 	for _, step := range r.e.Steps {
+		if step.Status != status {
+			continue
+		}
+		if step.More && step.Reason == "" && r.tally(step.Task).reason != "" {
+			continue // another round of the task has the reason
+		}
+
 		switch {
-		case step.Status != status, step.More && step.Reason == "" && r.tally(step.Task).reason != "":
 		case r.association != nil:
 			return step.Reason
 		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):

@@ -44,56 +44,83 @@ func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
 // cannot start a run later.
 func (r *run) triggered() (due bool, err error) {
 	t := r.in.Trigger
-	version, id := raftfsm.DefaultRunbook(r.View, t.Runbook), fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)
+	version := raftfsm.DefaultRunbook(r.View, t.Runbook)
+	id := fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)
 	if version == nil || r.Paused(fleet.RunbookType, t.Runbook) || r.Execution(id) != nil {
 		return false, nil
 	}
+
 	book, err := Runbook(r.View, version)
 	if err != nil || t.Number < 1 || t.Number > len(book.Triggers) {
 		return false, err
 	}
-	others, limit := r.ExecutionsOf(fleet.RunbookType, t.Runbook), book.Triggers[t.Number-1].PerHour
-	hourBefore, started, reported := t.Stamp+r.in.Time-r.in.Stamp-int64(time.Hour), 0, false
-	for _, e := range others {
-		switch {
-		case e.Run == nil || e.Run.Trigger != t.Number || e.Due <= hourBefore:
-		case e.Status == fleet.ExecutionSkipped:
-			reported = true
-		default:
-			started++
-		}
-	}
+
+	// Of the events over the limit, only the first in an hour gets a record.
+	others := r.ExecutionsOf(fleet.RunbookType, t.Runbook)
+	limit := book.Triggers[t.Number-1].PerHour
+	eventTime := t.Stamp + r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
+	started, reported := countTriggered(others, t.Number, eventTime-int64(time.Hour))
 	if started >= limit && reported {
 		return false, nil
 	}
+
 	r.e = fleet.Execution{ID: id, Type: fleet.RunbookType, Name: t.Runbook, Due: r.in.Time}
 	r.use(version)
 	r.e.Run = &fleet.Run{Requester: raftfsm.Requester(r.View, &r.e), Delegated: true, Event: t.Event, Trigger: t.Number}
-	problem := cmp.Or(t.Problem, r.setInputs(t.Parameters))
-	covering := slices.DeleteFunc(others, func(e *state.Execution) bool { return problem != nil || !r.covers(e) })
-	switch i := slices.IndexFunc(covering, func(e *state.Execution) bool { return !t.Queues || e.Started >= t.Stamp+r.in.Time-r.in.Stamp }); {
-	case i >= 0:
-		r.coveredBy = covering[i].ID
-		return false, nil
-	case slices.ContainsFunc(covering, (*state.Execution).Open):
+	inputErr := r.setInputs(t.Parameters) // also loads the run
+	problem := cmp.Or(t.Problem, inputErr)
+
+	queued := false
+	for _, other := range others {
+		if problem != nil || !r.covers(other) {
+			continue
+		}
+		if !t.Queues || other.Started >= eventTime {
+			r.coveredBy = other.ID
+			return false, nil
+		}
+		queued = queued || other.Open()
+	}
+
+	switch {
+	case queued:
 		return false, ErrQueued
 	case started >= limit:
 		r.e.Run.Values = nil
-		r.decline(fleet.ExecutionSkipped, fmt.Sprintf("trigger %d reached its limit (perHour: %d); it skips further events without a record", t.Number, limit))
+		reason := fmt.Sprintf("trigger %d reached its limit (perHour: %d); it skips further events without a record", t.Number, limit)
+		r.decline(fleet.ExecutionSkipped, reason)
 	default:
 		r.beginRun(problem)
 	}
 	return true, nil
 }
 
+// countTriggered returns how many runs a trigger started after since, and whether it skipped any.
+func countTriggered(runs []*state.Execution, trigger int, since int64) (started int, skipped bool) {
+	for _, e := range runs {
+		if e.Run == nil || e.Run.Trigger != trigger || e.Due <= since {
+			continue
+		}
+		if e.Status == fleet.ExecutionSkipped {
+			skipped = true
+		} else {
+			started++
+		}
+	}
+	return started, skipped
+}
+
 // covers reports whether another run has the same parameters, and had not ended before the event.
 func (r *run) covers(other *state.Execution) bool {
-	if other.Started == 0 || other.Run.Spreads || !other.Open() && other.Stamp < r.in.Trigger.Stamp {
+	endedBefore := !other.Open() && other.Stamp < r.in.Trigger.Stamp
+	if other.Started == 0 || other.Run.Spreads || endedBefore {
 		return false
 	}
+
 	for _, v := range r.e.Run.Values {
 		_, isParameter := r.book.Parameters[v.Name]
-		if isParameter && !slices.ContainsFunc(other.Run.Values, func(o fleet.RunValue) bool { return o.Name == v.Name && o.JSON == v.JSON }) {
+		same := func(o fleet.RunValue) bool { return o.Name == v.Name && o.JSON == v.JSON }
+		if isParameter && !slices.ContainsFunc(other.Run.Values, same) {
 			return false
 		}
 	}
@@ -105,7 +132,10 @@ func (r *run) covers(other *state.Execution) bool {
 func RateLimited(v state.View, name string, now int64) (newest *state.Execution) {
 	for _, e := range v.ExecutionsOf(fleet.RunbookType, name) {
 		limited := e.Status == fleet.ExecutionSkipped && e.Run != nil && e.Run.Trigger != 0
-		if limited && e.Due > now-int64(time.Hour) && (newest == nil || e.Created > newest.Created) {
+		if !limited || e.Due <= now-int64(time.Hour) {
+			continue
+		}
+		if newest == nil || e.Created > newest.Created {
 			newest = e
 		}
 	}
@@ -125,10 +155,13 @@ const (
 
 // EvidenceOf verifies or classifies a final row.
 func EvidenceOf(v state.View, c *fleet.Command, row *fleet.Invocation) Evidence {
-	switch outcome := outcomeOf(row); {
+	outcome := outcomeOf(row)
+	stoppedAnswering := row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
+
+	switch {
 	case signedByHost(v, c, row):
 		return Signed
-	case row.Code == -1 && (outcome == offline || row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)):
+	case row.Code == -1 && (outcome == offline || stoppedAnswering):
 		return Unreachable
 	case outcome == notStarted:
 		return NeverStarted
