@@ -47,8 +47,10 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 		r.cfg.Logger.Warn("cancel refused", "err", err)
 		return refusal(err.Error()), nil
 	}
+
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
+
 	k := journal.Key{Command: signed.Command, Attempt: signed.Attempt}
 	e, ok := r.cfg.Journal.Lookup(k)
 	switch {
@@ -57,6 +59,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 	case endedSession(&e):
 		r.killLeftovers(ctx, &e, true)
 	case e.Finished == nil && e.Cancel == nil:
+		// Journal the cancellation before acting on it, so that a crash cannot undo it.
 		if err := r.cfg.Journal.Cancel(k, c.Cancel); err != nil {
 			if e, ok := r.cfg.Journal.Lookup(k); !ok || e.Finished == nil {
 				return r.notWritten(err)
@@ -65,6 +68,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 		}
 		r.cfg.Logger.Info("command cancelled", "command", k.Command)
 	}
+
 	if !r.stop(k) {
 		r.finishWaiting(ctx, k, cancelledOutcome(""))
 	}
@@ -114,6 +118,7 @@ func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answ
 	if rule.state != Refused {
 		return Answer{State: rule.state, Reason: cut(rule.reason, maxReason)}, nil
 	}
+
 	k := journal.Key{Command: s.Command, Attempt: s.Attempt}
 	at := r.cfg.Now()
 	result := r.sign(k, c.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, at)
@@ -121,6 +126,7 @@ func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answ
 	if rule.forget {
 		return Answer{State: Refused, Result: result, Reason: cut(rule.reason, maxReason)}, nil
 	}
+
 	accepted := journal.Accepted{Index: c.Index, Created: s.Created, Expires: s.Expires, At: at.UnixNano(), By: by}
 	if err := r.cfg.Journal.Refuse(k, accepted, journal.Finished{Result: result, At: at.UnixNano()}); err != nil {
 		return r.notWritten(err)
@@ -140,6 +146,7 @@ func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error
 	if rule, settled := judgeAdmission(known, admits); settled {
 		return rule
 	}
+
 	switch {
 	case now.Before(time.Unix(0, s.Created).Add(-Skew)):
 		reason := fmt.Sprintf("the command's creation time %s is in the future (now %s)", stamp(s.Created), stamp(now.UnixNano()))
@@ -148,7 +155,8 @@ func judgeCancel(s *ticket.SignedCancel, now time.Time, known bool, admits error
 		// The command has expired and would be refused anyway, so no tombstone is needed.
 		return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery", forget: true}
 	case tombstones >= maxTombstones:
-		return ruling{state: NotReady, reason: fmt.Sprintf("this host has reached its limit of %d undelivered commands cancelled by this voter", tombstones)}
+		reason := fmt.Sprintf("this host has reached its limit of %d undelivered commands cancelled by this voter", tombstones)
+		return ruling{state: NotReady, reason: reason}
 	}
 	return ruling{state: Refused, result: fleet.Cancelled, reason: "cancelled before delivery"}
 }

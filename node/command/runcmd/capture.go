@@ -37,8 +37,10 @@ func newCapture(blobs *blob.Store, limit int64) *capture {
 func (c *capture) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.writeLocked(b)
-	if c.seen += int64(len(b)); c.seen > c.limit {
+	c.seen += int64(len(b))
+	if c.seen > c.limit {
 		_, _ = c.tail.Write(b) // it never fails
 	}
 	return len(b), nil
@@ -70,11 +72,15 @@ func (c *capture) writeLocked(b []byte) {
 func (c *capture) spillLocked() {
 	small := c.small
 	c.small = nil
-	if c.w, c.err = c.blobs.Create(c.limit); c.err != nil {
-		c.w, c.count = nil, newCounter()
+
+	c.w, c.err = c.blobs.Create(c.limit)
+	if c.err != nil {
+		c.w = nil
+		c.count = newCounter()
 		c.count.add(small)
 		return
 	}
+
 	c.w.Pin() // until the result is acknowledged
 	_, _ = c.w.Write(small)
 }
@@ -85,9 +91,12 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer func() { c.done = &s }()
-	if c.w == nil && c.count == nil && len(c.small) > inline {
+
+	inMemory := c.w == nil && c.count == nil
+	if inMemory && len(c.small) > inline {
 		c.spillLocked()
 	}
+
 	switch {
 	case c.count != nil:
 		s = StreamDetail{Total: c.count.total, Digest: c.count.sum()}
@@ -99,11 +108,14 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 		n := uint64(len(c.small))
 		s = StreamDetail{Total: n, Digest: fleet.Sum(c.small), Stored: n, Inline: c.small}
 	}
+
 	if c.whole.Total > s.Total {
-		s.Total, s.Digest = c.whole.Total, c.whole.Digest
+		s.Total = c.whole.Total
+		s.Digest = c.whole.Digest
 	}
 	if c.err != nil {
-		s.Stored, s.Blob = 0, fleet.Digest{}
+		s.Stored = 0
+		s.Blob = fleet.Digest{}
 		note = fmt.Sprintf("%s could not be stored: %v", name, c.err)
 	}
 	return s, note

@@ -31,15 +31,18 @@ func (r *Runner) Settled() int {
 // and of results still unacknowledged.
 func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	ended = r.Settled()
+
 	r.mu.Lock()
 	for _, stop := range r.running {
 		stop(errDeparted)
 	}
 	waiting := slices.AppendSeq(slices.Clone(r.queue), maps.Keys(r.staged))
 	r.mu.Unlock()
+
 	for _, k := range waiting {
 		r.finishWaiting(ctx, k, cancelledOutcome(""))
 	}
+
 	for {
 		r.mu.Lock()
 		// A worker may have dequeued a command in the meantime.
@@ -48,6 +51,7 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 		}
 		left = r.open + r.unreported
 		r.mu.Unlock()
+
 		if left == 0 || !sleep.For(ctx, departPoll) {
 			return ended, left
 		}

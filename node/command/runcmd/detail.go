@@ -24,6 +24,7 @@ const (
 	// reason, four digests, numbers and keys.
 	stepOverhead = 768
 
+	maxName       = 64 // of a step or plugin
 	maxReason     = 256
 	detailVersion = 1
 )
@@ -101,6 +102,7 @@ func ParseDetail(b []byte) (*Detail, error) {
 	if len(b) > MaxDetail {
 		return nil, fleet.Errorf(fleet.TooLarge, "details: %d bytes, at most %d are allowed", len(b), MaxDetail)
 	}
+
 	var d Detail
 	if err := wire.UnmarshalStrict(b, &d); err != nil {
 		return nil, badDetail("%w", err)
@@ -111,12 +113,13 @@ func ParseDetail(b []byte) (*Detail, error) {
 	if len(d.Steps) > document.MaxSteps {
 		return nil, badDetail("%d steps, at most %d are allowed", len(d.Steps), document.MaxSteps)
 	}
+
 	for i := range d.Steps {
 		s := &d.Steps[i]
 		switch {
-		case len(s.Name) > 64 || !utf8.ValidString(s.Name), len(s.Plugin) > 64 || !utf8.ValidString(s.Plugin):
-			return nil, badDetail("step %d: step and plugin names must be valid UTF-8 of at most 64 bytes", i)
-		case len(s.Reason) > maxReason || !utf8.ValidString(s.Reason):
+		case !validText(s.Name, maxName), !validText(s.Plugin, maxName):
+			return nil, badDetail("step %d: step and plugin names must be valid UTF-8 of at most %d bytes", i, maxName)
+		case !validText(s.Reason, maxReason):
 			return nil, badDetail("step %d: reason must be valid UTF-8 of at most %d bytes", i, maxReason)
 		case !s.State.Valid() || !s.State.Final():
 			return nil, badDetail("step %d: state %d is not final", i, s.State)
@@ -125,6 +128,7 @@ func ParseDetail(b []byte) (*Detail, error) {
 		case s.Started < 0 || s.Ended < 0:
 			return nil, badDetail("step %d: negative timestamp", i)
 		}
+
 		for _, stream := range []*StreamDetail{&s.Stdout, &s.Stderr} {
 			if err := stream.check(); err != nil {
 				return nil, badDetail("step %d: %w", i, err)
@@ -133,6 +137,8 @@ func ParseDetail(b []byte) (*Detail, error) {
 	}
 	return &d, nil
 }
+
+func validText(s string, maxBytes int) bool { return len(s) <= maxBytes && utf8.ValidString(s) }
 
 func (s *StreamDetail) check() error {
 	switch {

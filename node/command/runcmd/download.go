@@ -81,35 +81,43 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	if runtime.GOOS == "windows" {
 		return failed("downloads are not supported on Windows")
 	}
-	to := in.Destination
-	spec := process.Spec{Dir: "/", Env: t.Env, Stdout: t.Stdout, Stderr: t.Stderr, Timeout: timeout, Grace: grace, Limits: scriptLimits}
-	if !filepath.IsAbs(to) || t.Step.Action == document.ActionDownloadScripts {
+	to, err := destination(t, in.Destination)
+	if err != nil {
+		return failed("%v", err)
+	}
+
+	spec := process.Spec{
+		Dir:     "/",
+		Env:     t.Env,
+		Stdout:  t.Stdout,
+		Stderr:  t.Stderr,
+		Timeout: timeout,
+		Grace:   grace,
+		Limits:  scriptLimits,
+	}
+	if !filepath.IsAbs(in.Destination) || t.Step.Action == document.ActionDownloadScripts {
 		spec.Env = append(slices.Clip(spec.Env), "FLEET_EXECUTABLE=1")
 	}
-	if !filepath.IsAbs(to) {
-		if to != "" && !filepath.IsLocal(to) {
-			return failed("destinationPath %.200q is outside the command's directory", to)
-		}
-		slash := ""
-		if to == "" || strings.HasSuffix(to, "/") {
-			slash = "/"
-		}
-		to = filepath.Join(t.DirPath, "downloads", to) + slash
-	}
-	from, name := fmt.Sprintf("download-%d", t.Number), in.Name()
+
+	// The content first goes to the command's directory. Only the script, which runs as the
+	// command's account, writes to the destination.
+	from := fmt.Sprintf("download-%d", t.Number)
+	name := in.Name()
 	script := placeScript + `place "$@"`
 	if in.Git != nil {
-		script, spec.Env = placeScript+gitScript, append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
+		script = placeScript + gitScript
+		spec.Env = append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
 	} else {
 		fetching, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		defer rmtree.In(t.Dir, from) //nolint:errcheck // removed with the command's directory anyway
-		var err error
+
 		if in.Type == "S3" {
 			name, err = fetchS3(fetching, t, in, from)
 		} else {
 			err = fetchSource(fetching, t, in, from)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return StoppedOutcome(ctx, -1)
@@ -119,12 +127,40 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 			return failed("%s: %v", in.Type, err)
 		}
 	}
+
 	spec.Args = []string{"/bin/sh", "-c", script, "sh", filepath.Join(t.DirPath, from), to, name}
 	exit, err := t.Start(ctx, spec)
 	if err != nil {
 		return notStarted(ctx, err)
 	}
 	return shellOutcome(ctx, exit, timeout, t.Limits)
+}
+
+// destination resolves a step's destinationPath. A relative path is in the command's download directory.
+func destination(t *Task, given string) (string, error) {
+	if filepath.IsAbs(given) {
+		return given, nil
+	}
+	if given != "" && !filepath.IsLocal(given) {
+		return "", fmt.Errorf("destinationPath %.200q is outside the command's directory", given)
+	}
+
+	path := filepath.Join(t.DirPath, "downloads", given)
+	if given == "" || strings.HasSuffix(given, "/") {
+		path += "/" // Join drops the slash, by which placeScript recognizes a directory
+	}
+	return path, nil
+}
+
+// openCredentials fills in the secrets that a user name and password, or a pair of keys, refer to.
+func openCredentials(ctx context.Context, t *Task, id, secret string) (openedID, openedSecret string, err error) {
+	opened, _, err := document.OpenSecrets([]string{id, secret}, func(name string, version uint32) (string, error) {
+		return t.secret(ctx, name, version)
+	})
+	if err != nil {
+		return "", "", err
+	}
+	return opened[0], opened[1], nil
 }
 
 // fetchSource downloads a step's source to a file in the command's directory.
@@ -134,6 +170,7 @@ func fetchSource(ctx context.Context, t *Task, in document.Source, name string) 
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	switch {
 	case in.Carried():
 		content, err := t.Carried(document.Documents, in.Info["name"])
@@ -142,19 +179,23 @@ func fetchSource(ctx context.Context, t *Task, in document.Source, name string) 
 		}
 		return err
 	case in.Type == "HTTP":
-		login, _, err := document.OpenSecrets([]string{in.Info["username"], in.Info["password"]}, func(name string, version uint32) (string, error) {
-			return t.secret(ctx, name, version)
-		})
+		user, password, err := openCredentials(ctx, t, in.Info["username"], in.Info["password"])
 		if err != nil {
 			return err
 		}
-		return outbound.Fetch(ctx, outbound.Request{
-			URL: in.Info["url"], User: login[0], Password: login[1], SHA256: in.Info["sha256"],
+		request := outbound.Request{
+			URL:      in.Info["url"],
+			User:     user,
+			Password: password,
+			SHA256:   in.Info["sha256"],
 			Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
-		}, &spaceCheckWriter{f, t.Space, 0})
+		}
+		return outbound.Fetch(ctx, request, &spaceCheckWriter{to: f, space: t.Space})
 	}
 	return fmt.Errorf("unsupported sourceType %s", in.Type)
 }
+
+const spaceCheckEvery = 8 << 20 // bytes
 
 // spaceCheckWriter is a writer that fails when the disk is nearly full.
 type spaceCheckWriter struct {
@@ -164,7 +205,8 @@ type spaceCheckWriter struct {
 }
 
 func (w *spaceCheckWriter) Write(b []byte) (int, error) {
-	if w.since += len(b); w.since > 8<<20 && w.space != nil {
+	w.since += len(b)
+	if w.since > spaceCheckEvery && w.space != nil {
 		if err := w.space(); err != nil {
 			return 0, err
 		}

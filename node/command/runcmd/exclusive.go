@@ -31,16 +31,19 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 	left := make(chan struct{}, 1)
 	r.exclusiveWake = left
 	r.mu.Unlock()
+
 	release = func() {
 		r.mu.Lock()
 		r.exclusiveWake = nil
 		if r.attendedBlocked {
-			r.attendedBlocked, r.dismissed = false, make(chan struct{})
+			r.attendedBlocked = false
+			r.dismissed = make(chan struct{}) // the old channel is closed
 		}
 		r.mu.Unlock()
 		// Wake the workers that found the queue blocked.
 		signal(r.wake)
 	}
+
 	for {
 		r.mu.Lock()
 		others := len(r.running) - 1 - r.yieldingLocked() // an installation that waits for the caller would never end
@@ -49,6 +52,7 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 			close(r.dismissed)
 		}
 		r.mu.Unlock()
+
 		if others == 0 {
 			return release, nil
 		}

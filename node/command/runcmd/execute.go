@@ -35,6 +35,7 @@ const retryDelay = 500 * time.Millisecond
 func (r *Runner) work(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	var workers atomic.Int32
 	for ctx.Err() == nil {
 		if workers.Load() < maxParallelLimit+maxAttended {
@@ -49,6 +50,7 @@ func (r *Runner) work(ctx context.Context) {
 				continue
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
@@ -61,12 +63,14 @@ func (r *Runner) work(ctx context.Context) {
 func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	i := r.nextLocked()
 	if i < 0 {
 		return journal.Key{}, nil, false
 	}
 	k := r.queue[i]
 	r.queue = slices.Delete(r.queue, i, i+1)
+
 	ctx, stop := context.WithCancelCause(ctx)
 	r.running[k] = stop
 	return k, ctx, true
@@ -93,30 +97,20 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	if by := r.startBy(k); by != 0 {
 		e.StartBy = by
 	}
-	t, j, err := r.loadJob(&e)
-	leftover, spared := "", e.Starts > 0 && e.Cancel == nil
-	if e.Starts > 0 {
-		if err == nil && e.Cancel == nil {
-			if r.hasOnlyYielded(k) {
-				r.run(ctx, running, &e, j, nil)
-				return
-			}
-			past, ok := r.loadProgress(k)
-			if ok && past.Again != nil {
-				var ended bool
-				if ok, ended = r.resume(running, k, past, t.Expires); ended {
-					return
-				}
-			}
-			if ok {
-				r.cfg.Logger.Info("resuming command started by the previous agent process", "command", k.Command, "steps", len(past.Steps))
-				r.run(ctx, running, &e, j, past)
-				return
-			}
+
+	j, err := r.loadJob(&e)
+	if err == nil && e.Starts > 0 && e.Cancel == nil {
+		if handled := r.continueStarted(ctx, running, &e, j); handled {
+			return
 		}
+	}
+
+	leftover := "" // why an earlier start did not finish
+	if e.Starts > 0 {
 		leftover = r.killLeftovers(ctx, &e, e.Cancel != nil)
 		r.removeDirs(k)
 	}
+
 	if err != nil {
 		// The command parsed when it was accepted, but this release may parse it differently.
 		o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: err.Error()}
@@ -129,44 +123,85 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		r.finish(ctx, &e, o, nil)
 		return
 	}
+	r.startOrFinish(ctx, running, &e, j, leftover)
+}
+
+// continueStarted continues a command that an earlier agent started. It returns false if that is
+// impossible, and the caller must treat the command as interrupted.
+func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry, j *job) (handled bool) {
+	if r.hasOnlyYielded(e.Key) {
+		r.run(ctx, running, e, j, nil)
+		return true
+	}
+
+	past, ok := r.loadProgress(e.Key)
+	if !ok {
+		return false
+	}
+	if past.Again != nil { // a step requested a reboot
+		resumable, ended := r.resume(running, e.Key, past, j.ticket.Expires)
+		if ended {
+			return true
+		}
+		if !resumable {
+			return false
+		}
+	}
+
+	r.cfg.Logger.Info("resuming command started by the previous agent process", "command", e.Command, "steps", len(past.Steps))
+	r.run(ctx, running, e, j, past)
+	return true
+}
+
+// startOrFinish runs a command from its first step as soon as it may start, or records why it never
+// will. leftover describes how an earlier start ended, if there was one.
+func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j *job, leftover string) {
+	// Without a cancellation, execute has killed only the interrupted step.
+	spared := e.Starts > 0 && e.Cancel == nil
+
 	for {
 		now, known := r.cfg.Clock.FleetTime()
-		next := steer(&e, t, j.doc.Idempotent, now, known)
-		if next == courseInterrupt && r.completes(&e, t, j, now) {
+		next := steer(e, j.ticket, j.doc.Idempotent, now, known)
+		if next == courseInterrupt && r.completes(e, j.ticket, j, now) {
 			next = courseRun
 		}
+
 		switch next {
 		case courseCancelled:
 			if spared {
-				leftover = r.killLeftovers(ctx, &e, true)
+				leftover = r.killLeftovers(ctx, e, true)
 			}
-			r.finish(ctx, &e, cancelledOutcome(leftover), nil)
+			r.finish(ctx, e, cancelledOutcome(leftover), nil)
 			return
 		case courseLate:
-			r.finish(ctx, &e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: tooLate(latestStart(&e, t), now)}, nil)
+			reason := tooLate(latestStart(e, j.ticket), now)
+			r.finish(ctx, e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: reason}, nil)
 			return
 		case courseInterrupt:
-			r.finish(ctx, &e, Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}, nil)
+			r.finish(ctx, e, Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}, nil)
 			return
 		case courseRun:
+			// The start must be durable before anything runs, or a crash could run the command twice.
 			started := r.cfg.Now()
-			err := r.cfg.Journal.Start(k, started.UnixNano(), e.StartBy)
+			err := r.cfg.Journal.Start(e.Key, started.UnixNano(), e.StartBy)
 			if err == nil {
 				e.Started = started.UnixNano()
-				r.begun(k)
-				r.run(ctx, running, &e, j, nil)
+				r.begun(e.Key)
+				r.run(ctx, running, e, j, nil)
 				return
 			}
 			if r.fatal(err) {
 				return
 			}
-			r.cfg.Logger.Warn("failed to start command", "command", k.Command, "err", err)
+			r.cfg.Logger.Warn("failed to start command", "command", e.Command, "err", err)
 		}
+
 		// A cancellation also ends the wait.
-		paused := sleep.For(running, retryDelay)
-		if e.Cancel = r.cancelOf(k); !paused && e.Cancel == nil {
+		stopped := !sleep.For(running, retryDelay)
+		e.Cancel = r.cancelOf(e.Key)
+		if stopped && e.Cancel == nil {
 			if departed(running) { // the host is leaving the fleet
-				r.finish(ctx, &e, cancelledOutcome(leftover), nil)
+				r.finish(ctx, e, cancelledOutcome(leftover), nil)
 			}
 			return
 		}
@@ -174,13 +209,12 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 }
 
 // loadJob parses an accepted command from its journal entry.
-func (r *Runner) loadJob(e *journal.Entry) (*ticket.Ticket, *job, error) {
+func (r *Runner) loadJob(e *journal.Entry) (*job, error) {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	j, err := r.prepare(e.Document, e.Parameters, t)
-	return t, j, err
+	return r.prepare(e.Document, e.Parameters, t)
 }
 
 // killLeftovers kills the remaining processes of a command interrupted by a crash, and returns
@@ -194,13 +228,17 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 	if !r.awaitTransactions(ctx, e.Command) {
 		return reason
 	}
-	kill, spawned := r.cfg.Kill, e.Spawned
+
+	kill := r.cfg.Kill
+	spawned := e.Spawned
 	if !cancelled {
 		if isSession(e) || len(spawned) == 0 {
 			return reason
 		}
-		kill, spawned = r.cfg.KillStep, spawned[len(spawned)-1:]
+		kill = r.cfg.KillStep
+		spawned = spawned[len(spawned)-1:]
 	}
+
 	killed := 0
 	for _, s := range spawned {
 		n, err := kill(ctx, process.Identity{PID: s.PID, Start: s.Start, Boot: s.Boot, Mark: s.Mark})
@@ -224,31 +262,41 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		r.removeDirs(e.Key)
 		return
 	}
+
 	steps, outcomes, left := r.runSteps(running, e, j, past)
 	if left {
 		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
 		return
 	}
+
 	whole := overall(j.steps, outcomes)
 	r.show(observer, steps, whole)
+
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
-		now, _ := r.cfg.Journal.Lookup(e.Key)
 		// The command may have ended before its processes were reattached, or been canceled during a hangup.
-		if past != nil || now.Cancel != nil && !Cancelled(running) {
-			r.killLeftovers(context.WithoutCancel(ctx), &now, now.Cancel != nil)
+		current, _ := r.cfg.Journal.Lookup(e.Key)
+		cancelled := current.Cancel != nil
+		missedCancel := cancelled && !Cancelled(running)
+		if past != nil || missedCancel {
+			r.killLeftovers(context.WithoutCancel(ctx), &current, cancelled)
 		}
 	}
+
 	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
 		// The agent was stopped at the same time. The journaled cancellation wins, as it would after a crash.
-		whole.State, whole.Reason = fleet.Cancelled, "cancelled; "+whole.Reason
+		whole.State = fleet.Cancelled
+		whole.Reason = "cancelled; " + whole.Reason
 	}
 	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
 		r.cfg.Logger.Info("command will be run again", "command", e.Command)
 		return
 	}
+
 	r.finish(ctx, e, whole, &Detail{Steps: steps})
-	if e, ok := r.cfg.Journal.Lookup(e.Key); !ok || e.Finished != nil { // an unfinished command needs its directories after an agent restart
-		r.removeDirs(e.Key)
+
+	// An unfinished command needs its directories after an agent restart.
+	if current, ok := r.cfg.Journal.Lookup(e.Key); !ok || current.Finished != nil {
+		r.removeDirs(current.Key)
 	}
 }
 
@@ -257,12 +305,14 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Detail) {
 	f := journal.Finished{At: r.cfg.Now().UnixNano()}
 	if d != nil {
-		f.Detail, f.Blobs = d.Encode(), d.Blobs()
+		f.Detail = d.Encode()
+		f.Blobs = d.Blobs()
 		if _, err := r.cfg.Blobs.Cache(f.Detail); err != nil {
 			r.cfg.Logger.Warn("failed to cache result details", "command", e.Command, "err", err)
 		}
 	}
 	f.Result = r.sign(e.Key, e.Index, o, f.Detail, e.Started, time.Unix(0, f.At))
+
 	for {
 		err := r.cfg.Journal.Finish(e.Key, f)
 		if err == nil {
@@ -276,6 +326,7 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 			return
 		}
 	}
+
 	took := time.Duration(0)
 	if e.Started != 0 {
 		took = time.Duration(f.At - e.Started)
@@ -285,113 +336,200 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 	r.finished(e.Key)
 }
 
+// sequence is the state that the steps of one run of a document share.
+type sequence struct {
+	entry    *journal.Entry
+	job      *job
+	past     *progress // nil unless the run was resumed
+	dir      *os.Root
+	dirPath  string
+	siblings Siblings
+
+	details      []StepDetail // of the finished steps
+	outcomes     []Outcome
+	inline       int         // bytes of output that may still be embedded in the details
+	beforeReboot *StepDetail // the earlier result of the next step, if it requested a reboot
+}
+
 // runSteps runs a document's steps in order and returns the results of those that it reached.
 // left reports that the command is still running and the next agent will resume it.
-func (r *Runner) runSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) (details []StepDetail, outcomes []Outcome, left bool) {
-	k := e.Key
-	var dir *os.Root
-	var path string
+func (r *Runner) runSteps(
+	ctx context.Context, e *journal.Entry, j *job, past *progress,
+) (details []StepDetail, outcomes []Outcome, left bool) {
+	seq := &sequence{entry: e, job: j, past: past, siblings: NewSiblings(j.steps), inline: inlineBudget(len(j.steps))}
+
 	var err error
 	if past == nil {
-		if left, err = r.awaitUnattended(ctx, e); left {
+		left, err = r.awaitUnattended(ctx, e)
+		if left {
 			return nil, nil, true
 		}
 	}
 	if err == nil {
-		dir, path, err = r.makeDir(k, j.account, past != nil)
+		seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, past != nil)
 	}
 	if err != nil {
 		o := failed("%v", err)
-		return []StepDetail{r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})}, []Outcome{o}, false
+		first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
+		return []StepDetail{first}, []Outcome{o}, false
 	}
-	defer dir.Close() //nolint:errcheck // a directory handle has nothing to flush
-	inline, siblings := inlineBudget(len(j.steps)), NewSiblings(j.steps)
-	var beforeReboot *StepDetail
-	restarts := 0
+	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
+
 	if past != nil {
-		beforeReboot, restarts = past.Again, past.Restarts
-		details, outcomes = past.Steps, past.outcomes()
-		for _, d := range details {
-			inline -= d.Stdout.embedded() + d.Stderr.embedded()
+		seq.beforeReboot = past.Again
+		seq.details = past.Steps
+		seq.outcomes = past.outcomes()
+		for _, d := range past.Steps {
+			seq.inline -= d.Stdout.embedded() + d.Stderr.embedded()
 		}
 	}
-	for i := len(details); i < len(j.steps); i++ {
-		s := &j.steps[i]
-		began := r.cfg.Now()
-		var stdout, stderr StreamDetail
-		var o Outcome
-		if end := before(j.steps, outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
-			o = *end
-		} else if ctx.Err() != nil {
-			if r.leaves(ctx) {
-				return nil, nil, true
-			}
-			o = StoppedOutcome(ctx, -1)
-		} else if kept, at, err := r.beginStep(k, i); err != nil {
-			o = failed("%v", err)
-		} else {
-			began = at
-			if r.attended(s) {
-				kept = ""
-			}
-			task := &Task{
-				Command: k.Command, Attempt: k.Attempt, Ticket: e.Ticket, Exclusive: r.exclusive, Dismissed: r.dismissal(), Step: s, Number: i, Account: j.account, Env: j.env, Limits: r.cfg.Limits,
-				Dir: dir, DirPath: path, Carried: j.carried, Space: r.cfg.Space, Start: r.starter(k, j, kept, r.attended(s), &left),
-				Tunnels: j.parameters[document.Tunnels], secret: r.secret, Siblings: siblings, Resumed: past != nil && hasEntries(kept),
-			}
-			r.mu.Lock()
-			task.Operator = r.known[k].operator
-			r.mu.Unlock()
-			if beforeReboot != nil {
-				began = time.Unix(0, beforeReboot.Started)
-			}
-			switch {
-			case beforeReboot != nil && past.pending(r.cfg.Boot):
-				o, stdout, stderr = after(s, Outcome{State: fleet.Failed, Code: beforeReboot.Code}), beforeReboot.Stdout, beforeReboot.Stderr
-			case j.local != nil:
-				task.Stdout, task.Stderr = j.local.Stdout, j.local.Stderr
-				if o = after(s, r.callPlugin(ctx, task)); !left { // a resumed step prints its output again
-					j.local.StepEnded()
-				}
-			default:
-				o, stdout, stderr = r.runStep(ctx, task, beforeReboot, inline)
-			}
-			if o.restart && r.cfg.Restart {
-				so := r.detail(s, o, began, stdout, stderr)
-				p := newProgress(details, outcomes)
-				p.Again, p.Restarts = &so, restarts
-				o, left = r.restart(ctx, e, j, p, o.Code)
-				if _, open := r.cfg.Plugins[s.Action].(Transactional); open && !left && o.State == fleet.Failed {
-					task.NoReboot = o.Reason
-					o, stdout, stderr = r.runStep(ctx, task, &so, inline)
-				}
-				o.exits = true // later steps depend on the reboot
-			}
-			if left {
-				return nil, nil, true
-			}
-			beforeReboot = nil
-			inline -= stdout.embedded() + stderr.embedded()
+
+	for i := len(seq.details); i < len(j.steps); i++ {
+		detail, o, left := r.nextStep(ctx, seq, i)
+		if left {
+			return nil, nil, true
 		}
-		details = append(details, r.detail(s, o, began, stdout, stderr))
-		outcomes = append(outcomes, o)
+		seq.details = append(seq.details, detail)
+		seq.outcomes = append(seq.outcomes, o)
+
 		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
 			break
 		}
-		if err := r.endStep(k, details, outcomes); err != nil {
-			r.cfg.Logger.Warn("failed to save command progress", "command", k.Command, "err", err)
+		if err := r.endStep(e.Key, seq.details, seq.outcomes); err != nil {
+			r.cfg.Logger.Warn("failed to save command progress", "command", e.Command, "err", err)
 		}
 	}
-	return details, outcomes, false
+	return seq.details, seq.outcomes, false
+}
+
+// nextStep runs step i, unless it is skipped or the command was stopped. left is as in runSteps.
+func (r *Runner) nextStep(ctx context.Context, seq *sequence, i int) (_ StepDetail, _ Outcome, left bool) {
+	s := &seq.job.steps[i]
+	reached := r.cfg.Now()
+	notRun := func(o Outcome) (StepDetail, Outcome, bool) {
+		return r.detail(s, o, reached, StreamDetail{}, StreamDetail{}), o, false
+	}
+
+	if end := before(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
+		return notRun(*end)
+	}
+	if ctx.Err() != nil {
+		if r.leaves(ctx) {
+			return StepDetail{}, Outcome{}, true
+		}
+		return notRun(StoppedOutcome(ctx, -1))
+	}
+
+	kept, began, err := r.beginStep(seq.entry.Key, i)
+	if err != nil {
+		return notRun(failed("%v", err))
+	}
+	if seq.beforeReboot != nil {
+		began = time.Unix(0, seq.beforeReboot.Started)
+	}
+	return r.performStep(ctx, seq, i, kept, began)
+}
+
+// performStep runs step i after beginStep, and reboots the host if the step requests it.
+func (r *Runner) performStep(
+	ctx context.Context, seq *sequence, i int, kept string, began time.Time,
+) (_ StepDetail, o Outcome, left bool) {
+	s := &seq.job.steps[i]
+	task := r.newTask(seq, i, kept, &left)
+
+	var stdout, stderr StreamDetail
+	switch local := seq.job.local; {
+	case seq.beforeReboot != nil && seq.past.pending(r.cfg.Boot):
+		// Only the agent has restarted. Repeat the request for a reboot without running the step.
+		o = after(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
+		stdout, stderr = seq.beforeReboot.Stdout, seq.beforeReboot.Stderr
+	case local != nil:
+		task.Stdout, task.Stderr = local.Stdout, local.Stderr
+		o = after(s, r.callPlugin(ctx, task))
+		if !left { // a resumed step prints its output again
+			local.StepEnded()
+		}
+	default:
+		o, stdout, stderr = r.runStep(ctx, task, seq.beforeReboot, seq.inline)
+	}
+
+	if o.restart && r.cfg.Restart {
+		soFar := r.detail(s, o, began, stdout, stderr)
+		saved := newProgress(seq.details, seq.outcomes)
+		saved.Again = &soFar
+		if seq.past != nil {
+			saved.Restarts = seq.past.Restarts
+		}
+		o, left = r.restart(ctx, seq.entry, seq.job, saved, o.Code)
+
+		// A transaction must not stay half done, so its step runs again even without the reboot.
+		_, transactional := r.cfg.Plugins[s.Action].(Transactional)
+		if transactional && !left && o.State == fleet.Failed {
+			task.NoReboot = o.Reason
+			o, stdout, stderr = r.runStep(ctx, task, &soFar, seq.inline)
+		}
+		o.exits = true // later steps depend on the reboot
+	}
+	if left {
+		return StepDetail{}, Outcome{}, true
+	}
+
+	seq.beforeReboot = nil
+	seq.inline -= stdout.embedded() + stderr.embedded()
+	return r.detail(s, o, began, stdout, stderr), o, false
+}
+
+// newTask returns the Task of step i, without its output streams. kept and left are as in starter.
+func (r *Runner) newTask(seq *sequence, i int, kept string, left *bool) *Task {
+	key := seq.entry.Key
+	j := seq.job
+	attended := r.attended(&j.steps[i])
+	if attended {
+		kept = "" // the step ends with the agent, so it needs no keeper
+	}
+
+	r.mu.Lock()
+	operator := r.known[key].operator
+	r.mu.Unlock()
+
+	return &Task{
+		Command:   key.Command,
+		Attempt:   key.Attempt,
+		Ticket:    seq.entry.Ticket,
+		Step:      &j.steps[i],
+		Number:    i,
+		Siblings:  seq.siblings,
+		Resumed:   seq.past != nil && hasEntries(kept),
+		Operator:  operator,
+		Account:   j.account,
+		Env:       j.env,
+		Limits:    r.cfg.Limits,
+		Dir:       seq.dir,
+		DirPath:   seq.dirPath,
+		Carried:   j.carried,
+		Tunnels:   j.parameters[document.Tunnels],
+		Space:     r.cfg.Space,
+		Exclusive: r.exclusive,
+		Dismissed: r.dismissal(),
+		Start:     r.starter(key, j, kept, attended, left),
+		secret:    r.secret,
+	}
 }
 
 func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, stderr StreamDetail) StepDetail {
 	d := StepDetail{
-		Name: s.Name, Plugin: s.Action, State: o.State, Skipped: o.Skipped, Code: o.Code, Reason: cut(o.Reason, maxReason),
-		Stdout: stdout, Stderr: stderr,
+		Name:    s.Name,
+		Plugin:  s.Action,
+		State:   o.State,
+		Skipped: o.Skipped,
+		Code:    o.Code,
+		Reason:  cut(o.Reason, maxReason),
+		Stdout:  stdout,
+		Stderr:  stderr,
 	}
 	if !o.Skipped {
-		d.Started, d.Ended = began.UnixNano(), r.cfg.Now().UnixNano()
+		d.Started = began.UnixNano()
+		d.Ended = r.cfg.Now().UnixNano()
 	}
 	return d
 }
@@ -399,25 +537,30 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 // runStep runs one step with its plugin and captures its output. beforeReboot is the step's
 // earlier result if it requested a reboot, or nil.
 func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
-	out, errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap), newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	out := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
 	if beforeReboot != nil {
 		r.replay(out, beforeReboot.Stdout)
 		r.replay(errs, beforeReboot.Stderr)
 	}
 	t.Stdout, t.Stderr = out, errs
 	r.registerOutput(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
+
 	o = r.callPlugin(ctx, t)
-	stdout, note := out.finish("stdout", inline)
-	stderr, note2 := errs.finish("stderr", inline-len(stdout.Inline))
+
+	stdout, outNote := out.finish("stdout", inline)
+	stderr, errNote := errs.finish("stderr", inline-len(stdout.Inline))
 	if r.cfg.KeepTails != nil && r.cfg.KeepTails() {
+		// The tails share the rest of the budget, and stderr has priority.
 		stderr.Tail = errs.end(&stderr, inline-stdout.embedded()-stderr.embedded())
 		stdout.Tail = out.end(&stdout, inline-stdout.embedded()-stderr.embedded())
 	}
+
 	o = after(t.Step, o)
-	for _, n := range []string{note, note2} {
-		if n != "" {
-			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", n)
-			o.Reason = strings.TrimPrefix(o.Reason+"; "+n, "; ")
+	for _, note := range []string{outNote, errNote} {
+		if note != "" {
+			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", note)
+			o.Reason = strings.TrimPrefix(o.Reason+"; "+note, "; ")
 		}
 	}
 	return o, stdout, stderr
@@ -438,20 +581,26 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 
 // starter returns the function that starts a step's processes. Each process is journaled
 // before it runs and marked, so that leftovers can be found after a crash. Keeper directories
-// are created in kept, numbered in start order unless Spec.Kept names one. *left is set if a process outlives this agent.
+// are created in kept, numbered in start order unless Spec.Kept names one. *left is set if a
+// process outlives this agent.
 func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
-	begun := map[string]int{}
+	begun := map[string]int{} // unnamed processes so far, by directory prefix
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		reattached, name := false, spec.Kept
-		if spec.Kept = ""; kept != "" {
-			if prefix := keptPrefix(spec.Env); name == "" {
+		name := spec.Kept
+		spec.Kept = ""
+		reattached := false
+		if kept != "" {
+			if name == "" {
+				prefix := keptPrefix(spec.Env)
 				name = prefix + strconv.Itoa(begun[prefix])
 				begun[prefix]++
 			}
-			spec.Kept, spec.KeptOutput = filepath.Join(kept, name), r.cfg.StreamCap
+			spec.Kept = filepath.Join(kept, name)
+			spec.KeptOutput = r.cfg.StreamCap
 			_, err := os.Lstat(spec.Kept)
 			reattached = err == nil
 		}
+
 		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
 			if reattached { // the process has its environment already
 				return "", nil
@@ -462,24 +611,19 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 			return process.Exit{}, err
 		}
 		spec.Env = env
+
 		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
-		spec.Cgroups, spec.SpareDaemons = r.cfg.Cgroups, attended
-		spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = r.cfg.Limits.Tasks, r.cfg.Limits.Memory, r.cfg.Limits.CPU
+		spec.Cgroups = r.cfg.Cgroups
+		spec.SpareDaemons = attended
+		spec.Limits.Tasks = r.cfg.Limits.Tasks
+		spec.Limits.Memory = r.cfg.Limits.Memory
+		spec.Limits.CPU = r.cfg.Limits.CPU
 		if !j.account.Own {
 			spec.User = j.account.Name
 		}
-		plugin := spec.Spawned
-		spec.Spawned = func(id process.Identity) error {
-			err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
-			if err != nil && r.cancelOf(k) != nil {
-				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
-			}
-			r.fatal(err)
-			if err == nil && plugin != nil {
-				err = plugin(id)
-			}
-			return err
-		}
+
+		spec.Spawned = r.spawnHook(k, j, spec.Spawned)
+
 		exit, err := r.cfg.Starter(ctx, spec)
 		if errors.Is(err, process.ErrDetached) {
 			*left = true
@@ -488,6 +632,26 @@ func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left
 		printed(spec.Stdout, exit.Stdout)
 		printed(spec.Stderr, exit.Stderr)
 		return exit, err
+	}
+}
+
+// spawnHook returns a Spec.Spawned that records a process, and then calls the plugin's own hook,
+// which may be nil.
+func (r *Runner) spawnHook(k journal.Key, j *job, plugin func(process.Identity) error) func(process.Identity) error {
+	return func(id process.Identity) error {
+		err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
+		if err != nil {
+			if r.cancelOf(k) != nil {
+				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
+			}
+			r.fatal(err)
+			return err
+		}
+
+		if plugin == nil {
+			return nil
+		}
+		return plugin(id)
 	}
 }
 
@@ -520,7 +684,10 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (d
 			}
 		}
 	}
-	if err := process.MakeDir(r.dir, name, owner); err != nil && !(resuming && errors.Is(err, fs.ErrExist)) {
+
+	err = process.MakeDir(r.dir, name, owner)
+	reused := resuming && errors.Is(err, fs.ErrExist)
+	if err != nil && !reused {
 		return nil, "", err
 	}
 	if dir, err = r.dir.OpenRoot(name); err != nil {
@@ -544,8 +711,10 @@ func (r *Runner) removeDirs(k journal.Key) {
 // isCommandEntry reports whether a command created an entry. The directory can predate fleet.
 func isCommandEntry(e fs.DirEntry) bool {
 	name, suffix, _ := strings.Cut(strings.TrimPrefix(e.Name(), localPrefix), ".")
-	_, err := hex.DecodeString(name)
-	return err == nil && len(name) == 32 && (e.IsDir() || strings.HasPrefix(suffix, "restart"))
+	if _, err := hex.DecodeString(name); err != nil || len(name) != 32 {
+		return false // not from dirName
+	}
+	return e.IsDir() || strings.HasPrefix(suffix, "restart")
 }
 
 // sweep removes the directories that a crash left.
@@ -555,6 +724,7 @@ func (r *Runner) sweep() {
 		r.cfg.Logger.Warn("failed to list old command directories", "err", err)
 		return
 	}
+
 	kept := r.keptDirs()
 	for _, e := range entries {
 		if !isCommandEntry(e) || strings.HasPrefix(e.Name(), localPrefix) || slices.Contains(kept, e.Name()) {

@@ -34,7 +34,11 @@ type Outcome struct {
 
 // AsksForReboot reports whether a script exited with the code that requests a reboot.
 func (o Outcome) AsksForReboot() bool {
-	return (o.State == fleet.Success || o.State == fleet.Failed) && (o.Code == exitReboot && !o.windowsScript || o.Code == exitRebootWindows)
+	if o.State != fleet.Success && o.State != fleet.Failed {
+		return false // the script did not exit by itself
+	}
+	unixRequest := o.Code == exitReboot && !o.windowsScript
+	return unixRequest || o.Code == exitRebootWindows
 }
 
 // EndsDocument reports whether the exit code is one with which a script decides the step's state.
@@ -63,14 +67,17 @@ func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform
 	i := len(past)
 	s := &steps[i]
 	end := func(o Outcome) *Outcome { return &o }
+
 	final := s.Finally && i == len(steps)-1
 	for j, o := range past {
 		// Check onFailure here too, because o.exits is not set for a step that failed without running.
-		exits := o.exits || o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
+		exitsOnFailure := o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
+		exits := o.exits || exitsOnFailure
 		if exits && !final {
 			return end(skipped("skipped: step %s ended the document", steps[j].Name))
 		}
 	}
+
 	met, problems := s.Precondition.Met(platform)
 	switch {
 	case met && plugin == pluginUnknown:
@@ -102,29 +109,36 @@ func after(s *document.Step, o Outcome) Outcome {
 		}
 		o.Reason = text
 	}
+
 	exited := o.State == fleet.Success || o.State == fleet.Failed
+	unsuccessful := o.State == fleet.Failed || o.State == fleet.ExecutionTimedOut
 	switch {
 	case exited && o.Code == exitSuccess:
-		o.State, o.exits, o.Reason = fleet.Success, true, ""
-		addReason("exit code 168: the step succeeded, no further step is run")
+		o.State = fleet.Success
+		o.Reason = "exit code 168: the step succeeded, no further step is run"
 	case exited && o.Code == exitFailure:
-		o.State, o.exits, o.Reason = fleet.Failed, true, ""
-		addReason("exit code 169: the step failed, no further step is run")
+		o.State = fleet.Failed
+		o.Reason = "exit code 169: the step failed, no further step is run"
 	case o.AsksForReboot():
 		// Only SSM's plugins treat this as a reboot request. An ad hoc command may return the code by
 		// coincidence.
-		o.State, o.exits, o.restart, o.Reason = fleet.Failed, true, s.Action != ActionScript, ""
-		addReason(fmt.Sprintf("exit code %d requests a reboot, but the host was not rebooted: reboot it and run the command again", o.Code))
+		o.restart = s.Action != ActionScript
+		o.State = fleet.Failed
+		o.Reason = fmt.Sprintf(
+			"exit code %d requests a reboot, but the host was not rebooted: reboot it and run the command again", o.Code)
 	case o.State == fleet.Failed && s.OnFailure == document.FailureSuccess:
+		o.State = fleet.Success
+		o.Code = exitSuccess
 		addReason("onFailure: the step counts as a success, no further step is run")
-		o.State, o.Code, o.exits = fleet.Success, exitSuccess, true
-	case (o.State == fleet.Failed || o.State == fleet.ExecutionTimedOut) && s.OnFailure != document.FailureContinue:
+	case unsuccessful && s.OnFailure != document.FailureContinue:
 		addReason("onFailure: no further step is run")
-		o.exits = true
 	case o.State == fleet.Success && !o.Skipped && s.OnSuccess == document.SuccessExit:
 		addReason("onSuccess: no further step is run")
-		o.exits = true
+	default:
+		return o
 	}
+
+	o.exits = true
 	return o
 }
 
@@ -138,18 +152,34 @@ var precedence = []fleet.InvocationState{fleet.Interrupted, fleet.Failed, fleet.
 func overall(steps []document.Step, outcomes []Outcome) Outcome {
 	for _, state := range precedence {
 		for i, o := range outcomes {
-			if o.State != state {
-				continue
+			if o.State == state {
+				return noteOutputCut(overallFailure(steps, outcomes, i), outcomes)
 			}
-			if last := slices.IndexFunc(steps, func(s document.Step) bool { return s.Name == o.LastStep }); last > i {
-				rest := others(slices.Concat(steps[:i+1], steps[last+1:]), slices.Concat(outcomes[:i+1], outcomes[last+1:]), i)
-				o.Reason, o.LastStep = fmt.Sprintf("steps %s to %s: %s", steps[i].Name, o.LastStep, o.Reason)+rest, ""
-			} else if len(steps) > 1 {
-				o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
-			}
-			return noteOutputCut(o, outcomes)
 		}
 	}
+	return noteOutputCut(overallSuccess(steps, outcomes), outcomes)
+}
+
+// overallFailure returns the outcome of a document whose state is that of step i.
+func overallFailure(steps []document.Step, outcomes []Outcome, i int) Outcome {
+	o := outcomes[i]
+	last := slices.IndexFunc(steps, func(s document.Step) bool { return s.Name == o.LastStep })
+
+	switch {
+	case last > i:
+		// The steps up to last share this outcome, so they are not listed as further failures.
+		otherSteps := slices.Concat(steps[:i+1], steps[last+1:])
+		otherOutcomes := slices.Concat(outcomes[:i+1], outcomes[last+1:])
+		o.Reason = fmt.Sprintf("steps %s to %s: %s", steps[i].Name, o.LastStep, o.Reason) + others(otherSteps, otherOutcomes, i)
+		o.LastStep = ""
+	case len(steps) > 1:
+		o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
+	}
+	return o
+}
+
+// overallSuccess returns the outcome of a document whose steps all succeeded or were skipped.
+func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 	whole := Outcome{State: fleet.Success, Skipped: true, Reason: "no step was run here"}
 	remarks := ""
 	for i, o := range outcomes {
@@ -164,13 +194,14 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 			remarks += "; " + o.Reason
 		}
 	}
+
 	switch {
 	case whole.Skipped && len(outcomes) == 1:
 		whole.Reason = outcomes[0].Reason
 	case !whole.Skipped:
 		whole.Reason = strings.TrimPrefix(remarks+others(steps, outcomes, -1), "; ")
 	}
-	return noteOutputCut(whole, outcomes)
+	return whole
 }
 
 // noteOutputCut ensures that the result mentions truncated output in any step, even if another
@@ -196,6 +227,7 @@ func others(steps []document.Step, outcomes []Outcome, i int) (text string) {
 			bad = append(bad, steps[j].Name)
 		}
 	}
+
 	if len(bad) > 0 {
 		text = "; failed too: " + strings.Join(bad, ", ")
 	}

@@ -58,20 +58,28 @@ place "$clone/$FLEET_GIT_PATH" "$to" "$name"
 // environment, whose proxy and CAs apply as they do to HTTP downloads.
 func gitEnvironment(r *document.Repository, getenv func(string) string) []string {
 	env := []string{
-		"FLEET_GIT_URL=" + r.URL, "FLEET_GIT_ORIGIN=" + r.Origin, "FLEET_GIT_PATH=" + r.Path,
-		"FLEET_GIT_BRANCH=" + r.Branch, "FLEET_GIT_COMMIT=" + strings.ToLower(r.Commit),
-		"FLEET_GIT_USER=" + r.User, "FLEET_GIT_PASSWORD=" + r.Password, "FLEET_GIT_KEY=" + r.SSHKey,
+		"FLEET_GIT_URL=" + r.URL,
+		"FLEET_GIT_ORIGIN=" + r.Origin,
+		"FLEET_GIT_PATH=" + r.Path,
+		"FLEET_GIT_BRANCH=" + r.Branch,
+		"FLEET_GIT_COMMIT=" + strings.ToLower(r.Commit),
+		"FLEET_GIT_USER=" + r.User,
+		"FLEET_GIT_PASSWORD=" + r.Password,
+		"FLEET_GIT_KEY=" + r.SSHKey,
 		"GIT_TERMINAL_PROMPT=0",
 		"GIT_ALLOW_PROTOCOL=" + r.Protocol, // also prevents a redirect from https to http
 	}
+
 	ssh := "GIT_SSH_COMMAND=ssh -o BatchMode=yes"
 	if r.SkipHostKeyChecking {
 		ssh += " -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR"
 	}
 	env = append(env, ssh)
+
 	if r.Path != "" && r.Commit == "" && r.Origin == "https://github.com" { // not every server supports shallow clones
 		env = append(env, "FLEET_GIT_SHALLOW=1")
 	}
+
 	for _, name := range []string{"http_proxy", "https_proxy", "no_proxy"} {
 		if value := cmp.Or(getenv(strings.ToUpper(name)), getenv(name)); value != "" {
 			env = append(env, name+"="+value)

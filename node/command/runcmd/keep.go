@@ -44,6 +44,9 @@ func newProgress(details []StepDetail, outcomes []Outcome) *progress {
 	return p
 }
 
+// valid reports whether saved progress is consistent, and in the format of this release.
+func (p *progress) valid() bool { return p.Version == progressVersion && len(p.Exits) == len(p.Steps) }
+
 func (p *progress) outcomes() []Outcome {
 	all := make([]Outcome, len(p.Steps))
 	for i, s := range p.Steps {
@@ -72,7 +75,8 @@ const namedPrefix = "n-"
 
 // keptPrefix returns the prefix of the directory for a process with this environment.
 func keptPrefix(env []string) string {
-	if _, secret, _ := document.OpenSecrets(env, func(string, uint32) (string, error) { return "", nil }); secret {
+	blank := func(string, uint32) (string, error) { return "", nil }
+	if _, usesSecrets, _ := document.OpenSecrets(env, blank); usesSecrets {
 		return secretPrefix
 	}
 	return ""
@@ -85,6 +89,7 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 	if p, ok := r.restarted(k); ok {
 		return p, true
 	}
+
 	name := r.keepName(k)
 	if name == "" {
 		return nil, false
@@ -92,29 +97,50 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 	if _, err := r.dir.Lstat(name); err != nil {
 		return nil, false
 	}
+
+	// The file does not exist until the first step has ended.
 	p := &progress{Version: progressVersion}
 	b, err := r.dir.ReadFile(filepath.Join(name, "progress"))
 	if err == nil {
 		p = new(progress)
 		err = wire.Unmarshal(b, p)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || p.Version != progressVersion || len(p.Exits) != len(p.Steps) {
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if unreadable || !p.valid() {
 		r.cfg.Logger.Warn("failed to read saved command progress", "command", k.Command, "err", err)
 		return nil, false
 	}
+
 	step := filepath.Join(name, strconv.Itoa(len(p.Steps)))
-	if _, err := r.dir.Lstat(step); err == nil {
-		_, plain := r.dir.Lstat(filepath.Join(step, "0"))
-		_, secret := r.dir.Lstat(filepath.Join(step, secretPrefix+"0"))
-		named, _ := fs.Glob(r.dir.FS(), filepath.ToSlash(step)+"/"+namedPrefix+"*") //nolint:errcheck // the pattern is valid
-		if plain != nil && secret != nil && len(named) == 0 {
-			return nil, false
-		}
+	if r.exists(step) && !r.hasKeeper(step) {
+		return nil, false
 	}
-	for _, d := range (&Detail{Steps: p.Steps}).Blobs() {
-		r.cfg.Blobs.Pin(d)
-	}
+
+	r.pinOutput(p.Steps...)
 	return p, true
+}
+
+// exists reports whether the work directory has an entry with this name.
+func (r *Runner) exists(name string) bool {
+	_, err := r.dir.Lstat(name)
+	return err == nil
+}
+
+// hasKeeper reports whether the step with this directory started a process under a keeper.
+func (r *Runner) hasKeeper(step string) bool {
+	if r.exists(filepath.Join(step, "0")) || r.exists(filepath.Join(step, secretPrefix+"0")) {
+		return true
+	}
+	named, _ := fs.Glob(r.dir.FS(), filepath.ToSlash(step)+"/"+namedPrefix+"*") //nolint:errcheck // the pattern is valid
+	return len(named) > 0
+}
+
+// pinOutput keeps the output that an earlier agent stored for steps from being evicted.
+func (r *Runner) pinOutput(steps ...StepDetail) {
+	detail := Detail{Steps: steps}
+	for _, digest := range detail.Blobs() {
+		r.cfg.Blobs.Pin(digest)
+	}
 }
 
 // beginStep records that a step has started, so that it never starts again. It returns the
@@ -125,8 +151,10 @@ func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err 
 	if name == "" {
 		return "", at, nil
 	}
+
 	dir = filepath.Join(name, strconv.Itoa(i))
-	if err = r.dir.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
+	err = r.dir.Mkdir(dir, 0o700)
+	if errors.Is(err, fs.ErrExist) { // an earlier agent began the step
 		var info fs.FileInfo
 		if info, err = r.dir.Stat(dir); err == nil {
 			at = info.ModTime()
@@ -141,15 +169,17 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 	if name == "" {
 		return nil
 	}
+
 	file := filepath.Join(name, "progress")
-	err := r.dir.WriteFile(file+".new", wire.MustMarshal(newProgress(details, outcomes)), 0o600)
-	if err == nil {
-		err = r.dir.Rename(file+".new", file)
+	if err := r.dir.WriteFile(file+".new", wire.MustMarshal(newProgress(details, outcomes)), 0o600); err != nil {
+		return err
 	}
-	if err == nil {
-		err = rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(details)-1)))
+	if err := r.dir.Rename(file+".new", file); err != nil {
+		return err
 	}
-	return err
+
+	// Until the progress is saved, only the step's directory keeps it from running again.
+	return rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(details)-1)))
 }
 
 // leaves reports whether ctx was canceled by an agent shutdown that leaves commands running.
@@ -160,15 +190,16 @@ func (r *Runner) leaves(ctx context.Context) bool {
 // keptDirs returns the directories of commands that this agent may resume.
 func (r *Runner) keptDirs() (names []string) {
 	for _, e := range r.cfg.Journal.Entries() {
-		if name := r.keepName(e.Key); name != "" && e.Finished == nil && e.Starts > 0 {
+		if e.Finished != nil {
+			continue
+		}
+		if name := r.keepName(e.Key); name != "" && e.Starts > 0 {
 			names = append(names, name, dirName(e.Key))
 		}
-		if _, err := r.dir.Lstat(restartName(e.Key)); err == nil && e.Finished == nil && e.Cancel == nil {
+		if e.Cancel == nil && r.exists(restartName(e.Key)) {
 			names = append(names, restartName(e.Key), dirName(e.Key))
 		}
-		if e.Finished == nil {
-			names = append(names, yieldingName(e.Key))
-		}
+		names = append(names, yieldingName(e.Key))
 	}
 	return slices.Clip(names)
 }

@@ -35,20 +35,25 @@ type Piece struct {
 // writing holds the output of a running command's steps.
 type writing struct {
 	started time.Time
-	steps   []*[2]*capture // stdout and stderr; nil for a step that was skipped
+	steps   []*streams // nil for a step that was skipped
 }
+
+// streams is the output of one step.
+type streams struct{ stdout, stderr *capture }
 
 // registerOutput makes the streams of a starting step available to readers.
 func (r *Runner) registerOutput(k journal.Key, step int, out, errs *capture) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	w := r.writing[k]
 	if w == nil {
 		w = &writing{started: r.cfg.Now()}
 		r.writing[k] = w
 	}
-	w.steps = append(w.steps, make([]*[2]*capture, step-len(w.steps)+1)...)
-	w.steps[step] = &[2]*capture{out, errs}
+
+	w.steps = append(w.steps, make([]*streams, step-len(w.steps)+1)...)
+	w.steps[step] = &streams{stdout: out, stderr: errs}
 }
 
 // Read waits until a command has output after from, or ctx is done, and returns at most limit
@@ -57,12 +62,20 @@ func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint
 	k := journal.Key{Command: command, Attempt: attempt}
 	ticker := time.NewTicker(readPoll)
 	defer ticker.Stop()
+
 	for waited := false; ; waited = true {
 		p := r.piece(k, from, limit, newest)
-		// Wait briefly for more, so that fast output does not cost one call per line.
-		if n := len(p.Stdout) + len(p.Stderr); p.Over || n >= limit/2 || waited && n > 0 || ctx.Err() != nil {
+		if p.Over || ctx.Err() != nil {
 			return p
 		}
+
+		// Wait briefly for more, so that fast output does not cost one call per line.
+		n := len(p.Stdout) + len(p.Stderr)
+		waitedEnough := waited && n > 0
+		if waitedEnough || n >= limit/2 {
+			return p
+		}
+
 		select {
 		case <-ctx.Done():
 		case <-ticker.C:
@@ -70,44 +83,53 @@ func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint
 	}
 }
 
+// piece is like Read, but does not wait.
 func (r *Runner) piece(k journal.Key, from Cursor, limit int, newest bool) Piece {
 	p := Piece{Next: from}
 	r.mu.Lock()
 	w := r.writing[k]
-	var steps []*[2]*capture
+	var steps []*streams
 	if w != nil {
-		steps, p.Started = w.steps, w.started
+		steps = w.steps
+		p.Started = w.started
 	}
 	r.mu.Unlock()
+
 	if w == nil {
 		e, known := r.cfg.Journal.Lookup(k)
 		p.Over = !known || e.Finished != nil
 		return p
 	}
+
 	if last := len(steps) - 1; newest && p.Next.Step < last {
 		p.Next = Cursor{Step: last}
 	}
-	for p.Next.Step < len(steps) && len(p.Stdout)+len(p.Stderr) == 0 {
-		at, over := &p.Next, true
-		if s := steps[at.Step]; s != nil {
-			var ended [2]bool
-			p.Stdout, ended[0] = readFrom(s[0], &at.Stdout, limit, newest)
-			p.Stderr, ended[1] = readFrom(s[1], &at.Stderr, limit-len(p.Stdout), newest)
-			over = ended[0] && ended[1] && len(p.Stdout)+len(p.Stderr) == 0
+
+	// Advance past the steps that were skipped or have been read to their end.
+	for p.Next.Step < len(steps) {
+		if step := steps[p.Next.Step]; step != nil {
+			var outEnded, errEnded bool
+			p.Stdout, outEnded = readFrom(step.stdout, &p.Next.Stdout, limit, newest)
+			p.Stderr, errEnded = readFrom(step.stderr, &p.Next.Stderr, limit-len(p.Stdout), newest)
+			if len(p.Stdout)+len(p.Stderr) > 0 || !outEnded || !errEnded {
+				break
+			}
 		}
-		if !over || at.Step == len(steps)-1 {
+		if p.Next.Step == len(steps)-1 {
 			break
 		}
-		*at = Cursor{Step: at.Step + 1}
+		p.Next = Cursor{Step: p.Next.Step + 1}
 	}
 	return p
 }
 
+// readFrom reads up to limit bytes at *off and advances it. It reports whether the stream has ended there.
 func readFrom(c *capture, off *int64, limit int, newest bool) ([]byte, bool) {
 	kept := c.kept()
 	if newest {
 		*off = max(*off, kept-tail)
 	}
+
 	b := make([]byte, max(0, min(kept-*off, int64(limit))))
 	n, ended := c.readAt(b, *off)
 	*off += int64(n)

@@ -79,19 +79,20 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	}
 	defer r.locals.Done()
 	defer r.leaveQueue(k)
-	defer context.AfterFunc(ctx, func() { r.stopLocal(k) })()
+	unwatch := context.AfterFunc(ctx, func() { r.stopLocal(k) })
+	defer unwatch()
+
 	e := &journal.Entry{Key: k}
 	j, err := r.prepare(l.Document, l.Parameters, &ticket.Ticket{Command: l.ID, RunAs: l.RunAs})
 	var past *progress
 	if l.Resume {
-		if past, ok = r.loadProgress(k); !ok || err != nil || past.Again != nil && !r.continueAfterRestart(k, past) {
-			if l.Leftover != nil {
-				e.Spawned = []journal.Spawned{*l.Leftover}
-			}
-			if reason := r.killLeftovers(running, e, false); running.Err() == nil {
-				r.removeLocalDirs(func(name string) bool { return strings.HasPrefix(name, dirName(k)) })
-				l.Done(Outcome{State: fleet.Interrupted, Code: -1, Reason: reason})
-			}
+		past, ok = r.loadProgress(k)
+		resumable := ok && err == nil
+		if resumable && past.Again != nil { // a step requested a reboot
+			resumable = r.continueAfterRestart(k, past)
+		}
+		if !resumable {
+			r.interruptLocal(running, e, &l)
 			return nil
 		}
 	} else {
@@ -110,12 +111,28 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 			return err
 		}
 	}
+
 	j.local = &l
-	if _, outcomes, left := r.runSteps(running, e, j, past); !left {
+	_, outcomes, left := r.runSteps(running, e, j, past)
+	if !left {
 		l.Done(overall(j.steps, outcomes))
-		r.removeLocalDirs(func(name string) bool { return strings.HasPrefix(name, dirName(k)) })
+		r.removeLocalRun(k)
 	}
 	return nil
+}
+
+// interruptLocal ends a local run that cannot be resumed. If ctx ends first, it leaves that to the next agent.
+func (r *Runner) interruptLocal(ctx context.Context, e *journal.Entry, l *Local) {
+	if l.Leftover != nil {
+		e.Spawned = []journal.Spawned{*l.Leftover}
+	}
+	reason := r.killLeftovers(ctx, e, false)
+	if ctx.Err() != nil {
+		return
+	}
+
+	r.removeLocalRun(e.Key)
+	l.Done(Outcome{State: fleet.Interrupted, Code: -1, Reason: reason})
 }
 
 // checkSecrets returns an error if a job needs a secret while no voter is reachable and the
@@ -138,9 +155,15 @@ func (r *Runner) checkSecrets(ctx context.Context, j *job) error {
 func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.serving || ctx.Err() != nil || (r.exclusiveWake != nil || r.ownerLocked() != "") && !resumed {
+
+	if !r.serving || ctx.Err() != nil {
 		return nil, false
 	}
+	blocked := r.exclusiveWake != nil || r.ownerLocked() != ""
+	if blocked && !resumed {
+		return nil, false
+	}
+
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running[k] = stop
 	r.locals.Add(1)
@@ -185,8 +208,18 @@ func (r *Runner) leaveLocal() {
 // Call it before the first RunLocal.
 func (r *Runner) SweepLocal(resumed []fleet.CommandID) {
 	r.removeLocalDirs(func(name string) bool {
-		return !slices.ContainsFunc(resumed, func(id fleet.CommandID) bool { return strings.HasPrefix(name, dirName(localKey(id))) })
+		for _, id := range resumed {
+			if strings.HasPrefix(name, dirName(localKey(id))) {
+				return false
+			}
+		}
+		return true
 	})
+}
+
+// removeLocalRun removes the files of one local run, including those from before a reboot.
+func (r *Runner) removeLocalRun(k journal.Key) {
+	r.removeLocalDirs(func(name string) bool { return strings.HasPrefix(name, dirName(k)) })
 }
 
 func (r *Runner) removeLocalDirs(which func(name string) bool) {

@@ -34,12 +34,7 @@ const (
 
 // claimOf classifies a command. One that does not parse is rejected elsewhere.
 func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
-	var values wire.StringMap
-	var steps []document.Step
-	if doc, err := r.documents.parse(content); err == nil && doc.MayRun(definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3) &&
-		(len(parameters) == 0 || wire.Unmarshal(parameters, &values) == nil) {
-		steps, _ = definition.PatchSteps(doc, values) //nolint:errcheck // the step reports it
-	}
+	steps := r.patchSteps(content, parameters)
 	switch {
 	case slices.ContainsFunc(steps, func(s document.Step) bool { return s.Inputs["operation"] == fleet.PatchInstall }):
 		return claimOwns
@@ -47,6 +42,23 @@ func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
 		return claimYields
 	}
 	return claimNone
+}
+
+// patchSteps returns the patch steps of a command, or nil if it does not parse.
+func (r *Runner) patchSteps(content, parameters []byte) []document.Step {
+	doc, err := r.documents.parse(content)
+	if err != nil || !doc.MayRun(definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3) {
+		return nil
+	}
+
+	var values wire.StringMap
+	if len(parameters) > 0 {
+		if err := wire.Unmarshal(parameters, &values); err != nil {
+			return nil
+		}
+	}
+	steps, _ := definition.PatchSteps(doc, values) //nolint:errcheck // the step reports it
+	return steps
 }
 
 // ownerLocked returns the command that owns the host, or "".
@@ -63,10 +75,7 @@ func (r *Runner) ownerLocked() fleet.CommandID {
 // The next agent can start it again, also after a reboot.
 func yieldingName(k journal.Key) string { return restartName(k) + "-yielding" }
 
-func (r *Runner) hasOnlyYielded(k journal.Key) bool {
-	_, err := r.dir.Lstat(yieldingName(k))
-	return err == nil
-}
+func (r *Runner) hasOnlyYielded(k journal.Key) bool { return r.exists(yieldingName(k)) }
 
 // awaitUnattended makes a patch installation wait for unattended work that was already running
 // when it started. That work may reboot the host or replace the agent; left then reports that the
@@ -85,17 +94,29 @@ func (r *Runner) awaitUnattended(ctx context.Context, e *journal.Entry) (left bo
 		}
 	}
 	defer r.setWaiting(k, "")
-	other, waited := "a reboot or agent restart", max(0, r.cfg.Now().Sub(time.Unix(0, e.Started)))
-	for deadline := time.Now().Add(drainTimeout - waited); time.Now().Before(deadline); {
-		if other = r.yield(k); other != "" {
-			if r.setWaiting(k, "waiting for "+other); sleep.For(ctx, retryDelay) {
+
+	// The time that earlier agents waited counts toward the timeout.
+	waited := max(0, r.cfg.Now().Sub(time.Unix(0, e.Started)))
+	deadline := time.Now().Add(drainTimeout - waited)
+
+	other := "a reboot or agent restart" // the cause if the deadline has already passed
+	for time.Now().Before(deadline) {
+		other = r.yield(k)
+		if other != "" {
+			r.setWaiting(k, "waiting for "+other)
+			if sleep.For(ctx, retryDelay) {
 				continue
 			}
 		}
+
+		// The first step reports any stop other than that of the agent.
 		if errors.Is(context.Cause(ctx), process.ErrDetached) {
 			return true, nil
 		}
-		return false, errors.Join(r.dir.Remove(yieldingName(k)), private.SyncRoot(r.dir)) // the first step reports any other stop
+
+		// The removal must be durable before any step runs, or a crash could start the installation twice.
+		removeErr := r.dir.Remove(yieldingName(k))
+		return false, errors.Join(removeErr, private.SyncRoot(r.dir))
 	}
 	return false, fmt.Errorf("nothing was installed: %s had not ended after %s", other, drainTimeout)
 }
@@ -105,13 +126,16 @@ func (r *Runner) yield(k journal.Key) string {
 	resuming, _ := fs.Glob(r.dir.FS(), localPrefix+"*.restart") //nolint:errcheck // the pattern is valid
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	other := r.yieldsToLocked(k)
 	if other == "" && len(resuming) > 0 {
 		other = "an association"
 	}
+
 	q := r.known[k]
 	q.yielding = other != ""
-	if r.known[k] = q; r.exclusiveWake != nil {
+	r.known[k] = q
+	if r.exclusiveWake != nil {
 		signal(r.exclusiveWake)
 	}
 	return other

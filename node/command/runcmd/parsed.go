@@ -26,10 +26,12 @@ func (p *parsed) parse(content []byte) (*document.Document, error) {
 	if doc != nil {
 		return doc, nil
 	}
+
 	doc, err := document.Parse(content)
 	if err != nil {
 		return nil, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.docs == nil {
@@ -38,10 +40,12 @@ func (p *parsed) parse(content []byte) (*document.Document, error) {
 	if _, there := p.docs[digest]; there {
 		return doc, nil // parsed concurrently by another caller
 	}
+
 	if len(p.age) == maxParsed {
 		delete(p.docs, p.age[0])
 		p.age = p.age[1:]
 	}
-	p.docs[digest], p.age = doc, append(p.age, digest)
+	p.docs[digest] = doc
+	p.age = append(p.age, digest)
 	return doc, nil
 }

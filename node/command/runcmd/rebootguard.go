@@ -26,16 +26,18 @@ const guardPause = 3 * time.Second // average; jittered so that voters waiting t
 // the deadline in fleet time, or 0 for none. On success, the caller must call release.
 func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (release func(), err error) {
 	defer r.setWaiting(k, "")
-	for began, logged := time.Now(), ""; ; {
+
+	began := time.Now()
+	logged := "" // the last reason that was logged
+	for {
 		why, err := r.rebootObstacle(ctx, k, began)
 		if why == "" && err == nil {
 			r.setWaiting(k, "the reboot is waiting for other commands")
-			waiting, stop := context.WithTimeout(ctx, drainTimeout)
-			release, failure := r.exclusive(waiting)
-			if stop(); failure != nil {
-				release = func() {}
-			}
-			if why, err = r.rebootObstacle(ctx, k, began); why == "" && err == nil { // check again, since waiting for other commands can take long
+			release := r.drain(ctx)
+
+			// Check again, since waiting for other commands can take long.
+			why, err = r.rebootObstacle(ctx, k, began)
+			if why == "" && err == nil {
 				return release, nil
 			}
 			release()
@@ -43,10 +45,14 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 		if err != nil {
 			return nil, err
 		}
-		if now, known := r.cfg.Clock.FleetTime(); known && until != 0 && now.UnixNano() > until {
+
+		now, known := r.cfg.Clock.FleetTime()
+		if known && until != 0 && now.UnixNano() > until {
 			return nil, fmt.Errorf("timed out waiting for %s", why)
 		}
-		if r.setWaiting(k, "the reboot is waiting for "+why); why != logged {
+
+		r.setWaiting(k, "the reboot is waiting for "+why)
+		if why != logged {
 			logged = why
 			r.cfg.Logger.Warn("the reboot is waiting", "command", k.Command, "for", why)
 		}
@@ -56,10 +62,26 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 	}
 }
 
+// drain waits up to drainTimeout for exclusive access. The reboot proceeds without it, and release
+// then does nothing.
+func (r *Runner) drain(ctx context.Context) (release func()) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+
+	release, err := r.exclusive(ctx)
+	if err != nil {
+		return func() {}
+	}
+	return release
+}
+
+// rebootObstacle returns why a reboot must wait, or an error if it must not happen.
 func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.Time) (string, error) {
 	r.mu.Lock()
-	owner, precedes := r.ownerLocked(), k.Attempt == localAttempt || r.known[k].claim == claimYields
+	owner := r.ownerLocked()
+	precedes := k.Attempt == localAttempt || r.known[k].claim == claimYields
 	r.mu.Unlock()
+
 	switch {
 	case owner != "" && owner != k.Command && !precedes: // if precedes is true, the patch installation is still waiting for k
 		return "", fmt.Errorf("command %s is installing patches", owner)

@@ -67,7 +67,8 @@ func (c *ResultWatcher) Close() {
 	c.r.mu.Lock()
 	defer c.r.mu.Unlock()
 	left := slices.DeleteFunc(c.r.watchers[c.key], func(other *ResultWatcher) bool { return other == c })
-	if c.r.watchers[c.key] = left; len(left) == 0 {
+	c.r.watchers[c.key] = left
+	if len(left) == 0 {
 		delete(c.r.watchers, c.key)
 	}
 }
@@ -81,20 +82,34 @@ func (r *Runner) notifyWatchers(k journal.Key) time.Duration {
 	if len(waiting) == 0 {
 		return 0
 	}
+
 	e, ok := r.cfg.Journal.Lookup(k)
-	if !ok || e.Finished == nil || len(e.Finished.Blobs) > 0 || len(e.Finished.Detail) > MaxRelayedDetail || endedSession(&e) {
+	if !ok || !relayable(&e) {
 		return 0
 	}
+
 	for _, c := range waiting {
 		select {
 		case c.result <- Answer{State: Done, Result: e.Finished.Result, Detail: e.Finished.Detail}:
 		default: // already delivered
 		}
 	}
+
 	if t, err := ticket.ParseUnverified(e.Ticket); err == nil {
 		return min(max(time.Duration(t.Targets)*relayAckPerTarget, relayAckTimeout), maxRelayAckTimeout)
 	}
 	return relayAckTimeout
+}
+
+// relayable reports whether an entry has a result that may be sent through relays.
+func relayable(e *journal.Entry) bool {
+	if e.Finished == nil {
+		return false
+	}
+	if endedSession(e) {
+		return false // only a direct report is followed by killIfRevoked
+	}
+	return len(e.Finished.Blobs) == 0 && len(e.Finished.Detail) <= MaxRelayedDetail
 }
 
 // takeAcked applies the acknowledgements received through relays, except for results that the
@@ -104,10 +119,14 @@ func (r *Runner) takeAcked(waiting map[journal.Key]*pending) {
 	all := r.acked
 	r.acked = nil
 	r.mu.Unlock()
+
 	for _, a := range all {
 		p := waiting[a.key]
+		if p == nil || p.busy || a.index == 0 {
+			continue
+		}
 		e, ok := r.cfg.Journal.Lookup(a.key)
-		if p == nil || p.busy || !ok || e.Finished == nil || ticket.ResultIDOf(e.Finished.Result) != a.result || a.index == 0 {
+		if !ok || e.Finished == nil || ticket.ResultIDOf(e.Finished.Result) != a.result {
 			continue
 		}
 		r.acknowledge(waiting, reported{key: a.key, index: a.index})

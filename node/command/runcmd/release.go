@@ -57,6 +57,7 @@ func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 		r.cfg.Logger.Warn("start order refused", "err", err)
 		return refusal(err.Error()), nil
 	}
+
 	answer, begun := r.takeTurn(ctx, order)
 	if begun == nil {
 		return answer, nil
@@ -75,6 +76,7 @@ func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ Answer, begun <-chan struct{}) {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
+
 	k := journal.Key{Command: order.Command, Attempt: order.Attempt}
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok {
@@ -87,17 +89,21 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 		r.cfg.Logger.Warn("start order refused", "command", k.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
-	switch now, known := r.cfg.Clock.FleetTime(); {
+
+	now, known := r.cfg.Clock.FleetTime()
+	switch {
 	case !known:
 		return NotReadyAnswer("this host has not recently received the time from enough voters"), nil
 	case now.Before(time.Unix(0, order.Released).Add(-Skew)):
-		return NotReadyAnswer(fmt.Sprintf("the start order is not valid until %s (now %s)", stamp(order.Released), stamp(now.UnixNano()))), nil
+		reason := fmt.Sprintf("the start order is not valid until %s (now %s)", stamp(order.Released), stamp(now.UnixNano()))
+		return NotReadyAnswer(reason), nil
 	case now.UnixNano() > order.StartBy:
 		// A target is released only once, so the command can never start.
 		r.expireLocked(ctx, k, tooLate(order.StartBy, now))
 		answer, _ := r.Query(k.Command, k.Attempt)
 		return answer, nil
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, waiting := r.staged[k]; waiting {
@@ -164,10 +170,13 @@ func (r *Runner) begunLocked(k journal.Key) {
 func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, retryDelay)
 	defer cancel()
+
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok || e.Finished != nil || e.Starts > 0 {
 		return
 	}
+
+	// Dequeue the command first, so that no worker starts it meanwhile.
 	r.mu.Lock()
 	until, staged := r.staged[k]
 	delete(r.staged, k)
@@ -179,6 +188,7 @@ func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	if !staged && i < 0 {
 		return
 	}
+
 	r.finish(ctx, &e, o, nil)
 	if e, ok := r.cfg.Journal.Lookup(k); ok && e.Finished == nil { // the disk is full
 		r.mu.Lock()
@@ -206,33 +216,11 @@ func (r *Runner) expireLocked(ctx context.Context, k journal.Key, reason string)
 // expireWaiting fails staged and queued commands that miss their start deadline, until ctx is done.
 func (r *Runner) expireWaiting(ctx context.Context) {
 	for {
-		now, known := r.cfg.Clock.FleetTime()
 		wait := turnCheck
-		late := map[journal.Key]int64{}
-		r.mu.Lock()
-		for k, until := range r.staged {
-			switch left := time.Unix(0, until).Sub(now); {
-			case !known:
-			case left < 0:
-				late[k] = until
-			default:
-				wait = min(wait, left+time.Millisecond)
-			}
+		if now, known := r.cfg.Clock.FleetTime(); known {
+			wait = r.expireLate(ctx, now)
 		}
-		var noSlot map[journal.Key]int64
-		if known {
-			var next int64
-			if noSlot, next = r.lateLocked(now.UnixNano()); next != 0 {
-				wait = min(wait, time.Unix(0, next).Sub(now)+time.Millisecond)
-			}
-		}
-		r.mu.Unlock()
-		for k, deadline := range noSlot {
-			r.expireQueued(ctx, k, tooLate(deadline, now))
-		}
-		for k, until := range late {
-			r.expire(ctx, k, "still waiting under rate control: "+tooLate(until, now))
-		}
+
 		select {
 		case <-ctx.Done():
 		case <-r.wakeExpiry:
@@ -242,4 +230,33 @@ func (r *Runner) expireWaiting(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// expireLate fails the waiting commands whose start deadline has passed at fleet time now, and
+// returns how long to wait before the next check.
+func (r *Runner) expireLate(ctx context.Context, now time.Time) time.Duration {
+	wait := turnCheck
+	unreleased := map[journal.Key]int64{}
+
+	r.mu.Lock()
+	for k, until := range r.staged {
+		if left := time.Unix(0, until).Sub(now); left < 0 {
+			unreleased[k] = until
+		} else {
+			wait = min(wait, left+time.Millisecond)
+		}
+	}
+	noSlot, next := r.lateLocked(now.UnixNano())
+	r.mu.Unlock()
+	if next != 0 {
+		wait = min(wait, time.Unix(0, next).Sub(now)+time.Millisecond)
+	}
+
+	for k, deadline := range noSlot {
+		r.expireQueued(ctx, k, tooLate(deadline, now))
+	}
+	for k, until := range unreleased {
+		r.expire(ctx, k, "still waiting under rate control: "+tooLate(until, now))
+	}
+	return wait
 }

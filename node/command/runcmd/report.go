@@ -69,16 +69,20 @@ func (r *Runner) report(ctx context.Context) {
 	waiting := map[journal.Key]*pending{}
 	answers := make(chan reported, maxReports)
 	busy := 0
+
 	for {
 		done := ctx.Done()
 		stopping := ctx.Err() != nil // read once, because it can change at any time
 		if stopping {
 			done = nil // wait only for reports in flight
 		}
+
 		for _, k := range r.takeFresh() {
-			waiting[k] = &pending{due: time.Now().Add(r.notifyWatchers(k))}
+			relayTime := r.notifyWatchers(k)
+			waiting[k] = &pending{due: time.Now().Add(relayTime)}
 		}
 		r.takeAcked(waiting)
+
 		next := time.Hour
 		for k, p := range waiting {
 			wait := time.Until(p.due)
@@ -95,6 +99,7 @@ func (r *Runner) report(ctx context.Context) {
 		if stopping && busy == 0 {
 			return
 		}
+
 		select {
 		case <-done:
 		case <-r.wakeReporter:
@@ -118,6 +123,7 @@ func (r *Runner) takeFresh() []journal.Key {
 func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok {
 		return reported{key: k, gone: true}
@@ -125,13 +131,16 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	if e.Finished == nil {
 		return reported{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result for %s", k)}
 	}
+
 	// A missing blob must not block the result.
 	blobs := slices.DeleteFunc(slices.Clone(e.Finished.Blobs), func(d fleet.Digest) bool { return !r.cfg.Blobs.Has(d) })
 	index, err := r.cfg.Report(ctx, e.Finished.Result, e.Finished.Detail, blobs)
 	if r.orphaned(&e, err) {
-		r.cfg.Logger.Warn("result will not be reported: the host was removed or the fleet was restored", "command", k.Command, "err", err)
+		r.cfg.Logger.Warn("result will not be reported: the host was removed or the fleet was restored",
+			"command", k.Command, "err", err)
 		return reported{key: k, gone: true}
 	}
+
 	if err == nil && index == 0 {
 		err = fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")
 	}
@@ -169,12 +178,14 @@ func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
 		r.cfg.Logger.Warn("failed to report result", "command", a.key.Command, "tries", p.tries, "err", a.err)
 		return
 	}
+
 	delete(waiting, a.key)
 	if e, ok := r.cfg.Journal.Lookup(a.key); ok {
 		for _, d := range e.Finished.Blobs {
 			r.cfg.Blobs.Unpin(d)
 		}
 	}
+
 	r.mu.Lock()
 	r.unreported--
 	r.mu.Unlock()
@@ -184,8 +195,8 @@ func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
 // maintainJournal sets the start time of a re-created journal once fleet time is known, and
 // compacts the journal periodically.
 func (r *Runner) maintainJournal(ctx context.Context) {
-	var last time.Time // time of the last compaction
-	var after int64    // journal size after the last compaction
+	var compactedAt time.Time
+	var compactedSize int64
 	for {
 		wait := compactCheck
 		now, known := r.cfg.Clock.FleetTime()
@@ -197,13 +208,18 @@ func (r *Runner) maintainJournal(ctx context.Context) {
 				}
 			}
 		}
+
 		size := r.cfg.Journal.Size()
-		if known && (time.Since(last) >= compactEvery || size > compactAbove && size > 2*after) {
+		outgrown := size > compactAbove && size > 2*compactedSize
+		due := outgrown || time.Since(compactedAt) >= compactEvery
+		if known && due {
 			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.fatal(err) {
 				r.cfg.Logger.Warn("failed to compact journal", "err", err)
 			}
-			last, after = time.Now(), r.cfg.Journal.Size()
+			compactedAt = time.Now()
+			compactedSize = r.cfg.Journal.Size()
 		}
+
 		if !sleep.For(ctx, wait) {
 			return
 		}

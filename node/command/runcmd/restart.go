@@ -3,6 +3,7 @@ package runcmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -42,9 +43,11 @@ func restartName(k journal.Key) string { return dirName(k) + ".restart" }
 // down; otherwise the outcome explains why the host did not reboot.
 func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, left bool) {
 	k := e.Key
-	if p.Restarts++; p.Restarts > maxRestarts {
+	p.Restarts++
+	if p.Restarts > maxRestarts {
 		return failed("exit code %d: not rebooting, because this command has reached the limit of %d reboots", code, maxRestarts), false
 	}
+
 	p.Boot, _ = r.cfg.Boot()
 	err := r.writeSafely(restartName(k), wire.MustMarshal(p))
 	if err != nil {
@@ -58,32 +61,53 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 			}
 		}
 	}()
+
 	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
 	if release, err := r.awaitReboot(ctx, k, rebootBy(e, j)); err == nil {
 		defer release()
 	} else if ctx.Err() == nil {
 		return failed("the host was not rebooted: %v", err), false
 	}
+
 	if ctx.Err() == nil {
-		exit, err := r.cfg.Starter(ctx, process.Spec{
-			Args: restartCommand(), Dir: filepath.VolumeName(r.cfg.Dir) + string(filepath.Separator),
-			Env: scriptEnvironment(runtime.GOOS, process.Account{Name: "root", Own: true}, os.Getenv), Stdout: io.Discard, Stderr: io.Discard,
-			Timeout: time.Minute, Grace: grace,
-		})
-		switch {
-		case ctx.Err() != nil: // the shutdown has already begun
-		case err != nil:
-			return failed("exit code %d: failed to reboot the host: %v", code, err), false
-		case exit.Code != 0 && exit.Code != shutdownInProgress && exit.Code != shutdownScheduled:
-			return failed("exit code %d: failed to reboot the host: %s exited with code %d", code, restartCommand()[0], exit.Code), false
-		case sleep.For(ctx, restartWithin):
-			return failed("exit code %d: the host did not reboot within %s of the request", code, restartWithin), false
+		if err := r.reboot(ctx); err != nil {
+			return failed("exit code %d: %v", code, err), false
 		}
 	}
+
+	// ctx is done: the command was canceled, or the agent is stopping.
 	if errors.Is(context.Cause(ctx), errCancelled) {
 		return StoppedOutcome(ctx, code), false
 	}
 	return Outcome{}, true
+}
+
+// reboot asks the operating system to reboot, and waits for the shutdown to end ctx.
+func (r *Runner) reboot(ctx context.Context) error {
+	args := restartCommand()
+	exit, err := r.cfg.Starter(ctx, process.Spec{
+		Args:    args,
+		Dir:     filepath.VolumeName(r.cfg.Dir) + string(filepath.Separator),
+		Env:     scriptEnvironment(runtime.GOOS, process.Account{Name: "root", Own: true}, os.Getenv),
+		Stdout:  io.Discard,
+		Stderr:  io.Discard,
+		Timeout: time.Minute,
+		Grace:   grace,
+	})
+
+	switch {
+	case ctx.Err() != nil:
+		return nil // the shutdown has already begun
+	case err != nil:
+		return fmt.Errorf("failed to reboot the host: %w", err)
+	case exit.Code != 0 && exit.Code != shutdownInProgress && exit.Code != shutdownScheduled:
+		return fmt.Errorf("failed to reboot the host: %s exited with code %d", args[0], exit.Code)
+	}
+
+	if stillUp := sleep.For(ctx, restartWithin); stillUp {
+		return fmt.Errorf("the host did not reboot within %s of the request", restartWithin)
+	}
+	return nil
 }
 
 // restartCommand returns the command line that reboots the host.
@@ -116,23 +140,25 @@ func (r *Runner) restarted(k journal.Key) (*progress, bool) {
 	if err != nil {
 		return nil, false
 	}
+
 	p := new(progress)
-	if err := wire.Unmarshal(b, p); err != nil || p.Version != progressVersion || len(p.Exits) != len(p.Steps) || p.Again == nil {
+	if err := wire.Unmarshal(b, p); err != nil || !p.valid() || p.Again == nil {
 		r.cfg.Logger.Warn("failed to read saved command progress", "command", k.Command, "err", err)
 		return nil, false
 	}
-	for _, d := range (&Detail{Steps: append([]StepDetail{*p.Again}, p.Steps...)}).Blobs() {
-		r.cfg.Blobs.Pin(d)
-	}
+
+	r.pinOutput(*p.Again)
+	r.pinOutput(p.Steps...)
 	return p, true
 }
 
 // resume continues a command after the reboot that it requested, at most once and only if it
 // has not expired. ended reports that ctx was done first.
 func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires int64) (ok, ended bool) {
-	if _, err := r.dir.Lstat(restartName(k)); err != nil {
+	if !r.exists(restartName(k)) {
 		return true, false // already resumed
 	}
+
 	for {
 		now, known := r.cfg.Clock.FleetTime()
 		if known && now.UnixNano() > expires {
@@ -151,17 +177,22 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 // continueAfterRestart prepares a command to continue after a reboot, and reports whether it
 // can. Unlike r.resume, it does not check the time limit.
 func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
-	if _, err := r.dir.Lstat(restartName(k)); err != nil || p.pending(r.cfg.Boot) {
+	if !r.exists(restartName(k)) || p.pending(r.cfg.Boot) {
 		return true
 	}
+
 	// From here on it is a normal command: it survives an agent restart, but not a host crash.
 	var err error
 	if name := r.keepName(k); name != "" {
-		if err = r.dir.Mkdir(name, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+		err = r.dir.Mkdir(name, 0o700)
+		if err == nil || errors.Is(err, fs.ErrExist) {
 			err = r.dir.WriteFile(filepath.Join(name, "progress"), wire.MustMarshal(p), 0o600)
 		}
 	}
-	if err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir)); err != nil {
+
+	// Remove the file durably, so that the step runs again at most once.
+	err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir))
+	if err != nil {
 		r.cfg.Logger.Warn("failed to resume command after reboot", "command", k.Command, "err", err)
 	}
 	return err == nil
@@ -175,7 +206,8 @@ func (p *progress) pending(boot func() (string, error)) bool {
 
 // replay writes the output that a step printed before the reboot.
 func (r *Runner) replay(to io.Writer, s StreamDetail) {
-	if r.copyStream(to, s); !s.Blob.IsZero() {
+	r.copyStream(to, s)
+	if !s.Blob.IsZero() {
 		r.cfg.Blobs.Unpin(s.Blob)
 	}
 }
@@ -189,6 +221,7 @@ func (r *Runner) copyStream(to io.Writer, s StreamDetail) {
 	if s.Blob.IsZero() {
 		return
 	}
+
 	b, err := r.cfg.Blobs.Get(s.Blob)
 	if err == nil {
 		_, err = io.Copy(to, b)

@@ -2,7 +2,6 @@ package runcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"fleet/node/fleet"
@@ -13,16 +12,19 @@ type RootAction func(ctx context.Context, t *Task) error
 
 // Run implements Plugin.
 func (a RootAction) Run(ctx context.Context, t *Task) Outcome {
-	timeout, err := t.Step.Timeout()
 	if !t.Account.Own {
-		err = errors.New(t.Step.Action + " cannot run as another user")
+		return failed("%s cannot run as another user", t.Step.Action)
 	}
+	timeout, err := t.Step.Timeout()
 	if err != nil {
-		return Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+		return failed("%v", err)
 	}
+
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	switch err = a(limited, t); {
+	err = a(limited, t)
+
+	switch {
 	case err == nil:
 		return Outcome{State: fleet.Success}
 	case ctx.Err() != nil:

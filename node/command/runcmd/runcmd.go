@@ -62,6 +62,7 @@ const (
 	maxUnreported    = 1000      // unacknowledged results
 	maxParallelLimit = 64        // upper bound of Config.MaxParallel
 	maxDelivery      = 512 << 10 // bytes of document, parameters and ticket
+	maxDocumentName  = 256       // bytes that are journaled
 )
 
 // Clock provides fleet time. FleetTime returns false unless enough voters have reported the
@@ -141,11 +142,20 @@ type Config struct {
 // StandardPlugins returns the built-in plugins for this platform.
 func StandardPlugins() Plugins {
 	p := Plugins{
-		ActionShell: Shell{}, ActionPowerShell: PowerShell{}, ActionScript: Script{}, document.ActionDownload: Download{},
-		document.ActionDownloadScripts: Download{}, document.ActionDownloadedScript: Shell{},
-		"aws:updateSsmAgent": noAgentUpdate{}, "aws:updateAgent": noAgentUpdate{},
+		ActionShell:                     Shell{},
+		ActionPowerShell:                PowerShell{},
+		ActionScript:                    Script{},
+		document.ActionDownload:         Download{},
+		document.ActionDownloadScripts:  Download{},
+		document.ActionDownloadedScript: Shell{},
+		"aws:updateSsmAgent":            noAgentUpdate{},
+		"aws:updateAgent":               noAgentUpdate{},
 	}
-	p[document.ActionDocument], p[document.ActionRemoteDocument] = Documents{p}, Documents{p}
+
+	// Nested documents share the map, so they also get the plugins that a caller adds to it.
+	p[document.ActionDocument] = Documents{p}
+	p[document.ActionRemoteDocument] = Documents{p}
+
 	for name, action := range actions.All {
 		if action.On(runtime.GOOS) == actions.Skipped {
 			p[name] = nil
@@ -219,39 +229,69 @@ type Runner struct {
 
 // New opens the runner's directory and loads pending work from the journal. It starts no goroutines.
 func New(cfg Config) (*Runner, error) {
-	if cfg.Journal == nil || cfg.Blobs == nil || cfg.Trust == nil || cfg.Clock == nil || cfg.Report == nil ||
-		cfg.Key.IsZero() || cfg.Dir == "" {
+	hasStorage := cfg.Journal != nil && cfg.Blobs != nil && cfg.Dir != ""
+	hasFleet := cfg.Trust != nil && cfg.Clock != nil && cfg.Report != nil
+	if !hasStorage || !hasFleet || cfg.Key.IsZero() {
 		return nil, errors.New("runcmd: incomplete configuration")
 	}
+
 	cfg = cfg.withDefaults()
 	if cfg.MaxParallel < 1 || cfg.MaxParallel > maxParallelLimit || cfg.MaxQueue < 1 || cfg.StreamCap < MaxInline {
-		return nil, fmt.Errorf("runcmd: invalid limits: MaxParallel %d, MaxQueue %d, StreamCap %d", cfg.MaxParallel, cfg.MaxQueue, cfg.StreamCap)
+		return nil, fmt.Errorf("runcmd: invalid limits: MaxParallel %d, MaxQueue %d, StreamCap %d",
+			cfg.MaxParallel, cfg.MaxQueue, cfg.StreamCap)
 	}
+
 	var err error
-	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
+	cfg.Dir, err = filepath.Abs(cfg.Dir)
+	if err != nil {
 		return nil, fmt.Errorf("runcmd: %w", err)
 	}
+	dir, err := openWorkDir(cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &Runner{
+		cfg:          cfg,
+		dir:          dir,
+		wake:         make(chan struct{}, 1),
+		wakeExpiry:   make(chan struct{}, 1),
+		wakeReporter: make(chan struct{}, 1),
+		dead:         make(chan error, 1),
+		known:        map[journal.Key]queued{},
+		staged:       map[journal.Key]int64{},
+		turns:        map[journal.Key]*turn{},
+		running:      map[journal.Key]context.CancelCauseFunc{},
+		writing:      map[journal.Key]*writing{},
+		dismissed:    make(chan struct{}),
+	}
+	r.loadJournal()
+	return r, nil
+}
+
+// openWorkDir opens Config.Dir, creating it if necessary.
+func openWorkDir(path string) (*os.Root, error) {
 	// Other users must be able to traverse these directories, but not list them. The parent data
 	// directory may have been created by a release that applied the umask.
-	for _, dir := range []string{filepath.Dir(cfg.Dir), cfg.Dir} {
+	for _, dir := range []string{filepath.Dir(path), path} {
 		if err := private.MakeTraversable(dir); err != nil {
 			return nil, fmt.Errorf("runcmd: %w", err)
 		}
 	}
-	if err := process.CheckOwnDir(cfg.Dir); err != nil {
+	if err := process.CheckOwnDir(path); err != nil {
 		return nil, err
 	}
-	dir, err := os.OpenRoot(cfg.Dir)
+
+	dir, err := os.OpenRoot(path)
 	if err != nil {
 		return nil, fmt.Errorf("runcmd: %w", err)
 	}
-	r := &Runner{
-		cfg: cfg, dir: dir,
-		wake: make(chan struct{}, 1), wakeExpiry: make(chan struct{}, 1), wakeReporter: make(chan struct{}, 1), dead: make(chan error, 1),
-		staged: map[journal.Key]int64{}, turns: map[journal.Key]*turn{}, running: map[journal.Key]context.CancelCauseFunc{},
-		writing: map[journal.Key]*writing{}, known: map[journal.Key]queued{}, dismissed: make(chan struct{}),
-	}
-	for _, e := range cfg.Journal.Entries() {
+	return dir, nil
+}
+
+// loadJournal restores the unfinished commands and unacknowledged results. r is not shared yet.
+func (r *Runner) loadJournal() {
+	for _, e := range r.cfg.Journal.Entries() {
 		switch {
 		case e.Finished == nil:
 			q := queuedOf(&e)
@@ -267,11 +307,10 @@ func New(cfg Config) (*Runner, error) {
 			r.fresh = append(r.fresh, e.Key)
 			r.unreported++
 			for _, d := range e.Finished.Blobs {
-				cfg.Blobs.Pin(d)
+				r.cfg.Blobs.Pin(d)
 			}
 		}
 	}
-	return r, nil
 }
 
 func (c Config) withDefaults() Config {
@@ -302,6 +341,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	c.MaxParallel = cmp.Or(c.MaxParallel, DefaultMaxParallel)
 	c.MaxQueue = cmp.Or(c.MaxQueue, DefaultMaxQueue)
 	c.StreamCap = cmp.Or(c.StreamCap, DefaultStreamCap)
@@ -315,6 +355,7 @@ func (c Config) withDefaults() Config {
 func (r *Runner) Run(stop context.Context) error {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(stop))
 	defer cancel(nil)
+
 	r.sweep()
 	r.serveLocal()
 	var wg sync.WaitGroup
@@ -322,11 +363,15 @@ func (r *Runner) Run(stop context.Context) error {
 	wg.Go(func() { r.report(ctx) })
 	wg.Go(func() { r.maintainJournal(ctx) })
 	wg.Go(func() { r.expireWaiting(ctx) })
+
 	var err error
 	select {
 	case <-stop.Done():
 	case err = <-r.dead:
 	}
+
+	// This cause tells commands to detach. ctx does not inherit the cancellation of stop, whose
+	// cause would come first.
 	cancel(process.ErrDetached)
 	r.leaveLocal()
 	wg.Wait()
@@ -336,6 +381,7 @@ func (r *Runner) Run(stop context.Context) error {
 		default:
 		}
 	}
+
 	if cerr := r.dir.Close(); err == nil && cerr != nil {
 		r.cfg.Logger.Warn("failed to close work directory", "err", cerr)
 	}
@@ -353,6 +399,8 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	if err != nil {
 		return refusal(err.Error()), nil
 	}
+
+	// A redelivery starts nothing, so it needs no verification.
 	if a, ok := r.Query(t.Command, t.Attempt); ok {
 		return a, nil
 	}
@@ -360,22 +408,27 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 		r.cfg.Logger.Warn("delivery refused", "command", t.Command, "err", err)
 		return refusal(err.Error()), nil
 	}
+
 	// Prepare before locking: a user lookup in a directory service can take seconds and must not
 	// block other deliveries or cancels.
 	j, prepareErr := r.prepare(d.Document, d.Parameters, t)
+
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
 	if a, ok := r.Query(t.Command, t.Attempt); ok { // delivered concurrently, or canceled in the meantime
 		return a, nil
 	}
+
 	now, known := r.cfg.Clock.FleetTime()
 	rule := judge(t, now, known, r.cfg.Journal.Admits(t.Created, t.Expires))
 	if rule.state == Accepted {
 		rule = r.capable(t, j, d.Operator, prepareErr)
 	}
+
 	switch rule.state {
 	case Accepted:
-		return r.accept(t, d, !slices.ContainsFunc(j.steps, func(s document.Step) bool { return !r.attended(&s) }))
+		unattended := slices.ContainsFunc(j.steps, func(s document.Step) bool { return !r.attended(&s) })
+		return r.accept(t, d, !unattended)
 	case Refused:
 		return r.refuse(t, d, rule)
 	default:
@@ -392,6 +445,7 @@ func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case t.Fleet != r.cfg.Fleet:
 		return fleet.Errorf(fleet.Denied, "the ticket belongs to another fleet")
@@ -419,43 +473,71 @@ func (r *Runner) capable(t *ticket.Ticket, j *job, operator fleet.OperatorName, 
 	if prepareErr != nil {
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: prepareErr.Error()}
 	}
-	if r.cfg.Space != nil {
-		if err := r.cfg.Space(); err != nil && r.cfg.UseReserve != nil && len(j.steps) == 1 && r.attended(&j.steps[0]) {
-			r.cfg.UseReserve()
-		} else if err != nil {
-			// Refuse now instead of letting the command time out. There is no space to journal the refusal.
-			return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}
-		}
+
+	if err := r.checkSpace(j); err != nil {
+		// Refuse now instead of letting the command time out. There is no space to journal the refusal.
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	waiting := len(r.queue)
 	if t.Staged() {
 		waiting = len(r.staged)
 	}
-	switch {
-	case waiting >= r.cfg.MaxQueue && (operator == "" || r.hasLocked(operator)):
+
+	// A full queue still admits one command of each operator, so that no operator can lock out the others.
+	if waiting >= r.cfg.MaxQueue && (operator == "" || r.hasLocked(operator)) {
 		return ruling{state: NotReady, reason: fmt.Sprintf("the queue on this host is full (%d commands)", waiting)}
-	case r.unreported >= maxUnreported:
-		return ruling{state: NotReady, reason: fmt.Sprintf("this host has %d results that the voters have not acknowledged", r.unreported)}
+	}
+	if r.unreported >= maxUnreported {
+		reason := fmt.Sprintf("this host has %d results that the voters have not acknowledged", r.unreported)
+		return ruling{state: NotReady, reason: reason}
 	}
 	return ruling{state: Accepted}
 }
 
+// checkSpace returns an error if the disk is too full for a job. For a session, it frees the
+// reserve instead.
+func (r *Runner) checkSpace(j *job) error {
+	if r.cfg.Space == nil {
+		return nil
+	}
+	err := r.cfg.Space()
+	if err == nil {
+		return nil
+	}
+
+	session := len(j.steps) == 1 && r.attended(&j.steps[0])
+	if !session || r.cfg.UseReserve == nil {
+		return err
+	}
+	r.cfg.UseReserve()
+	return nil
+}
+
 func acceptedOf(t *ticket.Ticket, d Delivery, now time.Time) journal.Accepted {
 	return journal.Accepted{
-		Ticket: d.Ticket, Index: d.Index, DocumentName: cut(d.DocumentName, 256), Document: d.Document, Parameters: d.Parameters,
-		Created: t.Created, Expires: t.Expires, At: now.UnixNano(),
+		Ticket:       d.Ticket,
+		Index:        d.Index,
+		DocumentName: cut(d.DocumentName, maxDocumentName),
+		Document:     d.Document,
+		Parameters:   d.Parameters,
+		Created:      t.Created,
+		Expires:      t.Expires,
+		At:           now.UnixNano(),
 	}
 }
 
 func keyOf(t *ticket.Ticket) journal.Key { return journal.Key{Command: t.Command, Attempt: t.Attempt} }
 
+// accept journals a command, and then stages or queues it.
 func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, error) {
 	if err := r.cfg.Journal.Accept(keyOf(t), acceptedOf(t, d, r.cfg.Now())); err != nil {
 		return r.notWritten(err)
 	}
 	r.cfg.Logger.Info("command accepted", "command", t.Command, "document", d.DocumentName, "staged", t.Staged())
+
 	claim := r.claimOf(t.Command, d.Document, d.Parameters)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -466,9 +548,10 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 		signal(r.wakeExpiry)
 		return Answer{State: Staged}, nil
 	}
+
 	r.queue = append(r.queue, keyOf(t))
 	answer := Answer{State: Accepted}
-	if r.nextLocked() < 0 {
+	if r.nextLocked() < 0 { // nothing can start now, so the command may miss its deadline
 		answer.Reason = cut(r.busyLocked(), maxReason)
 		signal(r.wakeExpiry)
 	}
@@ -487,9 +570,12 @@ func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, erro
 	if rule.forget {
 		return a, nil
 	}
-	if err := r.cfg.Journal.Refuse(keyOf(t), acceptedOf(t, d, now), journal.Finished{Result: result, At: now.UnixNano()}); err != nil {
+
+	finished := journal.Finished{Result: result, At: now.UnixNano()}
+	if err := r.cfg.Journal.Refuse(keyOf(t), acceptedOf(t, d, now), finished); err != nil {
 		return r.notWritten(err)
 	}
+
 	r.mu.Lock()
 	r.open++ // finished decrements it
 	r.mu.Unlock()
@@ -516,12 +602,12 @@ func (r *Runner) Query(command fleet.CommandID, attempt uint32) (Answer, bool) {
 	switch {
 	case !ok:
 		return Answer{}, false
-	case e.Finished == nil && e.Starts == 0 && e.Cancel == nil && ticket.IsStaged(e.Ticket):
+	case e.Finished != nil:
+		return Answer{State: Done, Result: e.Finished.Result, Detail: r.detailOf(&e)}, true
+	case e.Starts == 0 && e.Cancel == nil && ticket.IsStaged(e.Ticket):
 		return Answer{State: Staged}, true
-	case e.Finished == nil:
-		return Answer{State: Accepted}, true
 	}
-	return Answer{State: Done, Result: e.Finished.Result, Detail: r.detailOf(&e)}, true
+	return Answer{State: Accepted}, true
 }
 
 // Open returns the number of accepted commands that have no result yet.
@@ -537,10 +623,12 @@ func (r *Runner) detailOf(e *journal.Entry) []byte {
 	if e.Finished.Detail != nil {
 		return e.Finished.Detail
 	}
+
 	signed, err := ticket.ParseResult(e.Finished.Result)
 	if err != nil || signed.Detail.IsZero() {
 		return nil
 	}
+
 	b, err := r.cfg.Blobs.Bytes(signed.Detail, MaxDetail)
 	if err != nil {
 		return nil // evicted; the voters have a copy
@@ -551,11 +639,20 @@ func (r *Runner) detailOf(e *journal.Entry) []byte {
 // sign returns the signed result of a command.
 func (r *Runner) sign(k journal.Key, index uint32, o Outcome, detail []byte, started int64, ended time.Time) []byte {
 	result := ticket.Result{
-		Fleet: r.cfg.Fleet, Command: k.Command, Attempt: k.Attempt, Index: index, Node: r.cfg.Self,
-		State: o.State, Code: o.Code, Started: started, Ended: ended.UnixNano(), Reason: cut(o.Reason, maxReason),
+		Fleet:   r.cfg.Fleet,
+		Command: k.Command,
+		Attempt: k.Attempt,
+		Index:   index,
+		Node:    r.cfg.Self,
+		State:   o.State,
+		Code:    o.Code,
+		Started: started,
+		Ended:   ended.UnixNano(),
+		Reason:  cut(o.Reason, maxReason),
 	}
 	if detail != nil {
-		result.Detail, result.DetailSize = fleet.Sum(detail), uint32(len(detail))
+		result.Detail = fleet.Sum(detail)
+		result.DetailSize = uint32(len(detail))
 	}
 	return ticket.SignResult(r.cfg.Key, result)
 }
@@ -580,24 +677,31 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 	if err != nil {
 		return nil, err
 	}
+
 	var values wire.StringMap
 	if len(parameters) > 0 {
 		if err := wire.UnmarshalStrict(parameters, &values); err != nil {
 			return nil, fmt.Errorf("parameters: %w", err)
 		}
 	}
+
 	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values}
-	if j.account, err = r.cfg.Account(t.RunAs); err != nil {
+	j.account, err = r.cfg.Account(t.RunAs)
+	if err != nil {
 		return nil, err
 	}
 	steps, env, err := document.Resolve(doc, values, j.carried)
 	if err != nil {
 		return nil, err
 	}
+
 	j.steps = steps
-	j.env = append(scriptEnvironment(runtime.GOOS, j.account, os.Getenv),
-		"FLEET_COMMAND_ID="+string(t.Command), "FLEET_NODE_ID="+string(r.cfg.Self))
-	j.env = slices.Concat(j.env, ssmEnvironment(r.cfg.Self, t.Command), env)
+	j.env = slices.Concat(
+		scriptEnvironment(runtime.GOOS, j.account, os.Getenv),
+		[]string{"FLEET_COMMAND_ID=" + string(t.Command), "FLEET_NODE_ID=" + string(r.cfg.Self)},
+		ssmEnvironment(r.cfg.Self, t.Command),
+		env,
+	)
 	return j, process.CheckEnv(j.env)
 }
 

@@ -79,6 +79,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 			return in, fmt.Errorf("%s has no input %.64q", s.Action, name)
 		}
 	}
+
 	lines, ok := document.Strings(s.Inputs["runCommand"])
 	if !ok {
 		return in, errors.New("runCommand must be a list of strings")
@@ -87,6 +88,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	if strings.TrimSpace(in.script) == "" {
 		return in, errors.New("runCommand is empty")
 	}
+
 	switch v := s.Inputs["workingDirectory"].(type) {
 	case nil:
 	case string:
@@ -94,20 +96,24 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	default:
 		return in, errors.New("workingDirectory must be a string")
 	}
+
 	if v, present := s.Inputs["environment"]; present {
-		if in.env, ok = document.Strings(v); !ok {
+		in.env, ok = document.Strings(v)
+		if !ok {
 			return in, errors.New("environment must be a list of strings")
 		}
 		if err := CheckEnvironment(in.env); err != nil {
 			return in, err
 		}
 	}
+
 	if v, present := s.Inputs["shell"]; present {
 		in.shell, _ = v.(string) // a non-string becomes "", which is rejected below
 		if !slices.Contains([]string{shellAuto, shellSh, shellBash, shellPowerShell}, in.shell) {
 			return in, fmt.Errorf("shell must be %s, %s, %s or %s", shellAuto, shellSh, shellBash, shellPowerShell)
 		}
 	}
+
 	var err error
 	in.timeout, err = s.Timeout()
 	return in, err
@@ -140,11 +146,13 @@ func mergeEnv(base, own []string, system string) []string {
 	if system == "windows" { // variable names are case-insensitive
 		same = strings.ToUpper
 	}
+
 	names := make(map[string]bool, len(own))
 	for _, s := range own {
 		name, _, _ := strings.Cut(s, "=")
 		names[same(name)] = true
 	}
+
 	all := make([]string, 0, len(base)+len(own))
 	for _, s := range base {
 		if name, _, _ := strings.Cut(s, "="); !names[same(name)] {
@@ -157,7 +165,14 @@ func mergeEnv(base, own []string, system string) []string {
 // RunScript runs a script in the platform's shell, for a plugin that saves its own progress. After an agent
 // restart, a call with the same name reattaches to the process, whatever the step has started before.
 func (t *Task) RunScript(ctx context.Context, name, script, dir string, env []string, timeout time.Duration) Outcome {
-	return runScript(ctx, t, scriptInputs{script: script + "\n", dir: dir, timeout: timeout, env: env, shell: shellAuto, keeper: namedPrefix + name})
+	return runScript(ctx, t, scriptInputs{
+		script:  script + "\n",
+		dir:     dir,
+		timeout: timeout,
+		env:     env,
+		shell:   shellAuto,
+		keeper:  namedPrefix + name,
+	})
 }
 
 // runScript writes a script to the command's directory and runs it with its interpreter.
@@ -166,32 +181,52 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	if err != nil {
 		return failed("%v", err)
 	}
-	name, text := fmt.Sprintf("script-%d", t.Number), in.script
+
+	name := fmt.Sprintf("script-%d", t.Number)
+	text := in.script
 	if in.powerShell(runtime.GOOS) {
 		// PowerShell runs only .ps1 files, and Windows PowerShell uses the host's code page unless
 		// there is a byte order mark.
-		name, text = name+".ps1", "\ufeff"+text
+		name += ".ps1"
+		text = "\ufeff" + text
 	}
 	path := filepath.Join(t.DirPath, name)
 	args, err := in.interpreter(runtime.GOOS, path)
 	if err != nil {
 		return failed("%v", err)
 	}
+
 	_ = t.Dir.Remove(name) // exists if the step is being resumed
 	if err := process.WriteScript(t.Dir, name, []byte(text), t.Account); err != nil {
 		return failed("%v", err)
 	}
-	env, windows := t.Env, runtime.GOOS == "windows"
+
+	env := t.Env
+	windows := runtime.GOOS == "windows"
 	if windows { // installers add their programs to the machine's search path
-		env = slices.DeleteFunc(slices.Clone(env), func(v string) bool { return strings.HasPrefix(v, "PATH=") || strings.HasPrefix(v, "PATHEXT=") })
+		env = slices.DeleteFunc(slices.Clone(env), func(v string) bool {
+			return strings.HasPrefix(v, "PATH=") || strings.HasPrefix(v, "PATHEXT=")
+		})
 	}
+
 	exit, err := t.Start(ctx, process.Spec{
-		Args: args, Dir: dir, Env: mergeEnv(env, in.env, runtime.GOOS), AccountEnv: windows, Stdout: t.Stdout, Stderr: t.Stderr,
-		Timeout: in.timeout, Grace: grace, Drain: outputIdle, DrainLimit: outputLimit, Limits: scriptLimits, Kept: in.keeper,
+		Args:       args,
+		Dir:        dir,
+		Env:        mergeEnv(env, in.env, runtime.GOOS),
+		AccountEnv: windows,
+		Stdout:     t.Stdout,
+		Stderr:     t.Stderr,
+		Timeout:    in.timeout,
+		Grace:      grace,
+		Drain:      outputIdle,
+		DrainLimit: outputLimit,
+		Limits:     scriptLimits,
+		Kept:       in.keeper,
 	})
 	if err != nil {
 		return notStarted(ctx, err)
 	}
+
 	o := shellOutcome(ctx, exit, in.timeout, t.Limits)
 	o.windowsScript = windows
 	return o
@@ -210,7 +245,10 @@ func notStarted(ctx context.Context, err error) Outcome {
 
 // powerShell reports whether the script runs with PowerShell on goos.
 func (in *scriptInputs) powerShell(goos string) bool {
-	return in.shell == shellPowerShell || in.shell == shellAuto && goos == "windows"
+	if in.shell == shellAuto {
+		return goos == "windows"
+	}
+	return in.shell == shellPowerShell
 }
 
 // Search paths for optional shells.
@@ -234,7 +272,8 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 		shell, err := firstFile("bash", bashPaths)
 		return []string{shell, path}, err
 	case goos == "windows":
-		return nil, fmt.Errorf("the shell %s is not available on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
+		return nil, fmt.Errorf(
+			"the shell %s is not available on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
 	case in.shell == shellAuto && strings.HasPrefix(in.script, "#!"):
 		line, _, _ := strings.Cut(in.script[2:], "\n")
 		if named := strings.Fields(line); len(named) > 0 && filepath.IsAbs(named[0]) {

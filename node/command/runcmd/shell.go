@@ -49,31 +49,43 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 	case exit.Cancelled:
 		o = StoppedOutcome(ctx, int32(exit.Code))
 	case exit.TimedOut:
-		o.State, o.Reason = fleet.ExecutionTimedOut, fmt.Sprintf("timed out after %s", timeout)
+		o.State = fleet.ExecutionTimedOut
+		o.Reason = fmt.Sprintf("timed out after %s", timeout)
 	case exit.Signal != 0:
-		o.State, o.Reason = fleet.Failed, fmt.Sprintf("ended by signal %d", exit.Signal)
+		o.State = fleet.Failed
+		o.Reason = fmt.Sprintf("ended by signal %d", exit.Signal)
 	case o.Code < -1: // Windows documents its error codes in hexadecimal
-		o.State, o.Reason = fleet.Failed, fmt.Sprintf("exit code %d (0x%X)", o.Code, uint32(o.Code))
+		o.State = fleet.Failed
+		o.Reason = fmt.Sprintf("exit code %d (0x%X)", o.Code, uint32(o.Code))
 	case exit.Code != 0:
-		o.State, o.Reason = fleet.Failed, fmt.Sprintf("exit code %d", o.Code)
+		o.State = fleet.Failed
+		o.Reason = fmt.Sprintf("exit code %d", o.Code)
+	case exit.Overrun:
+		o.State = fleet.Failed
 	}
-	var notes []string
+
+	var reasons []string
 	if o.Reason != "" {
-		notes = append(notes, o.Reason)
+		reasons = append(reasons, o.Reason)
 	}
+	reasons = append(reasons, exitNotes(exit, limits)...)
+	o.Reason = strings.Join(reasons, "; ")
+	return o
+}
+
+// exitNotes describes what happened to a script's processes and output, apart from its exit status.
+func exitNotes(exit process.Exit, limits process.Limits) (notes []string) {
 	if exit.Held {
 		notes = append(notes, fleet.ReasonOutputCut)
 	}
 	if exit.MemoryKills > 0 {
-		notes = append(notes, fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", size(limits.Memory), exit.MemoryKills))
+		note := fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", size(limits.Memory), exit.MemoryKills)
+		notes = append(notes, note)
 	}
 	if exit.TasksRefused > 0 {
 		notes = append(notes, fmt.Sprintf("limit of %d processes reached", limits.Tasks))
 	}
 	if exit.Overrun {
-		if o.State == fleet.Success {
-			o.State = fleet.Failed
-		}
 		notes = append(notes, "its remaining processes were killed")
 	}
 	if exit.Uncontained != "" {
@@ -88,8 +100,7 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 	if exit.Output != nil {
 		notes = append(notes, fmt.Sprintf("its output was not fully stored: %v", exit.Output))
 	}
-	o.Reason = strings.Join(notes, "; ")
-	return o
+	return notes
 }
 
 // size formats an amount of memory for display.
@@ -104,28 +115,34 @@ func size(n uint64) string {
 // ~ is the account's home. Other paths are relative to the download directory if an earlier
 // step downloaded something, or else to the home.
 func workingDirectory(given string, t *Task) (string, error) {
-	if info, err := t.Dir.Stat("downloads"); err == nil && info.IsDir() && !strings.HasPrefix(given, "~") && !filepath.IsAbs(given) {
+	if filepath.IsAbs(given) {
+		return filepath.Clean(given), nil
+	}
+	below, tilde := strings.CutPrefix(given, "~")
+
+	downloads, err := t.Dir.Stat("downloads")
+	hasDownloads := err == nil && downloads.IsDir()
+	if hasDownloads && !tilde {
 		if given != "" && !filepath.IsLocal(given) {
 			return "", fmt.Errorf("workingDirectory %.200q is outside the download directory", given)
 		}
 		return filepath.Join(t.DirPath, "downloads", given), nil
 	}
-	if filepath.IsAbs(given) {
-		return filepath.Clean(given), nil
-	}
+
 	home := t.Account.Home
 	info, err := os.Stat(home)
-	there := err == nil && info.IsDir() && filepath.IsAbs(home)
-	below, tilde := strings.CutPrefix(given, "~")
+	hasHome := err == nil && info.IsDir() && filepath.IsAbs(home)
 	switch {
-	case given == "" && there:
+	case given == "" && hasHome:
 		return home, nil
 	case given == "":
 		return filepath.VolumeName(t.DirPath) + string(filepath.Separator), nil
 	case tilde && below != "" && below[0] != '/':
-		return "", fmt.Errorf("workingDirectory %.200q: only ~ and ~/DIRECTORY are supported, for the home of the user that runs the command", given)
-	case !there:
-		return "", fmt.Errorf("workingDirectory %.200q is relative to the home of %s, but %.200q is not a directory", given, t.Account.Name, home)
+		return "", fmt.Errorf(
+			"workingDirectory %.200q: only ~ and ~/DIRECTORY are supported, for the home of the user that runs the command", given)
+	case !hasHome:
+		return "", fmt.Errorf("workingDirectory %.200q is relative to the home of %s, but %.200q is not a directory",
+			given, t.Account.Name, home)
 	case !filepath.IsLocal("./" + below):
 		return "", fmt.Errorf("workingDirectory %.200q is outside the home of %s", given, t.Account.Name)
 	}

@@ -56,24 +56,45 @@ func (r *Runner) nextLocked() int {
 			running[q.operator]++
 		}
 	}
-	next, owned := -1, r.ownerLocked() != ""
+	owned := r.ownerLocked() != ""
+	slotsFull := len(r.running)-attended >= r.cfg.MaxParallel
+
+	next := -1
+	fewest := 0 // running commands of the operator of next
 	for i, k := range r.queue {
 		q := r.known[k]
-		if r.exclusiveWake != nil && (r.attendedBlocked || !q.attended) || owned && q.claim != claimNone && !q.runs {
+		switch {
+		case r.waitsForExclusiveLocked(q):
 			continue
-		}
-		if q.runs || q.attended && attended < maxAttended {
+		case q.runs:
 			return i
-		}
-		operator := q.operator
-		if q.attended || len(r.running)-attended >= r.cfg.MaxParallel && (operator == "" || running[operator] > 0) {
+		case owned && q.claim != claimNone:
+			continue // it waits for the patch installation
+		case q.attended && attended < maxAttended:
+			return i
+		case q.attended:
 			continue
 		}
-		if next < 0 || running[operator] < running[r.known[r.queue[next]].operator] {
+
+		extraSlot := q.operator != "" && running[q.operator] == 0
+		if slotsFull && !extraSlot {
+			continue
+		}
+		if next < 0 || running[q.operator] < fewest {
 			next = i
+			fewest = running[q.operator]
 		}
 	}
 	return next
+}
+
+// waitsForExclusiveLocked reports whether a step with exclusive access keeps a command from
+// starting. Attended commands still start while that step waits for unattended ones.
+func (r *Runner) waitsForExclusiveLocked(q queued) bool {
+	if r.exclusiveWake == nil {
+		return false
+	}
+	return !q.attended || r.attendedBlocked
 }
 
 // attendedLocked returns the number of running attended commands.
@@ -101,14 +122,15 @@ func (r *Runner) busyLocked() string {
 	if owner := r.ownerLocked(); owner != "" {
 		return fmt.Sprintf("command %s is installing patches on this host", owner)
 	}
+
 	running := map[string]int{}
 	for k := range r.running {
 		running[cmp.Or(string(r.known[k].operator), "others")]++
 	}
+	busiestFirst := func(a, b string) int { return cmp.Or(running[b]-running[a], strings.Compare(a, b)) }
+
 	var all []string
-	for _, operator := range slices.SortedFunc(maps.Keys(running), func(a, b string) int {
-		return cmp.Or(running[b]-running[a], strings.Compare(a, b))
-	}) {
+	for _, operator := range slices.SortedFunc(maps.Keys(running), busiestFirst) {
 		all = append(all, fmt.Sprintf("%d from %s", running[operator], operator))
 	}
 	return fleet.ReasonBusy + ": " + strings.Join(all, ", ")

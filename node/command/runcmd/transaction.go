@@ -16,7 +16,11 @@ import (
 // if ctx ends first.
 func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID) bool {
 	for _, plugin := range r.cfg.Plugins {
-		for p, ok := plugin.(Transactional); ok && p.Busy(command); {
+		p, ok := plugin.(Transactional)
+		if !ok {
+			continue
+		}
+		for p.Busy(command) {
 			if !sleep.For(ctx, retryDelay) {
 				return false
 			}
@@ -30,7 +34,8 @@ func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID)
 // still reserve its concurrency slot. The command must have a single step, because other steps
 // would rerun too.
 func (r *Runner) completes(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
-	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > latestStart(e, t)+t.Expires-t.NotAfter {
+	resultDeadline := latestStart(e, t) + t.Expires - t.NotAfter
+	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > resultDeadline {
 		return false
 	}
 	p, ok := r.cfg.Plugins[j.steps[0].Action].(Transactional)
