@@ -127,7 +127,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 }
 
 // continueStarted continues a command that an earlier agent started. It returns false if that is
-// impossible, and the caller must treat the command as interrupted.
+// impossible, and the caller must treat the command as interrupted or canceled.
 func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry, j *job) (handled bool) {
 	if r.hasOnlyYielded(e.Key) {
 		r.run(ctx, running, e, j, nil)
@@ -140,8 +140,13 @@ func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry,
 	}
 	if past.Again != nil { // a step requested a reboot
 		resumable, ended := r.resume(running, e.Key, past, j.ticket.Expires)
+		if ended && departed(running) {
+			// The agent keeps running, so the caller must give the canceled command a result.
+			e.Cancel = r.cancelOf(e.Key)
+			return false
+		}
 		if ended {
-			return true
+			return true // the next agent resumes it
 		}
 		if !resumable {
 			return false
