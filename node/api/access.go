@@ -33,9 +33,21 @@ func oversees(by, o *fleet.Operator) bool {
 	if may.Has(policy.ReadFleet) || o.Name == by.Name || o.Parent == by.Name {
 		return true
 	}
-	_, lacks := may.Lacks(policy.Of(o))
-	return !lacks && (may.Has(ops.CreateOperator.Name) || may.Has(ops.PutOperator.Name) || may.Has(ops.DeleteOperator.Name) ||
-		o.Parent != "" && may.Has(ops.RevokeLease.Name) || (o.Service() || o.Creator != "") && may.Has(policy.ActAs))
+
+	// Nobody can modify a principal that has more permissions than they do.
+	if _, lacks := may.Lacks(policy.Of(o)); lacks {
+		return false
+	}
+
+	switch {
+	case may.Has(ops.CreateOperator.Name), may.Has(ops.PutOperator.Name), may.Has(ops.DeleteOperator.Name):
+		return true
+	case o.Parent != "" && may.Has(ops.RevokeLease.Name):
+		return true
+	case o.Service() || o.Creator != "":
+		return may.Has(policy.ActAs)
+	}
+	return false
 }
 
 // overseen returns the named operator or lease, or the caller if name is empty.
@@ -44,41 +56,68 @@ func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error
 	if name == "" || name == string(by.Name) { // no lookup by name: the same person's other logins can have other roles
 		return by, nil
 	}
+
 	o, err := store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
-	if c.scope.all || err == nil && oversees(by, o) {
+	if c.scope.all {
 		return o, err
 	}
+	if err == nil && oversees(by, o) {
+		return o, nil
+	}
+
 	if name == "me" && c.op.Name == ops.CheckAccess.Name { // clients then retry for the caller, so do not record a denial
 		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
 	}
 	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
 }
 
+// seesLease reports whether the caller may read a lease.
 func (s *scope) seesLease(l *state.Lease) bool {
-	namesake := l.Name == s.by.Name && !s.store.Holds(s.by, l.Key.ID()) || l.Parent == s.by.Name && !s.store.Holds(s.by, l.ParentKey)
-	return s.all || !namesake && oversees(s.by, s.store.WithRules(l.Holder(), state.Present))
+	if s.all {
+		return true
+	}
+
+	// oversees compares names, so first rule out another principal with the caller's name.
+	if l.Name == s.by.Name && !s.store.Holds(s.by, l.Key.ID()) {
+		return false
+	}
+	if l.Parent == s.by.Name && !s.store.Holds(s.by, l.ParentKey) {
+		return false
+	}
+	return oversees(s.by, s.store.WithRules(l.Holder(), state.Present))
 }
 
-func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
+// optionalMatch reports whether value passes a request's filter. An empty filter matches everything.
+func optionalMatch(filter, value string) bool {
+	return filter == "" || filter == value
+}
+
+func describeLeases(_ context.Context, c *call, store *state.Store,
+	req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
 	size, err := pageSize(req.MaxResults, 1, leasesPage)
 	if err != nil {
 		return nil, err
 	}
+
 	now := c.cfg.Now().UnixNano()
 	var kept []*state.Lease
 	for _, l := range store.Leases() {
-		matches := (req.Name == "" || req.Name == string(l.Name)) && (req.Parent == "" || req.Parent == string(l.Parent))
-		if !matches || !req.Ended && !store.LeaseInUse(l, now) {
+		if !optionalMatch(req.Name, string(l.Name)) || !optionalMatch(req.Parent, string(l.Parent)) {
+			continue
+		}
+		if !req.Ended && !store.LeaseInUse(l, now) {
 			continue
 		}
 		if c.scope.seesLease(l) {
 			kept = append(kept, l)
 		}
 	}
+
 	page, next, err := pageOf(kept, func(l *state.Lease) string { return l.Key.ID().String() }, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}
+
 	result := &fleet.DescribeLeasesResult{Leases: make([]fleet.LeaseView, 0, len(page)), NextToken: next}
 	for _, l := range page {
 		result.Leases = append(result.Leases, control.LeaseView(store.View, l, now))
@@ -89,80 +128,168 @@ func describeLeases(_ context.Context, c *call, store *state.Store, req *fleet.D
 // stoppedDependents lists the grants, windows, associations, backup schedules and leases that do
 // not work, if the caller may read them or their owner.
 func (c *call) stoppedDependents(store *state.Store, req *fleet.DescribeDependentsRequest) []fleet.Dependent {
-	now, all := c.cfg.Now().UnixNano(), []fleet.Dependent{}
-	holds := func(roles []string) bool {
-		return slices.ContainsFunc(roles, func(role string) bool { return slices.Contains(req.Roles, role) })
+	list := &stoppedList{
+		call:  c,
+		store: store,
+		req:   req,
+		now:   c.cfg.Now().UnixNano(),
+		found: []fleet.Dependent{},
 	}
-	asked := func(owner fleet.OperatorName) bool {
-		if req.Name != "" {
-			return string(owner) == req.Name
-		}
-		o := store.Operator(owner)
-		return len(req.Roles) == 0 || o != nil && holds(o.Roles)
+	list.addGrants()
+	list.addWindows()
+	list.addAssociations()
+	list.addNotifications()
+	list.addBackupSchedules()
+	list.addLeases()
+	list.addProviders()
+	return list.found
+}
+
+// stoppedList collects the result of stoppedDependents.
+type stoppedList struct {
+	call  *call
+	store *state.Store
+	req   *fleet.DescribeDependentsRequest
+	now   int64
+	found []fleet.Dependent
+}
+
+// wantsRole reports whether the request names any of the roles.
+func (s *stoppedList) wantsRole(roles []string) bool {
+	return slices.ContainsFunc(roles, func(role string) bool { return slices.Contains(s.req.Roles, role) })
+}
+
+// wantsOwner reports whether the request asks about an operator's dependents.
+func (s *stoppedList) wantsOwner(owner fleet.OperatorName) bool {
+	if s.req.Name != "" {
+		return string(owner) == s.req.Name
 	}
-	add := func(d fleet.Dependent, visible bool, owner fleet.OperatorName) {
-		if !asked(owner) {
+	if len(s.req.Roles) == 0 {
+		return true
+	}
+	o := s.store.Operator(owner)
+	return o != nil && s.wantsRole(o.Roles)
+}
+
+// add lists a dependent. If it is not visible, only a caller who oversees its owner learns of it.
+func (s *stoppedList) add(d fleet.Dependent, visible bool, owner fleet.OperatorName) {
+	if !s.wantsOwner(owner) {
+		return
+	}
+	if !visible {
+		if _, err := s.call.overseen(s.store, string(owner)); err != nil {
 			return
 		}
-		if !visible {
-			if _, err := c.overseen(store, string(owner)); err != nil {
-				return
+		d.Name = hiddenName
+	}
+	s.found = append(s.found, d)
+}
+
+func (s *stoppedList) addGrants() {
+	for _, d := range s.store.Definitions(fleet.GrantType, "", "", 0) {
+		if d.Newest().Removed || !keyring.Dormant(s.store, d) {
+			continue
+		}
+		owner := state.OwnerName(d.Newest())
+		reason := "its owner " + string(owner) + " may not read its secrets"
+		visible := s.call.scope.seesDefinition(d.Type, d.Name)
+		s.add(fleet.Dependent{Type: "grant", Name: d.Name, Reason: reason}, visible, owner)
+	}
+}
+
+func (s *stoppedList) addWindows() {
+	for _, d := range s.store.Definitions(fleet.WindowType, "", "", 0) {
+		v := d.Newest()
+		if v.Removed {
+			continue
+		}
+		if err := derive.Problem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+			continue
+		}
+
+		owner := state.OwnerName(v)
+		reason := "its owner " + string(owner) + " may not run its tasks"
+		visible := s.call.scope.seesDefinition(d.Type, d.Name)
+		s.add(fleet.Dependent{Type: "window", Name: d.Name, Reason: reason}, visible, owner)
+	}
+}
+
+func (s *stoppedList) addAssociations() {
+	for _, d := range s.store.Definitions(fleet.AssociationType, "", "", 0) {
+		for _, v := range versionsInUse(s.store.View, d) {
+			if err := derive.AssociationProblem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+				continue
 			}
-			d.Name = hiddenName
-		}
-		all = append(all, d)
-	}
-	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
-		if owner := state.OwnerName(d.Newest()); !d.Newest().Removed && keyring.Dormant(store, d) {
-			reason := "its owner " + string(owner) + " may not read its secrets"
-			add(fleet.Dependent{Type: "grant", Name: d.Name, Reason: reason}, c.scope.seesDefinition(d.Type, d.Name), owner)
+
+			owner := state.OwnerName(v)
+			reason := "its owner " + string(owner) + " may not run its document"
+			visible := s.call.scope.seesDefinition(d.Type, d.Name)
+			s.add(fleet.Dependent{Type: "association", Name: d.Name, Reason: reason}, visible, owner)
+			break // list it once, even if both versions are stopped
 		}
 	}
-	for _, d := range store.Definitions(fleet.WindowType, "", "", 0) {
-		if v := d.Newest(); !v.Removed {
-			if err := derive.Problem(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
-				add(fleet.Dependent{Type: "window", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not run its tasks"},
-					c.scope.seesDefinition(d.Type, d.Name), state.OwnerName(v))
-			}
+}
+
+func (s *stoppedList) addNotifications() {
+	for _, d := range s.store.Definitions(fleet.NotificationType, "", "", 0) {
+		v := d.Newest()
+		if v.Removed {
+			continue
+		}
+		if _, err := control.PermitNotification(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+			continue
+		}
+
+		owner := state.OwnerName(v)
+		reason := "its owner " + string(owner) + " may not read the data that the notification requires"
+		visible := s.call.scope.seesNotification(d)
+		s.add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: reason}, visible, owner)
+	}
+}
+
+func (s *stoppedList) addBackupSchedules() {
+	for _, schedule := range s.store.BackupSchedules() {
+		if err := raftfsm.StillMayBackUp(s.store.View, schedule); err != nil {
+			d := fleet.Dependent{Type: "backup schedule", Name: string(schedule.Name), Reason: err.Error()}
+			s.add(d, s.call.scope.seesBackupSchedules(), cmp.Or(schedule.Owner, schedule.Operator))
 		}
 	}
-	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-		for _, v := range versionsInUse(store.View, d) {
-			if err := derive.AssociationProblem(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
-				add(fleet.Dependent{Type: "association", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not run its document"},
-					c.scope.seesDefinition(d.Type, d.Name), state.OwnerName(v))
-				break
-			}
+}
+
+func (s *stoppedList) addLeases() {
+	for _, l := range s.store.Leases() {
+		view := control.LeaseView(s.store.View, l, s.now)
+		if view.Status != fleet.LeaseSuspended || !s.call.scope.seesLease(l) {
+			continue
+		}
+		if s.wantsOwner(l.Parent) || s.wantsRole(l.Roles) {
+			s.found = withLease(s.found, l, view.Reason)
 		}
 	}
-	for _, d := range store.Definitions(fleet.NotificationType, "", "", 0) {
-		if v := d.Newest(); !v.Removed {
-			if _, err := control.PermitNotification(store.View, v, now); fleet.KindOf(err) == fleet.Denied {
-				add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: "its owner " + string(state.OwnerName(v)) + " may not read the data that the notification requires"},
-					c.scope.seesNotification(d), state.OwnerName(v))
-			}
-		}
-	}
-	for _, s := range store.BackupSchedules() {
-		if err := raftfsm.StillMayBackUp(store.View, s); err != nil {
-			add(fleet.Dependent{Type: "backup schedule", Name: string(s.Name), Reason: err.Error()},
-				c.scope.all || c.scope.hasAny(ops.ScheduleBackup.Name), cmp.Or(s.Owner, s.Operator))
-		}
-	}
-	for _, l := range store.Leases() {
-		if view := control.LeaseView(store.View, l, now); view.Status == fleet.LeaseSuspended && c.scope.seesLease(l) && (asked(l.Parent) || holds(l.Roles)) {
-			all = withLease(all, l, view.Reason)
-		}
-	}
-	providers := store.Providers()
+}
+
+func (s *stoppedList) addProviders() {
+	wantsConsole := func(console string) bool { return s.wantsOwner(fleet.OperatorName(console)) }
+
+	providers := s.store.Providers()
 	for _, name := range slices.Sorted(maps.Keys(providers)) {
 		p := providers[name]
-		concerned := asked("") || p.LDAP != nil && slices.ContainsFunc(p.LDAP.Consoles, func(console string) bool { return asked(fleet.OperatorName(console)) })
-		if err := control.ProviderProblem(store.View, p, now); err != nil && concerned && c.scope.seesDefinition(fleet.ProviderType, name) {
-			all = append(all, fleet.Dependent{Type: "identity provider", Name: name, Reason: err.Error()})
+
+		// A provider has no owner, but an LDAP provider depends on the operators of its consoles.
+		wanted := s.wantsOwner("")
+		if !wanted && p.LDAP != nil {
+			wanted = slices.ContainsFunc(p.LDAP.Consoles, wantsConsole)
+		}
+
+		err := control.ProviderProblem(s.store.View, p, s.now)
+		if err != nil && wanted && s.call.scope.seesDefinition(fleet.ProviderType, name) {
+			s.found = append(s.found, fleet.Dependent{Type: "identity provider", Name: name, Reason: err.Error()})
 		}
 	}
-	return all
+}
+
+func (s *scope) seesBackupSchedules() bool {
+	return s.all || s.hasAny(ops.ScheduleBackup.Name)
 }
 
 // withLease adds a lease to a list. The logins of one person count once.
@@ -178,7 +305,8 @@ func withLease(all []fleet.Dependent, l *state.Lease, reason string) []fleet.Dep
 }
 
 // describeDependents lists everything that stops working when an operator is removed.
-func describeDependents(_ context.Context, c *call, store *state.Store, req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
+func describeDependents(_ context.Context, c *call, store *state.Store,
+	req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
 	if req.Stopped {
 		return &fleet.DescribeDependentsResult{Dependents: c.stoppedDependents(store, req)}, nil
 	}
@@ -186,57 +314,134 @@ func describeDependents(_ context.Context, c *call, store *state.Store, req *fle
 	if err != nil {
 		return nil, err
 	}
-	now, result := c.cfg.Now().UnixNano(), &fleet.DescribeDependentsResult{Dependents: []fleet.Dependent{}}
-	add := func(depends, visible bool, typ, name string) {
-		if !visible {
-			name = hiddenName
+
+	list := &dependentList{
+		scope:    c.scope,
+		store:    store,
+		operator: o,
+		now:      c.cfg.Now().UnixNano(),
+		found:    []fleet.Dependent{},
+	}
+	list.addDefinitions()
+	list.addExecutions()
+	list.addRunbooks()
+	list.addBackupSchedules()
+	list.addLeases()
+	list.addProviders()
+	list.addActivations()
+	list.found = append(list.found, c.approvedBy(store, o)...)
+	return &fleet.DescribeDependentsResult{Dependents: list.found}, nil
+}
+
+// dependentList collects what depends on one operator.
+type dependentList struct {
+	scope    *scope
+	store    *state.Store
+	operator *fleet.Operator
+	now      int64
+	found    []fleet.Dependent
+}
+
+func (l *dependentList) add(typ, name string, visible bool) {
+	if !visible {
+		name = hiddenName
+	}
+	l.found = append(l.found, fleet.Dependent{Type: typ, Name: name})
+}
+
+// isOwner reports whether the operator is the owner that was recorded by name at time stamp.
+func (l *dependentList) isOwner(name fleet.OperatorName, stamp int64) bool {
+	return name == l.operator.Name && l.store.Owner(name, stamp) != nil
+}
+
+func (l *dependentList) ownsVersion(v *fleet.DefinitionVersion) bool {
+	return l.isOwner(state.OwnerName(v), v.Stamp)
+}
+
+// signed reports whether the operator or one of their leases signed a stored request.
+func (l *dependentList) signed(kind entry.Kind, object string) bool {
+	signer, err := l.store.Signer(kind, object)
+	if err != nil {
+		return false
+	}
+	return signer.Name == l.operator.Name || signer.Parent == l.operator.Name
+}
+
+func (l *dependentList) addDefinitions() {
+	for _, typ := range []string{fleet.GrantType, fleet.WindowType, fleet.NotificationType} {
+		for _, d := range l.store.Definitions(typ, "", "", 0) {
+			if v := d.Newest(); !v.Removed && l.ownsVersion(v) {
+				l.add(state.DefinitionNoun(d.Type), d.Name, l.scope.seesDefinition(d.Type, d.Name))
+			}
 		}
-		if depends {
-			result.Dependents = append(result.Dependents, fleet.Dependent{Type: typ, Name: name})
+	}
+
+	for _, d := range l.store.Definitions(fleet.AssociationType, "", "", 0) {
+		if slices.ContainsFunc(versionsInUse(l.store.View, d), l.ownsVersion) {
+			l.add("association", d.Name, l.scope.seesDefinition(d.Type, d.Name))
 		}
 	}
-	owns := func(name fleet.OperatorName, stamp int64) bool {
-		return name == o.Name && store.Owner(name, stamp) != nil
-	}
-	signed := func(kind entry.Kind, object string) bool {
-		signer, err := store.Signer(kind, object)
-		return err == nil && (signer.Name == o.Name || signer.Parent == o.Name)
-	}
-	for _, d := range slices.Concat(store.Definitions(fleet.GrantType, "", "", 0), store.Definitions(fleet.WindowType, "", "", 0),
-		store.Definitions(fleet.NotificationType, "", "", 0)) {
-		v := d.Newest()
-		add(!v.Removed && owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(d.Type, d.Name), state.DefinitionNoun(d.Type), d.Name)
-	}
-	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-		owned := slices.ContainsFunc(versionsInUse(store.View, d), func(v *fleet.DefinitionVersion) bool { return owns(state.OwnerName(v), v.Stamp) })
-		add(owned, c.scope.seesDefinition(d.Type, d.Name), "association", d.Name)
-	}
-	for _, e := range store.OpenExecutions() {
-		noun := map[string]string{fleet.RolloutType: "rollout", fleet.RunbookType: "run", fleet.AccessType: "request"}[e.Type]
-		add(e.Personal() && signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)), raftfsm.ReadsExecution(store.View, c.scope.by, &e.Execution), noun, e.ID)
-	}
-	for name, v := range derive.OwnedRunbooks(store.View) {
-		add(owns(state.OwnerName(v), v.Stamp), c.scope.seesDefinition(fleet.RunbookType, name), "runbook", name)
-	}
-	for _, s := range store.BackupSchedules() {
-		add(owns(s.Owner, s.Modified) || s.Owner == "" && signed(entry.KindScheduleBackup, string(s.Name)),
-			c.scope.all || c.scope.hasAny(ops.ScheduleBackup.Name), "backup schedule", string(s.Name))
-	}
-	for _, l := range store.Leases() {
-		if store.IsParent(o, l) && store.LeaseInUse(l, now) {
-			result.Dependents = withLease(result.Dependents, l, "")
+}
+
+// dependentNouns maps the type of an execution to its name in a list of dependents.
+var dependentNouns = map[string]string{
+	fleet.RolloutType: "rollout",
+	fleet.RunbookType: "run",
+	fleet.AccessType:  "request",
+}
+
+func (l *dependentList) addExecutions() {
+	for _, e := range l.store.OpenExecutions() {
+		if e.Personal() && l.signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)) {
+			visible := raftfsm.ReadsExecution(l.store.View, l.scope.by, &e.Execution)
+			l.add(dependentNouns[e.Type], e.ID, visible)
 		}
 	}
-	providers := store.Providers()
+}
+
+func (l *dependentList) addRunbooks() {
+	for name, v := range derive.OwnedRunbooks(l.store.View) {
+		if l.ownsVersion(v) {
+			l.add("runbook", name, l.scope.seesDefinition(fleet.RunbookType, name))
+		}
+	}
+}
+
+func (l *dependentList) addBackupSchedules() {
+	for _, s := range l.store.BackupSchedules() {
+		// A schedule without an owner depends on the operator who signed it.
+		signed := s.Owner == "" && l.signed(entry.KindScheduleBackup, string(s.Name))
+		if signed || l.isOwner(s.Owner, s.Modified) {
+			l.add("backup schedule", string(s.Name), l.scope.seesBackupSchedules())
+		}
+	}
+}
+
+func (l *dependentList) addLeases() {
+	for _, lease := range l.store.Leases() {
+		if l.store.IsParent(l.operator, lease) && l.store.LeaseInUse(lease, l.now) {
+			l.found = withLease(l.found, lease, "")
+		}
+	}
+}
+
+func (l *dependentList) addProviders() {
+	providers := l.store.Providers()
 	for _, name := range slices.Sorted(maps.Keys(providers)) {
-		p := providers[name].LDAP
-		add(p != nil && slices.Contains(p.Consoles, string(o.Name)), c.scope.seesDefinition(fleet.ProviderType, name), "identity provider", name)
+		ldap := providers[name].LDAP
+		if ldap != nil && slices.Contains(ldap.Consoles, string(l.operator.Name)) {
+			l.add("identity provider", name, l.scope.seesDefinition(fleet.ProviderType, name))
+		}
 	}
-	for _, a := range store.Activations() {
-		add(a.Used < a.Limit && a.Expires > now && signed(entry.KindCreateActivation, string(a.ID)), c.scope.seesActivation(a), "activation", string(a.ID))
+}
+
+func (l *dependentList) addActivations() {
+	for _, a := range l.store.Activations() {
+		usable := a.Used < a.Limit && a.Expires > l.now
+		if usable && l.signed(entry.KindCreateActivation, string(a.ID)) {
+			l.add("activation", string(a.ID), l.scope.seesActivation(a))
+		}
 	}
-	result.Dependents = append(result.Dependents, c.approvedBy(store, o)...)
-	return result, nil
 }
 
 // approvedBy returns the roles and runbooks that have an operator among their approvers.
@@ -246,19 +451,24 @@ func (c *call) approvedBy(store *state.Store, o *fleet.Operator) (all []fleet.De
 			return
 		}
 		others := slices.DeleteFunc(store.Operators(), func(other *fleet.Operator) bool {
-			return other.Name == o.Name || other.Service() || other.Over(c.cfg.Now().UnixNano()) || !policy.IsApprover(a, other)
+			canApprove := !other.Service() && !other.Over(c.cfg.Now().UnixNano()) && policy.IsApprover(a, other)
+			return other.Name == o.Name || !canApprove
 		})
+
 		d := fleet.Dependent{Type: "approver of " + strings.ToLower(typ), Name: hiddenName}
 		if c.scope.seesDefinition(typ, name) {
-			d.Name, d.Reason = name, fmt.Sprintf("other approvers: %d, required: %d", len(others), a.Required)
+			d.Name = name
+			d.Reason = fmt.Sprintf("other approvers: %d, required: %d", len(others), a.Required)
 		}
 		if !slices.Contains(all, d) {
 			all = append(all, d)
 		}
 	}
+
 	for _, role := range store.Roles() {
 		add(fleet.RoleType, role.Name, store.ApproversAt(role.Name, state.Present))
 	}
+
 	for _, d := range store.Definitions(fleet.RunbookType, "", "", 0) {
 		version := d.Select("")
 		if version == nil {

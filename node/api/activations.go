@@ -10,12 +10,15 @@ import (
 	"fleet/raftfsm/state"
 )
 
+const activationsPage = 50
+
 func describeActivations(_ context.Context, c *call, store *state.Store,
 	req *ssm.DescribeActivationsRequest) (*ssm.DescribeActivationsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, 50)
+	size, err := pageSize(req.MaxResults, 1, activationsPage)
 	if err != nil {
 		return nil, err
 	}
+
 	requests := ssmview.Activations{View: store.View}
 	var kept []*fleet.Activation
 	for _, a := range store.Activations() {
@@ -36,20 +39,31 @@ func describeActivations(_ context.Context, c *call, store *state.Store,
 			kept = append(kept, a)
 		}
 	}
+
 	page, next, err := pageOf(kept, func(a *fleet.Activation) string { return string(a.ID) }, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}
+
 	now := c.cfg.FleetTime().UnixNano()
 	result := &ssm.DescribeActivationsResult{ActivationList: make([]ssm.Activation, 0, len(page)), NextToken: next}
 	for _, a := range page {
+		request := requests.Request(a.ID)
 		result.ActivationList = append(result.ActivationList, ssm.Activation{
-			ActivationId: string(a.ID), Description: a.Description, DefaultInstanceName: a.DefaultName,
-			RegistrationLimit: int(a.Limit), RegistrationsCount: int(a.Used),
-			ExpirationDate: ssm.TimeOf(a.Expires), Expired: a.Expires <= now,
-			CreatedDate: ssm.TimeOf(a.Created), Tags: ssmview.Tags(a.Labels),
-			Replaces: string(a.Replaces), ReplacesName: nameOf(store, a.Replaces), Operator: string(a.Operator),
-			IamRole: requests.Request(a.ID).IamRole, LiteralTags: requests.Request(a.ID).LiteralTags,
+			ActivationId:        string(a.ID),
+			Description:         a.Description,
+			DefaultInstanceName: a.DefaultName,
+			RegistrationLimit:   int(a.Limit),
+			RegistrationsCount:  int(a.Used),
+			ExpirationDate:      ssm.TimeOf(a.Expires),
+			Expired:             a.Expires <= now,
+			CreatedDate:         ssm.TimeOf(a.Created),
+			Tags:                ssmview.Tags(a.Labels),
+			Replaces:            string(a.Replaces),
+			ReplacesName:        nameOf(store, a.Replaces),
+			Operator:            string(a.Operator),
+			IamRole:             request.IamRole,
+			LiteralTags:         request.LiteralTags,
 		})
 	}
 	return result, nil

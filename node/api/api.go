@@ -57,7 +57,8 @@ type Control interface {
 	Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error)
 
 	// Preview makes changes to a copy of the state, with the permissions of a principal.
-	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID, changes []fleet.ProposedChange) (before, after *state.Store, _ error)
+	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
+		changes []fleet.ProposedChange) (before, after *state.Store, _ error)
 
 	// Read returns a state that includes every write acknowledged before the call, or this host's
 	// local state if stale is set.
@@ -241,14 +242,21 @@ func NewServer(cfg Config) *Server {
 		cfg.FleetTime = cfg.Now
 	}
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, 5*time.Second)
+
 	s := &Server{
-		cfg: cfg, mux: http.NewServeMux(), backups: make(chan struct{}, maxBackups), refusals: transport.NewRefusalLog(cfg.Logger),
+		cfg:            cfg,
+		mux:            http.NewServeMux(),
+		quota:          quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators),
 		leases:         quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
 		queues:         newQueues(),
 		refusalLogRate: quota.New[fleet.KeyID](refusalRate, maxOperators),
-		quota:          quota.New[fleet.KeyID](cfg.OperatorRate, maxOperators), open: map[*authConn]struct{}{},
-		guests: quota.NewSlots[netip.Addr](maxGuests, maxGuestsOfAddress), guestRates: quota.New[netip.Addr](guestRate, maxOperators),
+		backups:        make(chan struct{}, maxBackups),
+		refusals:       transport.NewRefusalLog(cfg.Logger),
+		guests:         quota.NewSlots[netip.Addr](maxGuests, maxGuestsOfAddress),
+		guestRates:     quota.New[netip.Addr](guestRate, maxOperators),
+		open:           map[*authConn]struct{}{},
 	}
+
 	for _, r := range routes {
 		op, _ := ops.Lookup(r.name) // a test checks that every route has an operation
 		s.mux.Handle("POST "+pathOf(r.name), s.wrap(op, r))
@@ -262,6 +270,8 @@ func NewServer(cfg Config) *Server {
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
+	// The HTTP server listens on a queue, so it sees only connections that passed the preamble.
 	authenticated := listeners.NewQueue(l.Addr(), 0)
 	server := &http.Server{
 		Handler:           s.mux,
@@ -276,6 +286,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		},
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}
+
 	var parts sync.WaitGroup
 	parts.Go(func() {
 		// Closing the server or the queue is a normal shutdown.
@@ -284,15 +295,19 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 	})
 	parts.Go(func() { s.closeRevoked(ctx) })
+
+	// Accept takes no context, so interrupt it by closing the listener.
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 	err := s.accept(ctx, l, authenticated, &parts)
 	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 		err = nil // l was closed deliberately
 	}
+
 	cancel() // ends streams and preambles
 	stop()
 	_ = l.Close()             // it may be closed already
 	_ = authenticated.Close() // never fails
+
 	shutdownCtx, done := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer done()
 	if server.Shutdown(shutdownCtx) != nil {
@@ -313,6 +328,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *list
 		if err != nil {
 			return fmt.Errorf("accept: %w", err)
 		}
+
 		source := transport.SourceOf(conn.RemoteAddr())
 		if !unauthenticated.Acquire(source) {
 			s.refuse(conn, fleet.Errorf(fleet.Throttled, "too many unauthenticated connections from this address"))
@@ -326,16 +342,24 @@ func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *list
 			continue
 		}
 		release := sync.OnceFunc(func() { <-slots })
+
 		parts.Go(func() {
 			pc := &authConn{Conn: conn}
-			pc.release = func() { s.untrack(pc); release() }
+			pc.release = func() {
+				s.untrack(pc)
+				release()
+			}
+
 			err := s.authenticate(ctx, pc)
 			unauthenticated.Release(source)
 			if err != nil {
 				s.refuse(pc, err)
 				return
 			}
-			if pc.caller.operator == "" || !authenticated.Offer(ctx, pc) { // a guest's single call was served during the preamble
+
+			// A guest's single call was served during the preamble.
+			isGuest := pc.caller.operator == ""
+			if isGuest || !authenticated.Offer(ctx, pc) {
 				_ = pc.Close()
 			}
 		})

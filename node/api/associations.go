@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet/node/command/derive"
@@ -30,14 +29,7 @@ const (
 
 // associations returns the visible associations by name: all, or the one that is named.
 func (s *scope) associations(name string) ([]*fleet.Definition, error) {
-	if name != "" {
-		if _, err := s.definition(fleet.AssociationType, name); err != nil {
-			return nil, err
-		}
-	}
-	return slices.DeleteFunc(s.store.Definitions(fleet.AssociationType, name, "", 0), func(d *fleet.Definition) bool {
-		return d.Newest().Removed || name != "" && d.Name != name || !s.seesDefinition(d.Type, d.Name)
-	}), nil
+	return s.definitions(fleet.AssociationType, name)
 }
 
 // versionsInUse returns the newest version of an association and, if different, the active
@@ -64,23 +56,27 @@ func (s *scope) enrolledHost(id fleet.NodeID) (*fleet.Node, error) {
 	return nil, fleet.Errorf(fleet.NotFound, "host %.40q not found", id)
 }
 
-func describeAssociations(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationsRequest) (*fleet.DescribeAssociationsResult, error) {
+func describeAssociations(ctx context.Context, c *call, _ *state.Store,
+	req *fleet.DescribeAssociationsRequest) (*fleet.DescribeAssociationsResult, error) {
 	all, err := c.scope.associations(req.Name)
 	if err != nil {
 		return nil, err
 	}
+
 	page, next, err := pageOf(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, associationsPage)
 	result := &fleet.DescribeAssociationsResult{Associations: []fleet.AssociationView{}, NextToken: next}
 	if err != nil || len(page) == 0 {
 		return result, err
 	}
+
 	e, err := c.evidence(ctx, c.scope.nodes())
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range page {
 		view := e.view(d)
-		if err := e.assess(ctx, d, func(h *facts.AssociationState) { view.Hosts.Add(&h.AssociationHost) }); err != nil {
+		count := func(h *facts.AssociationState) { view.Hosts.Add(&h.AssociationHost) }
+		if err := e.assess(ctx, d, count); err != nil {
 			return nil, err
 		}
 		result.Associations = append(result.Associations, view)
@@ -90,37 +86,66 @@ func describeAssociations(ctx context.Context, c *call, _ *state.Store, req *fle
 
 // view describes an association, without its hosts.
 func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
-	v, version := e.scope.store.View, d.Newest()
+	v := e.scope.store.View
+	version := d.Newest()
 	view := fleet.AssociationView{
-		Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Modified: fleet.InstantOf(version.Stamp),
-		Paused: v.Paused(d.Type, d.Name), Pending: derive.Outdated(v, d.Name),
+		Name:     d.Name,
+		Version:  version.N,
+		Owner:    state.OwnerName(version),
+		Modified: fleet.InstantOf(version.Stamp),
+		Paused:   v.Paused(d.Type, d.Name),
+		Pending:  derive.Outdated(v, d.Name),
 	}
 	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
-		view.Description, view.Document, view.Schedule, view.Severity = a.Description, documentOf(a), a.Schedule, association.Severity(a)
-		view.ScheduleTimezone, view.ScheduleOffset = a.ScheduleTimezone, a.ScheduleOffset
+		view.Description = a.Description
+		view.Document = documentOf(a)
+		view.Severity = association.Severity(a)
+		view.Schedule = a.Schedule
+		view.ScheduleTimezone = a.ScheduleTimezone
+		view.ScheduleOffset = a.ScheduleOffset
 	}
+
 	rollouts := v.Rollouts(d.Name)
-	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil && (rollout.Open() || v.SourceOf(&rollout.Execution) != nil) {
-		view.Rollout = new(e.scope.executionView(rollout))
+	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil {
+		if rollout.Open() || v.SourceOf(&rollout.Execution) != nil {
+			view.Rollout = new(e.scope.executionView(rollout))
+		}
 	}
-	stamp := e.cfg.FleetTime().UnixNano()
-	problem := derive.AssociationProblem(v, version, stamp)
-	if problem == nil && v.PausedSince() != 0 {
-		problem = derive.ErrPaused
-	}
-	if problem == nil && view.Pending {
-		problem = derive.StartProblem(v, derive.Input{
-			Association: d.Name, Time: e.liveness.now.UnixNano(), Stamp: stamp, Eligible: e.eligible,
-			Offline: func(id fleet.NodeID) bool { return e.unavailableReason(id) != "" },
-		})
-	}
+
+	problem := e.newestProblem(d, view.Pending)
 	if active := e.active[d.Name]; active != nil {
-		view.ActiveVersion, problem = active.Version, cmp.Or(active.Err, problem)
+		view.ActiveVersion = active.Version
+		problem = cmp.Or(active.Err, problem)
 	}
 	if problem != nil {
-		view.Problem, view.AutomationPaused = problem.Error(), errors.Is(problem, derive.ErrPaused)
+		view.Problem = problem.Error()
+		view.AutomationPaused = errors.Is(problem, derive.ErrPaused)
 	}
 	return view
+}
+
+// newestProblem returns why the newest version of an association cannot run or, if it is pending,
+// why its rollout cannot start.
+func (e *evidence) newestProblem(d *fleet.Definition, pending bool) error {
+	v := e.scope.store.View
+	stamp := e.cfg.FleetTime().UnixNano()
+	if err := derive.AssociationProblem(v, d.Newest(), stamp); err != nil {
+		return err
+	}
+	if v.PausedSince() != 0 {
+		return derive.ErrPaused
+	}
+	if !pending {
+		return nil
+	}
+
+	return derive.StartProblem(v, derive.Input{
+		Association: d.Name,
+		Time:        e.liveness.now.UnixNano(),
+		Stamp:       stamp,
+		Eligible:    e.eligible,
+		Offline:     func(id fleet.NodeID) bool { return e.unavailableReason(id) != "" },
+	})
 }
 
 // documentOf returns an association's document reference.
@@ -134,7 +159,8 @@ func documentOf(a *fleet.Association) string {
 	return a.Document
 }
 
-func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationHostsRequest) (*fleet.DescribeAssociationHostsResult, error) {
+func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store,
+	req *fleet.DescribeAssociationHostsRequest) (*fleet.DescribeAssociationHostsResult, error) {
 	all, err := c.scope.associations(req.Name)
 	if err != nil {
 		return nil, err
@@ -143,6 +169,7 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 	if err != nil {
 		return nil, err
 	}
+
 	nodes := c.scope.nodes()
 	if req.InstanceId != "" {
 		n, err := c.scope.enrolledHost(req.InstanceId)
@@ -151,6 +178,7 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 		}
 		nodes = []*fleet.Node{n}
 	}
+
 	result := &fleet.DescribeAssociationHostsResult{Hosts: []fleet.AssociationHost{}}
 	if len(all) == 0 {
 		return result, nil
@@ -159,6 +187,8 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 	if err != nil {
 		return nil, err
 	}
+
+	// A page is limited in bytes. Its token is the association and host of its last row.
 	firstName, afterID, _ := strings.Cut(after, " ")
 	room := c.cfg.hostsPage
 	for _, d := range all {
@@ -166,11 +196,14 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store, req 
 			continue
 		}
 		err := e.assess(ctx, d, func(h *facts.AssociationState) {
-			if room < 0 || d.Name == firstName && string(h.InstanceId) <= afterID {
+			onEarlierPage := d.Name == firstName && string(h.InstanceId) <= afterID
+			if room < 0 || onEarlierPage {
 				return
 			}
+
 			result.Hosts = append(result.Hosts, h.AssociationHost)
-			if room -= maxRowSize(&h.AssociationHost); room < 0 {
+			room -= maxRowSize(&h.AssociationHost)
+			if room < 0 {
 				result.NextToken = pageToken(h.Name + " " + string(h.InstanceId))
 			}
 		})
@@ -186,7 +219,8 @@ func maxRowSize(h *fleet.AssociationHost) int {
 	return 400 + len(h.Name) + len(h.Host) + 6*(len(h.Reason)+len(h.Changes))
 }
 
-func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
+func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store,
+	req *fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
 	if req.Name == "" || req.InstanceId == "" {
 		return nil, fleet.Errorf(fleet.Invalid, "Name and InstanceId are required")
 	}
@@ -195,8 +229,10 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *
 		return nil, err
 	}
 	if len(found) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", req.Name).WithHint("list associations with: fleet state ls")
+		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", req.Name).
+			WithHint("list associations with: fleet state ls")
 	}
+
 	n, err := c.scope.enrolledHost(req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -204,31 +240,44 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store, req *
 	if !c.scope.readsRuns(req.Name, found[0].Newest().N, n.ID) {
 		return nil, c.scope.outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
 	}
+
 	liveness, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return nil, err
 	}
+	known := &evidence{liveness: liveness}
+
 	// Clients retry an Unavailable error on other voters, which would not help.
-	if why := (&evidence{liveness: liveness}).unavailableReason(n.ID); why != "" {
+	if why := known.unavailableReason(n.ID); why != "" {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
 	}
 	resp, err := c.cfg.Runs(ctx, n.ID, req.Name)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, facts.HostText(err.Error()))
 	}
+
 	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
 	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
-		run.CommandId = fleet.CommandID(facts.HostText(string(run.CommandId)))
-		run.Status, run.Reason, run.Changes = facts.KnownStatus(run.Status), facts.HostText(run.Reason), run.Changes[:min(len(run.Changes), maxRunChanges)]
-		for i, change := range run.Changes {
-			run.Changes[i] = facts.HostText(change)
-		}
+		sanitizeRun(&run)
 		if !c.scope.readsRuns(req.Name, run.Version, n.ID) {
-			run.Reason, run.Changes, run.Output = hiddenName, nil, ""
+			run.Reason = hiddenName
+			run.Changes = nil
+			run.Output = ""
 		}
 		result.Runs = append(result.Runs, run)
 	}
 	return result, nil
+}
+
+// sanitizeRun cleans and bounds a run that a host reported, which is untrusted input.
+func sanitizeRun(run *fleet.AssociationRun) {
+	run.CommandId = fleet.CommandID(facts.HostText(string(run.CommandId)))
+	run.Status = facts.KnownStatus(run.Status)
+	run.Reason = facts.HostText(run.Reason)
+	run.Changes = run.Changes[:min(len(run.Changes), maxRunChanges)]
+	for i, change := range run.Changes {
+		run.Changes[i] = facts.HostText(change)
+	}
 }
 
 // readsRuns reports whether the caller may read what a version of an association printed on a
@@ -237,6 +286,7 @@ func (s *scope) readsRuns(name string, version uint32, id fleet.NodeID) bool {
 	if s.all {
 		return true
 	}
+
 	v, err := s.store.FindVersion(fleet.AssociationType, name, fmt.Sprint(version))
 	if err != nil {
 		return false
@@ -246,5 +296,6 @@ func (s *scope) readsRuns(name string, version uint32, id fleet.NodeID) bool {
 		return false
 	}
 	document, _ := fleet.CutSelector(documentOf(a))
-	return s.commandTest(commandKind{document, policy.Account(a.RunAs)})(id)
+	readableOn := s.commandTest(commandKind{document, policy.Account(a.RunAs)})
+	return readableOn(id)
 }

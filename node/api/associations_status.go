@@ -31,6 +31,7 @@ func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, 
 	if c.cfg.Facts == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
+
 	e := &evidence{call: c, nodes: nodes, active: map[string]*derive.Active{}}
 	if e.liveness, err = c.fetchClusterView(ctx); err != nil {
 		return nil, err
@@ -38,6 +39,7 @@ func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, 
 	if e.eligible, err = c.cfg.Control.Eligible(ctx); err != nil {
 		return nil, err
 	}
+
 	catalog, err := c.cfg.Catalog(ctx)
 	if err != nil {
 		return nil, err
@@ -45,6 +47,7 @@ func (c *call) evidence(ctx context.Context, nodes []*fleet.Node) (_ *evidence, 
 	for _, a := range catalog.Active {
 		e.active[a.Name] = a
 	}
+
 	e.gaps, err = c.cfg.Facts.AssociationGaps(ctx)
 	return e, err
 }
@@ -67,23 +70,44 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 	if err != nil {
 		return err
 	}
+
 	keeps, severity, obstacle := e.expect(d)
 	leftOut := e.leftOut(d)
 	for _, n := range e.nodes {
 		outside := ""
 		if !keeps(n) {
-			if outside = leftOut(n); outside == "" {
+			outside = leftOut(n)
+			if outside == "" {
 				continue
 			}
 		}
+
 		r, reported := reports[n.ID]
-		h := facts.AssociationState{Revision: r.Revision, Severity: severity, AssociationHost: fleet.AssociationHost{
-			Name: d.Name, InstanceId: n.ID, Host: n.Name, Status: fleet.SyncUnknown, Reason: cmp.Or(outside, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
-			Reported: r.Status, Version: r.Version, Since: r.Since, Changes: r.Changes, Captured: r.Captured,
-			LastCorrected: r.LastCorrected, Corrections: r.Corrections, RecurringDrift: r.Corrections >= fleet.RecurringDrift,
-		}}
-		switch active := e.active[d.Name]; {
+		h := facts.AssociationState{
+			Revision: r.Revision,
+			Severity: severity,
+			AssociationHost: fleet.AssociationHost{
+				Name:           d.Name,
+				InstanceId:     n.ID,
+				Host:           n.Name,
+				Status:         fleet.SyncUnknown,
+				Reason:         cmp.Or(outside, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
+				Reported:       r.Status,
+				Version:        r.Version,
+				Since:          r.Since,
+				Changes:        r.Changes,
+				Captured:       r.Captured,
+				LastCorrected:  r.LastCorrected,
+				Corrections:    r.Corrections,
+				RecurringDrift: r.Corrections >= fleet.RecurringDrift,
+			},
+		}
+
+		// If active is nil, obstacle is set and the first case applies.
+		active := e.active[d.Name]
+		switch {
 		case h.Reason != "":
+			// The status is unknown, whatever the host has reported.
 		case !reported:
 			h.Reason = "the host has not reported it yet"
 		case r.Version != active.Version:
@@ -102,14 +126,17 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 
 // leftOut returns a function that says why an association leaves out a host that it matches, or returns "".
 func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
-	v, version := e.scope.store.View, d.Newest()
+	v := e.scope.store.View
+	version := d.Newest()
 	if active := e.active[d.Name]; active != nil {
 		version = cmp.Or(d.Version(active.Version), version)
 	}
+
 	var parts derive.Parts
 	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
 		parts, _, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
 	}
+
 	return func(n *fleet.Node) string {
 		if parts.Reach(n) < derive.LeftOut {
 			return ""
@@ -125,34 +152,45 @@ func (c *call) assessAll(ctx context.Context, each func(*facts.AssociationState)
 		return err
 	}
 	e, err := c.evidence(ctx, c.scope.nodes())
-	for i := 0; err == nil && i < len(all); i++ {
-		err = e.assess(ctx, all[i], each)
+	if err != nil {
+		return err
 	}
-	return err
+
+	for _, d := range all {
+		if err := e.assess(ctx, d, each); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // expect returns an association's host filter and severity and, as obstacle, any reason why no
 // host can have a result. obstacle is always set if no version is active.
 func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
-	v, version := e.scope.store.View, d.Newest()
+	v := e.scope.store.View
+	version := d.Newest()
 	if v.Paused(d.Type, d.Name) {
 		obstacle = "the association is paused"
 	} else if v.PausedSince() != 0 {
 		obstacle = derive.ErrPaused.Error()
 	}
+
 	if active := e.active[d.Name]; active != nil {
 		return active.Selector(v), active.Severity, cmp.Or(obstacle, active.Problem)
 	}
+
 	a, err := association.Parse(v.DefinedContent(version.Content))
 	if err != nil {
 		return func(*fleet.Node) bool { return true }, "UNSPECIFIED", "this voter cannot read the association"
 	}
+
 	why := "the last rollout did not pass"
 	if v.Rollouts(d.Name).Open != nil {
 		why = "the rollout is in progress"
 	} else if derive.Outdated(v, d.Name) {
 		why = "the rollout has not started"
 	}
+
 	keeps = derive.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
 	return keeps, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
 }

@@ -26,13 +26,15 @@ var auditRoutes = []route{
 	streamed(ops.VerifyAudit, auditStream(verifyAudit)),
 }
 
-func listAudit(ctx context.Context, c *call, store *state.Store, req *fleet.ListAuditRequest, send func([]byte) error) (*fleet.ListAuditResult, error) {
+func listAudit(ctx context.Context, c *call, store *state.Store, req *fleet.ListAuditRequest,
+	send func([]byte) error) (*fleet.ListAuditResult, error) {
 	hostIDs := func(name string) (ids []fleet.NodeID) {
 		for _, n := range store.NodesByName(name) {
 			ids = append(ids, n.ID)
 		}
 		return ids
 	}
+
 	result, err := c.cfg.Trail.Search(ctx, req, store.Audit(), hostIDs, send)
 	if err != nil {
 		return nil, err
@@ -41,8 +43,11 @@ func listAudit(ctx context.Context, c *call, store *state.Store, req *fleet.List
 	return result, nil
 }
 
-func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.ExportAuditRequest, send func([]byte) error) (*struct{}, error) {
-	trail, head := c.cfg.Trail, store.Audit()
+// exportAudit sends a checkpoint that the voters have signed, followed by the lines that it covers.
+func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.ExportAuditRequest,
+	send func([]byte) error) (*struct{}, error) {
+	trail := c.cfg.Trail
+	head := store.Audit()
 	lines, err := trail.Between(ctx, req.Period, head.Seq)
 	if err != nil {
 		return nil, err
@@ -51,12 +56,18 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 	if err != nil {
 		return nil, err
 	}
+
 	point, err := trail.Checkpoint(ctx, store.Fleet().ID, head, lines, gaps)
 	if err != nil {
 		return nil, err
 	}
-	signed := audit.SignedCheckpoint{Checkpoint: point.Encode(), Trust: store.Trust().Raw(), RootKey: store.Fleet().Root.Text()}
-	signed.Signatures, err = c.signCheckpoint(ctx, store, signed.Checkpoint, &rpc.CheckAuditRequest{Head: head.Seq, Export: lines, Gaps: gaps})
+	signed := audit.SignedCheckpoint{
+		Checkpoint: point.Encode(),
+		Trust:      store.Trust().Raw(),
+		RootKey:    store.Fleet().Root.Text(),
+	}
+	check := &rpc.CheckAuditRequest{Head: head.Seq, Export: lines, Gaps: gaps}
+	signed.Signatures, err = c.signCheckpoint(ctx, store, signed.Checkpoint, check)
 	if err != nil {
 		return nil, err
 	}
@@ -64,12 +75,19 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 	if err != nil {
 		return nil, fmt.Errorf("encode checkpoint: %w", err)
 	}
+
 	if c.cfg.Notes != nil {
 		c.cfg.Notes.Add(fleet.Activity{
-			Kind: fleet.AuditRead, Action: c.op.Name, Outcome: fleet.OutcomeSuccess,
-			Operator: c.caller.operator, Parent: c.caller.parent, Address: c.req.RemoteAddr, Target: lines.String(),
+			Kind:     fleet.AuditRead,
+			Action:   c.op.Name,
+			Outcome:  fleet.OutcomeSuccess,
+			Operator: c.caller.operator,
+			Parent:   c.caller.parent,
+			Address:  c.req.RemoteAddr,
+			Target:   lines.String(),
 		})
 	}
+
 	if err := send(first); err != nil {
 		return nil, err
 	}
@@ -83,10 +101,13 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 
 // signCheckpoint returns as soon as enough voters have signed, so that an offline voter causes
 // no delay.
-func (c *call) signCheckpoint(ctx context.Context, store *state.Store, point []byte, req *rpc.CheckAuditRequest) (map[fleet.NodeID][]byte, error) {
+func (c *call) signCheckpoint(ctx context.Context, store *state.Store, point []byte,
+	req *rpc.CheckAuditRequest) (map[fleet.NodeID][]byte, error) {
 	ctx, enough := context.WithCancel(ctx)
 	defer enough()
-	trust, signatures := store.Trust(), map[fleet.NodeID][]byte{}
+
+	trust := store.Trust()
+	signatures := map[fleet.NodeID][]byte{}
 	var refusals []string
 	c.checkOnVoters(ctx, trust, req, func(v identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
 		if err == nil && !identity.Verify(v.Key, identity.UseAudit, point, resp.Signature) {
@@ -94,20 +115,27 @@ func (c *call) signCheckpoint(ctx context.Context, store *state.Store, point []b
 		}
 		if err != nil {
 			refusals = append(refusals, fmt.Sprintf("\n%s: %v", nameOf(store, v.Node), err))
-		} else if signatures[v.Node] = resp.Signature; len(signatures) == trust.K {
+			return
+		}
+
+		signatures[v.Node] = resp.Signature
+		if len(signatures) == trust.K {
 			enough()
 		}
 	})
+
 	if len(signatures) < trust.K {
 		slices.Sort(refusals)
-		return nil, fleet.Errorf(fleet.Conflict, "the export needs the signatures of %d voters and has %d:%s", trust.K, len(signatures), strings.Join(refusals, "")).
+		return nil, fleet.Errorf(fleet.Conflict, "the export needs the signatures of %d voters and has %d:%s",
+			trust.K, len(signatures), strings.Join(refusals, "")).
 			WithHint("check the voters with \"fleet audit verify\"; if only this one still has the oldest lines, use a later --since")
 	}
 	return signatures, nil
 }
 
 // checkOnVoters asks all voters at once, and calls each for one answer at a time.
-func (c *call) checkOnVoters(ctx context.Context, trust *identity.Trust, req *rpc.CheckAuditRequest, each func(identity.TrustVoter, *rpc.CheckAuditResponse, error)) {
+func (c *call) checkOnVoters(ctx context.Context, trust *identity.Trust, req *rpc.CheckAuditRequest,
+	each func(identity.TrustVoter, *rpc.CheckAuditResponse, error)) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	for _, v := range trust.Voters {
@@ -121,26 +149,37 @@ func (c *call) checkOnVoters(ctx context.Context, trust *identity.Trust, req *rp
 	all.Wait()
 }
 
-func verifyAudit(ctx context.Context, c *call, store *state.Store, _ *fleet.VerifyAuditRequest, _ func([]byte) error) (*fleet.VerifyAuditResult, error) {
+// verifyAudit has every voter check its trail, and compares their hashes with this voter's.
+func verifyAudit(ctx context.Context, c *call, store *state.Store, _ *fleet.VerifyAuditRequest,
+	_ func([]byte) error) (*fleet.VerifyAuditResult, error) {
 	head := store.Audit()
 	result := &fleet.VerifyAuditResult{Last: head.Seq, Hash: head.Hash.String()}
-	c.checkOnVoters(ctx, store.Trust(), &rpc.CheckAuditRequest{Head: head.Seq}, func(voter identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
+
+	check := &rpc.CheckAuditRequest{Head: head.Seq}
+	c.checkOnVoters(ctx, store.Trust(), check, func(voter identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
 		v := fleet.VoterAudit{InstanceId: voter.Node, Name: nameOf(store, voter.Node), Status: fleet.AuditIntact}
 		if err == nil {
-			v.First, v.Problems, v.MoreProblems = resp.First, resp.Problems, resp.More
+			v.First = resp.First
+			v.Problems = resp.Problems
+			v.MoreProblems = resp.More
 		}
+
 		switch {
 		case err != nil:
-			v.Status, v.Reason = fleet.AuditUnknown, fmt.Sprintf("%.500s", err)
+			v.Status = fleet.AuditUnknown
+			v.Reason = fmt.Sprintf("%.500s", err)
 		case !resp.Hash.IsZero() && resp.Hash != head.Hash:
-			v.Status, v.Reason = fleet.AuditDiffers, fmt.Sprintf("its audit trail up to Seq %d differs from that of %s", head.Seq, nameOf(store, c.cfg.Self))
+			v.Status = fleet.AuditDiffers
+			v.Reason = fmt.Sprintf("its audit trail up to Seq %d differs from that of %s", head.Seq, nameOf(store, c.cfg.Self))
 		case len(resp.Problems) > 0:
 			v.Status = fleet.AuditDamaged
 		case resp.Hash.IsZero():
-			v.Status, v.Reason = fleet.AuditUnknown, fmt.Sprintf("it no longer has Seq %d", head.Seq)
+			v.Status = fleet.AuditUnknown
+			v.Reason = fmt.Sprintf("it no longer has Seq %d", head.Seq)
 		}
 		result.Voters = append(result.Voters, v)
 	})
+
 	slices.SortFunc(result.Voters, func(a, b fleet.VoterAudit) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
 	})

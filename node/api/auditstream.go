@@ -30,36 +30,52 @@ func (s *scope) requireAudit() error {
 }
 
 // auditStream adapts a handler that sends lines and returns a summary (see client.AuditEnd).
-func auditStream[Req, Result any](f func(ctx context.Context, c *call, store *state.Store, req *Req, send func([]byte) error) (*Result, error),
+func auditStream[Req, Result any](
+	handle func(ctx context.Context, c *call, store *state.Store, req *Req, send func([]byte) error) (*Result, error),
 ) func(context.Context, *call, *Req) error {
 	return func(ctx context.Context, c *call, req *Req) error {
 		if err := c.readAuditScope(ctx); err != nil {
 			return err
 		}
+		store := c.scope.store // read it before the heartbeat starts to replace c.scope
+
 		c.w.Header().Set("Content-Type", "application/x-ndjson")
-		out, store := &auditWriter{call: c}, c.scope.store
+		out := &auditWriter{call: c}
 		out.buffer = bufio.NewWriterSize(out, 32<<10)
+
+		// A heartbeat that fails cancels the handler, and its error becomes the result.
 		working, cancel := context.WithCancelCause(ctx)
 		var beats sync.WaitGroup
-		stop := func() { cancel(nil); beats.Wait() }
+		stop := func() {
+			cancel(nil)
+			beats.Wait()
+		}
 		defer stop()
-		beats.Go(func() { cancel(out.beat(working)) })
-		result, err := f(working, c, store, req, out.send)
+		beats.Go(func() {
+			err := out.beat(working)
+			cancel(err)
+		})
+
+		result, err := handle(working, c, store, req, out.send)
 		if working.Err() != nil {
 			err = context.Cause(working)
 		}
 		stop()
+
 		end := client.AuditEnd{End: result}
 		if err != nil {
 			if !c.w.began.Load() || ctx.Err() != nil {
 				return err
 			}
+
+			// The HTTP status has been sent, so the error goes into the last line.
 			if fleet.KindOf(err) == fleet.Other {
 				c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 			}
 			c.noteFailure(err)
 			end = client.AuditEnd{Error: new(client.BodyOf(public(err)))}
 		}
+
 		line, err := json.Marshal(end)
 		if err != nil {
 			return fmt.Errorf("encode result: %w", err)
@@ -74,25 +90,31 @@ func (c *call) readAuditScope(ctx context.Context) error {
 	if err := c.scope.requireAudit(); err != nil {
 		return err
 	}
+
 	if c.cfg.Notes != nil && !c.stale {
 		brief, cancel := context.WithTimeout(ctx, noteWait)
 		c.cfg.Notes.Wait(brief)
 		cancel()
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	if err := c.readScope(ctx); err != nil {
 		return err
 	}
+	// The caller's permissions may differ in the newer state.
 	if err := c.scope.requireAudit(); err != nil {
 		return err
 	}
+
 	if c.cfg.Trail == nil || c.scope.store.Audit().Seq == 0 {
-		return fleet.Errorf(fleet.Conflict, "the audit trail has not started: not all voters support it yet").WithHint("upgrade them: fleet upgrade --help")
+		return fleet.Errorf(fleet.Conflict, "the audit trail has not started: not all voters support it yet").
+			WithHint("upgrade them: fleet upgrade --help")
 	}
 	return nil
 }
 
+// auditWriter buffers the lines of an audit stream, and sends heartbeats between them.
 type auditWriter struct {
 	*call
 	sending sync.Mutex // guards buffer
@@ -131,12 +153,14 @@ func (w *auditWriter) beat(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
+
 		if err := w.authorize(ctx); err != nil {
 			return err
 		}
 		if err := w.scope.requireAudit(); err != nil {
 			return err
 		}
+
 		if w.sending.TryLock() { // otherwise lines are being sent
 			_ = w.buffer.WriteByte('\n') // Flush returns the same error
 			err := w.buffer.Flush()

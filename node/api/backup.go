@@ -28,12 +28,15 @@ func createBackup(ctx context.Context, c *call, _ *fleet.CreateBackupRequest) er
 	if err != nil {
 		return err
 	}
+
 	select {
 	case c.backups <- struct{}{}:
 		defer func() { <-c.backups }()
 	default:
-		return fleet.Errorf(fleet.Throttled, "this host is already writing %d backups", maxBackups).WithHint("try again when they finish")
+		return fleet.Errorf(fleet.Throttled, "this host is already writing %d backups", maxBackups).
+			WithHint("try again when they finish")
 	}
+
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	return c.cfg.Control.WriteState(ctx, c.stale, level, deadlineWriter{c})
 }
@@ -61,6 +64,7 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 	if len(all) == 0 {
 		return views
 	}
+
 	responses := c.cfg.Backups(ctx)
 	for _, s := range all {
 		v := fleet.BackupScheduleOf(s)
@@ -69,6 +73,7 @@ func (c *call) backupSchedules(ctx context.Context, store *state.Store) []fleet.
 				v.Next = fleet.InstantOf(next.UnixNano())
 			}
 		}
+
 		for _, voter := range store.Trust().Voters {
 			v.Voters = append(v.Voters, voterBackup(store, s, voter.Node, responses[voter.Node]))
 		}
@@ -89,10 +94,12 @@ func voterBackup(store *state.Store, s *fleet.BackupSchedule, voter fleet.NodeID
 		v.Problem = "the voter has not received the schedule yet"
 		return v
 	}
+
 	row := resp.Rows[i]
 	v.Problem, v.Remedy = row.Problem, row.Remedy
 	if row.Last != 0 {
-		v.Last, v.Size = fleet.InstantOf(row.Last*int64(time.Second)), row.Size
+		v.Last = fleet.InstantOf(row.Last * int64(time.Second))
+		v.Size = row.Size
 		v.File = strings.TrimRight(s.Directory, `/\`) + separator(s.Directory) + row.File
 	}
 	return v

@@ -10,10 +10,18 @@ import (
 // getCallerIdentity returns the caller's authenticated identity.
 func getCallerIdentity(_ context.Context, c *call, store *state.Store,
 	_ *fleet.GetCallerIdentityRequest) (*fleet.GetCallerIdentityResult, error) {
-	o, f := c.scope.by, store.Fleet()
+	o := c.scope.by
 	who := &fleet.GetCallerIdentityResult{
-		FleetId: f.ID, FleetName: f.Name, Operator: o.Name, KeyId: c.caller.key.String(), Keys: len(o.Keys),
-		May: append([]string{}, o.May...), Created: fleet.InstantOf(o.Created), Roles: o.Held, Parent: o.Parent, Login: o.Login,
+		FleetId:      store.Fleet().ID,
+		FleetName:    store.Fleet().Name,
+		Operator:     o.Name,
+		KeyId:        c.caller.key.String(),
+		Keys:         len(o.Keys),
+		May:          append([]string{}, o.May...), // never null in JSON
+		Created:      fleet.InstantOf(o.Created),
+		Roles:        o.Held,
+		Parent:       o.Parent,
+		Login:        o.Login,
 		FeatureLevel: store.Features(),
 	}
 	if o.Until != 0 {

@@ -18,15 +18,66 @@ import (
 // checkAccess explains whether an operation is permitted, using the same rules as Apply. A name
 // stands for a person with all of their logins and leases; without one, only the caller's key counts.
 func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
+	// A person who signs in through an identity provider is not found while they have no login.
 	o, err := c.overseen(store, req.Operator)
 	absent := fleet.KindOf(err) == fleet.NotFound && store.EndsInProvider(req.Operator)
 	if err != nil && !absent {
 		return nil, err
 	}
-	if !authz.Grantable(req.Operation) && req.Operation != entry.DefineOperation+fleet.ProviderType || authz.IsUser(req.Operation) || req.Operation == policy.All {
-		return nil, fleet.Errorf(fleet.Invalid, "unknown operation %.64q", req.Operation).WithHint("list them with: fleet operator add --help")
+
+	r, err := c.requestToCheck(ctx, store, req)
+	if err != nil {
+		return nil, err
 	}
-	r := policy.Request{Operation: req.Operation, Account: req.Account, Name: req.Name, Parameters: req.Parameters, Partial: true}
+	if absent {
+		return checkAbsentPerson(store, req.Operator, r)
+	}
+
+	result := c.decide(o, r)
+	if result.Allowed || req.Operator == "" {
+		return result, nil
+	}
+
+	for _, other := range c.otherKeys(store, o) {
+		through := c.decide(other, r)
+		if !through.Allowed {
+			continue
+		}
+
+		key := "another login"
+		if other.Login == nil {
+			key = "their lease " + string(other.Name)
+			through.Lease = other.Name
+		}
+		until := time.Unix(0, other.Until).UTC().Format(time.RFC3339)
+		through.Reason = fmt.Sprintf("with %s, until %s: %s", key, until, through.Reason)
+		return through, nil
+	}
+	return result, nil
+}
+
+// checkable reports whether CheckAccess accepts an operation name.
+func checkable(operation string) bool {
+	if authz.IsUser(operation) || operation == policy.All {
+		return false
+	}
+	return authz.Grantable(operation) || operation == entry.DefineOperation+fleet.ProviderType
+}
+
+// requestToCheck translates a CheckAccess request into the request that the policy decides.
+func (c *call) requestToCheck(ctx context.Context, store *state.Store, req *fleet.CheckAccessRequest) (policy.Request, error) {
+	if !checkable(req.Operation) {
+		return policy.Request{}, fleet.Errorf(fleet.Invalid, "unknown operation %.64q", req.Operation).
+			WithHint("list them with: fleet operator add --help")
+	}
+
+	r := policy.Request{
+		Operation:  req.Operation,
+		Account:    req.Account,
+		Name:       req.Name,
+		Parameters: req.Parameters,
+		Partial:    true,
+	}
 	if req.Tunnel != "" {
 		r.Tunnels = []string{policy.CanonicalTunnel(req.Tunnel)}
 	}
@@ -34,43 +85,30 @@ func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.Ch
 		r.Document, r.SHA256 = documentDigest(store, req.Document)
 	}
 	if req.Host != "" {
-		if r.Host, err = c.hostToCheck(ctx, req.Host, req.Operation); err != nil {
-			return nil, err
+		host, err := c.hostToCheck(ctx, req.Host, req.Operation)
+		if err != nil {
+			return policy.Request{}, err
 		}
+		r.Host = host
 	}
 	if r.Operation == policy.Read {
 		r.Operation = readOf(req)
 	}
-	if absent {
-		return checkAbsentPerson(store, req.Operator, r)
-	}
-	result := c.decide(o, r)
-	if result.Allowed || req.Operator == "" {
-		return result, nil
-	}
-	for _, other := range c.otherKeys(store, o) {
-		if through := c.decide(other, r); through.Allowed {
-			key := "another login"
-			if other.Login == nil {
-				key, through.Lease = "their lease "+string(other.Name), other.Name
-			}
-			through.Reason = fmt.Sprintf("with %s, until %s: %s", key, time.Unix(0, other.Until).UTC().Format(time.RFC3339), through.Reason)
-			return through, nil
-		}
-	}
-	return result, nil
+	return r, nil
 }
 
 // decide checks a request for one key.
 func (c *call) decide(o *fleet.Operator, r policy.Request) *fleet.CheckAccessResult {
+	temporary := o.Parent != "" || o.Until != 0
 	switch {
 	case o.Over(c.cfg.Now().UnixNano()):
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}
 	case o.Parent != "" && policy.DeniedToLeases(r.Operation, o.Login != nil):
 		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}
-	case r.Operation == entry.DefineOperation+fleet.ProviderType && (o.Parent != "" || o.Until != 0):
+	case r.Operation == entry.DefineOperation+fleet.ProviderType && temporary:
 		return &fleet.CheckAccessResult{Reason: "only the key of an operator without an expiry can change identity providers"}
 	}
+
 	d := policy.Of(o).Decide(r)
 	return &fleet.CheckAccessResult{Allowed: d.Allowed, Reason: d.Reason, Role: d.Role, Rule: d.Rule}
 }
@@ -112,6 +150,7 @@ func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy
 	if err != nil && s.readable == nil {
 		return nil, err
 	}
+
 	switch len(nodes) {
 	case 0:
 		return &policy.Host{Name: name}, nil
@@ -120,7 +159,9 @@ func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy
 		if operation != policy.SendCommand && operation != policy.StartSession {
 			return host, nil
 		}
-		eligible, err := c.cfg.Control.Eligible(ctx) // the leader treats eligible hosts as voters for these two operations
+
+		// The leader treats eligible hosts as voters for these two operations.
+		eligible, err := c.cfg.Control.Eligible(ctx)
 		host.Voter = host.Voter || slices.Contains(eligible, nodes[0].ID)
 		return host, err
 	}

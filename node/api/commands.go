@@ -58,6 +58,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 			return nil, err
 		}
 	}
+
 	after, err := pageKey(req.NextToken)
 	if err != nil {
 		return nil, err
@@ -68,43 +69,57 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		if err != nil {
 			return nil, err
 		}
-		commands = func(yield func(*fleet.Command) bool) { yield(p.cmd) }
+		commands = slices.Values([]*fleet.Command{p.cmd})
 	}
+
 	// c.reduced may have to read an archive, so apply the filters that need no counts first.
-	matches, err := ssmview.CommandFilter(slices.DeleteFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }), false, store.CommandPeople)
+	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
+	matches, err := ssmview.CommandFilter(slices.DeleteFunc(req.Filters, needsCounts), false, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
+
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
 	listed := 0
 	for stored := range commands {
-		if _, ok := state.TargetIndex(stored, node); node != "" && !ok || !matches(stored, "") {
+		if _, targeted := state.TargetIndex(stored, node); node != "" && !targeted {
+			continue
+		}
+		if !matches(stored, "") {
 			continue
 		}
 		p := c.scope.portionOf(stored)
-		if p == nil || node != "" && !p.has(node) {
+		if p == nil {
 			continue
 		}
+		if node != "" && !p.has(node) {
+			continue
+		}
+
 		cmd, archiveErr := c.reduced(ctx, p)
 		status, _ := cmd.Status()
 		if archiveErr != nil {
-			if status = ""; req.CommandId != "" || ctx.Err() != nil {
+			if req.CommandId != "" || ctx.Err() != nil {
 				return nil, archiveErr
 			}
+			// One unreadable archive does not fail a list. That command has no status.
+			status = ""
 		}
 		if !keep(cmd, status) {
 			continue
 		}
+
 		if n := len(result.Commands); n == size || listed > maxListedTargets {
 			result.NextToken = pageToken(result.Commands[n-1].CommandId)
 			break
 		}
+
 		view := ssmview.Command(cmd)
 		view.Person = string(store.CommandPerson(cmd))
 		if archiveErr != nil {
 			view.Status, view.StatusDetails = "", ""
 		}
-		if req.CommandId != "" && (!p.hidesTargets() || cmd.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0) {
+		if req.CommandId != "" && showsCancellation(p, cmd) {
 			view.CancelledBy = cancelledBy(store, cmd.ID)
 		}
 		result.Commands = append(result.Commands, view)
@@ -113,6 +128,15 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		}
 	}
 	return result, nil
+}
+
+// showsCancellation reports whether the caller may learn who canceled a command. A caller who sees
+// only some targets may if one of those was canceled. reduced has the counts of those targets.
+func showsCancellation(p *portion, reduced *fleet.Command) bool {
+	if !p.hidesTargets() {
+		return true
+	}
+	return reduced.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0
 }
 
 // maxListedTargets ends a page of commands early, before their host IDs overflow a response.
@@ -194,6 +218,7 @@ func parsePosition(token string, byNode bool) (*position, error) {
 	if err != nil || key == "" {
 		return nil, err
 	}
+
 	command, index, ok := strings.Cut(key, "/")
 	if node, err := fleet.ParseNodeID(index); err == nil {
 		return &position{command: fleet.CommandID(command), node: node}, nil
@@ -215,10 +240,12 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	from, err := parsePosition(req.NextToken, !c.scope.all)
+	byNode := !c.scope.all
+	from, err := parsePosition(req.NextToken, byNode)
 	if err != nil {
 		return nil, err
 	}
+
 	// Check the counts first, to avoid reading archives that cannot match.
 	mayMatch := func(cmd *fleet.Command) bool {
 		for s, n := range cmd.Counts {
@@ -232,6 +259,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
+
 	var kept []row
 	result := &ssm.ListCommandInvocationsResult{CommandInvocations: []ssm.CommandInvocation{}}
 	for r := range rows {
@@ -243,11 +271,13 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 		}
 		if len(kept) == size {
 			last := kept[size-1]
-			result.NextToken = position{last.cmd.ID, last.inv.Index, last.node()}.token(!c.scope.all)
+			end := position{command: last.cmd.ID, index: last.inv.Index, node: last.node()}
+			result.NextToken = end.token(byNode)
 			break
 		}
 		kept = append(kept, r)
 	}
+
 	var details []fetched
 	if req.Details {
 		details = c.details(ctx, kept)
@@ -291,6 +321,20 @@ func (c *call) invocation(ctx context.Context, store *state.Store, cmd *fleet.Co
 
 func (r row) node() fleet.NodeID { return r.cmd.Targets[r.inv.Index] }
 
+// commandsFrom iterates over commands, newest first, starting at a cursor, which may be nil.
+func commandsFrom(store *state.Store, from *position) iter.Seq[*fleet.Command] {
+	if from == nil {
+		return commandsAfter(store, "")
+	}
+	return func(yield func(*fleet.Command) bool) {
+		// The cursor's command may have targets left.
+		if cmd := store.Command(from.command); cmd != nil && !yield(cmd) {
+			return
+		}
+		commandsAfter(store, from.command)(yield)
+	}
+}
+
 // invocations iterates over invocations, newest command first, starting after from. command
 // and instance are optional filters. It skips commands for which mayMatch returns false.
 func (c *call) invocations(ctx context.Context, store *state.Store, command, instance string, from *position,
@@ -302,26 +346,16 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 			return nil, err
 		}
 	}
-	var commands iter.Seq[*fleet.Command]
+
+	commands := commandsFrom(store, from)
 	if command != "" {
 		p, err := c.scope.findCommand(command)
 		if err != nil {
 			return nil, err
 		}
-		commands = func(yield func(*fleet.Command) bool) { yield(p.cmd) }
-	} else {
-		commands = func(yield func(*fleet.Command) bool) {
-			if from == nil {
-				commandsAfter(store, "")(yield)
-				return
-			}
-			// The cursor's command may have targets left.
-			if cmd := store.Command(from.command); cmd != nil && !yield(cmd) {
-				return
-			}
-			commandsAfter(store, from.command)(yield)
-		}
+		commands = slices.Values([]*fleet.Command{p.cmd})
 	}
+
 	return func(yield func(row) bool) {
 		for cmd := range commands {
 			if !mayMatch(cmd) {
@@ -331,6 +365,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 			if p == nil {
 				continue
 			}
+
 			first, end := uint32(0), uint32(len(cmd.Targets))
 			if from != nil && cmd.ID == from.command {
 				first = from.next(cmd)
@@ -342,6 +377,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 				}
 				first, end = i, i+1
 			}
+
 			for i := first; i < end; i++ {
 				if p.hidesTargets() && !p.has(cmd.Targets[i]) {
 					continue
@@ -361,7 +397,8 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 func invocationView(store *state.Store, r row) ssm.CommandInvocation {
 	v := ssmview.Invocation(r.cmd, r.inv, nameOf(store, r.node()))
 	if r.archiveErr != nil {
-		v.Status, v.StatusDetails, v.TraceOutput = "", "", outputError(r.archiveErr)
+		v.Status, v.StatusDetails = "", ""
+		v.TraceOutput = outputError(r.archiveErr)
 	}
 	return v
 }
@@ -391,6 +428,7 @@ func (c *call) details(ctx context.Context, rows []row) []fetched {
 	return all
 }
 
+// addPlugins adds the status and output of each step to v. SSM calls steps plugins.
 func (c *call) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r row, f fetched) {
 	if f.err != nil {
 		v.TraceOutput = strings.TrimSpace(v.TraceOutput + "\n" + outputError(f.err))
@@ -399,17 +437,25 @@ func (c *call) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r row, 
 	if f.detail == nil {
 		return
 	}
+
 	for i := range f.detail.Steps {
 		step := &f.detail.Steps[i]
-		stdout, _, err := c.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1) // so that joinOutput sees a cut
-		stderr, _, err2 := c.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
+		// Read one more than the limit, so that joinOutput sees that stdout was cut.
+		stdout, _, stdoutErr := c.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1)
+		stderr, _, stderrErr := c.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
 		output := joinOutput(stdout, stderr)
-		if err != nil || err2 != nil {
-			output = outputError(cmp.Or(err, err2))
+		if err := cmp.Or(stdoutErr, stderrErr); err != nil {
+			output = outputError(err)
 		}
+
 		v.CommandPlugins = append(v.CommandPlugins, ssm.CommandPlugin{
-			Name: step.Name, Status: step.State.Status(), StatusDetails: step.State.Details(), ResponseCode: int(step.Code),
-			ResponseStartDateTime: ssm.TimeOf(step.Started), ResponseFinishDateTime: ssm.TimeOf(step.Ended), Output: output,
+			Name:                   step.Name,
+			Status:                 step.State.Status(),
+			StatusDetails:          step.State.Details(),
+			ResponseCode:           int(step.Code),
+			ResponseStartDateTime:  ssm.TimeOf(step.Started),
+			ResponseFinishDateTime: ssm.TimeOf(step.Ended),
+			Output:                 output,
 		})
 	}
 }
@@ -422,6 +468,7 @@ func getCommandInvocation(ctx context.Context, c *call, store *state.Store,
 	}
 	result := ssmview.InvocationResult(r.cmd, r.inv)
 	result.PluginName = req.PluginName
+
 	detail, err := c.cfg.Control.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		return nil, err
@@ -432,21 +479,28 @@ func getCommandInvocation(ctx context.Context, c *call, store *state.Store,
 		}
 		return result, nil
 	}
+
 	step, err := findStep(detail, req.PluginName)
 	if err != nil {
 		return nil, err
 	}
-	result.PluginName, result.ResponseCode = step.Name, int(step.Code)
-	result.Status, result.StatusDetails = step.State.Status(), step.State.Details()
-	result.ExecutionStartDateTime, result.ExecutionEndDateTime = ssm.ISO(step.Started), ssm.ISO(step.Ended)
+	result.PluginName = step.Name
+	result.ResponseCode = int(step.Code)
+	result.Status = step.State.Status()
+	result.StatusDetails = step.State.Details()
+	result.ExecutionStartDateTime = ssm.ISO(step.Started)
+	result.ExecutionEndDateTime = ssm.ISO(step.Ended)
 	result.ExecutionElapsedTime = ssmview.Elapsed(step.Started, step.Ended)
+
 	if result.StandardOutputContent, err = c.cutText(ctx, r.node(), &step.Stdout, ssm.MaxStandardOutput); err != nil {
 		return nil, err
 	}
 	if result.StandardErrorContent, err = c.cutText(ctx, r.node(), &step.Stderr, ssm.MaxStandardError); err != nil {
 		return nil, err
 	}
-	if step.State == fleet.Failed && step.Code == -1 && result.StandardErrorContent == "" { // the step could not start
+
+	failedToStart := step.State == fleet.Failed && step.Code == -1
+	if failedToStart && result.StandardErrorContent == "" {
 		result.StandardErrorContent = step.Reason
 	}
 	return result, nil
@@ -463,6 +517,7 @@ func (c *call) findInvocation(ctx context.Context, store *state.Store, command, 
 	if err != nil {
 		return row{}, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
 	}
+
 	if p := c.scope.portionOf(store.Command(id)); p != nil && p.has(node) {
 		i, _ := state.TargetIndex(p.cmd, node)
 		inv, err := c.invocation(ctx, store, p.cmd, i)

@@ -14,14 +14,16 @@ import (
 
 // surveyInput returns what a survey needs besides the state.
 func (s *Server) surveyInput(ctx context.Context) (in derive.Input, err error) {
-	in.Time, in.Stamp = s.cfg.Now().UnixNano(), s.cfg.FleetTime().UnixNano()
+	in.Time = s.cfg.Now().UnixNano()
+	in.Stamp = s.cfg.FleetTime().UnixNano()
 	in.Eligible, err = s.cfg.Control.Eligible(ctx)
 	return in, err
 }
 
 // seesWork reports whether the caller may read a piece of standing work.
 func (c *call) seesWork(w *coverage.Work) bool {
-	switch s := c.scope; {
+	s := c.scope
+	switch {
 	case s.all:
 		return true
 	case w.Lease != nil:
@@ -34,20 +36,33 @@ func (c *call) seesWork(w *coverage.Work) bool {
 	case w.Type.Name == coverage.Activation:
 		a := s.store.Activation(fleet.ActivationID(w.Name))
 		return a != nil && s.hasAny(ops.CreateActivation.Name) && s.seesActivation(a)
-	case s.store.Newest(w.Type.Name, w.Name) == nil: // the caller has just proposed it
-		return true
-	default:
-		v := s.store.Newest(w.Type.Name, w.Name)
-		return s.seesDefinition(w.Type.Name, w.Name) || w.Owner == s.by.Name && s.store.Owner(w.Owner, v.Stamp) != nil
 	}
+
+	// All other work is a definition.
+	v := s.store.Newest(w.Type.Name, w.Name)
+	if v == nil {
+		return true // the caller has just proposed it
+	}
+	if s.seesDefinition(w.Type.Name, w.Name) {
+		return true
+	}
+	return w.Owner == s.by.Name && s.store.Owner(w.Owner, v.Stamp) != nil
 }
 
-func describeCoverage(ctx context.Context, c *call, store *state.Store, req *fleet.DescribeCoverageRequest) (*fleet.DescribeCoverageResult, error) {
+func describeCoverage(ctx context.Context, c *call, store *state.Store,
+	req *fleet.DescribeCoverageRequest) (*fleet.DescribeCoverageResult, error) {
 	in, err := c.surveyInput(ctx)
 	if err != nil {
 		return nil, err
 	}
+
+	// Presence asks the other voters, so fetch it only if some work needs it.
 	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return c.cfg.Control.Presence(ctx) })
+	agentTooOld := func(id fleet.NodeID) bool {
+		host := seen()[id]
+		return !host.LastSeen.IsZero() && !host.Associations
+	}
+
 	survey, err := coverage.New(ctx, store, in, req.Type, req.Name)
 	if err != nil {
 		return nil, err
@@ -62,8 +77,10 @@ func describeCoverage(ctx context.Context, c *call, store *state.Store, req *fle
 		if w.Type.Name == coverage.Login || !c.seesWork(w) {
 			continue
 		}
+
+		needsAssociations := w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType
 		view := survey.View(w, c.scope.sees, func(id fleet.NodeID) string {
-			if (w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType) && !seen()[id].LastSeen.IsZero() && !seen()[id].Associations {
+			if needsAssociations && agentTooOld(id) {
 				return "the agent needs an upgrade"
 			}
 			if store.PausedSince() != 0 && w.Owned && w.Type.Name != fleet.NotificationType {
@@ -77,15 +94,19 @@ func describeCoverage(ctx context.Context, c *call, store *state.Store, req *fle
 	return result, nil
 }
 
-func previewChanges(ctx context.Context, c *call, _ *state.Store, req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
+// previewChanges reports how proposed changes would affect standing work, without committing them.
+func previewChanges(ctx context.Context, c *call, _ *state.Store,
+	req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
 	before, after, rejection := c.cfg.Control.Preview(ctx, c.caller.operator, c.caller.key, req.Changes)
 	if rejection != nil && (req.Check || ctx.Err() != nil) {
 		return nil, rejection
 	}
+
 	in, err := c.surveyInput(ctx)
-	if err == nil {
-		c.scope, err = c.scopeIn(before)
+	if err != nil {
+		return nil, err
 	}
+	c.scope, err = c.scopeIn(before)
 	if err != nil {
 		return nil, err
 	}
@@ -99,21 +120,26 @@ func previewChanges(ctx context.Context, c *call, _ *state.Store, req *fleet.Pre
 		return nil, err
 	}
 
-	result, listed := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}, map[fleet.Consequence]bool{}
+	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
+	listed := map[fleet.Consequence]bool{} // hidden work of one type yields identical consequences
 	err = coverage.Compare(ctx, current, proposed, c.scope.sees, func(w *coverage.Work, one fleet.Consequence) {
 		if !c.seesWork(w) {
 			if one.Effect == fleet.EffectWarns {
 				return
 			}
-			one.Name, one.Message, one.Remedy = hiddenName, "this change stops or narrows "+w.Plural()+" outside your roles", "tell an administrator"
+			one.Name = hiddenName
+			one.Message = "this change stops or narrows " + w.Plural() + " outside your roles"
+			one.Remedy = "tell an administrator"
 		}
 		if !listed[one] {
-			listed[one], result.Consequences = true, append(result.Consequences, one)
+			listed[one] = true
+			result.Consequences = append(result.Consequences, one)
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	result.Consequences = append(result.Consequences, c.leftBehind(before, after, req.Changes, in.Stamp)...)
 	return result, nil
 }

@@ -145,6 +145,7 @@ func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err er
 	if err := onlyOwner(r.Context()); err != nil {
 		return nil, err
 	}
+
 	var req fleet.LeaveRequest
 	if err := readLocal(w, r, &req); err != nil {
 		return nil, err
@@ -152,6 +153,7 @@ func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err er
 	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(leavingTime)); err != nil {
 		return nil, err
 	}
+
 	// Continue if the client disconnects, so that the host does not leave only partially.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), leavingTime)
 	defer cancel()
@@ -199,6 +201,7 @@ func onlyOwner(ctx context.Context) error {
 	if adminpipe.Carries(conn) {
 		return nil
 	}
+
 	unix, ok := conn.(*net.UnixConn)
 	if !ok {
 		return fleet.Errorf(fleet.Denied, "this operation is only available on the local socket")
@@ -208,8 +211,10 @@ func onlyOwner(ctx context.Context) error {
 		return fleet.Errorf(fleet.Denied, "cannot identify the caller: %w", err)
 	}
 	if uid != 0 && uid != os.Geteuid() {
-		return fleet.Errorf(fleet.Denied, "this operation requires root, but the caller has user ID %d", uid).WithHint("run it as root: sudo fleet ...")
+		return fleet.Errorf(fleet.Denied, "this operation requires root, but the caller has user ID %d", uid).
+			WithHint("run it as root: sudo fleet ...")
 	}
+
 	if err := checkPeerNamespace(unix); err != nil {
 		return fleet.Errorf(fleet.Denied, "this operation requires root on the host itself: %w", err).
 			WithHint("run it on the host, not in a container")
@@ -230,11 +235,13 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 	if req.Seconds < 0 || req.Seconds > maxLevelTime.Seconds() {
 		return fleet.Errorf(fleet.Invalid, "the log level can be overridden for at most %s", maxLevelTime)
 	}
+
 	if req.Level == "" && req.Component == "" {
 		levels.Reset()
 		d.Log("api").Info("log level reset to the configured value")
 		return nil
 	}
+
 	var level slog.Level
 	switch req.Level {
 	case "debug", "info", "warn", "error":
@@ -244,6 +251,7 @@ func setLogLevel(d Debug, req fleet.SetLogLevelRequest) error {
 	default:
 		return fleet.Errorf(fleet.Invalid, "invalid log level %.40q: expected debug, info, warn or error", req.Level)
 	}
+
 	duration := time.Duration(req.Seconds * float64(time.Second))
 	if err := levels.Set(req.Component, level, duration); err != nil {
 		return err
@@ -265,9 +273,17 @@ func runtimeFacts(d Debug) fleet.RuntimeFacts {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return fleet.RuntimeFacts{
-		Version: d.Version(), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, PID: os.Getpid(),
-		Started: fleet.InstantOf(d.Started().UnixNano()), Goroutines: runtime.NumGoroutine(), CPUs: runtime.NumCPU(),
-		HeapBytes: m.HeapInuse, SysBytes: m.Sys, GCs: m.NumGC, OpenFiles: openFiles(),
+		Version:    d.Version(),
+		Go:         runtime.Version(),
+		Platform:   runtime.GOOS + "/" + runtime.GOARCH,
+		PID:        os.Getpid(),
+		Started:    fleet.InstantOf(d.Started().UnixNano()),
+		Goroutines: runtime.NumGoroutine(),
+		CPUs:       runtime.NumCPU(),
+		HeapBytes:  m.HeapInuse,
+		SysBytes:   m.Sys,
+		GCs:        m.NumGC,
+		OpenFiles:  openFiles(),
 	}
 }
 

@@ -25,10 +25,20 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	if len(req.Names) > fleet.MaxNames {
 		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}
+
+	if len(req.Names) > 0 {
+		return c.namedDefinitions(store, req)
+	}
+	return c.definitionPage(store, req, size)
+}
+
+// namedDefinitions returns the definitions in req.Names, without pagination.
+func (c *call) namedDefinitions(store *state.Store,
+	req *fleet.DescribeDefinitionsRequest) (*fleet.DescribeDefinitionsResult, error) {
+	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)
 		d, err := c.scope.definition(req.Type, name)
@@ -38,15 +48,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 		case d == nil:
 			result.Missing = append(result.Missing, asked)
 		case req.Versions:
-			for i := range d.Versions {
-				if v := &d.Versions[i]; c.scope.seesVersion(d, v) {
-					view := viewOfDefinition(store, d, v, req.Contents)
-					if v != d.Newest() {
-						view.Annotations = nil
-					}
-					result.Definitions = append(result.Definitions, view)
-				}
-			}
+			result.Definitions = append(result.Definitions, c.visibleVersions(store, d, req.Contents)...)
 		default:
 			v := d.Select(selector)
 			if v == nil && selector == fleet.SelectNewest {
@@ -59,9 +61,30 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 			result.Definitions = append(result.Definitions, viewOfDefinition(store, d, v, req.Contents))
 		}
 	}
-	if len(req.Names) > 0 {
-		return result, nil
+	return result, nil
+}
+
+// visibleVersions describes every version of a definition that the caller may read.
+func (c *call) visibleVersions(store *state.Store, d *fleet.Definition, content bool) []fleet.DefinitionView {
+	var views []fleet.DefinitionView
+	for i := range d.Versions {
+		v := &d.Versions[i]
+		if !c.scope.seesVersion(d, v) {
+			continue
+		}
+
+		view := viewOfDefinition(store, d, v, content)
+		if v != d.Newest() {
+			view.Annotations = nil // they belong to the definition, so they are sent once
+		}
+		views = append(views, view)
 	}
+	return views
+}
+
+// definitionPage returns up to size definitions below req.Path, each in its default version.
+func (c *call) definitionPage(store *state.Store, req *fleet.DescribeDefinitionsRequest,
+	size int) (*fleet.DescribeDefinitionsResult, error) {
 	after, err := pageKey(req.NextToken)
 	if err != nil {
 		return nil, err
@@ -70,6 +93,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 
+	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	if level, known := c.callerLevel(); known && req.NextToken == "" {
 		result.Unsupported = unsupportedDefinitions(store, c.scope, level)
 	}
@@ -80,10 +104,17 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) || c.cannotList(store, d, v) {
 			continue
 		}
-		if bytes += 2 * fleet.AnnotationBytes(d.Annotations); req.Contents { // annotation values are often JSON, which grows when escaped
+
+		// Annotation values are often JSON, which grows when escaped.
+		bytes += 2 * fleet.AnnotationBytes(d.Annotations)
+		if req.Contents {
 			bytes += len(store.DefinedContent(v.Content))
 		}
-		if n := len(result.Definitions); n == size || n > 0 && bytes > definitionsSize {
+
+		// The first definition always fits, so that every page makes progress.
+		n := len(result.Definitions)
+		tooLarge := n > 0 && bytes > definitionsSize
+		if n == size || tooLarge {
 			result.NextToken = pageToken(result.Definitions[n-1].Name)
 			break
 		}

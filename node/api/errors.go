@@ -34,7 +34,14 @@ var statuses = map[fleet.Kind]int{
 // internal, and its text is only logged.
 func public(err error) *fleet.Error {
 	if e, ok := errors.AsType[*fleet.Error](err); ok {
-		return &fleet.Error{Kind: e.Kind, Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err), RetryAfter: e.RetryAfter, Cause: fleet.CauseOf(err)}
+		return &fleet.Error{
+			Kind:       e.Kind,
+			Code:       e.Code,
+			Message:    e.Message,
+			Hint:       fleet.HintOf(err),
+			RetryAfter: e.RetryAfter,
+			Cause:      fleet.CauseOf(err),
+		}
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return fleet.Errorf(fleet.Unavailable, "the request timed out on the host")
@@ -53,9 +60,11 @@ func writeError(w http.ResponseWriter, err error) {
 	if encodeErr != nil {
 		b = []byte(`{"__type":"Internal","message":"internal error"}`)
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	if e.RetryAfter > 0 {
-		w.Header().Set("Retry-After", strconv.Itoa(int((e.RetryAfter+time.Second-1)/time.Second)))
+		seconds := int((e.RetryAfter + time.Second - 1) / time.Second) // rounded up
+		w.Header().Set("Retry-After", strconv.Itoa(seconds))
 	}
 	w.WriteHeader(status)
 	_, _ = w.Write(b) // nothing to do if the client has disconnected

@@ -32,9 +32,16 @@ type eventStream struct {
 }
 
 func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err error) {
-	s := &eventStream{call: c, next: req.Next, hosts: map[fleet.NodeID]bool{}, since: lineTime(req.Since), until: lineTime(req.Until)}
 	if req.Follow && req.Until != 0 {
 		return fleet.Errorf(fleet.Invalid, "Follow and Until are mutually exclusive")
+	}
+
+	s := &eventStream{
+		call:  c,
+		next:  req.Next,
+		hosts: map[fleet.NodeID]bool{},
+		since: lineTime(req.Since),
+		until: lineTime(req.Until),
 	}
 	if len(req.On) > 0 || req.Pattern != "" {
 		if s.filter, err = notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern}); err != nil {
@@ -47,19 +54,24 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 		}
 		s.hosts[id] = true
 	}
+
 	if err := s.refresh(ctx, c.stale); err != nil {
 		return err
 	}
 	if c.cfg.Trail == nil || c.scope.store.Features() < entry.AuditLevel {
 		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
 	}
+
 	c.w.Header().Set("Content-Type", "application/x-ndjson")
-	s.beat, s.epoch = time.Now(), s.scope.store.Trust().Epoch
+	s.beat = time.Now()
+	s.epoch = s.scope.store.Trust().Epoch
 	if req.Follow {
 		err = s.follow(ctx, req)
 	} else {
 		err = s.list(ctx, req)
 	}
+
+	// Once the HTTP status has been sent, an error has to go into the stream.
 	if err != nil && ctx.Err() == nil && c.w.began.Load() {
 		if fleet.KindOf(err) == fleet.Other {
 			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
@@ -82,9 +94,10 @@ func (s *eventStream) refresh(ctx context.Context, stale bool) error {
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	store, err := s.cfg.Control.Read(ctx, stale)
-	if err == nil {
-		s.scope, err = s.scopeIn(store.Snapshot())
+	if err != nil {
+		return err
 	}
+	s.scope, err = s.scopeIn(store.Snapshot())
 	return err
 }
 
@@ -115,23 +128,17 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 		s.next = head
 	}
 	if req.Until != 0 {
-		// Skip later lines only if a line that this voter has proves that they are past Until.
-		found := errors.New("found")
-		if err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(req.Until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
-			if audit.TimeOf(line) < s.until {
-				return nil
-			}
-			s.next = seq
-			return found
-		}); err != nil && !errors.Is(err, found) {
+		if err := s.skipLaterLines(ctx, req.Until); err != nil {
 			return err
 		}
 	}
 	if err := s.send(client.EventBatch{}); err != nil {
 		return err
 	}
-	for oldest := s.oldest(req.Since); s.next >= oldest; {
-		first := max(oldest, audit.FirstLine((s.next-1)/audit.SegmentLines))
+
+	oldest := s.oldest(req.Since)
+	for s.next >= oldest {
+		first := max(oldest, audit.FirstLine(s.segment()))
 		if err := s.scan(ctx, first, s.next, true); err != nil {
 			return err
 		}
@@ -142,20 +149,47 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 	return s.send(client.EventBatch{End: true})
 }
 
+// segment returns the number of the segment that has the next line.
+func (s *eventStream) segment() uint64 {
+	return (s.next - 1) / audit.SegmentLines
+}
+
+// skipLaterLines moves the position back to the first line written at or after until. It skips
+// lines only if a line that this voter has proves that they are too late.
+func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
+	found := errors.New("found") // stops the read
+	err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
+		if audit.TimeOf(line) < s.until {
+			return nil
+		}
+		s.next = seq
+		return found
+	})
+	if errors.Is(err, found) {
+		return nil
+	}
+	return err
+}
+
 // follow sends events as they are committed, until ctx is done.
 func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) error {
-	if s.next == 0 && req.Since != 0 {
+	newest := s.scope.store.Audit().Seq
+	pastEnd := !s.stale && s.next > newest // a restore can shorten the trail
+	switch {
+	case s.next == 0 && req.Since != 0:
 		s.next = s.oldest(req.Since)
-	} else if s.next == 0 || !s.stale && s.next > s.scope.store.Audit().Seq { // a restore can shorten the trail
-		s.next = s.scope.store.Audit().Seq + 1
+	case s.next == 0 || pastEnd:
+		s.next = newest + 1
 	}
 	if err := s.send(client.EventBatch{}); err != nil {
 		return err
 	}
+
 	for {
 		store := s.scope.store
 		if head := store.Audit().Seq; s.next <= head {
-			if err := s.scan(ctx, s.next, min(head, audit.FirstLine((s.next-1)/audit.SegmentLines+1)-1), false); err != nil {
+			segmentEnd := audit.FirstLine(s.segment()+1) - 1
+			if err := s.scan(ctx, s.next, min(head, segmentEnd), false); err != nil {
 				return err
 			}
 		} else {
@@ -175,35 +209,31 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 
 // scan sends the events of some lines of one segment, and moves past them.
 func (s *eventStream) scan(ctx context.Context, first, last uint64, backward bool) error {
+	// Lines that this voter does not have stay nil.
 	lines := make([][]byte, last+1-first)
-	if err := s.cfg.Trail.ReadConfirmed(ctx, first, last, s.scope.store.Audit(), func(seq uint64, line []byte) error {
+	err := s.cfg.Trail.ReadConfirmed(ctx, first, last, s.scope.store.Audit(), func(seq uint64, line []byte) error {
 		lines[seq-first] = line
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if backward {
 		slices.Reverse(lines)
 	}
+
 	for len(lines) > 0 {
-		var batch client.EventBatch
-		taken := 1
-		if lines[0] == nil {
-			for taken < len(lines) && lines[taken] == nil {
-				taken++
-			}
-			batch.Missing = uint64(taken)
-		} else if matching, err := s.matching(lines[0]); err != nil {
-			batch.Missing = 1 // corrupt; another voter may have an intact copy
-		} else {
-			batch.Events = matching
-		}
-		if batch.Missing > 0 { // the client resumes from this position on another voter
+		batch, taken := s.nextBatch(lines)
+		lines = lines[taken:]
+
+		// Send the position before a gap, so that the client can resume from it on another voter.
+		if batch.Missing > 0 {
 			if err := s.send(client.EventBatch{}); err != nil {
 				return err
 			}
 		}
-		if lines = lines[taken:]; backward {
+
+		if backward {
 			s.next -= uint64(taken)
 		} else {
 			s.next += uint64(taken)
@@ -213,6 +243,7 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, backward boo
 				return err
 			}
 		}
+
 		if time.Since(s.beat) >= s.cfg.Heartbeat { // the client or the filter is slow
 			if err := s.advance(ctx); err != nil {
 				return err
@@ -222,29 +253,74 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, backward boo
 	return nil
 }
 
+// nextBatch returns the batch for the first line, or for the gap that starts there, and the number
+// of lines that it covers.
+func (s *eventStream) nextBatch(lines [][]byte) (_ client.EventBatch, taken int) {
+	missing := 0
+	for missing < len(lines) && lines[missing] == nil {
+		missing++
+	}
+	if missing > 0 {
+		return client.EventBatch{Missing: uint64(missing)}, missing
+	}
+
+	matching, err := s.matching(lines[0])
+	if err != nil {
+		// The line is corrupt. Another voter may have an intact copy.
+		return client.EventBatch{Missing: 1}, 1
+	}
+	return client.EventBatch{Events: matching}, 1
+}
+
+// matching returns the events of an audit line that the caller asked for and may read.
 func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
-	if at := audit.TimeOf(line); at != "" && (at < s.since || s.until != "" && at >= s.until) {
+	if at := audit.TimeOf(line); at != "" && !s.inPeriod(at) {
 		return nil, nil
 	}
+
 	all, err := s.scope.events(line)
+	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
 	for i := range all {
 		e := &all[i]
-		concerned := len(s.hosts) == 0 || s.hosts[e.Host] ||
-			e.Host == "" && slices.ContainsFunc(e.Record.Hosts, func(h fleet.AuditHost) bool { return s.hosts[h.ID] })
-		if concerned && (s.filter == nil && e.DetailType != events.TypeAudit || s.filter != nil && s.filter.Matches(&e.Event)) {
+		concerned := len(s.hosts) == 0 || s.hosts[e.Host]
+		if !concerned && e.Host == "" {
+			concerned = slices.ContainsFunc(e.Record.Hosts, wantsHost)
+		}
+		if concerned && s.passesFilter(&e.Event) {
 			matching = append(matching, e.Event)
 		}
 	}
 	return matching, err
 }
 
+// inPeriod reports whether the time of an audit line is in the requested period. Such times sort as text.
+func (s *eventStream) inPeriod(at string) bool {
+	if at < s.since {
+		return false
+	}
+	return s.until == "" || at < s.until
+}
+
+func (s *eventStream) passesFilter(e *fleet.Event) bool {
+	if s.filter == nil {
+		return e.DetailType != events.TypeAudit
+	}
+	return s.filter.Matches(e)
+}
+
 // send writes a batch with the position at which the client can resume. At position 0 it marks
 // the batch as the last, because resuming from 0 would restart the list.
 func (s *eventStream) send(batch client.EventBatch) error {
-	batch.Next, batch.Epoch, batch.End = s.next, s.epoch, batch.End || s.next == 0
+	batch.Next = s.next
+	batch.Epoch = s.epoch
+	if s.next == 0 {
+		batch.End = true
+	}
+
 	text, err := json.Marshal(batch)
 	if err != nil {
 		return fmt.Errorf("encode events: %w", err)
 	}
-	return (&watcher{call: s.call}).write(append(text, '\n'))
+	out := &watcher{call: s.call}
+	return out.write(append(text, '\n'))
 }

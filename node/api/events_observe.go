@@ -26,12 +26,14 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 	if err != nil {
 		return events.Observation{}, err
 	}
+
 	o := events.Observation{Time: view.now, Offline: map[fleet.NodeID]time.Time{}}
 	add := func(host fleet.NodeID, warnings []fleet.Warning) {
 		for _, w := range warnings {
 			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
 		}
 	}
+
 	var warned []*fleet.Node
 	for _, n := range store.Nodes() {
 		switch seen := view.seen[n.ID]; {
@@ -39,10 +41,15 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 			o.Offline[n.ID] = seen.LastSeen
 		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
 			warned = append(warned, n)
-			add(n.ID, slices.DeleteFunc(view.hostWarnings([]*fleet.Node{n}, nil, nil), sharedWarning))
+			own := view.hostWarnings([]*fleet.Node{n}, nil, nil)
+			add(n.ID, slices.DeleteFunc(own, sharedWarning))
 		}
 	}
-	add("", slices.DeleteFunc(view.hostWarnings(warned, nil, nil), func(w fleet.Warning) bool { return !sharedWarning(w) }))
+
+	// A warning with a shared cause is listed once, for the fleet.
+	merged := view.hostWarnings(warned, nil, nil)
+	add("", slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) }))
+
 	add("", view.quorumWarnings(c.scope))
 	standing, err := c.standingWarnings(ctx)
 	if err != nil {
@@ -52,6 +59,7 @@ func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observ
 	if s.cfg.Warnings != nil {
 		add("", s.cfg.Warnings())
 	}
+
 	view.markSecondary(o)
 	for i := range o.Warnings {
 		if w := &o.Warnings[i]; w.Host == "" {
@@ -68,8 +76,13 @@ func (s *clusterView) hostsOf(w fleet.Warning, warned []*fleet.Node, store *stat
 			hosts = append(hosts, n.ID)
 		}
 	}
+	if w.Code != warning.VoterUnreachable.Code {
+		return hosts
+	}
+
+	words := strings.Fields(w.Message)
 	for _, server := range s.quorum.Servers {
-		if w.Code == warning.VoterUnreachable.Code && !server.Reachable && slices.Contains(strings.Fields(w.Message), store.NodeName(server.ID)) {
+		if !server.Reachable && slices.Contains(words, store.NodeName(server.ID)) {
 			hosts = append(hosts, server.ID)
 		}
 	}
@@ -79,18 +92,30 @@ func (s *clusterView) hostsOf(w fleet.Warning, warned []*fleet.Node, store *stat
 // markSecondary marks the warnings that only duplicate another event, such as a failed run or
 // an offline voter.
 func (s *clusterView) markSecondary(o events.Observation) {
-	unreachable, allOffline := false, true
+	unreachable := false // some voter is unreachable
+	allOffline := true   // every unreachable voter is also reported as an offline host
 	for _, server := range s.quorum.Servers {
-		if _, offline := o.Offline[server.ID]; !server.Reachable {
-			unreachable, allOffline = true, allOffline && offline
+		if server.Reachable {
+			continue
+		}
+		unreachable = true
+		if _, offline := o.Offline[server.ID]; !offline {
+			allOffline = false
 		}
 	}
+
+	// For each warning that can duplicate an event: whether it does so now.
 	secondary := map[string]bool{
-		warning.WindowMissed.Code: true, warning.RolloutStopped.Code: true,
-		warning.NoSpareVoter.Code: true, warning.VoterUnreachable.Code: allOffline, warning.VotersUnreachable.Code: unreachable,
+		warning.WindowMissed.Code:      true,
+		warning.RolloutStopped.Code:    true,
+		warning.NoSpareVoter.Code:      true,
+		warning.VoterUnreachable.Code:  allOffline,
+		warning.VotersUnreachable.Code: unreachable,
 	}
 	for i := range o.Warnings {
-		repeats, canRepeat := secondary[o.Warnings[i].Code]
-		o.Warnings[i].Secondary, o.Warnings[i].Lingers = repeats, canRepeat && !repeats
+		w := &o.Warnings[i]
+		repeats, canRepeat := secondary[w.Code]
+		w.Secondary = repeats
+		w.Lingers = canRepeat && !repeats
 	}
 }

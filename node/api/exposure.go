@@ -10,10 +10,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func exposure(ctx context.Context, c *call, store *state.Store, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
-	if err := advisory.CheckID(req.CVE); err != nil && req.CVE != "" {
-		return nil, err
+func exposure(ctx context.Context, c *call, store *state.Store,
+	req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+	if req.CVE != "" {
+		if err := advisory.CheckID(req.CVE); err != nil {
+			return nil, err
+		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	q, err := c.question(ctx, store, &fleet.QueryInventoryRequest{Only: req.Only})
@@ -32,6 +36,7 @@ func describeExposure(ctx context.Context, c *call, req *fleet.DescribeExposureR
 	if err != nil {
 		return err
 	}
+
 	b, err := json.Marshal(result)
 	if err != nil {
 		return err

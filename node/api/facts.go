@@ -14,7 +14,8 @@ import (
 )
 
 // queryInventory runs a query against this host's inventory index.
-func queryInventory(ctx context.Context, c *call, store *state.Store, req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
+func queryInventory(ctx context.Context, c *call, store *state.Store,
+	req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	q, err := c.question(ctx, store, req)
 	if err != nil {
 		return nil, err
@@ -31,17 +32,22 @@ func (c *call) question(ctx context.Context, store *state.Store, req *fleet.Quer
 	if c.cfg.Facts == nil {
 		return none, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
+
 	liveness := new(clusterView)
 	if !req.RowsOnly {
 		if liveness, err = c.listing.forInventory(ctx, c.cfg.Now(), c.fetchClusterView); err != nil {
 			return none, err
 		}
 	}
+
 	return facts.Question{
-		QueryInventoryRequest: *req, Store: store, Scope: scope, Caller: c.caller.slotHolder(),
-		Online:       func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
-		Associations: func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
-		Advisories:   func(r advisory.Release) (*advisory.Data, string) { return c.cfg.Advisories.Data(ctx, store, r) },
+		QueryInventoryRequest: *req,
+		Store:                 store,
+		Scope:                 scope,
+		Caller:                c.caller.slotHolder(),
+		Online:                func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
+		Associations:          func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
+		Advisories:            func(r advisory.Release) (*advisory.Data, string) { return c.cfg.Advisories.Data(ctx, store, r) },
 	}, nil
 }
 
@@ -49,23 +55,38 @@ func (c *call) question(ctx context.Context, store *state.Store, req *fleet.Quer
 // read associations, even through the index's internal tables, only if it contains the name of
 // the association table.
 func (s *scope) inventory(query string) (*facts.Scope, error) {
-	if s.all || s.readable == nil && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
+	if s.all {
+		return nil, nil
+	}
+	readsAllHosts := s.readable == nil
+	if readsAllHosts && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
 		return nil, nil
 	}
 	if !s.may.Has(policy.ReadHosts) {
 		return nil, s.may.Check(policy.Request{Operation: policy.ReadHosts})
 	}
-	association := func(name string) bool { return s.seesDefinition(fleet.AssociationType, name) }
-	return &facts.Scope{Host: s.sees, Association: association, Command: func(node fleet.NodeID, id fleet.CommandID) bool {
-		if s.readable == nil {
-			return true // the caller may read all hosts, so inventory queries are not filtered
-		}
-		cmd := s.store.Command(id)
-		if cmd == nil { // the change log outlives its commands: assume the usual document
-			return s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})(node)
-		}
-		return s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})(node) || s.sent(cmd)
-	}}, nil
+
+	return &facts.Scope{
+		Host:        s.sees,
+		Association: func(name string) bool { return s.seesDefinition(fleet.AssociationType, name) },
+		Command:     s.seesCommandInInventory,
+	}, nil
+}
+
+// seesCommandInInventory reports whether the caller may read a command that a host's inventory mentions.
+func (s *scope) seesCommandInInventory(node fleet.NodeID, id fleet.CommandID) bool {
+	if s.readable == nil {
+		return true // the caller may read all hosts, so inventory queries are not filtered
+	}
+
+	cmd := s.store.Command(id)
+	if cmd == nil {
+		// The change log outlives its commands. Assume the usual document.
+		readableOn := s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})
+		return readableOn(node)
+	}
+	readableOn := s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
+	return readableOn(node) || s.sent(cmd)
 }
 
 const (
@@ -78,19 +99,24 @@ const (
 )
 
 // collectInventory makes hosts refresh their inventory.
-func collectInventory(ctx context.Context, c *call, store *state.Store, req *fleet.CollectInventoryRequest) (*fleet.CollectInventoryResult, error) {
+func collectInventory(ctx context.Context, c *call, store *state.Store,
+	req *fleet.CollectInventoryRequest) (*fleet.CollectInventoryResult, error) {
 	if len(req.InstanceIds) == 0 || len(req.InstanceIds) > maxCollect {
 		return nil, fleet.Errorf(fleet.Invalid, "%d hosts specified: expected 1 to %d", len(req.InstanceIds), maxCollect)
 	}
 	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
+
 	liveness, err := c.listing.forInventory(ctx, c.cfg.Now(), c.fetchClusterView)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, collectTime, fleet.Errorf(fleet.Unavailable, "no response within %s; the host will send its inventory when collection finishes", collectTime))
+	timedOut := fleet.Errorf(fleet.Unavailable,
+		"no response within %s; the host will send its inventory when collection finishes", collectTime)
+	ctx, cancel := context.WithTimeoutCause(ctx, collectTime, timedOut)
 	defer cancel()
+
 	result := &fleet.CollectInventoryResult{Nodes: make([]fleet.CollectedInventory, len(req.InstanceIds))}
 	for i, id := range req.InstanceIds {
 		node := store.Node(id)
@@ -99,6 +125,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 		}
 		result.Nodes[i] = fleet.CollectedInventory{InstanceId: id, Name: node.Name}
 	}
+
 	var wg sync.WaitGroup
 	for i := range result.Nodes {
 		n := &result.Nodes[i]
@@ -117,9 +144,14 @@ func collectInventory(ctx context.Context, c *call, store *state.Store, req *fle
 func (s *scope) checkCollect(ids []fleet.NodeID) error {
 	allowed := s.hostTest(policy.Request{Operation: policy.SendCommand, Partial: true})
 	for _, id := range ids {
-		if !allowed(s.row(id)) && (s.readable != nil || s.store.Node(id) != nil) {
-			return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it", s.by.Name, id, policy.SendCommand)
+		if allowed(s.row(id)) {
+			continue
 		}
+		if s.readable == nil && s.store.Node(id) == nil {
+			continue // collectInventory reports it as not found
+		}
+		return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it",
+			s.by.Name, id, policy.SendCommand)
 	}
 	return nil
 }
@@ -133,6 +165,7 @@ func (c *call) collect(ctx context.Context, node fleet.NodeID) string {
 	case err != nil:
 		return err.Error()
 	}
+
 	for _, p := range list.Parts {
 		if p.Problem != "" && !p.Unsupported() {
 			return p.Type + ": " + p.Problem

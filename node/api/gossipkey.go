@@ -19,10 +19,14 @@ func describeGossipKey(ctx context.Context, c *call, store *state.Store,
 	if keys == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has not received the fleet's first log entry yet")
 	}
+
 	newest := keys.Newest()
 	result := &fleet.DescribeGossipKeyResult{
-		Number: int(newest.N), Made: fleet.InstantOf(newest.Made), Stage: fleet.GossipKeySettled, Since: fleet.InstantOf(keys.Stepped),
-		Next: fleet.InstantOf(time.Unix(0, newest.Made).Add(control.GossipKeyAge).UnixNano()),
+		Number: int(newest.N),
+		Made:   fleet.InstantOf(newest.Made),
+		Stage:  fleet.GossipKeySettled,
+		Since:  fleet.InstantOf(keys.Stepped),
+		Next:   fleet.InstantOf(time.Unix(0, newest.Made).Add(control.GossipKeyAge).UnixNano()),
 	}
 	switch {
 	case keys.Spreading():
@@ -30,6 +34,7 @@ func describeGossipKey(ctx context.Context, c *call, store *state.Store,
 	case keys.Retiring():
 		result.Stage = fleet.GossipKeyRetiring
 	}
+
 	heartbeats := c.cfg.Control.Presence(ctx)
 	for _, n := range store.Nodes() {
 		seen := heartbeats[n.ID]

@@ -46,24 +46,30 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	if trust == nil {
 		return fleet.Errorf(fleet.Unavailable, "this voter has no state yet")
 	}
-	if err := wire.WriteFrame(conn, wire.MustMarshal(client.Welcome{OK: true, Quorum: s.voterAddresses(store)})); err != nil {
+
+	welcome := client.Welcome{OK: true, Quorum: s.voterAddresses(store)}
+	if err := wire.WriteFrame(conn, wire.MustMarshal(welcome)); err != nil {
 		return err
 	}
 	if err := wire.WriteFrame(conn, trust.Raw()); err != nil {
 		return err
 	}
+
 	body, err := wire.ReadFrame(conn, client.MaxGuestCall)
 	if err != nil {
 		return err
 	}
 	var reply client.GuestReply
-	if reply.Body, reply.Signatures, err = s.answerGuest(ctx, conn, body); err != nil {
+	reply.Body, reply.Signatures, err = s.answerGuest(ctx, conn, body)
+	if err != nil {
 		e := public(err)
 		reply = client.GuestReply{Kind: e.Kind, Message: e.Message, Hint: e.Hint}
+		if fleet.KindOf(err) == fleet.Other && ctx.Err() == nil {
+			s.cfg.Logger.Error("login failed", "addr", conn.RemoteAddr(), "err", err)
+		}
 	}
-	if fleet.KindOf(err) == fleet.Other && err != nil && ctx.Err() == nil {
-		s.cfg.Logger.Error("login failed", "addr", conn.RemoteAddr(), "err", err)
-	}
+
+	// The identity provider may have taken longer than the preamble's deadline.
 	if err := conn.SetDeadline(time.Now().Add(preambleTimeout)); err != nil {
 		return err
 	}
@@ -73,13 +79,17 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) ([]byte, []identity.KeySignature, error) {
 	call, err := decode[client.GuestCall](body)
 	if err != nil {
-		return nil, nil, fleet.Errorf(fleet.Invalid, client.UnparsableGuestCall) // the parse error could leak an authorization code
+		// The parse error could leak an authorization code.
+		return nil, nil, fleet.Errorf(fleet.Invalid, client.UnparsableGuestCall)
 	}
+
 	source := transport.SourceOf(conn.RemoteAddr())
-	if s.guestRates.Take(source, time.Now()) > 0 || !s.guests.Acquire(source) {
+	tooFast := s.guestRates.Take(source, time.Now()) > 0
+	if tooFast || !s.guests.Acquire(source) {
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "too many logins at once").WithHint("try again in a moment")
 	}
 	defer s.guests.Release(source)
+
 	ctx, cancel := context.WithTimeout(ctx, client.GuestTimeout)
 	defer cancel()
 	if call.Finish == nil {
@@ -96,7 +106,11 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 // isConsoleOf reports whether the caller may issue the logins of a provider.
 func (s *scope) isConsoleOf(name string) bool {
 	p, _, err := s.store.Provider(name)
-	return err == nil && p.LDAP != nil && s.by.Parent == "" && slices.Contains(p.LDAP.Consoles, string(s.by.Name))
+	if err != nil || p.LDAP == nil {
+		return false
+	}
+	isLease := s.by.Parent != ""
+	return !isLease && slices.Contains(p.LDAP.Consoles, string(s.by.Name))
 }
 
 func planLogin(_ context.Context, c *call, store *state.Store, req *fleet.PlanLoginRequest) (*fleet.PlanLoginResult, error) {
@@ -104,8 +118,10 @@ func planLogin(_ context.Context, c *call, store *state.Store, req *fleet.PlanLo
 	if !c.scope.seesDefinition(fleet.ProviderType, req.Login.Provider) {
 		return nil, policy.Denied("operator %q is not a console of identity provider %.80q", by.Name, req.Login.Provider)
 	}
+
 	plan, err := raftfsm.PlanLogin(store.View, &req.Login, req.Seconds, c.cfg.FleetTime().UnixNano())
 	if err == nil && by.Until != 0 && c.scope.isConsoleOf(req.Login.Provider) {
+		// A login does not outlast the console that issues it.
 		plan.Until = min(plan.Until, by.Until/int64(time.Second))
 	}
 	return plan, err

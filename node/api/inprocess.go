@@ -25,7 +25,9 @@ var inProcessReads = map[string]func(context.Context, *call) (any, error){
 	ops.DescribeExposure.Name:         inProcessRead(exposure),
 }
 
-func inProcessRead[Req, Resp any](f func(context.Context, *call, *state.Store, *Req) (*Resp, error)) func(context.Context, *call) (any, error) {
+func inProcessRead[Req, Resp any](
+	f func(context.Context, *call, *state.Store, *Req) (*Resp, error),
+) func(context.Context, *call) (any, error) {
 	return func(ctx context.Context, c *call) (any, error) {
 		req, err := decode[Req](c.body)
 		if err != nil {
@@ -52,6 +54,7 @@ type inProcess struct {
 
 func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	defer req.Body.Close()
+
 	operation := strings.TrimPrefix(req.URL.Path, client.PathPrefix)
 	serve := inProcessReads[operation]
 	if serve == nil {
@@ -61,17 +64,20 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	store, err := p.server.cfg.Control.Read(req.Context(), true)
 	if err != nil {
 		return nil, err
 	}
-	result, err := serve(req.Context(), &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), p.reader)})
+	c := &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), p.reader)}
+	result, err := serve(req.Context(), c)
 	if err != nil {
 		if fleet.KindOf(err) == fleet.Other { // wrap plain errors, which the client would retry as a broken connection
 			err = fleet.Errorf(fleet.Other, "%s: %w", operation, err)
 		}
 		return nil, err
 	}
+
 	answer, err := json.Marshal(result)
 	if err != nil {
 		return nil, err

@@ -56,7 +56,12 @@ type liveHost struct {
 }
 
 func newLive(w *watcher) *live {
-	l := &live{w: w, offsets: map[fleet.NodeID]fleet.OutputPlace{}, hosts: map[uint32]*liveHost{}, slots: make(chan struct{}, newestHosts)}
+	l := &live{
+		w:       w,
+		offsets: map[fleet.NodeID]fleet.OutputPlace{},
+		hosts:   map[uint32]*liveHost{},
+		slots:   make(chan struct{}, newestHosts),
+	}
 	for _, p := range w.req.Live.From {
 		l.offsets[p.InstanceId] = p
 	}
@@ -82,35 +87,48 @@ func (l *live) start(ctx context.Context) (context.Context, func()) {
 // that the watcher must still report itself.
 func (l *live) update(ctx context.Context, store *state.Store, changed []row) (others []row) {
 	for _, r := range changed {
-		final, newest := r.inv.State.Final(), l.w.req.Live.Newest
 		if ids := l.w.req.Live.InstanceIds; len(ids) > 0 && !slices.Contains(ids, r.node()) {
 			others = append(others, r)
 			continue
 		}
+
+		// When all output is wanted, the result has to follow it, so the host's goroutine sends both.
+		final := r.inv.State.Final()
+		sendsResult := final && !l.w.req.Live.Newest
+		running := r.inv.State == fleet.InProgress || r.inv.State == fleet.CancelInProgress
+
 		h := l.hosts[r.inv.Index]
-		if h == nil && (final && !newest || r.inv.State == fleet.InProgress || r.inv.State == fleet.CancelInProgress) {
-			h = &liveHost{}
-			l.hosts[r.inv.Index] = h
-			var running context.Context
-			running, h.stop = context.WithCancel(ctx)
-			l.pulls.Go(func() {
-				defer h.stop()
-				if err := l.host(ctx, running, store, h, r); err != nil {
-					l.fail(err)
-				}
-			})
+		if h == nil && (sendsResult || running) {
+			h = l.startHost(ctx, store, r)
 		}
 		if final && h != nil {
-			h.end, h.event = r, l.w.event(store, r)
+			h.end = r
+			h.event = l.w.event(store, r)
 			h.stop()
 		}
-		if !final || newest {
+
+		if sendsResult {
+			l.w.sent[r.inv.Index] = r.inv.State
+		} else {
 			others = append(others, r)
-			continue
 		}
-		l.w.sent[r.inv.Index] = r.inv.State
 	}
 	return others
+}
+
+// startHost starts the goroutine that sends one target's output.
+func (l *live) startHost(ctx context.Context, store *state.Store, r row) *liveHost {
+	running, stop := context.WithCancel(ctx)
+	h := &liveHost{stop: stop}
+	l.hosts[r.inv.Index] = h
+
+	l.pulls.Go(func() {
+		defer stop()
+		if err := l.host(ctx, running, store, h, r); err != nil {
+			l.fail(err)
+		}
+	})
+	return h
 }
 
 // drain waits until everything has been sent.
@@ -120,6 +138,7 @@ func (l *live) drain(ctx context.Context) error {
 		l.pulls.Wait()
 		close(done)
 	}()
+
 	for {
 		select {
 		case <-done:
@@ -141,10 +160,13 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 	if err := l.pull(running, r, &piece); err != nil {
 		return err
 	}
+
+	// Wait for the result: update sets h.end and h.event before it cancels running.
 	<-running.Done()
 	if ctx.Err() != nil || l.w.req.Live.Newest {
 		return nil
 	}
+
 	e := h.event
 	if piece.Next.Step != math.MaxUint32 { // otherwise the client received all output before it reconnected
 		if err := l.sendRemaining(ctx, h.end, e, &piece); err != nil {
@@ -165,17 +187,22 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 		}
 		sleep.For(running, newestAfter)
 	}
+
 	backoff := minPullBackoff
 	for running.Err() == nil {
 		at := piece.Next
 		resp, err := l.w.cfg.Control.ReadOutput(running, r.node(), &rpc.ReadOutputRequest{
-			Command: r.cmd.ID, Attempt: r.cmd.Attempt, Limit: uint32(pieceSize(r)), Newest: newest,
-			From: rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
+			Command: r.cmd.ID,
+			Attempt: r.cmd.Attempt,
+			Limit:   uint32(pieceSize(r)),
+			Newest:  newest,
+			From:    rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
 		})
 		switch {
 		case running.Err() != nil:
 			return nil
 		case fleet.KindOf(err) == fleet.NotFound:
+			// The host's release does not support live output.
 			piece.Older = true
 			return l.send(piece, nil, nil)
 		case err != nil:
@@ -184,6 +211,7 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 			continue
 		}
 		backoff = minPullBackoff
+
 		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: resp.Next.Step, Stdout: resp.Next.Stdout, Stderr: resp.Next.Stderr}
 		began := piece.Started == 0 && resp.Started != 0
 		piece.Started = fleet.InstantOf(resp.Started)
@@ -192,6 +220,7 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 				return err
 			}
 		}
+
 		if resp.Over {
 			return nil
 		}
@@ -215,6 +244,7 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 	case <-ctx.Done():
 		return nil
 	}
+
 	detail, err := l.w.cfg.Control.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		e.OutputError = outputError(err)
@@ -222,25 +252,30 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 	if detail == nil {
 		return nil
 	}
+
 	for i := range detail.Steps {
-		s := &detail.Steps[i]
-		for _, stream := range []struct {
-			of  *runcmd.StreamDetail
-			sum *fleet.OutputText
-			at  *uint64
-			put func(b []byte) error
+		step := &detail.Steps[i]
+		streams := []struct {
+			stored  *runcmd.StreamDetail
+			summary *fleet.OutputText
+			offset  *uint64
+			send    func(b []byte) error
 		}{
-			{&s.Stdout, &e.Stdout, &piece.Next.Stdout, func(b []byte) error { return l.send(piece, b, nil) }},
-			{&s.Stderr, &e.Stderr, &piece.Next.Stderr, func(b []byte) error { return l.send(piece, nil, b) }},
-		} {
-			stream.sum.Total += stream.of.Total
-			stream.sum.Kept += stream.of.Stored
-			stream.sum.End = cmp.Or(endOf(stream.of), stream.sum.End)
-			stream.sum.Truncated = stream.sum.Kept < stream.sum.Total
-			if uint32(i) < piece.Next.Step || *stream.at >= stream.of.Stored {
+			{&step.Stdout, &e.Stdout, &piece.Next.Stdout, func(b []byte) error { return l.send(piece, b, nil) }},
+			{&step.Stderr, &e.Stderr, &piece.Next.Stderr, func(b []byte) error { return l.send(piece, nil, b) }},
+		}
+		for _, s := range streams {
+			// The summary covers all steps, including those that were already sent.
+			s.summary.Total += s.stored.Total
+			s.summary.Kept += s.stored.Stored
+			s.summary.End = cmp.Or(endOf(s.stored), s.summary.End)
+			s.summary.Truncated = s.summary.Kept < s.summary.Total
+
+			alreadySent := uint32(i) < piece.Next.Step || *s.offset >= s.stored.Stored
+			if alreadySent {
 				continue
 			}
-			readErr, err := l.stream(ctx, r, stream.of, stream.at, stream.put)
+			readErr, err := l.stream(ctx, r, s.stored, s.offset, s.send)
 			if err != nil {
 				return err
 			}
@@ -248,6 +283,7 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 				e.OutputError = outputError(readErr)
 			}
 		}
+
 		if uint32(i) >= piece.Next.Step {
 			piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: uint32(i) + 1}
 		}
@@ -266,6 +302,7 @@ func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *ui
 	if _, err := io.CopyN(io.Discard, src, int64(*at)); err != nil {
 		return fmt.Errorf("read output: %w", err), nil
 	}
+
 	b := make([]byte, pieceSize(r))
 	for {
 		n, err := io.ReadFull(src, b)

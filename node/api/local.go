@@ -60,41 +60,63 @@ func ListenLocal(path string) (net.Listener, error) {
 	if err := makeSocketDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
-	info, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return nil, fmt.Errorf("local socket: %w", err)
-	case info.Mode().Type() != fs.ModeSocket:
-		return nil, fleet.Errorf(fleet.Conflict, "local socket %s: the path exists and is not a socket", path).
-			WithHint("specify another path with --socket PATH")
-	default:
-		if socketInUse(path) {
-			return nil, fleet.Errorf(fleet.Conflict, "local socket %s is in use: an agent is already running", path).
-				WithHint("stop it, or give this agent its own data directory and port")
-		}
-		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("stale local socket: %w", err)
-		}
+	if err := removeStaleSocket(path); err != nil {
+		return nil, err
 	}
+
 	l, err := net.Listen("unix", path)
 	if errors.Is(err, syscall.EINVAL) && len(path) > 100 {
-		return nil, fleet.Errorf(fleet.Invalid, "local socket %s: the path is too long (%d characters; the limit is about 100)", path, len(path)).
+		return nil, fleet.Errorf(fleet.Invalid, "local socket %s: the path is too long (%d characters; the limit is about 100)",
+			path, len(path)).
 			WithHint("specify a shorter path with --socket PATH, or use a shorter directory")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("local socket: %w", err)
 	}
+
 	mode := fs.FileMode(0o600)
-	if group, err := user.LookupGroup("fleet"); err == nil {
-		if gid, err := strconv.Atoi(group.Gid); err == nil && os.Chown(path, -1, gid) == nil {
-			mode = 0o660
-		}
+	if giveToFleetGroup(path) {
+		mode = 0o660
 	}
 	if err := os.Chmod(path, mode); err != nil {
 		return nil, errors.Join(fmt.Errorf("local socket: %w", err), l.Close())
 	}
 	return l, nil
+}
+
+// removeStaleSocket frees path, unless it is a socket that is in use, or not a socket at all.
+func removeStaleSocket(path string) error {
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("local socket: %w", err)
+	case info.Mode().Type() != fs.ModeSocket:
+		return fleet.Errorf(fleet.Conflict, "local socket %s: the path exists and is not a socket", path).
+			WithHint("specify another path with --socket PATH")
+	case socketInUse(path):
+		return fleet.Errorf(fleet.Conflict, "local socket %s is in use: an agent is already running", path).
+			WithHint("stop it, or give this agent its own data directory and port")
+	}
+
+	if err := os.Remove(path); err != nil {
+		return fmt.Errorf("stale local socket: %w", err)
+	}
+	return nil
+}
+
+// giveToFleetGroup changes the group of a file to "fleet", and reports whether that succeeded.
+func giveToFleetGroup(path string) bool {
+	group, err := user.LookupGroup("fleet")
+	if err != nil {
+		return false
+	}
+	gid, err := strconv.Atoi(group.Gid)
+	if err != nil {
+		return false
+	}
+	return os.Chown(path, -1, gid) == nil
 }
 
 // makeSocketDir creates the directory of the local socket. It rejects a directory in which
@@ -107,7 +129,10 @@ func makeSocketDir(dir string) error {
 	if err != nil {
 		return fmt.Errorf("directory of the local socket: %w", err)
 	}
-	if runtime.GOOS != "windows" && info.Mode()&0o002 != 0 && info.Mode()&fs.ModeSticky == 0 {
+
+	worldWritable := info.Mode()&0o002 != 0
+	sticky := info.Mode()&fs.ModeSticky != 0 // users can then remove only their own files
+	if runtime.GOOS != "windows" && worldWritable && !sticky {
 		return fleet.Errorf(fleet.Denied, "the local socket's directory %s is world-writable", dir).
 			WithHint("run chmod o-w %s, or specify another path with --socket PATH", dir)
 	}
@@ -128,13 +153,15 @@ func socketInUse(path string) bool {
 
 // ServeLocal serves the local socket until ctx is done. It closes l.
 func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logger) error {
-	mux := http.NewServeMux()
 	splices := &splicer{ctx: ctx, dial: local.Splice, slots: make(chan struct{}, maxSplices), log: log}
 	defer splices.open.Wait()
+
+	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+pathOf(client.SpliceName), splices.serve)
 	for _, r := range localRoutes {
-		mux.HandleFunc("GET "+pathOf(r.name), func(w http.ResponseWriter, req *http.Request) { writeLocal(w, r.serve(req.Context(), local)) })
-		mux.HandleFunc("POST "+pathOf(r.name), func(w http.ResponseWriter, req *http.Request) { writeLocal(w, r.serve(req.Context(), local)) })
+		serve := func(w http.ResponseWriter, req *http.Request) { writeLocal(w, r.serve(req.Context(), local)) }
+		mux.HandleFunc("GET "+pathOf(r.name), serve)
+		mux.HandleFunc("POST "+pathOf(r.name), serve)
 	}
 	serveDebug(mux, local)
 	serveLeave(mux, local)
@@ -142,6 +169,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 		writeError(w, fleet.Errorf(fleet.NotFound, "the local socket has no %.80q", r.URL.Path).Because(fleet.UnknownOperation).
 			WithHint("fleet-wide operations require an operator credential"))
 	})
+
 	server := &http.Server{
 		Handler:           refuseBrowsers(mux),
 		ReadHeaderTimeout: preambleTimeout,
@@ -152,6 +180,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		ConnContext:       withConn,
 	}
+
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(closed)
@@ -159,7 +188,7 @@ func ServeLocal(ctx context.Context, l net.Listener, local Local, log *slog.Logg
 	})
 	err := server.Serve(listeners.Limit(l, maxLocalConns))
 	if !stop() {
-		<-closed
+		<-closed // Close has started, and may still be closing connections
 	}
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil

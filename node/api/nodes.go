@@ -23,6 +23,11 @@ const (
 	maxNodesPage  = 1000
 	maxFilters    = 20
 	maxNodeFilter = 1000
+
+	// SSM's limits for DescribeInstanceInformation.
+	minInstancesPage = 5
+	maxInstancesPage = 50
+	maxFilterValues  = 100
 )
 
 // clusterView is the recent heartbeats and quorum status, which are not part of the replicated state.
@@ -71,13 +76,23 @@ func (s *clusterView) role(id fleet.NodeID) string {
 
 func (s *clusterView) view(n *fleet.Node) fleet.NodeView {
 	v := fleet.NodeView{
-		InstanceId: n.ID, Name: n.Name, PublicKey: n.Key[:], Address: n.Address, Labels: n.Labels,
-		Role: s.role(n.ID), Leader: s.quorum.Leader == n.ID, PingStatus: s.ping(n.ID),
-		ActivationId: n.Activation, Replaces: n.Replaces, Enrolled: fleet.InstantOf(n.Enrolled),
+		InstanceId:   n.ID,
+		Name:         n.Name,
+		PublicKey:    n.Key[:],
+		Address:      n.Address,
+		Labels:       n.Labels,
+		Role:         s.role(n.ID),
+		Leader:       s.quorum.Leader == n.ID,
+		PingStatus:   s.ping(n.ID),
+		ActivationId: n.Activation,
+		Replaces:     n.Replaces,
+		Enrolled:     fleet.InstantOf(n.Enrolled),
 	}
 	v.Reach, v.ReachVia = s.reach(n.ID)
+
 	if seen, ok := s.seen[n.ID]; ok {
-		v.AgentVersion, v.Warnings = seen.Version, seen.Warnings
+		v.AgentVersion = seen.Version
+		v.Warnings = seen.Warnings
 		if !seen.Program.IsZero() {
 			v.AgentDigest = seen.Program.String()
 		}
@@ -93,18 +108,22 @@ func (s *clusterView) view(n *fleet.Node) fleet.NodeView {
 
 // reach returns the leader's route to a host, based on the voters' reports.
 func (s *clusterView) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
-	of := s.seen[id].Reach
-	leader := of[s.quorum.Leader]
+	byVoter := s.seen[id].Reach
+	leader := byVoter[s.quorum.Leader]
+
+	// Any other voter to which the host has a reverse connection can relay.
 	var others []fleet.NodeID
-	for voter, r := range of {
+	for voter, r := range byVoter {
 		if r.Reverse && voter != s.quorum.Leader {
 			others = append(others, voter)
 		}
 	}
 	slices.Sort(others)
-	known := s.quorum.Leader != ""
+
+	hasLeader := s.quorum.Leader != ""
+	anyReverse := leader.Reverse || len(others) > 0
 	switch {
-	case known && !leader.Reverse && len(others) == 0 && s.ping(id) == fleet.PingConnectionLost:
+	case hasLeader && !anyReverse && s.ping(id) == fleet.PingConnectionLost:
 		return fleet.ReachUnreachable, "" // regardless of earlier dial results
 	case leader.Dial == presence.DialOK:
 		return fleet.ReachDirect, ""
@@ -112,7 +131,7 @@ func (s *clusterView) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 		return "", "" // the host has a reverse connection, but a direct dial has not been tried yet
 	case leader.Reverse:
 		return fleet.ReachReverse, ""
-	case len(others) > 0 && known:
+	case len(others) > 0 && hasLeader:
 		return fleet.ReachRelayed, others[0]
 	case leader.Dial == presence.DialFailed:
 		return fleet.ReachUnreachable, ""
@@ -131,9 +150,11 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	if req.Removed && len(req.PingStatus) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
 	}
+
 	all := c.scope.enrolled()
 	if req.Removed {
-		all, req.Brief = removedNodes(c.scope), true // removed hosts have no live status
+		all = removedNodes(c.scope)
+		req.Brief = true // removed hosts have no live status
 	}
 	nodes := store.NodesAfter // pageOfNodes leaves out the hidden ones
 	if len(req.Nodes) > 0 || req.Removed {
@@ -143,28 +164,33 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		}
 		nodes = func(string) iter.Seq[*fleet.Node] { return slices.Values(named) }
 	}
+
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
 	}
 	if req.Brief && len(req.PingStatus) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus are mutually exclusive")
 	}
-	s := &clusterView{}
+
+	cluster := &clusterView{}
 	if !req.Brief {
-		if s, err = c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView); err != nil {
+		if cluster, err = c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView); err != nil {
 			return nil, err
 		}
 	}
 	page, next, err := c.scope.pageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
-		return fleet.HasLabels(n.Labels, req.Labels) && (len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, s.ping(n.ID)))
+		statusMatches := len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, cluster.ping(n.ID))
+		return statusMatches && fleet.HasLabels(n.Labels, req.Labels)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	result := &fleet.DescribeNodesResult{Nodes: make([]fleet.NodeView, 0, len(page)), NextToken: next}
 	for _, n := range page {
-		v := s.view(n)
-		v.Replaces, v.ReachVia = c.scope.mention(v.Replaces), c.scope.mention(v.ReachVia)
+		v := cluster.view(n)
+		v.Replaces = c.scope.mention(v.Replaces)
+		v.ReachVia = c.scope.mention(v.ReachVia)
 		if req.Brief {
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
 		}
@@ -195,6 +221,7 @@ func removedNodes(s *scope) registry {
 		rows = append(rows, &r.Node)
 	}
 	rows = s.visible(rows)
+
 	return registry{
 		scope: s,
 		node: func(id fleet.NodeID) *fleet.Node {
@@ -237,6 +264,7 @@ func noNode(in registry, name string) error {
 	if in.scope.readable != nil {
 		e = in.scope.noHost(name)
 	}
+
 	var known []string
 	for _, n := range in.list() {
 		known = append(known, n.Name)
@@ -257,28 +285,12 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "%d names exceed the limit of %d",
 			len(names), maxNodeFilter)
 	}
+
 	found := map[fleet.NodeID]*fleet.Node{}
 	for _, name := range names {
-		var matches []*fleet.Node
-		if id, err := fleet.ParseNodeID(name); err == nil {
-			if n := in.node(id); n != nil {
-				matches = append(matches, n)
-			} else if in.removal != nil && in.removal(id) != nil {
-				return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.removal(id))).
-					WithHint("show its record with: fleet node show %s", id)
-			}
-		} else {
-			matches = in.named(name)
-		}
-		if len(matches) == 0 { // host names are case-insensitive
-			for _, n := range in.list() {
-				if strings.EqualFold(n.Name, name) {
-					matches = append(matches, n)
-				}
-			}
-		}
-		if len(matches) == 0 {
-			return nil, noNode(in, name)
+		matches, err := in.find(name)
+		if err != nil {
+			return nil, err
 		}
 		for _, n := range matches {
 			found[n.ID] = n
@@ -287,42 +299,77 @@ func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
 	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) }), nil
 }
 
+// find returns the node with an ID, or all nodes with a name. It fails if there are none.
+func (in registry) find(name string) ([]*fleet.Node, error) {
+	if id, err := fleet.ParseNodeID(name); err == nil {
+		if n := in.node(id); n != nil {
+			return []*fleet.Node{n}, nil
+		}
+		if in.removal != nil && in.removal(id) != nil {
+			return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.removal(id))).
+				WithHint("show its record with: fleet node show %s", id)
+		}
+	} else if exact := in.named(name); len(exact) > 0 {
+		return exact, nil
+	}
+
+	// Host names are case-insensitive.
+	var matches []*fleet.Node
+	for _, n := range in.list() {
+		if strings.EqualFold(n.Name, name) {
+			matches = append(matches, n)
+		}
+	}
+	if len(matches) == 0 {
+		return nil, noNode(in, name)
+	}
+	return matches, nil
+}
+
 func describeInstanceInformation(ctx context.Context, c *call, store *state.Store,
 	req *ssm.DescribeInstanceInformationRequest) (*ssm.DescribeInstanceInformationResult, error) {
-	size, err := pageSize(req.MaxResults, 5, 50)
+	size, err := pageSize(req.MaxResults, minInstancesPage, maxInstancesPage)
 	if err != nil {
 		return nil, err
 	}
+
 	filters := req.Filters
 	for _, f := range req.InstanceInformationFilterList {
 		filters = append(filters, ssm.InstanceInformationStringFilter{Key: f.Key, Values: f.ValueSet})
 	}
 	for _, f := range filters {
-		if len(f.Values) == 0 || len(f.Values) > 100 {
+		if len(f.Values) == 0 || len(f.Values) > maxFilterValues {
 			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceInformationFilterValue,
-				"a filter must have 1 to 100 values, but %.80q has %d", f.Key, len(f.Values))
+				"a filter must have 1 to %d values, but %.80q has %d", maxFilterValues, f.Key, len(f.Values))
 		}
 	}
-	s, err := c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView)
+
+	cluster, err := c.listing.forPage(ctx, req.NextToken, c.cfg.Now(), c.fetchClusterView)
 	if err != nil {
 		return nil, err
 	}
 	activations := &ssmview.Activations{View: store.View}
 	var invalid error
 	page, next, err := c.scope.pageOfNodes(store.NodesAfter, req.NextToken, size, func(n *fleet.Node) bool {
+		// Try every filter even after a mismatch, to find the invalid ones.
 		keep := true
 		for _, f := range filters {
-			matches, err := s.matches(n, f, activations)
-			keep, invalid = keep && matches, cmp.Or(invalid, err)
+			matches, err := cluster.matches(n, f, activations)
+			keep = keep && matches
+			invalid = cmp.Or(invalid, err)
 		}
 		return keep
 	})
-	if err = cmp.Or(invalid, err); err != nil {
+	if invalid != nil {
+		return nil, invalid
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	list := make([]ssm.InstanceInformation, 0, len(page))
 	for _, n := range page {
-		list = append(list, s.information(n, activations))
+		list = append(list, cluster.information(n, activations))
 	}
 	return &ssm.DescribeInstanceInformationResult{InstanceInformationList: list, NextToken: next}, nil
 }
@@ -330,8 +377,11 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 // information converts a node to SSM's format. SSM has no status for a host that has not sent
 // a heartbeat yet; Inactive is the closest.
 func (s *clusterView) information(n *fleet.Node, activations *ssmview.Activations) ssm.InstanceInformation {
-	v, info := s.view(n), ssmview.Instance(n, activations)
-	info.PingStatus, info.LastPingDateTime, info.AgentVersion = pingOf(v.PingStatus), ssm.Time(v.LastPing), v.AgentVersion
+	v := s.view(n)
+	info := ssmview.Instance(n, activations)
+	info.PingStatus = pingOf(v.PingStatus)
+	info.LastPingDateTime = ssm.Time(v.LastPing)
+	info.AgentVersion = v.AgentVersion
 	return info
 }
 
@@ -362,6 +412,7 @@ func listTagsForResource(_ context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceId, "%v", err)
 	}
+
 	if !c.scope.sees(id) {
 		return nil, c.scope.noHost(string(id))
 	}

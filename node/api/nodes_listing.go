@@ -18,23 +18,30 @@ type listingPresence struct {
 	fetching chan struct{} // closed when a fetch that others wait for has ended; nil if there is none
 }
 
+// fetchFunc asks the voters for a fresh cluster view.
+type fetchFunc func(context.Context) (*clusterView, error)
+
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
-func (l *listingPresence) forPage(ctx context.Context, token string, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
+func (l *listingPresence) forPage(ctx context.Context, token string, now time.Time, fetch fetchFunc) (*clusterView, error) {
 	return l.get(ctx, now, fetch, func(*clusterView) bool { return token != "" })
 }
 
 // forInventory serves inventory requests, which arrive in series or together. It uses
 // the cache only if the fleet has more than one page of hosts, where a fetch costs more than
 // the request itself.
-func (l *listingPresence) forInventory(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error)) (*clusterView, error) {
+func (l *listingPresence) forInventory(ctx context.Context, now time.Time, fetch fetchFunc) (*clusterView, error) {
 	return l.get(ctx, now, fetch, func(s *clusterView) bool { return len(s.seen) > maxNodesPage })
 }
 
-func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(context.Context) (*clusterView, error), reuse func(*clusterView) bool) (*clusterView, error) {
+// get returns the cached view if it is recent and reuse accepts it, and otherwise fetches one.
+func (l *listingPresence) get(ctx context.Context, now time.Time, fetch fetchFunc,
+	reuse func(*clusterView) bool) (*clusterView, error) {
 	l.mu.Lock()
 	reusable := l.newest != nil && reuse(l.newest)
 	current := func() bool { return reusable && now.Sub(l.newest.now).Abs() <= maxListingAge }
-	if other := l.fetching; other != nil && reusable && !current() { // wait only once, so that failures do not add up
+
+	// Wait for a fetch that is in progress, but only once, so that failures do not add up.
+	if other := l.fetching; other != nil && reusable && !current() {
 		l.mu.Unlock()
 		select {
 		case <-other:
@@ -46,6 +53,8 @@ func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(con
 		defer l.mu.Unlock()
 		return l.newest, nil
 	}
+
+	// Announce this fetch, so that later requests wait for it.
 	if reusable && l.fetching == nil {
 		l.fetching = make(chan struct{})
 		defer func() {
@@ -56,12 +65,15 @@ func (l *listingPresence) get(ctx context.Context, now time.Time, fetch func(con
 		}()
 	}
 	l.mu.Unlock()
+
 	s, err := fetch(ctx)
 	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats
 		return s, err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Fetches can overlap. Keep the one that started last.
 	if l.newest == nil || !s.now.Before(l.newest.now) {
 		l.newest = s
 	}

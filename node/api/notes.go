@@ -26,6 +26,8 @@ const (
 	actionRelay   = "RelaySession" // the StartSession route; the session itself is a command
 
 	outcomeUnknown = "Unknown"
+
+	maxClaimedName = 128 // bytes of an unverified operator name that a note keeps
 )
 
 // unlogged are the signed operations whose log entries lack the operator or their address.
@@ -49,8 +51,14 @@ func (s *Server) addNote(a fleet.Activity) {
 // activity describes the call by names and IDs, never by values.
 func (c *call) activity(outcome string) fleet.Activity {
 	a := fleet.Activity{
-		Kind: fleet.AuditChange, Action: c.op.Name, Outcome: outcome,
-		Operator: c.caller.operator, Parent: c.caller.parent, Address: c.req.RemoteAddr, Target: cmp.Or(c.target, targetOf(c.body)),
+		Kind:     fleet.AuditChange,
+		Action:   c.op.Name,
+		Outcome:  outcome,
+		Operator: c.caller.operator,
+		Parent:   c.caller.parent,
+		Address:  c.req.RemoteAddr,
+		Target:   cmp.Or(c.target, targetOf(c.body)),
+		Detail:   map[string]string{},
 	}
 	if c.op.Class == ops.Guarded {
 		a.Kind = fleet.AuditRead
@@ -58,14 +66,19 @@ func (c *call) activity(outcome string) fleet.Activity {
 	if c.op.Name == policy.StartSession {
 		a.Action = actionRelay
 	}
-	a.Action, a.Detail = cmp.Or(c.action, a.Action), map[string]string{}
+	if c.action != "" {
+		a.Action = c.action
+	}
+
 	if command := c.req.Header.Get(client.CommandHeader); commandPattern.MatchString(command) {
 		a.Detail["ClaimedCommand"] = command
 	}
 	a.SetDetail(fleet.DetailClaimedAddress, clientaddr.From(c.req.Context()))
+
 	if c.scope != nil {
 		for _, name := range namesOf(c.body) {
-			if id := fleet.NodeID(name); len(a.Hosts) < entry.MaxLineHosts && c.scope.store.Node(id) != nil {
+			id := fleet.NodeID(name)
+			if len(a.Hosts) < entry.MaxLineHosts && c.scope.store.Node(id) != nil {
 				a.Hosts = append(a.Hosts, raftfsm.AuditHosts(c.scope.store.View, id)...)
 			}
 		}
@@ -82,25 +95,33 @@ func (c *call) noteSuccess() {
 	}
 }
 
+// indeterminateKinds are the errors after which a change may still be committed.
+var indeterminateKinds = []fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}
+
 // noteFailure records a denial, or that a change or a guarded read was refused. It leaves out
 // the message, which can quote the request.
 func (c *call) noteFailure(err error) {
 	kind := fleet.KindOf(err)
 	denied := kind == fleet.Denied || kind == fleet.Unauthenticated
-	indeterminate := slices.Contains([]fleet.Kind{fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown}, kind)
+	indeterminate := slices.Contains(indeterminateKinds, kind)
 	signed := c.op.Class == ops.Signed
+
 	switch {
 	case denied && c.outcome != fleet.OutcomeDenied:
+		// This can follow a note of success, if a stream loses its permission.
 		c.outcome = fleet.OutcomeDenied
 	case c.outcome != "":
+		return // already recorded
+	case !needsNote(c.op) && !signed:
 		return
-	case !needsNote(c.op) && (!signed || indeterminate):
+	case !needsNote(c.op) && indeterminate:
 		return // if the change is committed after all, its log entry records it
 	case signed && indeterminate:
 		c.outcome = outcomeUnknown
 	default:
 		c.outcome = fleet.OutcomeFailed
 	}
+
 	a := c.activity(c.outcome)
 	if denied {
 		a.Kind = fleet.AuditDenial
@@ -113,11 +134,18 @@ func (c *call) noteFailure(err error) {
 // negative result is returned as a denial.
 func checkAttempt(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	result, err := checkAccess(ctx, c, store, req)
-	if err != nil || result.Allowed || req.Operator != "" || c.header.Get(client.AttemptHeader) == "" {
+	if err != nil || result.Allowed {
 		return result, err
 	}
+	isAttempt := req.Operator == "" && c.header.Get(client.AttemptHeader) != ""
+	if !isAttempt {
+		return result, nil
+	}
+
+	// The audit record names the attempted operation instead of CheckAccess.
 	document, _ := fleet.CutSelector(req.Document)
-	c.action, c.target = req.Operation, document[:min(len(document), maxTarget)]
+	c.action = req.Operation
+	c.target = document[:min(len(document), maxTarget)]
 	return nil, policy.Denied("operator %q may not %s: %s", c.caller.operator, req.Operation, result.Reason)
 }
 
@@ -132,11 +160,22 @@ func (s *Server) noteRejection(ctx context.Context, address string, p *identity.
 	if kind := fleet.KindOf(why); kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Expired {
 		return
 	}
+
+	claimed := string(p.Operator[:min(len(p.Operator), maxClaimedName)])
 	a := fleet.Activity{
-		Kind: fleet.AuditDenial, Action: actionConnect, Outcome: fleet.OutcomeDenied, Address: address,
-		Detail: map[string]string{"Error": errorCode(why), "ClaimedOperator": strings.ToValidUTF8(string(p.Operator[:min(len(p.Operator), 128)]), ""), "Key": p.Key.String()},
+		Kind:    fleet.AuditDenial,
+		Action:  actionConnect,
+		Outcome: fleet.OutcomeDenied,
+		Address: address,
+		Detail: map[string]string{
+			"Error":           errorCode(why),
+			"ClaimedOperator": strings.ToValidUTF8(claimed, ""),
+			"Key":             p.Key.String(),
+		},
 	}
-	if store, err := s.cfg.Control.Read(ctx, true); err == nil && p.Operation == identity.OperationConnect && p.Body == binding {
+
+	forThisConnection := p.Operation == identity.OperationConnect && p.Body == binding
+	if store, err := s.cfg.Control.Read(ctx, true); err == nil && forThisConnection {
 		if o := signerOf(store, p); o != nil {
 			a.Operator, a.Parent = o.Name, o.Parent
 		}
@@ -153,8 +192,10 @@ func signerOf(store *state.Store, p *identity.SignedProof) *fleet.Operator {
 	for _, f := range store.FormerOperators() {
 		known = append(known, &f.Operator)
 	}
+
+	signed := func(k fleet.PublicKey) bool { return k.ID() == p.Key && p.Verify(k) == nil }
 	for _, o := range known {
-		if o != nil && o.Name == p.Operator && slices.ContainsFunc(o.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key && p.Verify(k) == nil }) {
+		if o != nil && o.Name == p.Operator && slices.ContainsFunc(o.Keys, signed) {
 			return o
 		}
 	}

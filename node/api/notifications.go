@@ -23,17 +23,22 @@ var notificationRoutes = []route{
 
 // seesNotification reports whether the caller may read a notification. Owners may read their own.
 func (s *scope) seesNotification(d *fleet.Definition) bool {
+	if s.seesDefinition(d.Type, d.Name) {
+		return true
+	}
 	v := d.Newest()
-	return s.seesDefinition(d.Type, d.Name) || state.OwnerName(v) == s.by.Name && s.store.Owner(s.by.Name, v.Stamp) != nil
+	return state.OwnerName(v) == s.by.Name && s.store.Owner(s.by.Name, v.Stamp) != nil
 }
 
-func describeNotifications(_ context.Context, c *call, store *state.Store, req *fleet.DescribeNotificationsRequest) (*fleet.DescribeNotificationsResult, error) {
+func describeNotifications(_ context.Context, c *call, store *state.Store,
+	req *fleet.DescribeNotificationsRequest) (*fleet.DescribeNotificationsResult, error) {
 	result := &fleet.DescribeNotificationsResult{Notifications: []fleet.NotificationView{}}
 	for _, d := range store.Definitions(fleet.NotificationType, req.Name, "", 0) {
-		if !d.Newest().Removed && (req.Name == "" || d.Name == req.Name) && c.scope.seesNotification(d) {
+		if !d.Newest().Removed && optionalMatch(req.Name, d.Name) && c.scope.seesNotification(d) {
 			result.Notifications = append(result.Notifications, c.notificationView(store, d))
 		}
 	}
+
 	if req.Name != "" && len(result.Notifications) == 0 {
 		if _, err := c.scope.definition(fleet.NotificationType, req.Name); err != nil {
 			return nil, err
@@ -43,39 +48,56 @@ func describeNotifications(_ context.Context, c *call, store *state.Store, req *
 }
 
 func (c *call) notificationView(store *state.Store, d *fleet.Definition) fleet.NotificationView {
-	v, version := store.View, d.Newest()
-	view := fleet.NotificationView{Name: d.Name, Version: version.N, Owner: state.OwnerName(version), Failures: []fleet.DeliveryFailureView{}}
+	v := store.View
+	version := d.Newest()
+	view := fleet.NotificationView{
+		Name:     d.Name,
+		Version:  version.N,
+		Owner:    state.OwnerName(version),
+		Failures: []fleet.DeliveryFailureView{},
+	}
 	_ = wire.StrictJSON(v.DefinedContent(version.Content), &view.Notification) // Problem reports it
 	if p, err := control.PermitNotification(v, version, c.cfg.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
 	} else {
 		view.Notes = newScope(store, p.Owner).unreadablePresets(view.On)
 	}
+
 	progress := v.Delivery(d.Name)
 	if progress == nil {
 		return view
 	}
-	view.Sent, view.LastSent = progress.Sent, fleet.InstantOf(progress.LastSent)
-	view.FailingSince, view.Error = fleet.InstantOf(progress.FailingSince), progress.Error
+	view.Sent = progress.Sent
+	view.LastSent = fleet.InstantOf(progress.LastSent)
+	view.FailingSince = fleet.InstantOf(progress.FailingSince)
+	view.Error = progress.Error
 	if view.Error != "" || view.Problem != "" {
 		view.Backlog = v.Audit().Seq - progress.Seq
 	}
+
 	for _, f := range slices.Backward(progress.Failures) {
 		view.Failures = append(view.Failures, fleet.DeliveryFailureView{
-			Since: fleet.InstantOf(f.Since), Until: fleet.InstantOf(f.Until), Attempts: f.Attempts, Error: f.Error,
-			Dropped: f.Dropped, FirstSeq: f.First, LastSeq: f.Last,
+			Since:    fleet.InstantOf(f.Since),
+			Until:    fleet.InstantOf(f.Until),
+			Attempts: f.Attempts,
+			Error:    f.Error,
+			Dropped:  f.Dropped,
+			FirstSeq: f.First,
+			LastSeq:  f.Last,
 		})
 	}
 	return view
 }
 
-func testNotification(ctx context.Context, c *call, store *state.Store, req *fleet.TestNotificationRequest) (*fleet.TestNotificationResult, error) {
+func testNotification(ctx context.Context, c *call, store *state.Store,
+	req *fleet.TestNotificationRequest) (*fleet.TestNotificationResult, error) {
 	if err := c.scope.may.Check(policy.Request{Operation: policy.DefineNotification, Name: req.Name}); err != nil {
 		return nil, err
 	}
 	if store.Newest(fleet.NotificationType, req.Name) == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "notification %.140q not found", req.Name).WithHint("list them with: fleet notify ls")
 	}
+
 	id := fleet.RandomID()
 	leader, notes, err := c.cfg.TestSink(ctx, req.Name, id)
 	if err != nil {

@@ -24,6 +24,7 @@ func describeOperators(_ context.Context, c *call, store *state.Store,
 	if !c.scope.all {
 		return result, nil
 	}
+
 	for _, f := range store.FormerOperators() {
 		v := control.OperatorView(&f.Operator)
 		v.Ended = fleet.InstantOf(f.Ended)
@@ -45,26 +46,30 @@ func (s *Server) closeRevoked(ctx context.Context) {
 		if err != nil {
 			return // a stale read fails only on shutdown
 		}
-		operators, leases, roles, abandoned := store.WatchOperators(), store.WatchLeases(), store.WatchRoles(), store.Abandoned()
-		providers, now := store.WatchDefinitions(), s.cfg.Now().UnixNano()
+
+		// Watch before checking the connections, so that no change in between is missed.
+		operators := store.WatchOperators()
+		leases := store.WatchLeases()
+		roles := store.WatchRoles()
+		abandoned := store.Abandoned()
+		providers := store.WatchDefinitions()
+		now := s.cfg.Now().UnixNano()
+
 		var ended []*authConn
 		for _, c := range s.connections() {
-			if _, err := s.principal(store, c.caller); err == nil || !store.Fleet().Genesis {
-				continue
+			if s.mustClose(store, c) {
+				ended = append(ended, c)
 			}
-			// The host ends a session at expiry, unless a later login has renewed it.
-			if o, err := store.Principal(c.caller.operator, c.caller.key); err == nil && o.Login != nil && c.relays.Load() && !store.Withdrawn(c.caller.key) {
-				continue
-			}
-			ended = append(ended, c)
 		}
 		if len(ended) > 0 {
 			sleep.For(ctx, revokeGrace)
 		}
 		for _, c := range ended {
-			s.cfg.Logger.Info("closed the connection of a revoked or expired operator", "operator", c.caller.operator, "addr", c.RemoteAddr())
+			s.cfg.Logger.Info("closed the connection of a revoked or expired operator",
+				"operator", c.caller.operator, "addr", c.RemoteAddr())
 			c.abort()
 		}
+
 		next := time.NewTimer(untilNextExpiry(store, now))
 		select {
 		case <-ctx.Done():
@@ -81,6 +86,25 @@ func (s *Server) closeRevoked(ctx context.Context) {
 	}
 }
 
+// mustClose reports whether a connection has to end because its caller was revoked or has expired.
+func (s *Server) mustClose(store *state.Store, c *authConn) bool {
+	if _, err := s.principal(store, c.caller); err == nil {
+		return false
+	}
+	if !store.Fleet().Genesis {
+		return false // this host has no state yet, so it knows no operators
+	}
+
+	o, err := store.Principal(c.caller.operator, c.caller.key)
+	if err != nil {
+		return true
+	}
+
+	// The host ends a login's session at expiry, unless a later login has renewed it.
+	loginSession := o.Login != nil && c.relays.Load()
+	return !loginSession || store.Withdrawn(c.caller.key)
+}
+
 // untilNextExpiry returns the time until the next operator or lease expires, at most a day.
 func untilNextExpiry(store *state.Store, now int64) time.Duration {
 	wait := 24 * time.Hour
@@ -89,6 +113,7 @@ func untilNextExpiry(store *state.Store, now int64) time.Duration {
 			wait = min(wait, time.Duration(until-now))
 		}
 	}
+
 	for _, o := range store.Operators() {
 		consider(o.Until)
 	}

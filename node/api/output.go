@@ -71,7 +71,9 @@ func (c *call) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.Stre
 	if err != nil {
 		return "", false, err
 	}
-	text, cut := firstRunes(string([]rune(string(b))), limit) // each invalid byte becomes U+FFFD
+
+	valid := string([]rune(string(b))) // each invalid byte becomes U+FFFD
+	text, cut := firstRunes(valid, limit)
 	return text, cut || uint64(len(b)) < s.Total, nil
 }
 
@@ -85,6 +87,7 @@ func (c *call) cutText(ctx context.Context, host fleet.NodeID, s *runcmd.StreamD
 	return text + cutMark, nil
 }
 
+// firstRunes returns the first n characters of s, and whether there are more.
 func firstRunes(s string, n int) (string, bool) {
 	for i := range s {
 		if n == 0 {
@@ -101,6 +104,7 @@ func joinOutput(stdout, stderr string) string {
 	if stderr == "" {
 		return cutTo(stdout, ssm.MaxPluginOutput, cutMarkStdout)
 	}
+
 	room := ssm.MaxPluginOutput - len(errorRule)
 	out, errs := utf8.RuneCountInString(stdout), utf8.RuneCountInString(stderr)
 	outRoom := room / 2
@@ -135,6 +139,7 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 	if err != nil {
 		return err
 	}
+
 	detail, err := c.cfg.Control.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		return err
@@ -146,28 +151,16 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 		}
 		return fleet.Errorf(fleet.NotFound, "%s", text)
 	}
-	steps := detail.Steps
-	if req.StepName != "" {
-		step, err := findStep(detail, req.StepName)
-		if err != nil {
-			return err
-		}
-		steps = []runcmd.StepDetail{*step}
+
+	streams, err := selectStreams(detail, req)
+	if err != nil {
+		return err
 	}
-	var streams []*runcmd.StreamDetail
 	var total uint64
-	for i := range steps {
-		s := &steps[i].Stdout
-		switch req.Stream {
-		case "", fleet.StreamStdout:
-		case fleet.StreamStderr:
-			s = &steps[i].Stderr
-		default:
-			return fleet.Errorf(fleet.Invalid, "the stream must be %s or %s, not %.40q", fleet.StreamStdout, fleet.StreamStderr, req.Stream)
-		}
-		streams = append(streams, s)
+	for _, s := range streams {
 		total += s.Total
 	}
+
 	for _, s := range streams {
 		src, err := c.open(ctx, r.node(), s)
 		if err != nil {
@@ -185,13 +178,40 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 	return nil
 }
 
+// selectStreams returns the requested stream of the named step, or of every step.
+func selectStreams(detail *runcmd.Detail, req *fleet.GetCommandOutputRequest) ([]*runcmd.StreamDetail, error) {
+	steps := detail.Steps
+	if req.StepName != "" {
+		step, err := findStep(detail, req.StepName)
+		if err != nil {
+			return nil, err
+		}
+		steps = []runcmd.StepDetail{*step}
+	}
+
+	var streams []*runcmd.StreamDetail
+	for i := range steps {
+		switch req.Stream {
+		case "", fleet.StreamStdout:
+			streams = append(streams, &steps[i].Stdout)
+		case fleet.StreamStderr:
+			streams = append(streams, &steps[i].Stderr)
+		default:
+			return nil, fleet.Errorf(fleet.Invalid, "the stream must be %s or %s, not %.40q",
+				fleet.StreamStdout, fleet.StreamStderr, req.Stream)
+		}
+	}
+	return streams, nil
+}
+
 // copy sends a stream in chunks, and disconnects a client that reads too slowly.
 func (c *call) copy(src io.Reader) error {
+	out := deadlineWriter{c}
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := src.Read(buf)
 		if n > 0 {
-			if _, err := (deadlineWriter{c}).Write(buf[:n]); err != nil {
+			if _, err := out.Write(buf[:n]); err != nil {
 				return err
 			}
 		}

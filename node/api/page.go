@@ -11,6 +11,9 @@ import (
 // A page token holds the key of the page's last row, so adding or removing rows between
 // requests causes no duplicates or gaps.
 
+// maxPageKey limits the bytes of the key in a token.
+const maxPageKey = 1100
+
 // pageToken returns the token for the rows after key.
 func pageToken(key string) string { return fleet.PageToken(key) }
 
@@ -21,7 +24,7 @@ func pageKey(token string) (string, error) {
 	}
 	b, err := base64.RawURLEncoding.DecodeString(token)
 	key, ok := strings.CutPrefix(string(b), fleet.PageTokenPrefix)
-	if err != nil || !ok || key == "" || len(key) > 1100 {
+	if err != nil || !ok || key == "" || len(key) > maxPageKey {
 		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "invalid NextToken")
 	}
 	return key, nil
@@ -46,11 +49,13 @@ func pageOf[T any](rows []T, key func(T) string, token string, size int) ([]T, s
 	if err != nil {
 		return nil, "", err
 	}
+
 	begin := 0
 	for begin < len(rows) && after != "" && key(rows[begin]) <= after {
 		begin++
 	}
 	rows = rows[begin:]
+
 	if len(rows) <= size {
 		return rows, "", nil
 	}

@@ -29,6 +29,7 @@ func sameNamespace(fd int) error {
 	if cred.Pid <= 0 {
 		return errors.New("the calling process is not visible to the agent")
 	}
+
 	// PIDs can be reused. On Linux 6.5 and later, a pidfd confirms that the inspected process is
 	// still the caller.
 	pidfd, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEERPIDFD)
@@ -40,6 +41,7 @@ func sameNamespace(fd int) error {
 	default:
 		return err
 	}
+
 	own, err := os.Stat("/proc/self/ns/user")
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // a kernel without user namespaces
@@ -47,6 +49,7 @@ func sameNamespace(fd int) error {
 	if err != nil {
 		return err
 	}
+
 	its, err := os.Stat("/proc/" + strconv.Itoa(int(cred.Pid)) + "/ns/user")
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
 		// Only root can inspect fleet's client, which is not dumpable. The caller has this
@@ -56,6 +59,8 @@ func sameNamespace(fd int) error {
 	if err != nil {
 		return fmt.Errorf("user namespace of the caller: %w", err)
 	}
+
+	// Check this last: if the caller still exists, its PID was not reused during the Stat.
 	if pidfd >= 0 {
 		if err := unix.PidfdSendSignal(pidfd, 0, nil, 0); errors.Is(err, unix.ESRCH) {
 			return errors.New("the calling process has exited")

@@ -10,7 +10,10 @@ import (
 // peerUID returns the user ID of the peer process.
 func peerUID(c *net.UnixConn) (uid int, err error) {
 	uid = -1 // not 0 (root), in case a caller ignores the error
-	err = withSocketFD(c, func(fd int) (err error) { uid, err = uidOf(fd); return err })
+	err = withSocketFD(c, func(fd int) (err error) {
+		uid, err = uidOf(fd)
+		return err
+	})
 	return uid, err
 }
 

@@ -29,6 +29,7 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 			err = errors.New("panic")
 		}
 	}()
+
 	// Deadlines use real time, not the configurable cfg.Now.
 	if err := conn.SetDeadline(time.Now().Add(preambleTimeout)); err != nil {
 		return fmt.Errorf("set deadline: %w", err)
@@ -40,35 +41,51 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 	if string(b) == client.GuestPreamble && s.cfg.SignOn != nil {
 		return s.serveGuest(ctx, conn)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, preambleTimeout)
 	defer cancel()
-	who, store, err := s.check(ctx, conn.Conn, b)
-	if err == nil {
-		err = s.admit(conn, who)
+	who, store, rejection := s.check(ctx, conn.Conn, b)
+	if rejection == nil {
+		rejection = s.admit(conn, who)
 	}
-	w := client.Welcome{OK: err == nil, Time: s.cfg.FleetTime().UnixNano()}
-	if err == nil {
-		w.Quorum, w.AskFrom, w.Limited = s.voterAddresses(store), s.cfg.AskFrom, who.limited
-		if t := store.Trust(); t != nil {
-			w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
-		}
-	} else {
-		e := public(err)
-		w.Kind, w.Message, w.Hint = e.Kind, e.Message, fleet.HintOf(e)
-	}
-	answer, encodeErr := wire.Marshal(w)
-	if encodeErr != nil {
-		return encodeErr
-	}
-	if writeErr := wire.WriteFrame(conn, answer); err == nil && writeErr != nil {
-		return fmt.Errorf("preamble: %w", writeErr)
-	}
+
+	// A rejected client also gets a reply, with the reason.
+	answer, err := wire.Marshal(s.welcome(who, store, rejection))
 	if err != nil {
 		return err
+	}
+	err = wire.WriteFrame(conn, answer)
+	if rejection != nil {
+		return rejection
+	}
+	if err != nil {
+		return fmt.Errorf("preamble: %w", err)
 	}
 	return conn.SetDeadline(time.Time{})
 }
 
+// welcome returns the reply to a preamble. It uses who and store only if rejection is nil.
+func (s *Server) welcome(who caller, store *state.Store, rejection error) client.Welcome {
+	now := s.cfg.FleetTime().UnixNano()
+	if rejection != nil {
+		e := public(rejection)
+		return client.Welcome{Time: now, Kind: e.Kind, Message: e.Message, Hint: fleet.HintOf(e)}
+	}
+
+	w := client.Welcome{
+		OK:      true,
+		Time:    now,
+		Quorum:  s.voterAddresses(store),
+		AskFrom: s.cfg.AskFrom,
+		Limited: who.limited,
+	}
+	if t := store.Trust(); t != nil {
+		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
+	}
+	return w
+}
+
+// check verifies that an operator signed the proof for this connection, and identifies the caller.
 func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ caller, _ *state.Store, err error) {
 	t, ok := conn.(tlsConn)
 	if !ok {
@@ -83,6 +100,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ call
 		return caller{}, nil, err
 	}
 	defer func() { s.noteRejection(ctx, conn.RemoteAddr().String(), p, binding, err) }()
+
 	store, operator, err := s.operator(ctx, p.Operator, p.Key)
 	if err != nil {
 		return caller{}, nil, err
@@ -95,11 +113,15 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ call
 	if err != nil {
 		return caller{}, nil, err
 	}
+
 	who := caller{operator: p.Operator, key: p.Key, limited: operator.Limited(), parent: operator.Parent, quotaKey: p.Key}
 	if l := store.Lease(p.Key); l != nil && who.parent != "" {
+		// A lease counts against its parent's quota, and all logins of a person share one.
+		// Otherwise a caller could multiply their quota by creating keys.
 		who.quotaKey = l.ParentKey
 		if login := cmp.Or(store.Lease(l.ParentKey), l).Login; login != nil {
-			who.quotaKey, who.person = sso.ID(login), true
+			who.quotaKey = sso.ID(login)
+			who.person = true
 		}
 	}
 	return who, store, nil
@@ -135,7 +157,8 @@ func clockError(notAfter int64, now time.Time) error {
 	offset := time.Unix(0, notAfter).Add(-client.ProofValid).Sub(now).Round(time.Second)
 	direction := "ahead of"
 	if offset < 0 {
-		offset, direction = -offset, "behind"
+		offset = -offset
+		direction = "behind"
 	}
 	return fleet.Errorf(fleet.Expired, "this machine's clock is %s %s fleet time (%s): set the clock, then retry",
 		offset, direction, now.UTC().Format("2006-01-02 15:04:05 UTC")).
@@ -145,47 +168,72 @@ func clockError(notAfter int64, now time.Time) error {
 // operator looks up the operator or lease that has the key, first in the local state and then,
 // since that may be stale, with a consistent read.
 func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
-	for stale := true; ; stale = false {
-		store, err := s.cfg.Control.Read(ctx, stale)
-		if err != nil {
-			return nil, nil, err
-		}
-		o, err := store.Principal(name, key)
-		if err == nil && o.Over(s.cfg.Now().UnixNano()) && approvedLease(store, key) != nil {
-			err = fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry())
-		}
-		switch {
-		case err == nil:
-			return store, o, nil
-		case stale:
-		case approvedLease(store, key) != nil:
-			return nil, nil, askAgain(approvedLease(store, key).Roles[0], err.Error())
-		case store.Lease(key) != nil && store.Lease(key).Login != nil:
-			return nil, nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
-		case store.Lease(key) != nil:
-			return nil, nil, err
-		default:
-			if err := requestedKey(store, name, key); err != nil {
-				return nil, nil, err
-			}
-			if store.EndsInProvider(string(name)) && store.Operator(name) == nil {
-				return nil, nil, fleet.Errorf(fleet.Unauthenticated, "the login of %q has ended", name).WithHint(sso.LoginHint)
-			}
-			return nil, nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
-				WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
-		}
+	store, err := s.cfg.Control.Read(ctx, true)
+	if err != nil {
+		return nil, nil, err
 	}
+	if o, err := s.keyHolder(store, name, key); err == nil {
+		return store, o, nil
+	}
+
+	store, err = s.cfg.Control.Read(ctx, false)
+	if err != nil {
+		return nil, nil, err
+	}
+	o, err := s.keyHolder(store, name, key)
+	if err != nil {
+		return nil, nil, explainRejectedKey(store, name, key, err)
+	}
+	return store, o, nil
+}
+
+// keyHolder returns the principal that has a key. It rejects an approved lease that has expired,
+// so that its holder is told how to ask again. control.VerifyProof checks all other expiries.
+func (s *Server) keyHolder(store *state.Store, name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+	o, err := store.Principal(name, key)
+	if err != nil {
+		return nil, err
+	}
+	if o.Over(s.cfg.Now().UnixNano()) && approvedLease(store, key) != nil {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry())
+	}
+	return o, nil
+}
+
+// explainRejectedKey turns an error of keyHolder into one that tells the caller how to regain access.
+func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID, cause error) error {
+	if l := approvedLease(store, key); l != nil {
+		return askAgain(l.Roles[0], cause.Error())
+	}
+	if l := store.Lease(key); l != nil {
+		if l.Login != nil {
+			return fleet.Errorf(fleet.Unauthenticated, "%v", cause).WithHint(sso.LoginHint)
+		}
+		return cause
+	}
+
+	if err := requestedKey(store, name, key); err != nil {
+		return err
+	}
+	if store.EndsInProvider(string(name)) && store.Operator(name) == nil {
+		return fleet.Errorf(fleet.Unauthenticated, "the login of %q has ended", name).WithHint(sso.LoginHint)
+	}
+	return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
+		WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
 }
 
 // principal returns the caller with their current permissions.
 func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error) {
 	o, err := store.Principal(c.operator, c.key)
-	switch {
-	case err == nil && !o.Over(s.cfg.Now().UnixNano()):
+	if err == nil && !o.Over(s.cfg.Now().UnixNano()) {
 		return o, nil
-	case approvedLease(store, c.key) != nil && err == nil:
+	}
+
+	expired := err == nil
+	switch {
+	case expired && approvedLease(store, c.key) != nil:
 		return nil, askAgain(o.Roles[0], o.Expiry())
-	case c.person && err == nil:
+	case expired && c.person:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
 	case c.person:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
@@ -197,10 +245,12 @@ func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error
 // local state, so a revocation takes effect once this host has applied it.
 func (c *call) authorize(ctx context.Context) (err error) {
 	defer func() {
-		if err != nil && c.w.began.Load() { // audit the failure here: a stream that has started does not return its error
+		// Audit the failure here, because a stream that has started does not return its error.
+		if err != nil && c.w.began.Load() {
 			c.noteFailure(err)
 		}
 	}()
+
 	store, err := c.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return err

@@ -37,12 +37,14 @@ func putProgram(ctx context.Context, c *call) error {
 	case size > fleet.MaxBinary:
 		return fleet.Errorf(fleet.TooLarge, "binary of %d bytes exceeds the limit of %d", size, fleet.MaxBinary)
 	}
+
 	uploadTime := client.UploadTime(size)
 	ctx, cancel := context.WithTimeout(ctx, uploadTime)
 	defer cancel()
 	if err := c.rc.SetWriteDeadline(time.Now().Add(uploadTime + writeTimeout)); err != nil {
 		return fmt.Errorf("set write deadline: %w", err)
 	}
+
 	body := &deadlineReader{r: io.LimitReader(c.req.Body, size+1), rc: c.rc}
 	copies, err := c.cfg.Control.KeepProgram(ctx, d, size, body)
 	if err != nil {

@@ -26,22 +26,30 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 			return nil, err
 		}
 	}
+
 	view, err := c.cfg.Control.Quorum(ctx)
 	if err != nil {
 		return nil, err
 	}
 	result := &fleet.DescribeQuorumResult{Leader: view.Leader, Members: make([]fleet.QuorumMember, 0, len(view.Servers))}
 	if t := view.Trust; t != nil {
-		result.Threshold, result.TrustVersion, result.TrustEpoch = t.K, t.Version, t.Epoch
+		result.Threshold = t.K
+		result.TrustVersion = t.Version
+		result.TrustEpoch = t.Epoch
 	}
+
 	for _, server := range view.Servers {
 		hidden := !manages && !c.scope.sees(server.ID)
 		if hidden && !server.Voter {
 			continue
 		}
+
 		m := fleet.QuorumMember{
-			InstanceId: server.ID, Role: fleet.RoleNameEligible, Leader: server.ID == view.Leader,
-			Reachable: server.Reachable, AppliedIndex: server.Applied,
+			InstanceId:   server.ID,
+			Role:         fleet.RoleNameEligible,
+			Leader:       server.ID == view.Leader,
+			Reachable:    server.Reachable,
+			AppliedIndex: server.Applied,
 		}
 		if !server.Expires.IsZero() {
 			m.CertificateExpires = fleet.InstantOf(server.Expires.UnixNano())
@@ -50,7 +58,8 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 			m.Role = fleet.RoleNameVoter
 		}
 		if n := store.Node(server.ID); n != nil {
-			m.Name, m.Address = n.Name, c.addressOf(n)
+			m.Name = n.Name
+			m.Address = c.addressOf(n)
 		}
 		if hidden {
 			m.Name = string(server.ID)
@@ -72,6 +81,7 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if trust == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has not received the fleet's first log entry yet")
 	}
+
 	eligible, err := c.cfg.Control.Eligible(ctx)
 	if err != nil {
 		return nil, err
@@ -79,6 +89,7 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if !c.scope.all && !c.scope.hasAny(ops.ChangeQuorum.Name) {
 		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.sees(id) })
 	}
+
 	level, err := c.clientLevel()
 	if err != nil {
 		return nil, err
@@ -102,75 +113,111 @@ func getCandidate(ctx context.Context, c *call, _ *state.Store,
 	return &fleet.GetCandidateResult{Candidate: candidate, Warnings: c.cfg.Control.CandidateWarnings(ctx, id)}, nil
 }
 
-func describeRootKey(ctx context.Context, c *call, store *state.Store, _ *fleet.DescribeRootKeyRequest) (*fleet.DescribeRootKeyResult, error) {
+// describeRootKey returns the current and former root keys, and asks each voter about a successor.
+func describeRootKey(ctx context.Context, c *call, store *state.Store,
+	_ *fleet.DescribeRootKeyRequest) (*fleet.DescribeRootKeyResult, error) {
 	trust := store.Trust()
 	keys := trust.Succession.Keys(store.Fleet().Root)
-	result := &fleet.DescribeRootKeyResult{Fingerprint: keys[len(keys)-1].Fingerprint(), Voters: make([]fleet.RootKeyVoter, len(trust.Voters))}
-	for _, key := range keys[:len(keys)-1] {
+	former, current := keys[:len(keys)-1], keys[len(keys)-1]
+	result := &fleet.DescribeRootKeyResult{
+		Fingerprint: current.Fingerprint(),
+		Voters:      make([]fleet.RootKeyVoter, len(trust.Voters)),
+	}
+	for _, key := range former {
 		result.Former = append(result.Former, key.Fingerprint())
 	}
+
 	var wg sync.WaitGroup
 	for i, id := range trust.VoterIDs() {
 		wg.Go(func() {
 			v := &result.Voters[i]
-			v.InstanceId, v.Name = id, nameOf(store, id)
-			if resp, err := rpc.MethodNextRoot.Call(ctx, c.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{}); err != nil {
+			v.InstanceId = id
+			v.Name = nameOf(store, id)
+
+			resp, err := rpc.MethodNextRoot.Call(ctx, c.cfg.RPC, rpc.QuorumHost(id), &rpc.Empty{})
+			if err != nil {
 				v.Error = fmt.Sprintf("%.500s", err)
-			} else {
-				v.RootKeyConfirmation = *resp
+				return
 			}
+			v.RootKeyConfirmation = *resp
 		})
 	}
 	wg.Wait()
 	return result, nil
 }
 
+// maxUnheard limits how many offline hosts the status names.
+const maxUnheard = 100
+
 // getStatus also works on a host's local state, as far as possible, because operators rely on
 // it during outages.
 func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
+	// Both may wait for an unreachable voter, so fetch the backups and the view concurrently.
 	var backups []fleet.BackupScheduleView
 	var wg sync.WaitGroup
 	if c.scope.all {
 		wg.Go(func() { backups = c.backupSchedules(ctx, store) })
 	}
-	s, err := c.fetchClusterView(ctx)
+	cluster, err := c.fetchClusterView(ctx)
 	wg.Wait()
 	if err != nil {
 		return nil, err
 	}
+
 	nodes := c.scope.nodes()
 	f := store.Fleet()
 	result := &fleet.GetStatusResult{
-		FleetId: f.ID, Name: f.Name, Time: fleet.InstantOf(c.cfg.Now().UnixNano()), Answered: c.cfg.Self, Version: c.cfg.Version,
-		Leader: s.quorum.Leader, Nodes: len(nodes), PingStatus: map[string]int{}, OpenCommands: c.openCommands(ctx),
-		FeatureLevel: store.Features(), Backups: backups,
+		FleetId:      f.ID,
+		Name:         f.Name,
+		Time:         fleet.InstantOf(c.cfg.Now().UnixNano()),
+		Answered:     c.cfg.Self,
+		Version:      c.cfg.Version,
+		Leader:       cluster.quorum.Leader,
+		Nodes:        len(nodes),
+		PingStatus:   map[string]int{},
+		OpenCommands: c.openCommands(ctx),
+		FeatureLevel: store.Features(),
+		Backups:      backups,
 	}
-	if t := s.quorum.Trust; t != nil {
-		result.Threshold, result.TrustVersion = t.K, t.Version
+	if t := cluster.quorum.Trust; t != nil {
+		result.Threshold = t.K
+		result.TrustVersion = t.Version
 	}
-	if n := store.Node(s.quorum.Leader); n != nil {
+	if n := store.Node(cluster.quorum.Leader); n != nil {
 		result.LeaderName = c.scope.voterName(n)
 	}
-	admins := 0
-	for _, o := range store.Operators() {
-		if slices.Contains(o.May, authz.All) && o.Until == 0 && !o.Service() {
-			admins++
-			result.OnlyAdmin = o.Name
-		}
+	if c.scope.all {
+		result.OnlyAdmin = onlyAdmin(store)
 	}
-	if admins > 1 || !c.scope.all {
-		result.OnlyAdmin = ""
-	}
-	result.Voters, result.Reachable = s.voters()
+	result.Voters, result.Reachable = cluster.voters()
+
 	for _, n := range nodes {
-		ping := s.ping(n.ID)
-		if result.PingStatus[ping]++; ping != fleet.PingOnline && len(result.Unheard) < 100 {
+		ping := cluster.ping(n.ID)
+		result.PingStatus[ping]++
+		if ping != fleet.PingOnline && len(result.Unheard) < maxUnheard {
 			result.Unheard = append(result.Unheard, cmp.Or(n.Name, string(n.ID)))
 		}
 	}
-	list, err := c.warningList(ctx, s, nodes)
-	result.Warnings, result.Silenced, result.Silences = list.Warnings, list.Silenced, list.Silences
+
+	list, err := c.warningList(ctx, cluster, nodes)
+	result.Warnings = list.Warnings
+	result.Silenced = list.Silenced
+	result.Silences = list.Silences
 	return result, err
+}
+
+// onlyAdmin returns the name of the fleet's permanent administrator if there is exactly one, or else "".
+func onlyAdmin(store *state.Store) fleet.OperatorName {
+	var admins []fleet.OperatorName
+	for _, o := range store.Operators() {
+		if slices.Contains(o.May, authz.All) && o.Until == 0 && !o.Service() {
+			admins = append(admins, o.Name)
+		}
+	}
+	if len(admins) != 1 {
+		return ""
+	}
+	return admins[0]
 }
 
 // voters returns the total and reachable number of voters.

@@ -39,8 +39,11 @@ func (s *Server) checkRate(who caller) error {
 	now := time.Now() // monotonic time, not fleet time
 	var wait time.Duration
 	rate := s.cfg.OperatorRate
+
+	// Check the leases' limit first, so that a throttled lease uses none of its parent's quota.
 	if who.parent != "" {
-		wait, rate = s.leases.Take(who.quotaKey, now), leaseRate(rate)
+		wait = s.leases.Take(who.quotaKey, now)
+		rate = leaseRate(rate)
 	}
 	if wait == 0 {
 		wait = s.quota.Take(who.quotaKey, now)
@@ -48,7 +51,9 @@ func (s *Server) checkRate(who caller) error {
 	if wait == 0 {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s exceeded the limit of %g requests per second", who.limitHolder(), rate.PerSecond).
+
+	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
+		"%s exceeded the limit of %g requests per second", who.limitHolder(), rate.PerSecond).
 		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)
 }
 
@@ -82,7 +87,8 @@ func (c *call) awaitSlot(ctx context.Context) error {
 
 	release, ok := c.queues[c.op.Quota].Acquire(ctx, c.caller.slotHolder())
 	if !ok {
-		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s did not start within %s: too many %s are running on this voter", c.op.Name, c.cfg.slotWait, c.op.Quota.Name).
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
+			"%s did not start within %s: too many %s are running on this voter", c.op.Name, c.cfg.slotWait, c.op.Quota.Name).
 			WithHint("send fewer requests at once, or use another voter with --connect").RetryIn(time.Second)
 	}
 	c.releaseSlot = sync.OnceFunc(release)
@@ -106,6 +112,7 @@ func (c caller) limitHolder() string {
 func (s *Server) admit(conn *authConn, who caller) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	held, people := 0, 0
 	for c := range s.open {
 		if c.caller.person {
@@ -115,18 +122,25 @@ func (s *Server) admit(conn *authConn, who caller) error {
 			held++
 		}
 	}
+
 	limit := s.cfg.MaxConns / operatorConns
 	if who.parent != "" {
 		limit = int(float64(limit) * leaseShare)
 	}
 	if held >= max(1, limit) {
-		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "%s has reached the limit of %d connections to this host", who.limitHolder(), held).
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
+			"%s has reached the limit of %d connections to this host", who.limitHolder(), held).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
-	if who.person && people >= max(1, int(float64(s.cfg.MaxConns)*leaseShare)) { // leave room for an operator to connect and revoke the logins
-		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException", "logins have reached the limit of %d connections to this host", people).
+
+	// Leave room for an operator to connect and revoke the logins.
+	loginLimit := max(1, int(float64(s.cfg.MaxConns)*leaseShare))
+	if who.person && people >= loginLimit {
+		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
+			"logins have reached the limit of %d connections to this host", people).
 			WithHint("use another voter with --connect").RetryIn(time.Second)
 	}
+
 	conn.caller = who
 	s.open[conn] = struct{}{}
 	return nil

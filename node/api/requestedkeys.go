@@ -30,13 +30,17 @@ func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) 
 		if e.Type != fleet.AccessType {
 			continue
 		}
-		var public fleet.PublicKey
 		req, err := derive.AccessOf(startOf(store.View, e))
 		if err != nil || req.Name != string(name) {
 			continue
 		}
-		switch copy(public[:], req.PublicKey); {
-		case public.ID() != key:
+		var public fleet.PublicKey
+		copy(public[:], req.PublicKey)
+		if public.ID() != key {
+			continue
+		}
+
+		switch {
 		case e.Open():
 			return fleet.Errorf(fleet.Unauthenticated, "request %.8s is not approved yet", e.ID).
 				WithHint("keep this credential; approvers answer with: fleet approve %.8s", e.ID)

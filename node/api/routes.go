@@ -153,9 +153,16 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 		began := time.Now()
 		req = req.WithContext(clientaddr.With(req.Context(), req.Header.Get(client.AddressHeader)))
 		who, _ := req.Context().Value(callerKey{}).(caller)
+
 		tracked := &trackedWriter{ResponseWriter: w}
 		c := &call{
-			Server: s, op: op, req: req, caller: who, header: req.Header, w: tracked, rc: http.NewResponseController(w),
+			Server:      s,
+			op:          op,
+			req:         req,
+			caller:      who,
+			header:      req.Header,
+			w:           tracked,
+			rc:          http.NewResponseController(w),
 			stale:       req.Header.Get(client.ConsistencyHeader) == client.ConsistencyStale,
 			releaseSlot: func() {},
 		}
@@ -163,39 +170,56 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 			c.releaseSlot() // a client that reads slowly must not keep others waiting
 			c.noteSuccess()
 		}
+
 		err := c.run(req, r)
 		if err == nil {
 			c.noteSuccess()
 		} else {
 			c.noteFailure(err)
 		}
-		dur := time.Since(began)
-		line := []any{"operation", op.Name, "operator", who.operator, "target", targetOf(c.body), "addr", req.RemoteAddr, "dur", dur}
-		if who.parent != "" {
-			line = append(line, "parent", who.parent)
+		c.logResult(began, err)
+		if err == nil {
+			return
 		}
-		switch kind := fleet.KindOf(err); {
-		case err == nil && op.Class.Granted():
-			s.cfg.Logger.Info("operation done", line...)
-		case err == nil:
-			s.cfg.Logger.Debug("operation", line...)
-		case kind == fleet.Other && req.Context().Err() == nil:
-			s.cfg.Logger.Error("operation failed", append(line, "err", err)...)
-		case (op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated) && s.refusalLogRate.Take(who.quotaKey, began) == 0:
-			s.cfg.Logger.Info("operation refused", append(line, "err", err)...)
-		default:
-			s.cfg.Logger.Debug("operation", append(line, "err", err)...)
-		}
-		switch {
-		case err == nil:
-		case !tracked.began.Load():
-			writeError(tracked, err)
-		default:
+
+		if tracked.began.Load() {
 			// Part of the response was already sent. Abort the connection, so that the client sees that it
 			// is incomplete.
 			panic(http.ErrAbortHandler)
 		}
+		writeError(tracked, err)
 	})
+}
+
+// logResult logs a finished request, at a level that depends on its operation and error.
+func (c *call) logResult(began time.Time, err error) {
+	dur := time.Since(began)
+	line := []any{
+		"operation", c.op.Name,
+		"operator", c.caller.operator,
+		"target", targetOf(c.body),
+		"addr", c.req.RemoteAddr,
+		"dur", dur,
+	}
+	if c.caller.parent != "" {
+		line = append(line, "parent", c.caller.parent)
+	}
+
+	kind := fleet.KindOf(err)
+	refused := c.op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated
+	switch {
+	case err == nil && c.op.Class.Granted():
+		c.cfg.Logger.Info("operation done", line...)
+	case err == nil:
+		c.cfg.Logger.Debug("operation", line...)
+	case kind == fleet.Other && c.req.Context().Err() == nil:
+		// The client gets only "internal error", so this line is the one record of the cause.
+		c.cfg.Logger.Error("operation failed", append(line, "err", err)...)
+	case refused && c.refusalLogRate.Take(c.caller.quotaKey, began) == 0:
+		c.cfg.Logger.Info("operation refused", append(line, "err", err)...)
+	default:
+		c.cfg.Logger.Debug("operation", append(line, "err", err)...)
+	}
 }
 
 // run authorizes a request and calls its handler. It converts a handler panic to an error.
@@ -205,9 +229,14 @@ func (c *call) run(req *http.Request, r route) (err error) {
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
-	if d, err := fleet.ParseDigest(c.header.Get(client.DigestHeader)); err == nil && r.time == upload {
-		c.target = d.String()
+
+	// The body of an upload has no names, so its digest is its target in the audit trail.
+	if r.time == upload {
+		if d, err := fleet.ParseDigest(c.header.Get(client.DigestHeader)); err == nil {
+			c.target = d.String()
+		}
 	}
+
 	if err := c.authorize(req.Context()); err != nil {
 		// A denial counts against the rate too, but stays a denial for the audit trail.
 		withinRate := c.checkRate(c.caller) == nil
@@ -216,6 +245,7 @@ func (c *call) run(req *http.Request, r route) (err error) {
 		}
 		return err
 	}
+
 	if err := c.checkRate(c.caller); err != nil {
 		return err
 	}
@@ -277,6 +307,7 @@ func targetOf(body []byte) string {
 	return text
 }
 
+// namesOf returns the names and IDs in the body of any request.
 func namesOf(body []byte) []string {
 	var names struct {
 		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId, Path, Host string
@@ -295,8 +326,12 @@ func namesOf(body []byte) []string {
 	if names.Request != nil {
 		return namesOf(names.Request)
 	}
-	all := append([]string{names.Name, names.InstanceId, names.ResourceId, names.CommandId, names.ActivationId, names.DocumentName,
-		names.DefaultInstanceName, names.ExecutionId, names.Path, names.Host}, slices.Concat(names.InstanceIds, names.Names, names.Nodes)...)
+
+	all := []string{
+		names.Name, names.InstanceId, names.ResourceId, names.CommandId, names.ActivationId,
+		names.DocumentName, names.DefaultInstanceName, names.ExecutionId, names.Path, names.Host,
+	}
+	all = slices.Concat(all, names.InstanceIds, names.Names, names.Nodes)
 	for _, t := range names.Targets {
 		all = append(all, t.Key+"="+strings.Join(t.Values, ","))
 	}
@@ -306,6 +341,7 @@ func namesOf(body []byte) []string {
 	for _, host := range names.Candidates {
 		all = append(all, host.InstanceId)
 	}
+
 	var removed []string
 	_ = json.Unmarshal(names.Remove, &removed)
 	all = append(all, removed...)
@@ -353,6 +389,7 @@ func mutate(ctx context.Context, c *call) error {
 		return fleet.Errorf(fleet.Unauthenticated, "the request is signed by %q, but the connection belongs to %q",
 			p.Operator, c.caller.operator)
 	}
+
 	response, err := c.cfg.Control.Mutate(control.WithSource(ctx, c.req.RemoteAddr), c.op.Name, c.body, proof)
 	if err != nil {
 		return err

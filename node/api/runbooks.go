@@ -18,15 +18,13 @@ import (
 
 const runbooksPage = 50
 
-func describeRunbooks(_ context.Context, c *call, store *state.Store, req *fleet.DescribeRunbooksRequest) (*fleet.DescribeRunbooksResult, error) {
-	if req.Name != "" {
-		if _, err := c.scope.definition(fleet.RunbookType, req.Name); err != nil {
-			return nil, err
-		}
+func describeRunbooks(_ context.Context, c *call, store *state.Store,
+	req *fleet.DescribeRunbooksRequest) (*fleet.DescribeRunbooksResult, error) {
+	all, err := c.scope.definitions(fleet.RunbookType, req.Name)
+	if err != nil {
+		return nil, err
 	}
-	all := slices.DeleteFunc(store.Definitions(fleet.RunbookType, req.Name, "", 0), func(d *fleet.Definition) bool {
-		return d.Newest().Removed || req.Name != "" && d.Name != req.Name || !c.scope.seesDefinition(d.Type, d.Name)
-	})
+
 	page, next, err := pageOf(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, runbooksPage)
 	result := &fleet.DescribeRunbooksResult{Runbooks: []fleet.RunbookView{}, NextToken: next}
 	for _, d := range page {
@@ -38,37 +36,62 @@ func describeRunbooks(_ context.Context, c *call, store *state.Store, req *fleet
 func (c *call) runbookView(v state.View, d *fleet.Definition) fleet.RunbookView {
 	version := d.Select("")
 	view := fleet.RunbookView{
-		Name: d.Name, Version: version.N, Modified: fleet.InstantOf(version.Stamp), Owner: state.OwnerName(version),
-		Delegated: raftfsm.Delegates(v, d.Name, version.N), Paused: v.Paused(d.Type, d.Name), Host: version.Attributes[runbook.HostAttribute],
+		Name:      d.Name,
+		Version:   version.N,
+		Modified:  fleet.InstantOf(version.Stamp),
+		Owner:     state.OwnerName(version),
+		Delegated: raftfsm.Delegates(v, d.Name, version.N),
+		Paused:    v.Paused(d.Type, d.Name),
+		Host:      version.Attributes[runbook.HostAttribute],
 	}
 	if id := v.Successor(fleet.NodeID(view.Host)); v.Node(id) != nil && c.scope.sees(id) {
 		view.Host = v.Node(id).Name
 	}
-	book, err := derive.Runbook(v, version)
-	if err == nil {
-		view.Description, view.Steps, view.Triggers = book.Description, len(book.Steps), len(book.Triggers)
-	}
-	if err == nil && (view.Delegated || view.Triggers > 0) {
-		err = derive.RunbookProblem(v, d.Name, version, c.cfg.FleetTime().UnixNano())
-	}
-	if owner, inactive := v.ActiveOwner(version, c.cfg.FleetTime().UnixNano()); err == nil && inactive == nil && view.Triggers > 0 {
-		view.Notes = newScope(c.scope.store, owner).unreadableTriggers(book.Triggers)
-	}
-	if err == nil && !view.Delegated { // a pinned version can outlive its version label
-		err = missingReference(v, book)
-	}
-	if err != nil {
+	if err := c.addRunbookContent(v, &view, version); err != nil {
 		view.Problem = err.Error()
 	}
+
 	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
 		parent := v.Execution(e.Parent())
-		return parent != nil && parent.Type == d.Type && parent.Name == d.Name || !c.scope.all && !raftfsm.ReadsExecution(v, c.scope.by, &e.Execution)
+		ownChild := parent != nil && parent.Type == d.Type && parent.Name == d.Name
+		return ownChild || !c.scope.seesExecution(e)
 	})
 	if len(runs) > 0 {
-		view.Last = new(c.scope.executionView(slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })))
+		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
+		view.Last = new(c.scope.executionView(last))
 		view.Last.Steps = []fleet.StepView{}
 	}
 	return view
+}
+
+// addRunbookContent fills in the fields that come from the parsed runbook. It returns the first
+// reason why the runbook cannot run.
+func (c *call) addRunbookContent(v state.View, view *fleet.RunbookView, version *fleet.DefinitionVersion) error {
+	book, err := derive.Runbook(v, version)
+	if err != nil {
+		return err
+	}
+	view.Description = book.Description
+	view.Steps = len(book.Steps)
+	view.Triggers = len(book.Triggers)
+
+	now := c.cfg.FleetTime().UnixNano()
+	runsAsOwner := view.Delegated || view.Triggers > 0
+	if runsAsOwner {
+		if err := derive.RunbookProblem(v, view.Name, version, now); err != nil {
+			return err
+		}
+	}
+	if view.Triggers > 0 {
+		if owner, err := v.ActiveOwner(version, now); err == nil {
+			view.Notes = newScope(c.scope.store, owner).unreadableTriggers(book.Triggers)
+		}
+	}
+
+	if view.Delegated {
+		return nil // its references are pinned, and a pinned version can outlive its version label
+	}
+	return missingReference(v, book)
 }
 
 // missingReference reports the first document or child runbook that no longer exists.
@@ -90,6 +113,7 @@ func awaitsApproval(v state.View, e *state.Execution) bool {
 	return approvers != nil
 }
 
+// startOf returns the signal that started an execution, or nil if it has none.
 func startOf(v state.View, e *state.Execution) *entry.SignalV1 {
 	if stored := v.Signal(e.ID, fleet.SignalStart); stored != nil {
 		req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
@@ -100,9 +124,11 @@ func startOf(v state.View, e *state.Execution) *entry.SignalV1 {
 
 // addRequest adds the request that started an execution to its view.
 func (s *scope) addRequest(view *fleet.ExecutionView, e *state.Execution) {
-	if view.Role = e.Role; e.Sequence == 0 && awaitsApproval(s.store.View, e) {
+	view.Role = e.Role
+	if e.Sequence == 0 && awaitsApproval(s.store.View, e) {
 		view.Status = fleet.ExecutionWaiting
 	}
+
 	switch {
 	case e.Run != nil:
 		view.Run = &fleet.RunView{Parent: e.Run.Parent, Target: e.Run.Target, Event: e.Run.Event}
@@ -123,6 +149,8 @@ func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
 	if e.Run == nil {
 		return
 	}
+
+	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
 	outputs := derive.OutputNames(s.store.View, &e.Execution)
 	view.Run.Parameters = derive.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
 	view.Run.Variables = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
@@ -132,9 +160,13 @@ func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
 			view.Run.Lists = append(view.Run.Lists, v.Name)
 		}
 	}
+
+	// A step can run several times. The stored outputs belong to its latest run.
 	seen := map[string]bool{}
 	for i := range slices.Backward(view.Steps) {
-		if step := &view.Steps[i]; !seen[step.Task] && (step.Status.Final() || step.Action == runbook.ActionLoop) {
+		step := &view.Steps[i]
+		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
+		if hasOutputs && !seen[step.Task] {
 			seen[step.Task] = true
 			step.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
 		}
@@ -146,12 +178,21 @@ func (s *scope) approvalView(e *state.Execution, in derive.Input, detailed bool)
 	if view == nil || !view.Waiting {
 		return view
 	}
-	if err := raftfsm.MayAnswer(s.store.View, s.by, &e.Execution, &view.Approvers, state.Present); err != nil {
-		// The subject lists documents and hosts that the run's owner may read, but this caller might
-		// not. Hide it unless the caller may read the run's values.
-		if view.Obstacle = err.Error(); !s.all && (!e.Personal() || !raftfsm.ReadsValues(s.store.View, s.by, &e.Execution)) {
-			view.Subject = ""
-		}
+
+	err := raftfsm.MayAnswer(s.store.View, s.by, &e.Execution, &view.Approvers, state.Present)
+	if err == nil {
+		return view
+	}
+	view.Obstacle = err.Error()
+	if s.all {
+		return view
+	}
+
+	// The subject lists documents and hosts that the run's owner may read, but this caller might
+	// not. Hide it unless the caller may read the run's values.
+	readsValues := e.Personal() && raftfsm.ReadsValues(s.store.View, s.by, &e.Execution)
+	if !readsValues {
+		view.Subject = ""
 	}
 	return view
 }

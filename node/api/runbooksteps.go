@@ -32,17 +32,24 @@ func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) 
 	if err != nil {
 		return
 	}
-	number, iteration := map[*runbook.Step]int{}, map[*runbook.Step]int{}
+
+	number := map[*runbook.Step]int{}    // position of each step's latest run in view.Steps, from 1
+	iteration := map[*runbook.Step]int{} // current iteration of each loop
 	for i := range view.Steps {
 		step := &view.Steps[i]
 		s := book.Step(step.Task)
-		if number[s], iteration[s] = i+1, 0; s == nil || s.Loop == nil {
+		number[s] = i + 1
+		iteration[s] = 0 // a loop that is entered again counts from the start
+		if s == nil || s.Loop == nil {
 			continue
 		}
+
+		// An iteration begins with the first step of the body, unless that is a retry.
 		if s == s.Loop.Body && step.Attempt == 1 {
 			iteration[s.Loop]++
 		}
-		step.Loop, step.Iteration = number[s.Loop], iteration[s.Loop]
+		step.Loop = number[s.Loop]
+		step.Iteration = iteration[s.Loop]
 	}
 }
 
@@ -51,23 +58,32 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 	if e.Run == nil || len(e.Steps) == 0 {
 		return
 	}
-	last, store, now := len(e.Steps)-1, c.scope.store, c.cfg.Now()
+
+	store := c.scope.store
+	now := c.cfg.Now()
+	last := len(e.Steps) - 1
 	step := &e.Steps[last]
 	cmd := store.Command(step.Command)
 	if cmd == nil || step.Status.Final() || now.Sub(time.Unix(0, step.Started)) < slowStep {
 		return
 	}
+
 	heard, err := c.listing.get(ctx, now, c.fetchClusterView, func(*clusterView) bool { return true })
 	if err != nil {
 		return // show the run without its offline hosts
 	}
-	offline, until := new(fleet.OfflineHosts), cmd.NotAfter
+
+	offline := new(fleet.OfflineHosts)
+	until := cmd.NotAfter
 	for _, row := range store.Invocations(cmd.ID) {
 		id := cmd.Targets[row.Index]
 		if row.State.Final() || heard.ping(id) != fleet.PingConnectionLost {
 			continue
 		}
-		if offline.Count++; row.State != fleet.Pending && row.State != fleet.CancelPending {
+		offline.Count++
+
+		// A host that has received the command is awaited beyond the deadline for delivery.
+		if row.State != fleet.Pending && row.State != fleet.CancelPending {
 			until = cmd.Expires
 		}
 		if c.scope.sees(id) && len(offline.Names) < fleet.MaxListedHosts {
@@ -77,8 +93,10 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 	if step.Deadline != 0 && !step.Installs {
 		until = min(until, step.Deadline)
 	}
+
 	if offline.Count > 0 {
 		slices.Sort(offline.Names)
-		offline.Until, view.Steps[last].Offline = fleet.InstantOf(until), offline
+		offline.Until = fleet.InstantOf(until)
+		view.Steps[last].Offline = offline
 	}
 }

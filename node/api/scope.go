@@ -41,7 +41,8 @@ func (c *call) scopeIn(store *state.Store) (*scope, error) {
 
 func newScope(store *state.Store, by *fleet.Operator) *scope {
 	s := &scope{store: store, trust: store.Trust(), by: by, may: policy.Of(by)}
-	if s.all = s.may.Has(policy.ReadFleet); !s.all && !s.may.Unlimited(policy.ReadHosts) {
+	s.all = s.may.Has(policy.ReadFleet)
+	if !s.all && !s.may.Unlimited(policy.ReadHosts) {
 		s.readable = s.hostTest(policy.Request{Operation: policy.ReadHosts})
 	}
 	return s
@@ -50,9 +51,10 @@ func newScope(store *state.Store, by *fleet.Operator) *scope {
 // readScope sets c.scope to a snapshot with the consistency that the caller asked for.
 func (c *call) readScope(ctx context.Context) error {
 	store, err := c.cfg.Control.Read(ctx, c.stale)
-	if err == nil {
-		c.scope, err = c.scopeIn(store.Snapshot())
+	if err != nil {
+		return err
 	}
+	c.scope, err = c.scopeIn(store.Snapshot())
 	return err
 }
 
@@ -67,19 +69,23 @@ func (s *scope) require(read string, operations ...string) error {
 	if s.all || s.hasAny(operations...) {
 		return nil
 	}
+
 	var permissions []string
 	for _, name := range operations {
 		op, _ := ops.Lookup(name)
 		permissions = append(permissions, op.Permission)
 	}
-	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s", s.by.Name, read, strings.Join(permissions, " or "))
+	return policy.Denied("operator %q may not %s: that requires Read without limits, or %s",
+		s.by.Name, read, strings.Join(permissions, " or "))
 }
 
 // outside returns the denial for an object outside the caller's read permission. It does not
 // reveal whether the object exists.
 func (s *scope) outside(what, read string) *fleet.Error {
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s is not within the roles of operator %q, which allow reading %s",
-		what, s.by.Name, cmp.Or(s.may.Extent(read), "none")).WithHint("show your permissions with: fleet whoami")
+	extent := cmp.Or(s.may.Extent(read), "none")
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+		"%s is not within the roles of operator %q, which allow reading %s", what, s.by.Name, extent).
+		WithHint("show your permissions with: fleet whoami")
 }
 
 // noHost is the denial for a host that is hidden or does not exist.
@@ -141,17 +147,26 @@ func (s *scope) nodes() []*fleet.Node { return s.visible(s.store.Nodes()) }
 // pageOfNodes returns a page of the visible hosts that keep accepts. It tests only as many
 // as the page needs, so that listing all pages tests each host once. nodes yields at least the
 // candidates whose IDs sort after its argument, in order.
-func (s *scope) pageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], token string, size int, keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
+func (s *scope) pageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], token string, size int,
+	keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
 	after, err := pageKey(token)
 	if err != nil {
 		return nil, "", err
 	}
+
 	var kept []*fleet.Node
 	for n := range nodes(after) {
-		if string(n.ID) > after && (s.readable == nil || s.readable(n)) && keep(n) {
-			if kept = append(kept, n); len(kept) > size {
-				break
-			}
+		if string(n.ID) <= after {
+			continue
+		}
+		hidden := s.readable != nil && !s.readable(n)
+		if hidden || !keep(n) {
+			continue
+		}
+
+		kept = append(kept, n)
+		if len(kept) > size {
+			break // the extra host tells pageOf that there is a next page
 		}
 	}
 	return pageOf(kept, nodeKey, "", size)
@@ -171,8 +186,10 @@ func (s *scope) removal(id fleet.NodeID) *fleet.Removal {
 // enrolled returns the visible hosts for lookups by name.
 func (s *scope) enrolled() registry {
 	return registry{
-		scope: s, list: s.nodes, removal: s.removal,
-		named: func(name string) []*fleet.Node { return s.visible(s.store.NodesByName(name)) },
+		scope:   s,
+		list:    s.nodes,
+		removal: s.removal,
+		named:   func(name string) []*fleet.Node { return s.visible(s.store.NodesByName(name)) },
 		node: func(id fleet.NodeID) *fleet.Node {
 			if !s.sees(id) {
 				return nil

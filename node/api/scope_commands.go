@@ -21,12 +21,10 @@ func (s *scope) commandTest(kind commandKind) func(fleet.NodeID) bool {
 	if test := s.commandTests[kind]; test != nil {
 		return test
 	}
+
 	permitted := s.hostTest(policy.Request{Operation: policy.ReadCommands, Document: kind.document, Account: kind.account})
 	answers := map[fleet.NodeID]bool{}
-	if s.commandTests == nil {
-		s.commandTests = map[commandKind]func(fleet.NodeID) bool{}
-	}
-	s.commandTests[kind] = func(id fleet.NodeID) bool {
+	test := func(id fleet.NodeID) bool {
 		answer, known := answers[id]
 		if !known {
 			answer = permitted(s.row(id))
@@ -34,7 +32,12 @@ func (s *scope) commandTest(kind commandKind) func(fleet.NodeID) bool {
 		}
 		return answer
 	}
-	return s.commandTests[kind]
+
+	if s.commandTests == nil {
+		s.commandTests = map[commandKind]func(fleet.NodeID) bool{}
+	}
+	s.commandTests[kind] = test
+	return test
 }
 
 // A portion is the part of a command that a caller may read.
@@ -47,7 +50,14 @@ type portion struct {
 // sent reports whether the caller sent cmd. Unlike SentBy, it includes the executions of a
 // person's earlier logins.
 func (s *scope) sent(cmd *fleet.Command) bool {
-	return s.store.SentBy(cmd, s.by) || cmd.Execution != "" && cmd.Operator == s.by.Name && s.store.NamedSince(s.by) <= cmd.Created
+	if s.store.SentBy(cmd, s.by) {
+		return true
+	}
+	if cmd.Execution == "" || cmd.Operator != s.by.Name {
+		return false
+	}
+	// An earlier operator with the same name is not the caller.
+	return s.store.NamedSince(s.by) <= cmd.Created
 }
 
 // portionOf returns the visible part of a command, or nil if there is none or cmd is nil.
@@ -58,7 +68,9 @@ func (s *scope) portionOf(cmd *fleet.Command) *portion {
 	if s.all || s.sent(cmd) {
 		return &portion{cmd: cmd, whole: true, targets: cmd.Targets}
 	}
-	p, covered := &portion{cmd: cmd}, s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
+
+	p := &portion{cmd: cmd}
+	covered := s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
 	for _, id := range cmd.Targets {
 		if covered(id) {
 			p.targets = append(p.targets, id)
@@ -79,16 +91,24 @@ func (p *portion) has(id fleet.NodeID) bool {
 func (p *portion) hidesTargets() bool { return len(p.targets) < len(p.cmd.Targets) }
 
 // rows returns the invocations of the visible targets.
-func (c *call) rows(ctx context.Context, store *state.Store, p *portion) (rows []fleet.Invocation, err error) {
+func (c *call) rows(ctx context.Context, store *state.Store, p *portion) ([]fleet.Invocation, error) {
 	if p.cmd.History == nil {
-		rows = store.Invocations(p.cmd.ID)
-	} else if rows, err = c.cfg.Control.History(ctx, p.cmd); err != nil {
+		return p.visibleRows(store.Invocations(p.cmd.ID)), nil
+	}
+	archived, err := c.cfg.Control.History(ctx, p.cmd)
+	if err != nil {
 		return nil, err
 	}
+	return p.visibleRows(archived), nil
+}
+
+// visibleRows leaves out the invocations of hidden targets, without modifying rows.
+func (p *portion) visibleRows(rows []fleet.Invocation) []fleet.Invocation {
 	if !p.hidesTargets() {
-		return rows, nil
+		return rows
 	}
-	return slices.DeleteFunc(slices.Clone(rows), func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }), nil
+	hidden := func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }
+	return slices.DeleteFunc(slices.Clone(rows), hidden)
 }
 
 // counted returns the command reduced to its visible targets, with counts recomputed from
@@ -110,10 +130,18 @@ func (c *call) reduced(ctx context.Context, p *portion) (_ *fleet.Command, err e
 	if p.hidesTargets() {
 		rows, err = c.rows(ctx, c.scope.store, p)
 	}
+
 	cmd := *p.counted(rows)
+
+	// Selectors can reveal hidden hosts and their labels. Keep the values that match a visible target.
 	cmd.Selectors = nil
 	for _, selector := range p.cmd.Selectors {
-		values := slices.DeleteFunc(slices.Clone(selector.Values), func(value string) bool { return !c.scope.selects(p, selector.Key, value) })
+		var values []string
+		for _, value := range selector.Values {
+			if c.scope.selects(p, selector.Key, value) {
+				values = append(values, value)
+			}
+		}
 		if len(values) > 0 {
 			cmd.Selectors = append(cmd.Selectors, fleet.Target{Key: selector.Key, Values: values})
 		}
@@ -136,10 +164,13 @@ func (s *scope) selects(p *portion, key, value string) bool {
 // openCommands counts the commands that have not ended on a visible target.
 func (c *call) openCommands(ctx context.Context) (n int) {
 	for _, cmd := range c.scope.store.OpenCommands() {
-		if p := c.scope.portionOf(cmd); p != nil {
-			if shown, _ := c.reduced(ctx, p); shown.Open() { // only ended commands are archived, so it cannot fail
-				n++
-			}
+		p := c.scope.portionOf(cmd)
+		if p == nil {
+			continue
+		}
+		shown, _ := c.reduced(ctx, p) // only ended commands are archived, so it cannot fail
+		if shown.Open() {
+			n++
 		}
 	}
 	return n
@@ -148,12 +179,18 @@ func (c *call) openCommands(ctx context.Context) (n int) {
 // seesSession reports whether the caller may read the summary of a session, which can
 // outlive its command.
 func (s *scope) seesSession(summary *fleet.SessionSummary) bool {
-	if s.all || s.commandTest(commandKind{entry.SessionDocument, summary.User})(summary.InstanceId) {
+	if s.all {
+		return true
+	}
+	readableOn := s.commandTest(commandKind{entry.SessionDocument, summary.User})
+	if readableOn(summary.InstanceId) {
 		return true
 	}
 	if cmd := s.store.Command(summary.CommandId); cmd != nil {
 		return s.sent(cmd)
 	}
+
 	// An earlier operator with the same name is not the caller.
-	return (summary.Operator == string(s.by.Name) || summary.Person == string(s.by.Name)) && summary.Began >= fleet.InstantOf(s.by.Created)
+	namesCaller := summary.Operator == string(s.by.Name) || summary.Person == string(s.by.Name)
+	return namesCaller && summary.Began >= fleet.InstantOf(s.by.Created)
 }

@@ -20,6 +20,7 @@ func (s *scope) seesDefinition(typ, name string) bool {
 	if s.all {
 		return true
 	}
+
 	switch typ {
 	case definition.Parameter, fleet.GrantType:
 		return s.may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
@@ -35,8 +36,10 @@ func (s *scope) seesDefinition(typ, name string) bool {
 		return s.may.Has(policy.ReadFleet) || s.isConsoleOf(name)
 	case fleet.FreezeType:
 		return raftfsm.ReadsFreeze(s.by, name)
-	case "Baseline", definition.RuleType, definition.SessionDocument, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
-		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType: // patching, compliance reports, installations and sessions need them
+	case "Baseline", definition.RuleType, definition.SessionDocument,
+		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType:
+		// Patching, compliance reports, installations and sessions need these.
 		if s.may.Has(policy.ReadHosts) {
 			return true
 		}
@@ -59,8 +62,27 @@ func (s *scope) seesRole(name string, stamp int64) bool {
 	if rules == nil { // the role was removed; a caller who may redefine it needs its version number
 		return s.may.Has("DefineRole")
 	}
-	_, lacks := s.may.Lacks(policy.OfRules(rules))
-	return !lacks && slices.ContainsFunc([]string{"DefineRole", ops.CreateOperator.Name, ops.PutOperator.Name, ops.CreateLease.Name}, s.may.Has)
+
+	if _, lacks := s.may.Lacks(policy.OfRules(rules)); lacks {
+		return false
+	}
+	granting := []string{"DefineRole", ops.CreateOperator.Name, ops.PutOperator.Name, ops.CreateLease.Name}
+	return slices.ContainsFunc(granting, s.may.Has)
+}
+
+// definitions returns the visible definitions of a type in name order: all, or the one that is named.
+func (s *scope) definitions(typ, name string) ([]*fleet.Definition, error) {
+	if name != "" {
+		if _, err := s.definition(typ, name); err != nil {
+			return nil, err
+		}
+	}
+
+	// The store matches by prefix, so the name has to be compared again.
+	candidates := s.store.Definitions(typ, name, "", 0)
+	return slices.DeleteFunc(candidates, func(d *fleet.Definition) bool {
+		return d.Newest().Removed || !optionalMatch(name, d.Name) || !s.seesDefinition(d.Type, d.Name)
+	}), nil
 }
 
 // definition returns a definition that the caller asks for by name, or nil. A name outside
@@ -69,6 +91,7 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 	if s.seesDefinition(typ, name) {
 		return s.store.Definition(typ, name), nil
 	}
+
 	what := fmt.Sprintf("%s %.140q", state.DefinitionNoun(typ), name)
 	switch typ {
 	case fleet.RoleType: // a role's visibility does not depend on a name restriction
@@ -81,23 +104,35 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 			return nil, s.outside(what, policy.ReadDocuments)
 		}
 	default:
-		if typ == fleet.RunbookType && (s.may.Has(policy.SignalExecution) || !s.may.Has(entry.DefineOperation+typ)) {
-			return nil, policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s%s",
-				s.by.Name, what, policy.SignalExecution, entry.DefineOperation, typ)
-		}
-		if need := (policy.Request{Operation: entry.DefineOperation + typ, Name: name}); s.may.Has(need.Operation) {
-			if d := s.may.Decide(need); !d.Allowed && typ != fleet.WindowType {
-				return nil, policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
-			}
-			return nil, s.may.Check(need) // the error lists the permitted prefixes
-		}
-		needed := entry.DefineOperation + typ
-		if typ == fleet.WindowType || typ == fleet.AssociationType {
-			needed += "; to start it, " + policy.SignalExecution + " for this name is enough"
-		}
-		return nil, policy.Denied("operator %q may not read %s: that requires Read or %s", s.by.Name, what, needed)
+		return nil, s.definitionDenial(typ, name, what)
 	}
 	return nil, nil
+}
+
+// definitionDenial names the permission that the caller lacks to read a hidden definition. It
+// returns nil if they may define that name, so that the definition is reported as missing.
+func (s *scope) definitionDenial(typ, name, what string) error {
+	define := policy.Request{Operation: entry.DefineOperation + typ, Name: name}
+	definesSome := s.may.Has(define.Operation)
+	signalsSome := s.may.Has(policy.SignalExecution)
+
+	if typ == fleet.RunbookType && (signalsSome || !definesSome) {
+		return policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s",
+			s.by.Name, what, policy.SignalExecution, define.Operation)
+	}
+
+	if definesSome {
+		if d := s.may.Decide(define); !d.Allowed && typ != fleet.WindowType {
+			return policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
+		}
+		return s.may.Check(define) // the error lists the permitted prefixes
+	}
+
+	needed := define.Operation
+	if typ == fleet.WindowType || typ == fleet.AssociationType {
+		needed += "; to start it, " + policy.SignalExecution + " for this name is enough"
+	}
+	return policy.Denied("operator %q may not read %s: that requires Read or %s", s.by.Name, what, needed)
 }
 
 // seesOtherSpelling reports whether "/name" is readable for "name", or the reverse.
@@ -110,12 +145,15 @@ func (s *scope) seesOtherSpelling(name string) bool {
 // checkPath denies a listing of parameters or grants that cannot contain a visible one.
 // An empty list would look as if the path had none.
 func (s *scope) checkPath(typ, prefix string) error {
-	if prefix == "" || typ != definition.Parameter && typ != fleet.GrantType {
+	hasPaths := typ == definition.Parameter || typ == fleet.GrantType
+	if prefix == "" || !hasPaths {
 		return nil
 	}
 	if path := strings.TrimSuffix(prefix, "/"); s.seesDefinition(typ, path) || s.seesOtherSpelling(path) {
 		return nil
 	}
+
+	// The path itself is hidden, but a rule may cover something below it.
 	for _, role := range s.by.Held {
 		for _, rule := range role.Rules {
 			if slices.ContainsFunc(rule.Paths, func(path string) bool { return strings.HasPrefix(path, prefix) }) {

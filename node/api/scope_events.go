@@ -29,10 +29,12 @@ func (s *scope) events(line []byte) ([]events.Event, error) {
 	if s.all {
 		return events.Of(s.store.View, line)
 	}
+
 	l, err := events.Parse(s.store.View, line)
 	if err != nil || !s.narrow(l.Subject(), l.Record) {
 		return nil, err
 	}
+
 	l.Sees = s.sees // a sender still sees their command's result on a hidden host
 	all := l.Changes()
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
@@ -79,7 +81,11 @@ func (s *scope) narrowWarning(r *fleet.AuditRecord) bool {
 // earlier operator with the same name.
 func (s *scope) isCaller(name fleet.OperatorName, at string) bool {
 	t, err := time.Parse(fleet.AuditTimeLayout, at)
-	return err == nil && name == s.by.Name && t.UnixMilli() >= time.Unix(0, s.store.NamedSince(s.by)).UnixMilli()
+	if err != nil || name != s.by.Name {
+		return false
+	}
+	since := time.Unix(0, s.store.NamedSince(s.by))
+	return t.UnixMilli() >= since.UnixMilli() // the precision of audit lines
 }
 
 // narrowExecution redacts an execution record. Like DescribeExecutions, it keeps the counts.
@@ -94,6 +100,7 @@ func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
 	if e.Type == fleet.AssociationType && !s.seesDefinition(e.Type, e.Name) { // the event would reveal the association's targets
 		return false
 	}
+
 	started := stored == nil && s.isCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
 	for i, h := range r.Hosts {
 		if !s.sees(h.ID) {
@@ -103,23 +110,34 @@ func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
 	return started || raftfsm.ReadsExecution(s.store.View, s.by, e)
 }
 
+// sentRecorded reports whether the caller sent the command of a record. cmd is nil if it was pruned.
+func (s *scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
+	if cmd != nil {
+		return s.sent(cmd)
+	}
+	requested := cmp.Or(r.Detail["Requested"], r.Time)
+	return s.isCaller(r.Operator, requested) || s.isCaller(r.Parent, requested)
+}
+
 // narrowCommand reduces a record to the visible targets. Once the command is pruned, only the
 // hosts that the record names are known, and their number is not.
 func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
-	cmd, requested := s.store.Command(fleet.CommandID(r.Target)), cmp.Or(r.Detail["Requested"], r.Time)
-	if s.may.Unlimited(policy.ReadCommands) || cmd != nil && s.sent(cmd) ||
-		cmd == nil && (s.isCaller(r.Operator, requested) || s.isCaller(r.Parent, requested)) {
+	cmd := s.store.Command(fleet.CommandID(r.Target))
+	if s.may.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
 		return true
 	}
+
 	kind := commandKind{r.Detail["Document"], policy.Account(r.Detail["RunAs"])}
 	if session {
 		kind.document = entry.SessionDocument
 	}
-	covered, named := s.commandTest(kind), len(r.Hosts)
+	covered := s.commandTest(kind)
+	named := len(r.Hosts)
 	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !covered(h.ID) })
 	if session || r.Action == fleet.ActionHostResult {
 		return len(r.Hosts) > 0
 	}
+
 	p := s.portionOf(cmd)
 	if p == nil && len(r.Hosts) == 0 {
 		return false
@@ -128,6 +146,8 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 	if p != nil && !p.hidesTargets() {
 		return true
 	}
+
+	// The recorded counts may include hidden targets, so they are replaced or left out.
 	total, _ := strconv.Atoi(r.Detail["HostCount"])
 	succeeded, _ := strconv.Atoi(r.Detail["Succeeded"])
 	delete(r.Detail, "HostCount")
@@ -138,21 +158,27 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 		}
 		return true
 	}
-	return s.narrowEnd(r, p, named == total-succeeded)
+	namesAllFailures := named == total-succeeded
+	return s.narrowEnd(r, p, namesAllFailures)
 }
 
 // narrowEnd recomputes a command's final status from the visible targets. The record lists
 // visible hosts that did not succeed; complete means that it lists all of them.
 func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool {
 	count := func(succeeded int) {
-		r.Detail["HostCount"], r.Detail["Succeeded"] = fmt.Sprint(len(p.targets)), fmt.Sprint(succeeded)
+		r.Detail["HostCount"] = fmt.Sprint(len(p.targets))
+		r.Detail["Succeeded"] = fmt.Sprint(succeeded)
 	}
+
 	if p != nil && p.cmd.History == nil {
-		shown := p.counted(slices.DeleteFunc(slices.Clone(s.store.Invocations(p.cmd.ID)), func(inv fleet.Invocation) bool { return !p.has(p.cmd.Targets[inv.Index]) }))
+		rows := p.visibleRows(s.store.Invocations(p.cmd.ID))
+		shown := p.counted(rows)
 		r.Outcome, r.Detail["StatusDetails"] = shown.Status()
 		count(shown.Count(fleet.Success))
 		return true
 	}
+
+	// The invocations are archived or pruned, so infer the result from the record.
 	if p != nil && complete {
 		count(len(p.targets) - len(r.Hosts))
 	}
@@ -171,9 +197,14 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 // unreadablePresets returns a note for each preset whose events are all hidden from the caller.
 func (s *scope) unreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
-		if needs := notification.MissingForPreset(s.may, preset); needs != "" && preset == "warning" {
-			notes = append(notes, fmt.Sprintf("the preset warning sends only outages and the warnings about the owner's work: for all, %s needs %s", s.by.Name, needs))
-		} else if needs != "" {
+		needs := notification.MissingForPreset(s.may, preset)
+		if needs == "" {
+			continue
+		}
+		if preset == "warning" {
+			const note = "the preset warning sends only outages and the warnings about the owner's work: for all, %s needs %s"
+			notes = append(notes, fmt.Sprintf(note, s.by.Name, needs))
+		} else {
 			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
 		}
 	}

@@ -24,18 +24,8 @@ func (s *scope) savedTargets() []*fleet.SavedTarget {
 	if s.readable == nil {
 		return targets
 	}
-	x := &targetExpander{scope: s, hosts: s.nodes(), hostIDs: map[string]string{}, done: map[fleet.TargetName]*expansion{}}
-	for _, r := range s.store.Removals() {
-		if !s.readable(&r.Node) {
-			x.know(&r.Node, "")
-		}
-	}
-	for _, n := range s.store.Nodes() {
-		x.know(n, "")
-	}
-	for _, n := range x.hosts {
-		x.know(n, string(n.ID))
-	}
+
+	x := newTargetExpander(s)
 	return slices.DeleteFunc(targets, func(t *fleet.SavedTarget) bool { return !x.expand(t).visible })
 }
 
@@ -47,13 +37,39 @@ type targetExpander struct {
 	done    map[fleet.TargetName]*expansion
 }
 
+// expansion is a saved target as the caller sees it.
 type expansion struct {
-	ids     []string
-	visible bool
+	ids     []string // the visible hosts that it selects
+	visible bool     // the caller may read the target itself
 }
 
-func (x *targetExpander) know(n *fleet.Node, id string) {
-	x.hostIDs[strings.ToLower(n.Name)], x.hostIDs[string(n.ID)] = id, id
+func newTargetExpander(s *scope) *targetExpander {
+	x := &targetExpander{
+		scope:   s,
+		hosts:   s.nodes(),
+		hostIDs: map[string]string{},
+		done:    map[fleet.TargetName]*expansion{},
+	}
+
+	// Hosts can share a name. Index the visible ones last, so that they win over hidden ones.
+	for _, r := range s.store.Removals() {
+		if !s.readable(&r.Node) {
+			x.index(&r.Node, "")
+		}
+	}
+	for _, n := range s.store.Nodes() {
+		x.index(n, "")
+	}
+	for _, n := range x.hosts {
+		x.index(n, string(n.ID))
+	}
+	return x
+}
+
+// index makes the name and the ID of a host resolve to id, which is "" if the host is hidden.
+func (x *targetExpander) index(n *fleet.Node, id string) {
+	x.hostIDs[strings.ToLower(n.Name)] = id
+	x.hostIDs[string(n.ID)] = id
 }
 
 func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
@@ -62,52 +78,75 @@ func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
 	}
 	e := &expansion{}
 	x.done[t.Name] = e // breaks cycles: a self-reference is treated as hidden
+
 	ids, namesHidden := x.members(t)
-	mayChange := func(operation string) bool {
-		return x.scope.may.Allows(policy.Request{Operation: operation, Name: string(t.Name)})
-	}
-	e.ids, e.visible = ids, len(ids) > 0 && !namesHidden || mayChange(ops.PutTarget.Name) || mayChange(ops.DeleteTarget.Name)
+	usable := len(ids) > 0 && !namesHidden
+	e.ids = ids
+	e.visible = usable || x.mayChange(t)
 	return e
+}
+
+// mayChange reports whether the caller may replace or delete a saved target.
+func (x *targetExpander) mayChange(t *fleet.SavedTarget) bool {
+	put := policy.Request{Operation: ops.PutTarget.Name, Name: string(t.Name)}
+	remove := policy.Request{Operation: ops.DeleteTarget.Name, Name: string(t.Name)}
+	return x.scope.may.Allows(put) || x.scope.may.Allows(remove)
 }
 
 // members returns the visible hosts of a target, and whether it names a hidden host or target.
 func (x *targetExpander) members(t *fleet.SavedTarget) (ids []string, namesHidden bool) {
+	resolve := func(word string) string {
+		id, known := x.hostIDs[strings.ToLower(word)]
+		if id != "" {
+			return id
+		}
+		if known {
+			namesHidden = true
+		}
+		return word
+	}
+
 	var named []string
 	if t.NodeSet != "" {
 		var err error
-		named, err = nodeset.Expand(t.NodeSet, maxTargetHosts, nodeset.Fleet{Group: x.group, Match: x.match, Name: func(word string) string {
-			id, known := x.hostIDs[strings.ToLower(word)]
-			if id == "" {
-				namesHidden = namesHidden || known
-				return word
-			}
-			return id
-		}})
+		named, err = nodeset.Expand(t.NodeSet, maxTargetHosts, nodeset.Fleet{Group: x.group, Match: x.match, Name: resolve})
 		if err != nil {
 			return nil, true
 		}
 	}
 	selected, _ := x.scope.store.Resolve(nil, t.Selectors) // only named hosts can fail, and these are labels
+
+	// If a target has both a node set and selectors, a host must match both.
 	for _, n := range x.hosts {
-		_, isNamed := slices.BinarySearch(named, string(n.ID))
-		_, isSelected := slices.BinarySearch(selected, n.ID)
-		if (isNamed || t.NodeSet == "") && (isSelected || len(t.Selectors) == 0) {
-			ids = append(ids, string(n.ID))
+		if _, ok := slices.BinarySearch(named, string(n.ID)); !ok && t.NodeSet != "" {
+			continue
 		}
+		if _, ok := slices.BinarySearch(selected, n.ID); !ok && len(t.Selectors) > 0 {
+			continue
+		}
+		ids = append(ids, string(n.ID))
 	}
 	return ids, namesHidden
 }
 
+// group resolves a reference to another saved target. A missing target counts as hidden.
 func (x *targetExpander) group(name string) ([]string, error) {
 	if name == "*" {
 		return x.match(name), nil
 	}
-	if t := x.scope.store.SavedTarget(fleet.TargetName(name)); t != nil && x.expand(t).visible {
-		return slices.Clone(x.expand(t).ids), nil
+
+	t := x.scope.store.SavedTarget(fleet.TargetName(name))
+	if t == nil {
+		return nil, errHiddenTarget
 	}
-	return nil, errHiddenTarget
+	e := x.expand(t)
+	if !e.visible {
+		return nil, errHiddenTarget
+	}
+	return slices.Clone(e.ids), nil
 }
 
+// match returns the visible hosts whose names match a glob pattern, in any case.
 func (x *targetExpander) match(pattern string) (ids []string) {
 	for _, n := range x.hosts {
 		if ok, _ := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok { // a malformed pattern matches nothing

@@ -35,6 +35,7 @@ func startSession(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+
 	id := fleet.NodeID(req.InstanceId)
 	if !c.scope.sees(id) {
 		return c.scope.noHost(req.InstanceId)
@@ -43,10 +44,10 @@ func startSession(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	need := policy.Request{Operation: policy.StartSession, Host: c.scope.store.Host(id), Partial: true}
-	if err := c.scope.may.Check(need); err != nil && len(c.scope.may.Tunnels(need)) == 0 && !authz.MayCopy(c.scope.may, need.Host) {
+	if err := c.scope.checkRelay(id); err != nil {
 		return err
 	}
+
 	dialCtx, cancel := context.WithTimeout(ctx, reachTime)
 	host, err := c.cfg.Reach(dialCtx, node.ID, c.req.RemoteAddr)
 	cancel()
@@ -54,6 +55,8 @@ func startSession(ctx context.Context, c *call) error {
 		return err
 	}
 	defer host.Close() //nolint:errcheck // both peers see the connection close
+
+	// A hijacked connection bypasses c.w, which would otherwise write the audit record.
 	c.noteSuccess()
 	conn, buffered, err := c.rc.Hijack()
 	if err != nil {
@@ -63,15 +66,29 @@ func startSession(ctx context.Context, c *call) error {
 	if tracked, ok := conn.(*authConn); ok {
 		tracked.relays.Store(true)
 	}
+
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil //nolint:nilerr // the client disconnected
 	}
-	const head = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
-	if _, err := io.WriteString(conn, head); err != nil {
+	if _, err := io.WriteString(conn, spliceAccepted); err != nil {
 		return nil //nolint:nilerr // the client disconnected
 	}
 	transport.Splice(ctx, readerConn{conn, buffered.Reader}, host, longestSession)
 	return nil
+}
+
+// checkRelay permits a tunnel to a host on which the caller may open a session, forward a port or
+// copy files.
+func (s *scope) checkRelay(id fleet.NodeID) error {
+	need := policy.Request{Operation: policy.StartSession, Host: s.store.Host(id), Partial: true}
+	denial := s.may.Check(need)
+	if denial == nil {
+		return nil
+	}
+	if len(s.may.Tunnels(need)) > 0 || authz.MayCopy(s.may, need.Host) {
+		return nil
+	}
+	return denial
 }
 
 // replaySession streams a session's recording, which only auditors can decrypt.
@@ -83,6 +100,7 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 	if err := c.checkReplay(ctx, id); err != nil {
 		return err
 	}
+
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	err = c.cfg.Recording(ctx, id, c.w)
 	if fleet.KindOf(err) == fleet.NotFound && c.scope.readable != nil {
@@ -91,36 +109,52 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 	return err
 }
 
-// checkReplay requires ReplaySession for the host and account of a session. They are taken
-// from its command, or from its summary once the command is pruned.
+// checkReplay requires ReplaySession for the host and account of a session.
 func (c *call) checkReplay(ctx context.Context, id fleet.CommandID) error {
 	if c.scope.may.Unlimited(policy.ReplaySession) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	if err := c.readScope(ctx); err != nil {
 		return err
 	}
-	s := c.scope
-	var session fleet.SessionSummary // stays empty if not found, so that only unrestricted rules match
-	if cmd := s.store.Command(id); cmd != nil && cmd.DocumentName == entry.SessionDocument && len(cmd.Targets) == 1 {
-		session.InstanceId, session.User = cmd.Targets[0], policy.Account(cmd.RunAs)
-	} else if found, err := c.cfg.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1}); err != nil {
+	host, account, err := c.sessionTarget(ctx, id)
+	if err != nil {
 		return err
-	} else if len(found.Sessions) > 0 {
-		session = found.Sessions[0]
 	}
-	if s.hostTest(policy.Request{Operation: policy.ReplaySession, Account: session.User})(s.row(session.InstanceId)) {
+
+	s := c.scope
+	allowedOn := s.hostTest(policy.Request{Operation: policy.ReplaySession, Account: account})
+	if allowedOn(s.row(host)) {
 		return nil
 	}
 	return policy.Denied("operator %q may not replay session %s: it is not a session on a host and account for which they have %s",
 		s.by.Name, id, policy.ReplaySession)
 }
 
-func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fleet.ListSessionSummariesRequest) (_ *fleet.ListSessionSummariesResult, err error) {
-	if max(len(req.Prefix), len(req.Host), len(req.User), len(req.Operator)) > 256 {
-		return nil, fleet.Errorf(fleet.Invalid, "a filter is longer than 256 bytes")
+// sessionTarget returns the host and account of a session, from its command, or from its summary
+// once the command is pruned. Both are empty if it is not found, so that only unrestricted rules match.
+func (c *call) sessionTarget(ctx context.Context, id fleet.CommandID) (host fleet.NodeID, account string, _ error) {
+	cmd := c.scope.store.Command(id)
+	if cmd != nil && cmd.DocumentName == entry.SessionDocument && len(cmd.Targets) == 1 {
+		return cmd.Targets[0], policy.Account(cmd.RunAs), nil
+	}
+
+	found, err := c.cfg.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
+	if err != nil || len(found.Sessions) == 0 {
+		return "", "", err
+	}
+	return found.Sessions[0].InstanceId, found.Sessions[0].User, nil
+}
+
+const maxSessionFilter = 256 // bytes
+
+func listSessionSummaries(ctx context.Context, c *call, _ *state.Store,
+	req *fleet.ListSessionSummariesRequest) (_ *fleet.ListSessionSummariesResult, err error) {
+	if max(len(req.Prefix), len(req.Host), len(req.User), len(req.Operator)) > maxSessionFilter {
+		return nil, fleet.Errorf(fleet.Invalid, "a filter is longer than %d bytes", maxSessionFilter)
 	}
 	if req.MaxResults, err = pageSize(req.MaxResults, 1, fleet.MaxSessionsPage); err != nil {
 		return nil, err
@@ -128,6 +162,7 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fle
 	if req.NextToken, err = pageKey(req.NextToken); err != nil {
 		return nil, err
 	}
+
 	list := c.cfg.Sessions
 	if !c.scope.all {
 		list = c.visibleSessions
@@ -144,9 +179,13 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store, req *fle
 const sessionSearch = readTime / 2
 
 // visibleSessions fills a page with the summaries that the caller may read.
-func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
+func (c *call) visibleSessions(ctx context.Context,
+	req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 	result := &fleet.ListSessionSummariesResult{Sessions: []fleet.SessionSummary{}}
-	query, began, last := *req, c.cfg.Now(), req.NextToken
+	began := c.cfg.Now()
+	last := req.NextToken // position of the last summary that the caller has received
+
+	query := *req
 	query.MaxResults = fleet.MaxSessionsPage
 	for {
 		page, err := c.cfg.Sessions(ctx, &query)
@@ -154,26 +193,33 @@ func (c *call) visibleSessions(ctx context.Context, req *fleet.ListSessionSummar
 			return nil, err
 		}
 		for _, name := range page.Unanswered {
-			if name = c.scope.unanswered(name); !slices.Contains(result.Unanswered, name) {
+			name = c.scope.unanswered(name)
+			if !slices.Contains(result.Unanswered, name) {
 				result.Unanswered = append(result.Unanswered, name)
 			}
 		}
+
 		for i := range page.Sessions {
 			if summary := &page.Sessions[i]; c.scope.seesSession(summary) {
-				result.Sessions, last = append(result.Sessions, *summary), summary.Position()
+				result.Sessions = append(result.Sessions, *summary)
+				last = summary.Position()
 			}
 			if len(result.Sessions) == req.MaxResults {
 				result.NextToken = last
 				return result, nil
 			}
 		}
-		if query.NextToken = page.NextToken; page.NextToken == "" {
+
+		if page.NextToken == "" {
 			return result, nil
 		}
+		query.NextToken = page.NextToken
+
 		if c.cfg.Now().Sub(began) > sessionSearch {
 			// Continue at the time of the last summary, without revealing its ID: "~" sorts after all IDs.
 			at := fleet.SessionSummary{CommandId: "~", Began: page.Sessions[len(page.Sessions)-1].Began}
-			if result.NextToken = at.Position(); last != "" {
+			result.NextToken = at.Position()
+			if last != "" {
 				result.NextToken = min(result.NextToken, last)
 			}
 			return result, nil

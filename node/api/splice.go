@@ -30,6 +30,9 @@ const (
 	spliceDialTimeout = 10 * time.Second
 )
 
+// spliceAccepted is the HTTP response after which a connection carries raw bytes.
+const spliceAccepted = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
+
 // splicer serves the splices of one local socket.
 type splicer struct {
 	ctx   context.Context // closes all splices when done
@@ -44,6 +47,7 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 		writeError(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", client.SpliceName, client.SpliceProtocol))
 		return
 	}
+
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
@@ -54,6 +58,8 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	s.open.Add(1) // http.Server does not wait for hijacked connections
 	defer s.open.Done()
+
+	// Dial before hijacking, so that a failure can still be an HTTP error.
 	ctx, cancel := context.WithTimeout(s.ctx, spliceDialTimeout)
 	quorum, err := s.dial(ctx)
 	cancel()
@@ -62,17 +68,18 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer quorum.Close() //nolint:errcheck // both peers see the connection close
+
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		writeError(w, err)
 		return
 	}
 	defer conn.Close() //nolint:errcheck // both peers see the connection close
+
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return // the client disconnected
 	}
-	const head = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
-	if _, err := io.WriteString(conn, head); err != nil {
+	if _, err := io.WriteString(conn, spliceAccepted); err != nil {
 		return // the client disconnected
 	}
 	s.log.Debug("forwarding an operator connection to a quorum member", "addr", quorum.RemoteAddr())

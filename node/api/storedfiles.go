@@ -14,7 +14,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func describeStores(ctx context.Context, c *call, store *state.Store, req *fleet.DescribeStoresRequest) (*fleet.DescribeStoresResult, error) {
+func describeStores(ctx context.Context, c *call, store *state.Store,
+	req *fleet.DescribeStoresRequest) (*fleet.DescribeStoresResult, error) {
 	if !definition.Of(req.Type).HasFiles || len(req.Hosts) > snapshot.MaxStores {
 		return nil, fleet.Errorf(fleet.Invalid, "expected a definition type with stored files, and at most %d hosts", snapshot.MaxStores)
 	}
@@ -26,6 +27,7 @@ func describeStores(ctx context.Context, c *call, store *state.Store, req *fleet
 			return nil, c.scope.noHost(string(id))
 		}
 	}
+
 	views := c.cfg.Stores.Describe(ctx, store, req.Type, req.Hosts)
 	for i := range views {
 		v := &views[i]
@@ -44,15 +46,19 @@ func getManifest(ctx context.Context, c *call, req *fleet.GetManifestRequest) er
 	if _, err := c.scope.definition(req.Type, req.Name); err != nil {
 		return err
 	}
+
 	sets := filestore.Sets(c.scope.store)
 	i := slices.IndexFunc(sets, func(set rpc.StoredSet) bool { return set.Type == req.Type && set.Name == req.Name })
 	if i < 0 {
 		return fleet.Errorf(fleet.NotFound, "%s %.140q has no stored files", definition.Of(req.Type).Noun, req.Name)
 	}
-	b, err := c.cfg.Files.From(sets[i].Stores, sets[i].Former).Bytes(ctx, sets[i].Manifest, filestore.MaxManifest)
+
+	set := sets[i]
+	b, err := c.cfg.Files.From(set.Stores, set.Former).Bytes(ctx, set.Manifest, filestore.MaxManifest)
 	if err != nil { // another voter would fail too, so the client must not retry
 		return fleet.Errorf(fleet.Conflict, "cannot get the list of files of %s %s: %v", definition.Of(req.Type).Noun, req.Name, err)
 	}
+
 	c.w.Header().Set("Content-Type", "application/json")
 	return c.copy(bytes.NewReader(b))
 }

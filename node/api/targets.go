@@ -16,6 +16,7 @@ func describeTargets(_ context.Context, c *call, _ *state.Store,
 	if err != nil {
 		return nil, err
 	}
+
 	targets := c.scope.savedTargets()
 	for _, name := range req.Names {
 		if _, err := fleet.ParseTargetName(name); err != nil {
@@ -26,12 +27,14 @@ func describeTargets(_ context.Context, c *call, _ *state.Store,
 			if c.scope.readable != nil {
 				where = " within your roles, which hide targets that name other hosts"
 			}
-			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found%s", name, where).WithHint("list them with: fleet target ls")
+			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found%s", name, where).
+				WithHint("list them with: fleet target ls")
 		}
 	}
 	if len(req.Names) > 0 {
 		targets = slices.DeleteFunc(targets, func(t *fleet.SavedTarget) bool { return !slices.Contains(req.Names, string(t.Name)) })
 	}
+
 	page, next, err := pageOf(targets, func(t *fleet.SavedTarget) string { return string(t.Name) }, req.NextToken, size)
 	if err != nil {
 		return nil, err

@@ -27,7 +27,8 @@ func (s *Server) Warnings(ctx context.Context, store *state.Store) (fleet.Warnin
 
 // StandingWarnings returns the warnings about standing work. Unlike Warnings, it contacts no other voter.
 func (s *Server) StandingWarnings(ctx context.Context, store *state.Store) (all []fleet.Warning) {
-	standing, err := (&call{Server: s, scope: &scope{store: store, all: true}}).standingWarnings(ctx)
+	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	standing, err := c.standingWarnings(ctx)
 	if err != nil {
 		all = append(all, warning.WarningsUnknown.With(err))
 	}
@@ -54,8 +55,14 @@ func (c *call) warningList(ctx context.Context, view *clusterView, nodes []*flee
 	for _, w := range standing {
 		all = append(all, w.Warning)
 	}
+
 	list.Warnings, list.Silenced = silences.Split(all)
-	list.Silences = slices.DeleteFunc(silences, func(s fleet.Silence) bool { return !c.scope.all && !slices.ContainsFunc(list.Silenced, s.Hides) })
+	list.Silences = silences
+	if !c.scope.all {
+		// A silence can name a hidden host, so list only those that hide one of the caller's warnings.
+		unused := func(s fleet.Silence) bool { return !slices.ContainsFunc(list.Silenced, s.Hides) }
+		list.Silences = slices.DeleteFunc(silences, unused)
+	}
 	list.FleetWide = true
 	return list, err
 }
@@ -73,20 +80,24 @@ func (c *call) standingWarnings(ctx context.Context) (all []events.Warning, _ er
 	if err != nil {
 		return nil, err
 	}
-	silences, counts := c.silences(), map[string]int{}
+
+	silences := c.silences()
+	counts := map[string]int{} // warnings that are not silenced, by code
 	for _, work := range survey.Work {
 		for _, w := range survey.Warnings(work, c.scope.sees) {
 			if !c.seesWork(work) {
 				break
 			}
-			if !silences.Hide(w) {
+			silenced := silences.Hide(w)
+			if !silenced {
 				counts[w.Code]++
 			}
-			if counts[w.Code] <= maxStandingWarnings || silences.Hide(w) {
+			if silenced || counts[w.Code] <= maxStandingWarnings {
 				all = append(all, events.Warning{Warning: w, Standing: true, Owner: work.Owner})
 			}
 		}
 	}
+
 	for _, code := range slices.Sorted(maps.Keys(counts)) {
 		if more := counts[code] - maxStandingWarnings; more > 0 {
 			all = append(all, events.Warning{Warning: warning.MoreWork(code, more), Standing: true})
@@ -113,10 +124,13 @@ func (s *clusterView) unstable(nodes []*fleet.Node) []fleet.Warning {
 func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.store
-	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), func(server control.ServerView) bool { return !sc.sees(server.ID) })
+	hidden := func(server control.ServerView) bool { return !sc.sees(server.ID) }
+	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), hidden)
+
 	for _, server := range servers {
 		if server.Reachable {
-			if left := server.Expires.Sub(s.now); !server.Expires.IsZero() && left < control.CertificateWarning {
+			left := server.Expires.Sub(s.now)
+			if !server.Expires.IsZero() && left < control.CertificateWarning {
 				all = append(all, control.CertificateExpiryWarning(nameOf(store, server.ID), left))
 			}
 			continue
@@ -128,6 +142,7 @@ func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 		}
 		all = append(all, warning.VoterUnreachable.With(name))
 	}
+
 	newest := uint32(0)
 	for _, server := range s.quorum.Servers {
 		newest = max(newest, server.Level)
@@ -139,10 +154,18 @@ func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 		name := store.NodeName(server.ID)
 		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
 	}
-	if voters, reachable := s.voters(); sc.all && reachable < voters && reachable == voters/2+1 {
+	if !sc.all {
+		return all
+	}
+
+	voters, reachable := s.voters()
+	majority := voters/2 + 1
+	if reachable < voters && reachable == majority {
 		all = append(all, warning.NoSpareVoter.With(reachable, voters))
 	}
-	if n := store.DefinedBytes(); sc.all && n >= entry.MaxDefined/10*9 {
+
+	const nearlyFull = entry.MaxDefined / 10 * 9
+	if n := store.DefinedBytes(); n >= nearlyFull {
 		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
 	}
 	return all
@@ -158,18 +181,22 @@ func (s *clusterView) hostWarnings(nodes []*fleet.Node, own []fleet.Warning, sil
 		}
 	}
 	all = append(all, s.unstable(nodes)...)
+
 	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
 	for _, w := range own {
 		known[w.Code] = true
 	}
+
 	hosts := map[string][]string{}
 	for _, n := range nodes {
 		for _, code := range s.seen[n.ID].Warnings {
-			switch {
-			case known[code]:
-			case slices.ContainsFunc(silences, func(s fleet.Silence) bool { return s.Code == code && s.Subject == n.Name }):
+			if known[code] {
+				continue
+			}
+			silencesHost := func(s fleet.Silence) bool { return s.Code == code && s.Subject == n.Name }
+			if slices.ContainsFunc(silences, silencesHost) {
 				all = append(all, warning.OnHosts(code, n.Name))
-			default:
+			} else {
 				hosts[code] = append(hosts[code], n.Name)
 			}
 		}

@@ -36,6 +36,13 @@ const maxSharedWrite = 16 << 10
 // the client's idle timeout.
 const eventFetch = 10 * time.Second
 
+// Each report reads all rows of a command, so a watcher rests between reports: reportPause for
+// every targetsPerPause targets.
+const (
+	reportPause     = 10 * time.Millisecond
+	targetsPerPause = 500
+)
+
 // watchCommand streams a command's current state and then each change, until the command
 // finishes. It follows the local state, and checks with the quorum at every heartbeat that
 // this state is current. If not, it sends an error and the client reconnects to another host.
@@ -51,6 +58,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 	if err != nil {
 		return err
 	}
+
 	c.w.Header().Set("Content-Type", "text/event-stream")
 	c.w.Header().Set("Cache-Control", "no-store")
 	w := &watcher{call: c, req: req, targets: p.targets, sent: map[uint32]fleet.InvocationState{}}
@@ -58,9 +66,12 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 		w.live = newLive(w)
 	}
 	err = w.follow(ctx, store)
+
+	// Once the HTTP status has been sent, an error has to go into the stream.
 	if err != nil && ctx.Err() == nil && c.w.began.Load() {
 		if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
-			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
+			c.cfg.Logger.Error("stream failed",
+				"operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
 		}
 		c.noteFailure(err)
 		return w.send(client.EventError, client.BodyOf(public(err)))
@@ -75,6 +86,7 @@ func (c *call) consistentRead(ctx context.Context) (*state.Store, error) {
 	return c.cfg.Control.Read(ctx, false)
 }
 
+// watcher is one response to WatchCommand.
 type watcher struct {
 	*call
 	req  *fleet.WatchCommandRequest
@@ -88,6 +100,7 @@ type watcher struct {
 	writing sync.Mutex // serializes writes
 }
 
+// follow reports each change of the command, until it ends.
 func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 	w.tick = time.NewTicker(w.cfg.Heartbeat)
 	defer w.tick.Stop()
@@ -96,30 +109,40 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 		ctx, end = w.live.start(ctx)
 		defer end()
 	}
+
 	for {
-		changed, abandoned := store.WatchCommand(w.req.CommandId), store.Abandoned()
+		// Watch before taking the snapshot, so that no change in between is missed.
+		changed := store.WatchCommand(w.req.CommandId)
+		abandoned := store.Abandoned()
 		ended, err := w.report(ctx, store.Snapshot())
 		if ended || err != nil {
 			return err
 		}
-		if pause := time.Duration(len(w.targets)/500) * 10 * time.Millisecond; pause > 0 {
-			sleep.For(ctx, pause) // each report reads all rows
+
+		if pause := time.Duration(len(w.targets)/targetsPerPause) * reportPause; pause > 0 {
+			sleep.For(ctx, pause)
 		}
-		for waiting := true; waiting; {
-			select {
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			case <-changed:
-				waiting = false
-			case <-abandoned:
-				if store, err = w.consistentRead(ctx); err != nil {
-					return err
-				}
-				waiting = false
-			case <-w.tick.C:
-				if err := w.beat(ctx); err != nil {
-					return err
-				}
+		store, err = w.awaitChange(ctx, store, changed, abandoned)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// awaitChange sends heartbeats until the command changes. It returns the store to read next,
+// which is a new one if store was abandoned.
+func (w *watcher) awaitChange(ctx context.Context, store *state.Store, changed, abandoned <-chan struct{}) (*state.Store, error) {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-changed:
+			return store, nil
+		case <-abandoned:
+			return w.consistentRead(ctx)
+		case <-w.tick.C:
+			if err := w.beat(ctx); err != nil {
+				return nil, err
 			}
 		}
 	}
@@ -152,11 +175,18 @@ func (w *watcher) portion(store *state.Store) (*portion, error) {
 	if cmd == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
 	}
+
 	p := s.portionOf(cmd)
-	switch {
-	case p == nil:
+	if p == nil {
 		return nil, policy.Denied("operator %q may no longer read command %s", s.by.Name, cmd.ID)
-	case len(p.targets) != len(w.targets) || p.hidesTargets() && !slices.Equal(p.targets, w.targets):
+	}
+
+	// A command's targets never change, so if none is hidden, comparing their number is enough.
+	unchanged := len(p.targets) == len(w.targets)
+	if p.hidesTargets() {
+		unchanged = slices.Equal(p.targets, w.targets)
+	}
+	if !unchanged {
 		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.by.Name)
 	}
 	return p, nil
@@ -172,6 +202,7 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 	if err != nil {
 		return false, err
 	}
+
 	var changed []row
 	for i := range rows {
 		inv := &rows[i]
@@ -187,8 +218,10 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 			return false, err
 		}
 	}
+
 	cmd := p.counted(rows)
 	if now := commandEvent(cmd); now != w.last {
+		// The client stops reading at the final event, so all output has to come before it.
 		if w.live != nil && now.Ended {
 			if err := w.live.drain(ctx); err != nil {
 				return false, err
@@ -212,6 +245,7 @@ func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) 
 		}
 		w.cfg.Prefetch(ctx, details)
 	}
+
 	// Send in batches, so that the client sees the first output before the last is fetched.
 	for part := range slices.Chunk(rows, detailsAtATime) {
 		var events []any
@@ -231,6 +265,7 @@ func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) 
 func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []*fleet.InvocationEvent {
 	ctx, cancel := context.WithTimeout(ctx, eventFetch)
 	defer cancel()
+
 	events := make([]*fleet.InvocationEvent, len(rows))
 	var all sync.WaitGroup
 	for i, r := range rows {
@@ -245,9 +280,15 @@ func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []
 
 func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 	e := &fleet.InvocationEvent{
-		InstanceId: r.node(), Name: nameOf(store, r.node()), Status: r.inv.State.Status(), StatusDetails: r.inv.State.Details(),
-		ResponseCode: int(r.inv.Code), Reason: w.scope.reason(store, r), Final: r.inv.State.Final(),
-		Started: fleet.InstantOf(r.inv.Started), Ended: fleet.InstantOf(r.inv.Ended),
+		InstanceId:    r.node(),
+		Name:          nameOf(store, r.node()),
+		Status:        r.inv.State.Status(),
+		StatusDetails: r.inv.State.Details(),
+		ResponseCode:  int(r.inv.Code),
+		Reason:        w.scope.reason(store, r),
+		Final:         r.inv.State.Final(),
+		Started:       fleet.InstantOf(r.inv.Started),
+		Ended:         fleet.InstantOf(r.inv.Ended),
 	}
 
 	e.ReasonCode = e.Code()
@@ -266,9 +307,11 @@ func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row
 	if detail == nil {
 		return
 	}
+
 	stdout := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stdout }
 	stderr := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stderr }
-	if e.Stdout, err = w.joinSteps(ctx, r.node(), detail, stdout); err == nil {
+	e.Stdout, err = w.joinSteps(ctx, r.node(), detail, stdout)
+	if err == nil {
 		e.Stderr, err = w.joinSteps(ctx, r.node(), detail, stderr)
 	}
 	if err != nil {
@@ -288,6 +331,7 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 		out.Total += s.Total
 		out.Kept += s.Stored
 		out.End = cmp.Or(endOf(s), out.End)
+
 		if s.Total == 0 || len(b) == fleet.MaxEventOutput {
 			continue
 		}
@@ -297,11 +341,12 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 		}
 		b = append(b, part...)
 	}
+
 	out.Truncated = uint64(len(b)) < out.Total
 	text := b
 	if out.Truncated {
 		out.Digest = hex.EncodeToString(all.Sum(nil))
-		text = wholeRunes(b)
+		text = wholeRunes(b) // a cut inside a character must not make the output count as binary
 	}
 	if utf8.Valid(text) {
 		out.Text = string(text)
@@ -330,11 +375,22 @@ func wholeRunes(b []byte) []byte {
 func commandEvent(cmd *fleet.Command) fleet.CommandEvent {
 	view := ssmview.Command(cmd)
 	e := fleet.CommandEvent{
-		CommandId: cmd.ID, Status: view.Status, StatusDetails: view.StatusDetails, TargetCount: view.TargetCount,
-		CompletedCount: view.CompletedCount, SuccessCount: cmd.Count(fleet.Success), ErrorCount: view.ErrorCount,
-		DeliveryTimedOutCount: view.DeliveryTimedOutCount, InProgressCount: cmd.Count(fleet.InProgress), CancellingCount: cmd.Count(fleet.CancelPending, fleet.CancelInProgress), Ended: !cmd.Open(),
-		GivenUp:     fleet.InstantOf(cmd.ReachBy() + int64(entry.Skew)),
-		StagedCount: cmd.Count(fleet.Staged), ReleasedCount: cmd.Count(fleet.Released), TerminatedCount: cmd.Count(fleet.Terminated),
+		CommandId:     cmd.ID,
+		Status:        view.Status,
+		StatusDetails: view.StatusDetails,
+		Ended:         !cmd.Open(),
+		GivenUp:       fleet.InstantOf(cmd.ReachBy() + int64(entry.Skew)),
+
+		TargetCount:           view.TargetCount,
+		CompletedCount:        view.CompletedCount,
+		SuccessCount:          cmd.Count(fleet.Success),
+		ErrorCount:            view.ErrorCount,
+		DeliveryTimedOutCount: view.DeliveryTimedOutCount,
+		InProgressCount:       cmd.Count(fleet.InProgress),
+		CancellingCount:       cmd.Count(fleet.CancelPending, fleet.CancelInProgress),
+		StagedCount:           cmd.Count(fleet.Staged),
+		ReleasedCount:         cmd.Count(fleet.Released),
+		TerminatedCount:       cmd.Count(fleet.Terminated),
 	}
 	if cmd.Staged() {
 		e.MaxConcurrency, e.MaxErrors = cmd.MaxConcurrency, cmd.MaxErrors
@@ -365,6 +421,7 @@ func (w *watcher) send(name string, events ...any) error {
 func (w *watcher) write(b []byte) error {
 	w.writing.Lock()
 	defer w.writing.Unlock()
+
 	if err := w.rc.SetWriteDeadline(time.Now().Add(eventWrite)); err != nil {
 		return fmt.Errorf("set write deadline: %w", err)
 	}
