@@ -10,7 +10,6 @@
 package authz
 
 import (
-	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -27,8 +26,17 @@ const ReadOnly = "Read"
 
 // Grantable reports whether a permission can be granted to an operator.
 func Grantable(permission string) bool {
+	switch permission {
+	case All, ReadOnly, policy.ActAs, policy.ChangeAccessLabels:
+		return true
+	}
+	if IsUser(permission) {
+		return true
+	}
+
+	// An operation that requires all permissions cannot be granted on its own.
 	op, ok := ops.Lookup(permission)
-	return permission == All || permission == ReadOnly || permission == policy.ActAs || permission == policy.ChangeAccessLabels || IsUser(permission) || ok && op.Class.Granted() && op.Permission != All
+	return ok && op.Class.Granted() && op.Permission != All
 }
 
 // startSession is the permission to open sessions as any user. "StartSession:USER" permits
@@ -53,27 +61,42 @@ func Allowed(operator fleet.Operator, operation string) error {
 	if operator.Name == "" {
 		return fleet.Errorf(fleet.Denied, "%s requires an operator credential", op.Name)
 	}
+
 	switch op.Class {
 	case ops.Read:
 		return nil
 	case ops.Signed, ops.Guarded, ops.Content:
-		if mayAttempt(policy.Of(&operator), op) {
+		may := policy.Of(&operator)
+		if mayAttempt(may, op) {
 			return nil
 		}
-		if may := policy.Of(&operator); may.Requestable(policy.Request{Operation: op.Permission, Partial: true}) != "" {
-			return may.Check(policy.Request{Operation: op.Permission, Partial: true})
+		need := policy.Request{Operation: op.Permission, Partial: true}
+		if may.Requestable(need) != "" {
+			return may.Check(need) // its hint explains how to ask for the role
 		}
-		if operator.Parent != "" && policy.ScopeOf(op.Name) == policy.Delegating {
-			return fleet.Errorf(fleet.Denied, "%s may not %s: a lease cannot change operators, roles or leases", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name)).WithHint("use an operator's key")
-		}
-		if op.Permission == All {
-			return fleet.Errorf(fleet.Denied, "operator %s may not %s: that requires all permissions", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name))
-		}
-		return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).Because(fleet.MissingPermission.For(op.Name)).
-			WithHint("ask an authorized operator to grant you the %s permission", op.Permission)
+		return denial(&operator, op)
 	default:
 		return fleet.Errorf(fleet.Denied, "%s is only available on the local socket", op.Name)
 	}
+}
+
+// denial explains why an operator may not perform an operation at all.
+func denial(operator *fleet.Operator, op ops.Operation) error {
+	cause := fleet.MissingPermission.For(op.Name)
+	isLease := operator.Parent != ""
+
+	switch {
+	case isLease && policy.ScopeOf(op.Name) == policy.Delegating:
+		return fleet.Errorf(fleet.Denied, "%s may not %s: a lease cannot change operators, roles or leases", operator.Name, op.Name).
+			Because(cause).
+			WithHint("use an operator's key")
+	case op.Permission == All:
+		return fleet.Errorf(fleet.Denied, "operator %s may not %s: that requires all permissions", operator.Name, op.Name).
+			Because(cause)
+	}
+	return fleet.Errorf(fleet.Denied, "operator %s may not %s", operator.Name, op.Name).
+		Because(cause).
+		WithHint("ask an authorized operator to grant you the %s permission", op.Permission)
 }
 
 // mayAttempt reports whether the permissions allow an operation on at least one resource.
@@ -96,7 +119,11 @@ func mayAttempt(may *policy.Permissions, op ops.Operation) bool {
 // MayCopy reports whether permissions allow copying files to or from a host, or some host if it
 // is nil. Voters then relay a connection to it, as they do for a session.
 func MayCopy(may *policy.Permissions, host *policy.Host) bool {
-	return slices.ContainsFunc([]string{"Fleet-Copy", "Fleet-Collect", "Fleet-StoreFiles"}, func(document string) bool {
-		return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root", Document: document, Partial: true})
-	})
+	for _, document := range []string{"Fleet-Copy", "Fleet-Collect", "Fleet-StoreFiles"} {
+		need := policy.Request{Operation: policy.SendCommand, Host: host, Account: "root", Document: document, Partial: true}
+		if may.Allows(need) {
+			return true
+		}
+	}
+	return false
 }

@@ -48,7 +48,7 @@ var All = defineOperations()
 
 func defineOperations() (all []Operation) {
 	for _, t := range definition.Types {
-		op := Operation{t.Operation(), Signed, t.Operation(), changes}
+		op := Operation{Name: t.Operation(), Class: Signed, Permission: t.Operation(), Quota: changes}
 		if t.AdminOnly {
 			op.Permission = Everything
 		}
@@ -57,9 +57,11 @@ func defineOperations() (all []Operation) {
 	return all
 }
 
+// add registers an operation in All.
 func add(name string, class Class, permission string, quota Quota) Operation {
-	All = append(All, Operation{name, class, permission, quota})
-	return All[len(All)-1]
+	op := Operation{Name: name, Class: class, Permission: permission, Quota: quota}
+	All = append(All, op)
+	return op
 }
 
 // Lookup finds an operation by its exact name.
@@ -98,6 +100,7 @@ func (op Op[Req, Result]) CallStale(ctx context.Context, c Client, req Req, resu
 	return c.CallStale(ctx, op.Name, req, orNil(result, result == nil))
 }
 
+// orNil avoids an interface that holds a nil pointer, which the client would not recognize as nil.
 func orNil(pointer any, isNil bool) any {
 	if isNil {
 		return nil

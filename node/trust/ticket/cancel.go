@@ -1,7 +1,6 @@
 package ticket
 
 import (
-	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -54,9 +53,17 @@ type Cancel struct {
 // indexes is empty.
 func CancelOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, indexes []uint32) *Cancel {
 	return &Cancel{
-		Version: CancelVersion, Fleet: fleetID, Epoch: epoch, Command: c.ID, Attempt: c.Attempt,
-		Targets: uint32(len(c.Targets)), Root: Root(c.Targets),
-		Created: c.Created, NotAfter: c.NotAfter, Expires: c.Expires, Indexes: indexes,
+		Version:  CancelVersion,
+		Fleet:    fleetID,
+		Epoch:    epoch,
+		Command:  c.ID,
+		Attempt:  c.Attempt,
+		Targets:  uint32(len(c.Targets)),
+		Root:     Root(c.Targets),
+		Created:  c.Created,
+		NotAfter: c.NotAfter,
+		Expires:  c.Expires,
+		Indexes:  indexes,
 	}
 }
 
@@ -79,12 +86,15 @@ func (c *Cancel) Bytes() []byte {
 }
 
 func (c *Cancel) check() error {
-	if err := cmp.Or(cancelCodec.checkVersion(c.Version), cancelCodec.checkIDs(c.Fleet, c.Command)); err != nil {
+	if err := cancelCodec.checkHeader(c.Version, c.Fleet, c.Command); err != nil {
 		return err
 	}
-	if c.Created < 0 || c.NotAfter < c.Created || c.Expires < c.NotAfter || c.Expires-c.Created > maxCancelSpan {
+
+	ordered := 0 <= c.Created && c.Created <= c.NotAfter && c.NotAfter <= c.Expires
+	if !ordered || c.Expires-c.Created > maxCancelSpan {
 		return cancelCodec.bad("timestamps are negative, out of order or too far apart")
 	}
+
 	if len(c.Indexes) > MaxCancelled {
 		return cancelCodec.bad("more than %d targets", MaxCancelled)
 	}
@@ -112,11 +122,20 @@ func SignCancel(quorum identity.PrivateKey, c *Cancel) []byte {
 // It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedCancel(b []byte) (*SignedCancel, error) {
 	c := Cancel{Version: CancelVersion}
-	payload, signature, err := cancelCodec.parse(b, func(r *reader) {
-		c.Fleet, c.Epoch, c.Command, c.Attempt, c.Targets, c.Root = r.commandHeader()
-		c.Created, c.NotAfter, c.Expires = r.i64(), r.i64(), r.i64()
+	readFields := func(r *reader) {
+		c.Fleet = r.fleetID()
+		c.Epoch = r.u32()
+		c.Command = r.commandID()
+		c.Attempt = r.u32()
+		c.Targets = r.u32()
+		c.Root = r.digest()
+		c.Created = r.i64()
+		c.NotAfter = r.i64()
+		c.Expires = r.i64()
 		c.Indexes = r.indexes(MaxCancelled)
-	}, c.check)
+	}
+
+	payload, signature, err := cancelCodec.parse(b, readFields, c.check)
 	if err != nil {
 		return nil, err
 	}

@@ -25,13 +25,20 @@ func (w codec) bad(format string, args ...any) error {
 	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
 }
 
+// checkHeader validates the version and IDs of a message about a command.
+func (w codec) checkHeader(version byte, id fleet.ID, command fleet.CommandID) error {
+	if err := w.checkVersion(version); err != nil {
+		return err
+	}
+	return w.checkIDs(id, command)
+}
+
 // checkIDs validates the format of a fleet ID and a command ID.
 func (w codec) checkIDs(id fleet.ID, command fleet.CommandID) error {
-	_, err := fleet.ParseID(string(id))
-	if err == nil {
-		_, err = fleet.ParseCommandID(string(command))
+	if _, err := fleet.ParseID(string(id)); err != nil {
+		return w.bad("%w", err)
 	}
-	if err != nil {
+	if _, err := fleet.ParseCommandID(string(command)); err != nil {
 		return w.bad("%w", err)
 	}
 	return nil
@@ -62,10 +69,15 @@ func (w codec) sign(quorum identity.PrivateKey, payload []byte) []byte {
 // and returns the remaining bytes. Errors are of kind Invalid.
 func (w codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
 	r := &reader{b: b}
-	if err := w.checkVersion(r.u8()); err != nil && !r.short {
+
+	// An empty message is reported as truncated, not as version 0.
+	version := r.u8()
+	if err := w.checkVersion(version); err != nil && !r.short {
 		return nil, err
 	}
-	if fields(r); r.short {
+
+	fields(r)
+	if r.short {
 		return nil, w.bad("message is truncated")
 	}
 	return r.b, nil
@@ -77,6 +89,7 @@ func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payl
 	if len(b) > w.maxSize {
 		return nil, s, w.bad("%d bytes are over the limit of %d", len(b), w.maxSize)
 	}
+
 	rest, err := w.read(b, func(r *reader) {
 		fields(r)
 		s = Signature(r.take(signatureSize))
@@ -97,15 +110,21 @@ func (w codec) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []b
 		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
 	}
 	if id != t.Fleet || epoch != t.Epoch {
-		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is for fleet %s epoch %d, but this host is in fleet %s epoch %d", w.name, id, epoch, t.Fleet, t.Epoch)
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is for fleet %s epoch %d, but this host is in fleet %s epoch %d",
+			w.name, id, epoch, t.Fleet, t.Epoch)
 	}
 	if len(signatures) > maxSignatures {
 		return 0, w.bad("%d signatures are over the limit of %d", len(signatures), maxSignatures)
 	}
+
+	// Count voters instead of signatures, so that repeating a signature gains nothing.
 	valid := map[fleet.NodeID]bool{}
 	for _, s := range signatures {
 		voter, ok := t.Voter(s.Key())
-		if ok && !valid[voter.Node] && identity.Verify(voter.Key, w.use, payload, s[8:]) {
+		if !ok || valid[voter.Node] {
+			continue
+		}
+		if identity.Verify(voter.Key, w.use, payload, s[keyIDSize:]) {
 			valid[voter.Node] = true
 		}
 	}
@@ -143,24 +162,17 @@ func encode(fields ...any) (b []byte) {
 }
 
 func appendID(b []byte, digits string) ([]byte, error) {
-	if len(digits) != 32 {
+	if len(digits) != hex.EncodedLen(idSize) {
 		return nil, hex.ErrLength
 	}
 	return hex.AppendDecode(b, []byte(digits))
 }
 
-// commandHeader reads the fields that identify the command, which follow the version in a
-// Cancel or Release.
-func (r *reader) commandHeader() (id fleet.ID, epoch uint32, command fleet.CommandID, attempt, targets uint32, root [32]byte) {
-	id, epoch = r.fleetID(), r.u32()
-	command, attempt = commandID(r.take(16)), r.u32()
-	return id, epoch, command, attempt, r.u32(), r.digest()
-}
-
 // indexes reads a list of target indexes. It stops at limit+1, so that validation rejects a
 // list that is too long.
 func (r *reader) indexes(limit int) (all []uint32) {
-	for range min(int(binary.BigEndian.Uint16(r.take(2))), limit+1) {
+	count := int(r.u16())
+	for range min(count, limit+1) {
 		all = append(all, r.u32())
 	}
 	return all
@@ -169,7 +181,10 @@ func (r *reader) indexes(limit int) (all []uint32) {
 // validIndexes reports whether indexes are strictly ascending and less than targets.
 func validIndexes(indexes []uint32, targets uint32) bool {
 	for i, index := range indexes {
-		if index >= targets || i > 0 && index <= indexes[i-1] {
+		if index >= targets {
+			return false
+		}
+		if i > 0 && index <= indexes[i-1] {
 			return false
 		}
 	}

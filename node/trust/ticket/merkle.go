@@ -21,6 +21,7 @@ func NewTree(targets []fleet.NodeID) *Tree {
 	for i, node := range targets {
 		level[i] = leafHash(uint32(i), node)
 	}
+
 	t := &Tree{levels: [][][32]byte{level}}
 	for len(level) > 1 {
 		next := make([][32]byte, 0, (len(level)+1)/2)
@@ -52,10 +53,11 @@ func (t *Tree) Path(index int) [][32]byte {
 	if index < 0 || index >= len(t.levels[0]) {
 		return nil
 	}
+
 	var path [][32]byte
 	for _, level := range t.levels[:len(t.levels)-1] {
-		if beside := index ^ 1; beside < len(level) {
-			path = append(path, level[beside])
+		if sibling := index ^ 1; sibling < len(level) {
+			path = append(path, level[sibling])
 		}
 		index /= 2
 	}
@@ -74,13 +76,17 @@ func VerifyPath(root [32]byte, n uint32, index uint32, node fleet.NodeID, path [
 	if index >= n {
 		return false
 	}
+
+	// Walk up one level at a time. last is the index of the level's last node.
 	hash := leafHash(index, node)
 	for last := n - 1; last > 0; last /= 2 {
-		if index < last || index%2 == 1 { // an unpaired node is promoted unchanged
+		isRight := index%2 == 1
+		hasSibling := isRight || index < last // an unpaired node is promoted unchanged
+		if hasSibling {
 			if len(path) == 0 {
 				return false
 			}
-			if index%2 == 1 {
+			if isRight {
 				hash = nodeHash(path[0], hash)
 			} else {
 				hash = nodeHash(hash, path[0])
@@ -92,15 +98,21 @@ func VerifyPath(root [32]byte, n uint32, index uint32, node fleet.NodeID, path [
 	return len(path) == 0 && hash == root
 }
 
+const (
+	leafPrefix = 0x00
+	nodePrefix = 0x01
+)
+
 func leafHash(index uint32, node fleet.NodeID) [32]byte {
-	b := make([]byte, 1, 1+4+len(node))
+	b := make([]byte, 0, 1+4+len(node))
+	b = append(b, leafPrefix)
 	b = binary.BigEndian.AppendUint32(b, index)
 	return sha256.Sum256(append(b, node...))
 }
 
 func nodeHash(left, right [32]byte) [32]byte {
-	b := make([]byte, 0, 65)
-	b = append(b, 1)
+	b := make([]byte, 0, 1+2*sha256.Size)
+	b = append(b, nodePrefix)
 	b = append(b, left[:]...)
 	return sha256.Sum256(append(b, right[:]...))
 }

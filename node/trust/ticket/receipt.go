@@ -1,7 +1,6 @@
 package ticket
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"fleet/node/fleet"
@@ -60,8 +59,8 @@ func SignReceipt(agent identity.PrivateKey, r Receipt) []byte {
 // whose agent key is given; else the error is of kind Denied.
 func VerifyReceipt(b []byte, want Receipt, agent fleet.PublicKey) error {
 	payload := want.Bytes()
-	if payload == nil || len(b) != receiptSize || !slices.Equal(b[:receiptFixed], payload) ||
-		!identity.Verify(agent, identity.UseReceipt, payload, b[receiptFixed:]) {
+	matches := payload != nil && len(b) == receiptSize && slices.Equal(b[:receiptFixed], payload)
+	if !matches || !identity.Verify(agent, identity.UseReceipt, payload, b[receiptFixed:]) {
 		return fleet.Errorf(fleet.Denied, "receipt: not valid for target %d of command %s", want.Index, want.Command)
 	}
 	return nil
@@ -122,12 +121,20 @@ func SignAck(quorum identity.PrivateKey, a *Ack) []byte { return ackCodec.sign(q
 // not verify the signature. Errors are of kind Invalid.
 func ParseSignedAck(b []byte) (*SignedAck, error) {
 	var a Ack
-	payload, signature, err := ackCodec.parse(b, func(r *reader) {
-		a.Fleet, a.Epoch, a.Index = r.fleetID(), r.u32(), uint64(r.i64())
-		for range min(int(binary.BigEndian.Uint16(r.take(2))), MaxAcked+1) {
-			a.Results = append(a.Results, ResultID(r.take(len(ResultID{}))))
+	readFields := func(r *reader) {
+		a.Fleet = r.fleetID()
+		a.Epoch = r.u32()
+		a.Index = uint64(r.i64())
+
+		// One result over the limit is enough for check to reject the list.
+		count := int(r.u16())
+		for range min(count, MaxAcked+1) {
+			id := r.take(len(ResultID{}))
+			a.Results = append(a.Results, ResultID(id))
 		}
-	}, a.check)
+	}
+
+	payload, signature, err := ackCodec.parse(b, readFields, a.check)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package ticket
 
 import (
-	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -50,9 +49,16 @@ type Release struct {
 // the given stamp. root is the Root of all targets.
 func ReleaseOf(c *fleet.Command, root [32]byte, fleetID fleet.ID, epoch uint32, released int64, indexes []uint32) *Release {
 	return &Release{
-		Version: ReleaseVersion, Fleet: fleetID, Epoch: epoch, Command: c.ID, Attempt: c.Attempt,
-		Targets: uint32(len(c.Targets)), Root: root,
-		Released: released, StartBy: c.StartBy(released), Indexes: indexes,
+		Version:  ReleaseVersion,
+		Fleet:    fleetID,
+		Epoch:    epoch,
+		Command:  c.ID,
+		Attempt:  c.Attempt,
+		Targets:  uint32(len(c.Targets)),
+		Root:     root,
+		Released: released,
+		StartBy:  c.StartBy(released),
+		Indexes:  indexes,
 	}
 }
 
@@ -72,7 +78,7 @@ func (r *Release) Bytes() []byte {
 }
 
 func (r *Release) check() error {
-	if err := cmp.Or(releaseCodec.checkVersion(r.Version), releaseCodec.checkIDs(r.Fleet, r.Command)); err != nil {
+	if err := releaseCodec.checkHeader(r.Version, r.Fleet, r.Command); err != nil {
 		return err
 	}
 	if r.Released < 0 || r.StartBy < r.Released {
@@ -105,11 +111,19 @@ func SignRelease(quorum identity.PrivateKey, r *Release) []byte {
 // It does not verify the signature. Errors are of kind Invalid.
 func ParseSignedRelease(b []byte) (*SignedRelease, error) {
 	r := Release{Version: ReleaseVersion}
-	payload, signature, err := releaseCodec.parse(b, func(in *reader) {
-		r.Fleet, r.Epoch, r.Command, r.Attempt, r.Targets, r.Root = in.commandHeader()
-		r.Released, r.StartBy = in.i64(), in.i64()
+	readFields := func(in *reader) {
+		r.Fleet = in.fleetID()
+		r.Epoch = in.u32()
+		r.Command = in.commandID()
+		r.Attempt = in.u32()
+		r.Targets = in.u32()
+		r.Root = in.digest()
+		r.Released = in.i64()
+		r.StartBy = in.i64()
 		r.Indexes = in.indexes(MaxReleased)
-	}, r.check)
+	}
+
+	payload, signature, err := releaseCodec.parse(b, readFields, r.check)
 	if err != nil {
 		return nil, err
 	}

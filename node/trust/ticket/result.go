@@ -1,7 +1,6 @@
 package ticket
 
 import (
-	"cmp"
 	"strings"
 	"unicode/utf8"
 
@@ -61,8 +60,12 @@ func SignResult(agent identity.PrivateKey, r Result) []byte {
 	if !r.State.Valid() || !r.State.Final() {
 		return nil
 	}
+
 	r.Reason = strings.ToValidUTF8(r.Reason, "\uFFFD")
-	r.Reason = strings.ToValidUTF8(r.Reason[:min(len(r.Reason), MaxReason)], "") // drops a character that the cut splits
+	if len(r.Reason) > MaxReason {
+		r.Reason = strings.ToValidUTF8(r.Reason[:MaxReason], "") // drops a character that the cut splits
+	}
+
 	payload := r.Encode()
 	return identity.EncodeSigned(payload, agent.Sign(identity.UseResult, payload))
 }
@@ -75,7 +78,8 @@ func ParseResult(b []byte) (*SignedResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(resultCodec.checkVersion(r.Version), resultCodec.checkIDs(r.Fleet, r.Command)); err != nil {
+
+	if err := resultCodec.checkHeader(r.Version, r.Fleet, r.Command); err != nil {
 		return nil, err
 	}
 	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {

@@ -38,7 +38,9 @@ const (
 	maxNested = 32
 	maxRunAs  = 128
 
-	signatureSize = 8 + 64
+	idSize        = 16 // of a fleet or command ID
+	keyIDSize     = 8
+	signatureSize = keyIDSize + 64
 	maxSignatures = 5
 
 	// MaxTicket and MaxSigned are the sizes of the largest ticket, without and
@@ -89,16 +91,30 @@ func ForCommand(c *fleet.Command, fleetID fleet.ID, epoch uint32) *Ticket {
 	if c.Staged() {
 		kind = KindStaged
 	}
+
 	var nested []fleet.Digest
 	if c.DocumentVersion != "1" || !slices.Contains(legacyDocuments, c.DocumentName) {
 		nested = []fleet.Digest{c.Document}
 	}
+
 	return &Ticket{
-		Version: Version, Kind: kind, Fleet: fleetID, Epoch: epoch,
-		Command: c.ID, Attempt: c.Attempt,
-		Document: c.Document, Nested: nested, Parameters: c.ParametersDigest, RunAs: c.RunAs,
-		Targets: uint32(len(c.Targets)), Root: Root(c.Targets),
-		Created: c.Created, Mint: c.Mint.N, NotBefore: c.Mint.NotBefore, NotAfter: c.NotAfter, Expires: c.Expires,
+		Version:    Version,
+		Kind:       kind,
+		Fleet:      fleetID,
+		Epoch:      epoch,
+		Command:    c.ID,
+		Attempt:    c.Attempt,
+		Document:   c.Document,
+		Nested:     nested,
+		Parameters: c.ParametersDigest,
+		RunAs:      c.RunAs,
+		Targets:    uint32(len(c.Targets)),
+		Root:       Root(c.Targets),
+		Created:    c.Created,
+		Mint:       c.Mint.N,
+		NotBefore:  c.Mint.NotBefore,
+		NotAfter:   c.NotAfter,
+		Expires:    c.Expires,
 	}
 }
 
@@ -135,26 +151,44 @@ func Parse(b []byte) (*Ticket, error) {
 // parse reads the ticket that b begins with.
 func parse(b []byte) (*Ticket, []byte, error) {
 	t := &Ticket{Version: Version}
-	rest, err := ticketCodec.read(b, func(r *reader) {
-		t.Kind, t.Fleet, t.Epoch = r.u8(), r.fleetID(), r.u32()
-		t.Command, t.Attempt, t.Document = commandID(r.take(16)), r.u32(), r.digest()
-		for range min(int(r.u8()), maxNested+1) {
-			t.Nested = append(t.Nested, r.digest())
-		}
-		t.Parameters = r.digest()
-		t.RunAs = string(r.take(int(r.u8())))
-		t.Targets, t.Root = r.u32(), r.digest()
-		t.Created, t.Mint = r.i64(), r.u32()
-		t.NotBefore, t.NotAfter, t.Expires = r.i64(), r.i64(), r.i64()
-	})
+	rest, err := ticketCodec.read(b, t.readFields)
 	if err != nil {
 		return nil, nil, err
 	}
 	return t, rest, t.check()
 }
 
+// readFields reads what follows the version, in the order of Bytes.
+func (t *Ticket) readFields(r *reader) {
+	t.Kind = r.u8()
+	t.Fleet = r.fleetID()
+	t.Epoch = r.u32()
+	t.Command = r.commandID()
+	t.Attempt = r.u32()
+	t.Document = r.digest()
+
+	// One digest over the limit is enough for check to reject the list.
+	nested := int(r.u8())
+	for range min(nested, maxNested+1) {
+		t.Nested = append(t.Nested, r.digest())
+	}
+
+	t.Parameters = r.digest()
+	runAsSize := int(r.u8())
+	t.RunAs = string(r.take(runAsSize))
+	t.Targets = r.u32()
+	t.Root = r.digest()
+
+	t.Created = r.i64()
+	t.Mint = r.u32()
+	t.NotBefore = r.i64()
+	t.NotAfter = r.i64()
+	t.Expires = r.i64()
+}
+
 func (t *Ticket) check() error {
-	if t.Version != Version || t.Kind != KindCommand && t.Kind != KindStaged {
+	knownKind := t.Kind == KindCommand || t.Kind == KindStaged
+	if t.Version != Version || !knownKind {
 		return ticketCodec.bad("version %d and kind %d are not known", t.Version, t.Kind)
 	}
 	if err := ticketCodec.checkIDs(t.Fleet, t.Command); err != nil {
@@ -174,6 +208,7 @@ func (t *Ticket) check() error {
 
 func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 
+// commandID formats the bytes of a command ID as a UUID.
 func commandID(b []byte) fleet.CommandID {
 	s := hex.EncodeToString(b)
 	return fleet.CommandID(s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:])
@@ -195,11 +230,14 @@ func (r *reader) take(n int) []byte {
 	return head
 }
 
-func (r *reader) u8() byte             { return r.take(1)[0] }
-func (r *reader) u32() uint32          { return binary.BigEndian.Uint32(r.take(4)) }
-func (r *reader) i64() int64           { return int64(binary.BigEndian.Uint64(r.take(8))) }
-func (r *reader) fleetID() fleet.ID    { return fleet.ID(hex.EncodeToString(r.take(16))) }
-func (r *reader) digest() fleet.Digest { return fleet.Digest(r.take(32)) }
+func (r *reader) u8() byte    { return r.take(1)[0] }
+func (r *reader) u16() uint16 { return binary.BigEndian.Uint16(r.take(2)) }
+func (r *reader) u32() uint32 { return binary.BigEndian.Uint32(r.take(4)) }
+func (r *reader) i64() int64  { return int64(binary.BigEndian.Uint64(r.take(8))) }
+
+func (r *reader) fleetID() fleet.ID          { return fleet.ID(hex.EncodeToString(r.take(idSize))) }
+func (r *reader) commandID() fleet.CommandID { return commandID(r.take(idSize)) }
+func (r *reader) digest() fleet.Digest       { return fleet.Digest(r.take(32)) }
 
 // Signature is one voter's signature: the short ID of its quorum key, followed by the Ed25519
 // signature.
@@ -211,7 +249,7 @@ func Sign(quorum identity.PrivateKey, ticketBytes []byte) Signature {
 }
 
 // Key returns the short ID of the signing key.
-func (s Signature) Key() fleet.KeyID { return fleet.KeyID(s[:8]) }
+func (s Signature) Key() fleet.KeyID { return fleet.KeyID(s[:keyIDSize]) }
 
 // Signed is the wire form of a ticket: its exact bytes and 1 to 5 signatures.
 type Signed struct {
@@ -236,12 +274,14 @@ func ParseSigned(b []byte) (*Signed, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n := len(rest) / signatureSize; len(rest)%signatureSize != 0 || n < 1 || n > maxSignatures {
+	count := len(rest) / signatureSize
+	if len(rest)%signatureSize != 0 || count < 1 || count > maxSignatures {
 		return nil, ticketCodec.bad("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
 	}
-	s := &Signed{Ticket: append([]byte(nil), b[:len(b)-len(rest)]...)}
-	for ; len(rest) > 0; rest = rest[signatureSize:] {
-		s.Signatures = append(s.Signatures, Signature(rest[:signatureSize]))
+
+	s := &Signed{Ticket: slices.Clone(b[:len(b)-len(rest)])}
+	for signature := range slices.Chunk(rest, signatureSize) {
+		s.Signatures = append(s.Signatures, Signature(signature))
 	}
 	return s, nil
 }
@@ -263,6 +303,7 @@ func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	valid, err := ticketCodec.signers(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
 	if err != nil {
 		return nil, err

@@ -21,10 +21,13 @@ func (v *Verifier) Verify(s *Signed, trust *identity.Trust) (*Ticket, error) {
 	if v == nil {
 		return s.Verify(trust)
 	}
+
 	signed := s.Encode()
-	if last := v.last.Load(); last != nil && last.trust == trust && bytes.Equal(last.signed, signed) {
+	last := v.last.Load()
+	if last != nil && last.trust == trust && bytes.Equal(last.signed, signed) {
 		return Parse(s.Ticket)
 	}
+
 	t, err := s.Verify(trust)
 	if err == nil && signed != nil {
 		v.last.Store(&verified{trust, signed})
