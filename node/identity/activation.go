@@ -38,7 +38,10 @@ func NewCode() (Code, error) {
 
 // ParseCode parses the output of Text, ignoring case, spaces and hyphens.
 func ParseCode(s string) (Code, error) {
-	s = strings.ToUpper(strings.NewReplacer(" ", "", "-", "").Replace(strings.TrimSpace(s)))
+	separators := strings.NewReplacer(" ", "", "-", "")
+	s = strings.ToUpper(separators.Replace(strings.TrimSpace(s)))
+
+	// The last character has unused bits. Encoding the result again rejects a typo in them.
 	b, err := codeText.DecodeString(s)
 	if err != nil || len(b) != len(Code{}) || codeText.EncodeToString(b) != s {
 		// Do not quote the input: it may be a real code with one typo.
@@ -97,8 +100,13 @@ func (t JoinToken) Fleet() fleet.ID { return fleet.ID(hex.EncodeToString(t.Root[
 // Encode returns the token as a string without spaces. It keeps up to 5 leading addresses, as
 // many as fit in 1 KiB.
 func (t JoinToken) Encode() string {
-	w := joinToken{Root: t.Root, Activation: t.Activation, Code: t.Code, Addresses: t.Addresses, RootPin: t.RootPin}
-	w.Addresses = append([]string{}, w.Addresses[:min(len(w.Addresses), maxTokenAddresses)]...)
+	w := joinToken{
+		Root:       t.Root,
+		Activation: t.Activation,
+		Code:       t.Code,
+		Addresses:  t.leadingAddresses(),
+		RootPin:    t.RootPin,
+	}
 	for {
 		s := tokenPrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w))
 		if len(s) <= MaxJoinToken || len(w.Addresses) == 0 {
@@ -108,12 +116,20 @@ func (t JoinToken) Encode() string {
 	}
 }
 
+// leadingAddresses returns as many addresses as a token may have. The result is never nil, which
+// msgpack would encode differently from an empty list.
+func (t JoinToken) leadingAddresses() []string {
+	count := min(len(t.Addresses), maxTokenAddresses)
+	return append([]string{}, t.Addresses[:count]...)
+}
+
 // ParseJoinToken parses a token, ignoring surrounding whitespace. Errors never quote the token.
 func ParseJoinToken(s string) (JoinToken, error) {
 	bad := func(format string, args ...any) (JoinToken, error) {
 		return JoinToken{}, fleet.Errorf(fleet.Invalid, "join token: "+format, args...).
 			WithHint(`copy the entire token, starting with %s, as printed by "fleet activation create"`, tokenPrefix)
 	}
+
 	s = strings.TrimSpace(s)
 	if len(s) > MaxJoinToken {
 		return bad("%d characters exceed the limit of %d", len(s), MaxJoinToken)
@@ -122,6 +138,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	if !ok {
 		return bad("%w", wrongKind([]byte(s), errors.New("it does not start with "+tokenPrefix)))
 	}
+
 	// Accept only the canonical encoding. Strict rejects non-zero padding bits but ignores line
 	// breaks, so check for those separately.
 	b, err := base64.RawURLEncoding.Strict().DecodeString(body)
@@ -132,6 +149,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	if err := decodeExact(b, MaxJoinToken, "join token", &w); err != nil {
 		return bad("it is incomplete or corrupt")
 	}
+
 	if _, err := fleet.ParseActivationID(string(w.Activation)); err != nil {
 		return bad("it is corrupt")
 	}
@@ -194,6 +212,7 @@ func NewJoinRequest(p JoinPayload, agent PrivateKey, code Code) ([]byte, error) 
 	if err := p.check(); err != nil {
 		return nil, err
 	}
+
 	payload := wire.MustMarshal(&joinPayload{1, p})
 	return wire.MustMarshal(&JoinRequest{
 		Payload:  payload,
@@ -234,6 +253,8 @@ func (r *JoinRequest) Verify(activation fleet.PublicKey) error {
 	if err != nil {
 		return err
 	}
+
+	// Both signatures cover the same bytes, so with equal keys one could be copied to make the other.
 	if p.Key == activation {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: the agent key must differ from the activation key")
 	}

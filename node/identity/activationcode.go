@@ -27,9 +27,10 @@ type activationCode struct {
 // keeps the leading addresses that fit: at least two IPv6 or four IPv4 addresses, or half as
 // many with a RootPin.
 func (t JoinToken) ActivationCode() string {
-	w := activationCode{t.Root, t.Code, append([]string{}, t.Addresses[:min(len(t.Addresses), maxTokenAddresses)]...), t.RootPin}
+	w := activationCode{Root: t.Root, Code: t.Code, Addresses: t.leadingAddresses(), RootPin: t.RootPin}
 	for {
-		if s := activationCodePrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w)); len(s) <= MaxActivationCode || len(w.Addresses) == 0 {
+		s := activationCodePrefix + base64.RawURLEncoding.EncodeToString(wire.MustMarshal(&w))
+		if len(s) <= MaxActivationCode || len(w.Addresses) == 0 {
 			return s
 		}
 		w.Addresses = w.Addresses[:len(w.Addresses)-1]
@@ -46,18 +47,25 @@ func IsActivationCode(text string) bool {
 func ParseActivationCode(id, code string) (JoinToken, error) {
 	bad := func(what string) (JoinToken, error) {
 		return JoinToken{}, fleet.Errorf(fleet.Invalid, "invalid activation %s", what).
-			WithHint("copy the ActivationId and the entire ActivationCode, which starts with %s, from the response to CreateActivation", activationCodePrefix)
+			WithHint("copy the ActivationId and the entire ActivationCode, which starts with %s, from the response to CreateActivation",
+				activationCodePrefix)
 	}
+
 	activation, err := fleet.ParseActivationID(id)
 	if err != nil {
 		return bad("ID")
 	}
+
 	code = strings.TrimSpace(code)
 	b, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(code, activationCodePrefix))
-	var w activationCode
-	if err != nil || decodeExact(b, MaxActivationCode, "activation code", &w) != nil {
+	if err != nil {
 		return bad("code")
 	}
+	var w activationCode
+	if err := decodeExact(b, MaxActivationCode, "activation code", &w); err != nil {
+		return bad("code")
+	}
+
 	t := JoinToken{Root: w.Root, Activation: activation, Code: w.Code, Addresses: w.Addresses, RootPin: w.RootPin}
 	if t.ActivationCode() != code || len(code) > MaxActivationCode { // the round trip validates the prefix and all limits
 		return bad("code")

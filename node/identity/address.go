@@ -17,10 +17,12 @@ func CheckAddress(s string) error {
 	if err != nil {
 		return badAddress(s)
 	}
+
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || n == 0 || strconv.FormatUint(n, 10) != port {
 		return badAddress(s)
 	}
+
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() {
 			return badAddress(s)
@@ -67,6 +69,7 @@ func NewAddressChange(p AddressChange, agent PrivateKey) ([]byte, error) {
 	if err := p.check(); err != nil {
 		return nil, err
 	}
+
 	payload := wire.MustMarshal(&addressChange{1, p})
 	return EncodeSigned(payload, agent.Sign(UseAddress, payload)), nil
 }

@@ -45,6 +45,7 @@ func NewCandidate(p Candidate, agent, quorum, issuer PrivateKey) ([]byte, error)
 	if err := p.check(); err != nil {
 		return nil, err
 	}
+
 	payload := wire.MustMarshal(&candidate{1, p})
 	return wire.MustMarshal(&candidateEnvelope{
 		Payload:   payload,
@@ -62,6 +63,7 @@ func ParseCandidate(b []byte) (*SignedCandidate, error) {
 	if err := decodeExact(b, MaxCandidate, what, &e); err != nil {
 		return nil, err
 	}
+
 	var p candidate
 	if err := decodeExact(e.Payload, MaxCandidate, what, &p); err != nil {
 		return nil, err
@@ -72,7 +74,14 @@ func ParseCandidate(b []byte) (*SignedCandidate, error) {
 	if err := p.check(); err != nil {
 		return nil, err
 	}
-	return &SignedCandidate{p.Candidate, e.Payload, e.AgentSig, e.QuorumSig, e.IssuerSig}, nil
+
+	return &SignedCandidate{
+		Candidate: p.Candidate,
+		Payload:   e.Payload,
+		AgentSig:  e.AgentSig,
+		QuorumSig: e.QuorumSig,
+		IssuerSig: e.IssuerSig,
+	}, nil
 }
 
 // Verify checks all three signatures; agent is the host's registered agent key. The error is

@@ -111,28 +111,24 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 	if _, err := fleet.ParseNodeID(string(node)); err != nil {
 		return nil, wrap(err)
 	}
+
 	parent, err := x509.ParseCertificate(byDER)
 	if err != nil {
 		return nil, wrap(err)
 	}
-	if have, err := keyOf(parent); err != nil || have != by.Public() || by.Public() == key {
+	parentKey, err := keyOf(parent)
+	certifiesOwnKey := by.Public() == key
+	if err != nil || parentKey != by.Public() || certifiesOwnKey {
 		return nil, wrap(errors.New("the signing key does not match the signing certificate"))
 	}
-	first, err := FirstRootKey(parent)
+	id, err := certifyingFleet(parent, role)
 	if err != nil {
 		return nil, wrap(err)
 	}
-	id := fleet.IDOf(first)
+
 	validity := QuorumValidity
 	if role == fleet.RoleAgent {
 		validity = AgentValidity
-		name, err := nameOf(parent)
-		if err != nil || name.role != fleet.RoleIssuer {
-			return nil, wrap(errors.New("the signing certificate does not have the issuer role"))
-		}
-		id = name.fleet
-	} else if _, err := verifyRoot(parent, id); err != nil {
-		return nil, wrap(err)
 	}
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: string(node)},
@@ -144,14 +140,41 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		BasicConstraintsValid: true,
 	}
 	if role == fleet.RoleIssuer {
-		template.KeyUsage, template.ExtKeyUsage = x509.KeyUsageCertSign, nil
-		template.IsCA, template.MaxPathLenZero = true, true
+		// An issuer is an authority that can sign only leaves.
+		template.KeyUsage = x509.KeyUsageCertSign
+		template.ExtKeyUsage = nil
+		template.IsCA = true
+		template.MaxPathLenZero = true
 	}
+
 	if !template.NotAfter.After(now) {
 		return nil, fleet.Errorf(fleet.Expired, "certify %s as %s: the signing certificate expired on %s",
 			node, role, formatTime(parent.NotAfter))
 	}
 	return sign(template, parent, key, by)
+}
+
+// certifyingFleet checks that parent may sign certificates for a role, and returns its fleet.
+// Issuers certify agents, and the root certifies all other roles.
+func certifyingFleet(parent *x509.Certificate, role fleet.Role) (fleet.ID, error) {
+	first, err := FirstRootKey(parent)
+	if err != nil {
+		return "", err
+	}
+
+	if role == fleet.RoleAgent {
+		name, err := nameOf(parent)
+		if err != nil || name.role != fleet.RoleIssuer {
+			return "", errors.New("the signing certificate does not have the issuer role")
+		}
+		return name.fleet, nil
+	}
+
+	id := fleet.IDOf(first)
+	if _, err := verifyRoot(parent, id); err != nil {
+		return "", err
+	}
+	return id, nil
 }
 
 func sign(template, parent *x509.Certificate, key fleet.PublicKey, by PrivateKey) ([]byte, error) {
@@ -177,6 +200,7 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 			return Peer{}, refuse("a certificate is missing")
 		}
 	}
+
 	root := chain[len(chain)-1]
 	rootKey, err := verifyRoot(root, fleetID)
 	if err != nil {
@@ -184,12 +208,16 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 	}
 	peer := Peer{Fleet: fleetID, Role: fleet.RoleQuorum, NotBefore: chain[0].NotBefore, NotAfter: chain[0].NotAfter}
 	if id := fleet.IDOf(rootKey); id != fleetID {
-		peer.RootPin = string(id)
+		peer.RootPin = string(id) // a successor of the first root key
 	}
+
+	// The length of the chain determines the role, and each link must then name that role. An
+	// issuing key therefore cannot create a quorum identity.
 	parent, parentKey := root, rootKey
 	if len(chain) == 3 {
 		peer.Role = fleet.RoleAgent
-		if peer.Issuer, _, err = verifyLink(chain[1], root, rootKey, fleetID, fleet.RoleIssuer); err != nil {
+		peer.Issuer, _, err = verifyLink(chain[1], root, rootKey, fleetID, fleet.RoleIssuer)
+		if err != nil {
 			return Peer{}, err
 		}
 		if peer.Issuer == rootKey {
@@ -197,7 +225,9 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 		}
 		parent, parentKey = chain[1], peer.Issuer
 	}
-	if peer.Key, peer.Node, err = verifyLink(chain[0], parent, parentKey, fleetID, peer.Role); err != nil {
+
+	peer.Key, peer.Node, err = verifyLink(chain[0], parent, parentKey, fleetID, peer.Role)
+	if err != nil {
 		return Peer{}, err
 	}
 	if peer.Key == parentKey || peer.Key == rootKey {
@@ -206,6 +236,7 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 	if peer.Role == fleet.RoleAgent && peer.Node != fleet.NodeIDOf(peer.Key) {
 		return Peer{}, refuse("%s is not the node ID of the agent's key", peer.Node)
 	}
+
 	// Check validity periods last, so that the clock hint appears only for otherwise valid chains.
 	for i, role := range chainRoles[len(chain)] {
 		if err := checkTime(chain[i], role, now); err != nil {
@@ -215,6 +246,7 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 	return peer, nil
 }
 
+// chainRoles names the certificates of a chain in messages, by the chain's length.
 var chainRoles = map[int][]string{2: {"quorum", "root"}, 3: {"agent", "issuer", "root"}}
 
 // VerifyRoot checks that der is the self-signed certificate of one of the fleet's root
@@ -244,6 +276,8 @@ func TLSCertificate(key PrivateKey, chainDER ...[]byte) tls.Certificate {
 	return c
 }
 
+// verifyRoot checks that c is the self-signed certificate of one of the fleet's root keys, and
+// returns c's own key.
 func verifyRoot(c *x509.Certificate, fleetID fleet.ID) (fleet.PublicKey, error) {
 	key, err := keyOf(c)
 	if err != nil {
@@ -257,12 +291,15 @@ func verifyRoot(c *x509.Certificate, fleetID fleet.ID) (fleet.PublicKey, error) 
 		return key, refuse("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(first), fleetID).
 			WithHint("this host or file belongs to another fleet")
 	}
+
 	if !canSignCertificates(c) || !bytes.Equal(c.RawIssuer, c.RawSubject) {
 		return key, refuse("the root certificate is not a self-signed authority")
 	}
 	if err := checkSignature(c, key); err != nil {
 		return key, err
 	}
+
+	// So far, the first root key is only a claim. The history has to prove it.
 	_, err = successionOf(c)
 	return key, err
 }
@@ -278,23 +315,31 @@ func verifyLink(c, parent *x509.Certificate, parentKey fleet.PublicKey, fleetID 
 	if err != nil {
 		return key, "", err
 	}
+
 	if name.fleet != fleetID {
 		return key, "", refuse("the certificate belongs to fleet %s, not %s", name.fleet, fleetID)
 	}
 	if name.role != role {
 		return key, "", refuse("the certificate has role %s, expected %s", name.role, role)
 	}
+
 	if role == fleet.RoleIssuer {
-		if !canSignCertificates(c) || c.MaxPathLen != 0 || !c.MaxPathLenZero {
+		signsOnlyLeaves := c.MaxPathLen == 0 && c.MaxPathLenZero
+		if !canSignCertificates(c) || !signsOnlyLeaves {
 			return key, "", refuse("the issuer certificate must be a CA with path length 0")
 		}
-	} else if !c.BasicConstraintsValid || c.IsCA || c.KeyUsage != x509.KeyUsageDigitalSignature {
+	} else if !isLeaf(c) {
 		return key, "", refuse("the %s certificate has invalid constraints or key usage for a leaf", role)
 	}
+
 	if !bytes.Equal(c.RawIssuer, parent.RawSubject) {
 		return key, "", refuse("the issuer of the %s certificate does not match the next certificate in the chain", role)
 	}
 	return key, name.node, checkSignature(c, parentKey)
+}
+
+func isLeaf(c *x509.Certificate) bool {
+	return c.BasicConstraintsValid && !c.IsCA && c.KeyUsage == x509.KeyUsageDigitalSignature
 }
 
 func canSignCertificates(c *x509.Certificate) bool {
@@ -331,6 +376,7 @@ func checkTime(c *x509.Certificate, role string, now time.Time) error {
 	if role == "quorum" {
 		hint += ": stop fleet on the voter, then run there: fleet quorum renew --here --root-key FILE"
 	}
+
 	if now.Before(c.NotBefore) {
 		return fleet.Errorf(fleet.Expired, "the %s certificate is not valid until %s; the current time is %s",
 			role, formatTime(c.NotBefore), formatTime(now)).WithHint("%s", hint)
@@ -359,16 +405,38 @@ func nameOf(c *x509.Certificate) (name, error) {
 	found := 0
 	for _, e := range c.Extensions {
 		if e.Id.Equal(subjectAltName) {
-			ext, found = e.Value, found+1
+			ext = e.Value
+			found++
 		}
 	}
-	// SEQUENCE { [6] IA5String }, both lengths in one byte.
-	const sequence, uriTag = 0x30, 0x86
-	if found != 1 || len(ext) < 4 || len(ext) > 127 ||
-		ext[0] != sequence || int(ext[1]) != len(ext)-2 || ext[2] != uriTag || int(ext[3]) != len(ext)-4 {
+
+	uri, ok := singleURI(ext)
+	if found != 1 || !ok {
 		return name{}, refuse("a certificate must have exactly one subject alternative name, of type URI")
 	}
-	return parseName(string(ext[4:]))
+	return parseName(uri)
+}
+
+// singleURI decodes the DER value SEQUENCE { [6] IA5String }, with both lengths in one byte.
+func singleURI(der []byte) (uri string, ok bool) {
+	const (
+		sequenceTag = 0x30
+		uriTag      = 0x86
+		maxShort    = 127 // the largest length that DER writes in one byte
+	)
+	if len(der) < 4 || len(der) > maxShort {
+		return "", false
+	}
+
+	sequence := der[2:]
+	if der[0] != sequenceTag || int(der[1]) != len(sequence) {
+		return "", false
+	}
+	text := sequence[2:]
+	if sequence[0] != uriTag || int(sequence[1]) != len(text) {
+		return "", false
+	}
+	return string(text), true
 }
 
 func parseName(uri string) (name, error) {
@@ -377,6 +445,7 @@ func parseName(uri string) (name, error) {
 	if !ok || len(parts) != 3 {
 		return name{}, refuse("the name %.100q is not fleet://FLEET/ROLE/NODE", uri)
 	}
+
 	var n name
 	var err error
 	if n.fleet, err = fleet.ParseID(parts[0]); err != nil {
@@ -385,6 +454,7 @@ func parseName(uri string) (name, error) {
 	if n.node, err = fleet.ParseNodeID(parts[2]); err != nil {
 		return name{}, refuse("the name %.100q: %w", uri, err)
 	}
+
 	for _, role := range []fleet.Role{fleet.RoleAgent, fleet.RoleQuorum, fleet.RoleIssuer} {
 		if parts[1] == role.String() {
 			n.role = role

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -48,31 +49,38 @@ type credentialFile struct {
 // addresses can be brought up to date); else the error is of kind Conflict.
 // A protected key in that file stays as it is, as does a higher trust floor: see ReplaceCredential.
 func SaveCredential(path string, c Credential) error {
-	file, err := c.file()
+	b, err := c.fileContent()
 	if err != nil {
 		return fmt.Errorf("save credential %s: %w", path, err)
 	}
-	b, err := encodeFile(file)
-	if err != nil {
-		return fmt.Errorf("save credential %s: %w", path, err)
-	}
+
 	err = writeNew(path, b)
 	if errors.Is(err, fs.ErrExist) {
 		old, loadErr := LoadCredential(path)
-		if loadErr == nil && old.Fleet == c.Fleet && old.Operator == c.Operator && old.Key.Public() == c.Key.Public() {
-			if old.Key.Protection() != Unprotected { // c may have been loaded before the passphrase was set
-				c.Key = old.Key
-			}
-			if old.TrustFloor.Above(c.TrustFloor) {
-				c.TrustFloor = old.TrustFloor
-			}
-			err = replaceCredential(path, c)
+		if loadErr == nil && old.sameIdentity(c) {
+			err = updateCredential(path, old, c)
 		}
 	}
 	if err != nil {
 		return saveError("credential", path, err)
 	}
 	return nil
+}
+
+func (c Credential) sameIdentity(other Credential) bool {
+	return c.Fleet == other.Fleet && c.Operator == other.Operator && c.Key.Public() == other.Key.Public()
+}
+
+// updateCredential replaces old with c, without weakening its protection or its trust floor.
+func updateCredential(path string, old, c Credential) error {
+	// c may have been loaded before the passphrase was set.
+	if old.Key.Protection() != Unprotected {
+		c.Key = old.Key
+	}
+	if old.TrustFloor.Above(c.TrustFloor) {
+		c.TrustFloor = old.TrustFloor
+	}
+	return replaceCredential(path, c)
 }
 
 // ReplaceCredential atomically replaces an existing file with c. It follows symbolic links, so
@@ -89,11 +97,7 @@ func ReplaceCredential(path string, c Credential) error {
 }
 
 func replaceCredential(path string, c Credential) error {
-	file, err := c.file()
-	if err != nil {
-		return err
-	}
-	b, err := encodeFile(file)
+	b, err := c.fileContent()
 	if err != nil {
 		return err
 	}
@@ -109,19 +113,34 @@ func EncodeCredential(c Credential) ([]byte, error) {
 	return json.Marshal(file)
 }
 
+func (c Credential) fileContent() ([]byte, error) {
+	file, err := c.file()
+	if err != nil {
+		return nil, err
+	}
+	return encodeFile(file)
+}
+
 func (c Credential) file() (*credentialFile, error) {
 	if c.Key.IsZero() {
 		return nil, errors.New("missing key")
 	}
+
 	file := &credentialFile{
-		Version: 1, Fleet: string(c.Fleet), Name: c.Name, Operator: string(c.Operator),
+		Version:   1,
+		Fleet:     string(c.Fleet),
+		Name:      c.Name,
+		Operator:  string(c.Operator),
 		Addresses: withFloorAddress(c.Addresses, c.TrustFloor),
 	}
 	if c.Key.protected == nil {
 		file.Key = c.Key.seed()
 	} else {
-		file.Version, file.Key = protectedVersion, wire.MustMarshal(c.Key.protected)
+		file.Version = protectedVersion
+		file.Key = wire.MustMarshal(c.Key.protected)
 	}
+
+	// Never write a file that could not be read back.
 	_, err := file.credential()
 	return file, err
 }
@@ -147,6 +166,7 @@ func ParseCredential(b []byte, from string) (Credential, error) {
 		return Credential{}, fleet.Errorf(fleet.Invalid, "credential %s has version %d; this release supports versions 1 and 2",
 			from, file.Version)
 	}
+
 	c, err := file.credential()
 	if err != nil {
 		return Credential{}, fleet.Errorf(fleet.Corrupt, "credential %s: %w", from, err)
@@ -182,6 +202,7 @@ func (f *credentialFile) credential() (Credential, error) {
 	if c.Key, err = f.key(); err != nil {
 		return Credential{}, err
 	}
+
 	if c.Addresses, c.TrustFloor, err = splitFloorAddress(f.Addresses); err != nil {
 		return Credential{}, err
 	}
@@ -198,15 +219,16 @@ func (f *credentialFile) credential() (Credential, error) {
 
 func (f *credentialFile) key() (PrivateKey, error) {
 	if f.Version != protectedVersion {
-		if len(f.Key) != 32 {
-			return PrivateKey{}, fmt.Errorf("the key has %d bytes instead of 32", len(f.Key))
+		if len(f.Key) != ed25519.SeedSize {
+			return PrivateKey{}, fmt.Errorf("the key has %d bytes instead of %d", len(f.Key), ed25519.SeedSize)
 		}
 		return KeyFromSeed([32]byte(f.Key)), nil
 	}
+
 	p := new(protectedKey)
 	err := decodeExact(f.Key, maxProtectedKey, "key", p)
-	known := p.By == ByPassphrase && p.Sealed != "" || p.By == BySSHAgent && p.Sealed == ""
-	if err != nil || !known || p.Public.IsZero() { // omit err, which could quote a seed
+	if err != nil || !p.valid() {
+		// Omit err, which could quote a seed.
 		return PrivateKey{}, errors.New("the protected key is corrupt")
 	}
 	return PrivateKey{protected: p}, nil

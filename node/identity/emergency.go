@@ -35,6 +35,7 @@ func (e Emergency) Verify(root fleet.PublicKey, signature []byte) bool {
 // report under the ID of another session.
 func (e Emergency) ID() fleet.CommandID {
 	b := fleet.Sum(e.message())
-	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80 // UUID version 8
+	b[6] = b[6]&0x0f | 0x80 // UUID version 8
+	b[8] = b[8]&0x3f | 0x80 // UUID variant
 	return fleet.CommandID(fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16]))
 }

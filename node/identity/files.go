@@ -32,7 +32,9 @@ func SaveKey(path string, k PrivateKey) error {
 	if err != nil {
 		return fmt.Errorf("save key %s: %w", path, err)
 	}
-	if err := writeNew(path, pem.EncodeToMemory(&pem.Block{Type: pemType, Bytes: der})); err != nil {
+
+	content := pem.EncodeToMemory(&pem.Block{Type: pemType, Bytes: der})
+	if err := writeNew(path, content); err != nil {
 		return saveError("key", path, err)
 	}
 	return nil
@@ -45,6 +47,7 @@ func LoadKey(path string) (PrivateKey, error) {
 	if err != nil {
 		return PrivateKey{}, err
 	}
+
 	block, rest := pem.Decode(b)
 	if block == nil || block.Type != pemType || len(rest) != 0 {
 		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "key file %s is not one PKCS#8 PEM block", path)
@@ -69,6 +72,8 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 		return nil, fmt.Errorf("read private file: %w", err)
 	}
 	defer f.Close()
+
+	// Check the open file instead of the path, so that the checks apply to what is read.
 	info, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("read private file: %w", err)
@@ -86,6 +91,7 @@ func readPrivate(path string, loose bool) ([]byte, error) {
 				WithHint("if nobody else has read it, run: %s", private.RepairCommand(path))
 		}
 	}
+
 	b, err := bounded.ReadInput(path, f, maxPrivateFile)
 	if err != nil {
 		return nil, fmt.Errorf("read private file: %w", err)
@@ -100,6 +106,7 @@ func writeNew(path string, data []byte) error {
 		return err
 	}
 	defer os.Remove(tmp)
+
 	// A hard link, unlike a rename, fails when the name is taken.
 	err = os.Link(tmp, path)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
@@ -119,7 +126,8 @@ func writeInPlace(path string, data []byte) error {
 		return err
 	}
 	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
 	return nil
@@ -135,9 +143,10 @@ func saveError(what, path string, err error) error {
 		return fleet.Errorf(fleet.Conflict, "cannot write %s file %s: the disk is full", what, path).
 			WithHint("free some space and run the command again")
 	}
+
 	// Replace the error, which names a temporary file that the user would not recognize.
-	if dir := filepath.Dir(path); errors.Is(err, fs.ErrNotExist) {
-		return fleet.Errorf(fleet.NotFound, "cannot write %s file %s: directory %s does not exist", what, path, dir).
+	if errors.Is(err, fs.ErrNotExist) {
+		return fleet.Errorf(fleet.NotFound, "cannot write %s file %s: directory %s does not exist", what, path, filepath.Dir(path)).
 			WithHint("create the directory, or mount its file system")
 	}
 	return fmt.Errorf("save %s %s: %w", what, path, err)

@@ -45,8 +45,15 @@ func signFile(key PrivateKey, use Use, s FileSignature) ([]byte, error) {
 	if err := s.check(); err != nil {
 		return nil, err
 	}
+
 	payload, err := json.Marshal(&fileSignaturePayload{
-		Format: 1, Fleet: string(s.Fleet), Operator: string(s.Operator), Key: s.Key[:], Digest: s.Digest.String(), Size: s.Size, Made: s.Made,
+		Format:   1,
+		Fleet:    string(s.Fleet),
+		Operator: string(s.Operator),
+		Key:      s.Key[:],
+		Digest:   s.Digest.String(),
+		Size:     s.Size,
+		Made:     s.Made,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode file signature: %w", err)
@@ -55,6 +62,8 @@ func signFile(key PrivateKey, use Use, s FileSignature) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// The envelope has the same form as that of trust.json.
 	b, err := json.Marshal(&trustFile{Payload: payload, Signature: signature})
 	if err != nil {
 		return nil, fmt.Errorf("encode file signature: %w", err)
@@ -73,6 +82,7 @@ func parseFileSignature(b []byte, use Use) (FileSignature, error) {
 	if len(b) > MaxFileSignature {
 		return FileSignature{}, fleet.Errorf(fleet.TooLarge, "the file signature exceeds %d bytes", MaxFileSignature)
 	}
+
 	var file trustFile
 	if err := wire.StrictJSON(b, &file); err != nil {
 		return FileSignature{}, fleet.Errorf(fleet.Invalid, "not a file signature: %w", err)
@@ -81,28 +91,42 @@ func parseFileSignature(b []byte, use Use) (FileSignature, error) {
 	if err := wire.StrictJSON(file.Payload, &p); err != nil {
 		return FileSignature{}, fleet.Errorf(fleet.Invalid, "not a file signature: %w", err)
 	}
+
+	s, err := p.fileSignature()
+	if err != nil {
+		return FileSignature{}, err
+	}
+	if !Verify(s.Key, use, file.Payload, file.Signature) {
+		return FileSignature{}, fleet.Errorf(fleet.Unauthenticated, "the signature does not match its public key")
+	}
+	return s, nil
+}
+
+// fileSignature validates and converts the fields of a payload.
+func (p *fileSignaturePayload) fileSignature() (FileSignature, error) {
 	if p.Format != 1 {
 		return FileSignature{}, fleet.Errorf(fleet.Invalid, "the file signature has format %d; this release supports format 1", p.Format)
 	}
+
 	s := FileSignature{Operator: fleet.OperatorName(p.Operator), Size: p.Size, Made: p.Made}
 	if len(p.Key) != len(s.Key) {
 		return FileSignature{}, fleet.Errorf(fleet.Invalid, "the key of the file signature has %d bytes", len(p.Key))
 	}
 	s.Key = fleet.PublicKey(p.Key)
+
 	var err error
 	if s.Fleet, err = fleet.ParseID(p.Fleet); err != nil {
 		return FileSignature{}, err
 	}
+
 	digest, err := hex.DecodeString(p.Digest)
 	if err != nil || len(digest) != len(s.Digest) || hex.EncodeToString(digest) != p.Digest {
 		return FileSignature{}, fleet.Errorf(fleet.Invalid, "the digest of the file signature is not a SHA-256 in lower-case hex")
 	}
 	s.Digest = fleet.Digest(digest)
+
 	if err := s.check(); err != nil {
 		return FileSignature{}, err
-	}
-	if !Verify(s.Key, use, file.Payload, file.Signature) {
-		return FileSignature{}, fleet.Errorf(fleet.Unauthenticated, "the signature does not match its public key")
 	}
 	return s, nil
 }

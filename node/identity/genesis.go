@@ -10,6 +10,8 @@ import (
 // MaxGenesis is the size of the largest genesis, in bytes.
 const MaxGenesis = 128 << 10
 
+const gossipKeySize = 32 // bytes
+
 // GenesisPayload is a fleet's initial state, stored as its first log entry.
 type GenesisPayload struct {
 	Trust           []byte         `msgpack:"t"` // trust.json, version 1
@@ -44,6 +46,7 @@ func ParseGenesis(b []byte, fleetID fleet.ID) (*GenesisPayload, *Trust, error) {
 	if err := checkVersion(what, g.Version); err != nil {
 		return nil, nil, err
 	}
+
 	root, err := VerifyRoot(g.RootCertificate, fleetID)
 	if err != nil {
 		return nil, nil, err
@@ -51,6 +54,7 @@ func ParseGenesis(b []byte, fleetID fleet.ID) (*GenesisPayload, *Trust, error) {
 	if !Verify(root, UseGenesis, payload, signature) {
 		return nil, nil, fleet.Errorf(fleet.Unauthenticated, "genesis is not signed by the root key %s", root.Fingerprint())
 	}
+
 	t, err := ParseTrust(g.Trust, root)
 	if err != nil {
 		return nil, nil, err
@@ -65,20 +69,24 @@ func (p *GenesisPayload) check(t *Trust) error {
 	bad := func(format string, args ...any) error {
 		return fleet.Errorf(fleet.Invalid, "genesis: "+format, args...)
 	}
+
 	if err := fleet.CheckName(p.FleetName); err != nil {
 		return bad("%w", err)
 	}
-	if len(p.GossipKey) != 32 || bytes.Equal(p.GossipKey, make([]byte, 32)) {
-		return bad("the gossip key is not 32 random bytes")
+	if len(p.GossipKey) != gossipKeySize || bytes.Equal(p.GossipKey, make([]byte, gossipKeySize)) {
+		return bad("the gossip key is not %d random bytes", gossipKeySize)
 	}
+
 	first := t.FirstOperator
 	if t.Version != 1 || first == nil {
 		return bad("trust.json must be version 1 and name the first operator")
 	}
 	o := &p.Operator
-	if o.Name != first.Name || len(o.Keys) != 1 || o.Keys[0] != first.Key || len(o.May) == 0 {
+	matchesTrust := o.Name == first.Name && len(o.Keys) == 1 && o.Keys[0] == first.Key
+	if !matchesTrust || len(o.May) == 0 {
 		return bad("operator %q does not match trust.json or has no permissions", o.Name)
 	}
+
 	n := &p.Node
 	if n.ID != fleet.NodeIDOf(n.Key) || n.Activation != "" || n.Index != 0 {
 		return bad("the first host %s does not match its key or has invalid initial fields", n.ID)

@@ -24,6 +24,7 @@ func CheckIssued(der, rootDER []byte, role fleet.Role, node fleet.NodeID, key fl
 	if err != nil {
 		return err
 	}
+
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
 		return refuse("the %s certificate: %w", role, err)

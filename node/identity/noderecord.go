@@ -2,6 +2,7 @@ package identity
 
 import (
 	"bytes"
+	"crypto/ed25519"
 	"encoding/binary"
 	"encoding/hex"
 	"net/netip"
@@ -14,7 +15,7 @@ import (
 
 // MaxNodeRecord is the size of the largest node record, in bytes: it must fit
 // into memberlist's metadata with room to spare.
-const MaxNodeRecord = recordHead + maxCell + 64
+const MaxNodeRecord = recordHead + maxCell + ed25519.SignatureSize
 
 // recordAhead is the maximum clock skew of a record. Without it, a record dated far in the
 // future would supersede all later ones.
@@ -24,8 +25,21 @@ const recordAhead = 10 * time.Minute
 // a zero digit), IPv6 or IPv6-mapped address 16, port 2, epoch 4, expiry 4,
 // cell length 1, cell, signature 64 over all before it.
 const (
-	recordHead = 42
-	maxCell    = 16
+	recordIssuerAt   = 1
+	recordRoleAt     = 5
+	recordNodeAt     = 6
+	recordAddrAt     = 15
+	recordPortAt     = 31
+	recordEpochAt    = 33
+	recordExpiryAt   = 37
+	recordCellSizeAt = 41
+	recordHead       = 42 // the cell starts here
+
+	recordVersion = 1
+	maxCell       = 16
+
+	nodeIDPrefix = "mi-"
+	nodeIDDigits = 17
 )
 
 // NodeRecord is a host's identity and address as carried by gossip. An issuing key signs it,
@@ -52,16 +66,19 @@ func SignNodeRecord(issuer PrivateKey, r NodeRecord) ([]byte, error) {
 	if err := r.check(); err != nil {
 		return nil, err
 	}
-	b := make([]byte, 0, MaxNodeRecord)
-	b = append(b, 1)
-	b = append(b, r.Issuer[:]...)
-	b = append(b, byte(r.Role))
-	node, err := hex.DecodeString(string(r.Node[3:]) + "0")
+
+	// The ID has an odd number of digits, so pad it to whole bytes.
+	node, err := hex.DecodeString(string(r.Node[len(nodeIDPrefix):]) + "0")
 	if err != nil {
 		return nil, badRecord("node ID %q", r.Node)
 	}
-	b = append(b, node...)
 	addr := r.Addr.Addr().As16()
+
+	b := make([]byte, 0, MaxNodeRecord)
+	b = append(b, recordVersion)
+	b = append(b, r.Issuer[:]...)
+	b = append(b, byte(r.Role))
+	b = append(b, node...)
 	b = append(b, addr[:]...)
 	b = binary.BigEndian.AppendUint16(b, r.Addr.Port())
 	b = binary.BigEndian.AppendUint32(b, r.Epoch)
@@ -74,27 +91,31 @@ func SignNodeRecord(issuer PrivateKey, r NodeRecord) ([]byte, error) {
 // ParseNodeRecord reads a node record and checks its form; it verifies neither
 // signature nor time.
 func ParseNodeRecord(b []byte) (NodeRecord, error) {
-	if len(b) < recordHead+64 || len(b) > MaxNodeRecord {
+	if len(b) < recordHead+ed25519.SignatureSize || len(b) > MaxNodeRecord {
 		return NodeRecord{}, badRecord("invalid length of %d bytes", len(b))
 	}
-	if b[0] != 1 {
+	if b[0] != recordVersion {
 		return NodeRecord{}, badRecord("unsupported version %d", b[0])
 	}
-	cell := int(b[recordHead-1])
-	if len(b) != recordHead+cell+64 {
+	cell := int(b[recordCellSizeAt])
+	if len(b) != recordHead+cell+ed25519.SignatureSize {
 		return NodeRecord{}, badRecord("length of %d bytes does not match cell name length %d", len(b), cell)
 	}
-	node := hex.EncodeToString(b[6:15])
-	if node[17] != '0' {
+
+	node := hex.EncodeToString(b[recordNodeAt:recordAddrAt])
+	if node[nodeIDDigits] != '0' {
 		return NodeRecord{}, badRecord("nonzero padding after the node ID")
 	}
+	ip := netip.AddrFrom16([16]byte(b[recordAddrAt:recordPortAt])).Unmap()
+	port := binary.BigEndian.Uint16(b[recordPortAt:])
+
 	r := NodeRecord{
-		Issuer: [4]byte(b[1:5]),
-		Role:   fleet.Role(b[5]),
-		Node:   fleet.NodeID("mi-" + node[:17]),
-		Addr:   netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[15:31])).Unmap(), binary.BigEndian.Uint16(b[31:])),
-		Epoch:  binary.BigEndian.Uint32(b[33:]),
-		Expiry: binary.BigEndian.Uint32(b[37:]),
+		Issuer: [4]byte(b[recordIssuerAt:recordRoleAt]),
+		Role:   fleet.Role(b[recordRoleAt]),
+		Node:   fleet.NodeID(nodeIDPrefix + node[:nodeIDDigits]),
+		Addr:   netip.AddrPortFrom(ip, port),
+		Epoch:  binary.BigEndian.Uint32(b[recordEpochAt:]),
+		Expiry: binary.BigEndian.Uint32(b[recordExpiryAt:]),
 		Cell:   string(b[recordHead : recordHead+cell]),
 	}
 	return r, r.check()
@@ -124,6 +145,7 @@ func (s *SignedRecords) Verify(b []byte, t *Trust, now time.Time) (NodeRecord, e
 	if !s.signedUnder(&r, b, t, now) {
 		return NodeRecord{}, fleet.Errorf(fleet.Unauthenticated, "node record of %s: not signed by an issuing key of the fleet", r.Node)
 	}
+
 	if issued := time.Unix(int64(r.Epoch), 0); issued.After(now.Add(recordAhead)) {
 		return NodeRecord{}, fleet.Errorf(fleet.Expired, "node record of %s: issued at %s, but the local time is %s",
 			r.Node, formatTime(issued), formatTime(now)).WithHint("compare the clocks of this host and of the quorum")
@@ -141,32 +163,48 @@ func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.
 	if t == nil {
 		return false
 	}
-	node := [9]byte(b[6:15])
+
+	node := [9]byte(b[recordNodeAt:recordAddrAt])
 	s.mu.Lock()
 	known := s.signed[node]
 	s.mu.Unlock()
-	body, signature := b[:len(b)-64], b[len(b)-64:]
-	for _, i := range t.Issuers {
-		id := i.Key.ID()
-		if !bytes.Equal(id[:4], r.Issuer[:]) || !i.counts(now) {
+
+	signatureAt := len(b) - ed25519.SignatureSize
+	body, signature := b[:signatureAt], b[signatureAt:]
+	for _, issuer := range t.Issuers {
+		id := issuer.Key.ID()
+		if !bytes.Equal(id[:4], r.Issuer[:]) || !issuer.counts(now) {
 			continue
 		}
-		var both [len(i.Key) + MaxNodeRecord]byte
-		digest := fleet.Sum(append(append(both[:0], i.Key[:]...), b...))
+
+		digest := recordDigest(issuer.Key, b)
 		if digest == known {
 			return true
 		}
-		if Verify(i.Key, UseNodeRecord, body, signature) {
-			s.mu.Lock()
-			if s.signed == nil {
-				s.signed = make(map[[9]byte]fleet.Digest)
-			}
-			s.signed[node] = digest
-			s.mu.Unlock()
+		if Verify(issuer.Key, UseNodeRecord, body, signature) {
+			s.remember(node, digest)
 			return true
 		}
 	}
 	return false
+}
+
+// recordDigest identifies a signature check. It covers the issuing key, so that a cached result
+// no longer applies once that key is not trusted.
+func recordDigest(issuer fleet.PublicKey, record []byte) fleet.Digest {
+	b := make([]byte, 0, len(issuer)+MaxNodeRecord)
+	b = append(b, issuer[:]...)
+	b = append(b, record...)
+	return fleet.Sum(b)
+}
+
+func (s *SignedRecords) remember(node [9]byte, digest fleet.Digest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.signed == nil {
+		s.signed = make(map[[9]byte]fleet.Digest)
+	}
+	s.signed[node] = digest
 }
 
 func (r *NodeRecord) check() error {
@@ -174,7 +212,8 @@ func (r *NodeRecord) check() error {
 		return badRecord("invalid role %s", r.Role)
 	}
 	ip := r.Addr.Addr()
-	if !ip.IsValid() || ip.Zone() != "" || ip.IsUnspecified() || ip.IsMulticast() || r.Addr.Port() == 0 {
+	dialable := ip.IsValid() && ip.Zone() == "" && !ip.IsUnspecified() && !ip.IsMulticast()
+	if !dialable || r.Addr.Port() == 0 {
 		return badRecord("address %s cannot be dialled", r.Addr)
 	}
 	if r.Expiry <= r.Epoch {

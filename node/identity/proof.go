@@ -76,6 +76,7 @@ func ParseProof(b []byte) (*SignedProof, error) {
 	if err := checkVersion(what, p.Version); err != nil {
 		return nil, err
 	}
+
 	if _, err := fleet.ParseID(string(p.Fleet)); err != nil {
 		return nil, err
 	}

@@ -36,6 +36,21 @@ type protectedKey struct {
 	Sealed string          `msgpack:"s,omitempty"` // ByPassphrase: the seed, as in a root key file
 }
 
+// valid reports whether the protection is known, and has exactly the fields that it needs.
+func (p *protectedKey) valid() bool {
+	if p.Public.IsZero() {
+		return false
+	}
+	switch p.By {
+	case ByPassphrase:
+		return p.Sealed != ""
+	case BySSHAgent:
+		return p.Sealed == ""
+	default:
+		return false
+	}
+}
+
 // AgentKey returns a key that agent holds. With a nil agent, the key is locked.
 func AgentKey(public fleet.PublicKey, agent Agent) PrivateKey {
 	return PrivateKey{protected: &protectedKey{By: BySSHAgent, Public: public}, agent: agent}
@@ -61,11 +76,13 @@ func (k PrivateKey) WithPassphrase(passphrase []byte) (PrivateKey, error) {
 	if len(passphrase) == 0 {
 		return PrivateKey{key: k.key}, nil
 	}
+
 	sealed, err := encryptSeed(k.seed(), passphrase)
 	if err != nil {
 		return PrivateKey{}, err
 	}
-	return PrivateKey{key: k.key, protected: &protectedKey{ByPassphrase, k.Public(), sealed}}, nil
+	protected := &protectedKey{By: ByPassphrase, Public: k.Public(), Sealed: sealed}
+	return PrivateKey{key: k.key, protected: protected}, nil
 }
 
 // Unlock decrypts a key that has a passphrase. The error is of kind Denied for a wrong one.
@@ -73,14 +90,21 @@ func (k PrivateKey) Unlock(passphrase []byte) (PrivateKey, error) {
 	if k.Protection() != ByPassphrase {
 		return PrivateKey{}, fleet.Errorf(fleet.Invalid, "the key has no passphrase")
 	}
+
 	seed, err := decryptSeed(k.protected.Sealed, passphrase)
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong || len(passphrase) == 0 {
 		return PrivateKey{}, fleet.Errorf(fleet.Denied, "wrong passphrase")
 	}
-	if err != nil || len(seed) != ed25519.SeedSize || KeyFromSeed([32]byte(seed)).Public() != k.Public() {
-		return PrivateKey{}, fleet.Errorf(fleet.Corrupt, "the encrypted key is corrupt")
+	corrupt := fleet.Errorf(fleet.Corrupt, "the encrypted key is corrupt")
+	if err != nil || len(seed) != ed25519.SeedSize {
+		return PrivateKey{}, corrupt
 	}
-	k.key = KeyFromSeed([32]byte(seed)).key
+
+	unlocked := KeyFromSeed([32]byte(seed))
+	if unlocked.Public() != k.Public() {
+		return PrivateKey{}, corrupt
+	}
+	k.key = unlocked.key // k.protected stays, so that saving k keeps the passphrase
 	return k, nil
 }
 
@@ -98,6 +122,7 @@ func (k PrivateKey) signBytes(ctx context.Context, b []byte) ([]byte, error) {
 	case k.agent == nil:
 		return nil, fleet.Errorf(fleet.Denied, "key %s is locked (protection: %s)", k.Public().ID(), k.Protection())
 	}
+
 	public := k.Public()
 	signature, err := k.agent.Sign(ctx, public, b)
 	if err == nil && !ed25519.Verify(public[:], b, signature) {

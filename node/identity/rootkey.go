@@ -2,6 +2,7 @@ package identity
 
 import (
 	"bytes"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -73,7 +74,15 @@ func CreateRootKeyFile(path, name string, root PrivateKey, certDER, passphrase [
 	if err := fleet.CheckName(name); err != nil {
 		return err
 	}
-	return createRootKeyFile(path, &rootKeyFile{Version: 1, Fleet: string(id), Name: name, Certificate: certDER, Created: formatTime(now)}, root, passphrase)
+
+	file := &rootKeyFile{
+		Version:     1,
+		Fleet:       string(id),
+		Name:        name,
+		Certificate: certDER,
+		Created:     formatTime(now),
+	}
+	return createRootKeyFile(path, file, root, passphrase)
 }
 
 func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphrase []byte) error {
@@ -86,6 +95,7 @@ func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphra
 		}
 		file.Sealed = sealed
 	}
+
 	b, err := encodeFile(file)
 	if err != nil {
 		return fmt.Errorf("save root key %s: %w", path, err)
@@ -93,6 +103,8 @@ func createRootKeyFile(path string, file *rootKeyFile, root PrivateKey, passphra
 	if err := writeNew(path, b); err != nil {
 		return saveError("root-key", path, err)
 	}
+
+	// Some file systems ignore the mode, which shows only once the file exists.
 	f, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("save root key %s: %w", path, err)
@@ -128,9 +140,11 @@ func OpenSuccessorFile(path string, passphrase func() ([]byte, error)) (*RootKey
 		return nil, PrivateKey{}, err
 	}
 	if f.InAgent {
-		return nil, PrivateKey{}, fleet.Errorf(fleet.Denied, "%s is an agent file, but this command needs the root key itself, which ssh-agent does not reveal", path).
+		return nil, PrivateKey{}, fleet.Errorf(fleet.Denied,
+			"%s is an agent file, but this command needs the root key itself, which ssh-agent does not reveal", path).
 			WithHint("use the root key file that you exported it from")
 	}
+
 	seed := raw.Key
 	if f.Sealed {
 		if passphrase == nil {
@@ -144,7 +158,8 @@ func OpenSuccessorFile(path string, passphrase func() ([]byte, error)) (*RootKey
 			return nil, PrivateKey{}, rootKeyError(path, err)
 		}
 	}
-	if len(seed) != 32 {
+
+	if len(seed) != ed25519.SeedSize {
 		return nil, PrivateKey{}, fleet.Errorf(fleet.Corrupt, "root key file %s: the key is corrupt", path)
 	}
 	root := KeyFromSeed([32]byte(seed))
@@ -169,23 +184,20 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	}
 	var raw rootKeyFile
 	if err := wire.StrictJSON(b, &raw); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, wrongKind(b, err)).WithHint("specify the file that \"fleet init --root-key\" created")
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, wrongKind(b, err)).
+			WithHint("specify the file that \"fleet init --root-key\" created")
 	}
-	if raw.Version < 1 || raw.Version > agentFileVersion {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports versions 1 to 3", path, raw.Version)
-	}
-	inAgent := raw.Version == agentFileVersion
-	if inAgent && len(raw.Key)+len(raw.Sealed)+len(raw.Inherited) > 0 {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s has version %d, which must not contain a key", path, raw.Version)
-	}
-	if !inAgent && (len(raw.Key) == 0) == (raw.Sealed == "") {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "root key file %s must contain exactly one key", path)
+
+	if err := raw.checkForm(path); err != nil {
+		return nil, nil, err
 	}
 	if len(raw.Key) > 0 {
+		// The key is not encrypted, so the mode matters after all.
 		if _, err := readPrivate(path, false); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	created, err := time.Parse(time.RFC3339, raw.Created)
 	if err != nil {
 		return nil, nil, rootKeyError(path, err)
@@ -194,19 +206,51 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 		return nil, nil, rootKeyError(path, err)
 	}
 	f := &RootKeyFile{
-		Path: path, Fleet: fleet.ID(raw.Fleet), Name: raw.Name, Certificate: raw.Certificate,
-		Created: created, LastTrust: raw.Trust, TrustShown: raw.TrustShown, Epoch: raw.Epoch, Sealed: raw.Sealed != "", InAgent: inAgent, Inherited: raw.Inherited,
+		Path:        path,
+		Fleet:       fleet.ID(raw.Fleet),
+		Name:        raw.Name,
+		Certificate: raw.Certificate,
+		Created:     created,
+		LastTrust:   raw.Trust,
+		TrustShown:  raw.TrustShown,
+		Epoch:       raw.Epoch,
+		Sealed:      raw.Sealed != "",
+		InAgent:     raw.Version == agentFileVersion,
+		Inherited:   raw.Inherited,
 	}
 	if raw.Version == successorVersion && raw.Certificate == nil {
-		return f, &raw, nil
+		return f, &raw, nil // it gets its certificate from Activate
 	}
-	if f.First, err = VerifyRoot(raw.Certificate, f.Fleet); err == nil {
-		f.Succession, err = ParseSuccession(raw.Certificate, f.Fleet)
+
+	f.First, err = VerifyRoot(raw.Certificate, f.Fleet)
+	if err != nil {
+		return nil, nil, rootKeyError(path, err)
 	}
+	f.Succession, err = ParseSuccession(raw.Certificate, f.Fleet)
 	if err != nil {
 		return nil, nil, rootKeyError(path, err)
 	}
 	return f, &raw, nil
+}
+
+// checkForm checks that the version is known, and that the file has the keys that it calls for.
+func (raw *rootKeyFile) checkForm(path string) error {
+	if raw.Version < 1 || raw.Version > agentFileVersion {
+		return fleet.Errorf(fleet.Invalid, "root key file %s has version %d; this release supports versions 1 to 3", path, raw.Version)
+	}
+
+	hasPlain := len(raw.Key) > 0
+	hasSealed := raw.Sealed != ""
+	if raw.Version == agentFileVersion {
+		if hasPlain || hasSealed || len(raw.Inherited) > 0 {
+			return fleet.Errorf(fleet.Corrupt, "root key file %s has version %d, which must not contain a key", path, raw.Version)
+		}
+		return nil
+	}
+	if hasPlain == hasSealed {
+		return fleet.Errorf(fleet.Corrupt, "root key file %s must contain exactly one key", path)
+	}
+	return nil
 }
 
 func rootKeyError(path string, err error) error {
@@ -221,6 +265,7 @@ func encryptSeed(secret, phrase []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var out strings.Builder
 	armored := armor.NewWriter(&out)
 	w, err := age.Encrypt(armored, to)
@@ -243,6 +288,7 @@ func decryptSeed(sealed string, passphrase []byte) ([]byte, error) {
 		return nil, err
 	}
 	from.SetMaxWorkFactor(scryptMaxWork)
+
 	r, err := age.Decrypt(armor.NewReader(strings.NewReader(sealed)), from)
 	if err != nil {
 		return nil, err

@@ -26,13 +26,20 @@ func (f *RootKeyFile) CreateAgentFile(path string) error {
 	if err != nil {
 		return err
 	}
-	raw.Version, raw.Key, raw.Sealed, raw.Inherited = agentFileVersion, nil, "", nil
+	raw.Version = agentFileVersion
+	raw.Key = nil
+	raw.Sealed = ""
+	raw.Inherited = nil
+
 	b, err := encodeFile(raw)
-	if err == nil {
-		err = writeNew(path, b)
+	if err != nil {
+		return saveError("agent", path, err)
 	}
+
+	err = writeNew(path, b)
 	if errors.Is(err, fs.ErrExist) {
-		if old, err := ReadRootKeyFile(path); err == nil && old.InAgent && old.Public() == f.Public() {
+		old, readErr := ReadRootKeyFile(path)
+		if readErr == nil && old.InAgent && old.Public() == f.Public() {
 			return nil
 		}
 	}
@@ -47,9 +54,13 @@ func EncodeOpenSSH(k PrivateKey, comment string, passphrase []byte) ([]byte, err
 	if k.key == nil {
 		return nil, errors.New("export key: missing key")
 	}
-	block, err := ssh.MarshalPrivateKey(k.key(), comment)
+
+	var block *pem.Block
+	var err error
 	if len(passphrase) > 0 {
 		block, err = ssh.MarshalPrivateKeyWithPassphrase(k.key(), comment, passphrase)
+	} else {
+		block, err = ssh.MarshalPrivateKey(k.key(), comment)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("export key: %w", err)
@@ -62,6 +73,8 @@ func SaveOpenSSH(path string, encoded []byte) error {
 	if err := writeNew(path, encoded); err != nil {
 		return saveError("key", path, err)
 	}
+
+	// Some file systems ignore the mode, which shows only once the file exists.
 	if _, err := readPrivate(path, false); err != nil {
 		refused := fleet.Errorf(fleet.Invalid, "%w", err).WithHint("choose a file system that supports permissions")
 		return errors.Join(refused, os.Remove(path))

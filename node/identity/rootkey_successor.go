@@ -13,10 +13,12 @@ const successorVersion = 2
 // until Activate is called.
 func CreateSuccessorFile(path string, id fleet.ID, name string, passphrase []byte, now time.Time) (*RootKeyFile, PrivateKey, error) {
 	key, err := GenerateKey()
-	if err == nil {
-		err = createRootKeyFile(path, &rootKeyFile{Version: successorVersion, Fleet: string(id), Name: name, Created: formatTime(now)}, key, passphrase)
-	}
 	if err != nil {
+		return nil, PrivateKey{}, err
+	}
+
+	file := &rootKeyFile{Version: successorVersion, Fleet: string(id), Name: name, Created: formatTime(now)}
+	if err := createRootKeyFile(path, file, key, passphrase); err != nil {
 		return nil, PrivateKey{}, err
 	}
 	f, err := ReadRootKeyFile(path)
@@ -31,18 +33,24 @@ func (f *RootKeyFile) Activate(s *Succession, inherited []byte, previous *RootKe
 	if err != nil {
 		return err
 	}
-	raw.Certificate, raw.Inherited = s.Certificate, inherited
+
+	raw.Certificate = s.Certificate
+	raw.Inherited = inherited
 	if previous != nil {
-		raw.Trust, raw.Epoch = max(raw.Trust, previous.LastTrust), max(raw.Epoch, previous.Epoch)
+		raw.Trust = max(raw.Trust, previous.LastTrust)
+		raw.Epoch = max(raw.Epoch, previous.Epoch)
 	}
 	if err := f.write(raw); err != nil {
 		return err
 	}
+
+	// Reading the file back verifies the certificate, and fills in First and Succession.
 	written, err := ReadRootKeyFile(f.Path)
-	if err == nil {
-		*f = *written
+	if err != nil {
+		return err
 	}
-	return err
+	*f = *written
+	return nil
 }
 
 // Check accepts the file if it holds t's root key, or a successor.

@@ -33,6 +33,9 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	}
 	shown := t.Version
 	t.Succession = f.Succession
+
+	// The last signed version has not reached the fleet. If this is a retry, signing it again
+	// yields the same bytes, because Ed25519 is deterministic.
 	if raw.Trust > shown {
 		t.Version = raw.Trust
 		same, err := SignTrust(root, t)
@@ -43,6 +46,7 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 			return same, f.record(raw.Trust, shown, t.Epoch, same)
 		}
 	}
+
 	t.Version = max(raw.Trust, shown) + 1
 	signed, err := SignTrust(root, t)
 	if err != nil {
@@ -62,7 +66,8 @@ func (f *RootKeyFile) CheckShown(version uint32) error {
 
 func checkShown(path string, raw *rootKeyFile, version uint32) error {
 	if version < raw.TrustShown {
-		return fleet.Errorf(fleet.Conflict, "the fleet reports trust.json version %d, but version %d was already recorded in root key file %s",
+		return fleet.Errorf(fleet.Conflict,
+			"the fleet reports trust.json version %d, but version %d was already recorded in root key file %s",
 			version, raw.TrustShown, path).
 			WithHint("the responding host may be out of date or compromised: try another with --connect IP:PORT")
 	}
@@ -85,27 +90,36 @@ func (f *RootKeyFile) NoteTrust(version uint32) error {
 
 // record persists the version, digest and epoch of a trust.json before it is sent.
 func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error {
-	now, raw, err := readRootKeyFile(f.Path)
+	// Read the file again, because another process may have changed it in the meantime.
+	current, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
 		return err
 	}
+	if current.Fleet != f.Fleet {
+		return fleet.Errorf(fleet.Conflict, "root key file %s now belongs to fleet %s", f.Path, current.Fleet)
+	}
+
 	digest := fleet.Sum(signed).String()
-	switch {
-	case now.Fleet != f.Fleet:
-		return fleet.Errorf(fleet.Conflict, "root key file %s now belongs to fleet %s", f.Path, now.Fleet)
-	case version < raw.Trust || version == raw.Trust && raw.TrustDigest != "" && raw.TrustDigest != digest:
+	versionTaken := version == raw.Trust && raw.TrustDigest != "" && raw.TrustDigest != digest
+	if version < raw.Trust || versionTaken {
 		return fleet.Errorf(fleet.Conflict, "root key file %s has since signed a different trust.json with version %d", f.Path, raw.Trust).
 			WithHint("run the command again")
 	}
-	raw.Trust, raw.TrustDigest, raw.TrustShown = version, digest, max(raw.TrustShown, shown)
+
+	raw.Trust = version
+	raw.TrustDigest = digest
+	raw.TrustShown = max(raw.TrustShown, shown)
 	if epoch > 1 { // omit the epoch until the first recovery
 		raw.Epoch = max(raw.Epoch, epoch)
 	}
 	if err := f.write(raw); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "nothing was signed, because the signature could not be recorded in the root key file: %w", err).
+		return fleet.Errorf(fleet.Unavailable,
+			"nothing was signed, because the signature could not be recorded in the root key file: %w", err).
 			WithHint("make its file system writable (mount -o remount,rw) or free some space, then run the command again")
 	}
-	f.LastTrust, f.Epoch = version, raw.Epoch
+
+	f.LastTrust = version
+	f.Epoch = raw.Epoch
 	return nil
 }
 
@@ -114,6 +128,7 @@ func (f *RootKeyFile) write(raw *rootKeyFile) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", f.Path, err)
 	}
+
 	err = private.Replace(f.Path, b, 0o600)
 	if path, ok := errors.AsType[*fs.PathError](err); ok { // drop the temporary file's name
 		err = path.Err

@@ -11,6 +11,9 @@ import (
 // MaxSecretKey is the size limit of a signed SecretKey, in bytes. It allows about 1,500 key rotations.
 const MaxSecretKey = 128 << 10
 
+// maxRecipient limits the length of SecretKey.Public.
+const maxRecipient = 100
+
 // SecretKey is the key that a fleet's secrets are encrypted to. It includes the current and
 // all earlier private keys, encrypted to each voter and the root key. Voters sign it after
 // decrypting their copy, so a single voter cannot substitute its own key.
@@ -60,7 +63,8 @@ func SignSecretKey(k SecretKey, by PrivateKey) *SignedSecretKey {
 
 // Sign adds a signature.
 func (s *SignedSecretKey) Sign(by PrivateKey) {
-	s.Signatures = append(s.Signatures, KeySignature{by.Public().ID(), by.Sign(UseSecretKey, s.Payload)})
+	signature := KeySignature{Key: by.Public().ID(), Signature: by.Sign(UseSecretKey, s.Payload)}
+	s.Signatures = append(s.Signatures, signature)
 }
 
 // Encode is the inverse of ParseSecretKey.
@@ -82,8 +86,10 @@ func ParseSecretKey(b []byte) (*SignedSecretKey, error) {
 	if err := checkVersion(what, p.Version); err != nil {
 		return nil, err
 	}
-	if p.N == 0 || !strings.HasPrefix(p.Public, "age1") || len(p.Public) > 100 || len(p.Ring) == 0 ||
-		len(p.Voters) == 0 || len(p.Voters) > maxVoters || len(e.Signatures) > maxVoters {
+
+	validKey := strings.HasPrefix(p.Public, "age1") && len(p.Public) <= maxRecipient && len(p.Ring) > 0
+	validVoters := len(p.Voters) > 0 && len(p.Voters) <= maxVoters && len(e.Signatures) <= maxVoters
+	if p.N == 0 || !validKey || !validVoters {
 		return nil, fleet.Errorf(fleet.Invalid, "%s: missing generation, key or voters, or too many entries", what)
 	}
 	return &SignedSecretKey{p.SecretKey, e.Payload, e.Signatures}, nil
@@ -98,7 +104,9 @@ func (s *SignedSecretKey) Verify(t *Trust, root fleet.PublicKey) error {
 			voters++
 		}
 	}
-	if s.Fleet != t.Fleet || voters < t.K && !s.SignedBy(root) {
+
+	authorized := voters >= t.K || s.SignedBy(root)
+	if s.Fleet != t.Fleet || !authorized {
 		return fleet.Errorf(fleet.Unauthenticated, "only %d of the %d required voters signed secret key %d", voters, t.K, s.N)
 	}
 	return nil
@@ -113,6 +121,10 @@ func (s *SignedSecretKey) SignedBy(key fleet.PublicKey) bool {
 
 // For reports whether Ring is encrypted to exactly the voters of t.
 func (k *SecretKey) For(t *Trust) bool {
-	return len(k.Voters) == len(t.Voters) &&
-		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return !slices.Contains(k.Voters, v.Key) })
+	for _, v := range t.Voters {
+		if !slices.Contains(k.Voters, v.Key) {
+			return false
+		}
+	}
+	return len(k.Voters) == len(t.Voters)
 }

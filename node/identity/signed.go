@@ -60,6 +60,7 @@ func decodeExact(b []byte, max int, what string, v any) error {
 	if err := wire.UnmarshalStrict(b, v); err != nil {
 		return fleet.Errorf(fleet.Invalid, "%s: %w", what, err)
 	}
+
 	again, err := wire.Marshal(v)
 	if err != nil {
 		return fleet.Errorf(fleet.Invalid, "%s: %w", what, err)

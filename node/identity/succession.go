@@ -53,6 +53,7 @@ type rootChange struct {
 
 func (c rootChange) byVoters() bool { return len(c.ByVoters) > 0 }
 
+// approval returns the message that approves next as the root key, under the trust.json payload base.
 func approval(base []byte, next fleet.PublicKey) []byte {
 	return fmt.Appendf(nil, "%s %s", fleet.Sum(base), next.Text())
 }
@@ -72,16 +73,25 @@ type Approvals struct {
 
 // Succeed makes next the successor of t's root key. first is the fleet's first root key.
 func (t *Trust) Succeed(first fleet.PublicKey, name string, next PrivateKey, by Approvals, now time.Time) (*Succession, error) {
-	history, base := rootHistory{Version: 1, First: first}, t.file()
+	history := rootHistory{Version: 1, First: first}
 	if t.Succession != nil {
 		history.Changes = slices.Clone(t.Succession.history.Changes)
 	}
-	history.Changes = append(history.Changes, rootChange{next.Public(), base.Payload, base.Signature, by.Root, by.Voters})
-	der, err := newRootCertificate(next, name, now, pkix.Extension{Id: successionOID, Value: wire.MustMarshal(&history)})
+	base := t.file()
+	history.Changes = append(history.Changes, rootChange{
+		Key:       next.Public(),
+		Base:      base.Payload,
+		Signature: base.Signature,
+		ByRoot:    by.Root,
+		ByVoters:  by.Voters,
+	})
+
+	extension := pkix.Extension{Id: successionOID, Value: wire.MustMarshal(&history)}
+	der, err := newRootCertificate(next, name, now, extension)
 	if err != nil {
 		return nil, err
 	}
-	return ParseSuccession(der, t.Fleet)
+	return ParseSuccession(der, t.Fleet) // this also verifies the approvals
 }
 
 // ParseSuccession verifies a root certificate of a fleet. The result is nil for its first key.
@@ -99,21 +109,24 @@ func ParseSuccession(der []byte, id fleet.ID) (*Succession, error) {
 // FirstRootKey returns the key that a root certificate claims to descend from, which may be its
 // own. It verifies nothing.
 func FirstRootKey(c *x509.Certificate) (fleet.PublicKey, error) {
-	switch history, err := historyOf(c); {
-	case err != nil:
+	history, err := historyOf(c)
+	if err != nil {
 		return fleet.PublicKey{}, err
-	case history != nil:
+	}
+	if history != nil {
 		return history.First, nil
 	}
 	return keyOf(c)
 }
 
+// historyOf decodes the history in a root certificate. It is nil for a fleet's first root key.
 func historyOf(c *x509.Certificate) (*rootHistory, error) {
 	const what = "history of the root key"
 	i := slices.IndexFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(successionOID) })
 	if i < 0 {
 		return nil, nil
 	}
+
 	history := new(rootHistory)
 	if err := decodeExact(c.Extensions[i].Value, MaxSuccession, what, history); err != nil {
 		return nil, err
@@ -131,34 +144,43 @@ func successionOf(c *x509.Certificate) (*Succession, error) {
 	if err != nil {
 		return nil, err
 	}
-	if known := successions[own[0]].Load(); known != nil && slices.Equal(known.Certificate, c.Raw) {
+	cache := &successions[own[0]]
+	if known := cache.Load(); known != nil && slices.Equal(known.Certificate, c.Raw) {
 		return known, nil
 	}
+
 	history, err := historyOf(c)
 	if err != nil || history == nil {
 		return nil, err
 	}
-	s, keys := &Succession{Certificate: slices.Clone(c.Raw), history: *history}, []fleet.PublicKey{history.First}
+
+	// Each change carries a trust.json that the previous key signed, which proves who its voters were.
+	s := &Succession{Certificate: slices.Clone(c.Raw), history: *history}
+	keys := []fleet.PublicKey{history.First}
 	for i, change := range history.Changes {
-		base, err := parseTrustPayload(change.Base, change.Signature, history.First, keys[i])
+		previous := keys[i]
+		base, err := parseTrustPayload(change.Base, change.Signature, history.First, previous)
 		if err != nil {
 			return nil, err
 		}
 		if slices.Contains(keys, change.Key) {
 			return nil, refuse("root key %s was used before", change.Key.Fingerprint())
 		}
-		if !change.approved(keys[i], base) {
+		if !change.approved(previous, base) {
 			return nil, refuse("neither the previous root key nor all voters approved root key %s", change.Key.Fingerprint())
 		}
-		s.bases, keys = append(s.bases, base), append(keys, change.Key)
+		s.bases = append(s.bases, base)
+		keys = append(keys, change.Key)
 	}
-	if len(keys) == 1 || keys[len(keys)-1] != own {
+
+	if len(history.Changes) == 0 || keys[len(keys)-1] != own {
 		return nil, refuse("the history of the root key does not end with %s", own.Fingerprint())
 	}
-	successions[own[0]].Store(s)
+	cache.Store(s)
 	return s, nil
 }
 
+// approved reports whether the previous root key or every voter of base signed the change.
 func (c rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
 	message := approval(c.Base, c.Key)
 	if !c.byVoters() {
@@ -222,28 +244,45 @@ func (s *Succession) ByVoters() bool {
 func (t *Trust) CheckRoot(s *Succession) error {
 	var first fleet.PublicKey // placeholder: both histories start with the same key
 	known := t.Succession.Changes()
-	if s.Changes() < known || !slices.Equal(s.Keys(first)[:known+1], t.Succession.Keys(first)) {
-		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", t.Succession.Key(first).Fingerprint()).
+	extendsKnown := s.Changes() >= known && slices.Equal(s.Keys(first)[:known+1], t.Succession.Keys(first))
+	if !extendsKnown {
+		current := t.Succession.Key(first)
+		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", current.Fingerprint()).
 			WithHint("use the file that \"fleet root-key rotate\" or \"fleet root-key replace\" created")
 	}
-	if s.Changes() > known && s.history.Changes[known].byVoters() && t.NewerThan(s.bases[known].Epoch, s.bases[known].Version) {
-		return fleet.Errorf(fleet.Denied, "the voters approved this root key under trust.json version %d, which version %d has replaced", s.bases[known].Version, t.Version)
+	if s.Changes() == known {
+		return nil
+	}
+
+	// This is the change that replaced t's root key.
+	change, base := s.history.Changes[known], s.bases[known]
+	if change.byVoters() && t.NewerThan(base.Epoch, base.Version) {
+		return fleet.Errorf(fleet.Denied, "the voters approved this root key under trust.json version %d, which version %d has replaced",
+			base.Version, t.Version)
 	}
 	return nil
 }
 
 // Replaces reports whether t supersedes held.
 func (t *Trust) Replaces(held *Trust) bool {
-	wins := t.Rivals(held) && bytes.Compare(t.Voters[0].Key[:], held.Voters[0].Key[:]) > 0
-	return (wins || t.NewerThan(held.Epoch, held.Version)) && held.CheckRoot(t.Succession) == nil
+	// The order among rivals is arbitrary, but the same on every host.
+	winsTie := t.Rivals(held) && bytes.Compare(t.Voters[0].Key[:], held.Voters[0].Key[:]) > 0
+	if !winsTie && !t.NewerThan(held.Epoch, held.Version) {
+		return false
+	}
+	return held.CheckRoot(t.Succession) == nil
 }
 
 // Rivals reports whether two trust.json files have the same epoch and version, but no voter in
 // common. This happens when a fleet is restored twice with separate copies of the root key.
 // All hosts must then choose the same file.
 func (t *Trust) Rivals(other *Trust) bool {
-	return t.Epoch > 1 && t.Epoch == other.Epoch && t.Version == other.Version &&
-		!slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return other.IsVoter(v.Node, v.Key) })
+	restored := t.Epoch > 1
+	if !restored || t.Epoch != other.Epoch || t.Version != other.Version {
+		return false
+	}
+	shared := func(v TrustVoter) bool { return other.IsVoter(v.Node, v.Key) }
+	return !slices.ContainsFunc(t.Voters, shared)
 }
 
 // Certifies reports whether a quorum certificate was signed by t's root key, or is for a key
@@ -251,7 +290,14 @@ func (t *Trust) Rivals(other *Trust) bool {
 // with a former root key.
 func (t *Trust) Certifies(peer Peer) bool {
 	s := t.Succession
-	return peer.RootPin == s.Pin() || s != nil && s.bases[len(s.bases)-1].IsVoter(peer.Node, peer.Key)
+	if peer.RootPin == s.Pin() {
+		return true
+	}
+	if s == nil {
+		return false
+	}
+	beforeChange := s.bases[len(s.bases)-1]
+	return beforeChange.IsVoter(peer.Node, peer.Key)
 }
 
 // Legacy returns the last trust.json of the first root key. Releases before 0.4.0 read no other.
@@ -259,7 +305,8 @@ func (t *Trust) Legacy() *Trust {
 	if t == nil || t.Succession == nil {
 		return t
 	}
-	legacy, change := *t.Succession.bases[0], t.Succession.history.Changes[0]
+	change := t.Succession.history.Changes[0]
+	legacy := *t.Succession.bases[0]
 	legacy.raw = trustFile{Payload: change.Base, Signature: change.Signature}.encode()
 	return &legacy
 }

@@ -104,69 +104,102 @@ func ThresholdFor(voters int) int {
 
 // Validate returns the first problem in t, or nil.
 func (t *Trust) Validate() error {
-	bad := func(format string, args ...any) error {
-		return fleet.Errorf(fleet.Invalid, "trust.json: "+format, args...)
-	}
 	if _, err := fleet.ParseID(string(t.Fleet)); err != nil {
-		return bad("%w", err)
+		return badTrust("%w", err)
 	}
 	if t.Version == 0 {
-		return bad("the version must be at least 1")
+		return badTrust("the version must be at least 1")
 	}
-	if n := len(t.Voters); n != 1 && n != 3 && n != maxVoters {
-		return bad("%d voters, expected 1, 3 or 5", n)
+
+	voters := len(t.Voters)
+	if voters != 1 && voters != 3 && voters != maxVoters {
+		return badTrust("%d voters, expected 1, 3 or 5", voters)
 	}
-	if t.K != ThresholdFor(len(t.Voters)) {
-		return bad("%d voters require a signature threshold of %d, not %d", len(t.Voters), ThresholdFor(len(t.Voters)), t.K)
+	if want := ThresholdFor(voters); t.K != want {
+		return badTrust("%d voters require a signature threshold of %d, not %d", voters, want, t.K)
 	}
 	if len(t.Issuers) > MaxIssuers {
-		return bad("%d issuing keys are over the limit of %d", len(t.Issuers), MaxIssuers)
+		return badTrust("%d issuing keys are over the limit of %d", len(t.Issuers), MaxIssuers)
 	}
 	if !slices.IsSortedFunc(t.Voters, compareVoters) || !slices.IsSortedFunc(t.Issuers, compareIssuers) {
-		return bad("voters or issuing keys are not sorted")
+		return badTrust("voters or issuing keys are not sorted")
 	}
-	// No key may be listed twice, even in different roles. Short IDs must be unique too, because
-	// signatures are looked up by them.
-	keys := map[fleet.KeyID]bool{}
-	member := func(node fleet.NodeID, key fleet.PublicKey) error {
-		if _, err := fleet.ParseNodeID(string(node)); err != nil {
-			return bad("%w", err)
+
+	keys := listedKeys{}
+	if err := t.validateVoters(keys); err != nil {
+		return err
+	}
+	if err := t.validateIssuers(keys); err != nil {
+		return err
+	}
+	return t.validateFirstOperator(keys)
+}
+
+func badTrust(format string, args ...any) error {
+	return fleet.Errorf(fleet.Invalid, "trust.json: "+format, args...)
+}
+
+// listedKeys holds the keys that Validate has seen. No key may be listed twice, even in different
+// roles. Short IDs must be unique too, because signatures are looked up by them.
+type listedKeys map[fleet.KeyID]bool
+
+func (keys listedKeys) add(node fleet.NodeID, key fleet.PublicKey) error {
+	if _, err := fleet.ParseNodeID(string(node)); err != nil {
+		return badTrust("%w", err)
+	}
+	if key.IsZero() || keys[key.ID()] {
+		return badTrust("the key of %s is missing or listed twice", node)
+	}
+	keys[key.ID()] = true
+	return nil
+}
+
+func (t *Trust) validateVoters(keys listedKeys) error {
+	listed := map[fleet.NodeID]bool{}
+	for _, v := range t.Voters {
+		if err := keys.add(v.Node, v.Key); err != nil {
+			return err
 		}
-		if key.IsZero() || keys[key.ID()] {
-			return bad("the key of %s is missing or listed twice", node)
+		if listed[v.Node] {
+			return badTrust("voter %s is listed twice", v.Node)
 		}
-		keys[key.ID()] = true
+		listed[v.Node] = true
+	}
+	return nil
+}
+
+// validateIssuers allows each host one current issuing key, besides those that are being retired.
+func (t *Trust) validateIssuers(keys listedKeys) error {
+	hasCurrent := map[fleet.NodeID]bool{}
+	for _, issuer := range t.Issuers {
+		if err := keys.add(issuer.Node, issuer.Key); err != nil {
+			return err
+		}
+		if issuer.Until > 0 {
+			continue // it is being retired
+		}
+		if issuer.Until < 0 || hasCurrent[issuer.Node] {
+			return badTrust("%s has two current issuing keys, or a negative date", issuer.Node)
+		}
+		hasCurrent[issuer.Node] = true
+	}
+	return nil
+}
+
+func (t *Trust) validateFirstOperator(keys listedKeys) error {
+	o := t.FirstOperator
+	if o == nil {
 		return nil
 	}
-	voters, current := map[fleet.NodeID]bool{}, map[fleet.NodeID]bool{}
-	for _, v := range t.Voters {
-		if err := member(v.Node, v.Key); err != nil {
-			return err
-		}
-		if voters[v.Node] {
-			return bad("voter %s is listed twice", v.Node)
-		}
-		voters[v.Node] = true
+
+	if t.Version != 1 {
+		return badTrust("version %d names an operator; only version 1 may", t.Version)
 	}
-	for _, i := range t.Issuers {
-		if err := member(i.Node, i.Key); err != nil {
-			return err
-		}
-		if i.Until < 0 || i.Until == 0 && current[i.Node] {
-			return bad("%s has two current issuing keys, or a negative date", i.Node)
-		}
-		current[i.Node] = current[i.Node] || i.Until == 0
+	if _, err := fleet.ParseOperatorName(string(o.Name)); err != nil {
+		return badTrust("%w", err)
 	}
-	if t.FirstOperator != nil {
-		if t.Version != 1 {
-			return bad("version %d names an operator; only version 1 may", t.Version)
-		}
-		if _, err := fleet.ParseOperatorName(string(t.FirstOperator.Name)); err != nil {
-			return bad("%w", err)
-		}
-		if t.FirstOperator.Key.IsZero() || keys[t.FirstOperator.Key.ID()] {
-			return bad("the first operator's key is missing or is also a host's key")
-		}
+	if o.Key.IsZero() || keys[o.Key.ID()] {
+		return badTrust("the first operator's key is missing or is also a host's key")
 	}
 	return nil
 }
@@ -182,6 +215,7 @@ func compareIssuers(a, b TrustIssuer) int {
 func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	t.Voters = slices.SortedFunc(slices.Values(t.Voters), compareVoters)
 	t.Issuers = slices.SortedFunc(slices.Values(t.Issuers), compareIssuers)
+
 	first := root.Public()
 	if t.Succession != nil {
 		first = t.Succession.history.First
@@ -189,9 +223,29 @@ func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	if err := t.check(first, root.Public()); err != nil {
 		return nil, err
 	}
-	p := trustPayload{
-		Format: 1, Fleet: string(t.Fleet), Epoch: t.Epoch, Version: t.Version, K: t.K,
-		Voters: []trustMember{}, Issuers: []trustMember{},
+
+	payload, err := json.Marshal(t.payload())
+	if err != nil {
+		return nil, fmt.Errorf("encode trust.json: %w", err)
+	}
+	signature, err := root.SignContext(context.Background(), UseTrust, payload)
+	if err != nil {
+		return nil, err
+	}
+	file := trustFile{Payload: payload, Signature: signature, Root: t.Succession.CertificateOr(nil)}
+	return file.encode(), nil
+}
+
+// payload converts t to the form that is signed.
+func (t *Trust) payload() *trustPayload {
+	p := &trustPayload{
+		Format:  1,
+		Fleet:   string(t.Fleet),
+		Epoch:   t.Epoch,
+		Version: t.Version,
+		K:       t.K,
+		Voters:  []trustMember{},
+		Issuers: []trustMember{},
 	}
 	for _, v := range t.Voters {
 		p.Voters = append(p.Voters, trustMember{Node: string(v.Node), Key: v.Key[:]})
@@ -202,15 +256,7 @@ func SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	if o := t.FirstOperator; o != nil {
 		p.FirstOperator = &trustOperatorFile{Name: string(o.Name), Key: o.Key[:]}
 	}
-	payload, err := json.Marshal(&p)
-	if err != nil {
-		return nil, fmt.Errorf("encode trust.json: %w", err)
-	}
-	signature, err := root.SignContext(context.Background(), UseTrust, payload)
-	if err != nil {
-		return nil, err
-	}
-	return trustFile{payload, signature, t.Succession.CertificateOr(nil)}.encode(), nil
+	return p
 }
 
 func (f trustFile) encode() []byte {
@@ -238,20 +284,26 @@ func ParseTrust(b []byte, root fleet.PublicKey) (*Trust, error) {
 	if err := wire.StrictJSON(b, &file); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json: %w", err)
 	}
+
 	var succession *Succession
 	var err error
 	if len(file.Root) > 0 {
-		if succession, err = ParseSuccession(file.Root, fleet.IDOf(root)); err != nil {
+		succession, err = ParseSuccession(file.Root, fleet.IDOf(root))
+		if err != nil {
 			return nil, err
-		} else if succession == nil { // older releases reject a file with a root certificate, even the first key's
+		}
+		if succession == nil {
+			// Older releases reject a file with a root certificate, even the first key's.
 			return nil, fleet.Errorf(fleet.Invalid, "trust.json has a root certificate without a history")
 		}
 	}
+
 	t, err := parseTrustPayload(file.Payload, file.Signature, root, succession.Key(root))
 	if err != nil {
 		return nil, err
 	}
-	t.Succession, t.raw = succession, bytes.Clone(b)
+	t.Succession = succession
+	t.raw = bytes.Clone(b)
 	return t, nil
 }
 
@@ -260,6 +312,7 @@ func parseTrustPayload(payload, signature []byte, first, root fleet.PublicKey) (
 	if !Verify(root, UseTrust, payload, signature) {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "trust.json is not signed by the root key %s", root.Fingerprint())
 	}
+
 	var p trustPayload
 	if err := wire.StrictJSON(payload, &p); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json: %w", err)
@@ -275,8 +328,8 @@ func (p *trustPayload) trust() (*Trust, error) {
 	if p.Format != 1 {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json has format %d; this release supports format 1", p.Format)
 	}
-	t := &Trust{Fleet: fleet.ID(p.Fleet), Epoch: p.Epoch, Version: p.Version, K: p.K}
-	var err error
+
+	var err error // set by key
 	key := func(b []byte) (k fleet.PublicKey) {
 		if len(b) != len(k) {
 			err = fleet.Errorf(fleet.Invalid, "trust.json: a key has %d bytes instead of %d", len(b), len(k))
@@ -284,6 +337,8 @@ func (p *trustPayload) trust() (*Trust, error) {
 		}
 		return fleet.PublicKey(b)
 	}
+
+	t := &Trust{Fleet: fleet.ID(p.Fleet), Epoch: p.Epoch, Version: p.Version, K: p.K}
 	for _, m := range p.Voters {
 		if m.Until != 0 {
 			return nil, fleet.Errorf(fleet.Invalid, "trust.json: a voter must not have an \"until\" field")
@@ -305,11 +360,14 @@ func (t *Trust) check(first, root fleet.PublicKey) error {
 		return err
 	}
 	if t.Fleet != fleet.IDOf(first) {
-		return fleet.Errorf(fleet.Invalid, "trust.json is for fleet %s, but the root key belongs to fleet %s", t.Fleet, fleet.IDOf(first))
+		return fleet.Errorf(fleet.Invalid, "trust.json is for fleet %s, but the root key belongs to fleet %s",
+			t.Fleet, fleet.IDOf(first))
 	}
-	_, voter := t.Voter(root.ID())
-	issuer := slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == root })
-	if voter || issuer || t.FirstOperator != nil && t.FirstOperator.Key == root {
+
+	_, isVoter := t.Voter(root.ID())
+	isIssuer := slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == root })
+	isOperator := t.FirstOperator != nil && t.FirstOperator.Key == root
+	if isVoter || isIssuer || isOperator {
 		return fleet.Errorf(fleet.Invalid, "trust.json: the root key is reused in another role")
 	}
 	return nil
@@ -323,7 +381,10 @@ func (t *Trust) Raw() []byte { return t.raw }
 // regardless of version, because it may have been signed without knowledge of the previous
 // epoch's last version.
 func (t *Trust) NewerThan(epoch, version uint32) bool {
-	return t.Epoch > epoch || t.Epoch == epoch && t.Version > version
+	if t.Epoch != epoch {
+		return t.Epoch > epoch
+	}
+	return t.Version > version
 }
 
 // Voter finds a voter by the short ID of its quorum key.
@@ -361,4 +422,5 @@ func (t *Trust) Issuer(key fleet.PublicKey, now time.Time) bool {
 	return slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == key && i.counts(now) })
 }
 
+// counts reports whether the key is still trusted at now.
 func (i TrustIssuer) counts(now time.Time) bool { return i.Until == 0 || now.UnixNano() <= i.Until }
