@@ -24,8 +24,9 @@ const (
 // process's account. If no voter is reachable, age is the age of the cached values.
 func (l *Local) Granted(ctx context.Context, path string, names []string) (all []ssm.Parameter, age time.Duration, err error) {
 	for _, name := range names {
+		req := ssm.GetParameterRequest{Name: name, WithDecryption: true}
 		var one ssm.GetParameterResult
-		if age, err = l.callApplications(ctx, "GetParameter", ssm.GetParameterRequest{Name: name, WithDecryption: true}, &one); err != nil {
+		if age, err = l.callApplications(ctx, "GetParameter", req, &one); err != nil {
 			return nil, 0, err
 		}
 		all = append(all, one.Parameter)
@@ -33,37 +34,44 @@ func (l *Local) Granted(ctx context.Context, path string, names []string) (all [
 	if len(names) > 0 {
 		return all, age, nil
 	}
+
 	req := ssm.GetParametersByPathRequest{Path: path, Recursive: true, WithDecryption: true}
 	for {
-		var some ssm.GetParametersByPathResult
-		if age, err = l.callApplications(ctx, "GetParametersByPath", req, &some); err != nil {
+		var page ssm.GetParametersByPathResult
+		if age, err = l.callApplications(ctx, "GetParametersByPath", req, &page); err != nil {
 			return nil, 0, err
 		}
-		all = append(all, some.Parameters...)
-		if req.NextToken = some.NextToken; req.NextToken == "" {
+		all = append(all, page.Parameters...)
+		if page.NextToken == "" {
 			return all, age, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }
 
 // appErrorKinds maps the error types of the applications endpoint to error kinds.
 var appErrorKinds = map[string]fleet.Kind{
-	"AccessDeniedException": fleet.Denied, "ParameterNotFound": fleet.NotFound, "ParameterVersionNotFound": fleet.NotFound,
-	"ServiceUnavailable": fleet.NotLeader, "ValidationException": fleet.Invalid,
+	"AccessDeniedException":    fleet.Denied,
+	"ParameterNotFound":        fleet.NotFound,
+	"ParameterVersionNotFound": fleet.NotFound,
+	"ServiceUnavailable":       fleet.NotLeader,
+	"ValidationException":      fleet.Invalid,
 }
 
+// callApplications makes one request to the applications endpoint, and returns the age of the values.
 func (l *Local) callApplications(ctx context.Context, operation string, req, into any) (time.Duration, error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return 0, fmt.Errorf("encode: %w", err)
 	}
-	asked, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+LocalHost+"/", bytes.NewReader(body))
+	httpReq, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+LocalHost+"/", bytes.NewReader(body))
 	if err != nil {
 		return 0, fmt.Errorf("make request: %w", err)
 	}
-	asked.Header.Set("X-Amz-Target", "AmazonSSM."+operation)
-	door := &http.Client{Timeout: 2 * localTimeout, Transport: socketTransport(l.socket + applicationsSuffix)}
-	res, err := door.Do(asked)
+	httpReq.Header.Set("X-Amz-Target", "AmazonSSM."+operation)
+
+	endpoint := &http.Client{Timeout: 2 * localTimeout, Transport: socketTransport(l.socket + applicationsSuffix)}
+	res, err := endpoint.Do(httpReq)
 	if err != nil {
 		return 0, l.dialError(err)
 	}
@@ -72,6 +80,7 @@ func (l *Local) callApplications(ctx context.Context, operation string, req, int
 	if err != nil {
 		return 0, fmt.Errorf("read response from %s: %w", l.socket, err)
 	}
+
 	if res.StatusCode != http.StatusOK {
 		var errBody struct {
 			Type    string `json:"__type"`
@@ -82,6 +91,7 @@ func (l *Local) callApplications(ctx context.Context, operation string, req, int
 		}
 		return 0, fleet.CodeErrorf(appErrorKinds[errBody.Type], errBody.Type, "%s", errBody.Message)
 	}
+
 	seconds, _ := strconv.Atoi(res.Header.Get(applicationsAge)) // 0 if the header is missing
 	return time.Duration(seconds) * time.Second, json.Unmarshal(b, into)
 }

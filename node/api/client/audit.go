@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/trust/ops"
@@ -21,7 +20,8 @@ type AuditEnd struct {
 
 // ListAudit calls each with the matching lines of the audit trail, oldest first. A line is
 // valid only during the call.
-func (c *Client) ListAudit(ctx context.Context, req fleet.ListAuditRequest, each func(line []byte) error) (*fleet.ListAuditResult, error) {
+func (c *Client) ListAudit(ctx context.Context, req fleet.ListAuditRequest,
+	each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	result := new(fleet.ListAuditResult)
 	return result, c.auditStream(ctx, ops.ListAudit.Name, req, result, each)
 }
@@ -44,18 +44,25 @@ func (c *Client) auditStream(ctx context.Context, operation string, req, result 
 	if err != nil {
 		return err
 	}
+	r := request{operation: operation, body: body, stale: c.opts.Stale}
+
 	retries, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
+
 	var failed error // an error after the first line, which is not retried
 	_, err = c.withRetries(retries, func(attempt context.Context) ([]byte, error) {
+		// The timeout limits the retries, not the stream. Take only the addresses to skip from attempt.
+		streamCtx := context.WithValue(ctx, skipKey{}, attempt.Value(skipKey{}))
+
 		began := false
-		ctx := context.WithValue(ctx, skipKey{}, attempt.Value(skipKey{}))
-		err := c.auditOnce(ctx, request{operation: operation, body: body, stale: c.opts.Stale}, result, func(line []byte) error {
+		err := c.auditOnce(streamCtx, r, result, func(line []byte) error {
 			began = true
 			return each(line)
 		})
 		if began {
-			failed, err = err, nil
+			// A retry would deliver the same lines again.
+			failed = err
+			return nil, nil
 		}
 		return nil, err
 	})
@@ -68,31 +75,44 @@ func (c *Client) auditStream(ctx context.Context, operation string, req, result 
 func (c *Client) auditOnce(ctx context.Context, r request, result any, each func(line []byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idleTimer := time.AfterFunc(streamIdleTimeout, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout)) })
+	idleTimer := cancelWhenIdle(cancel)
 	defer idleTimer.Stop()
+
 	res, err := c.post(ctx, r)
 	if err != nil {
 		return c.streamError(ctx, err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
-	for in := bufio.NewReaderSize(res.Body, 2*maxEventLine); ; idleTimer.Reset(streamIdleTimeout) {
+
+	in := bufio.NewReaderSize(res.Body, 2*maxEventLine)
+	for {
 		line, err := in.ReadSlice('\n')
 		idleTimer.Stop() // the callback may block on a pager
-		switch {
-		case err != nil:
+		if err != nil {
 			return c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the response to %s ended early: %w", r.operation, err))
-		case bytes.HasPrefix(line, []byte(`{"End":`)):
-			end := AuditEnd{End: result}
-			if err := json.Unmarshal(line, &end); err != nil {
-				return fmt.Errorf("response to %s: %w", r.operation, err)
-			} else if end.Error != nil {
-				return end.Error.Err()
-			}
-			return nil
-		case len(line) > 1:
-			if err := each(line[:len(line)-1]); err != nil {
+		}
+		if bytes.HasPrefix(line, []byte(`{"End":`)) {
+			return readAuditEnd(r.operation, line, result)
+		}
+
+		// An empty line is a heartbeat.
+		if text := line[:len(line)-1]; len(text) > 0 {
+			if err := each(text); err != nil {
 				return err
 			}
 		}
+		idleTimer.Reset(streamIdleTimeout)
 	}
+}
+
+// readAuditEnd decodes the last line of a stream into result, or returns the error that it carries.
+func readAuditEnd(operation string, line []byte, result any) error {
+	end := AuditEnd{End: result}
+	if err := json.Unmarshal(line, &end); err != nil {
+		return fmt.Errorf("response to %s: %w", operation, err)
+	}
+	if end.Error != nil {
+		return end.Error.Err()
+	}
+	return nil
 }

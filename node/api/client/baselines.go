@@ -23,6 +23,7 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 	if !bind.NeedsBaselines(req) {
 		return nil
 	}
+
 	stored, err := c.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: "Baseline", Contents: true})
 	if err != nil || len(stored.Definitions) == 0 {
 		return err
@@ -42,10 +43,14 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 
 // bindBody applies BindBaselines and EncodeCommand to an encoded SendCommand request.
 func (c *Client) bindBody(ctx context.Context, body []byte) ([]byte, error) {
-	var req ssm.SendCommandRequest
 	mayChange := len(body) > packAbove || bytes.Contains(body, []byte(definition.PatchDocument))
-	if rewrite := mayChange && wire.StrictJSON(body, &req) == nil; !rewrite {
-		return body, nil // the leader reports a malformed request
+	if !mayChange {
+		return body, nil
+	}
+
+	var req ssm.SendCommandRequest
+	if err := wire.StrictJSON(body, &req); err != nil {
+		return body, nil //nolint:nilerr // the leader reports a malformed request
 	}
 	if err := c.BindBaselines(ctx, &req, nil); err != nil {
 		return nil, err
@@ -65,6 +70,7 @@ func (c *Client) groupedTargets(ctx context.Context, req *ssm.SendCommandRequest
 			ids = t.Values
 		}
 	}
+
 	for {
 		var page fleet.DescribeNodesResult
 		if err := ops.DescribeNodes.Call(ctx, c, ask, &page); err != nil {
@@ -75,8 +81,9 @@ func (c *Client) groupedTargets(ctx context.Context, req *ssm.SendCommandRequest
 				nodes = append(nodes, n)
 			}
 		}
-		if ask.NextToken = page.NextToken; ask.NextToken == "" {
+		if page.NextToken == "" {
 			return nodes, nil
 		}
+		ask.NextToken = page.NextToken
 	}
 }

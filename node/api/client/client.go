@@ -130,6 +130,25 @@ type Options struct {
 	Prefetch *fleet.DescribeNodesRequest
 }
 
+// withDefaults fills in the unset options. floor is the credential's trust floor.
+func (o Options) withDefaults(floor identity.TrustFloor) Options {
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	o.Timeout = cmp.Or(o.Timeout, defaultTimeout)
+	if o.Dial == nil {
+		o.Dial = new(net.Dialer).DialContext
+	}
+
+	if floor.Above(o.TrustFloor) {
+		o.TrustFloor = floor
+	}
+	if o.KeepTrust == nil && o.TrustFloor.Above(identity.FirstTrustFloor) {
+		o.KeepTrust = func(fleet.PublicKey, *identity.Trust) {} // turns verification on
+	}
+	return o
+}
+
 // Client calls one fleet as one operator. It is safe for concurrent use.
 type Client struct {
 	cred identity.Credential
@@ -158,41 +177,24 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 		}
 		cred.Key = identity.AgentKey(cred.Key.Public(), sshagent.Agent{Socket: os.Getenv(sshagent.SocketVariable)})
 	}
-	if opts.Now == nil {
-		opts.Now = time.Now
-	}
-	opts.Timeout = cmp.Or(opts.Timeout, defaultTimeout)
-	if opts.Dial == nil {
-		opts.Dial = new(net.Dialer).DialContext
-	}
-	if cred.TrustFloor.Above(opts.TrustFloor) {
-		opts.TrustFloor = cred.TrustFloor
-	}
-	if opts.KeepTrust == nil && opts.TrustFloor.Above(identity.FirstTrustFloor) {
-		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {} // turns verification on
-	}
-	c := &Client{cred: cred, opts: opts, addresses: slices.Clone(cred.Addresses)}
-	l := c.newLink(cred.Key)
-	c.link.Store(l)
-	if len(opts.Addresses) > 0 {
-		c.addresses = slices.Clone(opts.Addresses)
-	}
-	agent := opts.Agent != nil && len(opts.Addresses) == 0 && opts.Agent.socketExists()
-	if len(c.addresses) == 0 && !agent {
+
+	opts = opts.withDefaults(cred.TrustFloor)
+	c := &Client{cred: cred, opts: opts, addresses: initialAddresses(cred, opts)}
+	if len(c.addresses) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the credential of %s contains no address", cred.Operator).
 			WithHint("specify a voter with --connect IP:PORT or FLEET_ADDRESS")
 	}
-	rand.Shuffle(len(c.addresses), func(i, j int) { c.addresses[i], c.addresses[j] = c.addresses[j], c.addresses[i] })
-	if agent {
-		c.addresses = append(c.addresses, throughAgent) // tried last
-	}
+	l := c.newLink(cred.Key)
+	c.link.Store(l)
 
 	// Dial now, so that connection errors surface before the first request. That request reuses
 	// the connection.
 	ctx, cancel := context.WithTimeout(ctx, opts.Timeout)
 	defer cancel()
-	if body, err := encode(opts.Prefetch); opts.Prefetch != nil && err == nil {
-		ctx = context.WithValue(ctx, prefetchKey{}, body)
+	if opts.Prefetch != nil {
+		if body, err := encode(opts.Prefetch); err == nil {
+			ctx = context.WithValue(ctx, prefetchKey{}, body)
+		}
 	}
 	first, err := c.dial(ctx)
 	if err != nil {
@@ -200,6 +202,22 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	}
 	l.ready <- first
 	return c, nil
+}
+
+// initialAddresses returns the addresses to dial, in random order so that clients spread over the
+// voters. The route through the local agent comes last.
+func initialAddresses(cred identity.Credential, opts Options) []string {
+	overridden := len(opts.Addresses) > 0
+	addresses := slices.Clone(cred.Addresses)
+	if overridden {
+		addresses = slices.Clone(opts.Addresses)
+	}
+	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
+
+	if !overridden && opts.Agent != nil && opts.Agent.socketExists() {
+		addresses = append(addresses, throughAgent)
+	}
+	return addresses
 }
 
 // Close closes the connections.
@@ -258,6 +276,7 @@ func (c *Client) dialAny(ctx context.Context) (net.Conn, error) {
 	c.mu.Unlock()
 	skip, _ := ctx.Value(skipKey{}).(map[string]bool)
 	addresses = slices.DeleteFunc(addresses, func(addr string) bool { return skip[addr] })
+
 	var r dialResult
 	if i := slices.Index(addresses, throughAgent); i > 0 {
 		r = c.dialBoth(ctx, slices.Delete(addresses, i, i+1))
@@ -267,6 +286,7 @@ func (c *Client) dialAny(ctx context.Context) (net.Conn, error) {
 	if r.conn == nil {
 		return nil, c.combineFailures(r.failures)
 	}
+
 	c.prefer(r.addr, r.conn.Peer.Node, r.quorum)
 	return r.conn, nil
 }
@@ -276,6 +296,7 @@ func (c *Client) dialAny(ctx context.Context) (net.Conn, error) {
 func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type attempt struct {
 		index  int
 		conn   *transport.Conn
@@ -287,36 +308,45 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult
 	started, inFlight := 0, 0
 	next := time.NewTimer(0)
 	defer next.Stop()
+
+	// Wait for every attempt that has started, even after a success, so that no connection leaks.
 	for started < len(addresses) || inFlight > 0 {
 		select {
 		case <-next.C:
-			if i := started; i < len(addresses) {
-				started++
-				inFlight++
-				next.Reset(dialStagger)
-				go func() { // awaited below
-					conn, quorum, err := c.dialOne(ctx, addresses[i])
-					attempts <- attempt{i, conn, quorum, err}
-				}()
+			if started == len(addresses) {
+				continue
 			}
+			index := started
+			started++
+			inFlight++
+			next.Reset(dialStagger)
+			go func() {
+				conn, quorum, err := c.dialOne(ctx, addresses[index])
+				attempts <- attempt{index, conn, quorum, err}
+			}()
+
 		case a := <-attempts:
 			inFlight--
-			switch errs[a.index] = a.err; {
-			case a.err == nil && r.conn == nil:
+			switch {
+			case a.err != nil:
+				errs[a.index] = a.err
+			case r.conn == nil:
 				r = dialResult{conn: a.conn, addr: addresses[a.index], quorum: a.quorum}
 				cancel()
-			case a.err == nil:
+			default:
 				_ = a.conn.Close() // lost the race; no request was sent
 			}
+
 			if r.conn != nil || ctx.Err() != nil {
-				started = len(addresses)
+				started = len(addresses) // start no more attempts
 			}
-			next.Reset(0)
+			next.Reset(0) // after a failure, the next address need not wait
 		}
 	}
 	if r.conn != nil {
 		return r
 	}
+
 	for i, err := range errs {
 		if err != nil {
 			r.failures = append(r.failures, dialFailure{addresses[i], err})
@@ -325,20 +355,26 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult
 	return r
 }
 
+// explainTimeout replaces the error of a dial that timed out with one that says how long it waited.
+func explainTimeout(ctx context.Context, began time.Time, err error) error {
+	if kind := fleet.KindOf(err); kind != fleet.Other && kind != fleet.Unavailable {
+		return err // the host responded, so this is not a timeout
+	}
+
+	var netErr net.Error
+	timedOut := errors.As(err, &netErr) && netErr.Timeout()
+	if timedOut || ctx.Err() != nil {
+		return fleet.Errorf(fleet.Unavailable, "no response within %s", time.Since(began).Round(100*time.Millisecond))
+	}
+	return err
+}
+
+// dialOne connects to one address, authenticates the operator and verifies that the host is a voter.
 func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn, quorum []string, _ error) {
 	ctx, cancel := context.WithTimeout(parent, dialTimeout)
 	defer cancel()
 	began := time.Now() // monotonic time, not fleet time
-	explainTimeout := func(err error) error {
-		var timeout net.Error
-		if kind := fleet.KindOf(err); kind != fleet.Other && kind != fleet.Unavailable {
-			return err // the host responded, so this is not a timeout
-		}
-		if ctx.Err() != nil || errors.As(err, &timeout) && timeout.Timeout() {
-			return fleet.Errorf(fleet.Unavailable, "no response within %s", time.Since(began).Round(100*time.Millisecond))
-		}
-		return err
-	}
+
 	conn, err := transport.DialAPI(ctx, c.dialer(addr), addr, c.cred.Fleet, "", c.opts.Now)
 	var agent agentError
 	switch {
@@ -347,18 +383,24 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	case errors.Is(err, io.EOF):
 		return nil, nil, errHungUp
 	case err != nil:
-		return nil, nil, explainTimeout(err)
+		return nil, nil, explainTimeout(ctx, began, err)
 	}
+
+	// This comes before the proof, which a voter from before a restore may reject.
 	c.fence(ctx, conn, addr)
-	proof, failed, err := signInTurn(parent, func(ctx context.Context) ([]byte, error) { return c.connectProof(ctx, conn) })
+
+	sign := func(ctx context.Context) ([]byte, error) { return c.connectProof(ctx, conn) }
+	proof, failed, err := signInTurn(parent, sign)
 	if err != nil {
 		_ = conn.Close() // nothing was sent
 		return nil, nil, err
 	}
-	if c.cred.Key.Protection() == identity.BySSHAgent { // the wait for the agent is not the voter's delay
+	if c.cred.Key.Protection() == identity.BySSHAgent {
+		// Restart the timeout, because the wait for the agent is not the voter's delay.
 		ctx, cancel = context.WithTimeout(parent, dialTimeout)
 		defer cancel()
 	}
+
 	req, early := c.prefetchRequest(ctx, conn)
 	w, answer, err := greet(ctx, conn, proof, req)
 	if err == nil {
@@ -367,15 +409,17 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	if err != nil {
 		failed()
 		_ = conn.Close() // report the earlier error instead
-		return nil, nil, explainTimeout(err)
+		return nil, nil, explainTimeout(ctx, began, err)
 	}
+
 	if answer != nil {
 		early.answer = answer
 		c.prefetched.Store(early)
 	}
 	c.recordTime(conn.Peer.Node, w.Time)
 	c.mu.Lock()
-	c.askFrom, c.limited = w.AskFrom, w.Limited
+	c.askFrom = w.AskFrom
+	c.limited = w.Limited
 	c.mu.Unlock()
 	return conn, w.Quorum[:min(len(w.Quorum), maxQuorum)], nil
 }
@@ -385,7 +429,9 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 func (c *Client) prefer(addr string, node fleet.NodeID, quorum []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.node, c.quorum = node, quorum
+	c.node = node
+	c.quorum = quorum
+
 	if len(c.opts.Addresses) == 0 {
 		for _, q := range quorum {
 			if !slices.Contains(c.addresses, q) && len(c.addresses) < maxAddresses {
@@ -393,7 +439,9 @@ func (c *Client) prefer(addr string, node fleet.NodeID, quorum []string) {
 			}
 		}
 	}
-	c.addresses = append([]string{addr}, slices.DeleteFunc(c.addresses, func(a string) bool { return a == addr })...)
+
+	others := slices.DeleteFunc(c.addresses, func(a string) bool { return a == addr })
+	c.addresses = append([]string{addr}, others...)
 }
 
 // Address returns the address that the client last connected to.
@@ -444,39 +492,47 @@ func (f dialFailure) fromAgent() bool {
 // combineFailures merges the errors of several addresses. A rejection of the operator takes
 // precedence over connection failures.
 func (c *Client) combineFailures(failures []dialFailure) error {
-	var chosen *fleet.Error
-	var hint string
 	for _, f := range failures {
-		var e *fleet.Error
-		if errors.As(f.err, &e) && f.rejected() && chosen == nil {
-			chosen, hint = e, fleet.HintOf(f.err)
+		if e, ok := errors.AsType[*fleet.Error](f.err); ok && f.rejected() {
+			return c.rejection(e.Kind, failures).WithHint("%s", fleet.HintOf(f.err))
 		}
 	}
-	var text strings.Builder
-	for _, f := range failures {
-		fmt.Fprintf(&text, "\n  %s: %s", f.addr, f.err)
-	}
-	if chosen != nil {
-		if len(failures) == 1 {
-			return fleet.Errorf(chosen.Kind, "%s: %s", failures[0].addr, failures[0].err).WithHint("%s", hint)
-		}
-		if addrs := addrsIfSameError(failures); addrs != nil {
-			return fleet.Errorf(chosen.Kind, "no voter of %s accepts %s: %s (tried: %s)",
-				c.cred.Name, c.cred.Operator, failures[0].err, strings.Join(addrs, ", ")).WithHint("%s", hint)
-		}
-		return fleet.Errorf(chosen.Kind, "no voter of %s accepts %s:%s", c.cred.Name, c.cred.Operator, text.String()).
-			WithHint("%s", hint)
-	}
-	e := fleet.Errorf(fleet.NoQuorum, "no voter of %s is reachable:%s", c.cred.Name, text.String())
+
+	e := fleet.Errorf(fleet.NoQuorum, "no voter of %s is reachable:%s", c.cred.Name, listFailures(failures))
 	e.Err = hiddenError{errNoneAnswered}
+
+	// Two failures have a more useful hint than the general one.
 	for _, f := range failures {
-		var notVoter notVoterError
-		if f.fromAgent() && fleet.KindOf(f.err) == fleet.Denied || errors.As(f.err, &notVoter) {
+		agentDenied := f.fromAgent() && fleet.KindOf(f.err) == fleet.Denied
+		_, notVoter := errors.AsType[notVoterError](f.err)
+		if agentDenied || notVoter {
 			return e.WithHint("%s", fleet.HintOf(f.err))
 		}
 	}
 	return e.WithHint("check that the hosts are running (fleet status on one of them) and that this machine can reach the port; " +
 		"to try another address, use --connect IP:PORT")
+}
+
+// rejection describes a dial in which at least one voter rejected the operator.
+func (c *Client) rejection(kind fleet.Kind, failures []dialFailure) *fleet.Error {
+	first := failures[0]
+	if len(failures) == 1 {
+		return fleet.Errorf(kind, "%s: %s", first.addr, first.err)
+	}
+	if addrs := addrsIfSameError(failures); addrs != nil {
+		return fleet.Errorf(kind, "no voter of %s accepts %s: %s (tried: %s)",
+			c.cred.Name, c.cred.Operator, first.err, strings.Join(addrs, ", "))
+	}
+	return fleet.Errorf(kind, "no voter of %s accepts %s:%s", c.cred.Name, c.cred.Operator, listFailures(failures))
+}
+
+// listFailures returns an indented line for each address.
+func listFailures(failures []dialFailure) string {
+	var text strings.Builder
+	for _, f := range failures {
+		fmt.Fprintf(&text, "\n  %s: %s", f.addr, f.err)
+	}
+	return text.String()
 }
 
 // addrsIfSameError returns the failed addresses if all have the same error text, or else nil.
@@ -508,13 +564,18 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	if !ok {
 		return fleet.Errorf(fleet.Invalid, "there is no operation %q", operation)
 	}
+
 	body, err := encode(req)
-	if err == nil && operation == ops.SendCommand.Name {
-		body, err = c.bindBody(ctx, body)
-	}
 	if err != nil {
 		return err
 	}
+	if operation == ops.SendCommand.Name {
+		if body, err = c.bindBody(ctx, body); err != nil {
+			return err
+		}
+	}
+
+	// Sign once for all retries, so that the fleet applies the change at most once.
 	var proof []byte
 	if op.Class == ops.Signed {
 		if withheld, err := c.withhold(ctx, operation, req, body); withheld {
@@ -524,12 +585,16 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 			return err
 		}
 	}
+
+	// The contents of definitions travel outside the signed bytes, so they are added after signing.
 	if d, ok := req.(*defineBatch); ok {
 		if body, err = d.envelope(body); err != nil {
 			return err
 		}
 	}
-	if _, bounded := ctx.Deadline(); !bounded {
+
+	// The timeout starts only now, because a review or a signature can wait for a person.
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		timeout := c.opts.Timeout
 		if operation == ops.ChangeQuorum.Name {
 			timeout = max(timeout, longestOperation)
@@ -538,7 +603,8 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fleet.Errorf(fleet.Unknown, "timed out after %s", timeout))
 		defer cancel()
 	}
-	r := request{operation, body, proof, stale}
+
+	r := request{operation: operation, body: body, proof: proof, stale: stale}
 	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
 	if err != nil && operation == ops.SendCommand.Name {
 		return explainOldVoters(body, err)
@@ -546,6 +612,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 	if err != nil {
 		return err
 	}
+
 	if resp == nil {
 		return nil
 	}
@@ -581,49 +648,67 @@ func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byt
 	var bestErr error         // the last error that is more informative than a timeout
 	skip := map[string]bool{} // addresses that reported no quorum; each has already waited for one
 	ctx = context.WithValue(ctx, skipKey{}, skip)
+
 	for {
 		answer, err := f(ctx)
 		if err == nil {
 			return answer, nil
 		}
-		if len(skip) > 0 && fleet.KindOf(err) == fleet.Expired {
+
+		kind := fleet.KindOf(err)
+		noneAnswered := errors.Is(err, errNoneAnswered)
+		quorumLost := len(skip) > 0 // according to an earlier attempt
+		if quorumLost && kind == fleet.Expired {
 			return nil, bestErr // an earlier voter accepted this machine's clock, so its error is more useful
 		}
-		if bestErr == nil || ctx.Err() == nil && !(len(skip) > 0 && errors.Is(err, errNoneAnswered)) {
+
+		// That the remaining addresses do not respond is less useful than the report of no quorum.
+		noVoterLeft := quorumLost && noneAnswered
+		informative := ctx.Err() == nil && !noVoterLeft
+		if bestErr == nil || informative {
 			bestErr = err
 		}
-		if fleet.KindOf(err) == fleet.NoQuorum {
-			if len(skip) > 0 && errors.Is(err, errNoneAnswered) {
-				return nil, bestErr
-			}
-			if !errors.Is(err, errNoneAnswered) {
-				if len(skip) == 0 {
-					var cancel context.CancelFunc
-					ctx, cancel = context.WithTimeout(ctx, noQuorumTimeout)
-					defer cancel()
-				}
-				skip[c.Address()] = true
-			}
+		if kind == fleet.NoQuorum && noVoterLeft {
+			return nil, bestErr
 		}
+
+		// A voter without a quorum may only be cut off from the others. Try them, but briefly.
+		if kind == fleet.NoQuorum && !noneAnswered {
+			if !quorumLost {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, noQuorumTimeout)
+				defer cancel()
+			}
+			skip[c.Address()] = true
+		}
+
 		if !retryable(err) || ctx.Err() != nil {
 			return nil, bestErr
 		}
-		pause := backoff/2 + rand.N(backoff/2)
-		if after := fleet.RetryAfterOf(err); after > 0 {
-			// The host is healthy but throttling, and switching hosts would only spread the overload. Add
-			// jitter, so that throttled clients do not all retry at once.
-			pause = max(pause, after+rand.N(after/2+1))
-			if deadline, bounded := ctx.Deadline(); bounded && time.Until(deadline) < pause {
-				return nil, bestErr
-			}
-		} else {
-			c.rotateAddress()
-		}
-		if !sleep.For(ctx, pause) {
+		if !c.awaitRetry(ctx, err, backoff) {
 			return nil, bestErr
 		}
 		backoff = min(2*backoff, longestBackoff)
 	}
+}
+
+// awaitRetry chooses the host for the attempt after err, and waits. It returns false if ctx leaves
+// no time for that attempt.
+func (c *Client) awaitRetry(ctx context.Context, err error, backoff time.Duration) bool {
+	pause := backoff/2 + rand.N(backoff/2)
+	after := fleet.RetryAfterOf(err)
+	if after <= 0 {
+		c.rotateAddress()
+		return sleep.For(ctx, pause)
+	}
+
+	// The host is healthy but throttling, and switching hosts would only spread the overload. Add
+	// jitter, so that throttled clients do not all retry at once.
+	pause = max(pause, after+rand.N(after/2+1))
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause {
+		return false
+	}
+	return sleep.For(ctx, pause)
 }
 
 // skipKey is the context key for the addresses that a call must not retry.
@@ -651,15 +736,18 @@ type request struct {
 	stale     bool
 }
 
+// once makes a single attempt, and returns the body of the response.
 func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
 	if answer := c.takePrefetched(r); answer != nil {
 		return answer, nil
 	}
+
 	res, err := c.post(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
+
 	answer, err := bounded.Read(res.Body, MaxResponse)
 	if fleet.KindOf(err) == fleet.TooLarge {
 		return nil, fleet.Errorf(fleet.TooLarge, "the response to %s exceeds %d bytes", r.operation, MaxResponse)
@@ -678,12 +766,14 @@ func (c *Client) newRequest(ctx context.Context, r request) (*http.Request, erro
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	c.setAuditHeaders(req)
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	}
-	if r.operation == ops.CreateBackup.Name || r.operation == ops.GetTrust.Name || r.operation == ops.DescribeDefinitions.Name {
+	switch r.operation {
+	case ops.CreateBackup.Name, ops.GetTrust.Name, ops.DescribeDefinitions.Name:
 		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	}
 	if r.proof != nil {
@@ -702,19 +792,20 @@ func (c *Client) post(ctx context.Context, r request) (*http.Response, error) {
 	if err != nil {
 		return nil, sendError(ctx, r, err)
 	}
-	if res.StatusCode/100 != 2 {
-		defer res.Body.Close() //nolint:errcheck // nothing is written
-		b, err := bounded.Excerpt(res.Body, maxError)
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
-		}
-		refused := explainOldVoter(r.operation, ParseError(res.StatusCode, b))
-		if refused.Kind == fleet.Throttled {
-			refused.RetryAfter = retryAfter(res.Header.Get("Retry-After"))
-		}
-		return nil, refused
+	if res.StatusCode/100 == 2 {
+		return res, nil
 	}
-	return res, nil
+
+	defer res.Body.Close() //nolint:errcheck // nothing is written
+	b, err := bounded.Excerpt(res.Body, maxError)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)
+	}
+	refused := explainOldVoter(r.operation, ParseError(res.StatusCode, b))
+	if refused.Kind == fleet.Throttled {
+		refused.RetryAfter = retryAfter(res.Header.Get("Retry-After"))
+	}
+	return nil, refused
 }
 
 // contextError returns the error for a request whose context ended before the response arrived.
@@ -731,6 +822,7 @@ func contextError(ctx context.Context, r request) error {
 	default:
 		e = fleet.Errorf(fleet.Unknown, "timed out waiting for the response to %s", r.operation)
 	}
+
 	if r.proof != nil {
 		return e.WithHint("the operation may have succeeded: check before you retry")
 	}

@@ -29,6 +29,7 @@ const (
 // It fails with the cause fleet.NewerObject, and changes nothing, if it would replace a version
 // that this release cannot read.
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
+	// Have all batches reviewed together, before the first one is sent.
 	ctx, err := c.Review(ctx, func(ctx context.Context) error {
 		_, err := c.Define(ctx, typ, changes)
 		return err
@@ -43,41 +44,60 @@ func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fl
 
 	var done []fleet.DefinedItem
 	for len(changes) > 0 {
-		var part defineBatch
-		n, size := 0, 0
-		for ; n < len(changes) && n < maxChanges; n++ {
-			item := changes[n].DefineItem
-			size += len(changes[n].Content) + 4*len(item.Name)
-			for k, v := range item.Attributes {
-				size += 2 * (len(k) + len(v)) // allow for JSON escaping
-			}
-			for k, v := range item.Annotations {
-				size += 2 * (len(k) + len(v))
-			}
-			if n > 0 && size > maxChangeBytes {
-				break
-			}
-			if b := changes[n].Content; b != nil {
-				item.SHA256 = fleet.Sum(b).String()
-				if !slices.ContainsFunc(part.Items, func(i fleet.DefineItem) bool { return i.SHA256 == item.SHA256 }) {
-					part.contents = append(part.contents, b)
-				}
-			}
-			part.Items = append(part.Items, item)
-		}
+		batch := nextBatch(changes)
 		var result fleet.DefineResult
-		if err := c.Call(ctx, "Define"+typ, &part, &result); err != nil {
+		if err := c.Call(ctx, "Define"+typ, batch, &result); err != nil {
 			return done, err
 		}
-		done, changes = append(done, result.Items...), changes[n:]
+		done = append(done, result.Items...)
+		changes = changes[len(batch.Items):]
 	}
 	return done, nil
+}
+
+// nextBatch returns the leading changes that fit in one request, and at least one.
+func nextBatch(changes []Change) *defineBatch {
+	batch := new(defineBatch)
+	size := 0
+	for i, change := range changes[:min(len(changes), maxChanges)] {
+		size += change.size()
+		if i > 0 && size > maxChangeBytes {
+			break
+		}
+		batch.add(change)
+	}
+	return batch
+}
+
+// size estimates the bytes that a change adds to a log entry.
+func (c Change) size() int {
+	size := len(c.Content) + 4*len(c.Name)
+	for k, v := range c.Attributes {
+		size += 2 * (len(k) + len(v)) // allow for JSON escaping
+	}
+	for k, v := range c.Annotations {
+		size += 2 * (len(k) + len(v))
+	}
+	return size
 }
 
 // defineBatch is a DefineRequest plus its contents, which are sent outside the signed bytes.
 type defineBatch struct {
 	fleet.DefineRequest
 	contents [][]byte
+}
+
+// add appends a change. Items refer to contents by digest, so equal contents are sent once.
+func (d *defineBatch) add(change Change) {
+	item := change.DefineItem
+	if change.Content != nil {
+		item.SHA256 = fleet.Sum(change.Content).String()
+		sameContent := func(other fleet.DefineItem) bool { return other.SHA256 == item.SHA256 }
+		if !slices.ContainsFunc(d.Items, sameContent) {
+			d.contents = append(d.contents, change.Content)
+		}
+	}
+	d.Items = append(d.Items, item)
 }
 
 // envelope returns the request body: the signed bytes and the contents.
@@ -94,14 +114,17 @@ func (c *Client) Definitions(ctx context.Context, req fleet.DescribeDefinitionsR
 			n := min(len(names), fleet.MaxNames)
 			req.Names, names = names[:n], names[n:]
 		}
+
 		var page fleet.DescribeDefinitionsResult
 		if err := ops.DescribeDefinitions.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
 		all.Definitions = append(all.Definitions, page.Definitions...)
 		all.Missing = append(all.Missing, page.Missing...)
-		if req.NextToken = page.NextToken; req.NextToken == "" && len(names) == 0 {
+
+		if page.NextToken == "" && len(names) == 0 {
 			return all, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }

@@ -22,7 +22,13 @@ type ErrorBody struct {
 
 // BodyOf converts an error to a response body. Errors without a kind should be logged instead of sent.
 func BodyOf(err *fleet.Error) ErrorBody {
-	return ErrorBody{Type: cmp.Or(err.Code, typeName(err.Kind)), Message: err.Message, Hint: cmp.Or(err.Hint, fleet.HintOf(err)), Kind: err.Kind, Cause: fleet.CauseOf(err)}
+	return ErrorBody{
+		Type:    cmp.Or(err.Code, typeName(err.Kind)),
+		Message: err.Message,
+		Hint:    cmp.Or(err.Hint, fleet.HintOf(err)),
+		Kind:    err.Kind,
+		Cause:   fleet.CauseOf(err),
+	}
 }
 
 // typeName converts a kind to an error type name, such as "no quorum" to NoQuorum.
@@ -58,14 +64,18 @@ func retryAfter(header string) time.Duration {
 	return min(time.Duration(seconds)*time.Second, longestRetry)
 }
 
+// maxQuotedBody is the size of the largest response in an unknown format that an error quotes.
+const maxQuotedBody = 200
+
 // ParseError converts an HTTP error response to an error.
 func ParseError(status int, body []byte) *fleet.Error {
 	var b ErrorBody
 	if err := json.Unmarshal(body, &b); err == nil && b.Type != "" {
 		return b.Err()
 	}
+
 	text := string(body)
-	if len(text) > 200 || !utf8.ValidString(text) {
+	if len(text) > maxQuotedBody || !utf8.ValidString(text) {
 		text = "no message"
 	}
 	return fleet.Errorf(fleet.Other, "status %d: %s", status, strings.TrimSpace(text))

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
 	"fleet/node/trust/ops"
 )
 
@@ -46,10 +45,14 @@ func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
 	if b.Missing <= g.shortest.Missing {
 		g.shortest = b
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	g.voters[c.node] = true
-	if g.asked++; len(g.voters) < len(c.quorum) && g.asked < len(c.addresses) {
+	g.asked++
+
+	// Some voters may be unreachable, so also stop after one attempt for each address.
+	if len(g.voters) < len(c.quorum) && g.asked < len(c.addresses) {
 		return nil
 	}
 	return g.shortest
@@ -68,9 +71,11 @@ type watchPosition struct {
 func (p *watchPosition) pass(b *EventBatch) {
 	b.Events = slices.DeleteFunc(b.Events, func(e fleet.Event) bool { return p.seen[e.ID] })
 	for _, e := range b.Events {
-		if at, err := time.Parse(time.RFC3339, e.Time); err == nil && fleet.InstantOf(at.UnixNano()) != p.since {
-			p.since = fleet.InstantOf(at.UnixNano())
-			clear(p.seen)
+		if at, err := time.Parse(time.RFC3339, e.Time); err == nil {
+			if second := fleet.InstantOf(at.UnixNano()); second != p.since {
+				p.since = second
+				clear(p.seen)
+			}
 		}
 		p.seen[e.ID] = true
 	}
@@ -80,51 +85,84 @@ func (p *watchPosition) pass(b *EventBatch) {
 // that breaks continues on another voter, without a gap or a duplicate. Lines are reported as
 // missing only after other voters were asked.
 func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
-	var failed error                              // any error from the callback
-	backoff, lastGood := firstBackoff, time.Now() // monotonic time, not fleet time
-	var missing eventGap
-	at := watchPosition{since: cmp.Or(req.Since, fleet.InstantOf(c.opts.Now().UnixNano())), seen: map[string]bool{}}
+	now := fleet.InstantOf(c.opts.Now().UnixNano())
+	r := &eventReader{
+		client:   c,
+		req:      req,
+		each:     each,
+		at:       watchPosition{since: cmp.Or(req.Since, now), seen: map[string]bool{}},
+		backoff:  firstBackoff,
+		lastGood: time.Now(),
+	}
+
 	for {
-		err := c.eventStream(ctx, req, func(b *EventBatch) error {
-			if req.Follow {
-				restored := at.epoch != 0 && b.Epoch > at.epoch
-				if at.epoch = max(at.epoch, b.Epoch); restored {
-					req.Next, req.Since, lastGood = 0, at.since, time.Now()
-					return errNewEpoch
-				}
-				at.pass(b)
-			}
-			sent := b
-			if b.Missing > 0 {
-				if b = missing.add(c, req.Next, b); b == nil {
-					return errMissingLines
-				}
-			}
-			failed = each(b)
-			req.Next, backoff, lastGood = b.Next, firstBackoff, time.Now()
-			if failed == nil && b != sent { // another voter's batch was used: this stream skipped more lines, so reconnect
-				return errMissingLines
-			}
-			return failed
-		})
+		err := c.eventStream(ctx, r.req, r.receive)
 		switch {
-		case err == nil, failed != nil:
+		case err == nil, r.failed != nil:
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case !retryable(err), time.Since(lastGood) > c.opts.Timeout+streamIdleTimeout:
+		case !retryable(err), time.Since(r.lastGood) > c.opts.Timeout+streamIdleTimeout:
 			return err
 		}
-		if after := fleet.RetryAfterOf(err); after > 0 {
-			backoff = max(backoff, after)
-		} else {
-			c.rotateAddress()
+
+		r.backoff, err = c.awaitReconnect(ctx, err, r.backoff)
+		if err != nil {
+			return err
 		}
-		if !sleep.For(ctx, backoff) {
-			return context.Cause(ctx)
-		}
-		backoff = min(2*backoff, longestBackoff)
 	}
+}
+
+// eventReader is the state of one call of Events, across its streams.
+type eventReader struct {
+	client *Client
+	req    fleet.ListEventsRequest // updated, so that the next stream continues where this one broke
+	each   func(*EventBatch) error
+	failed error // any error from each
+
+	missing eventGap
+	at      watchPosition
+
+	backoff  time.Duration
+	lastGood time.Time // monotonic time, not fleet time
+}
+
+// receive handles one batch. Apart from those of the callback, its errors make Events reconnect.
+func (r *eventReader) receive(received *EventBatch) error {
+	if r.req.Follow {
+		restored := r.at.epoch != 0 && received.Epoch > r.at.epoch
+		r.at.epoch = max(r.at.epoch, received.Epoch)
+		if restored {
+			// The line numbers of the old epoch are no longer valid, so continue by time.
+			r.req.Next = 0
+			r.req.Since = r.at.since
+			r.lastGood = time.Now()
+			return errNewEpoch
+		}
+		r.at.pass(received)
+	}
+
+	batch := received
+	if received.Missing > 0 {
+		batch = r.missing.add(r.client, r.req.Next, received)
+		if batch == nil {
+			return errMissingLines // another voter may have them
+		}
+	}
+
+	r.failed = r.each(batch)
+	if r.failed != nil {
+		return r.failed
+	}
+	r.req.Next = batch.Next
+	r.backoff = firstBackoff
+	r.lastGood = time.Now()
+
+	if batch != received {
+		// Another voter's batch was used. This stream skipped more lines, so it cannot continue.
+		return errMissingLines
+	}
+	return nil
 }
 
 // eventStream reads one response. It returns nil only if the list has ended.
@@ -133,15 +171,18 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idleTimer := time.AfterFunc(streamIdleTimeout, func() { cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout)) })
+	idleTimer := cancelWhenIdle(cancel)
 	defer idleTimer.Stop()
+
 	res, err := c.post(ctx, request{operation: ops.ListEvents.Name, body: body, stale: c.opts.Stale})
 	if err != nil {
 		return c.streamError(ctx, err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
+
 	lines := bufio.NewScanner(res.Body)
 	lines.Buffer(nil, maxEventBatch)
 	for lines.Scan() {
@@ -158,6 +199,7 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 		}
 		idleTimer.Reset(streamIdleTimeout)
 	}
+
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return fleet.Errorf(fleet.TooLarge, "the events of one audit line exceed %d bytes", maxEventBatch)
 	}

@@ -94,8 +94,10 @@ func (g *Guest) Addresses() []string {
 func (g *Guest) Providers(ctx context.Context, discover string) (offers []fleet.ProviderOffer, err error) {
 	call := GuestCall{Challenge: []byte(rand.Text()), Discover: discover}
 	err = g.call(ctx, call, func(r *GuestReply) error {
-		if !g.client.Trust().SignedBy(identity.UseProviders, identity.ProvidersStatement(g.id, call.Challenge, r.Body), r.Signatures) {
-			return fleet.Errorf(fleet.Unavailable, "the voter sent identity providers that the other voters did not sign").WithHint("this voter may be compromised")
+		statement := identity.ProvidersStatement(g.id, call.Challenge, r.Body)
+		if !g.client.Trust().SignedBy(identity.UseProviders, statement, r.Signatures) {
+			return fleet.Errorf(fleet.Unavailable, "the voter sent identity providers that the other voters did not sign").
+				WithHint("this voter may be compromised")
 		}
 		return json.Unmarshal(r.Body, &offers)
 	})
@@ -105,9 +107,13 @@ func (g *Guest) Providers(ctx context.Context, discover string) (offers []fleet.
 // FinishLogin exchanges an OIDC authorization code for a lease.
 func (g *Guest) FinishLogin(ctx context.Context, req *fleet.FinishLoginRequest) (*fleet.FinishLoginResult, error) {
 	result := new(fleet.FinishLoginResult)
-	call, read := GuestCall{Finish: req, ClientAddress: clientaddr.From(ctx)}, func(r *GuestReply) error { return json.Unmarshal(r.Body, result) }
+	read := func(r *GuestReply) error { return json.Unmarshal(r.Body, result) }
+	call := GuestCall{Finish: req, ClientAddress: clientaddr.From(ctx)}
 	err := g.call(ctx, call, read)
-	if e, ok := errors.AsType[*fleet.Error](err); ok && e.Message == UnparsableGuestCall && call.ClientAddress != "" { // the code is still unused
+
+	// An older voter rejects ClientAddress while parsing, so the code is still unused.
+	e, ok := errors.AsType[*fleet.Error](err)
+	if ok && e.Message == UnparsableGuestCall && call.ClientAddress != "" {
 		err = g.call(ctx, GuestCall{Finish: req}, read)
 	}
 	return result, err
@@ -122,42 +128,54 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 	if len(body) > MaxGuestCall {
 		return fleet.Errorf(fleet.TooLarge, "the login request exceeds %d bytes", MaxGuestCall)
 	}
+
 	var tried []string
 	var voterErr, unreached error
 	for ctx.Err() == nil {
+		// Read the list again each time, because an exchange can add addresses.
 		left := slices.DeleteFunc(g.Addresses(), func(a string) bool { return slices.Contains(tried, a) })
 		if len(left) == 0 {
 			break
 		}
-		tried = append(tried, left[0])
-		reply, err := g.exchange(ctx, left[0], body)
-		switch {
-		case err != nil:
-			unreached = errors.Join(unreached, fmt.Errorf("%s: %w", left[0], err))
+		addr := left[0]
+		tried = append(tried, addr)
+
+		reply, err := g.exchange(ctx, addr, body)
+		if err != nil {
+			unreached = errors.Join(unreached, fmt.Errorf("%s: %w", addr, err))
 			continue
-		case reply.Message != "":
+		}
+		if reply.Message != "" {
 			err = fleet.Errorf(reply.Kind, "%s", reply.Message).WithHint("%s", reply.Hint)
-		default:
+		} else {
 			err = read(reply)
 		}
-		switch {
-		case err == nil:
-			g.prefer(left[:1], nil)
+		if err == nil {
+			g.prefer([]string{addr}, nil)
 			return nil
-		case fleet.KindOf(err) != fleet.Unavailable && fleet.KindOf(err) != fleet.NoQuorum:
-			return cmp.Or(voterErr, err) // prefer the first error: a retry only reports that the OIDC code was already used
 		}
+
+		// Keep the first error: a retry only reports that the OIDC code was already used.
 		voterErr = cmp.Or(voterErr, err)
+		if kind := fleet.KindOf(err); kind != fleet.Unavailable && kind != fleet.NoQuorum {
+			return voterErr
+		}
 	}
-	if voterErr != nil || ctx.Err() != nil {
-		return cmp.Or(ctx.Err(), voterErr)
+
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if voterErr != nil {
+		return voterErr
 	}
 	return fleet.Errorf(fleet.NoQuorum, "no voter accepts logins: %v", unreached)
 }
 
+// prefer puts addresses before and after the known ones, and drops duplicates and invalid ones.
 func (g *Guest) prefer(first, last []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	var all []string
 	for _, a := range slices.Concat(first, g.addresses, last) {
 		if !slices.Contains(all, a) && len(all) < maxAddresses && identity.CheckAddress(a) == nil {
@@ -176,11 +194,29 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 		return nil, err
 	}
 	defer conn.Close() //nolint:errcheck // the reply has arrived, or there is another error
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	var w Welcome
-	if err := cmp.Or(conn.SetDeadline(time.Now().Add(dialTimeout)), wire.WriteFrame(conn, []byte(GuestPreamble))); err != nil {
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
+	// The call can contain an authorization code, so verify the host before sending it.
+	w, err := g.greetVoter(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
+	g.prefer(nil, w.Quorum[:min(len(w.Quorum), maxQuorum)])
+
+	if err := sendFrame(conn, call, GuestTimeout+dialTimeout); err != nil {
+		return nil, err
+	}
+	reply := new(GuestReply)
+	return reply, wire.ReadMessage(conn, MaxGuestReply, reply)
+}
+
+// greetVoter runs the guest preamble, and fails unless the host is a voter.
+func (g *Guest) greetVoter(ctx context.Context, conn *transport.Conn) (*Welcome, error) {
+	if err := sendFrame(conn, []byte(GuestPreamble), dialTimeout); err != nil {
+		return nil, err
+	}
+	var w Welcome
 	if err := wire.ReadMessage(conn, MaxPreamble, &w); err != nil {
 		return nil, err
 	}
@@ -191,6 +227,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	if err != nil {
 		return nil, err
 	}
+
 	root, err := firstRootKey(conn)
 	if err != nil {
 		return nil, err
@@ -203,21 +240,19 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 	if trust == nil || !trust.IsVoter(conn.Peer.Node, conn.Peer.Key) {
 		return nil, errors.New("the host is not a voter")
 	}
-	g.prefer(nil, w.Quorum[:min(len(w.Quorum), maxQuorum)])
-	if err := cmp.Or(conn.SetDeadline(time.Now().Add(GuestTimeout+dialTimeout)), wire.WriteFrame(conn, call)); err != nil {
-		return nil, err
-	}
-	reply := new(GuestReply)
-	return reply, wire.ReadMessage(conn, MaxGuestReply, reply)
+	return &w, nil
 }
 
 // Guest returns a Guest for the client's fleet, starting from the client's trust.json.
 func (c *Client) Guest() *Guest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	opts := c.opts
-	opts.Addresses = slices.DeleteFunc(slices.Concat(c.addresses, c.quorum), func(a string) bool { return a == throughAgent })
+	addresses := slices.Concat(c.addresses, c.quorum)
+	opts.Addresses = slices.DeleteFunc(addresses, func(a string) bool { return a == throughAgent })
 	g := NewGuest(c.cred.Fleet, opts)
-	g.client.trust, g.client.root = c.trust, c.root
+	g.client.trust = c.trust
+	g.client.root = c.root
 	return g
 }

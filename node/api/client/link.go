@@ -18,7 +18,7 @@ type link struct {
 
 func (c *Client) newLink(key identity.PrivateKey) *link {
 	l := &link{key: key, ready: make(chan net.Conn, 1)}
-	l.http = &http.Client{Transport: &http.Transport{
+	transport := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			select {
 			case conn := <-l.ready:
@@ -35,7 +35,12 @@ func (c *Client) newLink(key identity.PrivateKey) *link {
 		MaxResponseHeaderBytes: 16 << 10,
 		// Responses arrive within the operation's timeout; streams start immediately.
 		ResponseHeaderTimeout: longestOperation,
-	}, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	}
+
+	l.http = &http.Client{
+		Transport:     transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	return l
 }
 
@@ -54,8 +59,13 @@ func (c *Client) currentLink() *link {
 	if c.opts.Renewed == nil {
 		return old
 	}
-	if key, ok := c.opts.Renewed(); ok && key.Public() != old.key.Public() && c.link.CompareAndSwap(old, c.newLink(key)) {
-		old.close()
+
+	key, ok := c.opts.Renewed()
+	if ok && key.Public() != old.key.Public() {
+		// Concurrent requests can all see the new key. Only one of them replaces the link.
+		if c.link.CompareAndSwap(old, c.newLink(key)) {
+			old.close()
+		}
 	}
 	return c.link.Load()
 }

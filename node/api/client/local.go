@@ -40,7 +40,9 @@ type Local struct {
 func OpenLocal(socket string) *Local {
 	transport := socketTransport(socket)
 	return &Local{
-		socket: socket, http: &http.Client{Timeout: localTimeout, Transport: transport}, long: &http.Client{Transport: transport},
+		socket: socket,
+		http:   &http.Client{Timeout: localTimeout, Transport: transport},
+		long:   &http.Client{Transport: transport},
 	}
 }
 
@@ -92,10 +94,14 @@ func (l *Local) ConfirmRootKey(ctx context.Context, req fleet.ConfirmRootKeyRequ
 
 // trust returns the agent's trust.json, or nil.
 func (l *Local) trust(ctx context.Context) []byte {
+	if l == nil || !l.socketExists() {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var result fleet.GetTrustResult
-	if l == nil || !l.socketExists() || l.get(ctx, ops.LocalTrust.Name, &result) != nil {
+	if err := l.get(ctx, ops.LocalTrust.Name, &result); err != nil {
 		return nil
 	}
 	return result.Trust
@@ -117,7 +123,8 @@ const maxProfile = 256 << 20
 // Profile writes a net/http/pprof profile of the agent to w. query is, for example,
 // "seconds=10" or "debug=2".
 func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+LocalHost+"/debug/pprof/"+url.PathEscape(name)+"?"+query, nil)
+	target := "http://" + LocalHost + "/debug/pprof/" + url.PathEscape(name) + "?" + query
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return fmt.Errorf("make request: %w", err)
 	}
@@ -126,6 +133,7 @@ func (l *Local) Profile(ctx context.Context, name, query string, w io.Writer) er
 		return l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
+
 	if res.StatusCode != http.StatusOK {
 		b, err := bounded.Read(res.Body, MaxResponse)
 		if err != nil {
@@ -191,6 +199,7 @@ func (l *Local) do(ctx context.Context, httpClient *http.Client, method, path st
 		return l.dialError(err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
+
 	b, err := bounded.Read(res.Body, MaxResponse)
 	if err != nil {
 		return fmt.Errorf("read response from %s: %w", l.socket, err)
@@ -215,7 +224,8 @@ func (l *Local) dialError(err error) error {
 			WithHint("start it with fleet agent --service (or fleet agent in the foreground), or specify its socket with --socket PATH; " +
 				"on a new host, run fleet init or fleet join first")
 	case errors.Is(err, fs.ErrPermission) && runtime.GOOS == "windows":
-		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).WithHint("run the command in an elevated terminal")
+		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
+			WithHint("run the command in an elevated terminal")
 	case errors.Is(err, fs.ErrPermission):
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
 			WithHint("run the command with sudo, or as a member of the fleet group; if that group is missing, create it and restart the agent")

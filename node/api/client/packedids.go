@@ -17,10 +17,13 @@ func EncodeCommand(req ssm.SendCommandRequest) (_ []byte, err error) {
 		*ssm.SendCommandRequest
 		PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 	}{SendCommandRequest: &req}
-	if i := slices.IndexFunc(req.Targets, func(t ssm.Target) bool { return t.Key == "InstanceIds" && len(t.Values) > entry.MaxTargetNodes }); i >= 0 {
+
+	tooLong := func(t ssm.Target) bool { return t.Key == "InstanceIds" && len(t.Values) > entry.MaxTargetNodes }
+	if i := slices.IndexFunc(req.Targets, tooLong); i >= 0 {
 		if signed.PackedInstanceIds, err = entry.PackIDs(req.Targets[i].Values); err != nil {
 			return nil, err
 		}
+		// Build a new slice, because the caller's request shares the old one.
 		req.Targets = slices.Concat(req.Targets[:i], req.Targets[i+1:])
 	}
 	return encode(signed)

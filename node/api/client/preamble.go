@@ -2,12 +2,12 @@ package client
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"time"
@@ -82,16 +82,10 @@ func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Re
 			return nil, nil, fmt.Errorf("set deadline: %w", err)
 		}
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
+	stop := interruptWhenDone(ctx, conn)
 	defer stop()
-	// Use one TLS record. If a host that rejects the proof left data unread, its reset could
-	// overtake the rejection.
-	out := bufio.NewWriter(conn)
-	err := wire.WriteFrame(out, proof)
-	if err == nil && req != nil {
-		err = req.Write(out)
-	}
-	if err = cmp.Or(err, out.Flush()); err != nil {
+
+	if err := sendProof(conn, proof, req); err != nil {
 		return nil, nil, fmt.Errorf("authenticate: %w", err)
 	}
 	var w Welcome
@@ -105,6 +99,7 @@ func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Re
 		}
 		return nil, nil, e
 	}
+
 	if req != nil {
 		status, body, err := readResponse(conn, req)
 		if err != nil {
@@ -114,10 +109,40 @@ func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Re
 			answer = body
 		}
 	}
+
 	if !stop() {
-		return nil, nil, ctx.Err() // the AfterFunc is already expiring the deadline
+		return nil, nil, ctx.Err()
 	}
 	return &w, answer, conn.SetDeadline(time.Time{})
+}
+
+// sendProof writes the proof and an optional request in one TLS record. If a host that rejects the
+// proof left data unread, its reset could overtake the rejection.
+func sendProof(conn *transport.Conn, proof []byte, req *http.Request) error {
+	out := bufio.NewWriter(conn)
+	if err := wire.WriteFrame(out, proof); err != nil {
+		return err
+	}
+	if req != nil {
+		if err := req.Write(out); err != nil {
+			return err
+		}
+	}
+	return out.Flush()
+}
+
+// sendFrame writes one frame. The timeout also covers the reads that follow.
+func sendFrame(conn net.Conn, frame []byte, timeout time.Duration) error {
+	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return err
+	}
+	return wire.WriteFrame(conn, frame)
+}
+
+// interruptWhenDone makes blocked I/O on conn fail once ctx is done, by setting a deadline in the
+// past. If stop returns false, that has already begun, and conn is no longer usable.
+func interruptWhenDone(ctx context.Context, conn net.Conn) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
 // readResponse reads the response to a request that was written directly to a connection, which
@@ -129,7 +154,11 @@ func readResponse(conn *transport.Conn, req *http.Request) (status int, body []b
 		return 0, nil, err
 	}
 	body, err = io.ReadAll(res.Body)
-	if err = errors.Join(err, res.Body.Close()); err == nil && (res.Close || r.Buffered() > 0) {
+	err = errors.Join(err, res.Body.Close())
+
+	// Bytes left in r would be lost to the connection's next reader.
+	reusable := !res.Close && r.Buffered() == 0
+	if err == nil && !reusable {
 		err = fleet.Errorf(fleet.Unavailable, "the host closed the connection after its response")
 	}
 	return res.StatusCode, body, err
@@ -138,8 +167,13 @@ func readResponse(conn *transport.Conn, req *http.Request) (status int, body []b
 // newProof signs an operation on a body with the operator's key and a new nonce.
 func newProof(ctx context.Context, cred identity.Credential, operation string, body fleet.Digest, now time.Time) ([]byte, error) {
 	return identity.SignProofContext(ctx, cred.Key, identity.Proof{
-		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public().ID(), Operation: operation,
-		Body: body, Nonce: nonceFor(ctx, operation), NotAfter: now.Add(ProofValid).UnixNano(),
+		Fleet:     cred.Fleet,
+		Operator:  cred.Operator,
+		Key:       cred.Key.Public().ID(),
+		Operation: operation,
+		Body:      body,
+		Nonce:     nonceFor(ctx, operation),
+		NotAfter:  now.Add(ProofValid).UnixNano(),
 	})
 }
 

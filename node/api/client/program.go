@@ -21,9 +21,13 @@ func UploadTime(size int64) time.Duration { return 10*time.Minute + 2*fleet.Bina
 // called for each attempt, and must return the binary from its start.
 func (c *Client) PutProgram(ctx context.Context, d fleet.Digest, size int64, open func() (io.ReadCloser, error)) error {
 	var existing fleet.DescribeProgramResult
-	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &existing); err != nil || existing.Here {
+	if err := ops.DescribeProgram.Call(ctx, c, fleet.DescribeProgramRequest{Digest: d.String()}, &existing); err != nil {
 		return err
 	}
+	if existing.Here {
+		return nil
+	}
+
 	timeout := UploadTime(size)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fleet.Errorf(fleet.Unknown, "timed out after %s", timeout))
 	defer cancel()
@@ -47,6 +51,8 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 	req.Header.Set("Content-Type", "application/octet-stream")
 	req.Header.Set(DigestHeader, d.String())
 	c.setAuditHeaders(req)
+
+	// Use a copy of the HTTP client, so that the longer timeout applies only to this upload.
 	uploader := *c.link.Load().http
 	if t, ok := uploader.Transport.(*http.Transport); ok {
 		t = t.Clone()
@@ -54,11 +60,13 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 		defer t.CloseIdleConnections()
 		uploader.Transport = t
 	}
+
 	res, err := uploader.Do(req) // closes body
 	if err != nil {
 		return nil, sendError(ctx, r, err)
 	}
 	defer func() { err = errors.Join(err, res.Body.Close()) }()
+
 	answer, err := bounded.Excerpt(res.Body, maxError)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unknown, "connection closed during the response: %w", err)

@@ -28,6 +28,7 @@ func (c *Client) Review(ctx context.Context, rehearse func(context.Context) erro
 	if review == nil {
 		return ctx, nil
 	}
+
 	ctx = WithReviewer(ctx, nil)
 	var changes []fleet.ProposedChange
 	if err := rehearse(context.WithValue(ctx, rehearsalKey{}, &changes)); err != nil {
@@ -40,9 +41,11 @@ func (c *Client) Review(ctx context.Context, rehearse func(context.Context) erro
 func (c *Client) withhold(ctx context.Context, operation string, req any, body []byte) (_ bool, err error) {
 	collected, rehearsing := ctx.Value(rehearsalKey{}).(*[]fleet.ProposedChange)
 	if !rehearsing {
+		// Review rehearses the call, which comes back here and is collected below.
 		_, err := c.Review(ctx, func(ctx context.Context) error { return c.Call(ctx, operation, req, nil) })
 		return err != nil, err
 	}
+
 	if d, ok := req.(*defineBatch); ok {
 		body, err = d.envelope(body)
 	}

@@ -27,16 +27,19 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid port in %.80q: expected a number from 1 to 65535", text)
 	}
+
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.IsUnspecified() {
 			return nil, fleet.Errorf(fleet.Invalid, "missing host in %.80q", text)
 		}
 		return []string{net.JoinHostPort(ip.Unmap().String(), port)}, nil
 	}
+
 	if err := fleet.CheckNodeName(host); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.80q: expected a host name or IP:PORT", text).
 			WithHint("for example 10.0.0.5, 10.0.0.5:7790 or host1.example.net")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
@@ -47,6 +50,7 @@ func Resolve(ctx context.Context, text string) ([]string, error) {
 		}
 		return nil, fleet.Errorf(fleet.Unavailable, "look up %s: %w", host, err).WithHint("specify the address as IP:PORT")
 	}
+
 	var all []string
 	for _, ip := range ips[:min(len(ips), maxQuorum)] {
 		all = append(all, net.JoinHostPort(ip.Unmap().WithZone("").String(), port))
@@ -62,6 +66,7 @@ func LocalAddress(ctx context.Context, target string) (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("route to %s: %w", target, unwrapURL(err))
 	}
 	defer conn.Close() //nolint:errcheck // nothing was sent
+
 	local, ok := conn.LocalAddr().(*net.UDPAddr)
 	if !ok {
 		return netip.Addr{}, fmt.Errorf("route to %s: local address of type %T", target, conn.LocalAddr())

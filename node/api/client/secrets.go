@@ -20,6 +20,7 @@ func (c *Client) SecretKey(ctx context.Context) (*identity.SecretKey, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	trust, root := c.trust, c.root
 	c.mu.Unlock()

@@ -21,11 +21,14 @@ func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
 	quoted, granting := strings.CutSuffix(rest, " to grant")
 	permission, _ := strconv.Unquote(quoted) // empty if the error is not about a permission
 	op, _ := ops.Lookup(operation)
+
 	switch {
 	case fleet.UnknownOperation.In(e) && e.Kind == fleet.NotFound && op.Class != ops.Local:
-		e.Message, e.Hint = "a voter runs an older release that does not support "+operation, upgradeVoters
+		e.Message = "a voter runs an older release that does not support " + operation
+		e.Hint = upgradeVoters
 	case unknown && granting && authz.Grantable(permission):
-		e.Message, e.Hint = "a voter runs an older release that does not have the permission "+permission, upgradeVoters
+		e.Message = "a voter runs an older release that does not have the permission " + permission
+		e.Hint = upgradeVoters
 	case e.Kind == fleet.Invalid && e.Hint == "" && strings.Contains(e.Message, "JSON: unknown key "):
 		e.Hint = "a voter may run an older release than this client: " + upgradeVoters
 	}

@@ -46,14 +46,15 @@ func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
 			_ = conn.Close() // report the earlier error instead
 		}
 	}()
+
 	upgraded, err := upgrade(ctx, conn, SpliceName, LocalHost, nil)
-	var refused *fleet.Error
+	refusal, refused := errors.AsType[*fleet.Error](err)
 	switch {
-	case errors.As(err, &refused) && refused.Kind == fleet.NotFound:
+	case refused && refusal.Kind == fleet.NotFound:
 		return nil, fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, fleet.Errorf(fleet.Unavailable, "the agent did not connect to a voter in time")
-	case err != nil && !errors.As(err, &refused):
+	case err != nil && !refused:
 		return nil, l.dialError(err)
 	}
 	return upgraded, err
@@ -81,16 +82,20 @@ func (c *Client) Reach(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 // upgrade sends an HTTP Upgrade request and returns the upgraded connection. It converts any
 // other response to an error.
 func upgrade(ctx context.Context, conn net.Conn, operation, host string, body []byte) (net.Conn, error) {
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
+	stop := interruptWhenDone(ctx, conn)
 	defer stop()
-	claim := ""
+
+	head := "POST " + PathPrefix + operation + " HTTP/1.1\r\n" +
+		"Host: " + host + "\r\n" +
+		"Connection: Upgrade\r\n" +
+		"Upgrade: " + SpliceProtocol + "\r\n"
 	if address := clientaddr.From(ctx); address != "" {
-		claim = AddressHeader + ": " + address + "\r\n"
+		head += AddressHeader + ": " + address + "\r\n"
 	}
-	if _, err := fmt.Fprintf(conn, "POST %s%s HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%sContent-Length: %d\r\n\r\n%s",
-		PathPrefix, operation, host, SpliceProtocol, claim, len(body), body); err != nil {
+	if _, err := fmt.Fprintf(conn, "%sContent-Length: %d\r\n\r\n%s", head, len(body), body); err != nil {
 		return nil, err
 	}
+
 	r := bufio.NewReader(conn)
 	res, err := http.ReadResponse(r, nil) //nolint:bodyclose // the body is the connection, which the caller owns
 	if err != nil {
@@ -103,8 +108,9 @@ func upgrade(ctx context.Context, conn net.Conn, operation, host string, body []
 		}
 		return nil, ParseError(res.StatusCode, b)
 	}
+
 	if !stop() {
-		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
+		return nil, ctx.Err()
 	}
 	return readerConn{conn, r}, nil
 }
@@ -155,6 +161,8 @@ func (c *Client) dialBoth(ctx context.Context, addresses []string) dialResult {
 		open++
 		go func() { results <- c.dialEach(ctx, list) }()
 	}
+
+	// Wait for a dial that is still running, so that its connection does not leak.
 	defer func() {
 		cancel()
 		for range open {
@@ -163,9 +171,11 @@ func (c *Client) dialBoth(ctx context.Context, addresses []string) dialResult {
 			}
 		}
 	}()
+
 	try(addresses...)
 	timer := time.NewTimer(directFirst)
 	defer timer.Stop()
+
 	triedAgent := false
 	var failures []dialFailure
 	for open > 0 {
@@ -178,6 +188,7 @@ func (c *Client) dialBoth(ctx context.Context, addresses []string) dialResult {
 			failures = append(failures, r.failures...)
 		case <-timer.C:
 		}
+
 		if !triedAgent {
 			triedAgent = true
 			try(throughAgent)

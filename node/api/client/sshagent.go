@@ -46,10 +46,12 @@ func (c *Client) dialWithAgent(ctx context.Context) (conn net.Conn, err error) {
 		t := &signTurns{turn: make(chan struct{}, 1), abort: abort}
 		conn, err = c.dialAny(context.WithValue(attempt, signTurnsKey{}, t)) // waits for all its attempts
 		abort()
-		switch {
-		case err != nil && t.failed != nil:
+
+		if err != nil && t.failed != nil {
 			return nil, t.failed
-		case !t.slow || !errors.Is(err, errNoneAnswered):
+		}
+		signedTooLate := t.slow && errors.Is(err, errNoneAnswered)
+		if !signedTooLate {
 			return conn, err
 		}
 	}
@@ -62,9 +64,11 @@ func (c *Client) dialWithAgent(ctx context.Context) (conn net.Conn, err error) {
 func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error)) (proof []byte, failed func(), err error) {
 	t, ok := ctx.Value(signTurnsKey{}).(*signTurns)
 	if !ok {
+		// The key is in memory, so there is no need to take turns.
 		proof, err = sign(ctx)
 		return proof, func() {}, err
 	}
+
 	began := time.Now()
 	select {
 	case t.turn <- struct{}{}:
@@ -72,24 +76,28 @@ func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error))
 		return nil, nil, ctx.Err()
 	}
 	pass := sync.OnceFunc(func() { <-t.turn })
+
 	late := time.Since(began) > voterPatience
-	if !late { // otherwise the voter has given up, and the signature would be wasted
+	if late {
+		// The voter has given up, so the signature would be wasted.
+		err = errSlowSignature
+	} else {
 		bounded, cancel := context.WithTimeout(ctx, connectSignTimeout)
 		defer cancel()
 		proof, err = sign(bounded)
 		late = time.Since(began) > voterPatience
-	} else {
-		err = errSlowSignature
 	}
+
 	failed = func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.slow = t.slow || late
 		pass()
 	}
+
 	switch {
 	case err == nil:
-		time.AfterFunc(turnTimeout, pass)
+		time.AfterFunc(turnTimeout, pass) // in case the voter stalls
 	case errors.Is(err, errSlowSignature):
 		failed()
 	default: // keep the turn, so that nothing asks the agent again

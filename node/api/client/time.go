@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
 )
 
 // This file handles fleet time that is ahead of the real clocks, because a voter's clock was
@@ -43,23 +44,41 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 	c.mu.Lock()
 	offset := c.ahead[c.node]
 	c.mu.Unlock()
+
+	// A proof signed with the local clock is still valid despite a small offset.
 	if offset <= ProofValid/2 {
 		return now, nil
 	}
 	if ahead, ok := c.agreedOffset(); ok {
 		return now.Add(ahead), nil
 	}
+
 	if c.opts.Agent != nil {
 		// The local agent has already confirmed the time with the voters. Anyone who controls the
 		// agent could also set the local clock.
-		if s, err := c.opts.Agent.Status(ctx); err == nil && s.FleetId == c.cred.Fleet && s.FleetTime > 0 {
+		s, err := c.opts.Agent.Status(ctx)
+		if err == nil && s.FleetId == c.cred.Fleet && s.FleetTime > 0 {
 			return time.Unix(0, s.FleetTime.Nanos()), nil
 		}
 	}
+
+	c.collectTimes(ctx)
+	if ahead, ok := c.agreedOffset(); ok {
+		return now.Add(ahead), nil
+	}
+	return time.Time{}, fleet.Errorf(fleet.Expired,
+		"%s reports that fleet time is %s ahead of this machine's clock; a second voter must confirm this before requests are signed with that time",
+		c.Node(), offset.Round(time.Second)).
+		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
+}
+
+// collectTimes connects to every known address, to record the time of each voter that responds.
+func (c *Client) collectTimes(ctx context.Context) {
 	c.mu.Lock()
 	addresses := slices.Concat(c.quorum, c.addresses)
 	c.mu.Unlock()
 	slices.Sort(addresses)
+
 	var wg sync.WaitGroup
 	for _, addr := range slices.Compact(addresses) {
 		wg.Go(func() {
@@ -69,12 +88,6 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		})
 	}
 	wg.Wait()
-	if ahead, ok := c.agreedOffset(); ok {
-		return now.Add(ahead), nil
-	}
-	return time.Time{}, fleet.Errorf(fleet.Expired, "%s reports that fleet time is %s ahead of this machine's clock; a second voter must confirm this before requests are signed with that time",
-		c.Node(), offset.Round(time.Second)).
-		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
 // agreedOffset returns how far fleet time is ahead according to k voters. It uses the earliest
@@ -82,22 +95,25 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 func (c *Client) agreedOffset() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := 1
+
+	k := identity.ThresholdFor(len(c.quorum))
 	if c.trust != nil {
 		k = c.trust.K
-	} else if len(c.quorum) > 2 {
-		k = 2
 	}
+
 	var offsets []time.Duration
 	for voter, ahead := range c.ahead {
 		if c.trust == nil || c.trust.HasVoter(voter) {
 			offsets = append(offsets, ahead)
 		}
 	}
+
+	// Starting with the latest time, look for k in a row that agree.
 	slices.SortFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(b, a) })
 	for i := k - 1; i < len(offsets); i++ {
-		if offsets[i-k+1]-offsets[i] <= maxTimeSpread {
-			return offsets[i], true
+		latest, earliest := offsets[i-k+1], offsets[i]
+		if latest-earliest <= maxTimeSpread {
+			return earliest, true
 		}
 	}
 	return 0, false

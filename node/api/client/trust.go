@@ -40,21 +40,42 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	if err != nil || c.opts.KeepTrust == nil {
 		return // verifyVoter reports the error
 	}
+
 	t := c.adoptLocalTrust(ctx, root)
-	if t == nil || t.Epoch <= 1 || t.IsVoter(to.Peer.Node, to.Peer.Key) || addr == throughAgent {
+	restored := t != nil && t.Epoch > 1
+	if !restored || t.IsVoter(to.Peer.Node, to.Peer.Key) {
 		return
 	}
-	// Even if this fails, verifyVoter keeps requests away from such a voter.
-	if conn, err := transport.DialJoin(ctx, c.opts.Dial, addr, fleet.Sum(root[:]), c.opts.Now); err == nil {
-		hello := struct { // must match the hello message of package enrol
-			Version int    `msgpack:"v"`
-			Trust   []byte `msgpack:"t"`
-		}{1, t.Raw()}
-		if conn.SetDeadline(time.Now().Add(time.Second)) == nil && wire.WriteFrame(conn, wire.MustMarshal(hello)) == nil {
-			_, _ = wire.ReadFrame(conn, MaxResponse) // only waits until the host has read it
-		}
-		_ = conn.Close() // nothing more is sent
+	if addr == throughAgent {
+		return // the host's own address is unknown
 	}
+
+	// Even if this fails, verifyVoter keeps requests away from such a voter.
+	conn, err := transport.DialJoin(ctx, c.opts.Dial, addr, fleet.Sum(root[:]), c.opts.Now)
+	if err != nil {
+		return
+	}
+	defer conn.Close() //nolint:errcheck // nothing more is sent
+
+	hello := wire.MustMarshal(joinHello{Version: 1, Trust: t.Raw()})
+	if err := sendFrame(conn, hello, time.Second); err != nil {
+		return
+	}
+	_, _ = wire.ReadFrame(conn, MaxResponse) // only waits until the host has read it
+}
+
+// joinHello must match the hello message of package enrol.
+type joinHello struct {
+	Version int    `msgpack:"v"`
+	Trust   []byte `msgpack:"t"`
+}
+
+// hasNewerTrust reports whether the host claims to have a newer trust.json than t.
+func (w *Welcome) hasNewerTrust(t *identity.Trust) bool {
+	if w.TrustEpoch != t.Epoch {
+		return w.TrustEpoch > t.Epoch
+	}
+	return w.TrustVersion > t.Version
 }
 
 // verifyVoter rejects a host that is not a voter in the newest known trust.json, after letting
@@ -67,15 +88,18 @@ func (c *Client) verifyVoter(ctx context.Context, conn *transport.Conn, w *Welco
 	if err != nil {
 		return err
 	}
+
 	newest := c.Trust()
 	if newest != nil && w.TrustEpoch != 0 && w.TrustEpoch < newest.Epoch {
-		return notVoterError{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
+		return notVoterError{fleet.Errorf(fleet.Unavailable,
+			"%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
 			conn.Peer.Node, newest.Version).
 			WithHint("no request was sent to it. Use a current voter with --connect IP:PORT")}
 	}
+
 	// A newly added voter is missing from older versions of trust.json.
-	if newest == nil || w.TrustEpoch > newest.Epoch || w.TrustEpoch == newest.Epoch && w.TrustVersion > newest.Version ||
-		!newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
+	knownVoter := newest != nil && newest.IsVoter(conn.Peer.Node, conn.Peer.Key)
+	if !knownVoter || w.hasNewerTrust(newest) {
 		presented, err := fetchTrust(ctx, conn)
 		if err != nil {
 			return err
@@ -84,14 +108,16 @@ func (c *Client) verifyVoter(ctx context.Context, conn *transport.Conn, w *Welco
 			return err
 		}
 	}
+
 	if newest == nil {
 		return fleet.Errorf(fleet.Unavailable, "%s did not present a trust.json for this fleet", conn.Peer.Node)
 	}
 	if !newest.IsVoter(conn.Peer.Node, conn.Peer.Key) {
-		return notVoterError{fleet.Errorf(fleet.Unavailable, "%s claims to be a voter, but is not one in trust.json version %d, which this machine has seen",
+		return notVoterError{fleet.Errorf(fleet.Unavailable,
+			"%s claims to be a voter, but is not one in trust.json version %d, which this machine has seen",
 			conn.Peer.Node, newest.Version).
-			WithHint("no request was sent to it. It is a former voter: if you control the machine, restart fleet there; otherwise treat it as stolen. " +
-				"Use another host with --connect IP:PORT")}
+			WithHint("no request was sent to it. It is a former voter: if you control the machine, restart fleet there; " +
+				"otherwise treat it as stolen. Use another host with --connect IP:PORT")}
 	}
 	return nil
 }
@@ -143,8 +169,10 @@ func (c *Client) adoptPresentedTrust(root fleet.PublicKey, raw []byte) (*identit
 
 	adopted := c.adoptIfNewer(root, presented)
 	unvouched := known == nil && c.opts.TrustFloor.IsZero()
-	if weakness := presented.Weakness(); adopted && unvouched && weakness != "" && c.opts.OnWeakTrust != nil {
-		c.opts.OnWeakTrust(weakness)
+	if adopted && unvouched && c.opts.OnWeakTrust != nil {
+		if weakness := presented.Weakness(); weakness != "" {
+			c.opts.OnWeakTrust(weakness)
+		}
 	}
 	return c.Trust(), nil
 }
@@ -171,15 +199,18 @@ func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 			return nil, fmt.Errorf("set deadline: %w", err)
 		}
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // interrupts blocked I/O, which returns the error
+	stop := interruptWhenDone(ctx, conn)
 	defer stop()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+ops.GetTrust.Name, bytes.NewReader([]byte("{}")))
+
+	body := bytes.NewReader([]byte("{}"))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+ops.GetTrust.Name, body)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set(ConsistencyHeader, ConsistencyStale)
 	req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
+
 	if err := req.Write(conn); err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
@@ -187,12 +218,14 @@ func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ask for trust.json: %w", err)
 	}
+
 	if !stop() {
-		return nil, ctx.Err() // the AfterFunc is already expiring the deadline
+		return nil, ctx.Err()
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
+
 	if status != http.StatusOK {
 		return nil, ParseError(status, b)
 	}

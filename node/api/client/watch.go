@@ -36,48 +36,29 @@ const (
 // done. If the stream breaks, Watch reconnects to another host; f still sees each final state
 // once. f runs on the caller's goroutine.
 func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f func(fleet.WatchEvent) error) error {
-	seen := map[fleet.NodeID]fleet.InvocationEvent{}
-	offsets := map[fleet.NodeID]fleet.OutputPlace{} // how much live output f has received, by host
-	var failed error                                // any error from f ends the watch
-	deliver := func(e fleet.WatchEvent) error {
-		failed = f(e)
-		return failed
-	}
-	once := func(e fleet.WatchEvent) error {
-		if e.Output != nil {
-			err := deliver(e)
-			offsets[e.Output.Next.InstanceId] = e.Output.Next
-			return err
-		}
-		if e.Invocation != nil {
-			old, known := seen[e.Invocation.InstanceId]
-			if known && (old.Final || old.StatusDetails == e.Invocation.StatusDetails) {
-				return nil
-			}
-			seen[e.Invocation.InstanceId] = fleet.InvocationEvent{Final: e.Invocation.Final,
-				StatusDetails: e.Invocation.StatusDetails}
-			if e.Invocation.Final {
-				offsets[e.Invocation.InstanceId] = fleet.OutputPlace{InstanceId: e.Invocation.InstanceId, Step: math.MaxUint32} // marks the output as complete
-			}
-		}
-		return deliver(e)
+	progress := &watchProgress{
+		callback: f,
+		seen:     map[fleet.NodeID]fleet.InvocationEvent{},
+		offsets:  map[fleet.NodeID]fleet.OutputPlace{},
 	}
 	backoff := firstBackoff
 	lastGood := time.Now() // monotonic time, not fleet time
+
 	for {
 		if req.Live != nil {
-			live := *req.Live
-			live.From = slices.Collect(maps.Values(offsets))
+			live := *req.Live // a copy, because the caller owns the original
+			live.From = slices.Collect(maps.Values(progress.offsets))
 			req.Live = &live
 		}
 		body, err := encode(req)
 		if err != nil {
 			return err
 		}
+
 		used := c.currentLink()
-		events, err := c.stream(ctx, body, once)
+		events, err := c.stream(ctx, body, progress.receive)
 		switch {
-		case err == nil, failed != nil:
+		case err == nil, progress.failed != nil:
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -86,22 +67,77 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		case !retryable(err):
 			return err
 		}
+
 		if events > 0 {
-			lastGood, backoff = time.Now(), firstBackoff
+			lastGood = time.Now()
+			backoff = firstBackoff
 		}
 		if time.Since(lastGood) > c.opts.Timeout {
 			return err
 		}
-		if after := fleet.RetryAfterOf(err); after > 0 {
-			backoff = max(backoff, after)
-		} else {
-			c.rotateAddress()
+		backoff, err = c.awaitReconnect(ctx, err, backoff)
+		if err != nil {
+			return err
 		}
-		if !sleep.For(ctx, backoff) {
-			return context.Cause(ctx)
-		}
-		backoff = min(2*backoff, longestBackoff)
 	}
+}
+
+// watchProgress records what the callback of Watch has received, across streams.
+type watchProgress struct {
+	callback func(fleet.WatchEvent) error
+	failed   error // any error from callback, which ends the watch
+
+	seen    map[fleet.NodeID]fleet.InvocationEvent // only Final and StatusDetails are set
+	offsets map[fleet.NodeID]fleet.OutputPlace     // how much live output it has received
+}
+
+// receive passes an event to the callback, unless an earlier stream has delivered it.
+func (p *watchProgress) receive(e fleet.WatchEvent) error {
+	if e.Output != nil {
+		p.failed = p.callback(e)
+		p.offsets[e.Output.Next.InstanceId] = e.Output.Next
+		return p.failed
+	}
+
+	if inv := e.Invocation; inv != nil {
+		// Every stream starts with the current state of all hosts.
+		old, known := p.seen[inv.InstanceId]
+		unchanged := known && old.StatusDetails == inv.StatusDetails
+		if unchanged || old.Final {
+			return nil
+		}
+
+		p.seen[inv.InstanceId] = fleet.InvocationEvent{Final: inv.Final, StatusDetails: inv.StatusDetails}
+		if inv.Final {
+			// This step number tells the next voter that the host's output is complete.
+			p.offsets[inv.InstanceId] = fleet.OutputPlace{InstanceId: inv.InstanceId, Step: math.MaxUint32}
+		}
+	}
+
+	p.failed = p.callback(e)
+	return p.failed
+}
+
+// awaitReconnect waits after a stream broke with the error why, and returns the next backoff. It
+// moves on to another host, unless this one is only throttling.
+func (c *Client) awaitReconnect(ctx context.Context, why error, backoff time.Duration) (time.Duration, error) {
+	if after := fleet.RetryAfterOf(why); after > 0 {
+		backoff = max(backoff, after)
+	} else {
+		c.rotateAddress()
+	}
+
+	if !sleep.For(ctx, backoff) {
+		return 0, context.Cause(ctx)
+	}
+	return min(2*backoff, longestBackoff), nil
+}
+
+// cancelWhenIdle returns a timer that cancels a stream, unless it is reset within streamIdleTimeout.
+func cancelWhenIdle(cancel context.CancelCauseFunc) *time.Timer {
+	return time.AfterFunc(streamIdleTimeout, func() {
+		cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout))
+	})
 }
 
 // stream reads one stream to its end and returns the number of events. A nil error means that
@@ -109,9 +145,7 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEvent) error) (events int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idleTimer := time.AfterFunc(streamIdleTimeout, func() {
-		cancel(fleet.Errorf(fleet.Unavailable, "no data from the host for %s", streamIdleTimeout))
-	})
+	idleTimer := cancelWhenIdle(cancel)
 	defer idleTimer.Stop()
 
 	res, err := c.post(ctx, request{operation: ops.WatchCommand.Name, body: body})
@@ -119,6 +153,7 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 		return 0, c.streamError(ctx, err)
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
+
 	events, done, err := readEvents(res.Body, func() { idleTimer.Reset(streamIdleTimeout) }, f)
 	if done || err != nil {
 		return events, err
@@ -131,6 +166,7 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (events int, done bool, err error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(make([]byte, 0, 16<<10), maxEventLine)
+
 	var name string
 	var data []byte
 	for lines.Scan() {
@@ -145,15 +181,19 @@ func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (even
 			}
 			continue
 		}
+
+		// A blank line ends an event. One also follows each heartbeat, which has no data.
 		if len(line) > 0 || data == nil {
-			continue // a comment (heartbeat) or a blank line after one
+			continue
 		}
-		if done, err = handleEvent(name, data, f); err != nil || done {
+		done, err = handleEvent(name, data, f)
+		if err != nil || done {
 			return events, done, err
 		}
 		events++
 		name, data = "", nil
 	}
+
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return events, false, fleet.Errorf(fleet.TooLarge, "an event exceeds %d bytes", maxEventLine)
 	}
@@ -210,6 +250,7 @@ func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	out := &Output{ReadCloser: res.Body}
 	if text := res.Header.Get(TotalHeader); text != "" {
 		if out.Total, err = strconv.ParseUint(text, 10, 64); err != nil {
@@ -242,8 +283,10 @@ func (c *Client) Exposure(ctx context.Context, req fleet.DescribeExposureRequest
 	if err != nil {
 		return nil, err
 	}
+
 	result := new(fleet.DescribeExposureResult)
-	return result, errors.Join(json.NewDecoder(bounded.Reader(res.Body, maxExposure)).Decode(result), res.Body.Close())
+	err = json.NewDecoder(bounded.Reader(res.Body, maxExposure)).Decode(result)
+	return result, errors.Join(err, res.Body.Close())
 }
 
 const maxExposure = 256 << 20

@@ -10,15 +10,18 @@ import (
 // Windows returns the state of the named maintenance window, or of all if name is empty.
 // The list is empty if there is no such window.
 func (c *Client) Windows(ctx context.Context, name string) ([]fleet.WindowView, error) {
-	all, req := []fleet.WindowView{}, fleet.DescribeWindowsRequest{Name: name}
+	all := []fleet.WindowView{}
+	req := fleet.DescribeWindowsRequest{Name: name}
 	for {
 		var page fleet.DescribeWindowsResult
 		if err := ops.DescribeWindows.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
-		if all, req.NextToken = append(all, page.Windows...), page.NextToken; req.NextToken == "" {
+		all = append(all, page.Windows...)
+		if page.NextToken == "" {
 			return all, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }
 
@@ -31,13 +34,15 @@ func (c *Client) Executions(ctx context.Context, req fleet.DescribeExecutionsReq
 		if err := ops.DescribeExecutions.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
-		all, req.NextToken = append(all, page.Executions...), page.NextToken
+
+		all = append(all, page.Executions...)
 		if limit > 0 && len(all) >= limit {
 			return all[:limit], nil
 		}
-		if req.NextToken == "" {
+		if page.NextToken == "" {
 			return all, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }
 
@@ -51,15 +56,18 @@ func (c *Client) SignalExecution(ctx context.Context, req fleet.SignalExecutionR
 // Runbooks returns the state of the named runbook, or of all if name is empty. The list is
 // empty if there is no such runbook.
 func (c *Client) Runbooks(ctx context.Context, name string) ([]fleet.RunbookView, error) {
-	all, req := []fleet.RunbookView{}, fleet.DescribeRunbooksRequest{Name: name}
+	all := []fleet.RunbookView{}
+	req := fleet.DescribeRunbooksRequest{Name: name}
 	for {
 		var page fleet.DescribeRunbooksResult
 		if err := ops.DescribeRunbooks.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
-		if all, req.NextToken = append(all, page.Runbooks...), page.NextToken; req.NextToken == "" {
+		all = append(all, page.Runbooks...)
+		if page.NextToken == "" {
 			return all, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }
 
@@ -70,11 +78,14 @@ func (c *Client) PatchRuns(ctx context.Context, req fleet.DescribePatchRunsReque
 		if err := ops.DescribePatchRuns.Call(ctx, c, req, &page); err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Runs...); limit > 0 && len(all) >= limit {
+
+		all = append(all, page.Runs...)
+		if limit > 0 && len(all) >= limit {
 			return all[:limit], nil
 		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
+		if page.NextToken == "" {
 			return all, nil
 		}
+		req.NextToken = page.NextToken
 	}
 }
