@@ -19,11 +19,15 @@ func CheckApprovers(a *fleet.Approvers) error {
 	if len(a.From) == 0 || len(a.From) > MaxApprovers {
 		return fleet.Errorf(fleet.Invalid, "%d approvers: expected 1 to %d", len(a.From), MaxApprovers)
 	}
-	most := len(a.From)
+
+	possible := len(a.From) // the most approvals that the list can supply
 	for i, name := range a.From {
-		_, err := fleet.ParseOperatorName(name)
+		var err error
 		if role, isRole := strings.CutPrefix(name, fleet.RolePrefix); isRole {
-			err, most = CheckName(role), MaxApprovers
+			err = CheckName(role)
+			possible = MaxApprovers // any number of operators can hold the role
+		} else {
+			_, err = fleet.ParseOperatorName(name)
 		}
 		if err != nil {
 			return fleet.Errorf(fleet.Invalid, "invalid approver %.80q: expected an operator's name or %sNAME", name, fleet.RolePrefix)
@@ -32,19 +36,23 @@ func CheckApprovers(a *fleet.Approvers) error {
 			return fleet.Errorf(fleet.Invalid, "approver %s is listed twice", name)
 		}
 	}
+
 	switch {
 	case a.Required < 1 || a.Required > MaxApprovers:
 		return fleet.Errorf(fleet.Invalid, "invalid number of approvals %d: expected 1 to %d", a.Required, MaxApprovers)
-	case a.Required > most:
-		return fleet.Errorf(fleet.Invalid, "%d approvals are required, but the approvers are only %s", a.Required, strings.Join(a.From, ", "))
+	case a.Required > possible:
+		return fleet.Errorf(fleet.Invalid, "%d approvals are required, but the approvers are only %s",
+			a.Required, strings.Join(a.From, ", "))
 	}
 	return nil
 }
 
 // IsApprover reports whether a list names an operator, or one of their roles.
 func IsApprover(a *fleet.Approvers, o *fleet.Operator) bool {
-	return slices.Contains(a.From, string(o.Name)) ||
-		slices.ContainsFunc(o.Roles, func(role string) bool { return slices.Contains(a.From, fleet.RolePrefix+role) })
+	if slices.Contains(a.From, string(o.Name)) {
+		return true
+	}
+	return slices.ContainsFunc(o.Roles, func(role string) bool { return slices.Contains(a.From, fleet.RolePrefix+role) })
 }
 
 // Unlock returns a copy of o in which the named role no longer requires approval.
@@ -77,10 +85,14 @@ func (p *Permissions) lock(from int) {
 // issuing a lease, holding the same role is enough. In other cases it is not, because an
 // operator who could pass such a role to a new operator could create their own approver.
 func (p *Permissions) lacksLocked(other *Permissions) (what string, lacks bool) {
+	involvesLease := p.lease || other.lease
 	for i := range other.locked {
 		one := &other.locked[i]
-		shared := (p.lease || other.lease) && slices.ContainsFunc(p.locked, func(own permission) bool { return own.role == one.role })
-		if !shared && !p.covers(one) {
+		sameRole := func(own permission) bool { return own.role == one.role }
+		if involvesLease && slices.ContainsFunc(p.locked, sameRole) {
+			continue
+		}
+		if !p.covers(one) {
 			return one.String(), true
 		}
 	}
@@ -90,10 +102,12 @@ func (p *Permissions) lacksLocked(other *Permissions) (what string, lacks bool) 
 // Requestable returns a role that would allow a request after an approval, or "".
 func (p *Permissions) Requestable(r Request) string {
 	for i := range p.locked {
-		if one := &p.locked[i]; one.operation == r.Operation {
-			if _, problem := one.check(&r); problem == "" {
-				return one.role
-			}
+		one := &p.locked[i]
+		if one.operation != r.Operation {
+			continue
+		}
+		if _, problem := one.check(&r); problem == "" {
+			return one.role
 		}
 	}
 	return ""
@@ -105,7 +119,8 @@ func (p *Permissions) needsApproval(what, role string) *fleet.Error {
 	if strings.HasPrefix(what, SendCommand) {
 		hint += fmt.Sprintf("; or for one command or runbook, add: --request %s --reason TEXT", role)
 	}
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s: %s", p.operator, what, afterApproval(role)).WithHint("%s", hint)
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s: %s", p.operator, what, afterApproval(role)).
+		WithHint("%s", hint)
 }
 
 func afterApproval(role string) string { return "role " + role + " allows it only after an approval" }

@@ -21,13 +21,17 @@ type Host struct {
 	Had func(key, value string) bool
 }
 
+func (h Host) has(key, value string) bool {
+	if h.Had != nil {
+		return h.Had(key, value)
+	}
+	have, ok := h.Labels[key]
+	return ok && have == value
+}
+
 func (h Host) hasAll(labels map[string]string) bool {
 	for key, value := range labels {
-		if h.Had != nil {
-			if !h.Had(key, value) {
-				return false
-			}
-		} else if have, ok := h.Labels[key]; !ok || have != value {
+		if !h.has(key, value) {
 			return false
 		}
 	}
@@ -35,7 +39,14 @@ func (h Host) hasAll(labels map[string]string) bool {
 }
 
 func (one *permission) coversHost(h Host) bool {
-	return len(one.labels) == 0 || (one.voters || !h.Voter || one.operation == DefineGrant) && h.hasAll(one.labels)
+	if len(one.labels) == 0 {
+		return true
+	}
+	// A rule with labels leaves out the voters, unless it sets Voters. Grants are exempt.
+	if h.Voter && !one.voters && one.operation != DefineGrant {
+		return false
+	}
+	return h.hasAll(one.labels)
 }
 
 // Request is one thing that an operator wants to do. A permission with a limit does
@@ -78,34 +89,41 @@ func (p *Permissions) Decide(r Request) Decision {
 	if len(r.Tunnels) > 1 {
 		return p.decideTunnels(r)
 	}
-	closest, best := Decision{Reason: "the permission " + r.Operation + " is missing"}, -1
+
+	// A denial is explained by the first permission that came closest to allowing the request.
+	closest := Decision{Reason: "the permission " + r.Operation + " is missing"}
 	if object := readObjects[r.Operation]; object != "" {
 		closest.Reason = toRead + object + " is missing"
 	}
+	best := -1
 	for i := range p.list {
 		one := &p.list[i]
 		if one.operation != r.Operation {
 			continue
 		}
 		passed, problem := one.check(&r)
-		if problem != "" && passed <= best {
-			continue
+		if problem == "" {
+			allowed := strings.Replace(one.String(), toRead, "reading ", 1)
+			return one.decision(true, "allows "+allowed)
 		}
-		source := "role " + one.role
-		closest, best = Decision{Allowed: problem == "", Role: one.role, Rule: one.rule}, passed
-		if one.role == "" {
-			source, closest.Rule = "the operator's --may list", nil
+		if passed > best {
+			best = passed
+			closest = one.decision(false, problem)
 		}
-		if closest.Allowed {
-			closest.Reason = source + " allows " + strings.Replace(one.String(), toRead, "reading ", 1)
-			break
-		}
-		closest.Reason = source + " " + problem
 	}
-	if role := p.Requestable(r); role != "" && !closest.Allowed {
+
+	if role := p.Requestable(r); role != "" {
 		return Decision{Reason: afterApproval(role), Role: role}
 	}
 	return closest
+}
+
+// decision returns a Decision whose reason is the source of the permission, followed by predicate.
+func (one *permission) decision(allowed bool, predicate string) Decision {
+	if one.role == "" {
+		return Decision{Allowed: allowed, Reason: "the operator's --may list " + predicate}
+	}
+	return Decision{Allowed: allowed, Reason: "role " + one.role + " " + predicate, Role: one.role, Rule: one.rule}
 }
 
 // Allows reports whether a request is allowed.
@@ -113,13 +131,24 @@ func (p *Permissions) Allows(r Request) bool {
 	if len(r.Tunnels) > 1 {
 		return p.Decide(r).Allowed
 	}
-	return p.all || slices.ContainsFunc(p.list, func(one permission) bool {
-		if one.operation != r.Operation || r.Host != nil && !one.coversHost(*r.Host) {
-			return false
+	if p.all {
+		return true
+	}
+
+	for i := range p.list {
+		one := &p.list[i]
+		if one.operation != r.Operation {
+			continue
 		}
-		_, problem := one.check(&r)
-		return problem == ""
-	})
+		// check tests the host too, but would build a message that is not needed here.
+		if r.Host != nil && !one.coversHost(*r.Host) {
+			continue
+		}
+		if _, problem := one.check(&r); problem == "" {
+			return true
+		}
+	}
+	return false
 }
 
 // Check returns nil if a request is allowed, otherwise an error of kind Denied that
@@ -129,6 +158,7 @@ func (p *Permissions) Check(r Request) error {
 	if d.Allowed {
 		return nil
 	}
+
 	what := r.Operation
 	if object := readObjects[what]; object != "" {
 		what = "read " + cmp.Or(r.Name, object)
@@ -138,15 +168,18 @@ func (p *Permissions) Check(r Request) error {
 	if r.Host != nil {
 		what += " on " + r.Host.Name
 	}
+
+	cause := fleet.MissingPermission.For(r.Operation)
 	if role := p.Requestable(r); role != "" {
-		return p.needsApproval(what, role).Because(fleet.MissingPermission.For(r.Operation))
+		return p.needsApproval(what, role).Because(cause)
 	}
-	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(fleet.MissingPermission.For(r.Operation))
+	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(cause)
 }
 
 // Denied returns an error of kind Denied.
 func Denied(format string, args ...any) *fleet.Error {
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...).WithHint("show your permissions with: fleet whoami")
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", format, args...).
+		WithHint("show your permissions with: fleet whoami")
 }
 
 // Hosts returns a test for the hosts on which a request is allowed. It ignores r.Host,
@@ -159,12 +192,15 @@ func (p *Permissions) Hosts(r Request) func(Host) bool {
 			return p.Allows(on)
 		}
 	}
+
 	var matching []*permission
 	for i := range p.list {
-		if one := &p.list[i]; one.operation == r.Operation {
-			if _, problem := one.checkContent(&r); problem == "" {
-				matching = append(matching, one)
-			}
+		one := &p.list[i]
+		if one.operation != r.Operation {
+			continue
+		}
+		if _, problem := one.checkContent(&r); problem == "" {
+			matching = append(matching, one)
 		}
 	}
 	return func(h Host) bool {
@@ -177,15 +213,23 @@ func (p *Permissions) Hosts(r Request) func(Host) bool {
 // list every reserved key in labels.
 func (p *Permissions) NewHost(labels map[string]string, reserved func(key string) bool) error {
 	r := Request{Operation: "CreateActivation", Host: &Host{Name: "a host with these labels", Labels: labels}}
-	if err := p.Check(r); err != nil || p.Unlimited(r.Operation) || p.Has(ChangeAccessLabels) {
+	if err := p.Check(r); err != nil {
 		return err
 	}
-	keys, extra := slices.Sorted(maps.Keys(labels)), ""
+	if p.Unlimited(r.Operation) || p.Has(ChangeAccessLabels) {
+		return nil
+	}
+
+	keys := slices.Sorted(maps.Keys(labels)) // sorted, so that every voter reports the same key
+	extra := ""
 	for _, one := range p.list {
 		if one.operation != r.Operation || !one.coversHost(*r.Host) {
 			continue
 		}
-		i := slices.IndexFunc(keys, func(key string) bool { _, named := one.labels[key]; return !named && reserved(key) })
+		i := slices.IndexFunc(keys, func(key string) bool {
+			_, named := one.labels[key]
+			return !named && reserved(key)
+		})
 		if i < 0 {
 			return nil
 		}
@@ -200,45 +244,75 @@ func (p *Permissions) ReservedLabel(key string) error {
 		p.operator, key, ChangeAccessLabels).Because(fleet.ReservedLabel)
 }
 
-// check returns the reason that the permission does not allow r, or "". passed is the number
-// of conditions that r met before one failed.
+// How close a request came to being allowed, by the limit at which it failed. Decide explains a
+// denial with the highest rank.
+const (
+	rankLabels  = 0
+	rankVoter   = 1
+	rankName    = 2 // of an object or a document
+	rankAccount = 3
+	rankDetails = 4 // the tunnels, or the version and parameters of the document
+)
+
+// check returns the reason that the permission does not allow r, or "". passed is the rank of
+// the limit at which r failed.
 func (one *permission) check(r *Request) (passed int, problem string) {
 	switch {
-	case len(one.labels) == 0, r.Host == nil && r.Partial:
-	case r.Host == nil && one.operation == DefineGrant: // Apply does not parse grants, so the leader checks the readers' labels instead
+	case len(one.labels) == 0:
+	// The permission covers all hosts.
+	case r.Host == nil && r.Partial:
+	// The request does not ask about a host.
+	case r.Host == nil && one.operation == DefineGrant:
+	// Apply does not parse grants, so the leader checks the readers' labels instead.
 	case r.Host == nil || !r.Host.hasAll(one.labels):
-		return 0, "allows it only on " + one.hosts()
+		return rankLabels, "allows it only on " + one.hosts()
 	case !one.coversHost(*r.Host):
-		return 1, "excludes voters"
+		return rankVoter, "excludes voters"
 	}
 	return one.checkContent(r)
 }
 
+// checks reports whether limits apply to a field of r, given its value.
+func (r *Request) checks(field string) bool {
+	return field != "" || !r.Partial
+}
+
+// checkContent is like check, but ignores the host.
 func (one *permission) checkContent(r *Request) (passed int, problem string) {
-	applies := func(limits int, field string) bool { return limits > 0 && (field != "" || !r.Partial) }
 	switch {
-	case applies(len(one.names), r.Name) && !one.coversName(r.Name):
-		return 2, "allows it only for " + one.nameLimit()
-	case applies(len(one.accounts), r.Account) && !slices.Contains(one.accounts, r.Account):
-		return 3, "allows it only as " + strings.Join(one.accounts, " or ")
+	case len(one.names) > 0 && r.checks(r.Name) && !one.coversName(r.Name):
+		return rankName, "allows it only for " + one.nameLimit()
+	case len(one.accounts) > 0 && r.checks(r.Account) && !slices.Contains(one.accounts, r.Account):
+		return rankAccount, "allows it only as " + strings.Join(one.accounts, " or ")
 	case !one.coversTunnels(r.Tunnels):
-		return 4, "allows only tunnels to " + strings.Join(one.tunnels, " or ")
-	case !applies(len(one.documents), r.Document):
-		return 0, ""
+		return rankDetails, "allows only tunnels to " + strings.Join(one.tunnels, " or ")
+	case len(one.documents) > 0 && r.checks(r.Document):
+		return one.checkDocuments(r)
 	}
-	passed, problem = 2, "allows only "+one.documentNames()
+	return 0, ""
+}
+
+// checkDocuments is like check, for the document of r. One matching document rule is enough.
+func (one *permission) checkDocuments(r *Request) (passed int, problem string) {
+	passed = rankName
+	problem = "allows only " + one.documentNames()
+
 	for i := range one.documents {
 		d := &one.documents[i]
-		switch {
-		case one.operation == ReadDocuments && includes(d, r.Document):
+		if one.operation == ReadDocuments && includes(d, r.Document) {
 			return 0, ""
-		case d.Name != r.Document:
-		case one.operation != SendCommand:
+		}
+		if d.Name != r.Document {
+			continue
+		}
+		if one.operation != SendCommand {
+			return 0, "" // only running a document depends on its version and parameters
+		}
+
+		passed = rankDetails
+		problem = checkDocument(d, r, cmp.Or(one.role, "ROLE"))
+		if problem == "" {
 			return 0, ""
-		default:
-			if passed, problem = 4, checkDocument(d, r, cmp.Or(one.role, "ROLE")); problem == "" {
-				return 0, ""
-			}
 		}
 	}
 	return passed, problem

@@ -20,21 +20,36 @@ const (
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
 
+// isCarried reports whether fleet itself adds a parameter to commands, so that rules need not list it.
 func isCarried(parameter string) bool {
-	return slices.Contains([]string{CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation"}, parameter)
+	switch parameter {
+	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation":
+		return true
+	}
+	return false
+}
+
+// mentionsSecret reports whether a value contains SecretMark, with or without its braces.
+func mentionsSecret(value string) bool {
+	return strings.Contains(value, strings.TrimPrefix(SecretMark, "{{"))
 }
 
 // IsSession reports whether a command runs the built-in session document with only the
 // parameters allowed for a session.
 func IsSession(document, sha256 string, parameters map[string][]string) bool {
+	if document != sessionDocument.Name {
+		return false
+	}
+
+	// The session document does not declare this parameter.
 	if len(parameters[TunnelsParameter]) > 0 {
 		parameters = maps.Clone(parameters)
 		delete(parameters, TunnelsParameter)
 	}
-	return document == sessionDocument.Name &&
-		checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, "") == ""
+	return checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, "") == ""
 }
 
+// includes reports whether a rule lets its document run another one, in any version.
 func includes(d *fleet.DocumentRule, document string) bool {
 	for reference := range d.Includes {
 		if _, after, isARN := strings.Cut(reference, ":document/"); isARN {
@@ -50,24 +65,32 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // checkDocument returns why a rule for the request's document does not allow the request.
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
-	if (r.SHA256 != "" || !r.Partial) && !slices.Contains(d.SHA256, r.SHA256) {
+	if r.checks(r.SHA256) && !slices.Contains(d.SHA256, r.SHA256) {
 		// Clients pick a newer version of the patch document only when a parameter needs it. Report
 		// that parameter, which is the real cause, instead of the version mismatch.
-		if problem := checkParameters(d, r.Parameters); problem != "" && d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256) {
+		newerPatchDocument := d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256)
+		if problem := checkParameters(d, r.Parameters); problem != "" && newerPatchDocument {
 			return problem
 		}
-		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh", d.Name, role)
+		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh",
+			d.Name, role)
 	}
+
+	// The sender supplies the content of nested documents, so each must have its pinned digest.
 	for _, carried := range r.Parameters[CarriedDocuments] {
-		if name, content, _ := strings.Cut(carried, "\n"); d.Includes[name] != fleet.Sum([]byte(content)).String() {
-			return fmt.Sprintf("does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put %s --refresh", d.Name, name, role)
+		name, content, _ := strings.Cut(carried, "\n")
+		if d.Includes[name] != fleet.Sum([]byte(content)).String() {
+			return fmt.Sprintf(
+				"does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put %s --refresh",
+				d.Name, name, role)
 		}
 	}
+
 	if r.Partial && len(r.Parameters) == 0 {
 		return ""
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
-		if !isCarried(name) && slices.ContainsFunc(r.Parameters[name], func(value string) bool { return strings.Contains(value, SecretMark[2:]) }) {
+		if !isCarried(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
 			return fmt.Sprintf("does not allow a secret in the %s%s", parameterOf(name), d.Name)
 		}
 	}
@@ -82,10 +105,11 @@ func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (pro
 			return fmt.Sprintf("does not allow the %s%s", parameterOf(name), d.Name)
 		}
 	}
+
 	// A restricted parameter is required, because its default may not be an allowed value.
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		allowed := d.Parameters[name]
-		if !within(parameters[name], allowed, func(value string) bool { return slices.Contains(allowed, value) }) {
+		if !withinValues(parameters[name], allowed) {
 			return fmt.Sprintf("requires the %s%s to be %s", parameterOf(name), d.Name, strings.Join(allowed, " or "))
 		}
 	}

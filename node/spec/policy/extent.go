@@ -15,11 +15,15 @@ func (p *Permissions) Extent(operation string) string {
 		if one.operation != operation {
 			continue
 		}
-		part := one.nameLimit()
-		if ScopeOf(operation) == OnHosts {
+
+		var part string
+		switch {
+		case ScopeOf(operation) == OnHosts:
 			part = one.hosts()
-		} else if len(one.documents) > 0 {
+		case len(one.documents) > 0:
 			part = one.documentNames()
+		default:
+			part = one.nameLimit()
 		}
 		if !slices.Contains(parts, part) {
 			parts = append(parts, part)

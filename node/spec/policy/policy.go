@@ -60,7 +60,11 @@ const (
 // readObjects describes each read operation for use in messages, because users never see the
 // internal names.
 var readObjects = map[string]string{
-	ReadHosts: "hosts", ReadCommands: "commands", ReadDocuments: "documents", ReadParameters: "parameters", ReadFleet: "the whole fleet",
+	ReadHosts:      "hosts",
+	ReadCommands:   "commands",
+	ReadDocuments:  "documents",
+	ReadParameters: "parameters",
+	ReadFleet:      "the whole fleet",
 }
 
 const toRead = "permission to read "
@@ -86,7 +90,8 @@ func ScopeOf(operation string) Scope {
 		return OnHosts
 	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
-	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule", DefineWindow, DefineAssociation, DefineRunbook, SignalExecution, DefineNotification:
+	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule",
+		DefineWindow, DefineAssociation, DefineRunbook, SignalExecution, DefineNotification:
 		return OnNames
 	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
 		return Delegating
@@ -131,6 +136,7 @@ func Of(o *fleet.Operator) *Permissions {
 		p.add("", &fleet.AccessRule{Operations: operations})
 		return p
 	}
+
 	for _, role := range o.Held {
 		from := len(p.list)
 		for i := range role.Rules {
@@ -158,85 +164,173 @@ func hasHostLimits(r *fleet.AccessRule) bool {
 
 // add expands a rule into its operations and the reads that they imply.
 func (p *Permissions) add(role string, r *fleet.AccessRule) {
-	limited, first := hasLimits(r), len(p.list)
-	put := func(one permission) {
-		// Avoid duplicates: most operations imply the same reads, and Lacks is quadratic in the length
-		// of the list.
-		for i := first; i < len(p.list); i++ {
-			if have := &p.list[i]; have.operation == one.operation && slices.Equal(have.accounts, one.accounts) &&
-				len(have.documents) == len(one.documents) && (len(one.documents) == 0 || &have.documents[0] == &one.documents[0]) {
-				return
-			}
-		}
-		one.role, one.rule = role, r
-		p.list = append(p.list, one)
+	x := ruleExpander{
+		into:            p,
+		first:           len(p.list),
+		role:            role,
+		rule:            r,
+		limited:         hasLimits(r),
+		paths:           r.Paths,
+		readsParameters: len(r.Paths) > 0,
 	}
-	onHosts := func(operation string, documents []fleet.DocumentRule, accounts []string) {
-		one := permission{operation: operation, labels: r.Labels, voters: r.Voters || len(r.Labels) == 0, documents: documents, accounts: accounts}
-		if operation == StartSession {
-			one.tunnels = r.Tunnels
-		}
-		put(one)
+	if slices.Contains(r.Paths, "/") {
+		x.paths = nil // all parameters
 	}
-	readCommands := func() {
-		onHosts(ReadCommands, r.Documents, r.Accounts)
-		put(permission{operation: ReadDocuments, documents: r.Documents})
-	}
-	paths := r.Paths
-	if slices.Contains(paths, "/") {
-		paths = nil
-	}
-	readsParameters := len(r.Paths) > 0
+
 	for _, word := range r.Operations {
-		operation, account, oneAccount := strings.Cut(word, ":")
-		switch scope := ScopeOf(operation); {
-		case operation == Read && limited && !hasHostLimits(r): // such a rule can read only parameters, not hosts
-		case scope == OnHosts:
-			onHosts(ReadHosts, nil, nil)
-			switch operation {
-			case Read:
-				readCommands()
-			case SendCommand, CancelCommand:
-				onHosts(operation, r.Documents, r.Accounts)
-				readCommands()
-				if operation == SendCommand && len(r.Documents) == 0 {
-					onHosts(StartSession, nil, r.Accounts)
-				}
-			case StartSession:
-				if oneAccount {
-					onHosts(operation, nil, []string{account})
-				} else {
-					onHosts(operation, nil, r.Accounts)
-				}
-			case ReplaySession:
-				onHosts(operation, nil, r.Accounts)
-				onHosts(ReadCommands, onlySessions, r.Accounts)
-			default:
-				onHosts(operation, nil, nil)
-			}
-			readsParameters = readsParameters || !limited && (operation == Read || operation == SendCommand)
-		case scope == OnPaths && (!limited || len(r.Paths) > 0):
-			one := permission{operation: operation, names: paths}
-			if operation == DefineGrant {
-				one.labels = r.Labels
-			}
-			put(one)
-			readsParameters = true
-		case scope == OnNames && (!limited || len(r.Prefixes) > 0):
-			put(permission{operation: operation, names: r.Prefixes})
-			if operation == "DefineDocument" {
-				put(permission{operation: ReadDocuments})
-			}
-		case scope == Delegating, !limited:
-			put(permission{operation: operation})
+		x.expand(word)
+	}
+	if x.readsParameters {
+		x.put(permission{operation: ReadParameters, names: x.paths})
+	}
+}
+
+// ruleExpander appends the permissions of one rule to a list. Their order determines which one a
+// denial names.
+type ruleExpander struct {
+	into  *Permissions
+	first int // index of the rule's first permission in into.list
+
+	role    string
+	rule    *fleet.AccessRule
+	limited bool     // the rule has a limit of any kind
+	paths   []string // nil if the rule covers all parameters
+
+	readsParameters bool // the rule implies ReadParameters
+}
+
+// expand adds the permissions for one item of the rule's Operations.
+func (x *ruleExpander) expand(word string) {
+	operation, _, _ := strings.Cut(word, ":")
+
+	switch ScopeOf(operation) {
+	case OnHosts:
+		if operation == Read && x.limited && !hasHostLimits(x.rule) {
+			return // such a rule can read only parameters, not hosts
 		}
-		if operation == Read && !limited {
-			put(permission{operation: ReadFleet})
+		x.expandOnHosts(word)
+
+	case OnPaths:
+		if x.limited && len(x.rule.Paths) == 0 {
+			return
+		}
+		one := permission{operation: operation, names: x.paths}
+		if operation == DefineGrant {
+			one.labels = x.rule.Labels
+		}
+		x.put(one)
+		x.readsParameters = true
+
+	case OnNames:
+		if x.limited && len(x.rule.Prefixes) == 0 {
+			return
+		}
+		x.put(permission{operation: operation, names: x.rule.Prefixes})
+		if operation == "DefineDocument" {
+			x.put(permission{operation: ReadDocuments})
+		}
+
+	case Delegating:
+		// These pass on only what the operator has, so they need no limit of their own.
+		x.put(permission{operation: operation})
+
+	case FleetWide:
+		if !x.limited {
+			x.put(permission{operation: operation})
 		}
 	}
-	if readsParameters {
-		put(permission{operation: ReadParameters, names: paths})
+}
+
+// expandOnHosts adds an operation whose scope is OnHosts, and the reads that it implies.
+func (x *ruleExpander) expandOnHosts(word string) {
+	r := x.rule
+	operation, account, oneAccount := strings.Cut(word, ":")
+
+	x.putOnHosts(ReadHosts, nil, nil)
+	switch operation {
+	case Read:
+		x.putCommandReads()
+		if !x.limited {
+			x.put(permission{operation: ReadFleet})
+			x.readsParameters = true
+		}
+
+	case SendCommand:
+		x.putOnHosts(operation, r.Documents, r.Accounts)
+		x.putCommandReads()
+		if len(r.Documents) == 0 {
+			// The rule already allows any command, so a session adds nothing.
+			x.putOnHosts(StartSession, nil, r.Accounts)
+		}
+		if !x.limited {
+			x.readsParameters = true
+		}
+
+	case CancelCommand:
+		x.putOnHosts(operation, r.Documents, r.Accounts)
+		x.putCommandReads()
+
+	case StartSession:
+		accounts := r.Accounts
+		if oneAccount {
+			accounts = []string{account}
+		}
+		x.putOnHosts(operation, nil, accounts)
+
+	case ReplaySession:
+		x.putOnHosts(operation, nil, r.Accounts)
+		x.putOnHosts(ReadCommands, onlySessions, r.Accounts)
+
+	default:
+		x.putOnHosts(operation, nil, nil)
 	}
+}
+
+// putCommandReads allows reading the commands and documents that the rule covers.
+func (x *ruleExpander) putCommandReads() {
+	x.putOnHosts(ReadCommands, x.rule.Documents, x.rule.Accounts)
+	x.put(permission{operation: ReadDocuments, documents: x.rule.Documents})
+}
+
+// putOnHosts allows an operation on the hosts that the rule selects.
+func (x *ruleExpander) putOnHosts(operation string, documents []fleet.DocumentRule, accounts []string) {
+	one := permission{
+		operation: operation,
+		labels:    x.rule.Labels,
+		voters:    x.rule.Voters || len(x.rule.Labels) == 0,
+		documents: documents,
+		accounts:  accounts,
+	}
+	if operation == StartSession {
+		one.tunnels = x.rule.Tunnels
+	}
+	x.put(one)
+}
+
+// put appends a permission, unless the rule has already produced it. Most operations imply the
+// same reads, and Lacks is quadratic in the length of the list.
+func (x *ruleExpander) put(one permission) {
+	for i := x.first; i < len(x.into.list); i++ {
+		if x.into.list[i].duplicates(&one) {
+			return
+		}
+	}
+	one.role = x.role
+	one.rule = x.rule
+	x.into.list = append(x.into.list, one)
+}
+
+// duplicates reports whether two permissions of one rule are equal. Within a rule, the limits that
+// it does not compare follow from the operation.
+func (one *permission) duplicates(other *permission) bool {
+	if one.operation != other.operation || !slices.Equal(one.accounts, other.accounts) {
+		return false
+	}
+	if len(one.documents) != len(other.documents) {
+		return false
+	}
+	// A list is either the rule's own or onlySessions, so comparing addresses is enough.
+	return len(one.documents) == 0 || &one.documents[0] == &other.documents[0]
 }
 
 // Has reports whether the operation is allowed anywhere.
@@ -256,18 +350,25 @@ func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 	if other.all && !p.all {
 		return "all permissions", true
 	}
+
 	// Report a granted operation in preference to a read that it implies.
+	var firstRead *permission
 	for i := range other.list {
-		if one := &other.list[i]; !p.covers(one) && (!lacks || !strings.HasPrefix(one.operation, Read)) {
-			if what, lacks = one.String(), true; !strings.HasPrefix(one.operation, Read) {
-				break
-			}
+		one := &other.list[i]
+		if p.covers(one) {
+			continue
+		}
+		if !strings.HasPrefix(one.operation, Read) {
+			return one.String(), true
+		}
+		if firstRead == nil {
+			firstRead = one
 		}
 	}
-	if !lacks {
-		return p.lacksLocked(other)
+	if firstRead != nil {
+		return firstRead.String(), true
 	}
-	return what, lacks
+	return p.lacksLocked(other)
 }
 
 // LacksRead is like Lacks, but compares only ReadFleet and the given read permissions.
@@ -283,34 +384,66 @@ func (p *Permissions) LacksRead(other *Permissions, reads []string) (what string
 	return "", false
 }
 
+// covers reports whether a single permission of p allows everything that want does.
 func (p *Permissions) covers(want *permission) bool {
 	if p.all {
 		return true
 	}
+
 	// For CreateActivation, a rule with more labels is not narrower: it lets its holder put those
 	// labels on new hosts. See NewHost.
 	addsLabels := want.operation == "CreateActivation" && !p.Has(ChangeAccessLabels)
 	for i := range p.list {
 		have := &p.list[i]
-		if have.operation != want.operation || addsLabels && len(have.labels) > 0 && len(want.labels) > len(have.labels) {
+		if have.operation != want.operation {
 			continue
 		}
-		if (have.voters || !want.voters || ScopeOf(want.operation) != OnHosts) &&
-			within(want.accounts, have.accounts, func(account string) bool { return slices.Contains(have.accounts, account) }) &&
-			have.coversTunnels(want.tunnels) &&
-			(Host{Labels: want.labels}).hasAll(have.labels) &&
-			within(want.names, have.names, have.coversName) &&
-			within(want.documents, have.documents, have.coversDocument) {
+		if addsLabels && len(have.labels) > 0 && len(want.labels) > len(have.labels) {
+			continue
+		}
+		if have.coversLimits(want) {
 			return true
 		}
 	}
 	return false
 }
 
+// coversLimits reports whether every limit of want is at least as strict as the permission's own.
+func (one *permission) coversLimits(want *permission) bool {
+	if want.voters && !one.voters && ScopeOf(want.operation) == OnHosts {
+		return false
+	}
+
+	// Every host that want selects has at least the labels of this one.
+	selected := Host{Labels: want.labels}
+	return withinValues(want.accounts, one.accounts) &&
+		one.coversTunnels(want.tunnels) &&
+		selected.hasAll(one.labels) &&
+		within(want.names, one.names, one.coversName) &&
+		within(want.documents, one.documents, one.coversDocument)
+}
+
 // within reports whether the allowlist want is a subset of the allowlist have. An empty list
 // allows everything.
 func within[T any](want, have []T, covered func(T) bool) bool {
-	return len(have) == 0 || len(want) > 0 && !slices.ContainsFunc(want, func(v T) bool { return !covered(v) })
+	if len(have) == 0 {
+		return true
+	}
+	if len(want) == 0 {
+		return false
+	}
+
+	for _, v := range want {
+		if !covered(v) {
+			return false
+		}
+	}
+	return true
+}
+
+// withinValues is like within, for lists whose items match by equality.
+func withinValues(want, have []string) bool {
+	return within(want, have, func(value string) bool { return slices.Contains(have, value) })
 }
 
 func (one *permission) coversName(name string) bool {
@@ -324,7 +457,7 @@ func (one *permission) coversName(name string) bool {
 
 func (one *permission) coversDocument(want fleet.DocumentRule) bool {
 	return slices.ContainsFunc(one.documents, func(have fleet.DocumentRule) bool {
-		if have.Name != want.Name || !within(want.SHA256, have.SHA256, func(digest string) bool { return slices.Contains(have.SHA256, digest) }) {
+		if have.Name != want.Name || !withinValues(want.SHA256, have.SHA256) {
 			return false
 		}
 		for name, digest := range want.Includes {
@@ -342,6 +475,7 @@ func (one *permission) String() string {
 	if object := readObjects[text]; object != "" {
 		text = toRead + object
 	}
+
 	switch scope := ScopeOf(one.operation); {
 	case one.operation == ReadHosts:
 		return toRead + one.hosts()
@@ -356,6 +490,7 @@ func (one *permission) String() string {
 	case scope == OnPaths, scope == OnNames:
 		text += " for " + one.nameLimit()
 	}
+
 	if len(one.documents) > 0 {
 		text += " with " + one.documentNames()
 	}
@@ -383,6 +518,7 @@ func (one *permission) hosts() string {
 	if len(one.labels) == 0 {
 		return "all hosts"
 	}
+
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(one.labels)) {
 		pairs = append(pairs, key+"="+one.labels[key])
@@ -403,5 +539,11 @@ func (one *permission) documentNames() string {
 
 // DeniedToLeases reports whether no role gives a lease an operation. A login can still revoke leases.
 func DeniedToLeases(operation string, login bool) bool {
-	return ScopeOf(operation) == Delegating && operation != ActAs && (!login || operation != "RevokeLease")
+	switch operation {
+	case ActAs:
+		return false
+	case "RevokeLease":
+		return !login
+	}
+	return ScopeOf(operation) == Delegating
 }

@@ -17,30 +17,42 @@ type Grant struct {
 
 // Grants returns the permissions to send commands and open sessions. It leaves out the sessions
 // that SendCommand for any document implies.
-func (p *Permissions) Grants() (all []Grant) {
+func (p *Permissions) Grants() []Grant {
 	if p.all {
 		return []Grant{{Operation: SendCommand, Covers: func(Host) bool { return true }}}
 	}
-	add := func(list []permission, locked bool) {
-		anything := map[*fleet.AccessRule]bool{}
-		for i := range list {
-			if one := &list[i]; one.operation == SendCommand && len(one.documents) == 0 {
-				anything[one.rule] = true
-			}
-		}
-		for i := range list {
-			one := &list[i]
-			if one.operation != SendCommand && (one.operation != StartSession || anything[one.rule]) {
-				continue
-			}
-			g := Grant{Role: one.role, Operation: one.operation, Locked: locked, Accounts: one.accounts, Tunnels: one.tunnels, Labels: one.labels, Covers: one.coversHost}
-			for _, d := range one.documents {
-				g.Documents = append(g.Documents, d.Name)
-			}
-			all = append(all, g)
+	return append(grantsOf(p.list, false), grantsOf(p.locked, true)...)
+}
+
+func grantsOf(list []permission, locked bool) []Grant {
+	runsAnything := map[*fleet.AccessRule]bool{}
+	for i := range list {
+		if one := &list[i]; one.operation == SendCommand && len(one.documents) == 0 {
+			runsAnything[one.rule] = true
 		}
 	}
-	add(p.list, false)
-	add(p.locked, true)
+
+	var all []Grant
+	for i := range list {
+		one := &list[i]
+		separateSession := one.operation == StartSession && !runsAnything[one.rule]
+		if one.operation != SendCommand && !separateSession {
+			continue
+		}
+
+		g := Grant{
+			Role:      one.role,
+			Operation: one.operation,
+			Locked:    locked,
+			Accounts:  one.accounts,
+			Tunnels:   one.tunnels,
+			Labels:    one.labels,
+			Covers:    one.coversHost,
+		}
+		for _, d := range one.documents {
+			g.Documents = append(g.Documents, d.Name)
+		}
+		all = append(all, g)
+	}
 	return all
 }

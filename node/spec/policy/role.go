@@ -23,6 +23,9 @@ const (
 	MaxRoleBytes = 32 << 10 // of a role's JSON
 )
 
+const maxDescription = 1024 // bytes
+
+// pattern returns a regular expression that is compiled on first use.
 func pattern(expression string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 }
@@ -41,7 +44,8 @@ var (
 // CheckName accepts the name of a role.
 func CheckName(name string) error {
 	if !namePattern().MatchString(name) {
-		return fleet.Errorf(fleet.Invalid, "invalid role name %.80q: use 1 to 64 letters, digits and _.-, beginning with a letter or digit", name)
+		return fleet.Errorf(fleet.Invalid,
+			"invalid role name %.80q: use 1 to 64 letters, digits and _.-, beginning with a letter or digit", name)
 	}
 	return nil
 }
@@ -60,6 +64,7 @@ func Parse(name string, content []byte) (*fleet.AccessRole, error) {
 	invalid := func(format string, args ...any) (*fleet.AccessRole, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", format, args...)
 	}
+
 	if err := CheckName(name); err != nil {
 		return nil, err
 	}
@@ -69,12 +74,14 @@ func Parse(name string, content []byte) (*fleet.AccessRole, error) {
 	if len(content) > MaxRoleBytes {
 		return invalid("a role of %d bytes exceeds the limit of %d", len(content), MaxRoleBytes)
 	}
+
 	role := new(fleet.AccessRole)
 	if err := wire.StrictJSON(content, role); err != nil {
 		return invalid("invalid role: %v", err)
 	}
-	if len(role.Description) > 1024 {
-		return invalid("the description exceeds 1024 bytes")
+
+	if len(role.Description) > maxDescription {
+		return invalid("the description exceeds %d bytes", maxDescription)
 	}
 	if len(role.Rules) == 0 || len(role.Rules) > MaxRules {
 		return invalid("the role has %d rules: expected 1 to %d", len(role.Rules), MaxRules)
@@ -84,6 +91,7 @@ func Parse(name string, content []byte) (*fleet.AccessRole, error) {
 			return invalid("rule %d: %v", i+1, err)
 		}
 	}
+
 	if err := checkTerms(role.RoleTerms); err != nil {
 		return invalid("%v", err)
 	}
@@ -104,35 +112,42 @@ func checkRule(r *fleet.AccessRule) error {
 	case max(len(r.Labels), len(r.Documents)) > MaxItems:
 		return fmt.Errorf("more than %d Labels or Documents", MaxItems)
 	}
-	for _, err := range []error{
+
+	listErrors := []error{
 		checkList("Operations", r.Operations, operationPattern, "an operation such as SendCommand or StartSession:deploy"),
 		checkList("Accounts", r.Accounts, accountPattern, "an account name without wildcards"),
 		checkList("Paths", r.Paths, pathPattern, "a parameter path such as /web, without wildcards or a trailing slash"),
 		checkList("Prefixes", r.Prefixes, prefixPattern, "the start of a name, without wildcards"),
 		checkTunnels(r),
-	} {
+	}
+	for _, err := range listErrors {
 		if err != nil {
 			return err
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(r.Labels)) {
 		if err := fleet.CheckLabel(key, r.Labels[key]); err != nil {
 			return err
 		}
 	}
 	for _, d := range r.Documents {
-		if !prefixPattern().MatchString(d.Name) {
-			return fmt.Errorf("invalid document name %.140q: name each document, without wildcards", d.Name)
-		}
-		if len(d.SHA256) == 0 {
-			return fmt.Errorf("document %s has no SHA256", d.Name)
-		}
-		digests := slices.Concat(d.SHA256, slices.Sorted(maps.Values(d.Includes)))
-		if err := checkList("the digests of "+d.Name, digests, digestPattern, "a SHA-256 in lower-case hex"); err != nil {
+		if err := checkDocumentRule(d); err != nil {
 			return err
 		}
 	}
 	return checkLimits(r)
+}
+
+func checkDocumentRule(d fleet.DocumentRule) error {
+	if !prefixPattern().MatchString(d.Name) {
+		return fmt.Errorf("invalid document name %.140q: name each document, without wildcards", d.Name)
+	}
+	if len(d.SHA256) == 0 {
+		return fmt.Errorf("document %s has no SHA256", d.Name)
+	}
+	digests := slices.Concat(d.SHA256, slices.Sorted(maps.Values(d.Includes)))
+	return checkList("the digests of "+d.Name, digests, digestPattern, "a SHA-256 in lower-case hex")
 }
 
 func checkList(field string, items []string, form func() *regexp.Regexp, expected string) error {
@@ -156,6 +171,7 @@ func checkLimits(r *fleet.AccessRule) error {
 	hasScope := func(scope Scope) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return ScopeOf(word) == scope })
 	}
+
 	switch {
 	case has(ReadHosts, ReadCommands, ReadDocuments, ReadParameters, ReadFleet):
 		return errors.New("individual reads cannot be granted: use Read")
@@ -174,6 +190,8 @@ func checkLimits(r *fleet.AccessRule) error {
 	case !hasLimits(r):
 		return nil
 	}
+
+	// These are the operations that ruleExpander would drop from a rule with limits.
 	for _, word := range r.Operations {
 		switch scope := ScopeOf(word); {
 		case scope == FleetWide:

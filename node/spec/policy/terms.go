@@ -40,7 +40,10 @@ func FormatDuration(d time.Duration) string {
 }
 
 func checkTerms(t fleet.RoleTerms) error {
-	if d := MaxDuration(t); t.MaxDuration != "" && (d == 0 || d > longestDuration) {
+	if t.MaxDuration == "" {
+		return nil
+	}
+	if d := MaxDuration(t); d == 0 || d > longestDuration {
 		return fmt.Errorf("invalid MaxDuration %.40q: expected a duration such as 30m, 2h or 7d, of at most 90 days", t.MaxDuration)
 	}
 	return nil
@@ -50,7 +53,11 @@ func checkTerms(t fleet.RoleTerms) error {
 // role. It is 0 if there is none.
 func Cap(o *fleet.Operator) (limit time.Duration, role string) {
 	for _, held := range o.Held {
-		if d := MaxDuration(held.RoleTerms); d != 0 && held.Approvers == nil && (limit == 0 || d < limit) {
+		d := MaxDuration(held.RoleTerms)
+		if d == 0 || held.Approvers != nil {
+			continue
+		}
+		if limit == 0 || d < limit {
 			limit, role = d, held.Name
 		}
 	}

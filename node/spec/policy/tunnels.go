@@ -23,13 +23,18 @@ func checkTunnels(r *fleet.AccessRule) error {
 	if err := checkList("Tunnels", r.Tunnels, tunnelPattern, "HOST:PORT or the path of a socket, without wildcards"); err != nil {
 		return err
 	}
+
+	// The pattern accepts any port of five digits.
 	for _, to := range r.Tunnels {
-		if _, port, _ := net.SplitHostPort(to); to[0] != '/' {
-			if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-				return fmt.Errorf("invalid port in %q", to)
-			}
+		if strings.HasPrefix(to, "/") {
+			continue
+		}
+		_, port, _ := net.SplitHostPort(to)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+			return fmt.Errorf("invalid port in %q", to)
 		}
 	}
+
 	other := func(word string) bool { return word != StartSession && !strings.HasPrefix(word, StartSession+":") }
 	if len(r.Tunnels) > 0 && slices.ContainsFunc(r.Operations, other) {
 		return errors.New("a rule with Tunnels can have only the operation StartSession")
@@ -47,7 +52,7 @@ func CanonicalTunnel(to string) string {
 
 // coversTunnels reports whether a session with these destinations is allowed. None means a shell.
 func (one *permission) coversTunnels(want []string) bool {
-	return within(want, one.tunnels, func(to string) bool { return slices.Contains(one.tunnels, to) })
+	return withinValues(want, one.tunnels)
 }
 
 // decideTunnels lets a different rule allow each destination.
@@ -55,7 +60,8 @@ func (p *Permissions) decideTunnels(r Request) (d Decision) {
 	for _, to := range r.Tunnels {
 		one := r
 		one.Tunnels = []string{to}
-		if d = p.Decide(one); !d.Allowed {
+		d = p.Decide(one)
+		if !d.Allowed {
 			break
 		}
 	}
@@ -65,11 +71,15 @@ func (p *Permissions) decideTunnels(r Request) (d Decision) {
 // Tunnels returns the destinations that rules with Tunnels allow for a session request, sorted.
 func (p *Permissions) Tunnels(r Request) (all []string) {
 	for i := range p.list {
-		if one := &p.list[i]; len(one.tunnels) > 0 {
-			r.Tunnels = one.tunnels
-			if _, problem := one.check(&r); problem == "" {
-				all = append(all, one.tunnels...)
-			}
+		one := &p.list[i]
+		if len(one.tunnels) == 0 {
+			continue
+		}
+
+		// Ask for the rule's own destinations, so that only its other limits decide.
+		r.Tunnels = one.tunnels
+		if _, problem := one.check(&r); problem == "" {
+			all = append(all, one.tunnels...)
 		}
 	}
 	slices.Sort(all)
