@@ -26,6 +26,11 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}
+	if s.Features() >= entry.DigestLevel {
+		if err := req.CheckDigests(); err != nil {
+			return "", err
+		}
+	}
 
 	if req.NeedsRoleLevel() {
 		if err := s.requireRoles(); err != nil {

@@ -47,6 +47,19 @@ func (w *world) run(n int, name, selector string, version uint32, content string
 	return e
 }
 
+func TestZeroDigestIsRejected(t *testing.T) {
+	w := newWorld(t)
+	empty := entry.DefineItemV1{Name: "empty", SHA256: fleet.Digest{}.String()}
+
+	// Released voters panic at such a role, so there is no result to stay compatible with.
+	w.must(&entry.Features{Stamp: w.now, Level: entry.DigestLevel - 1})
+	request := entry.DefineV1{Items: []entry.DefineItemV1{empty}}
+	w.refused(&entry.Define{Authority: w.authority("DefineRole", "", request), Type: fleet.RoleType}, fleet.Invalid)
+
+	w.level()
+	w.refused(w.define("", empty), fleet.Invalid)
+}
+
 func TestDefine(t *testing.T) {
 	w := newWorld(t)
 	w.level()

@@ -79,6 +79,9 @@ func (s *step) definedRole(item *entry.DefineItemV1, contents [][]byte) (*fleet.
 	}
 
 	i := slices.IndexFunc(contents, func(b []byte) bool { return fleet.Sum(b) == item.Digest() })
+	if i < 0 { // checkContents accepts a digest of zeros without a content
+		return nil, fleet.Errorf(fleet.Invalid, "role %s has no content", item.Name)
+	}
 	role, err := policy.Parse(item.Name, contents[i])
 	if err != nil {
 		return nil, err

@@ -323,3 +323,16 @@ func checkUses(uses []UseV1) error {
 	}
 	return nil
 }
+
+// CheckDigests rejects a new version whose SHA256 is all zeros. That digest needs no content, and
+// Restore rejects a version without one, so no later snapshot or backup could be loaded.
+//
+// It is not part of ParseDefine, because voters below DigestLevel accept such a request.
+func (r *DefineV1) CheckDigests() error {
+	for _, item := range r.Items {
+		if item.SHA256 != "" && item.Digest().IsZero() {
+			return fleet.Errorf(fleet.Invalid, "the SHA256 of %s is all zeros", item.Name)
+		}
+	}
+	return nil
+}

@@ -29,6 +29,9 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err != nil {
 		return nil, err
 	}
+	if err := req.CheckDigests(); err != nil { // Apply checks this only from entry.DigestLevel
+		return nil, err
+	}
 	if t.Level > 0 || req.NeedsRoleLevel() {
 		if err := c.requireLevel(ctx, max(t.Level, entry.RoleLevel)); err != nil {
 			return nil, err
