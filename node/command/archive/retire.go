@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -31,7 +32,7 @@ func (a *Archivist) retire(ctx context.Context) {
 			}
 
 			answer, err := a.host.Propose(ctx, e)
-			if err != nil || answer.Err != nil {
+			if err := cmp.Or(err, answer.Err); err != nil {
 				a.host.Log("archive").Debug("failed to remove old commands", "err", err)
 				break
 			}
