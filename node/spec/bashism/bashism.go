@@ -1,0 +1,53 @@
+// Package bashism finds bash syntax in scripts that would run with /bin/sh, and makes them run
+// with bash instead. dash accepts much of that syntax with another meaning: it reads
+// "backup &>log && rm data" as "start the backup in the background, and remove the data".
+//
+// Clients apply this package before they sign a script. It changes only the script's text, so it
+// works on hosts of every release, and what is already stored keeps its meaning.
+package bashism
+
+import (
+	"slices"
+	"strings"
+)
+
+// preamble is the line that Switch adds. Stored scripts contain it, so Typed must always recognize it.
+//
+// The same script may go to Windows hosts. A backslash escapes nothing in PowerShell, which
+// therefore discards one string and reads the rest of the line as a comment.
+//
+// bash gets a copy without this line, so that its errors have the user's line numbers. That also
+// happens where /bin/sh is bash, which disables some of its syntax under that name. Nothing is
+// looked up in PATH, which the command may have replaced.
+const preamble = `echo "\" >$null # added by fleet" >/dev/null; ` +
+	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do if [ -x $_sh ]; then ` +
+	`command -p sed 1d "$0" >"$0.bash" && exec $_sh "$0.bash" "$@"; exit; fi; done; ` +
+	`echo 'fleet: bash is not installed; /bin/sh may misread this script' >&2` + "\n"
+
+// Switch returns a script that runs with bash where it is installed, if Find reports bash
+// syntax. Any other script is returned unchanged.
+func Switch(script string) string {
+	if Find(script) == "" {
+		return script
+	}
+	return preamble + script
+}
+
+// Typed undoes Switch.
+func Typed(script string) string { return strings.TrimPrefix(script, preamble) }
+
+// SwitchLines is Switch for a script that is a list of lines. It does not modify lines.
+func SwitchLines(lines []string) []string {
+	if Find(strings.Join(lines, "\n")) == "" {
+		return lines
+	}
+	return slices.Concat([]string{preamble + lines[0]}, lines[1:])
+}
+
+// TypedLines undoes SwitchLines. It does not modify lines.
+func TypedLines(lines []string) []string {
+	if len(lines) == 0 {
+		return lines
+	}
+	return slices.Concat([]string{Typed(lines[0])}, lines[1:])
+}

@@ -1,0 +1,142 @@
+package bashism
+
+// This file recognizes the built-in commands and options that dash lacks.
+
+import (
+	"slices"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+var bashBuiltins = []string{
+	"builtin", "caller", "compgen", "complete", "dirs", "disown", "history", "mapfile", "popd", "pushd", "readarray", "shopt", "source",
+}
+
+// bashOptions lists the option letters that only bash has, by command.
+var bashOptions = map[string]string{
+	"exec":   "acl",
+	"hash":   "dlpt",
+	"jobs":   "nrs",
+	"printf": "v",
+	"set":    "BEHPT",
+	"trap":   "lp",
+	"type":   "afpPt",
+	"ulimit": "eiqux",
+	"unset":  "n",
+	"wait":   "fnp",
+}
+
+var (
+	echoOption    = lazyregexp.New(`^-[neE]+$`)
+	bashRead      = lazyregexp.New(`^-r?[adeinNstu]`)
+	bashFormat    = lazyregexp.New(`%[-0-9]*[qQ(]|%'|\\[xuUeE]`)
+	bashSetOption = lazyregexp.New(`[-+]\w*o (pipefail|errtrace|functrace|braceexpand|histexpand|history|physical|posix)\b`)
+	bashSignal    = lazyregexp.New(`(?i)^(-?SIG[A-Z]|(ERR|DEBUG|RETURN)$)`)
+)
+
+func (f finder) isBashCommand(words []*syntax.Word) bool {
+	var args []string
+	for _, word := range words {
+		args = append(args, textOf(word.Parts))
+	}
+	if len(args) > 0 && args[0] == "command" {
+		args = args[1:]
+	}
+	if len(args) == 0 || f.functions[args[0]] {
+		return false
+	}
+
+	name, args := args[0], args[1:]
+	if slices.Contains(bashBuiltins, name) || hasOption(args, bashOptions[name]) {
+		return true
+	}
+	if len(args) == 0 {
+		return name == "read" // into REPLY
+	}
+
+	switch name {
+	case "echo":
+		if args[0] == "-n" { // the only option that dash has
+			args = args[1:]
+		}
+		return len(args) > 0 && echoOption.MatchString(args[0])
+	case "printf":
+		return bashFormat.MatchString(strings.NewReplacer(`\\`, "", "%%", "").Replace(args[0]))
+	case "[", "test":
+		return isBashTest(args)
+	case "read":
+		return slices.ContainsFunc(args, bashRead.MatchString) || slices.Equal(args, []string{"-r"})
+	case "set":
+		return bashSetOption.MatchString(strings.Join(args, " "))
+	case "kill":
+		namesJob := strings.HasPrefix(args[len(args)-1], "%")
+		return namesJob || slices.ContainsFunc(args, bashSignal.MatchString)
+	case "trap":
+		return slices.ContainsFunc(args[1:], bashSignal.MatchString) || f.stringNeedsBash(args[0])
+	case "eval":
+		return f.stringNeedsBash(strings.Join(args, " "))
+	case ".":
+		// dash passes no arguments, and does not look in the working directory.
+		return len(args) > 1 || !strings.ContainsAny(args[0], "/$")
+	}
+	return false
+}
+
+// stringNeedsBash searches code in a string. It goes one level deep, to keep the search linear.
+func (f finder) stringNeedsBash(code string) bool {
+	if f.inString {
+		return false
+	}
+	f.inString = true
+	return f.search(code) != ""
+}
+
+// hasOption reports whether one of the leading options has one of the letters.
+func hasOption(args []string, letters string) bool {
+	for _, arg := range args {
+		if !strings.HasPrefix(arg, "-") || strings.HasPrefix(arg, "--") {
+			break
+		}
+		if strings.ContainsAny(arg, letters) {
+			return true
+		}
+	}
+	return false
+}
+
+func isBashTest(args []string) bool {
+	args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "!" || arg == "]" })
+	if len(args) == 2 {
+		return slices.Contains([]string{"-a", "-v", "-N"}, args[0])
+	}
+	return len(args) > 2 && slices.Contains(args[1:len(args)-1], "==")
+}
+
+func isBashDeclaration(d *syntax.DeclClause) bool {
+	if d.Variant.Value == "declare" || d.Variant.Value == "typeset" {
+		return true
+	}
+
+	// dash has export, readonly and local, but not their options.
+	return slices.ContainsFunc(d.Args, func(a *syntax.Assign) bool {
+		return a.Name == nil && a.Value != nil && hasOption([]string{a.Value.Lit()}, "aAfilnrux")
+	})
+}
+
+// hasGNUOptions recognizes "time -v ...", which works only where time is a program, as with dash.
+func hasGNUOptions(t *syntax.TimeClause) bool {
+	for statement := t.Stmt; statement != nil; {
+		switch command := statement.Cmd.(type) {
+		case *syntax.BinaryCmd:
+			statement = command.X
+		case *syntax.CallExpr:
+			return len(command.Args) > 0 && strings.HasPrefix(textOf(command.Args[0].Parts), "-")
+		default:
+			return false
+		}
+	}
+	return false
+}

@@ -1,0 +1,233 @@
+package bashism
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+// powerShellHeader matches a script that starts with a statement that PowerShell only accepts in
+// first place. The preamble would break it.
+var powerShellHeader = lazyregexp.New(`(?i)^(\s|#.*\n|<#(?s:.*?)#>)*(using\s|param\s*\(|(begin|process|end)\s*\{)`)
+
+// Find returns the start of the first construct that /bin/sh may read differently from bash. It
+// returns "" if there is none, or if the script selects its own interpreter.
+func Find(script string) string {
+	selectsInterpreter := strings.HasPrefix(script, "#!") || strings.HasPrefix(script, preamble)
+	if selectsInterpreter || powerShellHeader.MatchString(script) {
+		return ""
+	}
+
+	f := finder{variables: map[string]bool{}, functions: map[string]bool{}}
+	firstLine, _, _ := strings.Cut(f.search(script), "\n")
+	return fmt.Sprintf("%.40s", firstLine)
+}
+
+// A finder searches one script.
+type finder struct {
+	// A POSIX script may define names that are special to bash, such as UID.
+	variables, functions map[string]bool
+
+	inString bool // the search is in the argument of eval or trap
+}
+
+// search returns the text of the first bash construct in script.
+func (f finder) search(script string) string {
+	nodes := parse(script)
+	for _, node := range nodes {
+		f.noteDefinition(node)
+	}
+
+	for _, node := range nodes {
+		if f.needsBash(node) {
+			start, end := int(node.Pos().Offset()), int(node.End().Offset())
+			if start >= end || end > len(script) { // positions are inexact inside backquotes
+				return strings.TrimSpace(script)
+			}
+			return script[start:end]
+		}
+	}
+	return ""
+}
+
+func (f finder) noteDefinition(node syntax.Node) {
+	switch n := node.(type) {
+	case *syntax.FuncDecl:
+		if n.Name != nil {
+			f.functions[n.Name.Value] = true
+		}
+	case *syntax.Assign:
+		if n.Name != nil && !n.Naked && !reliesOnBash(n) {
+			f.variables[n.Name.Value] = true
+		}
+	case *syntax.WordIter:
+		f.variables[n.Name.Value] = true
+	case *syntax.CallExpr:
+		if len(n.Args) > 0 && n.Args[0].Lit() == "read" {
+			for _, name := range n.Args[1:] {
+				f.variables[name.Lit()] = true
+			}
+		}
+	}
+}
+
+// reliesOnBash recognizes the assignments that do not make a variable the script's own:
+// SECONDS=0 resets bash's timer, and UID=$UID passes bash's value on.
+func reliesOnBash(a *syntax.Assign) bool {
+	if a.Value == nil {
+		return false
+	}
+	value := textOf(a.Value.Parts)
+	resetsTimer := a.Name.Value == "SECONDS" && value == "0"
+	return resetsTimer || value == "$"+a.Name.Value
+}
+
+// needsBash judges one node, without the nodes below it.
+func (f finder) needsBash(node syntax.Node) bool {
+	switch n := node.(type) {
+	case *syntax.TestClause, *syntax.ArithmCmd, *syntax.ProcSubst, *syntax.CStyleLoop, *syntax.LetClause, *syntax.CoprocClause:
+		return true
+	case *syntax.CallExpr:
+		return slices.ContainsFunc(n.Args, expandsInBash) || f.isBashCommand(n.Args)
+	case *syntax.DeclClause:
+		return isBashDeclaration(n)
+	case *syntax.TimeClause:
+		return !hasGNUOptions(n)
+	case *syntax.Redirect:
+		return isBashRedirect(n)
+	case *syntax.BinaryCmd:
+		return n.Op == syntax.PipeAll
+	case *syntax.FuncDecl:
+		return n.RsrvWord || (n.Name != nil && !syntax.ValidName(n.Name.Value))
+	case *syntax.ForClause:
+		return n.Select || n.Braces
+	case *syntax.WordIter:
+		return slices.ContainsFunc(n.Items, expandsInBash)
+	case *syntax.CaseItem:
+		return n.Op != syntax.Break || slices.ContainsFunc(n.Patterns, hasCaretRange)
+	case *syntax.Assign:
+		return n.Append || n.Index != nil || n.Array != nil
+
+	case *syntax.SglQuoted:
+		return n.Dollar
+	case *syntax.DblQuoted:
+		return n.Dollar
+	case *syntax.ParamExp:
+		return f.isBashExpansion(n)
+	case *syntax.CmdSubst:
+		return len(n.Stmts) == 1 && n.Stmts[0].Cmd == nil // $(<file)
+
+	case *syntax.ArithmExp:
+		return n.Bracket || f.isBashOperand(n.X)
+	case *syntax.ParenArithm:
+		return f.isBashOperand(n.X)
+	case *syntax.UnaryArithm:
+		return n.Op == syntax.Inc || n.Op == syntax.Dec || f.isBashOperand(n.X)
+	case *syntax.BinaryArithm:
+		return n.Op == syntax.Pow || n.Op == syntax.Comma || f.isBashOperand(n.X) || f.isBashOperand(n.Y)
+	}
+	return false
+}
+
+var (
+	descriptor = lazyregexp.New(`^([0-9]|-|\$\w*)$`)
+	socketPath = lazyregexp.New(`^/dev/(tcp|udp)/`)
+)
+
+func isBashRedirect(r *syntax.Redirect) bool {
+	if r.N != nil && len(r.N.Value) > 1 { // dash reads the 200 of 200>lock as an argument
+		return true
+	}
+
+	target := textOf(r.Word.Parts)
+	switch r.Op {
+	case syntax.RdrAll, syntax.AppAll, syntax.WordHdoc:
+		return true
+	case syntax.DplOut, syntax.DplIn:
+		return !descriptor.MatchString(target)
+	}
+
+	// dash does not expand a pattern here, so ">*.log" creates a file of that name.
+	return socketPath.MatchString(target) || strings.Contains(unquotedText(r.Word), "*")
+}
+
+var bashVariable = lazyregexp.New(`^(BASH(_[A-Z0-9_]+|OPTS|PID)?|DIRSTACK|EPOCH(REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HOSTNAME|` +
+	`(HOST|MACH|OS)TYPE|PIPESTATUS|S?RANDOM|SECONDS|SHELLOPTS|SHLVL|_)$`)
+
+func (f finder) isBashVariable(name string) bool {
+	return bashVariable.MatchString(name) && !f.variables[name]
+}
+
+func (f finder) isBashExpansion(p *syntax.ParamExp) bool {
+	if p.Excl || p.Index != nil || p.Slice != nil || p.Repl != nil {
+		return true
+	}
+	if p.Exp != nil {
+		switch p.Exp.Op {
+		case syntax.UpperFirst, syntax.UpperAll, syntax.LowerFirst, syntax.LowerAll, syntax.OtherParamOps:
+			return true
+		}
+	}
+	return p.Param != nil && f.isBashVariable(p.Param.Value)
+}
+
+// isBashOperand recognizes a variable without its dollar sign, and a base as in 10#08.
+func (f finder) isBashOperand(operand syntax.ArithmExpr) bool {
+	word, ok := operand.(*syntax.Word)
+	return ok && (f.isBashVariable(word.Lit()) || strings.Contains(unquotedText(word), "#"))
+}
+
+var (
+	braces     = lazyregexp.New(`\{.*,.*\}|\{(-?\d+\.\.-?\d+|[a-zA-Z]\.\.[a-zA-Z])(\.\.-?\d+)?\}`)
+	bashTilde  = lazyregexp.New(`^~[-+](/|$)|^[a-zA-Z_]\w*=~/`)
+	caretRange = lazyregexp.New(`\[\^.+\]`)
+	escaped    = lazyregexp.New(`(?s)\\.`)
+)
+
+func expandsInBash(word *syntax.Word) bool {
+	text := unquotedText(word)
+	return braces.MatchString(text) || bashTilde.MatchString(text) || hasCaretRange(word)
+}
+
+// hasCaretRange recognizes [^a], which dash can read as "^ or a": the opposite of what bash does.
+func hasCaretRange(word *syntax.Word) bool { return caretRange.MatchString(unquotedText(word)) }
+
+// unquotedText returns a word with a space in place of everything that is quoted or substituted.
+func unquotedText(word *syntax.Word) string {
+	var text strings.Builder
+	for _, part := range word.Parts {
+		if literal, ok := part.(*syntax.Lit); ok {
+			text.WriteString(escaped.ReplaceAllString(literal.Value, " "))
+		} else {
+			text.WriteByte(' ')
+		}
+	}
+	return text.String()
+}
+
+// textOf returns a word without its quotes. A variable becomes $NAME, and any other substitution $.
+func textOf(parts []syntax.WordPart) string {
+	var text strings.Builder
+	for _, part := range parts {
+		switch p := part.(type) {
+		case *syntax.Lit:
+			text.WriteString(p.Value)
+		case *syntax.SglQuoted:
+			text.WriteString(p.Value)
+		case *syntax.DblQuoted:
+			text.WriteString(textOf(p.Parts))
+		case *syntax.ParamExp:
+			text.WriteByte('$')
+			if p.Param != nil && p.Exp == nil {
+				text.WriteString(p.Param.Value)
+			}
+		default:
+			text.WriteByte('$')
+		}
+	}
+	return text.String()
+}
