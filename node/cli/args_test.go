@@ -50,6 +50,28 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"/usr/bin/sudo", "", "uname -s"}, "/usr/bin/sudo  uname -s", true},
 		{[]string{"if", "test -f x", ";", "then", "cat x", ";", "fi"}, "if test -f x ; then cat x ; fi", true},
 		{[]string{"for i in 1 2;", "do echo x", "; done"}, "for i in 1 2; do echo x ; done", true},
+
+		// The code after -c stays whole.
+		{[]string{"bash", "-c", "cd /a && rm *"}, `bash -c 'cd /a && rm *'`, true},
+		{[]string{"sudo", "/bin/sh", "-c", ">f", "|", "uniq", "-c", "| sort"}, `sudo /bin/sh -c '>f' | uniq -c | sort`, true},
+		{[]string{"sudo sh -c", "a;b"}, `sudo sh -c 'a;b'`, true},
+		{[]string{"su", "-", "app", "-c", "$A"}, `su - app -c '$A'`, true},
+		{[]string{"su", "--command=a;b"}, `su '--command=a;b'`, true},
+		{[]string{"bash", "-lc", "a|b"}, `bash -lc 'a|b'`, true},
+		{[]string{"bash", "-ceo", "pipefail", "--", "a|b"}, `bash -ceo pipefail -- 'a|b'`, true},
+		{[]string{"xargs", "sh", "-c", `"$@"`, "sh"}, `xargs sh -c '"$@"' sh`, true},
+		{[]string{"sh", "-c", `"$A" && rm "$B"`}, `sh -c '"$A" && rm "$B"'`, true},
+		{[]string{"sh", "-c", "a 'b'; c"}, `sh -c 'a '\''b'\''; c'`, true},
+		{[]string{"python3", "-c", "print(1)"}, `python3 -c 'print(1)'`, true},
+		{[]string{"grep", "-c", "a|b", "F"}, `grep -c 'a|b' F`, true},
+		{[]string{"for i in 1;", "do sh", "-c", "a b", "; done"}, `for i in 1; do sh -c 'a b' ; done`, true},
+
+		// These words after -c are already quoted for the host, or are not code.
+		{[]string{"sh", "-c", "'a; b'"}, `sh -c 'a; b'`, true},
+		{[]string{"sh", "-c", `"a`, `b"`}, `sh -c "a b"`, true},
+		{[]string{"sh", "-c", `a\;\ b`}, `sh -c a\;\ b`, true},
+		{[]string{"wc", "-c", "*.log"}, `wc -c *.log`, true},
+		{[]string{"sh", "check.sh", "-c", "|", "sort"}, `sh check.sh -c | sort`, true},
 	} {
 		w := newWorld(t)
 		got, _, err := w.CommandLine(tt.words, kit.ArgsAuto, run.Auto)
@@ -118,6 +140,16 @@ func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
 		if _, shell, err := newWorld(t).CommandLine([]string{"echo", word}, kit.ArgsExact, run.Auto); shell != want || err != nil {
 			t.Errorf("%s: got the shell %q, %v; want %q", word, shell, err, want)
 		}
+	}
+}
+
+func TestCodeWithQuotesOnWindows(t *testing.T) {
+	words := []string{"python", "-c", "print('a;b')"}
+	if _, shell, _ := newWorld(t).CommandLine(words, kit.ArgsAuto, run.Auto); shell != run.Sh {
+		t.Errorf("got the shell %q, but PowerShell must not read POSIX quotes", shell)
+	}
+	if got, _, _ := newWorld(t).CommandLine(words, kit.ArgsAuto, run.PowerShell); got != "python -c 'print(''a;b'')'" {
+		t.Errorf("PowerShell: got %q", got)
 	}
 }
 

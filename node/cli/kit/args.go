@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/spec/bashism"
 )
 
 // Values of --args and FLEET_ARGS.
@@ -63,12 +64,16 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 		}
 		exact := ExactLine(words)
 		if exact != line && shell == run.Auto {
-			shell = run.Sh // a Windows host must fail, not read these quotes as PowerShell
+			return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
 		}
 		return exact, shell, nil
 	}
+
+	posixQuotes := false
 	if mode == ArgsAuto {
-		line = guessLine(words, shell != run.PowerShell && !strings.HasPrefix(line, "#!"))
+		guess := guessLine(quoteCode(words, shell), shell != run.PowerShell && !strings.HasPrefix(line, "#!"))
+		posixQuotes = strings.Count(guess, escapedQuote) > strings.Count(line, escapedQuote)
+		line = guess
 	}
 	if line, err = run.ScriptText([]byte(line), "the command"); err != nil {
 		return "", "", err
@@ -79,8 +84,15 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
 		})
 	}
+
+	if posixQuotes && shell == run.Auto { // as with exact arguments
+		return bashism.Switch(line), run.Sh, nil
+	}
 	return line, shell, nil
 }
+
+// escapedQuote is how run.Quote writes a single quote. PowerShell would end the string there.
+const escapedQuote = `'\''`
 
 // shellSpecial matches a word that sh or bash would split, drop, expand or interpret.
 var shellSpecial = OnFirstUse("^$|^[#~]|=(.*:)?~|[ \t\n|&;<>()$`\\\\\"'*?]|\\[.+\\]|\\{.*(,|\\.\\.).*\\}")
