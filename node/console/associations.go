@@ -82,6 +82,8 @@ func describeAssociation(ctx context.Context, c *caller, req definitionName) (as
 		associationRow: c.associationRowOf(ctx, d.AssociationView), Task: windowTaskOf(rollout, &rollout.Tasks[0]),
 		ScheduleText: associations.ScheduleText(d.Content), TotalGroups: len(groups), Warnings: associations.ProblemWarnings(&d.AssociationView),
 	}
+	detail.Warnings = append(detail.Warnings, associations.ShellWarnings(req.Name, d.Content)...)
+
 	for _, g := range first(groups, maxAssociationGroups) {
 		group := associationGroup{Group: g, All: hostSetOf(g.Hosts, maxSetInURL)}
 		slices.Sort(g.Hosts)

@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator/freezes"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 )
@@ -71,8 +72,9 @@ type windowTask struct {
 }
 
 func windowTaskOf(w *fleet.Window, t *fleet.WindowTask) windowTask {
+	typed := bashism.TypedTask(*t)
 	task := windowTask{
-		Name: t.Name, Priority: t.Priority, Script: t.Script, Parameters: t.Parameters,
+		Name: t.Name, Priority: t.Priority, Script: typed.Script, Parameters: typed.Parameters,
 		Action:  windows.TaskAction(t, func(string) string { return "script" }),
 		Targets: strings.Join(operator.Map(window.TargetsOf(w, t), windows.TargetText), "; "),
 		Limits:  windows.TaskLimits(t),

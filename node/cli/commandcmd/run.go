@@ -78,7 +78,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
 			sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
 			sending.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
-			sending.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line or /bin/sh, and PowerShell on Windows"),
+			sending.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line, bash for bash syntax, or /bin/sh, and PowerShell on Windows"),
 			sending.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable", "e"),
 			opt.User.Define("run as `USER` instead of root", "u"),
 			sending.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),

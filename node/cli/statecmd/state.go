@@ -200,6 +200,7 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 	}})
 	draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(name, d.Content, definitions.File{})
 	e.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
+	e.WarningLines(associations.ShellWarnings(name, d.Content))
 	e.NoteHidden(c, api)
 	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }

@@ -163,6 +163,7 @@ func (e *CLI) statePut(c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
+		e.WarningLines(associations.ShellWarnings(in.Name, a))
 		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
 		if err := stored.On(e.Env).ReportMistakes(append(draft.Mistakes(), draft.MissingGrants()...), opt.Strict.Get(c)); err != nil {
 			return err
@@ -206,7 +207,15 @@ func (e *CLI) resolveAssociation(c *cli.Context, api *client.Client, in stored.P
 	}
 	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, e.Now())
 	e.Notes(notes)
-	return in.Content, err
+	if err != nil {
+		return nil, err
+	}
+
+	old, err := definitions.NewestContent(c.Context, api, fleet.AssociationType, in.Name)
+	if err != nil {
+		return nil, err
+	}
+	return in.Content, associations.ChooseShell(c.Context, api, in.Content, old)
 }
 
 // afterPut reports a put, and follows or repeats its rollout.

@@ -307,6 +307,15 @@ func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput
 	if e.Notes(notes); err != nil {
 		return none, err
 	}
+
+	old, err := definitions.NewestContent(c.Context, api, fleet.WindowType, in.Name)
+	if err != nil {
+		return none, err
+	}
+	if err := windows.ChooseShells(c.Context, api, in.Content, old); err != nil {
+		return none, err
+	}
+
 	e.WarningLines(associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).UnsafeTasks(in.Content))
 	if opt.Paused.Get(c) || in.Paused {
 		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, e.Now())

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/nodeset"
 	"fleet/node/trust/ops"
 )
@@ -73,7 +74,7 @@ func Summary(r *fleet.AuditRecord, targets []string) string {
 		add("%s", target)
 	}
 	if r.Action == "SendCommand" {
-		add("%s", cmp.Or(r.Parameters["commands"], r.Detail["Document"]))
+		add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), r.Detail["Document"]))
 		if name := r.Detail["Document"]; name == document.Copy || name == document.Collect {
 			if r.Parameters["delete"] == "true" {
 				add("%s", "--delete")

@@ -25,6 +25,9 @@ func resolveAssociation(ctx context.Context, api *client.Client, store bind.Stor
 	if x.notes, err = associations.Resolve(ctx, api, store, &f.Association, time.Now()); err != nil {
 		return nil, f.Locate(err)
 	}
+	if err := associations.ChooseShell(ctx, api, &f.Association, old.Bytes()); err != nil {
+		return nil, err
+	}
 	x.window = association.Rollout(&f.Association)
 	x.content, err = association.Encode(&f.Association)
 	return x, err

@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
@@ -104,6 +105,9 @@ func resolveWindow(ctx context.Context, api *client.Client, store bind.Store, te
 	if x.notes, err = windows.ResolveWith(ctx, api, store, x.window); err != nil {
 		return nil, err
 	}
+	if err := windows.ChooseShells(ctx, api, x.window, old.Bytes()); err != nil {
+		return nil, err
+	}
 	x.attributes = windows.Attributes(old, x.window, f.Owner, now)
 	_, x.badSchedule = window.CalendarOf(x.window, window.Since(x.attributes, now.UnixNano()))
 	x.content, err = window.Encode(x.window)
@@ -143,6 +147,7 @@ func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 		}
 	}
 	what, command := definitions.TypeName(d.item.Type)+" "+d.item.Name, definitions.Command(d.item.Type)
+	r.warnings = append(r.warnings, bashism.Warnings(what, f.window.Tasks)...)
 	if r.pauses[d.item.Key()] = f.paused && !d.state.Paused; d.state.Paused && !f.paused {
 		r.warnf("to resume it: "+command+" resume "+d.item.Name, "%s is paused, and apply does not resume it", what)
 	}

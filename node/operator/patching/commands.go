@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
@@ -182,10 +183,17 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 		return nil, err
 	}
 	for name, lines := range map[string][]string{"Before": i.Before, "After": i.After, "Health": i.Health} {
-		if lines != nil {
-			params[name] = lines
+		if lines == nil {
+			continue
 		}
+		script, notes, err := run.KeepListed(ctx, api, bashism.SwitchLines(lines))
+		if err != nil {
+			return nil, err
+		}
+		params[name] = script
+		p.Notes = append(p.Notes, notes...)
 	}
+
 	params["WatchServices"] = run.Seconds(i.Watch)
 	i.set, i.params = p, params
 	err = p.restrict(ctx, api, params)

@@ -101,7 +101,7 @@ func BuiltIn(name string, parameters map[string][]string, o Options) (*Command, 
 // document or parameter before the hosts are looked up.
 func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes []string, err error) {
 	if c.request.DocumentHash != "" {
-		return nil, nil
+		return c.keepListed(ctx, api)
 	}
 	bindDocument := bind.Document
 	if c.asSSM {

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"fleet/node/operator"
+	"fleet/node/spec/bashism"
 	"fleet/node/ssm"
 )
 
 // Values of Script.Shell.
 const (
-	Auto       = "auto" // /bin/sh or the #! interpreter; PowerShell on Windows
+	Auto       = "auto" // the #! interpreter, bash for bash syntax, or else /bin/sh; PowerShell on Windows
 	Sh         = "sh"
 	Bash       = "bash"
 	PowerShell = "powershell"
@@ -32,10 +33,16 @@ type Script struct {
 
 // Shell returns a command that runs a script.
 func Shell(s Script, o Options) (*Command, error) {
-	lines, shell := []string{s.Text}, cmp.Or(s.Shell, Auto)
 	if err := operator.CheckText(s.Text + strings.Join(s.Env, "")); err != nil {
 		return nil, operator.Usagef("invalid script or environment: %s", err)
 	}
+
+	shell := cmp.Or(s.Shell, Auto)
+	if shell == Auto {
+		s.Text = bashism.Switch(s.Text)
+	}
+
+	lines := []string{s.Text}
 	if s.Input != nil || len(s.Args) > 0 {
 		if shell == PowerShell {
 			return nil, operator.Usagef("PowerShell scripts take no input or arguments")
@@ -46,6 +53,7 @@ func Shell(s Script, o Options) (*Command, error) {
 		}
 		shell = Sh
 	}
+
 	parameters := map[string][]string{"commands": lines}
 	if s.Timeout != 0 {
 		parameters["executionTimeout"] = Seconds(s.Timeout)
@@ -103,9 +111,9 @@ func Quote(w string) string { return "'" + strings.ReplaceAll(w, "'", `'\''`) + 
 func Summary(cmd ssm.Command) string {
 	switch lines := cmd.Parameters["commands"]; {
 	case len(lines) > 1 && strings.HasPrefix(lines[0], wrapperPrefix):
-		return lines[1]
+		return bashism.Typed(lines[1])
 	case len(lines) > 0:
-		return lines[0]
+		return bashism.Typed(lines[0])
 	}
 	return cmd.DocumentName
 }

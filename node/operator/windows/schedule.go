@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
@@ -238,6 +239,8 @@ func DescribeDraft(ctx context.Context, api *client.Client, name string, content
 // check adds the warnings.
 func (d *Detail) check(ctx context.Context, api *client.Client, t *timetable) error {
 	d.checkState()
+	d.Warnings = append(d.Warnings, bashism.Warnings("window "+d.Name, d.Content.Tasks)...)
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if fleet.KindOf(err) == fleet.Denied {
 		return nil

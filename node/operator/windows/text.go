@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/nodeset"
 )
 
@@ -121,6 +122,8 @@ func TaskLimits(t *fleet.WindowTask) string {
 
 // TaskAction describes what a task does. oneLine formats a script that has only one line.
 func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string {
+	script := strings.TrimSpace(bashism.Typed(t.Script))
+
 	var text string
 	switch {
 	case t.Patch == fleet.PatchScan:
@@ -138,10 +141,10 @@ func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string 
 		text = fmt.Sprintf("document %s:%d", name, t.Pinned[t.Document].Version)
 	case t.Document != "":
 		text = "document " + t.Document
-	case strings.Contains(strings.TrimSpace(t.Script), "\n"):
-		text = "script of " + operator.Count(strings.Count(strings.TrimSpace(t.Script), "\n")+1, "line")
+	case strings.Contains(script, "\n"):
+		text = "script of " + operator.Count(strings.Count(script, "\n")+1, "line")
 	default:
-		text = oneLine(strings.TrimSpace(t.Script))
+		text = oneLine(script)
 	}
 	if t.Baseline != "" {
 		text += ", baseline " + t.Baseline

@@ -103,6 +103,7 @@ func (f *AssociationFile) Locate(err error) error {
 func (f *AssociationFile) Format() []byte {
 	a := f.Association
 	task := writtenTasks(association.Rollout(&a).Tasks)[0]
+	a.Script = task.Script
 	a.Pinned = nil
 	return toYAML(struct {
 		Kind   string `json:"kind"`

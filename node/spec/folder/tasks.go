@@ -14,6 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/spec/bashism"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
@@ -250,7 +251,7 @@ func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
 	}
 	written := make([]writtenTask, len(tasks))
 	for i := range tasks {
-		t, w := &tasks[i], &written[i]
+		t, w := new(bashism.TypedTask(tasks[i])), &written[i]
 		*w = writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
 		if w.Pinned = nil; !inOrder {
 			w.Priority = &t.Priority

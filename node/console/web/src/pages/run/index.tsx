@@ -93,7 +93,7 @@ export function Run(_: { path: string[] }) {
             }
             rows={7}
             placeholder="uname -r"
-            help="Runs with /bin/sh, the interpreter on its #! line, or PowerShell on Windows. Other operators can read it in the history."
+            help="Runs with /bin/sh, bash if it has bash syntax, the interpreter on its #! line, or PowerShell on Windows. Other operators can read it in the history."
           />
         ) : (
           <DocumentForm name={name} version={version} document={document} problems={plan?.Fields} />
