@@ -16,13 +16,12 @@ import (
 // The same script may go to Windows hosts. A backslash escapes nothing in PowerShell, which
 // therefore discards one string and reads the rest of the line as a comment.
 //
-// bash gets a copy without this line, so that its errors have the user's line numbers. That also
-// happens where /bin/sh is bash, which disables some of its syntax under that name. Nothing is
-// looked up in PATH, which the command may have replaced.
-const preamble = `echo "\" >$null # added by fleet" >/dev/null; ` +
-	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do if [ -x $_sh ]; then ` +
-	`command -p sed 1d "$0" >"$0.bash" && exec $_sh "$0.bash" "$@"; exit; fi; done; ` +
-	`echo 'fleet: bash is not installed; /bin/sh may misread this script' >&2` + "\n"
+// It needs a line of its own, because dash parses a whole line before it runs any of it. It also
+// restarts a /bin/sh that is bash, which disables some of its syntax under that name. It does not
+// use PATH, which the command may have replaced.
+const preamble = `echo "\" >$null # added by fleet" >/dev/null; if [ "${BASH##*/}" != bash ]; then ` +
+	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do [ -x $_sh ] && exec $_sh "$0" "$@"; done; ` +
+	`echo 'fleet: bash is not installed; /bin/sh may misread this script' >&2; fi` + "\n"
 
 // Switch returns a script that runs with bash where it is installed, if Find reports bash
 // syntax. Any other script is returned unchanged.

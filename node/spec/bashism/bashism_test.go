@@ -73,12 +73,12 @@ func TestPreamble(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("needs /bin/bash")
 	}
-	const script = `a=({x,y}); echo "${a[1]} line $LINENO $1"; exit 3`
+	const script = `a=({x,y}); echo "${a[1]} $1"; exit 3`
 	withoutBash := strings.ReplaceAll(preamble, "bin/bash", "bin/missing")
 
 	for _, tt := range []struct{ name, shell, script, want string }{
-		{"sh", "sh", Switch(script), "y line 1 a b\n"},
-		{"bash", "bash", Switch(script), "y line 1 a b\n"},
+		{"sh", "sh", Switch(script), "y a b\n"},
+		{"bash", "bash", Switch(script), "y a b\n"},
 		{"no bash", "sh", withoutBash + "echo ran; exit 3", "fleet: bash is not installed; /bin/sh may misread this script\nran\n"},
 		{"PowerShell", "pwsh", preamble + "Write-Output ran; exit 3", "ran\n"},
 	} {
