@@ -120,9 +120,6 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 	if len(below) > 0 {
 		return nil, kit.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(kit.Names(below), ", ")).WithHint("%s --help", l.name())
 	}
-	if err := l.checkRun(); err != nil {
-		return nil, err
-	}
 	if slices.Contains(l.overridden(), "where") {
 		return nil, kit.Usagef("--where is given more than once, but only one would narrow the selection").
 			WithHint("combine the conditions in one query, with AND or INTERSECT")

@@ -138,6 +138,9 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 		return nil
 	}
 
+	if err := line.checkRun(e.In); err != nil {
+		return err
+	}
 	if err := e.checkEmptyValues(line); err != nil {
 		return err
 	}

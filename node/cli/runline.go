@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -64,11 +65,14 @@ func (l *line) runWord(args []string) (consumed bool, err error) {
 
 // checkRun rejects a hosts argument with no command, script or document. The user may have
 // typed the command and forgotten the hosts.
-func (l *line) checkRun() error {
+func (l *line) checkRun(stdin io.Reader) error {
 	suppliesCommand := func(flag string) bool {
 		return strings.HasPrefix(flag, "--script=") || strings.HasPrefix(flag, "--document=")
 	}
 	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, suppliesCommand) {
+		return nil
+	}
+	if kit.IsRedirected(stdin) { // it holds the script
 		return nil
 	}
 	return kit.Usagef("%s: specify both target hosts and a command", l.hosts).
