@@ -18,9 +18,10 @@ import (
 //
 // It needs a line of its own, because dash parses a whole line before it runs any of it. It also
 // restarts a /bin/sh that is bash, which disables some of its syntax under that name. It does not
-// use PATH, which the command may have replaced.
+// use PATH, which the command may have replaced. It tests each candidate, because a /bin/bash
+// that is only a link to another shell would restart forever.
 const preamble = `echo "\" >$null # added by fleet" >/dev/null; if [ "${BASH##*/}" != bash ]; then ` +
-	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do [ -x $_sh ] && exec $_sh "$0" "$@"; done; ` +
+	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do [ -x $_sh ] && $_sh -c '[ "$BASH" ]' && exec $_sh "$0" "$@"; done; ` +
 	`echo 'fleet: bash is not installed; /bin/sh may misread this script' >&2; fi` + "\n"
 
 // Switch returns a script that runs with bash where it is installed, if Find reports bash

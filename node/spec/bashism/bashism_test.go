@@ -75,11 +75,13 @@ func TestPreamble(t *testing.T) {
 	}
 	const script = `a=({x,y}); echo "${a[1]} $1"; exit 3`
 	withoutBash := strings.ReplaceAll(preamble, "bin/bash", "bin/missing")
+	linkToDash := strings.ReplaceAll(preamble, "bin/bash", "bin/dash")
 
 	for _, tt := range []struct{ name, shell, script, want string }{
 		{"sh", "sh", Switch(script), "y a b\n"},
 		{"bash", "bash", Switch(script), "y a b\n"},
 		{"no bash", "sh", withoutBash + "echo ran; exit 3", "fleet: bash is not installed; /bin/sh may misread this script\nran\n"},
+		{"false bash", "sh", linkToDash + "exit 3", "fleet: bash is not installed; /bin/sh may misread this script\n"},
 		{"PowerShell", "pwsh", preamble + "Write-Output ran; exit 3", "ran\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
