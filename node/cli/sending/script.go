@@ -38,6 +38,9 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 		if text, shell, err = e.CommandLine(words, mode, shell); err != nil {
 			return s, err
 		}
+		if err := e.checkUnsentInput(c, text); err != nil {
+			return s, err
+		}
 		words = nil
 	case path == "" && (e.InTTY || Opt.Stdin.Get(c)):
 		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
@@ -60,6 +63,22 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 		s.Input, err = e.readScriptInput("-", "--stdin", MaxInput)
 	}
 	return s, err
+}
+
+// checkUnsentInput rejects a command line that would get its redirected input with ssh, and do
+// harm or nothing without it. Other commands ignore stdin, which may feed the caller's own loop.
+func (e *CLI) checkUnsentInput(c *cli.Context, line string) error {
+	offersStdin := kit.FlagOf(c.Command, "stdin") != nil // stored work has no input
+	if !offersStdin || Opt.Stdin.Get(c) || !kit.IsRedirected(e.In) {
+		return nil
+	}
+
+	program := kit.InputConsumer(line)
+	if program == "" {
+		return nil
+	}
+	return kit.Usagef("%s would get no input, because stdin is only sent with --stdin", program).
+		WithHint("add --stdin for up to 96 KiB, use fleet exec for more, or add </dev/null to run it without input")
 }
 
 // readScriptInput reads a script or its standard input.
