@@ -61,22 +61,42 @@ var scriptInputs = []string{"runCommand", "workingDirectory", "timeoutSeconds"}
 
 // fileInputs returns the inputs of an action that changes files.
 func fileInputs(own ...string) []string {
-	return slices.Concat([]string{"path"}, own, []string{"template", "owner", "group", "mode", "validate", "reload", "restart", "verify", "health", "diff", "guard"})
+	common := []string{"template", "owner", "group", "mode", "validate", "reload", "restart", "verify", "health", "diff", "guard"}
+	return slices.Concat([]string{"path"}, own, common)
 }
 
-var editChoices = map[string][]string{"check": Flag, "state": {"present", "absent"}, "create": Flag, "template": Flag, "diff": Flag, "guard": Flag}
+var editChoices = map[string][]string{
+	"check":    Flag,
+	"state":    {"present", "absent"},
+	"create":   Flag,
+	"template": Flag,
+	"diff":     Flag,
+	"guard":    Flag,
+}
 
 // ChangesFiles reports whether the action takes part in file transactions.
 func (d Descriptor) ChangesFiles() bool { return slices.Contains(d.Inputs, "reload") }
 
 // All has the descriptor of every action by name. It is read-only.
 var All = map[string]Descriptor{
-	"aws:runShellScript":        {Inputs: scriptInputs, Required: "runCommand", Shell: Bourne, Change: "scripts", Windows: Skipped, MacOS: NeverRun},
-	"aws:runPowerShellScript":   {Inputs: scriptInputs, Required: "runCommand", Shell: PowerShell, Change: "scripts", Windows: NeverRun, MacOS: NeverRun},
-	"fleet:runScript":           {Inputs: append([]string{"environment", "shell"}, scriptInputs...), Shell: Bourne, Change: "scripts", Windows: NeverRun, MacOS: NeverRun},
-	"fleet:runDownloadedScript": {Inputs: scriptInputs, Shell: Bourne, SSMName: "aws:runShellScript", Change: "scripts", MacOS: NeverRun},
-	"fleet:downloadScripts":     {SSMName: "aws:downloadContent", Change: "downloads", MacOS: NeverRun},
-	"fleet:runRemoteDocument":   {SSMName: "aws:runDocument", Change: "most document steps", MacOS: NeverRun},
+	"aws:runShellScript": {
+		Inputs: scriptInputs, Required: "runCommand", Shell: Bourne,
+		Change: "scripts", Windows: Skipped, MacOS: NeverRun,
+	},
+	"aws:runPowerShellScript": {
+		Inputs: scriptInputs, Required: "runCommand", Shell: PowerShell,
+		Change: "scripts", Windows: NeverRun, MacOS: NeverRun,
+	},
+	"fleet:runScript": {
+		Inputs: append([]string{"environment", "shell"}, scriptInputs...), Shell: Bourne,
+		Change: "scripts", Windows: NeverRun, MacOS: NeverRun,
+	},
+	"fleet:runDownloadedScript": {
+		Inputs: scriptInputs, Shell: Bourne, SSMName: "aws:runShellScript",
+		Change: "scripts", MacOS: NeverRun,
+	},
+	"fleet:downloadScripts":   {SSMName: "aws:downloadContent", Change: "downloads", MacOS: NeverRun},
+	"fleet:runRemoteDocument": {SSMName: "aws:runDocument", Change: "most document steps", MacOS: NeverRun},
 	"aws:downloadContent": {
 		Inputs:   []string{"sourceType", "sourceInfo", "destinationPath", "timeoutSeconds"},
 		Required: "sourceType", Change: "downloads", Windows: Skipped, MacOS: NeverRun,
@@ -85,6 +105,7 @@ var All = map[string]Descriptor{
 		Inputs:   []string{"documentType", "documentPath", "documentParameters", "timeoutSeconds"},
 		Required: "documentType", Change: "most document steps", Windows: NeverRun, MacOS: NeverRun,
 	},
+
 	"fleet:package": {
 		Resource: true, Inputs: []string{"name", "state", "allowRemovals", "snapshot"},
 		Choices: map[string][]string{"check": Flag, "state": {"present", "absent", "latest"}, "allowRemovals": Flag},
@@ -113,7 +134,10 @@ var All = map[string]Descriptor{
 	},
 	"fleet:user": {
 		Resource: true, Secret: "passwordHash",
-		Inputs:  []string{"name", "state", "uid", "group", "groups", "removeGroups", "shell", "home", "comment", "system", "locked", "passwordHash", "authorizedKeys", "exclusiveKeys"},
+		Inputs: []string{
+			"name", "state", "uid", "group", "groups", "removeGroups", "shell", "home", "comment", "system", "locked",
+			"passwordHash", "authorizedKeys", "exclusiveKeys",
+		},
 		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}, "system": Flag, "locked": Flag, "exclusiveKeys": Flag},
 	},
 	"fleet:group": {
@@ -126,11 +150,20 @@ var All = map[string]Descriptor{
 	},
 	"fleet:port": {
 		Resource: true, Inputs: []string{"port", "protocol", "state", "source", "backend"},
-		Choices: map[string][]string{"check": Flag, "state": {"open", "closed"}, "protocol": {"tcp", "udp"}, "backend": {"auto", "firewalld", "ufw", "nftables"}},
-		Change:  "firewall rules", Windows: NeverRun,
+		Choices: map[string][]string{
+			"check":    Flag,
+			"state":    {"open", "closed"},
+			"protocol": {"tcp", "udp"},
+			"backend":  {"auto", "firewalld", "ufw", "nftables"},
+		},
+		Change: "firewall rules", Windows: NeverRun,
 	},
+
 	"aws:domainJoin": { // not a Resource: it rejects untrusted values, and documents written for AWS can have other inputs
-		Inputs: []string{"directoryId", "directoryName", "directoryOU", "dnsIpAddresses", "hostName", "hostNameNumAppendDigits", "keepHostName", "user", "password", "server"},
+		Inputs: []string{
+			"directoryId", "directoryName", "directoryOU", "dnsIpAddresses",
+			"hostName", "hostNameNumAppendDigits", "keepHostName", "user", "password", "server",
+		},
 		Secret: "password", Change: "domain joins", Windows: NeverRun,
 	},
 	"aws:configurePackage":   {RootOnly: true, Change: "software packages", Windows: NeverRun, MacOS: NeverRun},
@@ -150,9 +183,10 @@ var All = map[string]Descriptor{
 	"fleet:hardeningScan":    {RootOnly: true},
 	"fleet:session":          {Change: "sessions", Windows: Tested, MacOS: NeverRun},
 	"fleet:webhook":          {Secret: "integration", Windows: NeverRun, MacOS: NeverRun},
-	"aws:applications":       {Placeholder: true},
-	"aws:cloudWatch":         {Placeholder: true},
-	"aws:psModule":           {Placeholder: true, Shell: PowerShell},
+
+	"aws:applications": {Placeholder: true},
+	"aws:cloudWatch":   {Placeholder: true},
+	"aws:psModule":     {Placeholder: true, Shell: PowerShell},
 
 	// Hosts skip these. AWS-UpdateSSMAgent uses the second, which release 0.3.0 skips too, except on Windows.
 	"aws:updateSsmAgent": {Windows: NeverRun, MacOS: NeverRun},
