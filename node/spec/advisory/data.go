@@ -87,6 +87,7 @@ func ReadReduced(r io.Reader, take func(Release, *Record) error) error {
 	if err := in.Decode(&h); err != nil || h.Version != fileVersion || !h.Release.Valid() {
 		return fleet.Errorf(fleet.Invalid, "the advisory file is damaged, or from a newer release of fleet (version %d)", h.Version)
 	}
+
 	for {
 		record := new(Record)
 		if err := in.Decode(record); errors.Is(err, io.EOF) {
@@ -113,15 +114,25 @@ type Data struct {
 
 // Load reads a file from a Writer. Of several versions of a record, the newest counts.
 func Load(r io.Reader) (*Data, error) {
-	d := &Data{byName: map[string][]*Affected{}, effort: map[string]int{}, byCVE: map[string]*Record{}, kernel: map[string]bool{}}
-	var records []*Record
-	newest, names := map[string]int64{}, map[string]string{}
 	zip, err := gzip.NewReader(r)
 	if err != nil {
 		return nil, fmt.Errorf("invalid advisory file: %w", err)
 	}
+
+	d := &Data{
+		byName: map[string][]*Affected{},
+		effort: map[string]int{},
+		byCVE:  map[string]*Record{},
+		kernel: map[string]bool{},
+	}
+	var records []*Record
+	newest := map[string]int64{} // the latest Modified of each record ID
+	names := map[string]string{} // one shared copy of each package name
 	err = ReadReduced(zip, func(release Release, record *Record) error {
-		d.Release, records, newest[record.ID] = release, append(records, record), max(newest[record.ID], record.Modified)
+		d.Release = release
+		records = append(records, record)
+		newest[record.ID] = max(newest[record.ID], record.Modified)
+
 		for _, a := range record.Affected {
 			for i, name := range a.Names { // Ubuntu repeats the names of its kernels in thousands of records
 				if _, seen := names[name]; !seen {
@@ -135,6 +146,7 @@ func Load(r io.Reader) (*Data, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, record := range records {
 		if !record.Withdrawn && record.Modified == newest[record.ID] {
 			d.index(record)
@@ -144,12 +156,16 @@ func Load(r io.Reader) (*Data, error) {
 }
 
 func (d *Data) index(r *Record) {
-	tracker, kernel := trackerID.MatchString(r.ID), false
+	tracker := trackerID.MatchString(r.ID)
+	kernel := false
 	for i := range r.Affected {
 		a := &r.Affected[i]
-		if a.record, a.tracker = r, tracker; a.CVEs == nil {
+		a.record = r
+		a.tracker = tracker
+		if a.CVEs == nil {
 			a.CVEs = r.CVEs
 		}
+
 		for _, name := range a.Names {
 			d.byName[name] = append(d.byName[name], a)
 			d.effort[name] += len(a.CVEs)
@@ -157,6 +173,7 @@ func (d *Data) index(r *Record) {
 		kernel = kernel || slices.ContainsFunc(a.Names, d.Release.namesKernel)
 		a.Names = nil
 	}
+
 	for _, cve := range r.CVEs {
 		if known := d.byCVE[cve]; known == nil || tracker || len(r.CVEs) < len(known.CVEs) {
 			d.byCVE[cve] = r

@@ -39,7 +39,8 @@ func (s *Set) TooOld(release Release, now time.Time) string {
 	if !now.After(s.Time().AddDate(0, 0, s.MaxAgeDays)) {
 		return ""
 	}
-	return fmt.Sprintf("the advisory data for %s ends on %s, more than %d days ago", release, s.Time().UTC().Format(time.DateOnly), s.MaxAgeDays)
+	return fmt.Sprintf("the advisory data for %s ends on %s, more than %d days ago",
+		release, s.Time().UTC().Format(time.DateOnly), s.MaxAgeDays)
 }
 
 // Acceptance is the decision to leave the CVE that it is named after unfixed for some time.
@@ -59,7 +60,11 @@ func (a *Acceptance) End() time.Time {
 func (a *Acceptance) Covers(labels map[string]string) bool {
 	for _, label := range a.Labels {
 		key, values, hasValue := strings.Cut(label, "=")
-		if value, ok := labels[key]; !ok || hasValue && !strings.Contains(","+values+",", ","+value+",") {
+		value, ok := labels[key]
+		if !ok {
+			return false
+		}
+		if hasValue && !strings.Contains(","+values+",", ","+value+",") {
 			return false
 		}
 	}
@@ -80,6 +85,7 @@ func ParseSet(content []byte) (*Set, error) {
 	if err := wire.StrictJSON(content, s); err != nil {
 		return nil, invalid("%v", err)
 	}
+
 	_, notTime := time.Parse(time.RFC3339, s.Newest)
 	switch {
 	case notTime != nil:
@@ -96,6 +102,7 @@ func ParseAcceptance(content []byte) (*Acceptance, error) {
 	if err := wire.StrictJSON(content, a); err != nil {
 		return nil, invalid("%v", err)
 	}
+
 	_, notTime := time.Parse(time.RFC3339, a.Until)
 	switch {
 	case strings.TrimSpace(a.Reason) == "" || len(a.Reason) > 1024:
@@ -105,6 +112,7 @@ func ParseAcceptance(content []byte) (*Acceptance, error) {
 	case len(a.Labels) > 16:
 		return nil, invalid("%d labels exceed the limit of 16", len(a.Labels))
 	}
+
 	for _, label := range a.Labels {
 		if key, _, _ := strings.Cut(label, "="); key == "" || len(label) > 512 || strings.ContainsAny(key, "! ") {
 			return nil, invalid("invalid label %.80q: expected KEY or KEY=VALUE", label)

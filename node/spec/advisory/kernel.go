@@ -39,7 +39,8 @@ func (r Release) namesKernel(name string) bool {
 
 // IsKernel reports whether a package counts only through RunningKernel.
 func (r Release) IsKernel(p Package) bool {
-	if source, _ := p.Upstream(); r.distribution().deb {
+	if r.distribution().deb {
+		source, _ := p.Upstream()
 		return r.namesKernel(source)
 	}
 	return r.namesKernel(p.Name)
@@ -47,28 +48,36 @@ func (r Release) IsKernel(p Package) bool {
 
 // IsImage reports whether a package is a kernel that can boot.
 func IsImage(name string) bool {
-	return debImage.MatchString(name) && !strings.HasSuffix(name, "-dbg") || rpmImage.MatchString(name)
+	isDebImage := debImage.MatchString(name) && !strings.HasSuffix(name, "-dbg")
+	return isDebImage || rpmImage.MatchString(name)
 }
 
 // RunningKernel finds the package of the kernel with the given uname -r and uname -v among a host's
 // images. newest is the newest installed version of that package, or else running. If the kernel
 // cannot be assessed, problem says why.
 func (r Release) RunningKernel(uname, build string, images []Package) (running, newest Package, problem string) {
-	images = slices.SortedFunc(slices.Values(images), func(a, b Package) int { return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name)) })
+	// Several packages can match one uname. The shortest name wins.
+	images = slices.SortedFunc(slices.Values(images), func(a, b Package) int {
+		return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name))
+	})
 	if i := slices.IndexFunc(images, func(p Package) bool { return boots(p, uname) }); i >= 0 {
 		running = images[i]
 	}
+
 	source, version := running.Upstream()
 	if m := debianBuild.FindStringSubmatch(build); m != nil && m[1] != version { // the package was replaced or removed
-		source, version = cmp.Or(source, "linux"), m[1]
+		source = cmp.Or(source, "linux")
+		version = m[1]
 		running = Package{Name: "linux-image-" + uname, Version: version, Source: source, SourceVersion: version}
 	}
+
 	switch {
 	case running.Name == "", source == "linux-upstream": // the source of "make bindeb-pkg"
 		return running, running, "the running kernel " + uname + " is not from an installed package of the distribution"
 	case strings.Contains(version, "bpo"):
 		return running, running, "the running kernel " + uname + " is from backports, which has no advisory data"
 	}
+
 	newest = running
 	flavour, _ := pkgversion.Kernel(uname)
 	for _, p := range images {
@@ -89,11 +98,13 @@ func boots(p Package, uname string) bool {
 	if m := debImage.FindStringSubmatch(p.Name); m != nil {
 		return m[1] == uname
 	}
+
 	version := withoutEpoch(p.Version)
 	if architecture, ok := strings.CutPrefix(uname, version+"."); ok { // 5.14.0-427.13.1.el9_4.x86_64+rt
 		_, flavour, _ := strings.Cut(architecture, "+")
 		return strings.Contains(p.Name, flavour)
 	}
+
 	i := strings.LastIndexByte(uname, '-') // 5.14.21-150500.55.7-default, from the release 150500.55.7.1
 	return i > 0 && strings.HasPrefix(p.Name, "kernel"+uname[i:]) && strings.HasPrefix(version, uname[:i]+".")
 }

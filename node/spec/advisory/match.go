@@ -35,7 +35,8 @@ var (
 func (p Package) Upstream() (source, version string) {
 	if m := builtUsing.FindStringSubmatch(p.BuiltUsing); m != nil {
 		return m[1], m[2]
-	} else if m := kernelWrapper.FindStringSubmatch(p.Source); m != nil {
+	}
+	if m := kernelWrapper.FindStringSubmatch(p.Source); m != nil {
 		return "linux" + m[1], p.Version
 	}
 	return p.Source, p.SourceVersion
@@ -71,9 +72,13 @@ func (d *Data) Lists(p Package, only func(cve string) bool) bool {
 // OnlyOtherStreams reports whether a CVE is fixed in a package of this name, but not in its module
 // stream. The stream may be unaffected, or no longer maintained.
 func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
+	if d.Release.distribution().deb {
+		return false
+	}
+
 	name, version := d.Release.Key(p)
 	for _, a := range d.byName[name] {
-		if !d.Release.distribution().deb && slices.ContainsFunc(a.CVEs, func(id string) bool { return strings.EqualFold(id, cve) }) {
+		if slices.ContainsFunc(a.CVEs, func(id string) bool { return strings.EqualFold(id, cve) }) {
 			if a.fitsModule(p, version) {
 				return false
 			}
@@ -87,7 +92,8 @@ func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
 // only accepts.
 func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (all []Finding) {
 	name, version := d.Release.Key(p)
-	candidates, deb := map[string][]*Affected{}, d.Release.distribution().deb
+	deb := d.Release.distribution().deb
+	candidates := map[string][]*Affected{}
 	for _, a := range d.byName[name] {
 		for _, cve := range a.CVEs {
 			if only(cve) && (deb || a.fitsModule(p, version)) {
@@ -95,27 +101,44 @@ func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (
 			}
 		}
 	}
+
 	// rpm does not record the epoch of the source, and a subpackage with its own version has its own epoch.
-	noEpoch, order := !deb && version != p.Version, map[string]int{}
-	m := matcher{d.Release, channels, func(bound string) int {
-		c, known := order[bound]
-		if known {
-			return c
-		} else if noEpoch {
-			c = d.Release.compare(withoutEpoch(version), withoutEpoch(bound))
-		} else {
-			c = d.Release.compare(version, bound)
-		}
-		order[bound] = c
-		return c
-	}}
+	noEpoch := !deb && version != p.Version
+	m := matcher{release: d.Release, channels: channels, compare: d.Release.comparer(version, noEpoch)}
 	for cve, entries := range candidates {
 		if a, status := m.decide(entries); a != nil {
-			all = append(all, Finding{cve, cmp.Or(d.byCVE[cve], a.record).Severity, status, a.Fixed, a.record.ID})
+			all = append(all, Finding{
+				CVE:      cve,
+				Severity: cmp.Or(d.byCVE[cve], a.record).Severity,
+				Status:   status,
+				Fixed:    a.Fixed,
+				Advisory: a.record.ID,
+			})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b Finding) int { return strings.Compare(a.CVE, b.CVE) })
 	return all
+}
+
+// comparer returns a function that compares version with the bound of a range. It caches its
+// results, because the CVEs of one update share their bounds.
+func (r Release) comparer(version string, noEpoch bool) func(bound string) int {
+	cache := map[string]int{}
+	return func(bound string) int {
+		order, known := cache[bound]
+		if known {
+			return order
+		}
+
+		if noEpoch {
+			order = r.compare(withoutEpoch(version), withoutEpoch(bound))
+		} else {
+			order = r.compare(version, bound)
+		}
+		cache[bound] = order
+		return order
+	}
 }
 
 var numberedStream = lazyregexp.New(`:[0-9]`)
@@ -130,16 +153,22 @@ func (a *Affected) fitsModule(p Package, version string) bool {
 	if a.Fixed == "" {
 		return true
 	}
+
 	installed, fixed := upstreamVersion(version), upstreamVersion(a.Fixed)
 	switch {
 	case p.Module == "" && !isModular(version):
+		if !isModular(a.Fixed) {
+			return true
+		}
 		// Some packages were moved into a module such as virt:rhel. A numbered stream is an alternative instead.
-		return !isModular(a.Fixed) || installed == fixed && !slices.ContainsFunc(a.record.Streams, numberedStream.MatchString)
+		return installed == fixed && !slices.ContainsFunc(a.record.Streams, numberedStream.MatchString)
 	case !isModular(a.Fixed):
 		return false
 	case p.Module != "" && len(a.record.Streams) > 0:
 		return slices.Contains(a.record.Streams, p.Module)
 	}
+
+	// One side does not name its stream, so compare the leading parts of the versions.
 	_, series, _ := strings.Cut(p.Module, ":")
 	if !strings.HasPrefix(installed+".", series+".") {
 		series, _, _ = strings.Cut(installed, ".")
@@ -155,8 +184,15 @@ type matcher struct {
 }
 
 func (m *matcher) contains(a *Affected) bool {
-	return a.Unreadable || m.compare == nil || (a.Introduced == "" || m.compare(a.Introduced) >= 0) &&
-		(a.Fixed == "" || m.compare(a.Fixed) < 0) && (a.Last == "" || m.compare(a.Last) <= 0)
+	switch {
+	case a.Unreadable || m.compare == nil:
+		return true
+	case a.Introduced != "" && m.compare(a.Introduced) < 0:
+		return false
+	case a.Fixed != "" && m.compare(a.Fixed) >= 0:
+		return false
+	}
+	return a.Last == "" || m.compare(a.Last) <= 0
 }
 
 // decide returns the entry by which one CVE affects the package, or nil.
@@ -169,19 +205,28 @@ func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) 
 		}
 		return some
 	}
-	applying, paid := in(""), in(subscription)
+
+	// The entries of the host's own channels replace the release's, unless none of them has a fix.
+	applying := in("")
+	paid := in(subscription)
 	if own := in(m.channels...); len(own) > 0 {
 		if !slices.ContainsFunc(own, func(a *Affected) bool { return a.Fixed != "" }) {
 			own = append(own, applying...)
 		}
-		applying, paid = own, nil
+		applying = own
+		paid = nil
 	}
+
 	a := m.worst(applying)
-	if len(paid) > 0 && (len(applying) == 0 || a != nil && a.Fixed == "") {
-		if a = m.worst(paid); a != nil && a.Fixed != "" {
+	unfixed := a != nil && a.Fixed == ""
+	noFreeFix := len(applying) == 0 || unfixed
+	if len(paid) > 0 && noFreeFix {
+		a = m.worst(paid)
+		if a != nil && a.Fixed != "" {
 			return a, fleet.NeedsSubscription
 		}
 	}
+
 	switch {
 	case a == nil:
 		return nil, ""
@@ -200,22 +245,36 @@ func (m *matcher) worst(entries []*Affected) (worst *Affected) {
 	for _, a := range entries {
 		readable = readable || !a.Unreadable
 		if a.tracker && !a.Unreadable {
-			tracked, affected = true, affected || m.contains(a)
+			tracked = true
+			affected = affected || m.contains(a)
 		}
 	}
 	if tracked && !affected {
 		return nil
 	}
+
 	for _, a := range entries {
-		switch {
-		case a.Unreadable && readable, !m.contains(a):
-		case worst == nil, worst.Fixed == "" && a.Fixed != "", a.Fixed == worst.Fixed && worst.tracker:
-			worst = a
-		case a.Fixed != "" && m.release.compare(a.Fixed, worst.Fixed) > 0:
+		if a.Unreadable && readable {
+			continue
+		}
+		if m.contains(a) && m.outranks(a, worst) {
 			worst = a
 		}
 	}
 	return worst
+}
+
+// outranks reports whether a should be reported instead of other, which can be nil.
+func (m *matcher) outranks(a, other *Affected) bool {
+	switch {
+	case other == nil:
+		return true
+	case other.Fixed == "" && a.Fixed != "":
+		return true
+	case a.Fixed == other.Fixed && other.tracker:
+		return true
+	}
+	return a.Fixed != "" && m.release.compare(a.Fixed, other.Fixed) > 0
 }
 
 // Fix is the version of a source package that fixes a CVE. Fixed is empty if there is none yet.
@@ -224,6 +283,7 @@ type Fix struct{ ID, Source, Fixed string }
 // Fixes returns the fixes for the CVEs and advisories that wanted accepts, including those that
 // need a subscription. It stops once it has limit fixes.
 func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
+	anyVersion := matcher{release: d.Release}
 	for _, name := range slices.Sorted(maps.Keys(d.byName)) {
 		entries := map[string][]*Affected{}
 		for _, a := range d.byName[name] {
@@ -236,8 +296,9 @@ func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 				entries[a.record.ID] = append(entries[a.record.ID], a)
 			}
 		}
+
 		for _, id := range slices.Sorted(maps.Keys(entries)) {
-			if a, _ := (&matcher{release: d.Release}).decide(entries[id]); a != nil {
+			if a, _ := anyVersion.decide(entries[id]); a != nil {
 				all = append(all, Fix{id, name, a.Fixed})
 			}
 			if len(all) == limit {

@@ -62,25 +62,33 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 			return err
 		}
 	}
+
 	for first := true; in.More(); first = false {
 		var d document
 		err := in.Decode(&d)
-		if limited.N == 0 {
+		_, otherShape := errors.AsType[*json.UnmarshalTypeError](err)
+		switch {
+		case limited.N == 0:
 			return fleet.Errorf(fleet.TooLarge, "a record exceeds %d MiB", maxRecord>>20)
-		} else if _, otherShape := errors.AsType[*json.UnmarshalTypeError](err); otherShape && d.Modified == "" {
+		case otherShape && d.Modified == "":
 			err = ErrNoAdvisories
-		} else if err != nil {
+		case err != nil:
 			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), err)
-		} else {
+		default:
 			err = d.reduce(take)
 		}
-		if errors.Is(err, ErrNoAdvisories) && (!first || len(d.Affected) > 0 || d.DateReleased != "") { // callers must not skip the rest
+
+		// Callers skip input after ErrNoAdvisories, so damaged advisory data needs another error.
+		isAdvisoryData := !first || len(d.Affected) > 0 || d.DateReleased != ""
+		if errors.Is(err, ErrNoAdvisories) && isAdvisoryData {
 			return fmt.Errorf("invalid record before byte %d: expected an id, and a modified time in RFC 3339 format", in.InputOffset())
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		limited.N = maxRecord
 	}
+
 	end, err := in.Token()
 	if isArray && end == json.Delim(']') {
 		isArray = false
@@ -107,7 +115,8 @@ var (
 func IsCVE(id string) bool { return cveID.MatchString(id) }
 
 func onlyCVEs(ids []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(ids, func(id string) bool { return !IsCVE(id) }))))
+	cves := slices.DeleteFunc(ids, func(id string) bool { return !IsCVE(id) })
+	return slices.Compact(slices.Sorted(slices.Values(cves)))
 }
 
 func parseTime(text string) int64 {
@@ -123,20 +132,40 @@ func (d *document) reduce(take func(Release, *Record) error) error {
 	for _, v := range d.Vulnerabilities {
 		if !IsCVE(v.CVEID) {
 			return ErrNoAdvisories
-		} else if err := take(KEV, &Record{ID: v.CVEID, CVEs: []string{v.CVEID}, Summary: summary(v.VulnerabilityName), Published: parseTime(d.DateReleased)}); err != nil {
+		}
+		record := &Record{
+			ID:        v.CVEID,
+			CVEs:      []string{v.CVEID},
+			Summary:   summary(v.VulnerabilityName),
+			Published: parseTime(d.DateReleased),
+		}
+		if err := take(KEV, record); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case len(d.Vulnerabilities) > 0, strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
 		return nil
 	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
 		return ErrNoAdvisories
 	}
+	return d.reduceOSV(take)
+}
+
+// reduceOSV passes on one Record for each supported release that a valid OSV record affects.
+func (d *document) reduceOSV(take func(Release, *Record) error) error {
 	common := Record{
-		ID: d.ID, Published: cmp.Or(parseTime(d.Published), parseTime(d.Modified)), Modified: parseTime(d.Modified), Withdrawn: d.Withdrawn != "",
-		CVEs: d.cves(), Summary: summary(cmp.Or(d.Summary, d.Details)), Severity: d.severity(), Streams: stream.FindAllString(d.Summary, 8),
+		ID:        d.ID,
+		Published: cmp.Or(parseTime(d.Published), parseTime(d.Modified)),
+		Modified:  parseTime(d.Modified),
+		Withdrawn: d.Withdrawn != "",
+		CVEs:      d.cves(),
+		Summary:   summary(cmp.Or(d.Summary, d.Details)),
+		Severity:  d.severity(),
+		Streams:   stream.FindAllString(d.Summary, 8),
 	}
+
 	var releases []Release
 	records := map[Release]*Record{}
 	for i := range d.Affected {
@@ -145,15 +174,22 @@ func (d *document) reduce(take func(Release, *Record) error) error {
 		if release == "" || len(common.CVEs) == 0 {
 			continue
 		}
+
+		record := records[release]
+		if record == nil {
+			record = new(common)
+			records[release] = record
+			releases = append(releases, release)
+		}
+
+		// A record has the highest severity of its packages.
 		severity := cmp.Or(rating(a.Ecosystem.Urgency), common.Severity)
-		if records[release] == nil {
-			records[release], releases = new(common), append(releases, release)
+		if record.Affected == nil || slices.Index(Severities, severity) < slices.Index(Severities, record.Severity) {
+			record.Severity = severity
 		}
-		if r := records[release]; r.Affected == nil || slices.Index(Severities, severity) < slices.Index(Severities, r.Severity) {
-			r.Severity = severity // the highest of its packages
-		}
-		records[release].add(release, channel, a)
+		record.add(release, channel, a)
 	}
+
 	for _, release := range releases {
 		if err := take(release, records[release]); err != nil {
 			return err
@@ -167,12 +203,14 @@ func (d *document) cves() []string {
 	if m := trackerID.FindStringSubmatch(d.ID); m != nil {
 		return m[1:]
 	}
+
 	related := d.Related
 	for _, r := range d.References {
 		if r.Type == "REPORT" { // AlmaLinux lists some CVEs only here
 			related = append(related, strings.TrimSuffix(path.Base(r.URL), ".html"))
 		}
 	}
+
 	for _, ids := range [][]string{d.Upstream, d.Aliases, related} {
 		if ids = onlyCVEs(ids); len(ids) > 0 {
 			return ids
@@ -199,7 +237,15 @@ var Severities = []string{"critical", "high", "medium", "low", "", "negligible"}
 // rating converts a vendor's word to one of Severities.
 func rating(word string) string {
 	word = strings.ToLower(word)
-	if word = cmp.Or(map[string]string{"important": "high", "moderate": "medium", "unimportant": "negligible"}[word], word); slices.Contains(Severities, word) {
+	switch word {
+	case "important":
+		return "high"
+	case "moderate":
+		return "medium"
+	case "unimportant":
+		return "negligible"
+	}
+	if slices.Contains(Severities, word) {
 		return word
 	}
 	return ""
@@ -216,8 +262,10 @@ func (d *document) severity() string {
 			score = v.BaseScore()
 		}
 		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
-		vendor, scored = cmp.Or(vendor, rating(s.Score)), cmp.Or(scored, rating(word))
+		vendor = cmp.Or(vendor, rating(s.Score))
+		scored = cmp.Or(scored, rating(word))
 	}
+
 	texts := []string{d.Summary}
 	for _, r := range d.References {
 		texts = append(texts, r.URL)
@@ -242,18 +290,23 @@ func (r *Record) add(release Release, channel string, a *osvAffected) {
 	for _, cve := range a.Database.CVEs.CVEs {
 		cves = append(cves, cve.ID)
 	}
-	if cves = onlyCVEs(cves); slices.Equal(cves, r.CVEs) {
+	cves = onlyCVEs(cves)
+	if slices.Equal(cves, r.CVEs) {
 		cves = nil
 	}
+
 	spans := a.spans(release)
 	if m := rpmFileName.FindStringSubmatch(name); m != nil { // some of Red Hat's records have the fields shifted
-		name, spans = m[1], []Span{{Unreadable: true}}
+		name = m[1]
+		spans = []Span{{Unreadable: true}}
 	}
+
 	for _, span := range spans {
 		span.Channel = channel
 		i := slices.IndexFunc(r.Affected, func(e Affected) bool { return e.Span == span && slices.Equal(e.CVEs, cves) })
 		if i < 0 {
-			i, r.Affected = len(r.Affected), append(r.Affected, Affected{Span: span, CVEs: cves})
+			i = len(r.Affected)
+			r.Affected = append(r.Affected, Affected{Span: span, CVEs: cves})
 		}
 		if e := &r.Affected[i]; !slices.Contains(e.Names, name) {
 			e.Names = append(e.Names, name)
@@ -261,48 +314,27 @@ func (r *Record) add(release Release, channel string, a *osvAffected) {
 	}
 }
 
+const (
+	maxVersionLength  = 200
+	maxListedVersions = 1000 // read from a package that has no ranges
+)
+
 // spans converts the events of each range, which can be in any order.
 func (a *osvAffected) spans(release Release) (all []Span) {
-	type event struct{ kind, version string }
 	for _, r := range a.Ranges {
-		var events []event
-		for _, e := range r.Events {
-			for _, kind := range []string{"introduced", "fixed", "last_affected"} {
-				switch version := e[kind]; {
-				case r.Type != "ECOSYSTEM", version == "", version == "<unfixed>", version == "<end-of-life>":
-				case len(version) > 200 || !validVersion.MatchString(version):
-					return []Span{{Unreadable: true}}
-				case kind == "introduced" && version == "0": // lower than any version, even 0~1
-					events = append(events, event{kind, ""})
-				default:
-					events = append(events, event{kind, version})
-				}
-			}
+		if r.Type != "ECOSYSTEM" {
+			continue
 		}
-		slices.SortStableFunc(events, func(a, b event) int {
-			if a.version == "" || b.version == "" {
-				return len(a.version) - len(b.version)
-			}
-			return release.compare(a.version, b.version)
-		})
-		open := false
-		for i, e := range events {
-			if !open && (i == 0 || e.kind == "introduced") {
-				all, open = append(all, Span{}), true
-				if e.kind == "introduced" {
-					all[len(all)-1].Introduced = e.version
-				}
-			}
-			if open && e.kind == "fixed" {
-				all[len(all)-1].Fixed, open = e.version, false
-			} else if open && e.kind == "last_affected" {
-				all[len(all)-1].Last, open = e.version, false
-			}
+		events, ok := sortedEvents(release, r.Events)
+		if !ok {
+			return []Span{{Unreadable: true}}
 		}
+		all = append(all, spansBetween(events)...)
 	}
+
 	var versions []string
 	if len(all) == 0 && json.Unmarshal(a.Versions, &versions) == nil {
-		for _, version := range versions[:min(len(versions), 1000)] {
+		for _, version := range versions[:min(len(versions), maxListedVersions)] {
 			all = append(all, Span{Introduced: version, Last: version})
 		}
 	}
@@ -310,4 +342,61 @@ func (a *osvAffected) spans(release Release) (all []Span) {
 		return []Span{{Unreadable: true}}
 	}
 	return all
+}
+
+// rangeEvent is a version at which an OSV range starts or ends.
+type rangeEvent struct{ kind, version string }
+
+// sortedEvents returns the events of a range by ascending version. ok is false if a version is malformed.
+func sortedEvents(release Release, raw []map[string]string) (events []rangeEvent, ok bool) {
+	for _, e := range raw {
+		for _, kind := range []string{"introduced", "fixed", "last_affected"} {
+			switch version := e[kind]; {
+			case version == "", version == "<unfixed>", version == "<end-of-life>":
+				continue
+			case len(version) > maxVersionLength || !validVersion.MatchString(version):
+				return nil, false
+			case kind == "introduced" && version == "0": // lower than any version, even 0~1
+				events = append(events, rangeEvent{kind, ""})
+			default:
+				events = append(events, rangeEvent{kind, version})
+			}
+		}
+	}
+
+	slices.SortStableFunc(events, func(a, b rangeEvent) int {
+		if a.version == "" || b.version == "" {
+			return len(a.version) - len(b.version)
+		}
+		return release.compare(a.version, b.version)
+	})
+	return events, true
+}
+
+// spansBetween pairs the sorted events of a range.
+func spansBetween(events []rangeEvent) (spans []Span) {
+	open := false
+	for i, e := range events {
+		switch {
+		case e.kind == "introduced" && !open:
+			spans = append(spans, Span{Introduced: e.version})
+			open = true
+		case i == 0: // the range has no lower bound
+			spans = append(spans, Span{})
+			open = true
+		case !open:
+			continue
+		}
+
+		current := &spans[len(spans)-1]
+		switch e.kind {
+		case "fixed":
+			current.Fixed = e.version
+			open = false
+		case "last_affected":
+			current.Last = e.version
+			open = false
+		}
+	}
+	return spans
 }

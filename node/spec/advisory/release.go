@@ -30,9 +30,13 @@ type distribution struct {
 
 // distributions is indexed by the ID in os-release.
 var distributions = map[string]distribution{
-	"debian": {deb: true}, "ubuntu": {deb: true, minor: true},
-	"almalinux": {byBinary: true}, "rhel": {byBinary: true}, "rocky": {},
-	"sles": {minor: true}, "opensuse-leap": {minor: true},
+	"debian":        {deb: true},
+	"ubuntu":        {deb: true, minor: true},
+	"almalinux":     {byBinary: true},
+	"rhel":          {byBinary: true},
+	"rocky":         {},
+	"sles":          {minor: true},
+	"opensuse-leap": {minor: true},
 }
 
 var versionNumber = lazyregexp.New(`^([0-9]{1,3})(\.[0-9]{1,3})?`)
@@ -62,7 +66,12 @@ func (r Release) distribution() distribution {
 }
 
 // Valid reports whether r is KEV or a release of a supported distribution.
-func (r Release) Valid() bool { return r == KEV || r != "" && ReleaseOf(r.cut()) == r }
+func (r Release) Valid() bool {
+	if r == KEV {
+		return true
+	}
+	return r != "" && ReleaseOf(r.cut()) == r
+}
 
 // Manager returns the package manager of the release, as the inventory names it.
 func (r Release) Manager() string {
@@ -98,7 +107,12 @@ var (
 	redHatEcosystem = lazyregexp.New(`^Red Hat:(enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)):([0-9.]+)(:|$)`)
 	suseEcosystem   = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for .+|[A-Za-z ]+ Extension|Software Development Kit|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
 
-	plainEcosystems = map[string]string{"Debian:": "debian", "AlmaLinux:": "almalinux", "Rocky Linux:": "rocky", "openSUSE:Leap ": "opensuse-leap"}
+	plainEcosystems = map[string]string{
+		"Debian:":        "debian",
+		"AlmaLinux:":     "almalinux",
+		"Rocky Linux:":   "rocky",
+		"openSUSE:Leap ": "opensuse-leap",
+	}
 )
 
 // parseEcosystem returns the release and channel of an OSV package. The release is "" for other products.
@@ -108,14 +122,21 @@ func parseEcosystem(ecosystem, name string) (_ Release, channel string) {
 			return ReleaseOf(id, version), ""
 		}
 	}
+
 	if m := ubuntuEcosystem.FindStringSubmatch(ecosystem); m != nil {
-		if m[2]+m[4] != "" && !strings.HasPrefix(name, "linux-") { // a variant's kernel has its own name, unlike its other packages
+		isPro := m[1] != ""
+		isVariant := m[2] != "" || m[4] != ""
+
+		// A variant's kernel has its own name, unlike its other packages.
+		if isVariant && !strings.HasPrefix(name, "linux-") {
 			return "", ""
-		} else if m[1] != "" {
+		}
+		if isPro {
 			channel = subscription
 		}
 		return ReleaseOf("ubuntu", m[3]), channel
 	}
+
 	if m := redHatEcosystem.FindStringSubmatch(ecosystem); m != nil {
 		if m[1] == "rhel_els" {
 			channel = subscription
@@ -124,6 +145,7 @@ func parseEcosystem(ecosystem, name string) (_ Release, channel string) {
 		}
 		return ReleaseOf("rhel", m[2]), channel
 	}
+
 	if m := suseEcosystem.FindStringSubmatch(ecosystem); m != nil {
 		if strings.Contains(ecosystem, "LTSS") {
 			channel = subscription
