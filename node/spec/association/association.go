@@ -81,9 +81,18 @@ func Severity(a *fleet.Association) string { return cmp.Or(a.ComplianceSeverity,
 // Rollout returns an association's rollout, expressed as a maintenance window with a single task.
 func Rollout(a *fleet.Association) *fleet.Window {
 	task := fleet.WindowTask{
-		Name: TaskName, Script: a.Script, Document: a.Document, Patch: a.Patch, Parameters: a.Parameters, Pinned: a.Pinned,
-		FollowDocuments: a.FollowDocuments, Baseline: a.Baseline, RunAs: a.RunAs, CanaryHosts: a.CanaryHosts,
-		MaxConcurrency: cmp.Or(a.MaxConcurrency, defaultShare), MaxErrors: cmp.Or(a.MaxErrors, defaultShare),
+		Name:            TaskName,
+		Script:          a.Script,
+		Document:        a.Document,
+		Patch:           a.Patch,
+		Parameters:      a.Parameters,
+		Pinned:          a.Pinned,
+		FollowDocuments: a.FollowDocuments,
+		Baseline:        a.Baseline,
+		RunAs:           a.RunAs,
+		CanaryHosts:     a.CanaryHosts,
+		MaxConcurrency:  cmp.Or(a.MaxConcurrency, defaultShare),
+		MaxErrors:       cmp.Or(a.MaxErrors, defaultShare),
 	}
 	if Installs(a) {
 		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window
@@ -93,7 +102,13 @@ func Rollout(a *fleet.Association) *fleet.Window {
 	} else if a.CanaryHosts == nil {
 		task.Canary = defaultCanary
 	}
-	return &fleet.Window{Description: a.Description, Duration: RolloutTime.String(), Targets: a.Targets, Tasks: []fleet.WindowTask{task}}
+
+	return &fleet.Window{
+		Description: a.Description,
+		Duration:    RolloutTime.String(),
+		Targets:     a.Targets,
+		Tasks:       []fleet.WindowTask{task},
+	}
 }
 
 // ID returns an association's ID in SSM's format.

@@ -32,8 +32,11 @@ const patchDocument = "AWS-RunPatchBaseline"
 
 // Installs reports whether an association installs patches.
 func Installs(a *fleet.Association) bool {
+	if a.Patch == fleet.PatchInstall {
+		return true
+	}
 	name, _ := fleet.CutSelector(document.NameOf(a.Document))
-	return a.Patch == fleet.PatchInstall || name == patchDocument && slices.Contains(a.Parameters["Operation"], fleet.PatchInstall)
+	return name == patchDocument && slices.Contains(a.Parameters["Operation"], fleet.PatchInstall)
 }
 
 // RunsOnHosts reports whether hosts start runs of an association on their own schedule.

@@ -107,9 +107,15 @@ func (l *List) Older(held *List, now time.Time) bool {
 	if l.Epoch != held.Epoch {
 		return l.Epoch < held.Epoch
 	}
-	if l.Labels < held.Labels || l.Changed < held.Changed && now.Before(time.Unix(0, held.Changed).Add(orderKept)) {
+	if l.Labels < held.Labels {
 		return true
 	}
+
+	orderExpires := time.Unix(0, held.Changed).Add(orderKept)
+	if l.Changed < held.Changed && now.Before(orderExpires) {
+		return true
+	}
+
 	return slices.ContainsFunc(l.Assignments, func(a Assignment) bool {
 		was := held.Find(a.Name)
 		return was != nil && (a.Defined < was.Defined || a.Settled < was.Settled)
@@ -143,11 +149,14 @@ func ParseList(b []byte) (*List, error) {
 	if err := decode("the list of associations", b, MaxList, l, &l.Format); err != nil {
 		return nil, err
 	}
+
 	for i, a := range l.Assignments {
-		if window.CheckName(a.Name) != nil || i > 0 && l.Assignments[i-1].Name >= a.Name {
+		misplaced := i > 0 && l.Assignments[i-1].Name >= a.Name
+		if window.CheckName(a.Name) != nil || misplaced {
 			return nil, fleet.Errorf(fleet.Invalid, "the list of associations has an invalid or misplaced name: %.140q", a.Name)
 		}
 	}
+
 	for _, r := range l.Recordings {
 		if _, err := recording.Recipients(r.Auditors); err != nil || window.CheckName(r.Name) != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "the list of associations has an invalid recording policy: %.140q", r.Name)

@@ -44,10 +44,15 @@ var shortRate = lazyregexp.New(`^(?i)\s*rate\s*\(\s*([1-4])\s*minutes?\s*\)\s*$`
 // TimetableOf validates a schedule that was set at since. The timetable is nil unless it recurs.
 func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	kind, _, _ := strings.Cut(strings.ToLower(s.Expression), "(")
-	switch kind = strings.TrimSpace(kind); {
+	kind = strings.TrimSpace(kind)
+
+	// A crontab line gets a better hint from window.CalendarOf.
+	mayBeCrontab := strings.Count(strings.TrimSpace(s.Expression), " ") >= 4
+	switch {
 	case kind == "at":
-		return nil, window.In("Schedule", fleet.Errorf(fleet.Invalid, "an association cannot use at(...)").WithHint("for one run at a set time, use: fleet window put"))
-	case s.Recurs() && kind != "cron" && kind != "rate" && strings.Count(strings.TrimSpace(s.Expression), " ") < 4: // a crontab line gets a better hint below
+		return nil, window.In("Schedule", fleet.Errorf(fleet.Invalid, "an association cannot use at(...)").
+			WithHint("for one run at a set time, use: fleet window put"))
+	case s.Recurs() && kind != "cron" && kind != "rate" && !mayBeCrontab:
 		return nil, invalid("Schedule", "invalid schedule %.80q: expected rate(...), cron(...), boot or once", s.Expression)
 	case s.OnlyAtCron && kind != "cron":
 		return nil, invalid("ApplyOnlyAtCronInterval", "it requires a cron(...) schedule")
@@ -58,10 +63,13 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	case !s.Recurs():
 		return nil, nil
 	}
+
 	if m := shortRate.FindStringSubmatch(s.Expression); m != nil {
 		return &Timetable{rate: time.Duration(m[1][0]-'0') * time.Minute}, nil
 	}
-	calendar, err := window.CalendarOf(&fleet.Window{Schedule: s.Expression, ScheduleTimezone: s.Timezone, ScheduleOffset: s.Offset}, since)
+
+	asWindow := &fleet.Window{Schedule: s.Expression, ScheduleTimezone: s.Timezone, ScheduleOffset: s.Offset}
+	calendar, err := window.CalendarOf(asWindow, since)
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +95,11 @@ func (tt *Timetable) Next(host fleet.NodeID, name string, t time.Time) time.Time
 		phase := Share(host, name, tt.rate)
 		return t.Add(-phase).Truncate(tt.rate).Add(phase + tt.rate)
 	}
+
+	// Start early, because jitter can move a time from before t to after it.
 	for at := tt.calendar.Next(t.Add(-MaxSpread)); !at.IsZero(); {
-		next, spread := tt.calendar.Next(at), MaxSpread
+		next := tt.calendar.Next(at)
+		spread := MaxSpread
 		if !next.IsZero() {
 			spread = min(spread, next.Sub(at)/4)
 		}

@@ -10,7 +10,8 @@ import (
 // Normalize fills in an association's default schedule, and canonicalizes the spelling of its
 // schedule and severity. An installation of patches has no default schedule.
 func Normalize(a *fleet.Association) {
-	if a.Schedule = strings.TrimSpace(a.Schedule); a.Schedule == "" && !Installs(a) {
+	a.Schedule = strings.TrimSpace(a.Schedule)
+	if a.Schedule == "" && !Installs(a) {
 		a.Schedule = DefaultSchedule
 	}
 	if word := strings.ToLower(a.Schedule); word == fleet.ScheduleBoot || word == fleet.ScheduleOnce {
@@ -25,9 +26,18 @@ func Encode(a *fleet.Association) ([]byte, error) { return json.Marshal(a) }
 // SetTask sets the fields that an association shares with a task. The number of canaries
 // keeps its default unless canary is set.
 func SetTask(a *fleet.Association, t *fleet.WindowTask, canary bool) {
-	a.Script, a.Document, a.Patch, a.Parameters, a.FollowDocuments = t.Script, t.Document, t.Patch, t.Parameters, t.FollowDocuments
-	a.Baseline, a.RunAs, a.Targets = t.Baseline, t.RunAs, t.Targets
-	a.CanaryHosts, a.MaxConcurrency, a.MaxErrors = t.CanaryHosts, t.MaxConcurrency, t.MaxErrors
+	a.Script = t.Script
+	a.Document = t.Document
+	a.Patch = t.Patch
+	a.Parameters = t.Parameters
+	a.FollowDocuments = t.FollowDocuments
+	a.Baseline = t.Baseline
+	a.RunAs = t.RunAs
+
+	a.Targets = t.Targets
+	a.CanaryHosts = t.CanaryHosts
+	a.MaxConcurrency = t.MaxConcurrency
+	a.MaxErrors = t.MaxErrors
 	if canary {
 		a.Canary = new(t.Canary)
 	}
