@@ -39,89 +39,119 @@ func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*doc
 		return nil, err
 	}
 	if all := document.Literals(d, req.Parameters); len(all) > 0 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "parameter %s: %s: SecureString parameters and ssm-secure are not supported in this value", all[0].Parameter, all[0].Reference).
+		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters",
+			"parameter %s: %s: SecureString parameters and ssm-secure are not supported in this value",
+			all[0].Parameter, all[0].Reference).
 			WithHint("put the reference in a document, and grant its hosts the secret")
 	}
 	return d, nil
 }
 
-func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand bool) (*document.Document, error) {
-	types := map[string]string{} // type of each stored parameter that was read
-	var named [][]byte           // the documents that were read, and secret placeholders
-	read := func(kind, asked string) ([]byte, error) {
-		typ := documentType
-		switch kind {
-		case document.StoredTypes:
-			return []byte(types[asked]), nil
-		case document.Stored:
-			typ = definition.Parameter
-		}
-		if typ == documentType && definition.BuiltIn(asked) {
-			v, err := BuiltInDocument(asked)
-			if err != nil {
-				return nil, err
-			}
-			return v.Bytes(), nil
-		}
-		v, err := store.Find(typ, asked)
-		if typ == documentType && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
-			_, err = BuiltInDocument(asked) // suggest fleet's equivalent for an AWS document whose name is not reserved
-		}
+// resolver reads the definitions that one request refers to, and records them in req.Uses.
+type resolver struct {
+	store Store
+	req   *ssm.SendCommandRequest
+
+	types map[string]string // type of each stored parameter that was read
+	named [][]byte          // texts that may name a secret: documents, the caller's values and secret placeholders
+}
+
+// read returns a document, or the value or type of a stored parameter. For a secret, it returns a placeholder.
+func (r *resolver) read(kind, asked string) ([]byte, error) {
+	typ := documentType
+	switch kind {
+	case document.StoredTypes:
+		return []byte(r.types[asked]), nil
+	case document.Stored:
+		typ = definition.Parameter
+	}
+
+	if typ == documentType && definition.BuiltIn(asked) {
+		v, err := BuiltInDocument(asked)
 		if err != nil {
 			return nil, err
 		}
-		_, selector := fleet.CutSelector(asked)
-		req.Uses = append(req.Uses, ssm.Use{Type: typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
-		if typ == definition.Parameter {
-			types[asked] = v.Attributes[definition.ParameterType]
-		}
-		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
-			mark := []byte(document.SecretMark(v.Name, v.Version))
-			named = append(named, mark)
-			return mark, nil
-		}
-		if typ == documentType {
-			named = append(named, v.Bytes())
-		}
-		if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) { // the parameter's author may not be allowed to read that secret
-			return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
-		}
 		return v.Bytes(), nil
 	}
-	asked = document.NameOf(asked)
-	content, err := read(document.Documents, withBuiltInVersion(asked, req.Parameters))
+
+	v, err := r.store.Find(typ, asked)
+	if typ == documentType && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
+		_, err = BuiltInDocument(asked) // suggest fleet's equivalent for an AWS document whose name is not reserved
+	}
 	if err != nil {
 		return nil, err
 	}
+
+	_, selector := fleet.CutSelector(asked)
+	r.req.Uses = append(r.req.Uses, ssm.Use{Type: typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
+	if typ == definition.Parameter {
+		r.types[asked] = v.Attributes[definition.ParameterType]
+	}
+
+	if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+		mark := []byte(document.SecretMark(v.Name, v.Version))
+		r.named = append(r.named, mark)
+		return mark, nil
+	}
+	if typ == documentType {
+		r.named = append(r.named, v.Bytes())
+	}
+
+	// The parameter's author may not be allowed to read that secret.
+	if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) {
+		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
+	}
+	return v.Bytes(), nil
+}
+
+// readNamed is like read, but rejects a stored parameter that none of r.named refers to.
+func (r *resolver) readNamed(kind, asked string) ([]byte, error) {
+	refers := func(text []byte) bool { return document.RefersTo(text, asked) }
+	if kind == document.Stored && !slices.ContainsFunc(r.named, refers) {
+		return nil, document.ErrNestedReference()
+	}
+	return r.read(kind, asked)
+}
+
+func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand bool) (*document.Document, error) {
+	r := &resolver{store: store, req: req, types: map[string]string{}}
+	asked = document.NameOf(asked)
+	content, err := r.read(document.Documents, withBuiltInVersion(asked, req.Parameters))
+	if err != nil {
+		return nil, err
+	}
+
 	req.DocumentName, _ = fleet.CutSelector(asked)
-	req.DocumentHash, req.DocumentHashType = fleet.Sum(content).String(), "Sha256"
+	req.DocumentHash = fleet.Sum(content).String()
+	req.DocumentHashType = "Sha256"
 	if len(req.Uses) > 0 {
 		req.DocumentVersion = fmt.Sprint(req.Uses[0].Version)
 	}
+
 	d, err := document.Parse(content)
 	if err != nil {
 		return nil, err
 	}
-	named = append(named, fmt.Append(nil, req.Parameters))
-	find := read
+	r.named = append(r.named, fmt.Append(nil, req.Parameters))
+
+	find := r.read
 	if expand {
 		// Expanded values become part of the caller's input, so they are not recorded in req.Uses.
-		uses, given := req.Uses, req.Parameters
-		if req.Parameters, err = document.ExpandStored(d, given, read); err != nil {
+		uses := req.Uses
+		given := req.Parameters
+		req.Parameters, err = document.ExpandStored(d, given, r.read)
+		if err != nil {
 			return nil, err
 		}
 		req.Uses = uses
 		if !maps.EqualFunc(given, req.Parameters, slices.Equal) {
-			find = func(kind, asked string) ([]byte, error) { // JSON escapes can hide a reference from ExpandStored
-				if kind == document.Stored && !slices.ContainsFunc(named, func(text []byte) bool { return document.RefersTo(text, asked) }) {
-					return nil, document.ErrNestedReference()
-				}
-				return read(kind, asked)
-			}
+			find = r.readNamed // JSON escapes can hide a reference from ExpandStored
 		}
 	}
-	if req.Parameters, err = document.Bind(d, req.Parameters, find); err == nil && len(types) > 0 {
-		err = refuseComposed(d, req.Parameters, named)
+
+	req.Parameters, err = document.Bind(d, req.Parameters, find)
+	if err == nil && len(r.types) > 0 {
+		err = refuseComposed(d, req.Parameters, r.named)
 	}
 	return d, err
 }

@@ -22,7 +22,8 @@ func BuiltIn(req *ssm.SendCommandRequest) error {
 	if err != nil {
 		return err
 	}
-	req.DocumentHash, req.DocumentHashType = v.SHA256, "Sha256"
+	req.DocumentHash = v.SHA256
+	req.DocumentHashType = "Sha256"
 	return nil
 }
 
@@ -37,8 +38,14 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
 			WithHint("built-in documents: %s", strings.Join(document.BuiltinNames(), ", "))
 	}
+
 	n, err := strconv.ParseUint(version, 10, 32)
-	v := &fleet.DefinitionView{Name: name, Version: uint32(n), Newest: uint32(len(document.BuiltinVersions(name))), SHA256: fleet.Sum(content).String()}
+	v := &fleet.DefinitionView{
+		Name:    name,
+		Version: uint32(n),
+		Newest:  uint32(len(document.BuiltinVersions(name))),
+		SHA256:  fleet.Sum(content).String(),
+	}
 	v.SetBytes(content)
 	return v, err
 }
@@ -56,10 +63,12 @@ func withBuiltInVersion(asked string, parameters map[string][]string) string {
 func BuiltInBaseline(asked string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(asked)
 	content, ok := definition.PredefinedBaseline(name)
-	if !ok || selector != "" && selector != "1" {
+	versionExists := selector == "" || selector == "1"
+	if !ok || !versionExists {
 		return nil, fleet.Errorf(fleet.NotFound, "baseline %q not found", asked).
 			WithHint("predefined baselines: %s", strings.Join(definition.PredefinedBaselines(), ", "))
 	}
+
 	v := &fleet.DefinitionView{Name: name, Version: 1, Newest: 1, SHA256: fleet.Sum(content).String()}
 	v.SetBytes(content)
 	return v, nil

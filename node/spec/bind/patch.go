@@ -35,15 +35,18 @@ func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes
 	if err != nil || len(entries) == 0 {
 		return err
 	}
+
 	parameters := map[string][]string{} // copy, because the caller may reuse its map
 	maps.Copy(parameters, req.Parameters)
 	if patchesDirectly(req) {
 		parameters["Baselines"] = entries
 	}
+
 	carried := slices.Clone(req.Parameters[document.Documents])
 	for i := range carried {
 		if isPatchDocument(carried[i]) {
-			if carried[i], err = withDefaultBaselines(carried[i], entries); err != nil {
+			carried[i], err = withDefaultBaselines(carried[i], entries)
+			if err != nil {
 				return err
 			}
 			parameters[document.Documents] = carried
@@ -69,6 +72,7 @@ func withDefaultBaselines(carried string, entries []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	at := strings.Index(carried, `"Baselines": {`)
 	carried = carried[:at] + strings.Replace(carried[at:], `"default": []`, `"default": `+string(list), 1)
 	if len(carried) > document.MaxContent {
@@ -93,7 +97,10 @@ func TakeTurns(req *ssm.SendCommandRequest, hosts int) {
 	if hosts < 2 {
 		return
 	}
-	req.MaxConcurrency, req.MaxErrors = cmp.Or(req.MaxConcurrency, "50"), cmp.Or(req.MaxErrors, "0")
+	req.MaxConcurrency = cmp.Or(req.MaxConcurrency, "50")
+	req.MaxErrors = cmp.Or(req.MaxErrors, "0")
+
+	// Limits that can never be reached would disable rate control, so lower the error limit.
 	c := fleet.Command{MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, Targets: make([]fleet.NodeID, hosts)}
 	if !c.Staged() {
 		req.MaxErrors = strconv.Itoa(hosts - 2)

@@ -20,20 +20,27 @@ func pinRunbook(store Store, t *fleet.WindowTask) error {
 	if err != nil {
 		return window.In("Runbook", err)
 	}
+
 	given := slices.Sorted(maps.Keys(t.Parameters))
 	if t.TargetParameter != "" {
 		given = append(given, t.TargetParameter)
 	}
 	for _, name := range slices.Concat(given, slices.Sorted(maps.Keys(rb.Parameters))) {
-		problem := "has no"
-		if p, declared := rb.Parameters[name]; declared && (p.Default != nil || slices.Contains(given, name)) {
-			continue
-		} else if declared {
+		p, declared := rb.Parameters[name]
+		var problem string
+		switch {
+		case !declared:
+			problem = "has no"
+		case p.Default == nil && !slices.Contains(given, name):
 			problem = "requires the"
+		default:
+			continue
 		}
-		return window.In("Runbook", fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "runbook %s %s parameter %.140q", v.Name, problem, name).
+		return window.In("Runbook", fleet.CodeErrorf(fleet.Invalid, "InvalidParameters",
+			"runbook %s %s parameter %.140q", v.Name, problem, name).
 			WithHint("list its parameters with: fleet runbook show %s", t.Runbook))
 	}
+
 	if !t.FollowDocuments {
 		t.Pinned = map[string]fleet.DocumentPin{t.Runbook: {Version: v.Version, SHA256: v.SHA256}}
 	}

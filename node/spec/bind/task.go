@@ -22,8 +22,13 @@ var pseudoParameter = lazyregexp.New(`\{\{ *([A-Z_]+) *\}\}`)
 // PseudoParameters returns the values of SSM's {{WINDOW_ID}} and its siblings for one command.
 func PseudoParameters(name, task, execution string, command fleet.CommandID) map[string]string {
 	return map[string]string{
-		"WINDOW_ID": window.ID(name), "WINDOW_TASK_ID": window.TaskID(name, task), "WINDOW_TARGET_ID": fleet.DerivedID(name, "targets", task),
-		"WINDOW_EXECUTION_ID": execution, "TASK_EXECUTION_ID": window.TaskExecutionID(execution, task), "INVOCATION_ID": string(command), "TARGET_TYPE": "INSTANCE",
+		"WINDOW_ID":           window.ID(name),
+		"WINDOW_TASK_ID":      window.TaskID(name, task),
+		"WINDOW_TARGET_ID":    fleet.DerivedID(name, "targets", task),
+		"WINDOW_EXECUTION_ID": execution,
+		"TASK_EXECUTION_ID":   window.TaskExecutionID(execution, task),
+		"INVOCATION_ID":       string(command),
+		"TARGET_TYPE":         "INSTANCE",
 	}
 }
 
@@ -50,11 +55,13 @@ func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.Send
 		req.Parameters["commands"] = []string{t.Script}
 	}
 	req.Parameters = WithPseudoParameters(req.Parameters, pseudo)
+
 	switch {
 	case t.Script != "":
 		req.DocumentName = scriptDocument
 	case t.Patch != "":
-		req.DocumentName, req.Parameters["Operation"] = definition.PatchDocument, []string{t.Patch}
+		req.DocumentName = definition.PatchDocument
+		req.Parameters["Operation"] = []string{t.Patch}
 		if err := chooseBaseline(store, t.Baseline, req); err != nil {
 			return nil, window.In("Baseline", err)
 		}
@@ -68,6 +75,7 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	if name == "" {
 		return nil
 	}
+
 	v, err := BuiltInBaseline(name)
 	if !definition.BuiltIn(name) {
 		v, err = store.Find("Baseline", name)
@@ -75,6 +83,7 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	if err != nil {
 		return err
 	}
+
 	if b, err := definition.ParseBaseline(v.Bytes()); err == nil && !definition.Patchable(b.OperatingSystem) {
 		return fleet.Errorf(fleet.Invalid, "fleet cannot patch %s", b.OperatingSystem)
 	}
@@ -91,20 +100,25 @@ func (f StoreFunc) Find(typ, reference string) (*fleet.DefinitionView, error) {
 }
 
 func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
-	_, err := Document(StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+	findPinned := func(typ, reference string) (*fleet.DefinitionView, error) {
 		if typ != documentType || t.FollowDocuments {
 			return store.Find(typ, reference)
 		}
+
 		pin, pinned := t.Pinned[reference]
-		if name, _ := fleet.CutSelector(reference); pinned {
+		if pinned {
+			name, _ := fleet.CutSelector(reference)
 			reference = fmt.Sprintf("%s:%d", name, pin.Version)
 		}
 		v, err := store.Find(typ, reference)
 		if err == nil && v.SHA256 != pin.SHA256 {
-			err = fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).WithHint("put the window or association again")
+			err = fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).
+				WithHint("put the window or association again")
 		}
 		return v, err
-	}), t.Document, req)
+	}
+
+	_, err := Document(StoreFunc(findPinned), t.Document, req)
 	for i := range req.Uses {
 		if u := &req.Uses[i]; u.Type == documentType {
 			u.Selector = fmt.Sprint(u.Version) // name the pinned version, because the default may have changed
@@ -115,21 +129,27 @@ func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandReques
 
 // Pin sets Pinned to the current versions of the stored documents, or of the runbook, that a task runs.
 func Pin(store Store, t *fleet.WindowTask) error {
-	if t.Pinned = nil; t.Runbook != "" {
+	t.Pinned = nil
+	if t.Runbook != "" {
 		return pinRunbook(store, t)
 	}
 	if t.Document == "" || t.FollowDocuments {
 		return nil
 	}
-	following, pins := *t, map[string]fleet.DocumentPin{}
-	following.FollowDocuments = true
-	_, err := Task(StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+
+	pins := map[string]fleet.DocumentPin{}
+	findAndPin := func(typ, reference string) (*fleet.DefinitionView, error) {
 		v, err := store.Find(typ, reference)
 		if err == nil && typ == documentType {
 			pins[reference] = fleet.DocumentPin{Version: v.Version, SHA256: v.SHA256}
 		}
 		return v, err
-	}), &following, SamplePseudoParameters(t.Name))
+	}
+
+	// Binding the task once finds every document that it reads, including nested ones.
+	following := *t
+	following.FollowDocuments = true
+	_, err := Task(StoreFunc(findAndPin), &following, SamplePseudoParameters(t.Name))
 	if len(pins) > 0 {
 		t.Pinned = pins
 	}
