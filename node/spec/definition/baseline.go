@@ -101,10 +101,12 @@ func ParseBaseline(content []byte) (*Baseline, error) {
 	if err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", err)
 	}
+
 	r := &baselineReader{keys: filterKeys}
 	b := r.baseline(r.table("the content", tree))
 	if len(r.problems) > 0 {
-		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, errors.New(strings.Join(r.problems, "; "))))
+		problems := errors.New(strings.Join(r.problems, "; "))
+		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, problems))
 	}
 	return b, nil
 }
@@ -128,6 +130,7 @@ func (r *baselineReader) table(what string, v any) map[string]any {
 		}
 		return map[string]any{}
 	}
+
 	low := make(map[string]any, len(m))
 	for k, v := range m {
 		low[plainKey(k)] = v
@@ -158,6 +161,7 @@ func (r *baselineReader) texts(what string, v any, limit int) []string {
 	if !isList && v != nil {
 		list = []any{v}
 	}
+
 	var all []string
 	for _, v := range list {
 		switch v.(type) {
@@ -172,6 +176,7 @@ func (r *baselineReader) texts(what string, v any, limit int) []string {
 		}
 		all = append(all, text)
 	}
+
 	if len(all) > limit {
 		r.errorf("%s: too many values: %d, the limit is %d", what, len(all), limit)
 	}
@@ -207,6 +212,7 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		Level:           r.enum("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
 		Block:           r.enum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
 	}
+
 	if b.OperatingSystem == "" {
 		r.errorf("OperatingSystem is required: expected one of %s", strings.Join(patchSystems, ", "))
 	}
@@ -219,28 +225,37 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // a missing key is an empty list
 		r.errorf("Sources is not supported: hosts get patches from their configured repositories")
 	}
+
 	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))
-	rules := take(m, "approvalrules")
-	if wrapped, ok := rules.(map[string]any); ok {
-		w := r.table("ApprovalRules", wrapped)
-		rules = take(w, "patchrules")
-		r.rejectUnknown("ApprovalRules: ", w, "PatchRules")
-	}
-	list, ok := rules.([]any)
-	if !ok && rules != nil {
-		r.errorf("ApprovalRules must be a list of rules")
-	}
-	if len(list) > maxRules {
-		r.errorf("too many rules: %d, the limit is %d", len(list), maxRules)
-	}
-	for i, v := range list {
-		b.Rules = append(b.Rules, r.rule(fmt.Sprintf("rule %d: ", i+1), v))
-	}
+	b.Rules = r.approvalRules(take(m, "approvalrules"))
+
 	for _, k := range ignoredBaselineKeys {
 		delete(m, k)
 	}
 	r.rejectUnknown("", m, "OperatingSystem, Description, PatchGroups, DefaultBaseline, GlobalFilters, ApprovalRules, ApprovedPatches, RejectedPatches, RejectedPatchesAction")
 	return b
+}
+
+// approvalRules reads a list of rules, or SSM's {PatchRules: [...]}.
+func (r *baselineReader) approvalRules(v any) (rules []Rule) {
+	if wrapped, ok := v.(map[string]any); ok {
+		m := r.table("ApprovalRules", wrapped)
+		v = take(m, "patchrules")
+		r.rejectUnknown("ApprovalRules: ", m, "PatchRules")
+	}
+
+	list, ok := v.([]any)
+	if !ok && v != nil {
+		r.errorf("ApprovalRules must be a list of rules")
+	}
+	if len(list) > maxRules {
+		r.errorf("too many rules: %d, the limit is %d", len(list), maxRules)
+	}
+
+	for i, item := range list {
+		rules = append(rules, r.rule(fmt.Sprintf("rule %d: ", i+1), item))
+	}
+	return rules
 }
 
 func (r *baselineReader) rule(where string, v any) Rule {
@@ -250,22 +265,27 @@ func (r *baselineReader) rule(where string, v any) Rule {
 		NonSecurity: r.boolean(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
 		Filters:     r.filters(where+"PatchFilterGroup", take(m, "patchfiltergroup")),
 	}
-	days, until := take(m, "approveafterdays"), take(m, "approveuntildate")
+
+	days := take(m, "approveafterdays")
 	if days != nil {
 		n, err := fmt.Sscan(fmt.Sprint(days), &rule.AfterDays)
 		if n != 1 || err != nil || rule.AfterDays < 0 || rule.AfterDays > maxDays {
 			r.errorf("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, days, maxDays)
 		}
 	}
-	if until != nil {
+
+	if until := take(m, "approveuntildate"); until != nil {
 		day, err := time.Parse(time.DateOnly, fmt.Sprint(until))
 		if err != nil {
 			r.errorf("%sinvalid ApproveUntilDate %.20v: expected a date such as 2026-07-01", where, until)
 		}
-		if rule.Until = day.AddDate(0, 0, 1); days != nil {
+		rule.Until = day.AddDate(0, 0, 1) // the date is inclusive, and Until is not
+		if days != nil {
 			r.errorf("%sApproveAfterDays and ApproveUntilDate are mutually exclusive", where)
 		}
 	}
+
+	// The short form has its filters as keys of the rule.
 	for _, key := range r.keys {
 		if v := take(m, plainKey(key)); v != nil {
 			rule.Filters = append(rule.Filters, Filter{key, r.texts(where+key, v, maxValues)})
@@ -285,9 +305,13 @@ func (r *baselineReader) filters(where string, v any) (all []Filter) {
 	if len(list) > maxFilters {
 		r.errorf("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
 	}
+
 	for _, v := range list {
 		m := r.table(where, v)
-		all = append(all, Filter{r.enum(where+": Key", take(m, "key"), r.keys), r.texts(where+": Values", take(m, "values"), maxValues)})
+		all = append(all, Filter{
+			Key:    r.enum(where+": Key", take(m, "key"), r.keys),
+			Values: r.texts(where+": Values", take(m, "values"), maxValues),
+		})
 		r.rejectUnknown(where+": ", m, "Key and Values")
 	}
 	return all

@@ -58,41 +58,52 @@ func (b *Baseline) Flaws() (flaws []string) {
 	if !Patchable(b.OperatingSystem) {
 		return []string{"fleet cannot patch " + b.OperatingSystem}
 	}
+
+	flaws = b.filterFlaws("GlobalFilters", b.Global)
+	for i, r := range b.Rules {
+		flaws = append(flaws, b.filterFlaws(fmt.Sprintf("rule %d", i+1), r.Filters)...)
+	}
+
+	for _, name := range slices.Concat(b.Approved, b.Rejected) {
+		if UsesApt(b.OperatingSystem) && NamesAdvisory(name) {
+			flaws = append(flaws, fmt.Sprintf("%s: apt sources have no CVE or advisory IDs, so name the package", name))
+		}
+		if b.OperatingSystem == Windows && NamesAdvisory(name) {
+			flaws = append(flaws, fmt.Sprintf("%s: Windows updates do not reliably list their CVEs, so name the KB", name))
+		}
+	}
+	return flaws
+}
+
+// filterFlaws returns at most one flaw for each filter.
+func (b *Baseline) filterFlaws(where string, filters []Filter) (flaws []string) {
 	apt := UsesApt(b.OperatingSystem)
 	absent := []string{"PRIORITY", "SECTION"}
 	if apt {
 		absent = []string{"SEVERITY", "ADVISORY_ID", "CVE_ID"}
 	}
-	check := func(where string, filters []Filter) {
-		for _, f := range filters {
-			known := filterValues[f.Key]
-			if b.OperatingSystem == Windows {
-				known = windowsFilterValues[f.Key]
-			}
-			typo := slices.IndexFunc(f.Values, func(v string) bool { return known != nil && !Fits(v, known) })
-			switch {
-			case slices.Contains(f.Values, "*"):
-			case len(f.Values) == 0 || f.Key == "":
-				flaws = append(flaws, where+": a filter needs a key and at least one value")
-			case slices.Contains(absent, f.Key):
-				flaws = append(flaws, fmt.Sprintf("%s: %s packages have no %s", where, b.OperatingSystem, f.Key))
-			case typo >= 0:
-				flaws = append(flaws, fmt.Sprintf("%s: %s %q is not one of %s", where, f.Key, f.Values[typo], strings.Join(known, ", ")))
-			case apt && f.Key == "CLASSIFICATION" && !slices.ContainsFunc(f.Values, func(v string) bool { return Fits(v, []string{"Security", "Bugfix"}) }):
-				flaws = append(flaws, fmt.Sprintf("%s: %s updates are classified only as Security or Bugfix", where, b.OperatingSystem))
-			}
+	isAptClassification := func(v string) bool { return Fits(v, []string{"Security", "Bugfix"}) }
+
+	for _, f := range filters {
+		if slices.Contains(f.Values, "*") {
+			continue
 		}
-	}
-	check("GlobalFilters", b.Global)
-	for i, r := range b.Rules {
-		check(fmt.Sprintf("rule %d", i+1), r.Filters)
-	}
-	for _, name := range slices.Concat(b.Approved, b.Rejected) {
-		if apt && NamesAdvisory(name) {
-			flaws = append(flaws, fmt.Sprintf("%s: apt sources have no CVE or advisory IDs, so name the package", name))
+
+		known := filterValues[f.Key]
+		if b.OperatingSystem == Windows {
+			known = windowsFilterValues[f.Key]
 		}
-		if b.OperatingSystem == Windows && NamesAdvisory(name) {
-			flaws = append(flaws, fmt.Sprintf("%s: Windows updates do not reliably list their CVEs, so name the KB", name))
+		typo := slices.IndexFunc(f.Values, func(v string) bool { return known != nil && !Fits(v, known) })
+
+		switch {
+		case len(f.Values) == 0 || f.Key == "":
+			flaws = append(flaws, where+": a filter needs a key and at least one value")
+		case slices.Contains(absent, f.Key):
+			flaws = append(flaws, fmt.Sprintf("%s: %s packages have no %s", where, b.OperatingSystem, f.Key))
+		case typo >= 0:
+			flaws = append(flaws, fmt.Sprintf("%s: %s %q is not one of %s", where, f.Key, f.Values[typo], strings.Join(known, ", ")))
+		case apt && f.Key == "CLASSIFICATION" && !slices.ContainsFunc(f.Values, isAptClassification):
+			flaws = append(flaws, fmt.Sprintf("%s: %s updates are classified only as Security or Bugfix", where, b.OperatingSystem))
 		}
 	}
 	return flaws

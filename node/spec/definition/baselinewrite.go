@@ -20,8 +20,14 @@ func (b *Baseline) JSON() []byte {
 		RejectedPatches                []string       `json:",omitempty"`
 		RejectedPatchesAction          string         `json:",omitempty"`
 	}{
-		Kind: "baseline", OperatingSystem: b.OperatingSystem, Description: b.Description, PatchGroups: b.PatchGroups, DefaultBaseline: b.Default,
-		ApprovedPatches: b.Approved, ApprovedPatchesComplianceLevel: b.Level, RejectedPatches: b.Rejected,
+		Kind:                           "baseline",
+		OperatingSystem:                b.OperatingSystem,
+		Description:                    b.Description,
+		PatchGroups:                    b.PatchGroups,
+		DefaultBaseline:                b.Default,
+		ApprovedPatches:                b.Approved,
+		ApprovedPatchesComplianceLevel: b.Level,
+		RejectedPatches:                b.Rejected,
 	}
 	if b.Block {
 		file.RejectedPatchesAction = "BLOCK"
@@ -29,6 +35,7 @@ func (b *Baseline) JSON() []byte {
 	if len(b.Global) > 0 {
 		file.GlobalFilters = filterGroup(b.Global)
 	}
+
 	var rules []map[string]any
 	for _, r := range b.Rules {
 		rules = append(rules, r.fields())
@@ -36,6 +43,7 @@ func (b *Baseline) JSON() []byte {
 	if rules != nil {
 		file.ApprovalRules = map[string]any{"PatchRules": rules}
 	}
+
 	text, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		panic(err) // unreachable: strings, numbers and lists always encode
@@ -54,9 +62,12 @@ func (r *Rule) UntilDate() string {
 func (r *Rule) fields() map[string]any {
 	grouped := min(len(r.Filters), maxFilters)
 	m := map[string]any{"PatchFilterGroup": filterGroup(r.Filters[:grouped])}
-	for _, f := range r.Filters[grouped:] { // filters beyond maxFilters came from short-form keys, which are unique, so write them back that way
+
+	// Filters beyond maxFilters came from short-form keys, which are unique, so write them back that way.
+	for _, f := range r.Filters[grouped:] {
 		m[f.Key] = append([]string{}, f.Values...)
 	}
+
 	if r.Until.IsZero() {
 		m["ApproveAfterDays"] = r.AfterDays
 	} else {

@@ -78,7 +78,8 @@ func Carried(entry string) (name, hosts string, content []byte) {
 // maps each target to its patch group. The result is nil if no baseline applies.
 func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string) ([]string, error) {
 	var original, newer struct{ groups, defaults []string }
-	owners, ids := claims{}, slices.Sorted(maps.Keys(groups))
+	owners := claims{}
+	ids := slices.Sorted(maps.Keys(groups))
 	for i := range stored {
 		v := &stored[i]
 		b, err := ParseBaseline(v.Bytes())
@@ -91,6 +92,7 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 		if !Patchable(b.OperatingSystem) {
 			continue
 		}
+
 		to := &newer
 		if slices.Contains(originalSystems, b.OperatingSystem) {
 			to = &original
@@ -104,6 +106,7 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 			to.defaults = append(to.defaults, Carry(name, nil, v.Bytes()))
 		}
 	}
+
 	if len(newer.groups)+len(newer.defaults) > 0 {
 		// Hosts read the entries in order, and an older host fails on a baseline for an operating
 		// system that it does not know. Insert the predefined baselines first, so that it stops at a
@@ -127,6 +130,7 @@ func (c claims) add(name string, b *Baseline) error {
 	if b.Default {
 		sets = append(sets, "all other hosts on "+b.OperatingSystem)
 	}
+
 	for _, set := range sets {
 		if other := c[set]; other != "" && other != name {
 			return fleet.Errorf(fleet.Invalid, "baselines %s and %s both apply to %s", other, name, set).
@@ -147,7 +151,15 @@ func IsBound(entries []string) bool {
 			continue
 		}
 		b, err := ParseBaseline(content)
-		if err != nil || !strings.Contains(name, ":") || hosts == everyHost && !b.Default || hosts != everyHost && len(b.PatchGroups) == 0 {
+		if err != nil || !strings.Contains(name, ":") {
+			return false
+		}
+
+		// BindBaselines addresses only a default to every host, and lists hosts only for patch groups.
+		if hosts == everyHost && !b.Default {
+			return false
+		}
+		if hosts != everyHost && len(b.PatchGroups) == 0 {
 			return false
 		}
 		bound = true
@@ -161,14 +173,19 @@ func CheckBaselines(entries []string, stored []fleet.DefinitionView, groups map[
 	if len(entries) > 0 {
 		// Skip the check if the operator chose the baselines. Older clients send --baseline as a
 		// single entry for all hosts, without the ExplicitBaselines marker.
-		if _, hosts, _ := Carried(entries[0]); len(entries) == 1 && hosts == everyHost || !IsBound(entries) {
+		_, hosts, _ := Carried(entries[0])
+		oneForAll := len(entries) == 1 && hosts == everyHost
+		if oneForAll || !IsBound(entries) {
 			return nil
 		}
 	}
+
 	want, err := BindBaselines(stored, groups)
 	switch {
-	case err != nil || maps.Equal(assignments(entries, groups), assignments(want, groups)):
+	case err != nil:
 		return err
+	case maps.Equal(assignments(entries, groups), assignments(want, groups)):
+		return nil
 	case len(entries) == 0:
 		return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "stored patch baselines apply to these hosts, but the request carries none").
 			WithHint("run %s with a current fleet CLI or Go client, which adds them, or set BaselineOverride", PatchDocument)

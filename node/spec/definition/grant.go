@@ -28,19 +28,22 @@ func checkGrant(name string, content []byte, attributes map[string]string) error
 	wrong := func(format string, args ...any) error {
 		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "grant %.140s: "+format, append([]any{name}, args...)...)
 	}
+
 	g, err := ParseGrant(content)
+	onlyOwner := len(attributes) == 1 && attributes[fleet.OwnerAttribute] != ""
 	switch {
 	case err != nil:
 		return err
 	case name[0] != '/' && strings.Contains(name, "/"):
 		return wrong("a path must begin with /")
-	case len(attributes) > 1 || len(attributes) == 1 && attributes[fleet.OwnerAttribute] == "":
+	case len(attributes) > 0 && !onlyOwner:
 		return wrong("attributes other than %s are not allowed", fleet.OwnerAttribute)
 	case len(g.Readers) == 0 || len(g.Readers) > maxReaders:
 		return wrong("got %d readers, expected 1 to %d", len(g.Readers), maxReaders)
 	case !bytes.Equal(content, g.Encode()):
 		return wrong("the content is not in canonical form")
 	}
+
 	for _, r := range g.Readers {
 		for _, user := range r.Users {
 			if !accountName().MatchString(user) {

@@ -57,8 +57,8 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 	wrong := func(format string, args ...any) *fleet.Error {
 		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "parameter %.140s: "+format, append([]any{name}, args...)...)
 	}
+
 	first, _, _ := strings.Cut(strings.ToLower(strings.TrimPrefix(name, "/")), "/")
-	typ := attributes[ParameterType]
 	switch {
 	case strings.HasPrefix(first, "aws") || strings.HasPrefix(first, "ssm"):
 		return wrong("names that begin with aws or ssm are reserved")
@@ -66,7 +66,12 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 		return wrong("a name can have at most %d levels", maxLevels)
 	case strings.Contains(name, "/") && name[0] != '/':
 		return wrong("a path must begin with /").WithHint("/%s", name)
-	case typ == TypeSecureString && !(bytes.HasPrefix(value, []byte(ageHeader)) && secretKeyNumber.MatchString(attributes[ParameterKey])):
+	}
+
+	typ := attributes[ParameterType]
+	encrypted := bytes.HasPrefix(value, []byte(ageHeader)) && secretKeyNumber.MatchString(attributes[ParameterKey])
+	switch {
+	case typ == TypeSecureString && !encrypted:
 		return wrong("the type is %s, but the value is not encrypted", typ).WithHint("encrypt it with: fleet param put %s --secret", name)
 	case typ == TypeSecureString:
 		return nil
@@ -77,6 +82,7 @@ func checkParameter(name string, value []byte, attributes map[string]string) err
 	case !utf8.Valid(value) || slices.Contains(value, 0):
 		return wrong("the value must be UTF-8 text without NUL bytes").WithHint("encode binary data first, for example with base64")
 	}
+
 	pattern := attributes[ParameterPattern]
 	allowed, err := regexp.Compile(pattern)
 	if err != nil {

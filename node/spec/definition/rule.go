@@ -42,23 +42,30 @@ func ParseRule(content []byte) (ComplianceRule, error) {
 	if !utf8.Valid(content) || bytes.ContainsRune(content, 0) {
 		return r, fleet.Errorf(fleet.Invalid, "a rule must be UTF-8 text")
 	}
+
 	hasQuery := false
 	for line := range strings.Lines(r.Query) {
 		line = strings.TrimSpace(line)
 		m := ruleHead.FindStringSubmatch(line)
 		switch {
 		case m == nil:
-			hasQuery = hasQuery || line != "" && !strings.HasPrefix(line, "--")
+			if line != "" && !strings.HasPrefix(line, "--") {
+				hasQuery = true
+			}
 		case strings.EqualFold(m[1], "title"):
 			r.Title = m[2]
 		default:
-			if r.Severity = strings.ToUpper(m[2]); !slices.Contains(Severities, r.Severity) {
-				return r, fleet.Errorf(fleet.Invalid, "invalid severity %.40q: expected one of %s", m[2], strings.ToLower(strings.Join(Severities, ", ")))
+			r.Severity = strings.ToUpper(m[2])
+			if !slices.Contains(Severities, r.Severity) {
+				valid := strings.ToLower(strings.Join(Severities, ", "))
+				return r, fleet.Errorf(fleet.Invalid, "invalid severity %.40q: expected one of %s", m[2], valid)
 			}
 		}
 	}
+
 	if !hasQuery {
-		return r, fleet.Errorf(fleet.Invalid, "the rule has no query").WithHint("write a query that returns the non-compliant hosts: SELECT node FROM ...")
+		return r, fleet.Errorf(fleet.Invalid, "the rule has no query").
+			WithHint("write a query that returns the non-compliant hosts: SELECT node FROM ...")
 	}
 	return r, nil
 }
