@@ -28,6 +28,7 @@ func CheckArchive(z *zip.Reader) (size int64, _ error) {
 	if len(z.File) > MaxEntries {
 		return 0, fmt.Errorf("it has %d entries; the limit is %d", len(z.File), MaxEntries)
 	}
+
 	installs := false
 	for _, f := range z.File {
 		name, _ := EntryPath(f)
@@ -42,6 +43,7 @@ func CheckArchive(z *zip.Reader) (size int64, _ error) {
 		size += int64(f.UncompressedSize64)
 		installs = installs || name == "install.sh" || name == "install.ps1"
 	}
+
 	if !installs {
 		return 0, errors.New("it has no install.sh or install.ps1 at its top level; zip the folder's content, not the folder")
 	}

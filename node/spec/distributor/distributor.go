@@ -42,11 +42,15 @@ func Parse(content []byte) (_ *Package, err error) {
 	if err := wire.StrictJSON(content, p); err != nil {
 		return nil, invalid("%v", err)
 	}
-	if p.Spec, err = ParseManifest(p.Source); err != nil {
+	p.Spec, err = ParseManifest(p.Source)
+	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range p.Spec.FileNames() {
-		if size, ok := p.Sizes[name]; !ok || size < 0 || size > MaxArchive || len(p.Sizes) != len(p.Spec.Files) {
+		size, ok := p.Sizes[name]
+		validSize := ok && size >= 0 && size <= MaxArchive
+		if !validSize || len(p.Sizes) != len(p.Spec.Files) {
 			return nil, invalid("Sizes must have the size of each file, such as %s, and nothing else", name)
 		}
 	}
@@ -74,9 +78,11 @@ func KeptVersions(d *fleet.Definition) (kept []fleet.DefinitionVersion) {
 func Find(d *fleet.Definition, contentOf func(fleet.Digest) []byte, name, version string) ([]byte, error) {
 	if d == nil || d.Newest().Removed {
 		return nil, fmt.Errorf("there is no package %.128q, and fleet does not include AWS's packages: store it with fleet package put", name)
-	} else if version == "" {
+	}
+	if version == "" {
 		return contentOf(d.Select("").Content), nil
 	}
+
 	for _, v := range slices.Backward(KeptVersions(d)) {
 		content := contentOf(v.Content)
 		if p, err := Parse(content); err == nil && p.Spec.Version == version {

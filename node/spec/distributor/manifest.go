@@ -54,27 +54,42 @@ var (
 	filePattern    = lazyregexp.New(`^\w[\w .+~()@-]{0,127}$`)
 )
 
-// ParseManifest reads a manifest.json.
-func ParseManifest(b []byte) (*Manifest, error) {
+// decodeManifest decodes a manifest.json without validating its values.
+func decodeManifest(b []byte) (*Manifest, error) {
 	if len(b) > MaxManifest {
 		return nil, invalid("the manifest has %d bytes; the limit is %d", len(b), MaxManifest)
 	}
+
 	m := new(Manifest)
 	b, err := savedtext.Decode(b)
 	if err == nil {
 		err = json.Unmarshal(b, m)
 	}
+
+	lineAt := func(offset int64) int { return 1 + bytes.Count(b[:offset], []byte("\n")) }
 	var syntax *json.SyntaxError
 	var mistyped *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &syntax):
-		return nil, invalid("the manifest is not valid JSON: line %d: %v", 1+bytes.Count(b[:syntax.Offset], []byte("\n")), err)
+		return nil, invalid("the manifest is not valid JSON: line %d: %v", lineAt(syntax.Offset), err)
 	case errors.As(err, &mistyped) && mistyped.Type.String() == "string":
 		return nil, invalid("the manifest's %s must be a string, in quotes", mistyped.Field)
 	case mistyped != nil:
-		return nil, invalid("line %d of the manifest has a JSON %s where an object is required", 1+bytes.Count(b[:mistyped.Offset], []byte("\n")), mistyped.Value)
+		return nil, invalid("line %d of the manifest has a JSON %s where an object is required", lineAt(mistyped.Offset), mistyped.Value)
 	case err != nil:
 		return nil, invalid("cannot read the manifest: %v", err)
+	}
+	return m, nil
+}
+
+// ParseManifest reads a manifest.json.
+func ParseManifest(b []byte) (*Manifest, error) {
+	m, err := decodeManifest(b)
+	if err != nil {
+		return nil, err
+	}
+
+	switch {
 	case m.SchemaVersion != "2.0":
 		return nil, invalid(`the manifest's schemaVersion is %.40q: expected "2.0"`, m.SchemaVersion)
 	case !versionPattern.MatchString(m.Version) || m.Version == Latest:
@@ -84,16 +99,19 @@ func ParseManifest(b []byte) (*Manifest, error) {
 	case len(m.Platforms()) == 0:
 		return nil, invalid(`the manifest has no packages: expected "packages": {PLATFORM: {RELEASE: {ARCHITECTURE: {"file": NAME}}}}`)
 	}
+
 	for _, name := range m.FileNames() {
 		f := m.Files[name]
 		f.Checksums.SHA256 = strings.ToLower(f.Checksums.SHA256) // PowerShell prints upper case
 		if !filePattern.MatchString(name) {
 			return nil, invalid("the manifest has the file %.140q: expected the name of a zip archive, without a folder", name)
-		} else if _, err := fleet.ParseDigest(f.Checksums.SHA256); err != nil {
+		}
+		if _, err := fleet.ParseDigest(f.Checksums.SHA256); err != nil {
 			return nil, invalid("the manifest's checksums.sha256 of %s is %.80q: expected 64 hexadecimal digits", name, f.Checksums.SHA256)
 		}
 		m.Files[name] = f
 	}
+
 	for _, p := range m.Platforms() {
 		if _, ok := m.Files[m.File(p)]; !ok {
 			return nil, invalid(`the manifest selects the file %.140q for %.200q, but "files" does not list it`, m.File(p), p)
@@ -128,7 +146,11 @@ func (m *Manifest) Select(host Platform) string {
 	for parts := strings.Split(host.Release, "."); len(parts) > 0; parts = parts[:len(parts)-1] {
 		releases = append(releases, strings.Join(parts, ".")+".*")
 	}
-	return first(first(first(m.Packages, host.Name, Any), append(releases, Any, "*")...), host.Architecture, Any).File
+	releases = append(releases, Any, "*")
+
+	byRelease := first(m.Packages, host.Name, Any)
+	byArchitecture := first(byRelease, releases...)
+	return first(byArchitecture, host.Architecture, Any).File
 }
 
 func first[V any](m map[string]V, keys ...string) (none V) {

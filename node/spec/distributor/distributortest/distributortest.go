@@ -4,7 +4,6 @@ package distributortest
 import (
 	"archive/zip"
 	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -28,6 +27,7 @@ func Build(version string, files map[string]string) (manifest, archive []byte) {
 		_, _ = io.WriteString(w, files[name])               //nolint:errcheck // likewise
 	}
 	_ = z.Close() //nolint:errcheck // likewise
+
 	return fmt.Appendf(nil, `{"schemaVersion": "2.0", "version": %q, "publisher": "Example", "packages": {"_any": {"_any": {"_any": {"file": %q}}}},
 "files": {%[2]q: {"checksums": {"sha256": %[3]q}}}}`, version, Archive, fleet.Sum(b.Bytes()).String()), b.Bytes()
 }
@@ -35,5 +35,11 @@ func Build(version string, files map[string]string) (manifest, archive []byte) {
 // Write builds a package in a folder.
 func Write(dir, version string, files map[string]string) error {
 	manifest, archive := Build(version, files)
-	return cmp.Or(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, distributor.ManifestName), manifest, 0o600), os.WriteFile(filepath.Join(dir, Archive), archive, 0o600))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, distributor.ManifestName), manifest, 0o600); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, Archive), archive, 0o600)
 }
