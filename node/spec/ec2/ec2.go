@@ -81,13 +81,24 @@ type Tag struct {
 	Value string `json:"Value" xml:"value"`
 }
 
-var architectures = map[string]string{"x86_64": "x86_64", "amd64": "x86_64", "aarch64": "arm64", "arm64": "arm64", "i386": "i386", "i686": "i386"}
+var architectures = map[string]string{
+	"x86_64":  "x86_64",
+	"amd64":   "x86_64",
+	"aarch64": "arm64",
+	"arm64":   "arm64",
+	"i386":    "i386",
+	"i686":    "i386",
+}
 
 // Describe returns the reservation of a host, if it matches the query.
 func (q Query) Describe(h Host, region string) (_ Reservation, matches bool) {
 	i := Instance{
-		InstanceId: string(h.ID), LaunchTime: ssm.ISO(h.Enrolled), Placement: Placement{region + "a"}, Tags: []Tag{},
-		PrivateDnsName: h.Name, Architecture: architectures[h.Architecture],
+		InstanceId:     string(h.ID),
+		LaunchTime:     ssm.ISO(h.Enrolled),
+		Placement:      Placement{region + "a"},
+		Tags:           []Tag{},
+		PrivateDnsName: h.Name,
+		Architecture:   architectures[h.Architecture],
 	}
 	for _, key := range slices.Sorted(maps.Keys(h.Labels)) {
 		i.Tags = append(i.Tags, Tag{tagkey.Tag(key), h.Labels[key]})
@@ -98,15 +109,26 @@ func (q Query) Describe(h Host, region string) (_ Reservation, matches bool) {
 		}
 	}
 	if h.Platform == document.PlatformWindows {
-		i.Platform, i.PlatformDetails = "windows", "Windows"
+		i.Platform = "windows"
+		i.PlatformDetails = "Windows"
 	} else if h.Platform != "" {
 		i.PlatformDetails = "Linux/UNIX"
 	}
+
+	// The filters on the state come last, so that Online is called only for hosts that match the others.
 	if !q.matches(&i, false) {
 		return Reservation{}, false
 	}
-	if i.State = running; !h.Online() {
-		i.State, i.Reason = pending, "The host is offline, so its state is unknown"
+	i.State = running
+	if !h.Online() {
+		i.State = pending
+		i.Reason = "The host is offline, so its state is unknown"
 	}
-	return Reservation{"r-" + strings.TrimPrefix(i.InstanceId, "mi-"), ssm.Account, []Instance{i}}, q.matches(&i, true)
+
+	reservation := Reservation{
+		ReservationId: "r-" + strings.TrimPrefix(i.InstanceId, "mi-"),
+		OwnerId:       ssm.Account,
+		Instances:     []Instance{i},
+	}
+	return reservation, q.matches(&i, true)
 }

@@ -85,16 +85,21 @@ func Compile(filters []Filter) (q Query, _ error) {
 		field, known := fields[f.Name]
 		if key, isTag := strings.CutPrefix(f.Name, "tag:"); isTag {
 			key = tagkey.Tag(tagkey.Label(key)) // PatchGroup is shown as Patch Group
-			field, known = ofTags(func(t Tag) (string, bool) { return t.Value, t.Key == key }), true
+			field = ofTags(func(t Tag) (string, bool) { return t.Value, t.Key == key })
+			known = true
 		}
-		switch count += len(f.Values); {
+
+		count += len(f.Values)
+		switch {
 		case !known:
-			return nil, fleet.Errorf(fleet.Invalid, "The filter '%.140s' is invalid: fleet supports tag:KEY, %s", f.Name, strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
+			supported := strings.Join(slices.Sorted(maps.Keys(fields)), ", ")
+			return nil, fleet.Errorf(fleet.Invalid, "The filter '%.140s' is invalid: fleet supports tag:KEY, %s", f.Name, supported)
 		case len(f.Values) == 0:
 			return nil, fleet.Errorf(fleet.Invalid, "the filter %.140q has no values", f.Name)
 		case count > maxValues || slices.ContainsFunc(f.Values, func(v string) bool { return len(v) > maxValueLength }):
 			return nil, fleet.Errorf(fleet.Invalid, "the filters exceed the limit of %d values, or of %d bytes in one", maxValues, maxValueLength)
 		}
+
 		var options []string
 		for _, v := range f.Values {
 			if f.Name == "tag-key" {
@@ -137,7 +142,11 @@ func (q Query) Uses(source Source) bool {
 
 // matches applies either the filters on the state, or the others.
 func (q Query) matches(i *Instance, state bool) bool {
-	return !slices.ContainsFunc(q, func(c condition) bool {
-		return (c.source == Heartbeats) == state && !slices.ContainsFunc(c.values(i), c.pattern.MatchString)
-	})
+	for _, c := range q {
+		testsState := c.source == Heartbeats
+		if testsState == state && !slices.ContainsFunc(c.values(i), c.pattern.MatchString) {
+			return false
+		}
+	}
+	return true
 }

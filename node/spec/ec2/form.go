@@ -28,6 +28,7 @@ func ParseForm(form url.Values) (req Request, err error) {
 			all = append(all, value)
 		}
 	}
+
 	for _, name := range []string{"InstanceId", "Filter"} { // some SDKs send an empty list this way
 		if rest.Get(name) == "" {
 			take(name)
@@ -37,14 +38,18 @@ func ParseForm(form url.Values) (req Request, err error) {
 	for i, name := range list("Filter", ".Name") {
 		req.Filters = append(req.Filters, Filter{name, list("Filter."+strconv.Itoa(i+1)+".Value", "")})
 	}
+
 	req.NextToken, _ = take("NextToken")
 	if text, found := take("MaxResults"); found {
-		if req.MaxResults, err = strconv.Atoi(text); err != nil || req.MaxResults < 5 || req.MaxResults > 1000 {
+		req.MaxResults, err = strconv.Atoi(text)
+		if err != nil || req.MaxResults < 5 || req.MaxResults > 1000 {
 			return req, fleet.Errorf(fleet.Invalid, "invalid MaxResults %.20q: expected 5 to 1000", text)
 		}
 	}
+
 	if len(rest) > 0 {
-		return req, fleet.CodeErrorf(fleet.Invalid, "UnknownParameter", "the parameter %.100q is unknown, repeated or out of sequence", slices.Min(slices.Collect(maps.Keys(rest))))
+		key := slices.Min(slices.Collect(maps.Keys(rest)))
+		return req, fleet.CodeErrorf(fleet.Invalid, "UnknownParameter", "the parameter %.100q is unknown, repeated or out of sequence", key)
 	}
 	return req, nil
 }
