@@ -39,6 +39,7 @@ func Parse(text []byte) (*Pattern, error) {
 	if err := wire.StrictJSON(text, &root); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid %v", err)
 	}
+
 	p := newPattern()
 	if err := p.add("", root); err != nil {
 		return nil, err
@@ -64,6 +65,7 @@ func (p *Pattern) add(place string, v any) error {
 	if len(object) == 0 {
 		return errorAt(place, `expected an object with at least one field, such as {"source": ["aws.ssm"]}`)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(object)) {
 		here := key
 		if place != "" {
@@ -83,6 +85,7 @@ func (p *Pattern) addField(place, key string, v any) error {
 	if key == "$or" {
 		return p.addChoice(place, v)
 	}
+
 	switch v := v.(type) {
 	case map[string]any:
 		return p.object(key).add(place, v)
@@ -107,6 +110,7 @@ func (p *Pattern) addChoice(place string, v any) error {
 	if len(list) < 2 {
 		return errorAt(place, "expected a list of at least two patterns")
 	}
+
 	choice := make([]*Pattern, len(list))
 	for i, item := range list {
 		choice[i] = newPattern()
@@ -172,7 +176,8 @@ func (l *leaf) matches(values []any) bool {
 		if _, isObject := v.(map[string]any); isObject {
 			continue
 		}
-		if present = true; anyOf(l.tests, v) {
+		present = true
+		if anyOf(l.tests, v) {
 			return true
 		}
 	}
@@ -209,13 +214,19 @@ func objectsAt(object map[string]any, key string) (objects []map[string]any) {
 	if objects == nil {
 		objects = append(objects, map[string]any{})
 	}
+
 	dotted := map[string]any{}
 	for name, v := range object {
 		if first, rest, ok := strings.Cut(name, "."); ok && first == key {
 			dotted[rest] = v
 		}
 	}
-	for i := 0; i < len(objects) && len(dotted) > 0; i++ {
+	if len(dotted) == 0 {
+		return objects
+	}
+
+	// The objects belong to the event, so change only copies.
+	for i := range objects {
 		objects[i] = maps.Clone(objects[i])
 		maps.Copy(objects[i], dotted)
 	}

@@ -20,6 +20,7 @@ func parseLeaf(place string, alternatives []any) (*leaf, error) {
 	if len(alternatives) == 0 {
 		return nil, errorAt(place, "the list is empty, so nothing would match")
 	}
+
 	l := new(leaf)
 	for i, alternative := range alternatives {
 		here := fmt.Sprintf("%s[%d]", place, i)
@@ -99,6 +100,7 @@ func parseText(name string, argument any, normalize func(string) string) (test, 
 		return nil, errors.New("expected a string")
 	}
 	want = normalize(want)
+
 	var matches func(string) bool
 	switch name {
 	case "prefix":
@@ -124,6 +126,7 @@ func parseText(name string, argument any, normalize func(string) string) (test, 
 			return err == nil && network.Contains(address)
 		}
 	}
+
 	return func(v any) bool {
 		s, ok := v.(string)
 		return ok && matches(normalize(s))
@@ -138,7 +141,8 @@ func splitWildcard(pattern string) (parts []string, _ error) {
 		case strings.HasPrefix(rest, "**"):
 			return nil, errors.New("consecutive asterisks are not allowed")
 		case rest[0] == '*':
-			parts, part = append(parts, string(part)), nil
+			parts = append(parts, string(part))
+			part = nil
 		case strings.HasPrefix(rest, `\*`), strings.HasPrefix(rest, `\\`):
 			part = append(part, rest[1])
 			i++
@@ -167,10 +171,12 @@ func matchWildcard(parts []string, s string) bool {
 func parseAnythingBut(argument any) (test, error) {
 	name, inner, nested := operatorOf(argument)
 	if nested {
-		if argument = inner; !slices.Contains([]string{"prefix", "suffix", "equals-ignore-case", "wildcard"}, name) {
+		argument = inner
+		if !slices.Contains([]string{"prefix", "suffix", "equals-ignore-case", "wildcard"}, name) {
 			return nil, fmt.Errorf("cannot negate %.40q: expected prefix, suffix, equals-ignore-case or wildcard", name)
 		}
 	}
+
 	list, isList := argument.([]any)
 	if !isList {
 		list = []any{argument}
@@ -178,6 +184,7 @@ func parseAnythingBut(argument any) (test, error) {
 	if len(list) == 0 {
 		return nil, errors.New("the list is empty")
 	}
+
 	var excluded []test
 	for _, item := range list {
 		switch {
@@ -209,6 +216,7 @@ func parseNumeric(argument any) (test, error) {
 	if len(list) != 2 && len(list) != 4 {
 		return nil, errors.New(`expected a comparison such as [">", 0], or a range such as [">", 0, "<=", 5]`)
 	}
+
 	var (
 		signs  []string
 		limits []float64
@@ -219,11 +227,16 @@ func parseNumeric(argument any) (test, error) {
 		if comparisons[sign] == nil || !isNumber {
 			return nil, errors.New("expected =, <, <=, > or >=, followed by a number without quotes")
 		}
-		signs, limits = append(signs, sign), append(limits, limit)
+		signs = append(signs, sign)
+		limits = append(limits, limit)
 	}
-	if len(signs) == 2 && (signs[0][0] != '>' || signs[1][0] != '<' || limits[0] >= limits[1]) {
-		return nil, errors.New("a range has a lower limit with > or >=, and then a greater upper limit with < or <=")
+	if len(signs) == 2 {
+		lowerThenUpper := signs[0][0] == '>' && signs[1][0] == '<'
+		if !lowerThenUpper || limits[0] >= limits[1] {
+			return nil, errors.New("a range has a lower limit with > or >=, and then a greater upper limit with < or <=")
+		}
 	}
+
 	return func(v any) bool {
 		n, ok := v.(float64)
 		for i, sign := range signs {
