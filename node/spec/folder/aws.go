@@ -38,6 +38,9 @@ func elements(v *value, key string) []*value {
 // aws imports a tree if it is output of the AWS CLI, and reports whether it was.
 func (im *Import) aws(source string, tree *value) bool {
 	list := get(tree, "Parameters")
+	emptyList := list != nil && list.Kind == datafile.List && len(list.Items) == 0
+	emptyExport := emptyList && len(foreignKeys(tree, "Parameters")) == 0
+
 	switch {
 	case get(tree, "Content") != nil && get(tree, "Name") != nil && isText(get(tree, "Content")):
 		im.awsDocument(source, tree)
@@ -46,7 +49,7 @@ func (im *Import) aws(source string, tree *value) bool {
 		im.skip(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
 	case get(tree, "Parameter") != nil && get(get(tree, "Parameter"), "Name") != nil:
 		im.awsParameters(source, []*value{get(tree, "Parameter")})
-	case isAWSList(list) || list != nil && list.Kind == datafile.List && len(list.Items) == 0 && len(foreignKeys(tree, "Parameters")) == 0:
+	case isAWSList(list) || emptyExport:
 		im.awsParameters(source, list.Items)
 		for _, key := range foreignKeys(tree, "Parameters") {
 			im.skip("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
@@ -58,9 +61,12 @@ func (im *Import) aws(source string, tree *value) bool {
 		im.awsParameters(source, tree.Items)
 	case get(tree, "Name") != nil && slices.Contains([]string{"String", stringList, secureString}, field(tree, "Type")): // --query Parameter
 		im.awsParameters(source, []*value{tree})
-	case !im.awsListing(source, tree):
-		return false
+	default:
+		if !im.awsListing(source, tree) {
+			return false
+		}
 	}
+
 	if field(tree, "NextToken") != "" {
 		im.warn("export again without --max-items, --max-results or --no-paginate, or import the remaining pages too",
 			"%s: the export is truncated: it has a NextToken", source)
@@ -69,7 +75,12 @@ func (im *Import) aws(source string, tree *value) bool {
 }
 
 func isAWSList(v *value) bool {
-	return v != nil && len(v.Items) > 0 && get(v.Items[0], "Name") != nil && (get(v.Items[0], "Type") != nil || get(v.Items[0], "Value") != nil)
+	if v == nil || len(v.Items) == 0 {
+		return false
+	}
+	first := v.Items[0]
+	hasTypeOrValue := get(first, "Type") != nil || get(first, "Value") != nil
+	return get(first, "Name") != nil && hasTypeOrValue
 }
 
 // foreignKeys returns the keys of a tree that AWS would not print next to a list.
@@ -86,9 +97,13 @@ func foreignKeys(tree *value, list string) (keys []string) {
 func (im *Import) awsListing(source string, tree *value) bool {
 	for _, l := range awsListings {
 		list := get(tree, l.key)
-		if list == nil || list.Kind != datafile.List || len(foreignKeys(tree, l.key)) > 0 || len(list.Items) > 0 && get(list.Items[0], l.name) == nil {
+		if list == nil || list.Kind != datafile.List || len(foreignKeys(tree, l.key)) > 0 {
 			continue
 		}
+		if len(list.Items) > 0 && get(list.Items[0], l.name) == nil {
+			continue
+		}
+
 		for _, e := range list.Items {
 			im.skip(l.next, "%s: the %s %.140s", source, l.what, field(e, l.name))
 		}
@@ -105,28 +120,42 @@ func (im *Import) awsParameters(source string, list []*value) {
 			continue
 		}
 		if _, path, ok := strings.Cut(name, ":parameter/"); ok && strings.HasPrefix(name, "arn:") { // shared by another account
-			if name = path; strings.Contains(path, "/") {
+			name = path
+			if strings.Contains(path, "/") {
 				name = "/" + path
 			}
 		}
 		if typ == "" && im.Prefix != "" {
 			name = im.prefixed(name)
 		}
-		n := &imported{Item: Item{Type: Parameter, Name: name}, version: field(p, "Version"), fromAWS: true}
-		n.typed, n.secret = typ != "", strings.EqualFold(typ, secureString)
+
+		n := &imported{
+			Item:    Item{Type: Parameter, Name: name},
+			version: field(p, "Version"),
+			fromAWS: true,
+			typed:   typ != "",
+			secret:  strings.EqualFold(typ, secureString),
+		}
 		if typ == stringList {
 			n.set(AttributeType, stringList)
 		}
 		n.set(AttributeDescription, field(p, "Description"))
 		n.set(AttributePattern, field(p, "AllowedPattern"))
+
 		// Only describe-parameters and get-parameter-history return these.
-		if slices.ContainsFunc([]string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}, func(key string) bool { return get(p, key) != nil }) {
+		metadata := []string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}
+		if slices.ContainsFunc(metadata, func(key string) bool { return get(p, key) != nil }) {
 			n.described = cmp.Or(n.version, "0")
 		}
+
 		if v := get(p, "Value"); v != nil && isText(v) {
-			n.Content, n.known = []byte(textOf(v)), true
-			n.secret = n.secret || typ == "" && isCiphertext(n.Content)
+			n.Content = []byte(textOf(v))
+			n.known = true
+			if typ == "" && isCiphertext(n.Content) {
+				n.secret = true
+			}
 		}
+
 		im.linkScalars(source, name, p)
 		im.awsExtras(source, name, p)
 		im.add(source, n)
@@ -147,7 +176,8 @@ func (im *Import) awsExtras(source, name string, p *value) {
 		im.skip(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
 	}
 	if t := field(p, "DataType"); t != "" && t != "text" {
-		im.skip("the value is imported as text; use a pattern to validate later values", "%s: %.140s has the data type %.40s", source, name, t)
+		im.skip("the value is imported as text; use a pattern to validate later values",
+			"%s: %.140s has the data type %.40s", source, name, t)
 	}
 	if key := field(p, "KeyId"); key != "" && key != "alias/aws/ssm" {
 		im.skip("the fleet's key encrypts all secrets; limit access with \"fleet param grant\"", "%s: the KMS key of %.140s", source, name)
@@ -157,9 +187,11 @@ func (im *Import) awsExtras(source, name string, p *value) {
 func (im *Import) awsDocument(source string, d *value) {
 	name := field(d, "Name")
 	if t := field(d, "DocumentType"); t != "" && t != "Command" && t != "Automation" {
-		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script", "%s: %.140s has the document type %.40s", source, name, t)
+		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script",
+			"%s: %.140s has the document type %.40s", source, name, t)
 		return
 	}
+
 	if i := strings.LastIndexByte(name, '/'); i >= 0 { // shared documents are named by their ARN
 		name = name[i+1:]
 	}
@@ -167,12 +199,17 @@ func (im *Import) awsDocument(source string, d *value) {
 		im.skip(nextFixInput, "%s: the document has no name", source)
 		return
 	}
+
 	for _, a := range elements(d, "AttachmentsContent") {
-		im.skip("serve the file yourself and fetch it with aws:downloadContent", "%s: the attachment %.140s of %.140s", source, field(a, "Name"), name)
+		im.skip("serve the file yourself and fetch it with aws:downloadContent",
+			"%s: the attachment %.140s of %.140s", source, field(a, "Name"), name)
 	}
 	content := []byte(field(d, "Content"))
 	im.add(source, &imported{
-		Item: Item{Type: DocumentType(content), Name: name, Content: content}, known: true, fromAWS: true, version: field(d, "DocumentVersion"),
+		Item:    Item{Type: DocumentType(content), Name: name, Content: content},
+		known:   true,
+		fromAWS: true,
+		version: field(d, "DocumentVersion"),
 	})
 }
 
@@ -187,8 +224,10 @@ func (im *Import) awsWindow(source string, text []byte) error {
 		return err
 	}
 	name := f.Name
-	if f.Name = ""; len(f.Window.Tasks) == 0 {
-		im.warn("add Targets and Tasks to its file (docs/automate/maintenance-windows.md)", "%s: the export has no targets or tasks for the window %.140s", source, name)
+	f.Name = ""
+	if len(f.Window.Tasks) == 0 {
+		im.warn("add Targets and Tasks to its file (docs/automate/maintenance-windows.md)",
+			"%s: the export has no targets or tasks for the window %.140s", source, name)
 	}
 	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
 	return nil
@@ -213,12 +252,16 @@ func (im *Import) awsSummary() {
 			renumbered = append(renumbered, fmt.Sprintf("%.140s (version %.20s)", n.Name, n.version))
 		}
 		if n.fromAWS && n.Type == Parameter {
-			parameters, described = true, described || n.described != "" || !n.known
+			parameters = true
+			if n.described != "" || !n.known {
+				described = true
+			}
 			if !n.typed && !n.secret {
 				untyped = append(untyped, fmt.Sprintf("%.140s", n.Name))
 			}
 		}
 	}
+
 	if len(untyped) > 0 {
 		im.warn(`add Type to the --query, or import the output of "aws ssm describe-parameters" in the same command`,
 			"the export has no Type, so any SecureString among these is treated as plain text: %s", Sample(untyped))

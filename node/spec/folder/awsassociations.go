@@ -16,6 +16,7 @@ import (
 func awsAssociation(tree *value) *value {
 	switch v := get(tree, "AssociationDescription"); {
 	case get(tree, "kind") != nil:
+		return nil
 	case v != nil && v.Kind == datafile.Map:
 		return v
 	case field(tree, "AssociationId") != "" && get(tree, "Name") != nil:
@@ -53,6 +54,7 @@ func (f *AssociationFile) readAWS(v *value) error {
 			return get(v, key).Errorf("%s is not supported: remove the key to use the association without it", key)
 		}
 	}
+
 	tree := &value{Kind: datafile.Map, Pairs: []datafile.Pair{{Key: "Document", Value: get(v, "Name")}}}
 	if hasValue(v, "InstanceId") && !hasValue(v, "Targets") {
 		tree.Pairs = append(tree.Pairs, datafile.Pair{Key: "Nodes", Value: get(v, "InstanceId")})
@@ -62,8 +64,10 @@ func (f *AssociationFile) readAWS(v *value) error {
 			tree.Pairs = append(tree.Pairs, p)
 		}
 	}
+
 	err := f.read(tree)
-	f.Name, f.Association.Schedule = awsAssociationName(v), cmp.Or(f.Association.Schedule, fleet.ScheduleOnce)
+	f.Name = awsAssociationName(v)
+	f.Association.Schedule = cmp.Or(f.Association.Schedule, fleet.ScheduleOnce)
 	return err
 }
 
@@ -72,6 +76,7 @@ func (im *Import) awsAssociation(source string, text []byte, v *value) error {
 	if err != nil {
 		return err
 	}
+
 	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(source), filepath.Ext(source)))
 	for _, key := range awsAssociationOptions {
 		if hasValue(v, key) {
@@ -79,8 +84,11 @@ func (im *Import) awsAssociation(source string, text []byte, v *value) error {
 		}
 	}
 	if version := field(v, "DocumentVersion"); version != "" && version != "$DEFAULT" {
-		im.warn("to use another version, write Document: NAME:VERSION", "%s: the association %.140s uses the default version of its document, instead of SSM's version %.20s", source, name, version)
+		im.warn("to use another version, write Document: NAME:VERSION",
+			"%s: the association %.140s uses the default version of its document, instead of SSM's version %.20s",
+			source, name, version)
 	}
+
 	f.Name = ""
 	im.add(source, &imported{Item: Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
 	return nil

@@ -50,14 +50,21 @@ func (im *Import) markCopies() {
 		if !secret.secret {
 			continue
 		}
-		for queue := []any{secret.Name}; len(queue) > 0; queue = queue[1:] {
-			if seen[queue[0]] {
+
+		// A copy can itself be copied, so follow the links transitively.
+		queue := []any{secret.Name}
+		for len(queue) > 0 {
+			next := queue[0]
+			queue = queue[1:]
+			if seen[next] {
 				continue
 			}
-			seen[queue[0]] = true
-			queue = append(queue, im.copies[queue[0]]...)
-			name, _ := queue[0].(string)
-			if n := im.items[(&Item{Type: Parameter, Name: name}).Key()]; n != nil && !n.secret {
+			seen[next] = true
+			queue = append(queue, im.copies[next]...)
+
+			name, _ := next.(string) // empty for a scalarID
+			parameter := Item{Type: Parameter, Name: name}
+			if n := im.items[parameter.Key()]; n != nil && !n.secret {
 				n.secret = true
 				im.warn("to keep it in the folder, remove the reference or alias from the input",
 					"%s: %s contains the secret %s, so it is a secret too", n.source, n.Name, secret.Name)

@@ -49,34 +49,49 @@ func csvHeader(text []byte) *header {
 		if len(head) > maxHeader {
 			return nil
 		}
+
 		for _, comma := range ";\t|," {
-			r := csv.NewReader(bytes.NewReader(head))
-			r.Comma = comma
-			row, err := r.Read()
-			if err != nil {
-				continue
-			}
-			at := map[string]int{}
-			var repeated []string
-			for i, cell := range row {
-				for column, names := range columns {
-					if slices.Contains(names, strings.ToLower(strings.TrimSpace(cell))) {
-						if _, ok := at[column]; ok && !slices.Contains(repeated, column) {
-							repeated = append(repeated, column)
-						}
-						at[column] = i
-					}
-				}
-			}
-			if _, ok := at["name"]; ok && len(at) > 1 {
-				if _, ok := at["value"]; ok {
-					spaced := !slices.ContainsFunc(row[1:], func(cell string) bool { return cell != "" && cell == strings.TrimLeft(cell, " \t") })
-					return &header{at, len(row), line, comma, text, spaced, repeated}
-				}
+			if h := parseHeader(head, comma); h != nil {
+				h.line = line
+				h.rest = text
+				return h
 			}
 		}
 	}
 	return nil
+}
+
+// parseHeader splits a line at comma. It returns nil unless there are columns for the name and the value.
+func parseHeader(line []byte, comma rune) *header {
+	r := csv.NewReader(bytes.NewReader(line))
+	r.Comma = comma
+	row, err := r.Read()
+	if err != nil {
+		return nil
+	}
+
+	h := &header{at: map[string]int{}, width: len(row), comma: comma}
+	for i, cell := range row {
+		for column, names := range columns {
+			if !slices.Contains(names, strings.ToLower(strings.TrimSpace(cell))) {
+				continue
+			}
+			if _, seen := h.at[column]; seen && !slices.Contains(h.repeated, column) {
+				h.repeated = append(h.repeated, column)
+			}
+			h.at[column] = i
+		}
+	}
+
+	_, hasName := h.at["name"]
+	_, hasValue := h.at["value"]
+	if !hasName || !hasValue {
+		return nil
+	}
+
+	lacksSpace := func(cell string) bool { return cell != "" && cell == strings.TrimLeft(cell, " \t") }
+	h.spaced = !slices.ContainsFunc(row[1:], lacksSpace)
+	return h
 }
 
 func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
@@ -93,13 +108,17 @@ func (im *Import) csv(source string, text, exact []byte) error {
 		return fmt.Errorf("more than %d separators: split the file", maxSeparators)
 	}
 	for _, column := range h.repeated {
-		im.warn("rename or remove the other columns", "%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
+		im.warn("rename or remove the other columns",
+			"%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
 	}
+
 	lines := &lineCursor{rest: exact, number: 1 - h.line} // the CSV reader counts from below the header
 	lines.crlf = bytes.HasSuffix(lines.line(0), []byte("\r"))
 	r := csv.NewReader(bytes.NewReader(h.rest))
-	r.Comma, r.FieldsPerRecord = h.comma, -1
+	r.Comma = h.comma
+	r.FieldsPerRecord = -1
 	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // trimming would swallow the empty cells of a TSV file
+
 	for rows := 0; ; rows++ {
 		row, err := r.Read()
 		if errors.Is(err, io.EOF) {
@@ -115,34 +134,44 @@ func (im *Import) csv(source string, text, exact []byte) error {
 		if rows == maxEntries {
 			return fmt.Errorf("more than %d rows", maxEntries)
 		}
-		line, _ := r.FieldPos(0)
-		v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}
-		for column, i := range h.at {
-			if i >= len(row) || strings.TrimSpace(row[i]) == "" {
-				continue
-			}
-			text, warning := strings.TrimSpace(row[i]), ""
-			if column == "value" {
-				text, warning = h.restore(r, lines, row[i])
-			}
-			if warning != "" {
-				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`, "%s: %s%s", source, at(v), warning)
-			}
-			v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
+		im.csvRow(source, h, r, lines, row)
+	}
+}
+
+// csvRow imports the row that r has just returned.
+func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
+	line, _ := r.FieldPos(0)
+	v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}
+	for column, i := range h.at {
+		if i >= len(row) || strings.TrimSpace(row[i]) == "" {
+			continue
 		}
-		name, typ := get(v, "name"), get(v, "type")
-		switch {
-		case len(v.Pairs) == 0:
-		case name == nil:
-			im.skip(nextFixInput, "%s: %sthe row has no name", source, at(v))
-		case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
-			im.skip("put double quotes around values that contain the separator, and import again",
-				"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
-		default:
-			secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
-			v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool { return p.Key == "name" || p.Key == "type" && secret })
-			im.define(source, textOf(name), v, secret)
+		text, warning := strings.TrimSpace(row[i]), ""
+		if column == "value" {
+			text, warning = h.restore(r, lines, row[i])
 		}
+		if warning != "" {
+			im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`,
+				"%s: %s%s", source, at(v), warning)
+		}
+		v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
+	}
+
+	name, typ := get(v, "name"), get(v, "type")
+	switch {
+	case len(v.Pairs) == 0: // an empty row
+	case name == nil:
+		im.skip(nextFixInput, "%s: %sthe row has no name", source, at(v))
+	case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
+		im.skip("put double quotes around values that contain the separator, and import again",
+			"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
+	default:
+		secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
+		v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool {
+			marksSecret := p.Key == "type" && secret
+			return p.Key == "name" || marksSecret
+		})
+		im.define(source, textOf(name), v, secret)
 	}
 }
 
@@ -175,6 +204,7 @@ func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, w
 		}
 		return string(space) + cell, "the value starts with a space or tab, which was kept"
 	}
+
 	var b strings.Builder
 	for part := range strings.Lines(cell) {
 		if body, ok := strings.CutSuffix(part, "\n"); ok && bytes.HasSuffix(lines.line(number), []byte("\r")) {

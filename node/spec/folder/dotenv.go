@@ -61,22 +61,28 @@ func parseEnv(text string) ([]envEntry, error) {
 			p.restOfLine()
 			continue
 		}
+
 		at := len(text) - len(p.rest)
-		line, counted = line+strings.Count(text[counted:at], "\n"), at
+		line += strings.Count(text[counted:at], "\n")
+		counted = at
 		if len(entries) == maxEntries {
 			return nil, fmt.Errorf("line %d: the file has more than %d variables", line, maxEntries)
 		}
+
 		m := envAssignment.FindStringSubmatch(p.rest)
 		if m == nil {
 			return nil, fmt.Errorf("line %d: expected NAME=VALUE", line)
 		}
-		p.rest, p.warnings, p.uses = p.rest[len(m[0]):], nil, map[string]string{}
+		p.rest = p.rest[len(m[0]):]
+
+		p.warnings = nil
+		p.uses = map[string]string{}
 		value, err := p.value()
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)
 		}
 		p.values[m[1]] = value
-		entries = append(entries, envEntry{m[1], value, line, p.warnings, p.uses})
+		entries = append(entries, envEntry{name: m[1], value: value, line: line, warnings: p.warnings, uses: p.uses})
 	}
 }
 
@@ -100,6 +106,7 @@ func (p *envParser) value() (string, error) {
 		p.rest = trimmed
 		return p.quoted()
 	}
+
 	text := p.restOfLine()
 	if at := envComment.FindStringIndex(text); at != nil {
 		if comment := text[at[1]:]; comment != "" && comment == strings.TrimLeft(comment, envBlanks) {
@@ -119,45 +126,64 @@ func (p *envParser) quoted() (string, error) {
 	var b strings.Builder
 	var last byte // the quote of the previous part
 	for p.rest != "" {
-		q := p.rest[0]
 		if strings.HasPrefix(p.rest, `\'`) {
 			b.WriteByte('\'')
-			p.rest, last = p.rest[2:], 0
+			p.rest = p.rest[2:]
+			last = 0
 			continue
 		}
-		if q != '\'' && q != '"' || q == last {
+
+		quote := p.rest[0]
+		isQuote := quote == '\'' || quote == '"'
+		if !isQuote || quote == last {
 			break
 		}
-		end := 1
-		for ; end < len(p.rest) && p.rest[end] != q; end++ {
-			if q == '"' && p.rest[end] == '\\' {
-				end++
-			}
-		}
-		if end >= len(p.rest) {
+		end := closingQuote(p.rest)
+		if end < 0 {
 			return "", errors.New("the closing quote is missing")
 		}
 		part := p.rest[1:end]
-		p.rest, last = p.rest[end+1:], q
-		if q == '"' {
+		p.rest = p.rest[end+1:]
+		last = quote
+
+		if quote == '"' {
 			var err error
-			if part, err = p.expand(strings.ReplaceAll(part, "\r\n", "\n"), true); err != nil {
+			part, err = p.expand(strings.ReplaceAll(part, "\r\n", "\n"), true)
+			if err != nil {
 				return "", err
 			}
 		}
 		b.WriteString(part)
 	}
-	value, after := b.String(), strings.TrimLeft(p.rest, envBlanks)
+
+	value := b.String()
+	after := strings.TrimLeft(p.rest, envBlanks)
 	switch {
 	case after == "" || after[0] == '#' || after[0] == '\r' || after[0] == '\n':
+		p.restOfLine()
+
 		// A CRLF is part of the value only if the file does not use CRLF line endings.
-		if p.restOfLine(); !strings.HasPrefix(p.rest, "\n") && last == '\'' {
+		if !strings.HasPrefix(p.rest, "\n") && last == '\'' {
 			value = strings.ReplaceAll(value, "\r\n", "\n")
 		}
 	case after == p.rest || !envAssignment.MatchString(after):
 		return "", errors.New(`text follows the closing quote: write a quote inside a value as \" in double quotes`)
 	}
 	return value, nil
+}
+
+// closingQuote returns the index of the quote that closes the one at the start of text, or -1.
+func closingQuote(text string) int {
+	quote := text[0]
+	for i := 1; i < len(text); i++ {
+		if text[i] == quote {
+			return i
+		}
+		if quote == '"' && text[i] == '\\' {
+			i++ // only double quotes have escapes
+		}
+	}
+	return -1
 }
 
 // envEscapes are the backslash escapes in double quotes.
@@ -168,6 +194,7 @@ func (p *envParser) expand(text string, quoted bool) (string, error) {
 	if quoted && windowsPath.MatchString(text) {
 		p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
 	}
+
 	var b strings.Builder
 	for text != "" {
 		part, size := text[:1], 1
@@ -189,7 +216,8 @@ func (p *envParser) expand(text string, quoted bool) (string, error) {
 			p.warn("$$ was kept as written")
 		case text[0] == '$' && len(text) > 1:
 			part, size = p.reference(text)
-			if p.expanded += len(part); p.expanded > maxExpansion {
+			p.expanded += len(part)
+			if p.expanded > maxExpansion {
 				return "", fmt.Errorf("variables expand to more than %d MiB", maxExpansion>>20)
 			}
 		}
@@ -211,12 +239,13 @@ func (p *envParser) reference(text string) (string, int) {
 		}
 		return "$", 1
 	}
+
 	name, operator, word := m[1]+m[2], m[3], m[4]
 	value, defined := p.values[name]
 	switch {
 	case !defined:
 		p.warn("a $ was kept as written, because it names no variable that an earlier line defines")
-	case operator == "" || operator == "-" || operator == ":-" && value != "":
+	case operator == "", operator == "-", operator == ":-" && value != "":
 		p.uses[name] = value
 		return value, len(m[0])
 	case operator == ":+" && value == "":
@@ -235,6 +264,7 @@ func (im *Import) env(source string, entries []envEntry) {
 	for _, e := range entries {
 		last[e.name] = e
 	}
+
 	for _, e := range entries {
 		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
 			if used := e.uses[name]; used != "" {
@@ -244,6 +274,7 @@ func (im *Import) env(source string, entries []envEntry) {
 		for _, doubt := range e.warnings {
 			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
 		}
+
 		switch winner := last[e.name]; {
 		case winner.line == e.line && winner.value == e.value:
 			im.define(source, e.name, &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}, false)

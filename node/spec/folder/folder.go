@@ -97,6 +97,7 @@ func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) 
 	if !info.IsDir() {
 		return f, fmt.Errorf("%s is a file: specify the folder that contains it", dir)
 	}
+
 	files, err := definitionFiles(dir)
 	var (
 		problems = []error{err}
@@ -113,6 +114,7 @@ func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) 
 			problems = append(problems, fmt.Errorf("%s: %w", path, file.err))
 			continue
 		}
+
 		for _, item := range file.items {
 			if other, duplicate := places[item.Key()]; duplicate {
 				problems = append(problems, fmt.Errorf("%s: %s is also defined in %s", path, item.Name, other))
@@ -137,6 +139,7 @@ func readFile(path, rel string) ([]*Item, error) {
 	if info.Size() > MaxFile {
 		return nil, fmt.Errorf("%d bytes exceeds the limit of %d", info.Size(), MaxFile)
 	}
+
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -145,10 +148,16 @@ func readFile(path, rel string) ([]*Item, error) {
 	if err != nil {
 		return nil, err
 	}
+	return parseFile(path, rel, text)
+}
+
+// parseFile returns the definitions in the text of a folder's file.
+func parseFile(path, rel string, text []byte) ([]*Item, error) {
 	name := strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 	if strings.EqualFold(filepath.Ext(path), ".sql") {
 		return []*Item{{Type: Rule, Name: name, Content: text, File: rel}}, nil
 	}
+
 	tree, err := parseTree(text)
 	switch {
 	case err != nil && bytes.Contains(text, []byte("schemaVersion")):
@@ -159,7 +168,8 @@ func readFile(path, rel string) ([]*Item, error) {
 		return nil, errors.New(`convert the output of "aws ssm describe-association" first: fleet import FILE --to DIR`)
 	case typeOf(tree) != "":
 		if stated := field(tree, "Name"); stated != "" && stated != name {
-			return nil, fmt.Errorf("the file defines the %s %s, but has Name: %.80s; remove that key, or rename the file", strings.ToLower(typeOf(tree)), name, stated)
+			return nil, fmt.Errorf("the file defines the %s %s, but has Name: %.80s; remove that key, or rename the file",
+				strings.ToLower(typeOf(tree)), name, stated)
 		}
 		return []*Item{{Type: typeOf(tree), Name: name, Content: text, File: rel}}, nil
 	case isBaseline(tree):
@@ -187,6 +197,7 @@ func typeOf(tree *value) string {
 	} else if isAWSWindow(tree) {
 		kind = kindWindow
 	}
+
 	for _, t := range definition.InFolders() {
 		if kind != "" && t.Kind == kind {
 			return t.Name
@@ -208,8 +219,10 @@ func kinds() string {
 
 // isBaseline recognizes a patch baseline by its kind, or by SSM's output format.
 func isBaseline(tree *value) bool {
-	kind := get(tree, "kind")
-	return kind != nil && strings.EqualFold(textOf(kind), Baseline) || kind == nil && get(tree, "OperatingSystem") != nil
+	if kind := get(tree, "kind"); kind != nil {
+		return strings.EqualFold(textOf(kind), Baseline)
+	}
+	return get(tree, "OperatingSystem") != nil
 }
 
 // sorted orders items by type and name.

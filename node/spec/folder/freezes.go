@@ -38,7 +38,8 @@ func (p periodTexts) period(v *value, zone *time.Location) (fleet.FreezePeriod, 
 		return fleet.FreezePeriod{}, v.Errorf("a period requires From and Until")
 	}
 	period, err := window.ParsePeriod(p["From"], p["Until"], zone)
-	if period.Summary = p["Summary"]; err != nil {
+	period.Summary = p["Summary"]
+	if err != nil {
 		return period, v.Errorf("%v", err)
 	}
 	return period, nil
@@ -47,41 +48,53 @@ func (p periodTexts) period(v *value, zone *time.Location) (fleet.FreezePeriod, 
 // ParseFreeze reads a freeze file in YAML or JSON.
 func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	f := new(fleet.Freeze)
-	err := parseKind(content, kindFreeze, func(tree *value) error {
-		zone, single := time.UTC, periodTexts{}
-		var list *value
-		err := append(fieldTable{
-			{"Periods", func(_ string, v *value) error { list = v; return nil }},
-			{"Windows|Window", into(&f.Windows, namesOf)},
-			{"Timezone", into(&zone, zoneOf)},
-			{"kind", ignored},
-			{"Name", ignored},
-			{"Description", into(&f.Description, stringOf)},
-		}, single.fields()...).read(tree)
-		switch {
-		case err != nil:
-			return err
-		case (list == nil) == (len(single) == 0):
-			return errors.New("specify either From and Until, or a list of Periods")
-		case list == nil:
-			period, err := single.period(tree, zone)
-			f.Periods = append(f.Periods, period)
-			return err
-		}
-		return each(listOf(list), func(item *value) error {
-			texts := periodTexts{}
-			if err := texts.fields().read(item); err != nil {
-				return err
-			}
-			period, err := texts.period(item, zone)
-			f.Periods = append(f.Periods, period)
-			return err
-		})
-	})
-	if err != nil {
+	if err := parseKind(content, kindFreeze, func(tree *value) error { return readFreeze(f, tree) }); err != nil {
 		return nil, err
 	}
 	return f, nil
+}
+
+func readFreeze(f *fleet.Freeze, tree *value) error {
+	// Periods are converted last, because Timezone can follow them in the file.
+	var list *value
+	single := periodTexts{}
+	zone := time.UTC
+	fields := fieldTable{
+		{"Periods", func(_ string, v *value) error {
+			list = v
+			return nil
+		}},
+		{"Windows|Window", into(&f.Windows, namesOf)},
+		{"Timezone", into(&zone, zoneOf)},
+		{"kind", ignored},
+		{"Name", ignored},
+		{"Description", into(&f.Description, stringOf)},
+	}
+	fields = append(fields, single.fields()...)
+	if err := fields.read(tree); err != nil {
+		return err
+	}
+
+	hasList := list != nil
+	hasSingle := len(single) > 0
+	if hasList == hasSingle {
+		return errors.New("specify either From and Until, or a list of Periods")
+	}
+	if hasSingle {
+		period, err := single.period(tree, zone)
+		f.Periods = append(f.Periods, period)
+		return err
+	}
+
+	return each(listOf(list), func(item *value) error {
+		texts := periodTexts{}
+		if err := texts.fields().read(item); err != nil {
+			return err
+		}
+		period, err := texts.period(item, zone)
+		f.Periods = append(f.Periods, period)
+		return err
+	})
 }
 
 // namesOf reads a list of names, which may also be separated by commas or spaces.
@@ -118,6 +131,7 @@ func FormatFreeze(f *fleet.Freeze) []byte {
 	for _, p := range f.Periods {
 		periods = append(periods, period{p.From.UTC().Format(time.RFC3339), p.Until.UTC().Format(time.RFC3339), p.Summary})
 	}
+
 	return toYAML(struct {
 		Kind string `json:"kind"`
 		*fleet.Freeze

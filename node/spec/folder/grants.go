@@ -34,6 +34,7 @@ func grants(tree *value) ([]*Item, error) {
 	if list == nil || len(list.Pairs) == 0 {
 		return nil, errors.New("no grants defined: expected a map of paths under grants")
 	}
+
 	var items []*Item
 	var problems []error
 	for _, p := range list.Pairs {
@@ -46,6 +47,7 @@ func grants(tree *value) ([]*Item, error) {
 			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", at(p.Value), p.Key))
 			continue
 		}
+
 		g := fleet.ReadGrant{}
 		for _, r := range readers {
 			reader, err := readerOf(r)
@@ -54,8 +56,13 @@ func grants(tree *value) ([]*Item, error) {
 			}
 			g.Readers = append(g.Readers, reader)
 		}
-		items = append(items, &Item{Type: fleet.GrantType, Name: strings.TrimRight(p.Key, "/"), Content: g.Encode(), Attributes: attributes,
-			Line: int(p.Value.Line)})
+		items = append(items, &Item{
+			Type:       fleet.GrantType,
+			Name:       strings.TrimRight(p.Key, "/"),
+			Content:    g.Encode(),
+			Attributes: attributes,
+			Line:       int(p.Value.Line),
+		})
 	}
 	return items, errors.Join(problems...)
 }
@@ -70,6 +77,7 @@ func cutOwner(v *value) (readers []*value, attributes map[string]string, err err
 		attributes = map[string]string{fleet.OwnerAttribute: textOf(owner)}
 		rest.Pairs = slices.DeleteFunc(slices.Clone(v.Pairs), func(p datafile.Pair) bool { return strings.EqualFold(p.Key, "owner") })
 	}
+
 	if list := get(&rest, "readers"); list != nil && len(rest.Pairs) == 1 {
 		return listOf(list), attributes, nil
 	}
@@ -79,14 +87,10 @@ func cutOwner(v *value) (readers []*value, attributes map[string]string, err err
 func readerOf(v *value) (r fleet.Reader, err error) {
 	all := false
 	for _, p := range v.Pairs {
-		texts := []*value{p.Value}
-		if p.Value.Kind == datafile.List {
-			texts = p.Value.Items
-		}
-		for _, t := range texts {
-			key, text, pair := strings.Cut(textOf(t), "=")
+		for _, t := range listOf(p.Value) {
 			switch strings.ToLower(p.Key) {
 			case "label", "labels":
+				key, text, pair := strings.Cut(textOf(t), "=")
 				if !pair {
 					return r, fmt.Errorf("invalid label %.80q: expected KEY=VALUE", textOf(t))
 				}
@@ -97,7 +101,8 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 			case "user", "users":
 				r.Users = append(r.Users, textOf(t))
 			case "hosts":
-				if all = strings.EqualFold(textOf(t), "all"); !all {
+				all = strings.EqualFold(textOf(t), "all")
+				if !all {
 					return r, fmt.Errorf("invalid hosts %.80q: expected all, or use label instead", textOf(t))
 				}
 			case "owner":
@@ -107,7 +112,9 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 			}
 		}
 	}
-	if all == (len(r.Labels) > 0) {
+
+	hasLabels := len(r.Labels) > 0
+	if all == hasLabels {
 		return r, errors.New("specify the hosts with either label: [KEY=VALUE] or hosts: all")
 	}
 	return r, nil
@@ -123,17 +130,20 @@ func formatGrants(items []*Item) ([]byte, error) {
 		}
 		return "[" + strings.Join(texts, ", ") + "]"
 	}
+
 	for _, item := range sorted(items) {
 		var g fleet.ReadGrant
 		if err := wire.StrictJSON(item.Content, &g); err != nil {
 			return nil, fmt.Errorf("grant %s: %w", item.Name, err)
 		}
+
 		fmt.Fprintf(&b, "  %s:\n", quote(item.Name))
 		indent := "    "
 		if owner := item.Attributes[fleet.OwnerAttribute]; owner != "" {
 			fmt.Fprintf(&b, "    owner: %s\n    readers:\n", quote(owner))
 			indent += "  "
 		}
+
 		for _, r := range g.Readers {
 			var labels []string
 			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {

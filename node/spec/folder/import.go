@@ -99,6 +99,8 @@ func (im *Import) add(source string, n *imported) {
 		im.items[n.Key()] = n
 		return
 	}
+
+	// From here on, n is the newer of the two, whichever file came first.
 	if newer(o.version, n.version) {
 		o, n = n, o
 	}
@@ -108,6 +110,7 @@ func (im *Import) add(source string, n *imported) {
 	case differs && o.version == "":
 		im.skip("remove it from one of the files", "%s: the value of %s, because %s has a different one", o.source, n.Name, n.source)
 	}
+
 	n.inherit(o)
 	n.secret = n.secret || o.secret
 	im.items[n.Key()] = n
@@ -116,12 +119,17 @@ func (im *Import) add(source string, n *imported) {
 // inherit fills in the fields that n lacks from an older record of the same definition.
 func (n *imported) inherit(o *imported) {
 	if !n.known && o.known {
-		n.Content, n.known, n.version, n.source = o.Content, true, o.version, o.source
+		n.Content = o.Content
+		n.known = true
+		n.version = o.version
+		n.source = o.source
 	}
 	if !n.typed {
 		n.set(AttributeType, o.Attributes[AttributeType])
 	}
-	n.typed, n.fromAWS = n.typed || o.typed, n.fromAWS || o.fromAWS
+	n.typed = n.typed || o.typed
+	n.fromAWS = n.fromAWS || o.fromAWS
+
 	if o.described != "" && newer(n.described, o.described) {
 		return // attributes missing from the newer version were removed
 	}
@@ -138,7 +146,10 @@ func (n *imported) inherit(o *imported) {
 
 // newer reports whether the decimal version number a is greater than b.
 func newer(a, b string) bool {
-	return len(a) > len(b) || len(a) == len(b) && a > b
+	if len(a) != len(b) {
+		return len(a) > len(b)
+	}
+	return a > b
 }
 
 // Items returns the imported definitions that belong in a folder, and completes
@@ -147,10 +158,12 @@ func (im *Import) Items() []*Item {
 	im.markSecrets()
 	im.markCopies()
 	im.awsSummary()
+
 	existing := map[string]*Item{}
 	for _, item := range im.Existing {
 		existing[item.Key()] = item
 	}
+
 	var items []*Item
 	var secrets []*imported
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
@@ -159,22 +172,26 @@ func (im *Import) Items() []*Item {
 		if old := existing[key]; old != nil && (n.known || !n.secret) {
 			n.inherit(&imported{Item: *old, known: true, source: n.source})
 		}
+
 		switch {
 		case n.Type == fleet.WindowType && n.fromAWS && hasTasks(existing[key]):
-			im.skip("to change its schedule, edit that file", "%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
+			im.skip("to change its schedule, edit that file",
+				"%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
 			im.skip(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
 		case n.secret && !im.WithSecrets:
 			im.skip("import again with --secrets, which encrypts them and stores them in the fleet; export from AWS with --with-decryption",
 				"%s: %s is a SecureString: secrets are not stored in folders", n.source, n.Name)
 		case !n.known:
-			im.skip(fmt.Sprintf("import the output of %q in the same command", exportValues), "%s: %s has no value in this file", n.source, n.Name)
+			im.skip(fmt.Sprintf("import the output of %q in the same command", exportValues),
+				"%s: %s has no value in this file", n.source, n.Name)
 		case n.secret:
 			secrets = append(secrets, n)
 		default:
 			items = append(items, &n.Item)
 		}
 	}
+
 	im.collectSecrets(secrets)
 	return items
 }
@@ -188,7 +205,8 @@ func (im *Import) markSecrets() {
 			whole, _ := path.Match(pattern, n.Name) // a malformed pattern matches nothing
 			last, _ := path.Match(pattern, path.Base(n.Name))
 			if n.Type == Parameter && (whole || last) {
-				n.secret, found = true, true
+				n.secret = true
+				found = true
 			}
 		}
 		if !found {
@@ -204,10 +222,16 @@ func (im *Import) checkPattern(n *imported) {
 	if pattern == "" {
 		return
 	}
+
 	allowed, err := regexp.Compile(pattern)
-	if err == nil && (!n.fromAWS || !n.known || allowed.Match(n.Content) || n.secret && isCiphertext(n.Content)) {
-		return
+	if err == nil {
+		encrypted := n.secret && isCiphertext(n.Content)
+		hasValueFromAWS := n.fromAWS && n.known && !encrypted
+		if !hasValueFromAWS || allowed.Match(n.Content) {
+			return
+		}
 	}
+
 	why := "RE2 does not support its syntax"
 	if err == nil {
 		why = "the value does not match it under RE2"
@@ -228,6 +252,7 @@ func (im *Import) collectSecrets(secrets []*imported) {
 			im.Failed = append(im.Failed, fmt.Errorf("%s: its SecureStrings are still encrypted by AWS: export again with --with-decryption", source))
 		}
 	}
+
 	for _, n := range secrets {
 		switch {
 		case !isCiphertext(n.Content):
@@ -274,6 +299,7 @@ func (im *Import) file(name string, b []byte) error {
 	if isEncryptedFile(text) {
 		return errors.New("file is still encrypted by sops or Ansible Vault: " + nextDecrypt)
 	}
+
 	im.mayHaveAliases = false
 	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
 	if err != nil {
@@ -283,14 +309,17 @@ func (im *Import) file(name string, b []byte) error {
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // some Mac programs use CR line endings
 		exact = text
 	}
+
 	base := strings.ToLower(filepath.Base(name))
 	extension := path.Ext(base)
 	if extension == ".csv" || extension == ".tsv" {
 		return im.csv(name, text, exact)
 	}
+
 	// Also check the content, because standard input has no file name. Try .env first, because
 	// many .env files are valid YAML too.
-	if named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"; named || envFile.Match(text) {
+	named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"
+	if named || envFile.Match(text) {
 		entries, err := parseEnv(string(exact))
 		if err == nil || named || !looksLikeTable(text) {
 			im.env(name, entries)
@@ -300,6 +329,7 @@ func (im *Import) file(name string, b []byte) error {
 	if extension == ".txt" && looksLikeTable(text) {
 		return im.csv(name, text, exact)
 	}
+
 	tree, err := parseTree(text)
 	if err != nil || isText(tree) {
 		if looksLikeTable(text) {
@@ -310,13 +340,15 @@ func (im *Import) file(name string, b []byte) error {
 		}
 		return err
 	}
+
 	im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
 	return im.tree(name, text, tree)
 }
 
 // tree imports JSON or YAML.
 func (im *Import) tree(source string, text []byte, tree *value) error {
-	for kind, read := range map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants} {
+	readers := map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants}
+	for kind, read := range readers {
 		if strings.EqualFold(field(tree, "kind"), kind) && get(tree, kind) != nil {
 			items, err := read(tree)
 			for _, item := range items {
@@ -328,6 +360,7 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 			return err
 		}
 	}
+
 	name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	switch {
 	case get(tree, "schemaVersion") != nil:
@@ -340,7 +373,7 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 		im.add(source, &imported{Item: Item{Type: typeOf(tree), Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
 	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):
 		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
-	case im.aws(source, tree):
+	case im.aws(source, tree): // imports the tree if it recognizes it
 	case tree.Kind == datafile.List && len(tree.Items) > 0:
 		return errors.New("list entries have no names: each needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
 	default:
@@ -372,11 +405,13 @@ func (im *Import) prefixed(name string) string {
 
 // define imports a parameter from a source other than AWS.
 func (im *Import) define(source, name string, v *value, secret bool) {
-	if name = im.prefixed(name); len(name) > maxName || !validName.MatchString(name) {
+	name = im.prefixed(name)
+	if len(name) > maxName || !validName.MatchString(name) {
 		im.skip(fmt.Sprintf("rename it: a name can have up to %d letters, digits and _.- with single slashes between its parts", maxName),
 			"%s: %s%.100q is not a valid name", source, at(v), name)
 		return
 	}
+
 	im.linkScalars(source, name, v)
 	item, err := parameter(name, v)
 	if err == nil && len(item.Content) == 0 {
@@ -389,6 +424,7 @@ func (im *Import) define(source, name string, v *value, secret bool) {
 	case err != nil:
 		im.skip(nextFixInput, "%s: %s%s: %v", source, at(v), name, err)
 	default:
-		im.add(source, &imported{Item: *item, known: true, typed: v.Kind == datafile.List || get(v, "type") != nil, secret: secret})
+		typed := v.Kind == datafile.List || get(v, "type") != nil
+		im.add(source, &imported{Item: *item, known: true, typed: typed, secret: secret})
 	}
 }

@@ -38,12 +38,14 @@ func parameters(tree *value) ([]*Item, error) {
 	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
 		return nil, &UnknownKindError{Kind: textOf(kind), position: at(kind)}
 	}
+
 	var problems []error
 	for _, p := range tree.Pairs {
 		if !strings.EqualFold(p.Key, "kind") && !strings.EqualFold(p.Key, kindParameters) {
 			problems = append(problems, fmt.Errorf("%sunknown key %.64q: expected kind or parameters", at(p.Value), p.Key))
 		}
 	}
+
 	list := get(tree, kindParameters)
 	if list == nil || list.Kind == datafile.Null {
 		return nil, errors.Join(append(problems, errors.New("no parameters defined"))...) // probably a mistake, such as wrong indentation
@@ -51,6 +53,7 @@ func parameters(tree *value) ([]*Item, error) {
 	if list.Kind != datafile.Map {
 		return nil, fmt.Errorf("%sparameters must be NAME: VALUE pairs, one per line", at(list))
 	}
+
 	var items []*Item
 	for _, p := range list.Pairs {
 		item, err := parameter(p.Key, p.Value)
@@ -89,6 +92,7 @@ func parameter(name string, v *value) (*Item, error) {
 			}
 		}
 	}
+
 	if content == nil || content.Kind == datafile.Null {
 		return nil, errNoValue
 	}
@@ -111,6 +115,7 @@ func scalar(v *value) (string, error) {
 	if v.Kind != datafile.List {
 		return "", errors.New("value must be a string or a list of strings")
 	}
+
 	parts := make([]string, len(v.Items))
 	for i, e := range v.Items {
 		if !isText(e) {
@@ -134,6 +139,13 @@ func (i *Item) set(key, text string) {
 	i.Attributes[key] = text
 }
 
+// attributeKeys are the keys of a parameter's attributes, in the order in which they are written.
+var attributeKeys = []struct{ key, attribute string }{
+	{"type", AttributeType},
+	{"description", AttributeDescription},
+	{"pattern", AttributePattern},
+}
+
 // formatParameters writes a file with parameters. The same parameters give the
 // same bytes.
 func formatParameters(items []*Item) []byte {
@@ -145,10 +157,9 @@ func formatParameters(items []*Item) []byte {
 			fmt.Fprintf(&b, " %s\n", quote(string(item.Content)))
 			continue
 		}
+
 		fmt.Fprintf(&b, "\n    value: %s\n", quote(string(item.Content)))
-		for _, a := range []struct{ key, attribute string }{
-			{"type", AttributeType}, {"description", AttributeDescription}, {"pattern", AttributePattern},
-		} {
+		for _, a := range attributeKeys {
 			if text := item.Attributes[a.attribute]; text != "" {
 				fmt.Fprintf(&b, "    %s: %s\n", a.key, quote(text))
 			}
@@ -166,10 +177,12 @@ func quote(s string) string {
 	if plainText.MatchString(s) {
 		switch strings.ToLower(s) {
 		case "true", "false", "yes", "no", "on", "off", "y", "n", "null":
+			// Some YAML parsers read these as booleans or null.
 		default:
 			return s
 		}
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)

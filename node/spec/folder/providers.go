@@ -50,6 +50,7 @@ func readLifetime(p *fleet.IdentityProvider, key string, v *value) (err error) {
 	if p.LifetimeSeconds != 0 {
 		return v.Errorf("specify Lifetime or LifetimeSeconds, not both")
 	}
+
 	text := textOf(v)
 	if key == "LifetimeSeconds" {
 		n, err := countOf(key, v)
@@ -58,7 +59,9 @@ func readLifetime(p *fleet.IdentityProvider, key string, v *value) (err error) {
 		}
 		text = fmt.Sprint(n, "s")
 	}
-	if p.LifetimeSeconds, err = sso.ParseLifetime(text); err != nil {
+
+	p.LifetimeSeconds, err = sso.ParseLifetime(text)
+	if err != nil {
 		return v.Errorf("%s: %v", key, err)
 	}
 	return nil
@@ -73,6 +76,7 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 	default:
 		p.LDAP = new(fleet.LDAPProvider)
 	}
+
 	var fields fieldTable
 	for _, f := range sso.Fields(p) {
 		if f.Text != nil {
@@ -96,6 +100,7 @@ func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
 			groups = append(groups, g)
 			return nil
 		}
+
 		if !slices.ContainsFunc(item.Pairs, func(p datafile.Pair) bool { return sameWord(p.Key, "Group") }) {
 			return each(item.Pairs, func(p datafile.Pair) error {
 				roles, err := textsOf("the roles of "+p.Key, p.Value)
@@ -103,6 +108,7 @@ func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
 				return err
 			})
 		}
+
 		var g fleet.GroupRoles
 		err := fieldTable{{"Group", into(&g.Group, stringOf)}, {"Roles|Role", into(&g.Roles, textsOf)}}.read(item)
 		groups = append(groups, g)
@@ -113,9 +119,11 @@ func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
 
 // FormatProvider returns a provider as a file. The name may be empty.
 func FormatProvider(name string, p *fleet.IdentityProvider) []byte {
-	rest, lifetime := *p, ""
+	rest := *p
+	lifetime := ""
 	if p.LifetimeSeconds != 0 {
-		rest.LifetimeSeconds, lifetime = 0, sso.FormatLifetime(time.Duration(p.LifetimeSeconds)*time.Second)
+		rest.LifetimeSeconds = 0
+		lifetime = sso.FormatLifetime(time.Duration(p.LifetimeSeconds) * time.Second)
 	}
 	return toYAML(struct {
 		Kind string `json:"kind"`

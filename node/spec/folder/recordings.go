@@ -17,16 +17,20 @@ const kindRecording = "recording"
 func ParseRecordingPolicy(content []byte) ([]byte, error) {
 	var p fleet.RecordingPolicy
 	var hosts fleet.WindowTarget
-	err := parseKind(content, kindRecording, append(selectorFields(&hosts).pick("All", "Labels", "Without"), fieldTable{
+	fields := selectorFields(&hosts).pick("All", "Labels", "Without")
+	fields = append(fields, fieldTable{
 		{"Auditors|Auditor", into(&p.Auditors, namesOf)},
 		{"Syslog", into(&p.Syslog, boolOf)},
 		{"kind", ignored},
 		{"Name", ignored},
-	}...).read)
-	if err != nil {
+	}...)
+	if err := parseKind(content, kindRecording, fields.read); err != nil {
 		return nil, err
 	}
-	p.All, p.Labels, p.Without = hosts.All, hosts.Labels, hosts.Without
+
+	p.All = hosts.All
+	p.Labels = hosts.Labels
+	p.Without = hosts.Without
 	return recording.Encode(p)
 }
 

@@ -17,8 +17,13 @@ const kindAcceptedRisk = "accepted-risk"
 func ParseAcceptedRisk(content []byte) ([]byte, error) {
 	var a advisory.Acceptance
 	err := parseKind(content, kindAcceptedRisk, fieldTable{
-		{"Reason", into(&a.Reason, stringOf)}, {"Until", into(&a.Until, stringOf)}, {"Labels", into(&a.Labels, textsOf)}, {"kind", ignored}, {"Name", ignored},
+		{"Reason", into(&a.Reason, stringOf)},
+		{"Until", into(&a.Until, stringOf)},
+		{"Labels", into(&a.Labels, textsOf)},
+		{"kind", ignored},
+		{"Name", ignored},
 	}.read)
+
 	if day, err := time.Parse(time.DateOnly, a.Until); err == nil {
 		a.Until = day.AddDate(0, 0, 1).Format(time.RFC3339) // the day is included
 	}

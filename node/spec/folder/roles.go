@@ -44,6 +44,7 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 	if tree.Kind == datafile.Null {
 		return nil, errors.New("file is empty")
 	}
+
 	role := new(fleet.AccessRole)
 	err = fieldTable{
 		{"kind", func(_ string, v *value) error {
@@ -59,7 +60,8 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 				if err != nil {
 					return err
 				}
-				if role.Rules = append(role.Rules, rules...); len(role.Rules) > policy.MaxRules {
+				role.Rules = append(role.Rules, rules...)
+				if len(role.Rules) > policy.MaxRules {
 					return item.Errorf("the role exceeds the limit of %d rules", policy.MaxRules)
 				}
 			}
@@ -67,7 +69,8 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 		}},
 		{"Approvers", into(&role.Approvers, approversOf)},
 		{"MaxDuration", func(key string, v *value) (err error) {
-			if role.MaxDuration, err = stringOf(key, v); err == nil && strings.TrimSpace(role.MaxDuration) == "" { // it must not mean "no limit"
+			role.MaxDuration, err = stringOf(key, v)
+			if err == nil && strings.TrimSpace(role.MaxDuration) == "" { // it must not mean "no limit"
 				err = v.Errorf("MaxDuration is empty: set a duration such as 2h, or remove the key")
 			}
 			return err
@@ -89,16 +92,18 @@ func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 	a = &fleet.Approvers{Required: 1}
 	from := func(_ string, v *value) error {
 		for _, item := range listOf(v) {
-			if len(item.Pairs) == 1 && strings.EqualFold(item.Pairs[0].Key+":", fleet.RolePrefix) && isText(item.Pairs[0].Value) { // "role: NAME"
+			switch {
+			case isRolePair(item):
 				a.From = append(a.From, fleet.RolePrefix+item.Pairs[0].Value.Text)
-			} else if isText(item) {
+			case isText(item):
 				a.From = append(a.From, item.Text)
-			} else {
+			default:
 				return item.Errorf("invalid approver: expected an operator or role:NAME")
 			}
 		}
 		return nil
 	}
+
 	if v.Kind != datafile.Map {
 		err = from(key, v)
 	} else {
@@ -108,6 +113,11 @@ func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 		err = v.Errorf("Approvers is empty: list the approvers under From, or remove the key")
 	}
 	return a, err
+}
+
+// isRolePair recognizes "role: NAME", which YAML reads as a map because of the space.
+func isRolePair(v *value) bool {
+	return len(v.Pairs) == 1 && strings.EqualFold(v.Pairs[0].Key+":", fleet.RolePrefix) && isText(v.Pairs[0].Value)
 }
 
 // FormatRole returns a role as a file.
@@ -149,6 +159,7 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	rules, err := WithLabels(r, labels)
 	if err != nil {
 		return nil, v.Errorf("%v", err)
@@ -183,16 +194,19 @@ func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error)
 		if err != nil {
 			return nil, err
 		}
+
 		var next []fleet.AccessRule
 		for _, rule := range rules {
 			for _, value := range values {
 				if old, set := rule.Labels[key]; set && old != value {
 					return nil, fmt.Errorf("label %s cannot be both %q and %q: to allow either, write %s=%s,%s", key, old, value, key, old, value)
 				}
+
 				one := rule
 				one.Labels = map[string]string{key: value}
 				maps.Copy(one.Labels, rule.Labels)
-				if next = append(next, one); len(next) > policy.MaxRules || len(one.Labels) > policy.MaxItems {
+				next = append(next, one)
+				if len(next) > policy.MaxRules || len(one.Labels) > policy.MaxItems {
 					return nil, fmt.Errorf("the labels exceed the limit of %d keys or %d combinations of values", policy.MaxItems, policy.MaxRules)
 				}
 			}
@@ -207,7 +221,8 @@ func splitLabel(label string) (key string, values []string, err error) {
 	if strings.HasSuffix(key, " ") { // KEY = VALUE
 		list = strings.TrimSpace(list)
 	}
-	switch key = strings.TrimSpace(key); {
+	key = strings.TrimSpace(key)
+	switch {
 	case !ok:
 		return "", nil, fmt.Errorf("invalid label %.140q: expected KEY=VALUE", label)
 	case strings.HasSuffix(key, "!"):
@@ -215,10 +230,12 @@ func splitLabel(label string) (key string, values []string, err error) {
 	case strings.ContainsAny(label, "*?"):
 		return "", nil, fmt.Errorf("invalid label %.140q: rules do not support wildcards; list the allowed values as KEY=A,B", label)
 	}
+
 	several := strings.Contains(list, ",")
 	for value := range strings.SplitSeq(list, ",") {
 		if several {
-			if value = strings.TrimSpace(value); value == "" || strings.Contains(value, "=") {
+			value = strings.TrimSpace(value)
+			if value == "" || strings.Contains(value, "=") {
 				return "", nil, fmt.Errorf("invalid label %.140q: commas separate the values of one key; specify each key separately", label)
 			}
 		}
@@ -236,18 +253,24 @@ func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 	if isText(v) {
 		return fleet.DocumentRule{Name: v.Text}, nil
 	}
+
 	notMap := func(v *value) bool { return v.Kind != datafile.Map }
 	reject := func(key string, v *value) error { return v.Errorf("%s must be a map; use {} for none", key) }
 	err = fieldTable{
-		{"Name", func(_ string, v *value) error { d.Name = textOf(v); return nil }},
+		{"Name", func(_ string, v *value) error {
+			d.Name = textOf(v)
+			return nil
+		}},
 		{"Parameters", when(notMap, reject, func(key string, v *value) (err error) {
-			if d.Parameters, err = parameterValuesOf(key, v); err != nil {
+			d.Parameters, err = parameterValuesOf(key, v)
+			if err != nil {
 				err = fmt.Errorf("%w; use [] to allow any value", err)
 			}
 			return err
 		})},
 		{"SHA256", func(key string, v *value) (err error) {
-			if d.SHA256, err = textsOf(key, v); err == nil && len(d.SHA256) == 0 {
+			d.SHA256, err = textsOf(key, v)
+			if err == nil && len(d.SHA256) == 0 {
 				err = v.Errorf("SHA256 is empty: remove the key to allow the current version")
 			}
 			return err
@@ -270,6 +293,7 @@ func parameterValuesOf(key string, v *value) (map[string][]string, error) {
 	if v.Kind != datafile.Map {
 		return nil, v.Errorf("%s must be a map of NAME: VALUE", key)
 	}
+
 	parameters := map[string][]string{}
 	for _, p := range v.Pairs {
 		values, err := textsOf("parameter "+p.Key, p.Value)

@@ -10,7 +10,11 @@ var runbookSchema = lazyregexp.New(`schemaVersion["']?\s*:\s*["']?0\.3\b`)
 // DocumentType returns the definition type of an SSM document's text: fleet.RunbookType for
 // schema 0.3, even if the text has a syntax error, and otherwise Document.
 func DocumentType(text []byte) string {
-	if tree, err := parseTree(text); err == nil && field(tree, "schemaVersion") == "0.3" || err != nil && runbookSchema.Match(text) {
+	tree, err := parseTree(text)
+	if err == nil && field(tree, "schemaVersion") == "0.3" {
+		return fleet.RunbookType
+	}
+	if err != nil && runbookSchema.Match(text) {
 		return fleet.RunbookType
 	}
 	return Document

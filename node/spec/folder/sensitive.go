@@ -41,6 +41,7 @@ func credentialKind(item *Item) string {
 	case embeddedPassword().Match(item.Content):
 		return "a password"
 	}
+
 	name := strings.ToLower(camelCase().ReplaceAllString(item.Name, "${1}_$2"))
 	name = strings.NewReplacer("/", "_", "-", "_", ".", "_").Replace(name)
 	isSwitch := slices.Contains([]string{"true", "false", "yes", "no", "on", "off", "0", "1"}, strings.ToLower(string(item.Content)))
@@ -59,10 +60,15 @@ func isCiphertext(value []byte) bool {
 	if undecrypted().Match(value) {
 		return true
 	}
+
 	// The advanced tier returns a message of the AWS Encryption SDK, version 1 or 2,
 	// whose header names its key provider.
 	b, err := base64.StdEncoding.DecodeString(string(value))
-	return err == nil && len(b) > 0 && (b[0] == 1 || b[0] == 2) && bytes.Contains(b, []byte("\x00\x07aws-kms"))
+	if err != nil || len(b) == 0 {
+		return false
+	}
+	knownVersion := b[0] == 1 || b[0] == 2
+	return knownVersion && bytes.Contains(b, []byte("\x00\x07aws-kms"))
 }
 
 var (
@@ -73,6 +79,7 @@ var (
 
 // isEncryptedFile reports whether sops or Ansible Vault has encrypted a file.
 func isEncryptedFile(text []byte) bool {
-	return bytes.Contains(text, []byte("$ANSIBLE_VAULT;")) && vaultHeader().Match(text) ||
-		bytes.Contains(text, []byte("ENC[")) && sopsChecksum().Match(text)
+	byVault := bytes.Contains(text, []byte("$ANSIBLE_VAULT;")) && vaultHeader().Match(text)
+	bySops := bytes.Contains(text, []byte("ENC[")) && sopsChecksum().Match(text)
+	return byVault || bySops
 }

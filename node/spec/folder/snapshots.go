@@ -11,16 +11,26 @@ import (
 //
 //	kind: snapshot-label
 //	Snapshot: dec
-const kindSnapshot, kindSnapshotLabel, kindBundleSigner = "snapshot", "snapshot-label", "bundle-signer"
+const (
+	kindSnapshot      = "snapshot"
+	kindSnapshotLabel = "snapshot-label"
+	kindBundleSigner  = "bundle-signer"
+)
 
 // ParseSnapshot reads a snapshot file, and returns its stored form.
 func ParseSnapshot(content []byte) ([]byte, error) {
 	var s snapshot.Snapshot
 	var stores []string
 	err := parseKind(content, kindSnapshot, fieldTable{
-		{"Manifest", into(&s.Manifest, stringOf)}, {"Stores", into(&stores, namesOf)}, {"Created", into(&s.Created, stringOf)},
-		{"Size", into(&s.Size, sizeOf)}, {"MaxAgeDays", into(&s.MaxAgeDays, countOf)}, {"Skip", into(&s.Skip, textsOf)},
-		{"Origin", into(&s.Origin, stringOf)}, {"kind", ignored}, {"Name", ignored},
+		{"Manifest", into(&s.Manifest, stringOf)},
+		{"Stores", into(&stores, namesOf)},
+		{"Created", into(&s.Created, stringOf)},
+		{"Size", into(&s.Size, sizeOf)},
+		{"MaxAgeDays", into(&s.MaxAgeDays, countOf)},
+		{"Skip", into(&s.Skip, textsOf)},
+		{"Origin", into(&s.Origin, stringOf)},
+		{"kind", ignored},
+		{"Name", ignored},
 	}.read)
 	for _, id := range stores {
 		s.Stores = append(s.Stores, fleet.NodeID(id))
@@ -48,7 +58,8 @@ func FormatSnapshot(stored []byte) ([]byte, error) {
 // ParseSnapshotLabel reads the file of a snapshot label, and returns its stored form.
 func ParseSnapshotLabel(content []byte) ([]byte, error) {
 	var l snapshot.Label
-	err := parseKind(content, kindSnapshotLabel, fieldTable{{"Snapshot", into(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}.read)
+	fields := fieldTable{{"Snapshot", into(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}
+	err := parseKind(content, kindSnapshotLabel, fields.read)
 	return snapshot.Encode(&l), err
 }
 
@@ -64,7 +75,8 @@ func FormatSnapshotLabel(stored []byte) ([]byte, error) {
 // ParseBundleSigner reads the file of a bundle signer, and returns its stored form.
 func ParseBundleSigner(content []byte) ([]byte, error) {
 	var s snapshot.Signer
-	err := parseKind(content, kindBundleSigner, fieldTable{{"Key", into(&s.Key, stringOf)}, {"kind", ignored}, {"Name", ignored}}.read)
+	fields := fieldTable{{"Key", into(&s.Key, stringOf)}, {"kind", ignored}, {"Name", ignored}}
+	err := parseKind(content, kindBundleSigner, fields.read)
 	return snapshot.Encode(&s), err
 }
 

@@ -27,19 +27,25 @@ func EmbedSources(file string, content []byte) (whole []byte, sources []string, 
 	if d == nil {
 		return content, nil, nil
 	}
-	r := &sourceReader{dir: filepath.Dir(file), files: map[string]document.SourceFile{}, room: document.MaxContent}
-	if r.dir, err = realPath(r.dir); err != nil {
+
+	dir, err := realPath(filepath.Dir(file))
+	if err != nil {
 		return nil, nil, err
 	}
+	r := &sourceReader{dir: dir, files: map[string]document.SourceFile{}, room: document.MaxContent}
 	for i := range d.Steps {
 		name := d.Steps[i].SourcePath()
-		if _, err := os.Stat(r.path(name)); name == "" || path.IsAbs(name) || errors.Is(err, fs.ErrNotExist) {
+		if name == "" || path.IsAbs(name) {
+			continue
+		}
+		if _, err := os.Stat(r.path(name)); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err := r.read(name); err != nil {
 			return nil, r.paths, fmt.Errorf("step %s: source: %w", d.Steps[i].Name, err)
 		}
 	}
+
 	whole, err = d.WithSources(content, r.files)
 	return whole, r.paths, err
 }
@@ -60,17 +66,22 @@ func (r *sourceReader) read(name string) error {
 	if _, known := r.files[name]; known {
 		return nil
 	}
+
 	file, err := realPath(r.path(name))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	info, err := os.Stat(file)
-	switch r.room -= len(name); {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+
+	r.room -= len(name)
+	fileTooLarge := !info.IsDir() && info.Size() > int64(r.room)
+	switch {
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
 		return fmt.Errorf("%q: a name must be UTF-8 without control characters", name)
-	case r.room < 0 || !info.IsDir() && info.Size() > int64(r.room):
+	case r.room < 0 || fileTooLarge:
 		return fmt.Errorf("%s: %w", name, document.ErrSourcesTooLarge)
 	case within(file, r.dir):
 		return fmt.Errorf("%s contains the document itself", name)
@@ -86,12 +97,15 @@ func (r *sourceReader) read(name string) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a regular file", name)
 	}
+
 	b, err := bounded.ReadFile(file, document.MaxContent)
 	f := document.SourceFile{Type: document.SourceRegular, Content: string(b)}
 	if info.Mode()&0o100 != 0 {
 		f.Type = document.SourceExecutable
 	}
-	r.files[name], r.paths, r.room = f, append(r.paths, file), r.room-len(b)
+	r.files[name] = f
+	r.paths = append(r.paths, file)
+	r.room -= len(b)
 	return err
 }
 
@@ -109,7 +123,8 @@ func readFiles(dir string, files []string, lenient bool) (all []parsedFile) {
 	sources := map[string]bool{}
 	for _, file := range files {
 		f := parsedFile{name: file, path: filepath.Join(dir, filepath.FromSlash(file))}
-		if f.items, f.err = readFile(f.path, file); len(f.items) == 1 && f.items[0].Type == Document {
+		f.items, f.err = readFile(f.path, file)
+		if len(f.items) == 1 && f.items[0].Type == Document {
 			whole, paths, err := EmbedSources(f.path, f.items[0].Content)
 			if err == nil {
 				f.items[0].Content = whole
@@ -122,6 +137,7 @@ func readFiles(dir string, files []string, lenient bool) (all []parsedFile) {
 		}
 		all = append(all, f)
 	}
+
 	if len(sources) == 0 {
 		return all
 	}

@@ -39,11 +39,13 @@ func selectorFields(t *fleet.WindowTarget) fieldTable {
 func targetFields(targets *[]fleet.WindowTarget) fieldTable {
 	only := make([]fleet.WindowTarget, 1)
 	fields := append(fieldTable{{"Targets|Target", rejectEmpty(into(targets, targetsOf))}}, selectorFields(&only[0])...)
+
 	first := "" // the key that was read first
 	return fields.wrap(func(read keyReader) keyReader {
 		return func(key string, v *value) error {
 			if first == "" {
-				first, *targets = key, only
+				first = key
+				*targets = only
 			} else if key == "Targets" || first == "Targets" {
 				return v.Errorf("%s cannot be used with %s: put all conditions under Targets", key, first)
 			}
@@ -61,6 +63,7 @@ func targetsOf(_ string, v *value) (targets []fleet.WindowTarget, err error) {
 		err = readConditions(&t, v)
 		return []fleet.WindowTarget{t}, err
 	}
+
 	err = each(items, func(item *value) error {
 		t, err := targetOf(item)
 		targets = append(targets, t)
@@ -77,6 +80,7 @@ func targetOf(v *value) (t fleet.WindowTarget, err error) {
 		}
 		return fleet.WindowTarget{Name: v.Text}, err
 	}
+
 	err = append(selectorFields(&t), fieldTable{
 		{"Name", into(&t.Name, stringOf)},
 		{"Targets", func(_ string, v *value) error { return readConditions(&t, v) }}, // as SSM registers a named target
@@ -151,19 +155,25 @@ func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 			t.Labels = append(t.Labels, f)
 		}
 	}
+
 	previous := new(value)
 	return each(listOf(v), func(item *value) error {
 		// YAML splits [role=web,api] at the comma.
-		split := item.Line == previous.Line && int(item.Column-previous.Column) == utf8.RuneCountInString(previous.Text)+1
-		if split && strings.Contains(previous.Text, "=") && isText(item) && !strings.Contains(item.Text, "=") {
+		adjacent := item.Line == previous.Line && int(item.Column-previous.Column) == utf8.RuneCountInString(previous.Text)+1
+		bareWord := isText(item) && !strings.Contains(item.Text, "=")
+		if adjacent && bareWord && strings.Contains(previous.Text, "=") {
 			return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`, previous.Text, item.Text)
 		}
 		previous = item
-		if get(item, "Key") != nil && (item != v || get(item, "Values") != nil) {
+
+		// Outside a list, {Key: x} without Values is a label that is named Key.
+		inList := item != v
+		if get(item, "Key") != nil && (inList || get(item, "Values") != nil) {
 			f, err := filterOf(item)
 			add(f, false)
 			return err
 		}
+
 		if isEmpty(item) {
 			return emptySelector(key, item)
 		}

@@ -129,11 +129,13 @@ func (t fieldTable) read(v *value) error {
 	var names, spellings []string
 	for _, f := range t {
 		all := strings.Split(f.key, "|")
-		names, spellings = append(names, all[0]), append(spellings, all...)
+		names = append(names, all[0])
+		spellings = append(spellings, all...)
 	}
 	if v.Kind != datafile.Map {
 		return v.Errorf("expected a map with keys such as %s", strings.Join(names[:min(3, len(names))], ", "))
 	}
+
 	seen := map[int]bool{}
 	return each(v.Pairs, func(p datafile.Pair) error {
 		i := t.index(p.Key)
@@ -143,6 +145,7 @@ func (t fieldTable) read(v *value) error {
 			}
 			return p.Errorf("unknown key %.64q: expected one of %s", p.Key, strings.Join(names, ", "))
 		}
+
 		if seen[i] {
 			return p.Errorf("duplicate key %s", names[i])
 		}
@@ -156,7 +159,8 @@ func each[T any](items []T, visit func(T) error) error {
 	var problems []error
 	for _, item := range items {
 		if err := visit(item); err != nil {
-			if problems = append(problems, err); len(problems) == maxProblems {
+			problems = append(problems, err)
+			if len(problems) == maxProblems {
 				break
 			}
 		}

@@ -39,6 +39,8 @@ func (w *walker) walk(rel string, parents []string) {
 		w.problems = append(w.problems, err)
 		return
 	}
+
+	// The target of a loop has usually been seen, so check for loops first.
 	if slices.ContainsFunc(parents, func(parent string) bool { return within(target, parent) }) {
 		w.problems = append(w.problems, fmt.Errorf("%s: symbolic link loop: it leads back to %s", dir, target))
 		return
@@ -47,6 +49,7 @@ func (w *walker) walk(rel string, parents []string) {
 		return
 	}
 	w.seen[target] = true
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		w.problems = append(w.problems, err)
@@ -55,6 +58,7 @@ func (w *walker) walk(rel string, parents []string) {
 		if strings.HasPrefix(entry.Name(), ".") || len(w.files) > MaxFiles {
 			continue
 		}
+
 		file := filepath.Join(dir, entry.Name())
 		info, err := os.Stat(file)
 		switch {
@@ -66,6 +70,7 @@ func (w *walker) walk(rel string, parents []string) {
 		case info.IsDir():
 			w.walk(path.Join(rel, entry.Name()), append(slices.Clip(parents), target))
 		case !isDefinitionFile(file):
+			continue
 		case !info.Mode().IsRegular():
 			w.problems = append(w.problems, fmt.Errorf("%s is not a regular file", file))
 		default:

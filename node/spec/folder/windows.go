@@ -52,14 +52,18 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 	w := &f.Window
 	pauseIf := func(paused bool, key string, v *value) error {
 		set, err := boolOf(key, v)
-		f.Paused = f.Paused || set == paused
+		if set == paused {
+			f.Paused = true
+		}
 		return err
 	}
+
 	err := parseKind(content, kindWindow, func(tree *value) error {
 		tree.Pairs = slices.DeleteFunc(tree.Pairs, func(p datafile.Pair) bool {
 			return slices.ContainsFunc(awsWindowKeys, func(key string) bool { return sameWord(key, p.Key) })
 		})
-		return append(fieldTable{
+
+		fields := fieldTable{
 			{"Schedule", into(&w.Schedule, stringOf)},
 			{"Duration", into(&w.Duration, stringOf)},
 			{"Tasks|Task", skipEmpty(into(&w.Tasks, tasksOf))},
@@ -74,11 +78,14 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 			{"StartDate", into(&w.StartDate, stringOf)},
 			{"EndDate", into(&w.EndDate, stringOf)},
 			{"Cutoff", into(&w.Cutoff, stringOf)},
-		}, targetFields(&w.Targets)...).read(tree)
+		}
+		fields = append(fields, targetFields(&w.Targets)...)
+		return fields.read(tree)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	for _, text := range []*string{&w.Duration, &w.Cutoff} {
 		if *text != "0" && plainNumber.MatchString(*text) { // a bare number means hours, as in SSM
 			*text += "h"
@@ -100,6 +107,7 @@ func parseKind(content []byte, kind string, read func(tree *value) error) error 
 	if v := get(tree, "kind"); v != nil && !strings.EqualFold(textOf(v), kind) {
 		return v.Errorf("invalid kind %.40q: expected %s", textOf(v), kind)
 	}
+
 	if err := read(tree); err != nil {
 		return datafile.ExplainSpace(content, err)
 	}

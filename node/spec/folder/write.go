@@ -88,6 +88,7 @@ func (f *Folder) Write(items, remove []*Item) (*Written, error) {
 			w.Hidden = append(w.Hidden, file)
 		}
 	}
+
 	for _, file := range slices.Sorted(maps.Keys(before)) {
 		if after[file] == nil {
 			if err := os.Remove(f.Path(file)); err != nil {
@@ -108,6 +109,7 @@ func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
 	for _, item := range items {
 		wanted[item.Key()] = item
 	}
+
 	l := &layout{files: map[string][]*Item{}, sizes: map[string]int{}, spelling: map[string]string{}}
 	for _, old := range f.Items {
 		item, changed := wanted[old.Key()]
@@ -119,6 +121,7 @@ func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
 			wanted[item.Key()] = item // no longer fits in its file, so choose another one below
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(wanted)) {
 		if item := wanted[key]; item != nil {
 			if err := l.place(item); err != nil {
@@ -144,12 +147,14 @@ func (l *layout) put(file string, item *Item, limit int) bool {
 		size = len(formatParameters([]*Item{item}))
 	}
 	if have := l.files[file]; len(have) > 0 {
-		size -= min(size, len(formatParameters(nil)))
+		size -= min(size, len(formatParameters(nil))) // the file already has its header
 		if have[0].Type != item.Type || !sharesFile(item) || l.sizes[file]+size > limit {
 			return false
 		}
 	}
-	l.files[file], l.spelling[strings.ToLower(file)] = append(l.files[file], item), file
+
+	l.files[file] = append(l.files[file], item)
+	l.spelling[strings.ToLower(file)] = file
 	l.sizes[file] += size
 	return true
 }
@@ -159,11 +164,13 @@ func sharesFile(item *Item) bool { return item.Type == Parameter || item.Type ==
 // place chooses the file for a new item. Parameters are grouped into files by the first
 // element of their path. Most other items get their own file.
 func (l *layout) place(item *Item) error {
-	base, extension := definition.Of(item.Type).Dir+"/"+item.Name, ".yaml"
+	base := definition.Of(item.Type).Dir + "/" + item.Name
+	extension := ".yaml"
 	switch {
 	case item.Type == Parameter:
 		first, _, nested := strings.Cut(strings.TrimPrefix(item.Name, "/"), "/")
-		if first = strings.TrimLeft(first, "."); !nested || first == "" { // hidden files are not read
+		first = strings.TrimLeft(first, ".") // hidden files are not read
+		if !nested || first == "" {
 			first = "root"
 		}
 		base = fmt.Sprintf("parameters/%.200s", first)
@@ -174,6 +181,7 @@ func (l *layout) place(item *Item) error {
 	case bytes.HasPrefix(bytes.TrimSpace(item.Content), []byte("{")):
 		extension = ".json"
 	}
+
 	file := base + extension
 	if !filepath.IsLocal(filepath.FromSlash(file)) {
 		return fmt.Errorf("%.100q is not a valid file name", file)
@@ -184,11 +192,15 @@ func (l *layout) place(item *Item) error {
 		}
 		return nil
 	}
+
 	// Files are filled halfway, which leaves room for values to grow.
-	for n := 2; !l.put(cmp.Or(l.spelling[strings.ToLower(file)], file), item, MaxFile/2); n++ {
+	for n := 2; ; n++ {
+		spelled := cmp.Or(l.spelling[strings.ToLower(file)], file)
+		if l.put(spelled, item, MaxFile/2) {
+			return nil
+		}
 		file = fmt.Sprintf("%s-%d%s", base, n, extension)
 	}
-	return nil
 }
 
 func same(a, b []*Item) bool {
@@ -207,6 +219,7 @@ func writeFile(path string, items []*Item) error {
 			return err
 		}
 	}
+
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target // keep the link
 	}
