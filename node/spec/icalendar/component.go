@@ -78,10 +78,12 @@ func unfold(b []byte) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var lines []line
 	var current strings.Builder
 	number := 0
-	for text := range strings.SplitSeq(strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(string(b)), "\n") {
+	lineEndings := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n")
+	for text := range strings.SplitSeq(lineEndings.Replace(string(b)), "\n") {
 		number++
 		switch {
 		case text == "":
@@ -116,6 +118,7 @@ func parseProperty(text string) (property, error) {
 		}
 		return property{}, nil
 	}
+
 	name := strings.ToUpper(strings.TrimSpace(text[:end]))
 	if !slices.Contains(relevant, name) {
 		return property{}, nil
@@ -123,6 +126,7 @@ func parseProperty(text string) (property, error) {
 	if len(text) > maxLine || strings.Count(text, ";") > maxSemicolons {
 		return property{name: name, value: text}, fmt.Errorf("%s is too long", name)
 	}
+
 	parsed, err := ics.ParseProperty(ics.ContentLine(name + unquotedZone.ReplaceAllString(text[end:], `$1"$2"`)))
 	if err != nil || parsed == nil {
 		return property{name: name, value: text}, fmt.Errorf("invalid line %.80q", text)
@@ -147,29 +151,48 @@ func parse(b []byte) ([]*component, error) {
 		}
 		return nil, errors.New("not an iCalendar file: the first line must be BEGIN:VCALENDAR")
 	}
+
 	file := &component{name: "text"}
 	open := []*component{file}
 	for _, l := range lines {
 		c := open[len(open)-1]
 		p, err := parseProperty(l.text)
-		switch name := strings.ToUpper(p.value); {
-		case err == nil && p.name == "":
-		case c == file && (p.name != "BEGIN" || name != "VCALENDAR"):
+		if err == nil && p.name == "" {
+			continue
+		}
+
+		name := strings.ToUpper(p.value)
+		begins := p.name == "BEGIN"
+		ends := p.name == "END"
+		startsCalendar := begins && name == "VCALENDAR"
+		if c == file && !startsCalendar {
 			return nil, fmt.Errorf("line %d: %.40q is outside of a calendar", l.number, l.text)
-		case err != nil && (c.name != "VEVENT" || p.name == "BEGIN" || p.name == "END"):
+		}
+
+		// An invalid property of an event is judged later, because the event may be in the past.
+		isEventProperty := c.name == "VEVENT" && !begins && !ends
+		if err != nil && !isEventProperty {
 			return nil, c.fail(err)
-		case p.name == "BEGIN" && (len(open) > maxDepth || name == "VCALENDAR" && c != file || name == "VEVENT" && c.name != "VCALENDAR"),
-			p.name == "END" && name != c.name:
+		}
+
+		nestedCalendar := name == "VCALENDAR" && c != file
+		nestedEvent := name == "VEVENT" && c.name != "VCALENDAR"
+		canBegin := len(open) <= maxDepth && !nestedCalendar && !nestedEvent
+		switch {
+		case begins && !canBegin, ends && name != c.name:
 			return nil, c.fail(fmt.Errorf("expected END:%.40s at line %d", c.name, l.number))
-		case p.name == "BEGIN":
+		case begins:
 			child := &component{name: name, line: l.number, properties: map[string][]property{}}
-			c.children, open = append(c.children, child), append(open, child)
-		case p.name == "END":
+			c.children = append(c.children, child)
+			open = append(open, child)
+		case ends:
 			open = open[:len(open)-1]
 		default:
-			c.properties[p.name], c.invalid = append(c.properties[p.name], p), cmp.Or(c.invalid, err)
+			c.properties[p.name] = append(c.properties[p.name], p)
+			c.invalid = cmp.Or(c.invalid, err)
 		}
 	}
+
 	if c := open[len(open)-1]; c != file {
 		return nil, c.fail(fmt.Errorf("the file is truncated: END:%.40s is missing", c.name))
 	}

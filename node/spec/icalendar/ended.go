@@ -28,21 +28,11 @@ func (r *reader) endedBefore(c *component, t time.Time) bool {
 	if err != nil {
 		return false
 	}
-	lasts := day
-	for _, p := range c.properties["DTEND"] {
-		if end, err := parseMoment(p.value, utc); err == nil && !end.wall.Before(start.wall) {
-			lasts = max(lasts, end.wall.Sub(start.wall))
-		} else if lasts = max(lasts, assumedLength); namesYearFrom(p.value, t.Year()) {
-			return false
-		}
+	lasts, known := longestLength(c, start, t.Year())
+	if !known {
+		return false
 	}
-	for _, p := range c.properties["DURATION"] {
-		if l, err := parseDuration(p.value); err == nil {
-			lasts = max(lasts, l.wall+l.exact, l.wall) // the sum can overflow
-		} else if lasts = max(lasts, assumedLength); longDuration.MatchString(strings.ToUpper(p.value)) {
-			return false
-		}
-	}
+
 	limit := t.Add(-lasts) // every occurrence must start before this
 	early := func(text string) bool {
 		m, err := parseMoment(text, utc)
@@ -53,8 +43,12 @@ func (r *reader) endedBefore(c *component, t time.Time) bool {
 			return false
 		}
 	}
+
 	for _, p := range c.properties["RRULE"] {
-		if m := untilInRule.FindStringSubmatch(strings.ToUpper(p.value)); p.value == "" || m != nil && early(m[1]) {
+		if p.value == "" {
+			continue
+		}
+		if m := untilInRule.FindStringSubmatch(strings.ToUpper(p.value)); m != nil && early(m[1]) {
 			continue
 		}
 		if more, err := r.repeat(p.value, start, limit, func(moment) error { return nil }); more || err != nil {
@@ -62,6 +56,36 @@ func (r *reader) endedBefore(c *component, t time.Time) bool {
 		}
 	}
 	return true
+}
+
+// longestLength returns how long an occurrence of an event can last. known is false if a malformed
+// end may be in year or later, or if a malformed duration may exceed assumedLength.
+func longestLength(c *component, start moment, year int) (lasts time.Duration, known bool) {
+	lasts = day
+	for _, p := range c.properties["DTEND"] {
+		end, err := parseMoment(p.value, utc)
+		switch {
+		case err == nil && !end.wall.Before(start.wall):
+			lasts = max(lasts, end.wall.Sub(start.wall))
+		case namesYearFrom(p.value, year):
+			return 0, false
+		default:
+			lasts = max(lasts, assumedLength)
+		}
+	}
+
+	for _, p := range c.properties["DURATION"] {
+		l, err := parseDuration(p.value)
+		switch {
+		case err == nil:
+			lasts = max(lasts, l.wall+l.exact, l.wall) // the sum can overflow
+		case longDuration.MatchString(strings.ToUpper(p.value)):
+			return 0, false
+		default:
+			lasts = max(lasts, assumedLength)
+		}
+	}
+	return lasts, true
 }
 
 // namesYearFrom reports whether a malformed date may be in year or later.
@@ -75,12 +99,14 @@ func namesYearFrom(text string, year int) bool {
 // shiftedSeries returns the UIDs of the series that have a RANGE override and may not have ended.
 // Such an override can postpone the last occurrences, so the series must have ended long ago.
 func (r *reader) shiftedSeries(events []*component) map[string]bool {
-	ranged, current := map[string]bool{}, map[string]bool{}
+	ranged := map[string]bool{}
 	for _, c := range events {
 		if c.changesRange() {
 			ranged[c.text("UID")] = true
 		}
 	}
+
+	current := map[string]bool{}
 	for _, c := range events {
 		if uid := c.text("UID"); ranged[uid] && !r.endedBefore(c, r.Now.Add(-assumedLength)) {
 			current[uid] = true

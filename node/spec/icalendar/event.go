@@ -34,19 +34,23 @@ func (r *reader) expand(c *component, changes []*component) error {
 	if err != nil {
 		return err
 	}
+
 	if c.text("RECURRENCE-ID") != "" { // an override of a single occurrence; ignore any RRULE copied from the series
 		err = e.add(e.start, e.length)
 	} else {
 		err = e.addSeries(c, changes)
 	}
+	if err != nil {
+		return err
+	}
+
 	switch {
-	case err != nil:
 	case e.empty:
 		r.skip(c, errors.New("it has no length: give it an end time, or make it an all-day event"))
 	case e.past && !e.current:
 		r.result.Past++
 	}
-	return err
+	return nil
 }
 
 func (r *reader) newEvent(c *component) (e *event, err error) {
@@ -58,11 +62,14 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 	if c.text("DTSTART") == "" {
 		return nil, errors.New("it has no DTSTART")
 	}
+
 	summary := fmt.Sprintf("%.*s", maxSummary, strings.Join(strings.Fields(c.text("SUMMARY")), " "))
 	e = &event{reader: r, summary: summary, withoutTimes: map[int64]bool{}, withoutDays: map[int64]bool{}}
-	if e.start, err = r.moment(c.properties["DTSTART"][0], c.text("DTSTART"), r.floating); err != nil {
+	e.start, err = r.moment(c.properties["DTSTART"][0], c.text("DTSTART"), r.floating)
+	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case c.text("DTEND") != "":
 		e.length, err = e.until(e.start, c.properties["DTEND"][0], c.text("DTEND"))
@@ -99,6 +106,8 @@ func (e *event) addSeries(c *component, changes []*component) error {
 	if c.text("EXRULE") != "" {
 		return errors.New("EXRULE is not supported")
 	}
+
+	// Exclusions come first, because add consults them.
 	without := slices.Clone(c.properties["EXDATE"])
 	for _, change := range changes {
 		without = append(without, change.properties["RECURRENCE-ID"][0])
@@ -108,6 +117,7 @@ func (e *event) addSeries(c *component, changes []*component) error {
 			return err
 		}
 	}
+
 	if err := e.add(e.start, e.length); err != nil {
 		return err
 	}
@@ -116,6 +126,7 @@ func (e *event) addSeries(c *component, changes []*component) error {
 			return err
 		}
 	}
+
 	for _, p := range c.properties["RRULE"] {
 		if p.value == "" {
 			continue
@@ -125,7 +136,8 @@ func (e *event) addSeries(c *component, changes []*component) error {
 			return err
 		}
 		if more {
-			e.current, e.result.Continues = true, true
+			e.current = true
+			e.result.Continues = true
 		}
 	}
 	return nil
@@ -137,22 +149,29 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 		if err := e.spend(); err != nil {
 			return err
 		}
+
 		from, until, isPeriod := strings.Cut(strings.ToUpper(text), "/")
 		m, err := e.moment(p, from, e.defaultZone())
+		if err != nil {
+			return err
+		}
+
 		l := e.length
 		switch {
-		case err != nil:
 		case isPeriod && strings.Contains(until, "P"):
 			l, err = parseDuration(until)
 		case isPeriod:
 			l, err = e.until(m, p, until)
 		case m.date: // a date without a time inherits the event's time of day
-			m.wall, m.zone = m.wall.Add(e.start.wall.Sub(e.start.wall.Truncate(day))), e.start.zone
-		}
-		if err == nil {
-			err = visit(m, l)
+			timeOfDay := e.start.wall.Sub(e.start.wall.Truncate(day))
+			m.wall = m.wall.Add(timeOfDay)
+			m.zone = e.start.zone
 		}
 		if err != nil {
+			return err
+		}
+
+		if err := visit(m, l); err != nil {
 			return err
 		}
 	}
@@ -189,6 +208,7 @@ func (e *event) add(start moment, l length) error {
 	case until.After(endOfTime):
 		return fmt.Errorf("it ends after the year %d", endOfTime.Year()-1)
 	}
+
 	shown := e.defaultZone()
 	e.current = true
 	return e.record(fleet.FreezePeriod{From: shown.local(from), Until: shown.local(until), Summary: e.summary})
@@ -208,6 +228,7 @@ func (r *reader) record(p fleet.FreezePeriod) error {
 	if len(r.seen) == MaxPeriods {
 		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d periods", MaxPeriods)
 	}
-	r.seen[key], r.result.Periods = true, append(r.result.Periods, p)
+	r.seen[key] = true
+	r.result.Periods = append(r.result.Periods, p)
 	return nil
 }

@@ -68,6 +68,7 @@ func Read(b []byte, o Options) (*Calendar, error) {
 		}
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
+
 	slices.SortFunc(r.result.Periods, func(a, b fleet.FreezePeriod) int {
 		return cmp.Or(a.From.Compare(b.From), a.Until.Compare(b.Until), cmp.Compare(a.Summary, b.Summary))
 	})
@@ -82,13 +83,15 @@ func (r *reader) read(b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	total := 0
 	for _, c := range calendars {
 		events, err := r.open(c)
 		if err != nil {
 			return c.fail(err)
 		}
-		if total += len(events); c.is("METHOD", "CANCEL") {
+		total += len(events)
+		if c.is("METHOD", "CANCEL") {
 			r.result.Cancelled += len(events)
 		} else if err := r.readEvents(events); err != nil {
 			return err
@@ -112,7 +115,9 @@ func (r *reader) open(c *component) (events []*component, _ error) {
 	case c.text("DTSTART") != "":
 		return nil, errors.New("it has a DTSTART outside of an event")
 	}
-	r.zones, r.definitions = map[string]*zone{}, map[string]*component{}
+
+	r.zones = map[string]*zone{}
+	r.definitions = map[string]*component{}
 	for _, child := range c.children {
 		switch child.name {
 		case "VEVENT":
@@ -123,6 +128,7 @@ func (r *reader) open(c *component) (events []*component, _ error) {
 			r.result.Others++
 		}
 	}
+
 	r.floating = zoneOf(cmp.Or(r.Zone, time.UTC))
 	if id := c.text("X-WR-TIMEZONE"); id != "" && !strings.EqualFold(id, "floating") && r.Zone == nil {
 		z, err := r.zone(id)
@@ -140,7 +146,9 @@ func (r *reader) readEvents(events []*component) error {
 		n, _ := strconv.Atoi(c.text("SEQUENCE")) // the default is 0
 		return n
 	}
-	newest, changes := map[[2]string]int{}, map[string][]*component{}
+
+	newest := map[[2]string]int{}        // the highest sequence of each identity
+	changes := map[string][]*component{} // the overrides of single occurrences, by UID
 	for _, c := range events {
 		if uid := c.text("UID"); uid != "" {
 			if n, ok := newest[identity(c)]; !ok || sequence(c) > n {
@@ -151,6 +159,7 @@ func (r *reader) readEvents(events []*component) error {
 			}
 		}
 	}
+
 	current := r.shiftedSeries(events)
 	for _, c := range events {
 		var err error
@@ -172,6 +181,8 @@ func (r *reader) readEvents(events []*component) error {
 		if err == nil {
 			continue
 		}
+
+		// Skipping an event that has not ended would let a window run during a freeze.
 		if fleet.KindOf(err) == fleet.TooLarge || !r.endedBefore(c, r.Now) {
 			return c.fail(err)
 		}
@@ -186,7 +197,8 @@ func (r *reader) skip(c *component, why error) {
 
 // spend counts one occurrence against maxSteps, which limits the work that a file can cause.
 func (r *reader) spend() error {
-	if r.steps++; r.steps > maxSteps {
+	r.steps++
+	if r.steps > maxSteps {
 		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d occurrences, past ones included", maxSteps)
 	}
 	return nil

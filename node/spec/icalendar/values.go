@@ -39,15 +39,20 @@ type moment struct {
 
 func (m moment) instant() time.Time { return m.zone.instant(m.wall) }
 
+var momentLayouts = []string{
+	"20060102", "20060102T150405", "20060102T150405Z",
+	time.DateOnly, "2006-01-02T15:04:05", "2006-01-02T15:04:05Z",
+}
+
 // parseMoment reads a date, a time in UTC, or a time in z.
 func parseMoment(text string, z *zone) (moment, error) {
 	text = strings.ToUpper(strings.TrimSpace(text))
-	for _, layout := range []string{"20060102", "20060102T150405", "20060102T150405Z", time.DateOnly, "2006-01-02T15:04:05", "2006-01-02T15:04:05Z"} {
+	for _, layout := range momentLayouts {
 		if wall, err := time.Parse(layout, text); err == nil && wall.Year() >= firstYear {
 			if strings.HasSuffix(layout, "Z") {
 				z = utc
 			}
-			return moment{wall.Truncate(time.Second), z, !strings.Contains(layout, "T")}, nil
+			return moment{wall: wall.Truncate(time.Second), zone: z, date: !strings.Contains(layout, "T")}, nil
 		}
 	}
 	return moment{}, fmt.Errorf("invalid date %.40q: expected a form such as 20271220 or 20271220T180000", text)
@@ -90,11 +95,15 @@ func parseDuration(text string) (length, error) {
 	if m == nil || strings.Join(m[1:], "") == "" {
 		return length{}, fmt.Errorf("invalid duration %.40q: expected a form such as P2D or PT90M", text)
 	}
+
 	n := func(i int) time.Duration {
 		value, _ := strconv.Atoi(m[i]) // 0 if the part is absent
 		return time.Duration(value)
 	}
-	return length{wall: min(7*n(1)+n(2), 99999) * day, exact: n(3)*time.Hour + n(4)*time.Minute + n(5)*time.Second}, nil
+	const maxDays = 99999 // keeps the length within the range of time.Duration
+	days := min(7*n(1)+n(2), maxDays)
+	exact := n(3)*time.Hour + n(4)*time.Minute + n(5)*time.Second
+	return length{wall: days * day, exact: exact}, nil
 }
 
 // parseRule parses an RRULE. It returns UNTIL separately, because comparing it depends on the
@@ -103,6 +112,7 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 	if len(text) > maxRule {
 		return nil, nil, errors.New("it is too long")
 	}
+
 	var parts []string
 	for part := range strings.SplitSeq(strings.ToUpper(strings.Join(strings.Fields(text), "")), ";") {
 		switch key, value, _ := strings.Cut(part, "="); {
@@ -118,21 +128,28 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 			parts = append(parts, part)
 		}
 	}
+
 	o, err := rrule.StrToROption(strings.Join(parts, ";"))
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, nil, err
+	}
+
+	byMonth := o.Freq == rrule.MONTHLY || len(o.Bymonth) > 0
+	beyondFifth := func(d rrule.Weekday) bool { return max(d.N(), -d.N()) > 5 }
+	switch {
 	case o.Freq > rrule.DAILY || len(o.Byminute) > 1 || len(o.Bysecond) > 1:
 		return nil, nil, errors.New("rules that repeat by the hour, minute or second are not supported")
 	case o.Interval > maxInterval:
 		return nil, nil, fmt.Errorf("INTERVAL exceeds the limit of %d", maxInterval)
-	case (o.Freq == rrule.MONTHLY || len(o.Bymonth) > 0) && slices.ContainsFunc(o.Byweekday, func(d rrule.Weekday) bool { return max(d.N(), -d.N()) > 5 }):
+	case byMonth && slices.ContainsFunc(o.Byweekday, beyondFifth):
 		return nil, nil, errors.New("a day of the week occurs at most 5 times in a month")
 	}
+
 	if start.date {
 		o.Byhour, o.Byminute, o.Bysecond = nil, nil, nil
 	}
-	o.Dtstart, o.Until = start.wall, endOfTime // by default, the library stops after 290 years
+	o.Dtstart = start.wall
+	o.Until = endOfTime // by default, the library stops after 290 years
 	rule, err := rrule.NewRRule(*o)
 	return rule, until, err
 }
@@ -143,11 +160,13 @@ func (r *reader) repeat(text string, start moment, limit time.Time, visit func(m
 	if err != nil {
 		return false, fmt.Errorf("RRULE %.80q: %w", text, err)
 	}
+
 	next := rule.Iterator()
 	wall, ok := next()
 	if !ok {
 		return false, fmt.Errorf("RRULE %.80q matches no date", text)
 	}
+
 	for ; ok; wall, ok = next() {
 		m := moment{wall, start.zone, start.date}
 		switch {

@@ -55,6 +55,7 @@ func namedZone(name string) *time.Location {
 	if name == "tzone://Microsoft/Utc" || name == "(UTC) Coordinated Universal Time" {
 		return time.UTC
 	}
+
 	parts := strings.Split(name, "/")
 	for i := max(0, len(parts)-3); i < len(parts); i++ {
 		if suffix := strings.Join(parts[i:], "/"); suffix != "" {
@@ -76,6 +77,7 @@ func displayedZone(name string, year int) *time.Location {
 	if m == nil {
 		return nil
 	}
+
 	standard, _ := time.ParseDuration(cmp.Or(m[1], "0") + "h" + cmp.Or(m[2], "0") + "m") // the pattern admits only numbers
 	for place := range strings.SplitSeq(m[3], ",") {
 		place = strings.TrimSpace(place)
@@ -84,9 +86,12 @@ func displayedZone(name string, year int) *time.Location {
 		for area := range strings.FieldsSeq("Africa America Asia Atlantic Australia Europe Indian Pacific US") {
 			names = append(names, area+"/"+strings.ReplaceAll(place, " ", "_"))
 		}
+
 		for _, name := range names {
 			if location := namedZone(name); location != nil {
-				offset, january := zoneOf(location).offset, time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC)
+				// In either hemisphere, standard time has the smaller of the offsets in January and July.
+				offset := zoneOf(location).offset
+				january := time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC)
 				if min(offset(january), offset(january.AddDate(0, 6, 0))) == standard {
 					return location
 				}
@@ -102,13 +107,16 @@ func (r *reader) zone(id string) (z *zone, err error) {
 	if z := r.zones[id]; z != nil {
 		return z, nil
 	}
+
 	definition := r.definitions[id]
 	location := namedZone(id)
 	if location == nil && definition == nil {
 		location = displayedZone(id, r.Now.Year())
 	}
+
+	isFullName := strings.ContainsAny(id, "/ ")
 	switch {
-	case location != nil && (definition == nil || strings.ContainsAny(id, "/ ")):
+	case location != nil && (definition == nil || isFullName):
 		z = zoneOf(location)
 	case definition == nil:
 		return nil, fmt.Errorf("unknown time zone %.80q: it is not an IANA or Windows name, and the file does not define it", id)
@@ -140,6 +148,7 @@ func (r *reader) define(c *component) (*zone, error) {
 	if len(all) == 0 {
 		return nil, errors.New("it has no STANDARD or DAYLIGHT rule")
 	}
+
 	slices.SortStableFunc(all, func(a, b transition) int { return a.at.Compare(b.at) })
 	return &zone{func(t time.Time) time.Duration {
 		if i := sort.Search(len(all), func(i int) bool { return all[i].at.After(t) }); i > 0 {
@@ -158,11 +167,13 @@ func (r *reader) transitions(c *component) (all []transition, _ error) {
 	if err != nil {
 		return nil, err
 	}
+
 	before := &zone{func(time.Time) time.Duration { return from }}
 	start, err := parseMoment(c.text("DTSTART"), before)
 	if err != nil {
 		return nil, fmt.Errorf("DTSTART: %w", err)
 	}
+
 	add := func(m moment) error {
 		all = append(all, transition{m.instant(), from, to})
 		return nil
