@@ -13,53 +13,62 @@ import (
 func Fold(names []string) string {
 	names = slices.Clone(names)
 	slices.SortFunc(names, Compare)
-	type numbered struct{ prefix, digits, suffix string }
-	var parts []numbered
-	padded := map[string]bool{} // prefix, suffix and width of numbers with leading zeros
-	key := func(n numbered, width int) string { return n.prefix + "\x00" + n.suffix + "\x00" + strconv.Itoa(width) }
-	for _, name := range names {
-		prefix, digits, suffix := splitNumber(name)
-		n := numbered{prefix, digits, suffix}
-		parts = append(parts, n)
-		if len(digits) > 1 && digits[0] == '0' {
-			padded[key(n, len(digits))] = true
-		}
-	}
-	type group struct {
-		prefix, suffix string
-		width          int // 0: without leading zeros
-		numbers        []uint64
-		plain          bool // a name without a number
-	}
-	var groups []*group
-	byKey := map[string]*group{}
-	for _, n := range parts {
-		if n.digits == "" {
-			groups = append(groups, &group{prefix: n.prefix, suffix: n.suffix, plain: true})
-			continue
-		}
-		width := 0
-		if padded[key(n, len(n.digits))] {
-			width = len(n.digits)
-		}
-		g := byKey[key(n, width)]
-		if g == nil {
-			g = &group{prefix: n.prefix, suffix: n.suffix, width: width}
-			byKey[key(n, width)] = g
-			groups = append(groups, g)
-		}
-		number, _ := strconv.ParseUint(n.digits, 10, 64) // splitNumber gives at most 18 digits
-		g.numbers = append(g.numbers, number)
-	}
+
 	var out []string
-	for _, g := range groups {
-		if g.plain {
+	for _, g := range groupNames(names) {
+		if len(g.numbers) == 0 {
 			out = append(out, g.prefix+g.suffix)
 			continue
 		}
 		out = append(out, g.prefix+ranges(g.numbers, g.width)+g.suffix)
 	}
 	return strings.Join(out, ",")
+}
+
+// nameShape is what the names in one range have in common.
+type nameShape struct {
+	prefix, suffix string
+	width          int // 0: without leading zeros
+}
+
+// nameGroup is the names of one shape, or a single name without a number.
+type nameGroup struct {
+	nameShape
+	numbers []uint64
+}
+
+// groupNames groups names by their shape, in the order of first appearance.
+func groupNames(names []string) (groups []*nameGroup) {
+	// web10 has no leading zero, but continues the range of web09. So find the padded widths first.
+	isPadded := map[nameShape]bool{}
+	for _, name := range names {
+		if prefix, digits, suffix := splitNumber(name); padded(digits) {
+			isPadded[nameShape{prefix, suffix, len(digits)}] = true
+		}
+	}
+
+	byShape := map[nameShape]*nameGroup{}
+	for _, name := range names {
+		prefix, digits, suffix := splitNumber(name)
+		shape := nameShape{prefix, suffix, len(digits)}
+		if digits == "" {
+			groups = append(groups, &nameGroup{nameShape: shape})
+			continue
+		}
+		if !isPadded[shape] {
+			shape.width = 0
+		}
+
+		g := byShape[shape]
+		if g == nil {
+			g = &nameGroup{nameShape: shape}
+			byShape[shape] = g
+			groups = append(groups, g)
+		}
+		number, _ := strconv.ParseUint(digits, 10, 64) // splitNumber gives at most maxDigits digits
+		g.numbers = append(g.numbers, number)
+	}
+	return groups
 }
 
 // ranges formats ascending numbers. Brackets are used only if there are several.
@@ -78,6 +87,7 @@ func ranges(numbers []uint64, width int) string {
 		}
 		i = j + 1
 	}
+
 	if len(numbers) == 1 {
 		return parts[0]
 	}
@@ -92,7 +102,7 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 	if dot := strings.IndexByte(name, '.'); dot > 0 {
 		first, rest = name[:dot], name[dot:]
 	}
-	isDigit := func(c byte) bool { return c >= '0' && c <= '9' }
+
 	end := len(first)
 	for end > 0 && !isDigit(first[end-1]) {
 		end--
@@ -101,7 +111,8 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 	for begin > 0 && isDigit(first[begin-1]) {
 		begin--
 	}
-	if begin == end || end-begin > 18 || strings.Contains(name, "mi-") {
+
+	if begin == end || end-begin > maxDigits || strings.Contains(name, "mi-") {
 		return name, "", ""
 	}
 	return first[:begin], first[begin:end], first[end:] + rest
@@ -113,6 +124,7 @@ func Compare(a, b string) int {
 	for x != "" && y != "" {
 		nx, ny := leadingDigits(x), leadingDigits(y)
 		if nx > 0 && ny > 0 {
+			// Without leading zeros, the longer number is greater. This works for any length.
 			dx, dy := strings.TrimLeft(x[:nx], "0"), strings.TrimLeft(y[:ny], "0")
 			if c := cmp.Or(cmp.Compare(len(dx), len(dy)), strings.Compare(dx, dy)); c != 0 {
 				return c
@@ -120,6 +132,7 @@ func Compare(a, b string) int {
 			x, y = x[nx:], y[ny:]
 			continue
 		}
+
 		if x[0] != y[0] {
 			return cmp.Compare(x[0], y[0])
 		}

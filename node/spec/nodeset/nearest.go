@@ -17,7 +17,14 @@ func Nearest(words []string, typed string) string {
 	if len(typed) > maxNearest {
 		return ""
 	}
-	best, distance := "", 3
+
+	maxEdits := 2
+	if len(typed) <= 3 {
+		maxEdits = 1
+	}
+
+	best := ""
+	distance := maxEdits + 1
 	for _, w := range words {
 		if len(w) > maxNearest {
 			continue
@@ -26,11 +33,12 @@ func Nearest(words []string, typed string) string {
 		if difference := len(w) - len(typed); !begins && (difference > 2 || difference < -2) {
 			continue
 		}
+
 		d := 1
 		if !begins {
 			d = fleet.Slips(w, typed)
 		}
-		if limit := 2; d < distance && (d <= limit && len(typed) > 3 || d <= 1) {
+		if d < distance {
 			best, distance = w, d
 		}
 	}

@@ -59,19 +59,22 @@ func Expand(expr string, max int, f Fleet) ([]string, error) {
 	if max > 0 {
 		p.budget = int(min(int64(max), math.MaxInt32)) * repeats
 	}
-	set := map[string]struct{}{}
 	if strings.TrimLeft(expr, space) == "" {
 		return nil, nil
 	}
+
+	set := map[string]struct{}{}
 	op := byte(first)
 	for {
 		names, err := p.operand(op)
 		if err != nil {
 			return nil, err
 		}
-		if set = apply(set, op, names); len(set) > max {
+		set = apply(set, op, names)
+		if len(set) > max {
 			return nil, p.tooMany(p.pos)
 		}
+
 		if p.pos == len(expr) {
 			break
 		}
@@ -153,6 +156,7 @@ func (p *parser) operand(op byte) ([]string, error) {
 	for p.pos < len(p.expr) && strings.IndexByte(space, p.expr[p.pos]) >= 0 {
 		p.pos++
 	}
+
 	start := p.pos
 	if p.pos < len(p.expr) && p.expr[p.pos] == '@' && p.fleet.Group != nil {
 		p.pos++
@@ -185,16 +189,20 @@ func (p *parser) operandEnd() int {
 // group parses the text after an @ and returns its nodes: "@db", "@rack[1-3]".
 func (p *parser) group(start int) ([]string, error) {
 	var groups []string
-	if end := p.operandEnd(); strings.Trim(p.expr[p.pos:end], space) == "*" {
-		groups, p.pos = []string{"*"}, end
-	} else if strings.Trim(p.expr[p.pos:end], space) == "" {
+	end := p.operandEnd()
+	switch strings.Trim(p.expr[p.pos:end], space) {
+	case "*":
+		groups = []string{"*"}
+		p.pos = end
+	case "":
 		return nil, p.fail(start, "missing saved target name after @").WithHint("list them with: fleet target ls")
-	} else {
+	default:
 		var err error
 		if groups, err = p.names(first, p.pos); err != nil {
 			return nil, err
 		}
 	}
+
 	var all []string
 	for _, g := range groups {
 		names, err := p.fleet.Group(g)
@@ -226,7 +234,8 @@ func (p *parser) limitNames(start int, names []string) ([]string, error) {
 	if len(names) > p.max {
 		return nil, p.tooMany(start)
 	}
-	if p.budget -= len(names); p.budget < 0 {
+	p.budget -= len(names)
+	if p.budget < 0 {
 		return nil, p.overBudget(start)
 	}
 	return names, nil
@@ -254,16 +263,8 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 	for p.pos < len(p.expr) && strings.IndexByte(operators, p.expr[p.pos]) < 0 {
 		from := p.pos
 		if p.expr[from] != '[' {
-			n := strings.IndexAny(p.expr[from:], "["+operators)
-			if n < 0 {
-				n = len(p.expr) - from
-			}
-			p.pos += n
-			text := p.expr[from:p.pos]
-			if p.pos == len(p.expr) || p.expr[p.pos] != '[' {
-				text = strings.TrimRight(text, space)
-			}
-			if err := p.checkText(text, from); err != nil {
+			text, err := p.literal()
+			if err != nil {
 				return nil, err
 			}
 			if text != "" {
@@ -271,6 +272,7 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 			}
 			continue
 		}
+
 		n := strings.IndexByte(p.expr[from:], ']')
 		if n < 0 {
 			return nil, p.fail(from, "unclosed [").WithHint("write a range as web[1-3]")
@@ -278,6 +280,7 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 		p.pos += n + 1
 		parts = append(parts, part{ranges: p.expr[from+1 : from+n], pos: from})
 	}
+
 	if len(parts) == 0 {
 		where, neighbour := "after", op
 		if op == first {
@@ -287,6 +290,22 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 			WithHint("remove the operator, or put a host or a set on both sides of it: a,b[1-3]")
 	}
 	return p.expand(parts)
+}
+
+// literal reads the text up to the next range or operator. Spaces can follow it only at the end of an operand.
+func (p *parser) literal() (string, error) {
+	from := p.pos
+	n := strings.IndexAny(p.expr[from:], "["+operators)
+	if n < 0 {
+		n = len(p.expr) - from
+	}
+	p.pos += n
+
+	text := p.expr[from:p.pos]
+	if p.pos == len(p.expr) || p.expr[p.pos] != '[' {
+		text = strings.TrimRight(text, space)
+	}
+	return text, p.checkText(text, from)
 }
 
 func (p *parser) checkText(text string, pos int) error {
@@ -300,7 +319,8 @@ func (p *parser) checkText(text string, pos int) error {
 		case c == ']':
 			return p.fail(pos+i, "unmatched ]").WithHint("write a range as web[1-3]")
 		case c == '@':
-			return p.fail(pos+i, "groups are not supported here").WithHint("list the hosts by name, or select them by label; instead of USER@HOST, use HOST --user USER")
+			return p.fail(pos+i, "groups are not supported here").
+				WithHint("list the hosts by name, or select them by label; instead of USER@HOST, use HOST --user USER")
 		case c == '*', c == '?':
 			return p.fail(pos+i, "wildcards are not supported here").WithHint("use a range such as web[01-20], or select the hosts by label")
 		default:
@@ -315,7 +335,8 @@ func (p *parser) checkText(text string, pos int) error {
 // expand returns an operand's names, the Cartesian product of its parts. It checks sizes
 // before allocating.
 func (p *parser) expand(parts []part) ([]string, error) {
-	count, longest := 1, 0
+	count := 1   // of names
+	longest := 0 // the length of the longest name
 	var first strings.Builder
 	for i := range parts {
 		part := &parts[i]
@@ -324,14 +345,17 @@ func (p *parser) expand(parts []part) ([]string, error) {
 			first.WriteString(part.text)
 			continue
 		}
+
 		if err := p.checkNeighbours(parts, i); err != nil {
 			return nil, err
 		}
 		var err error
-		if part.numbers, err = p.numbers(part, parts, i, p.max/count); err != nil {
+		part.numbers, err = p.numbers(part, parts, i, p.max/count)
+		if err != nil {
 			return nil, err
 		}
 		count *= len(part.numbers) // cannot exceed p.max, given the limit passed above
+
 		most := 0
 		for _, n := range part.numbers {
 			most = max(most, len(n))
@@ -339,8 +363,10 @@ func (p *parser) expand(parts []part) ([]string, error) {
 		longest += most
 		first.WriteString(part.numbers[0])
 	}
+
 	if longest > maxName {
-		return nil, p.fail(parts[0].pos, "name too long: %d characters", longest).WithHint("a host name can have at most %d characters", maxName)
+		return nil, p.fail(parts[0].pos, "name too long: %d characters", longest).
+			WithHint("a host name can have at most %d characters", maxName)
 	}
 	if err := fleet.CheckNodeName(first.String()); err != nil {
 		return nil, p.fail(parts[0].pos, "invalid host name %q", first.String()).
@@ -349,9 +375,15 @@ func (p *parser) expand(parts []part) ([]string, error) {
 	if count > p.max {
 		return nil, p.tooMany(parts[0].pos)
 	}
-	if p.budget -= count; p.budget < 0 {
+	p.budget -= count
+	if p.budget < 0 {
 		return nil, p.overBudget(parts[0].pos)
 	}
+	return productOf(parts), nil
+}
+
+// productOf returns every name that results from choosing one number of each range.
+func productOf(parts []part) []string {
 	names := []string{""}
 	for _, part := range parts {
 		choices := part.numbers
@@ -366,14 +398,14 @@ func (p *parser) expand(parts []part) ([]string, error) {
 		}
 		names = next
 	}
-	return names, nil
+	return names
 }
 
 // checkNeighbours rejects two ranges that are adjacent or separated only by digits, because
 // the resulting numbers would be ambiguous.
 func (p *parser) checkNeighbours(parts []part, i int) error {
 	before := i - 1
-	if before > 0 && strings.Trim(parts[before].text, "0123456789") == "" && parts[before].text != "" {
+	if before > 0 && isNumber(parts[before].text) {
 		before--
 	}
 	if before >= 0 && parts[before].text == "" {
@@ -385,8 +417,10 @@ func (p *parser) checkNeighbours(parts []part, i int) error {
 
 // numbers expands a bracketed list to at most room numbers, counting duplicates.
 func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error) {
+	// Digits next to the brackets become part of each number.
 	leading := i > 0 && endsInDigit(parts[i-1].text)
 	trailing := i+1 < len(parts) && parts[i+1].text != "" && isDigit(parts[i+1].text[0])
+
 	var out []string
 	seen := map[string]bool{}
 	pos := own.pos + 1
@@ -395,6 +429,7 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 		if err != nil {
 			return nil, err
 		}
+
 		n := uint64(1)
 		var low uint64
 		if begin != end {
@@ -406,6 +441,7 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 			return nil, p.tooMany(pos)
 		}
 		room -= int(n)
+
 		for k := range n {
 			text := begin
 			if k > 0 {
@@ -418,6 +454,7 @@ func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error)
 		}
 		pos += len(item) + 1
 	}
+
 	if leading && !trailing {
 		for _, n := range out {
 			// The range crosses from 9 to 10, 99 to 100, and so on.
@@ -438,13 +475,15 @@ func (p *parser) span(item string, pos int, trailing bool) (begin, end string, s
 	if stepped {
 		stepText = strings.Trim(stepText, space)
 		if trailing {
-			return "", "", 0, p.fail(pos, "a step cannot be combined with digits after the brackets").WithHint("put the digits inside the brackets: instead of web[1-5/2]0, write web[10-50/20]")
+			return "", "", 0, p.fail(pos, "a step cannot be combined with digits after the brackets").
+				WithHint("put the digits inside the brackets: instead of web[1-5/2]0, write web[10-50/20]")
 		}
 		if !isNumber(stepText) || len(stepText) > maxDigits || strings.Trim(stepText, "0") == "" {
 			return "", "", 0, p.fail(pos, "invalid step %s", quote(stepText)).WithHint("write a step as web[1-9/2]")
 		}
 		step, _ = strconv.ParseUint(stepText, 10, 64)
 	}
+
 	begin, end, ranged := strings.Cut(bounds, "-")
 	begin, end = strings.Trim(begin, space), strings.Trim(end, space)
 	if !ranged {
@@ -460,16 +499,24 @@ func (p *parser) span(item string, pos int, trailing bool) (begin, end string, s
 	case !ranged && step != 1:
 		return "", "", 0, p.fail(pos, "a step requires a range").WithHint("write a step as web[1-9/2]")
 	case !ranged && len(begin) > maxName:
-		return "", "", 0, p.fail(pos, "number too long: %d digits", len(begin)).WithHint("a host name can have at most %d characters", maxName)
+		return "", "", 0, p.fail(pos, "number too long: %d digits", len(begin)).
+			WithHint("a host name can have at most %d characters", maxName)
 	case !ranged:
 		return begin, end, step, nil
+	}
+
+	// With digits after the brackets, even a single 0 is a leading zero.
+	zeroBeforeDigits := trailing && begin == "0"
+	hasLeadingZeros := padded(begin) || padded(end) || zeroBeforeDigits
+	sameLength := len(begin) == len(end)
+	switch {
 	case len(begin) > maxDigits || len(end) > maxDigits:
 		return "", "", 0, p.fail(pos, "numbers in a range can have at most %d digits", maxDigits).WithHint("list these numbers individually")
-	case (padded(begin) || padded(end) || trailing && begin == "0") && len(begin) != len(end):
+	case hasLeadingZeros && !sameLength:
 		width := max(len(begin), len(end))
 		return "", "", 0, p.fail(pos, "%s and %s differ in length, and one has leading zeros", begin, end).
 			WithHint("write %s-%s, or the numbers without leading zeros", pad(begin, width), pad(end, width))
-	case len(begin) > len(end) || len(begin) == len(end) && begin > end:
+	case len(begin) > len(end), sameLength && begin > end:
 		return "", "", 0, p.fail(pos, "range start %s is greater than its end %s", begin, end).WithHint("write %s-%s", end, begin)
 	}
 	return begin, end, step, nil
