@@ -48,9 +48,8 @@ func invalid(field, format string, args ...any) error {
 	return window.In(field, problem(format, args...))
 }
 
-// Check validates a notification. An error about one field is a *window.FieldError.
-func Check(n *fleet.Notification) error {
-	var sinks []error
+// checkSinks returns one result for each sink that is set. It is nil if that sink is valid.
+func checkSinks(n *fleet.Notification) (sinks []error) {
 	if s := n.Webhook; s != nil {
 		sinks = append(sinks, cmp.Or(
 			window.In("Webhook.URL", checkWebURL(s.URL)),
@@ -72,20 +71,35 @@ func Check(n *fleet.Notification) error {
 	if n.S3 != nil {
 		sinks = append(sinks, checkS3(n.S3))
 	}
+	return sinks
+}
+
+// Check validates a notification. An error about one field is a *window.FieldError.
+func Check(n *fleet.Notification) error {
+	sinks := checkSinks(n)
 	if len(sinks) != 1 {
 		return problem("specify exactly one of Webhook, Slack, Teams, Mail, Syslog and S3")
 	}
-	if n.Syslog != nil && hasScheme(n.Syslog.Server, "udp") && n.Proxy != "" && n.Proxy != NoProxy {
+
+	usesUDP := n.Syslog != nil && hasScheme(n.Syslog.Server, "udp")
+	usesProxy := n.Proxy != "" && n.Proxy != NoProxy
+	if usesUDP && usesProxy {
 		return invalid("Proxy", "an HTTP proxy cannot carry UDP: use tcp:// or tls://")
 	}
+
 	if n.Lead != "" && !slices.Contains(n.On, WindowUpcoming) {
 		return invalid("Lead", "requires the preset %s", WindowUpcoming)
-	} else if Lead(n) == 0 {
+	}
+	if Lead(n) == 0 {
 		return invalid("Lead", "invalid value %.40q: expected a duration from 1m to 30d, such as 24h", n.Lead)
 	}
-	if slices.Contains(n.On, Heartbeat) && (len(n.On) > 1 || n.Pattern != "" || n.Webhook == nil) { // a monitor would count any event as a heartbeat
+
+	// A monitor would count any event as a heartbeat.
+	selectsMore := len(n.On) > 1 || n.Pattern != ""
+	if slices.Contains(n.On, Heartbeat) && (selectsMore || n.Webhook == nil) {
 		return invalid("On", "%s requires a webhook, and no other preset or pattern", Heartbeat)
 	}
+
 	_, err := NewFilter(n)
 	return cmp.Or(sinks[0], err, checkClientCert(n),
 		window.In("Description", CheckText(n.Description, maxDescription)),
@@ -95,12 +109,13 @@ func Check(n *fleet.Notification) error {
 
 // CheckText accepts one line of text.
 func CheckText(text string, limit int) error {
+	isControl := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }
 	switch {
 	case len(text) > limit:
 		return problem("%d bytes exceed the limit of %d", len(text), limit)
 	case !utf8.ValidString(text):
 		return problem("expected UTF-8 text")
-	case strings.ContainsFunc(text, func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }):
+	case strings.ContainsFunc(text, isControl):
 		return problem("line breaks and control characters are not allowed")
 	}
 	return nil
@@ -132,12 +147,14 @@ func ParseURL(text string, schemes ...string) (*url.URL, error) {
 	if err := checkPlain(text); err != nil {
 		return nil, err
 	}
+
 	u, err := url.Parse(text)
 	switch {
 	case err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) || strings.ContainsFunc(text, unicode.IsSpace):
 		return nil, problem("expected a URL that starts with %s://", strings.Join(schemes, ":// or "))
 	case u.User != nil:
-		return nil, problem("a URL cannot contain a user or password").WithHint("store credentials in a secret parameter: fleet param put NAME --secret")
+		return nil, problem("a URL cannot contain a user or password").
+			WithHint("store credentials in a secret parameter: fleet param put NAME --secret")
 	}
 	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "1"), 10, 16); err != nil || port == 0 {
 		return nil, problem("the port must be from 1 to 65535")
@@ -188,6 +205,7 @@ func checkMail(s *fleet.MailSink) error {
 	case s.User != "" && hasScheme(s.Server, "smtp+insecure"):
 		return invalid("Mail.Server", "a password requires TLS: use smtp:// or smtps://")
 	}
+
 	for _, to := range s.To {
 		err = cmp.Or(err, window.In("Mail.To", checkAddress(to)))
 	}
@@ -215,6 +233,10 @@ func checkSyslog(s *fleet.SyslogSink) error {
 }
 
 func checkClientCert(n *fleet.Notification) error {
+	// A URL that is stored as a secret has no visible scheme, so only http:// is ruled out.
+	webhookOverTLS := n.Webhook != nil && !hasScheme(n.Webhook.URL, "http")
+	syslogOverTLS := n.Syslog != nil && hasScheme(n.Syslog.Server, "tls")
+
 	switch {
 	case n.ClientCert == "" && n.ClientKey == "":
 		return nil
@@ -222,7 +244,7 @@ func checkClientCert(n *fleet.Notification) error {
 		return invalid("ClientCert", "a client key requires a certificate")
 	case n.ClientKey == "":
 		return invalid("ClientKey", "a client certificate requires its private key")
-	case (n.Webhook == nil || hasScheme(n.Webhook.URL, "http")) && (n.Syslog == nil || !hasScheme(n.Syslog.Server, "tls")):
+	case !webhookOverTLS && !syslogOverTLS:
 		return invalid("ClientCert", "requires a webhook with https:// or a syslog server with tls://")
 	case len(n.ClientCert) > maxCA:
 		return invalid("ClientCert", "%d bytes exceed the limit of %d", len(n.ClientCert), maxCA)
@@ -243,6 +265,7 @@ func checkS3(s *fleet.S3Sink) error {
 	case s.SecretKey == "":
 		return invalid("S3.SecretKey", "a value is required")
 	}
+
 	checkAccessKey := checkPlain
 	if SecretName(s.AccessKey) != "" {
 		checkAccessKey = CheckSecret
@@ -265,13 +288,17 @@ func CheckCA(text string) error {
 	if err := CheckText(strings.NewReplacer("\r", "", "\n", "", "\t", "").Replace(text), maxCA); err != nil {
 		return err
 	}
-	count, rest := 0, []byte(text)
+
+	count := 0
+	rest := []byte(text)
 	for block, after := pem.Decode(rest); block != nil; block, after = pem.Decode(after) {
 		count++
 		if _, err := x509.ParseCertificate(block.Bytes); err != nil || block.Type != "CERTIFICATE" || len(block.Headers) > 0 {
 			return problem("PEM block %d is not a valid certificate", count)
 		}
 	}
+
+	// pem.Decode silently skips a damaged block.
 	if text != "" && (count == 0 || count != bytes.Count(rest, []byte("-----BEGIN"))) {
 		return problem("expected complete certificates in PEM format")
 	}
@@ -289,8 +316,9 @@ func Notes(n *fleet.Notification) (notes []string) {
 			notes = append(notes, note)
 		}
 	}
+
 	switch {
-	case len(n.On) > 0 || n.Pattern != "":
+	case len(n.On) > 0 || n.Pattern != "": // it selects events
 	case n.S3 != nil:
 		add(!n.S3.Output && !n.S3.Recordings, `it selects no events, so it stores only the results and output of "fleet run --notify"`)
 		add(n.S3.Output || n.S3.Recordings, `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`)
@@ -300,6 +328,7 @@ func Notes(n *fleet.Notification) (notes []string) {
 	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
 		notes = append(notes, patternNotes(p)...)
 	}
+
 	switch {
 	case n.Webhook != nil:
 		add(hasScheme(n.Webhook.URL, "http"), "http:// is not encrypted")

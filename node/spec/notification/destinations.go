@@ -58,8 +58,12 @@ func (t *Topic) Name() string { return t.NotificationArn[strings.LastIndex(t.Not
 
 // Wants reports whether the topic gets a status of a command, or else of one of its invocations.
 func (t *Topic) Wants(invocation bool, status string) bool {
+	wantsInvocations := t.NotificationType == "Invocation"
+	if invocation != wantsInvocations {
+		return false
+	}
 	events := t.NotificationEvents
-	return invocation == (t.NotificationType == "Invocation") && (len(events) == 0 || slices.Contains(events, "All") || slices.Contains(events, status))
+	return len(events) == 0 || slices.Contains(events, "All") || slices.Contains(events, status)
 }
 
 // A Gap is a destination that gets nothing, or not everything.
@@ -77,17 +81,27 @@ func (d *Destinations) Gaps(notifications map[string]*fleet.Notification, recurs
 	case !uploaded:
 		all = append(all, Gap{bucket, "has no effect", `create a notification for it with "fleet notify put NAME --s3 s3://BUCKET"`})
 	case recurs:
-		all = append(all, Gap{bucket, "gets the output of rollouts, but not of scheduled runs", `read those with "fleet state history", or use a window`})
+		all = append(all, Gap{
+			Destination: bucket,
+			Reason:      "gets the output of rollouts, but not of scheduled runs",
+			Remedy:      `read those with "fleet state history", or use a window`,
+		})
 	}
-	switch t := &d.NotificationConfig; {
+
+	t := &d.NotificationConfig
+	topic := fmt.Sprintf("the topic %.256q", t.Name())
+	switch {
 	case t.Name() == "":
 	case notifications[t.Name()] == nil:
-		all = append(all, Gap{fmt.Sprintf("the topic %.256q", t.Name()), "has no effect", `create a notification of that name with "fleet notify put"`})
+		all = append(all, Gap{topic, "has no effect", `create a notification of that name with "fleet notify put"`})
 	case t.NotificationType == "Invocation" && slices.Contains(t.NotificationEvents, "InProgress"):
-		all = append(all, Gap{fmt.Sprintf("the topic %.256q", t.Name()), "gets no InProgress event of an invocation", "remove it from NotificationEvents"})
+		all = append(all, Gap{topic, "gets no InProgress event of an invocation", "remove it from NotificationEvents"})
 	}
+
 	if g := d.CloudWatchOutputConfig; g.CloudWatchOutputEnabled {
-		all = append(all, Gap{strings.TrimSuffix(fmt.Sprintf("the CloudWatch log group %.512q", g.CloudWatchLogGroupName), ` ""`), "has no effect", "send the output to a bucket instead"})
+		group := fmt.Sprintf("the CloudWatch log group %.512q", g.CloudWatchLogGroupName)
+		group = strings.TrimSuffix(group, ` ""`) // the name is optional
+		all = append(all, Gap{group, "has no effect", "send the output to a bucket instead"})
 	}
 	return all
 }

@@ -28,11 +28,17 @@ const Heartbeat = "heartbeat"
 
 // Lead returns how long before a window a notification announces it, or 0 if its Lead is invalid.
 func Lead(n *fleet.Notification) time.Duration {
-	text, unit := cmp.Or(n.Lead, "24h"), time.Duration(1)
+	const maxLead = 30 * 24 * time.Hour
+
+	// time.ParseDuration has no unit for days, so they are read as hours and multiplied.
+	text := cmp.Or(n.Lead, "24h")
+	unit := time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok {
-		text, unit = days+"h", 24
+		text = days + "h"
+		unit = 24
 	}
-	if d, err := time.ParseDuration(text); err == nil && d >= time.Minute && d <= 30*24*time.Hour/unit {
+
+	if d, err := time.ParseDuration(text); err == nil && d >= time.Minute && d <= maxLead/unit {
 		return d * unit
 	}
 	return 0
@@ -95,6 +101,7 @@ func NewFilter(n *fleet.Notification) (*Filter, error) {
 	if n.Pattern != "" {
 		texts = append(texts, n.Pattern)
 	}
+
 	f := new(Filter)
 	for _, text := range texts {
 		p, err := eventpattern.Parse([]byte(text))
@@ -111,6 +118,7 @@ func (f *Filter) Matches(e *fleet.Event) bool {
 	if len(f.patterns) == 0 {
 		return false
 	}
+
 	var decoded map[string]any
 	if b, err := json.Marshal(e); err != nil || json.Unmarshal(b, &decoded) != nil {
 		return false // an event that cannot be encoded cannot be delivered anyway
@@ -124,6 +132,7 @@ func Reads(n *fleet.Notification) (permissions []string) {
 	if err != nil || len(f.patterns) == 0 { // commands can still name it
 		return []string{policy.ReadHosts, policy.ReadCommands}
 	}
+
 	for _, p := range f.patterns {
 		if p.MayMatch(map[string]any{"detail-type": parameterChange, "detail": map[string]any{"failure": false}}) {
 			permissions = append(permissions, policy.ReadParameters)

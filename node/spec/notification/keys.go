@@ -66,10 +66,20 @@ func PathMistake(path []string) (note string) {
 // better maps a "did you mean" suggestion to one that should be shown instead.
 func fieldNote(path []string, field string, better map[string]string) string {
 	object := strings.Join(path, ".")
-	known := map[string][]string{"": EnvelopeKeys, "detail": DetailKeys, "detail.record": RecordKeys}[object]
+	var known []string
+	switch object {
+	case "":
+		known = EnvelopeKeys
+	case "detail":
+		known = DetailKeys
+	case "detail.record":
+		known = RecordKeys
+	}
 	if known == nil || slices.Contains(known, field) {
 		return ""
-	} else if object == "" {
+	}
+
+	if object == "" {
 		return fmt.Sprintf(`no event has the top-level field %.40q; most fields are inside "detail"`, field)
 	}
 	hint := "see the fields with: fleet event ls -o json"

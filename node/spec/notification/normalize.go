@@ -14,7 +14,8 @@ var typedReference = lazyregexp.New(`^\{\{\s*ssm-secure:\s*(\S+?)\s*\}\}$`)
 // lists at commas, and turns a parameter's path into a reference.
 func Normalize(n *fleet.Notification) {
 	var presets []string
-	for name := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(n.On, " "), ",", " "))) {
+	typed := strings.ReplaceAll(strings.Join(n.On, " "), ",", " ")
+	for name := range strings.FieldsSeq(strings.ToLower(typed)) {
 		if singular := strings.TrimSuffix(name, "s"); slices.Contains(PresetNames(), singular) {
 			name = singular
 		}
@@ -23,18 +24,22 @@ func Normalize(n *fleet.Notification) {
 		}
 	}
 	n.On = presets
+
 	for _, pem := range []*string{&n.CA, &n.ClientCert} {
-		if *pem = strings.TrimSpace(strings.ReplaceAll(*pem, "\r\n", "\n")); *pem != "" {
+		*pem = strings.TrimSpace(strings.ReplaceAll(*pem, "\r\n", "\n"))
+		if *pem != "" {
 			*pem += "\n"
 		}
 	}
+
 	texts := append(SecretFields(n), &n.Description, &n.Lead)
 	switch {
 	case n.Mail != nil:
 		n.Mail.To = splitAddresses(n.Mail.To)
 		texts = append(texts, &n.Mail.Server, &n.Mail.From, &n.Mail.User)
 	case n.Syslog != nil:
-		if n.Syslog.Framing = strings.ToLower(strings.TrimSpace(n.Syslog.Framing)); n.Syslog.Framing == fleet.FramingOctets {
+		n.Syslog.Framing = strings.ToLower(strings.TrimSpace(n.Syslog.Framing))
+		if n.Syslog.Framing == fleet.FramingOctets {
 			n.Syslog.Framing = "" // older voters can read the default in this form
 		}
 		texts = append(texts, &n.Syslog.Server)
@@ -44,6 +49,7 @@ func Normalize(n *fleet.Notification) {
 	for _, text := range texts {
 		*text = strings.TrimSpace(*text)
 	}
+
 	for _, field := range SecretFields(n) {
 		NormalizeReference(field)
 	}

@@ -66,8 +66,10 @@ func secretFields(n *fleet.Notification) []namedField {
 	fields := []namedField{{"Proxy", &n.Proxy}, {"ClientKey", &n.ClientKey}}
 	switch {
 	case n.Webhook != nil:
-		s := n.Webhook
-		return append(fields, []namedField{{"Webhook.URL", &s.URL}, {"Webhook.SigningKey", &s.SigningKey}, {"Webhook.Authorization", &s.Authorization}}...)
+		return append(fields,
+			namedField{"Webhook.URL", &n.Webhook.URL},
+			namedField{"Webhook.SigningKey", &n.Webhook.SigningKey},
+			namedField{"Webhook.Authorization", &n.Webhook.Authorization})
 	case n.Slack != nil:
 		return append(fields, namedField{"Slack.URL", &n.Slack.URL})
 	case n.Teams != nil:

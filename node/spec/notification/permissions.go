@@ -13,17 +13,25 @@ const parameterChange = "Parameter Store Change"
 // MissingForPreset returns the permission that an owner needs to read any event of a preset, or
 // "" if they have it.
 func MissingForPreset(may *policy.Permissions, preset string) string {
-	switch {
-	case may.Has(policy.ReadFleet):
-	case slices.Contains([]string{"audit", "denial", "warning"}, preset):
+	if may.Has(policy.ReadFleet) {
+		return ""
+	}
+
+	switch preset {
+	case "audit", "denial", "warning":
 		return "Read without limits"
-	case slices.Contains([]string{"host", "compliance", "findings"}, preset) && !may.Has(policy.ReadHosts):
-		return policy.ReadHosts
-	case preset == "parameter" && !may.Has(policy.ReadParameters):
-		return policy.ReadParameters
-	case slices.Contains([]string{"command", "invocation", "session"}, preset) &&
-		!slices.ContainsFunc([]string{policy.ReadCommands, policy.SendCommand, policy.StartSession}, may.Has):
-		return policy.ReadCommands
+	case "host", "compliance", "findings":
+		if !may.Has(policy.ReadHosts) {
+			return policy.ReadHosts
+		}
+	case "parameter":
+		if !may.Has(policy.ReadParameters) {
+			return policy.ReadParameters
+		}
+	case "command", "invocation", "session":
+		if !may.Has(policy.ReadCommands) && !may.Has(policy.SendCommand) && !may.Has(policy.StartSession) {
+			return policy.ReadCommands
+		}
 	}
 	return ""
 }
@@ -44,6 +52,8 @@ func MissingForPattern(may *policy.Permissions, pattern string) (needs string) {
 			return policy.ReadParameters + " on " + name
 		}
 	}
+
+	// One readable type of event is enough.
 	for _, presets := range PresetsByType(pattern) {
 		lacks := ""
 		for _, preset := range presets {

@@ -54,8 +54,12 @@ var EventTypes = []EventType{
 // the presets that can also match that type. The pattern must be valid.
 func PresetsByType(pattern string) (all [][]string) {
 	p, err := eventpattern.Parse([]byte(pattern))
+	if err != nil {
+		return nil
+	}
+
 	for _, t := range EventTypes {
-		if event := map[string]any{"source": t.Source, "detail-type": t.Name}; err == nil && p.MayMatch(event) {
+		if p.MayMatch(map[string]any{"source": t.Source, "detail-type": t.Name}) {
 			all = append(all, presetsOf()[t.Name])
 		}
 	}
@@ -81,12 +85,14 @@ func valueNotes(p *eventpattern.Pattern) (notes []string) {
 	var names, sources, keys []string
 	statuses := map[string][]string{} // possible statuses of the event types that the pattern allows
 	for _, t := range EventTypes {
-		names, keys = append(names, t.Name), append(keys, t.StatusKey)
+		names = append(names, t.Name)
+		keys = append(keys, t.StatusKey)
 		if p.MayMatch(map[string]any{"detail-type": t.Name}) {
 			sources = append(sources, t.Source)
 			statuses[t.StatusKey] = append(statuses[t.StatusKey], strings.Fields(t.Statuses)...)
 		}
 	}
+
 	check := func(events string, known []string, key string, rest ...string) {
 		field := strings.Join(append([]string{key}, rest...), ".")
 		for _, text := range p.Texts(key, rest...) {
@@ -95,7 +101,9 @@ func valueNotes(p *eventpattern.Pattern) (notes []string) {
 			}
 		}
 	}
-	if check("event", names, "detail-type"); len(sources) == 0 {
+
+	check("event", names, "detail-type")
+	if len(sources) == 0 { // no type of event matches, so every other value would be reported too
 		return notes
 	}
 	check("selected event", sources, "source")
@@ -113,6 +121,7 @@ func valueHint(known []string, text string) string {
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, text) }); i >= 0 {
 		near = known[i]
 	}
+
 	switch {
 	case near != "":
 		return fmt.Sprintf("did you mean %q?", near)
