@@ -63,7 +63,8 @@ func checkValues(f ssm.ParameterStringFilter) error {
 	if len(f.Values) == 0 {
 		return awsjson.Errorf("InvalidFilterValue", "the filter %s has no values", f.Key)
 	}
-	if len(f.Values) > maxFilterValues || slices.ContainsFunc(f.Values, func(s string) bool { return s == "" || len(s) > maxFilterValue }) {
+	invalid := func(s string) bool { return s == "" || len(s) > maxFilterValue }
+	if len(f.Values) > maxFilterValues || slices.ContainsFunc(f.Values, invalid) {
 		return awsjson.Invalidf("the filter %s takes at most %d values of 1 to %d characters", f.Key, maxFilterValues, maxFilterValue)
 	}
 	return nil
@@ -90,13 +91,17 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 	if s.TagPrefix != "" && strings.HasPrefix(f.Key, "tag:") {
 		key := s.TagPrefix + strings.TrimPrefix(f.Key, "tag:")
 		if len(f.Values) == 0 { // any value
-			return func(v *Version) bool { _, tagged := v.Annotations[key]; return tagged }, nil
+			return func(v *Version) bool {
+				_, tagged := v.Annotations[key]
+				return tagged
+			}, nil
 		}
 		field = func(v *Version) string { return v.Annotations[key] }
 	}
 	if field == nil {
 		return nil, awsjson.Errorf("InvalidFilterKey", "invalid filter key %.80q: expected Name, Path, Type, KeyId, Tier or DataType", f.Key)
 	}
+
 	option := cmp.Or(f.Option, "Equals")
 	var match func(text, value string) bool
 	switch {
@@ -111,9 +116,23 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 	default:
 		return nil, awsjson.Errorf("InvalidFilterOption", "the filter %s does not support the option %.80q", f.Key, f.Option)
 	}
+
+	values, err := normalizedValues(f, option)
+	if err != nil {
+		return nil, err
+	}
+	return func(v *Version) bool {
+		text := field(v)
+		return slices.ContainsFunc(values, func(value string) bool { return match(text, value) })
+	}, nil
+}
+
+// normalizedValues validates the values of a filter, and returns them in the form that is compared.
+func normalizedValues(f ssm.ParameterStringFilter, option string) ([]string, error) {
 	if err := checkValues(f); err != nil {
 		return nil, err
 	}
+
 	values := slices.Clone(f.Values)
 	for i := range values {
 		var err error
@@ -131,10 +150,7 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 			values[i] = rooted(values[i])
 		}
 	}
-	return func(v *Version) bool {
-		text := field(v)
-		return slices.ContainsFunc(values, func(value string) bool { return match(text, value) })
-	}, nil
+	return values, nil
 }
 
 // narrow reduces the parameters to scan for a set of valid filters. It returns either all
@@ -149,6 +165,7 @@ func narrow(filters []ssm.ParameterStringFilter) (names []string, prefix string)
 			}
 			return slices.Compact(slices.Sorted(slices.Values(names))), ""
 		case len(f.Values) != 1:
+			continue
 		case f.Key == "Path":
 			prefix = max(prefix, prefixOf(strings.TrimSpace(f.Values[0])))
 		case f.Key == "Name" && f.Option == "BeginsWith":

@@ -57,6 +57,7 @@ func (s Store) GetParameter(ctx context.Context, req *ssm.GetParameterRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	v, exists := find(r)
 	if !exists {
 		return nil, cmp.Or(s.Allow(r.name), NotFound(r.name))
@@ -64,6 +65,7 @@ func (s Store) GetParameter(ctx context.Context, req *ssm.GetParameterRequest) (
 	if v == nil {
 		return nil, awsjson.Errorf("ParameterVersionNotFound", "parameter %s has no version or label %s", r.name, strings.TrimPrefix(r.selector, ":"))
 	}
+
 	one := []Version{*v}
 	if err := s.decryptIf(ctx, req.WithDecryption, one); err != nil {
 		return nil, err
@@ -76,6 +78,7 @@ func (s Store) GetParameters(ctx context.Context, req *ssm.GetParametersRequest)
 	if n := len(req.Names); n < 1 || n > maxNames {
 		return nil, awsjson.Invalidf("Names must have 1 to %d items, got %d", maxNames, n)
 	}
+
 	result := &ssm.GetParametersResult{Parameters: []ssm.Parameter{}, InvalidParameters: []string{}}
 	var valid, existing []reference
 	for _, asked := range req.Names {
@@ -88,6 +91,7 @@ func (s Store) GetParameters(ctx context.Context, req *ssm.GetParametersRequest)
 			valid = append(valid, r)
 		}
 	}
+
 	find, err := s.lookUp(ctx, valid...)
 	if err != nil {
 		return nil, err
@@ -96,20 +100,25 @@ func (s Store) GetParameters(ctx context.Context, req *ssm.GetParametersRequest)
 	for _, r := range valid {
 		v, exists := find(r)
 		if v != nil {
-			existing, versions = append(existing, r), append(versions, *v)
+			existing = append(existing, r)
+			versions = append(versions, *v)
 			continue
 		}
+
+		// The source omits what the caller may not read, which must be reported as denied.
 		if err := s.Allow(r.name); err != nil && !exists {
 			return nil, err
 		}
 		result.InvalidParameters = append(result.InvalidParameters, r.asked)
 	}
+
 	if err := s.decryptIf(ctx, req.WithDecryption, versions); err != nil {
 		return nil, err
 	}
 	for i, r := range existing {
 		result.Parameters = append(result.Parameters, parameterOf(r.answerName(&versions[i]), r.selector, &versions[i], req.WithDecryption))
 	}
+
 	slices.SortFunc(result.Parameters, func(a, b ssm.Parameter) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Selector, b.Selector))
 	})
@@ -138,27 +147,40 @@ func (s Store) GetParameterHistory(ctx context.Context, req *ssm.GetParameterHis
 	if err != nil {
 		return nil, err
 	}
-	if all = FirstHistory(all); len(all) == 0 {
+	all = FirstHistory(all)
+	if len(all) == 0 {
 		return nil, cmp.Or(s.Allow(r.name), NotFound(r.name))
 	}
+
 	newest := all[len(all)-1]
-	page, next, err := awsjson.Page(all, func(v *Version) string { return fmt.Sprintf("%010d", v.Version) },
-		"GetParameterHistory"+newest.Name, req.NextToken, req.MaxResults, 50)
+	position := func(v *Version) string { return fmt.Sprintf("%010d", v.Version) } // padded, to sort as text
+	page, next, err := awsjson.Page(all, position, "GetParameterHistory"+newest.Name, req.NextToken, req.MaxResults, 50)
 	if err == nil {
 		err = s.decryptIf(ctx, req.WithDecryption, page)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	result := &ssm.GetParameterHistoryResult{Parameters: []ssm.ParameterHistory{}, NextToken: next}
 	for i := range page {
 		v := &page[i]
 		v.Annotations = newest.Annotations
 		m := s.metadataOf(r.answerName(v), v)
 		result.Parameters = append(result.Parameters, ssm.ParameterHistory{
-			Name: m.Name, Type: m.Type, KeyId: m.KeyId, LastModifiedDate: m.LastModifiedDate, LastModifiedUser: m.LastModifiedUser,
-			Description: m.Description, Value: valueOf(v, req.WithDecryption), AllowedPattern: m.AllowedPattern, Version: m.Version,
-			Labels: append([]string{}, v.Labels...), Tier: m.Tier, Policies: m.Policies, DataType: m.DataType,
+			Name:             m.Name,
+			Type:             m.Type,
+			KeyId:            m.KeyId,
+			LastModifiedDate: m.LastModifiedDate,
+			LastModifiedUser: m.LastModifiedUser,
+			Description:      m.Description,
+			Value:            valueOf(v, req.WithDecryption),
+			AllowedPattern:   m.AllowedPattern,
+			Version:          m.Version,
+			Labels:           append([]string{}, v.Labels...),
+			Tier:             m.Tier,
+			Policies:         m.Policies,
+			DataType:         m.DataType,
 		})
 	}
 	return result, nil

@@ -32,8 +32,12 @@ func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Versio
 	if _, _, err := p.cut(nil); err != nil { // validates the token and size
 		return nil, "", err
 	}
+
 	r.After = awsjson.Position(p.token)
-	for r.Limit = firstBatch; len(all) <= cmp.Or(p.size, p.limit); r.Limit = laterBatch {
+	r.Limit = firstBatch
+
+	// Read beyond a full page, to learn whether another one follows.
+	for len(all) <= cmp.Or(p.size, p.limit) {
 		batch, more, err := s.List(ctx, r)
 		if err == nil && len(batch) > 0 {
 			r.After = batch[len(batch)-1].Name
@@ -42,9 +46,12 @@ func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Versio
 		if err != nil {
 			return nil, "", err
 		}
-		if all = append(all, batch...); !more {
+
+		all = append(all, batch...)
+		if !more {
 			break
 		}
+		r.Limit = laterBatch
 	}
 	return p.cut(all)
 }
@@ -62,10 +69,12 @@ func (s Store) labelled(ctx context.Context, parameters []Version, labels []stri
 			wanted = append(wanted, parameters[i].Name+":"+label)
 		}
 	}
+
 	found, err := s.Find(ctx, wanted)
 	for i := range parameters {
 		for _, label := range labels {
-			if v := found[parameters[i].Name+":"+label]; v != nil && slices.Contains(v.Labels, label) { // a version number does not count as a label
+			v := found[parameters[i].Name+":"+label]
+			if v != nil && slices.Contains(v.Labels, label) { // a version number does not count as a label
 				all = append(all, *v)
 				break
 			}
@@ -83,12 +92,14 @@ func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersBy
 	if path[0] != '/' {
 		return nil, awsjson.Invalidf("the path %.200q does not begin with /", path)
 	}
-	if path = strings.TrimRight(path, "/"); path != "" { // the root lists whatever the caller may read
+	path = strings.TrimRight(path, "/")
+	if path != "" { // the root lists whatever the caller may read
 		err = checkName(path)
 	}
 	if err = cmp.Or(err, s.Allow(path)); err != nil {
 		return nil, err
 	}
+
 	labels, others, err := cutLabelFilter(req.ParameterFilters)
 	if err != nil {
 		return nil, err
@@ -98,22 +109,29 @@ func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersBy
 		return nil, err
 	}
 	below := filter(func(v *Version) bool { return isBelow(v.Name, path, req.Recursive) })
-	page, next, err := s.scan(ctx, Range{Prefix: prefixOf(path), Values: len(labels) == 0}, paging{"GetParametersByPath" + path, req.NextToken, req.MaxResults, 10},
-		func(batch []Version) (_ []Version, err error) {
-			if batch = below.keep(batch); len(labels) > 0 {
-				batch, err = s.labelled(ctx, batch, labels)
-			}
-			return matches.keep(batch), err
-		})
+	choose := func(batch []Version) (_ []Version, err error) {
+		batch = below.keep(batch)
+		if len(labels) > 0 {
+			batch, err = s.labelled(ctx, batch, labels)
+		}
+		return matches.keep(batch), err
+	}
+
+	// With labels, other versions replace the listed ones, whose values are then not needed.
+	listed := Range{Prefix: prefixOf(path), Values: len(labels) == 0}
+	p := paging{listing: "GetParametersByPath" + path, token: req.NextToken, size: req.MaxResults, limit: 10}
+	page, next, err := s.scan(ctx, listed, p, choose)
 	if err == nil {
 		err = s.decryptIf(ctx, req.WithDecryption, page)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	result := &ssm.GetParametersByPathResult{Parameters: []ssm.Parameter{}, NextToken: next}
 	for i := range page {
-		v, selector := &page[i], ""
+		v := &page[i]
+		selector := ""
 		if n := slices.IndexFunc(labels, func(label string) bool { return slices.Contains(v.Labels, label) }); n >= 0 {
 			selector = ":" + labels[n]
 		}
@@ -127,9 +145,18 @@ func (s Store) metadataOf(name string, v *Version) ssm.ParameterMetadata {
 		s.Described(name, v)
 	}
 	return ssm.ParameterMetadata{
-		Name: name, ARN: ARN(v.Name), Type: typeOf(v), KeyId: keyOf(v), LastModifiedDate: ssm.Time(v.Modified), LastModifiedUser: string(v.Operator),
-		Description: v.Attributes[definition.ParameterDescription], AllowedPattern: v.Attributes[definition.ParameterPattern],
-		Version: int64(v.Version), Tier: TierOf(v), Policies: []string{}, DataType: dataTypeOf(v),
+		Name:             name,
+		ARN:              ARN(v.Name),
+		Type:             typeOf(v),
+		KeyId:            keyOf(v),
+		LastModifiedDate: ssm.Time(v.Modified),
+		LastModifiedUser: string(v.Operator),
+		Description:      v.Attributes[definition.ParameterDescription],
+		AllowedPattern:   v.Attributes[definition.ParameterPattern],
+		Version:          int64(v.Version),
+		Tier:             TierOf(v),
+		Policies:         []string{},
+		DataType:         dataTypeOf(v),
 	}
 }
 
@@ -138,6 +165,7 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 	if err := s.Allow(""); err != nil {
 		return nil, err
 	}
+
 	filters := req.ParameterFilters
 	for _, f := range req.Filters {
 		option := "Equals"
@@ -150,9 +178,10 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 	if err != nil {
 		return nil, err
 	}
+
 	var page []Version
 	result := &ssm.DescribeParametersResult{Parameters: []ssm.ParameterMetadata{}}
-	p := paging{"DescribeParameters", req.NextToken, req.MaxResults, 50}
+	p := paging{listing: "DescribeParameters", token: req.NextToken, size: req.MaxResults, limit: 50}
 	switch names, prefix := narrow(filters); {
 	case req.Shared: // nothing is shared between fleets
 		_, _, err = p.cut(nil)
@@ -161,11 +190,13 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 			page, result.NextToken, err = p.cut(matches.keep(page))
 		}
 	default:
-		page, result.NextToken, err = s.scan(ctx, Range{Prefix: prefix}, p, func(batch []Version) ([]Version, error) { return matches.keep(batch), nil })
+		choose := func(batch []Version) ([]Version, error) { return matches.keep(batch), nil }
+		page, result.NextToken, err = s.scan(ctx, Range{Prefix: prefix}, p, choose)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range page {
 		result.Parameters = append(result.Parameters, s.metadataOf(page[i].Name, &page[i]))
 	}

@@ -50,12 +50,15 @@ type reference struct {
 }
 
 func parseReference(asked string) (r reference, err error) {
-	if r.asked, err = trimName(asked); err != nil {
+	r.asked, err = trimName(asked)
+	if err != nil {
 		return r, err
 	}
+
 	r.name = r.asked
 	if _, path, ok := strings.Cut(r.asked, ":parameter/"); ok && strings.HasPrefix(r.asked, "arn:") {
-		r.name, r.byARN = "/"+path, true
+		r.name = "/" + path
+		r.byARN = true
 	}
 	if i := strings.IndexByte(r.name, ':'); i >= 0 {
 		r.name, r.selector = r.name[:i], r.name[i:]

@@ -98,8 +98,14 @@ func valueOf(v *Version, decrypted bool) string {
 
 func parameterOf(name, selector string, v *Version, decrypted bool) ssm.Parameter {
 	return ssm.Parameter{
-		Name: name, Type: typeOf(v), Value: valueOf(v, decrypted), Version: int64(v.Version), Selector: selector,
-		LastModifiedDate: ssm.Time(v.Modified), ARN: ARN(name), DataType: dataTypeOf(v),
+		Name:             name,
+		Type:             typeOf(v),
+		Value:            valueOf(v, decrypted),
+		Version:          int64(v.Version),
+		Selector:         selector,
+		LastModifiedDate: ssm.Time(v.Modified),
+		ARN:              ARN(name),
+		DataType:         dataTypeOf(v),
 	}
 }
 
