@@ -26,6 +26,7 @@ func Encode(p fleet.RecordingPolicy) ([]byte, error) {
 	}
 	slices.Sort(p.Auditors)
 	p.Auditors = slices.Compact(p.Auditors)
+
 	if err := check(&p); err != nil {
 		return nil, err
 	}
@@ -53,6 +54,7 @@ func check(p *fleet.RecordingPolicy) error {
 	case len(p.Auditors) == 0 || len(p.Auditors) > maxAuditors:
 		return fleet.Errorf(fleet.Invalid, "got %d auditors, expected 1 to %d", len(p.Auditors), maxAuditors)
 	}
+
 	_, err := Recipients(p.Auditors)
 	return err
 }
@@ -75,6 +77,6 @@ func Recipients(keys []string) ([]age.Recipient, error) {
 
 // Covers reports whether a policy applies to a host with these labels.
 func Covers(p *fleet.RecordingPolicy, labels map[string]string) bool {
-	return fleet.HasLabels(labels, p.Labels) &&
-		!slices.ContainsFunc(p.Without, func(f fleet.LabelFilter) bool { return fleet.HasLabels(labels, []fleet.LabelFilter{f}) })
+	has := func(f fleet.LabelFilter) bool { return fleet.HasLabels(labels, []fleet.LabelFilter{f}) }
+	return fleet.HasLabels(labels, p.Labels) && !slices.ContainsFunc(p.Without, has)
 }
