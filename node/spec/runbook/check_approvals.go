@@ -8,15 +8,21 @@ func (r *reader) checkApprovals() {
 		if s.Action != ActionApprove {
 			continue
 		}
+
 		readsAnswer := func(other *Step) bool {
-			return other != nil && other.Action == ActionBranch && slices.Contains(referencesIn(other.Inputs), s.Name+".ApprovalStatus")
+			isBranch := other != nil && other.Action == ActionBranch
+			return isBranch && slices.Contains(referencesIn(other.Inputs), s.Name+".ApprovalStatus")
 		}
-		at := r.sources[s].at
 		if readsAnswer(s.Next) {
 			continue
-		} else if s.Continue && (s.Next != nil || s.Loop != nil) {
+		}
+
+		at := r.sources[s].at
+		hasSuccessor := s.Next != nil || s.Loop != nil
+		if s.Continue && hasSuccessor {
 			r.Warn(at.Key("onFailure"), "the run continues without approval after a denial or timeout: use Abort")
 		}
+
 		guards := func(other *Step) bool { return other.Action == ActionApprove || readsAnswer(other) }
 		check := func(key string, handler *Step) {
 			if handler != nil && (handler == s.Next || r.after(handler, guards)[s.Next]) {

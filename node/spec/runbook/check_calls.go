@@ -37,14 +37,18 @@ func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 		r.Fail(at, "Service and Api are required")
 		return ""
 	}
-	service, api := r.Text(at, m, "Service"), r.Text(at, m, "Api")
+
+	service := r.Text(at, m, "Service")
+	api := r.Text(at, m, "Api")
 	is := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(api, "_", "")) }
 	known := slices.DeleteFunc(slices.Concat(Reads, []string{AddTags, RemoveTags}), func(name string) bool { return name == DescribeEC2 })
+
 	switch i := slices.IndexFunc(known, is); {
 	case len(referencesIn([]any{service, api})) > 0:
 		r.Fail(at, "Service and Api cannot contain references")
 	case strings.EqualFold(service, "ec2") && is(DescribeEC2):
-		m["Service"], m["Api"] = "ec2", DescribeEC2
+		m["Service"] = "ec2"
+		m["Api"] = DescribeEC2
 		return DescribeEC2
 	case strings.EqualFold(service, "ec2") && is("CreateTags"):
 		r.Fail(at.Key("Api"), "runbooks cannot call CreateTags: use %s", ActionTags)
@@ -61,7 +65,8 @@ func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
 		r.Fail(at.Key("Api"), "%s changes labels: call it with %s", known[i], ActionAPI)
 	default:
-		m["Service"], m["Api"] = "ssm", known[i]
+		m["Service"] = "ssm"
+		m["Api"] = known[i]
 		return known[i]
 	}
 	return ""
@@ -78,15 +83,22 @@ func (r *reader) checkCall(at document.Spot, s *Step) {
 	if list, ok := s.Inputs["DesiredValues"].([]any); ok && len(list) == 0 {
 		r.Fail(at.Key("DesiredValues"), "expected at least one value")
 	}
-	if !changesLabels(s) {
-		return
+	if changesLabels(s) {
+		r.checkLabelChange(at, s)
 	}
-	if kind, ok := literal(s.Inputs["ResourceType"]); ok && kind != "ManagedInstance" && (kind != "EC2" || s.Action != ActionTags) {
+}
+
+// checkLabelChange checks the inputs of a step that adds or removes labels.
+func (r *reader) checkLabelChange(at document.Spot, s *Step) {
+	kind, isLiteral := literal(s.Inputs["ResourceType"])
+	tagsEC2 := kind == "EC2" && s.Action == ActionTags
+	if isLiteral && kind != "ManagedInstance" && !tagsEC2 {
 		r.Fail(at.Key("ResourceType"), "expected ManagedInstance: runbooks change only the labels of hosts")
 	}
 	if v := s.Inputs["Temporary"]; v != nil && !isReference(v) {
 		s.Inputs["Temporary"] = r.flag(at, s.Inputs, "Temporary", false)
 	}
+
 	for i, item := range r.literalItems(at.Key("TagKeys"), s.Inputs["TagKeys"]) {
 		r.checkLabel(at.Key("TagKeys").Item(i), item, "")
 	}
@@ -113,14 +125,18 @@ func (r *reader) literalItems(at document.Spot, v any) []any {
 }
 
 func (r *reader) checkLabel(at document.Spot, key, value any) {
+	// A reference has no value yet, so a valid placeholder is checked instead.
 	written := func(v any) string {
 		if v == nil || len(referencesIn(v)) > 0 {
 			return "x"
 		}
 		return toText(v)
 	}
+
 	label := tagkey.Either(written(key))
-	r.rb.Extended = r.rb.Extended || label != written(key)
+	if label != written(key) {
+		r.rb.Extended = true
+	}
 	if err := cmp.Or(tagkey.CheckSettable(written(key)), fleet.CheckLabel(label, written(value))); err != nil {
 		r.Fail(at, "%v", err)
 	}

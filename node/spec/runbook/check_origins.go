@@ -22,12 +22,13 @@ func (o origins) of(reference string) Origin {
 		return origin
 	}
 	o.known[reference] = fleet.FromPerson // provisional value that stops the recursion if loops refer to each other
+
 	name, output, isOutput := strings.Cut(reference, ".")
 	origin := fleet.FromPerson
 	switch s := o.rb.Step(name); {
 	case strings.HasPrefix(reference, "ssm:"):
 		origin = fleet.FromFleet
-	case !isOutput || s == nil:
+	case !isOutput || s == nil: // not the output of a step
 	case s.SendsCommand():
 		if i := slices.IndexFunc(s.Outputs, func(o Output) bool { return o.Name == output }); i >= 0 {
 			output = firstKey(s.Outputs[i].Selector)
@@ -40,6 +41,7 @@ func (o origins) of(reference string) Origin {
 			origin = max(origin, o.of(inner))
 		}
 	}
+
 	o.known[reference] = origin
 	return origin
 }
@@ -47,7 +49,8 @@ func (o origins) of(reference string) Origin {
 // checkOrigins finds unsafe uses of untrusted values. It reports an error if every run would
 // fail on one, and a warning if only runs started by a trigger would.
 func (r *reader) checkOrigins() {
-	always, triggered := origins{r.rb, map[string]Origin{}}, origins{r.rb, map[string]Origin{}}
+	always := origins{r.rb, map[string]Origin{}}
+	triggered := origins{r.rb, map[string]Origin{}}
 	for _, t := range r.rb.Triggers {
 		for name, texts := range t.Parameters {
 			for _, text := range texts {
@@ -55,6 +58,7 @@ func (r *reader) checkOrigins() {
 			}
 		}
 	}
+
 	for _, s := range r.rb.Steps {
 		refused := false
 		r.checkStepOrigins(s, always, func(at document.Spot, text string) {
@@ -99,10 +103,12 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 	if r.sources[s].rejected {
 		return
 	}
+
 	limit := func(at document.Spot, v any, most Origin) {
 		eachReference(at, v, func(at document.Spot, name string) {
 			switch {
 			case o.of(name) <= most:
+				return
 			case most == fleet.FromFleet && !strings.Contains(name, "."):
 				report(at, "{{ "+name+" }} is a field of an event that cannot select hosts: use an ID, such as $.detail.instance-id")
 			case most == fleet.FromFleet:
@@ -112,10 +118,14 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 			}
 		})
 	}
+
 	isCall := s.Inputs["Api"] != nil || s.Action == ActionTags
+	onlyReads := isCall && !changesLabels(s)
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
-		switch at, v := r.sources[s].at.Key("inputs").Key(key), s.Inputs[key]; {
-		case isCall && !changesLabels(s) && key != "PropertySelector":
+		at := r.sources[s].at.Key("inputs").Key(key)
+		v := s.Inputs[key]
+		switch {
+		case onlyReads && key != "PropertySelector": // the request of a read can have any origin
 		case key == "InstanceIds", key == "InstanceId", key == "ResourceId", key == "ResourceIds":
 			limit(at, v, fleet.FromFleet)
 		case isCall, slices.Contains(personInputs, key), key == "Parameters" && isReference(v):
@@ -124,6 +134,7 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 			limitTargets(at, v, limit)
 		}
 	}
+
 	if err := s.CheckScript(o.of); err != nil {
 		_, _, at, text := r.locate(s, err)
 		report(at, text)
@@ -131,12 +142,15 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 }
 
 func limitTargets(at document.Spot, v any, limit func(at document.Spot, v any, most Origin)) {
-	list, isList := v.([]any)
-	for i, item := range list {
-		limitTargets(at.Item(i), item, limit)
+	if list, isList := v.([]any); isList {
+		for i, item := range list {
+			limitTargets(at.Item(i), item, limit)
+		}
+		return
 	}
+
 	switch m, _ := v.(map[string]any); {
-	case isList, m["Key"] == "ParameterValues":
+	case m["Key"] == "ParameterValues": // these are passed to child runs, and select no hosts here
 	case strings.EqualFold(toText(m["Key"]), "InstanceIds"):
 		limit(at.Key("Values"), m["Values"], fleet.FromFleet)
 	case len(referencesIn(m["Key"])) > 0:

@@ -63,9 +63,14 @@ func (r *reader) checkReferences() {
 // checkReference validates a reference. in is the step that contains it, or nil if it is in a
 // default value.
 func (r *reader) checkReference(at document.Spot, in *Step, name string) {
+	if r.tooManyFailures() {
+		return
+	}
+
 	kind, rest, hasKind := strings.Cut(name, ":")
 	switch {
-	case r.tooManyFailures(), hasKind && kind == "ssm" && evaluates(name), slices.Contains(systemVariables, name):
+	case hasKind && kind == "ssm" && evaluates(name), slices.Contains(systemVariables, name):
+		// These need no declaration.
 	case hasKind && (kind == "ssm-secure" || kind == "fleet-secret"):
 		r.Fail(at, "a runbook cannot read secrets: put {{ssm-secure:%.64s}} in a document, and run that with %s", rest, ActionCommand)
 	case hasKind && kind == "variable":
@@ -81,17 +86,25 @@ func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 			r.Fail(at, "%.64s has no value here, because that step cannot run before this one", name)
 		}
 	default:
-		r.needed[name] = true
-		_, isParameter := r.rb.Parameters[name]
-		switch _, isVariable := r.rb.Variables[name]; {
-		case isParameter, isTemplateWord(name):
-		case isVariable:
-			r.Fail(at, "unknown parameter %.64q: did you mean variable:%.64s?", name, name)
-		case slices.Contains(pseudoParameters, name):
-			r.Fail(at, "unknown parameter %q: declare a parameter for the host, and let rate control or the window's task set it", name)
-		default:
-			r.Fail(at, "unknown parameter %.64q: %s", name, suggest(name, declaredNames(r.rb.Parameters)))
-		}
+		r.useParameter(at, name)
+	}
+}
+
+// useParameter records that a parameter is used, and reports an error if it is not declared.
+func (r *reader) useParameter(at document.Spot, name string) {
+	r.needed[name] = true
+	if _, isParameter := r.rb.Parameters[name]; isParameter || isTemplateWord(name) {
+		return
+	}
+
+	_, isVariable := r.rb.Variables[name]
+	switch {
+	case isVariable:
+		r.Fail(at, "unknown parameter %.64q: did you mean variable:%.64s?", name, name)
+	case slices.Contains(pseudoParameters, name):
+		r.Fail(at, "unknown parameter %q: declare a parameter for the host, and let rate control or the window's task set it", name)
+	default:
+		r.Fail(at, "unknown parameter %.64q: %s", name, suggest(name, declaredNames(r.rb.Parameters)))
 	}
 }
 
@@ -104,6 +117,7 @@ func (r *reader) checkNotMeant(at document.Spot, name string) {
 	case isParameter && first != name:
 		r.Fail(at, "invalid reference %.64q: a reference cannot select part of a parameter", name)
 	case r.rb.Step(first) == nil:
+		return
 	case strings.Contains(first, "-"):
 		r.Fail(at, "invalid reference %.64q: replace the hyphens in the step's name with underscores", name)
 	default:
@@ -114,8 +128,13 @@ func (r *reader) checkNotMeant(at document.Spot, name string) {
 // canPrecede reports whether the step earlier can run before the step later. It also returns
 // true if later is unreachable.
 func (r *reader) canPrecede(earlier, later *Step) bool {
+	if r.after(earlier, nil)[later] {
+		return true
+	}
+
 	first := r.rb.Steps[0]
-	return r.after(earlier, nil)[later] || later != first && !r.after(first, nil)[later]
+	reachable := later == first || r.after(first, nil)[later]
+	return !reachable
 }
 
 // use records that STEP.OUTPUT is used. It returns the step, or nil if there is no such output.
@@ -125,10 +144,12 @@ func (r *reader) use(at document.Spot, reference string) *Step {
 	if _, isParameter := r.rb.Parameters[name]; s == nil && isParameter {
 		r.Fail(at, "invalid reference %.64q: a reference cannot select part of a parameter", reference)
 		return nil
-	} else if s == nil {
+	}
+	if s == nil {
 		r.Fail(at, "unknown step %.64q: %s", name, suggest(name, r.stepNames()))
 		return nil
 	}
+
 	known := slices.Clone(actionRules[s.Action].outputs)
 	if s.Action == ActionLoop && s.Inputs["Iterators"] == nil && s.Inputs["LoopCondition"] != nil {
 		known = []string{"CurrentIteration"}
@@ -136,8 +157,9 @@ func (r *reader) use(at document.Spot, reference string) *Step {
 	for _, o := range s.Outputs {
 		known = append(known, o.Name)
 	}
+
 	switch {
-	case r.sources[s].rejected:
+	case r.sources[s].rejected: // its outputs are unknown, and it already has an error
 	case slices.Contains(known, output):
 		if i, found := slices.BinarySearch(s.Used, output); !found {
 			s.Used = slices.Insert(s.Used, i, output)
@@ -157,8 +179,10 @@ func (r *reader) outputs(list document.Spot, v any) {
 		if r.tooManyFailures() {
 			return
 		}
+
 		text, _ := item.(string)
-		if text = strings.Trim(text, "{} "); !strings.Contains(text, ".") {
+		text = strings.Trim(text, "{} ")
+		if !strings.Contains(text, ".") {
 			r.Fail(list.Item(i), "expected STEP.OUTPUT")
 		} else if r.use(list.Item(i), text) != nil && !slices.Contains(r.rb.Outputs, text) {
 			r.rb.Outputs = append(r.rb.Outputs, text)

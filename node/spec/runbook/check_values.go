@@ -23,25 +23,42 @@ func beforeRun(string) (Value, error) { return Value{}, errNotYetKnown }
 // as too far in the future.
 var endOfTime = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
+// errorBeforeRun adapts a method of Step for try.
+func errorBeforeRun[T any](evaluate func(*Step, Scope) (T, error)) func(*Step) error {
+	return func(s *Step) error {
+		_, err := evaluate(s, beforeRun)
+		return err
+	}
+}
+
 func (r *reader) checkValues(s *Step) {
 	at := r.sources[s].at.Key("inputs")
 	switch s.Action {
 	case ActionCommand, ActionScript, ActionWebhook:
-		r.try(s, func(s *Step) error { _, err := s.Command(beforeRun); return err })
-		r.try(s, func(s *Step) error { _, err := s.Hosts(beforeRun); return err })
+		r.try(s, errorBeforeRun((*Step).Command))
+		r.try(s, errorBeforeRun((*Step).Hosts))
 		r.checkDocument(at, s)
 	case ActionRunbook:
-		r.try(s, func(s *Step) error { _, err := s.Child(beforeRun); return err })
-		r.try(s, func(s *Step) error { _, err := s.Hosts(beforeRun); return err })
+		r.try(s, errorBeforeRun((*Step).Child))
+		r.try(s, errorBeforeRun((*Step).Hosts))
 		r.checkDocument(at, s)
 	case ActionLock:
 		r.checkLock(at, s)
 	case ActionSleep:
-		r.try(s, func(s *Step) error { _, err := s.Wake(beforeRun, endOfTime); return err })
+		r.try(s, func(s *Step) error {
+			_, err := s.Wake(beforeRun, endOfTime)
+			return err
+		})
 	case ActionApprove:
-		r.try(s, func(s *Step) error { _, _, err := s.Approval(beforeRun); return err })
+		r.try(s, func(s *Step) error {
+			_, _, err := s.Approval(beforeRun)
+			return err
+		})
 	case ActionVariable:
-		r.try(s, func(s *Step) error { _, _, err := s.Assign(r.rb, beforeRun); return err })
+		r.try(s, func(s *Step) error {
+			_, _, err := s.Assign(r.rb, beforeRun)
+			return err
+		})
 	case ActionLoop:
 		r.checkLoop(at, s)
 	case ActionBranch:
@@ -53,8 +70,13 @@ func (r *reader) checkValues(s *Step) {
 
 // standIns replace required inputs that are invalid or not yet known, so that the others are checked.
 var standIns = map[string]any{
-	"DocumentName": "x", "IntegrationName": "x", "Handler": "x", "Runtime": "PowerShell", "Approvers": fleet.RolePrefix + "x",
-	"TargetParameterName": "x", "TargetMaps": []any{map[string]any{}},
+	"DocumentName":        "x",
+	"IntegrationName":     "x",
+	"Handler":             "x",
+	"Runtime":             "PowerShell",
+	"Approvers":           fleet.RolePrefix + "x",
+	"TargetParameterName": "x",
+	"TargetMaps":          []any{map[string]any{}},
 }
 
 // maxTrials limits how often try evaluates one step. Any remaining errors are found at run time.
@@ -67,27 +89,32 @@ func (r *reader) try(s *Step, evaluate func(*Step) error) {
 	trial := *s
 	trial.Inputs = maps.Clone(s.Inputs)
 	parameters, _ := s.Inputs["Parameters"].(map[string]any)
-	if parameters = maps.Clone(parameters); parameters != nil {
+	parameters = maps.Clone(parameters)
+	if parameters != nil {
 		trial.Inputs["Parameters"] = parameters
 	}
+
 	replaced := map[string]bool{}
 	for range maxTrials {
 		err := evaluate(&trial)
 		if err == nil {
 			return
 		}
+
 		input, parameter, at, text := r.locate(s, err)
 		if replaced[input] {
-			return
+			return // the error is about the stand-in, which the author did not write
 		}
 		missing := s.Inputs[input] == nil && slices.Contains(slices.Concat(rule.required, rule.oneOf), input) // already reported
 		if !missing && !errors.Is(err, errNotYetKnown) {
 			r.Fail(at, "%s", text)
 		}
+
 		if parameter != "" && parameters[parameter] != nil {
 			delete(parameters, parameter)
 		} else {
-			trial.Inputs[input], replaced[input] = standIns[input], true
+			trial.Inputs[input] = standIns[input]
+			replaced[input] = true
 		}
 	}
 }
@@ -127,7 +154,9 @@ func (r *reader) checkDocument(at document.Spot, s *Step) {
 	if !ok || !reservedName.MatchString(name) {
 		return
 	}
-	versions, advice := document.BuiltinVersions(name), document.Equivalent(name)
+
+	versions := document.BuiltinVersions(name)
+	advice := document.Equivalent(name)
 	switch at := at.Key("DocumentName"); {
 	case s.Action == ActionRunbook && versions != nil:
 		r.Fail(at, "%s is a Command document: run it with %s", name, ActionCommand)
@@ -141,6 +170,7 @@ func (r *reader) checkDocument(at document.Spot, s *Step) {
 	if s.Action != ActionCommand || versions == nil {
 		return
 	}
+
 	if r.builtins[name] == nil {
 		r.builtins[name], _ = document.Parse(versions[len(versions)-1]) // TestBuiltin checks that each is valid
 	}
@@ -159,16 +189,19 @@ func (r *reader) checkDocumentParameters(at document.Spot, given map[string]any,
 		p, known := d.Parameters[key]
 		switch {
 		case given[key] == nil:
+			continue
 		case !known:
 			r.Fail(at.Key(key), "unknown parameter of %s: %s", name, suggest(key, declared))
 		case len(referencesIn(given[key])) == 0:
-			if err := p.Check(Value{Data: given[key]}.Texts()); err != nil && strings.Contains(err.Error(), secondsPattern) {
+			err := p.Check(Value{Data: given[key]}.Texts())
+			if err != nil && strings.Contains(err.Error(), secondsPattern) {
 				r.Fail(at.Key(key), "expected 5 to 172800 seconds")
 			} else if err != nil {
 				r.Fail(at.Key(key), "%v", err)
 			}
 		}
 	}
+
 	for _, key := range declared {
 		if d.Parameters[key].Default == nil && given[key] == nil {
 			r.Fail(at, "%s requires the parameter %s", name, key)
@@ -182,12 +215,17 @@ func (r *reader) checkLoop(at document.Spot, s *Step) {
 	if condition := s.Inputs["LoopCondition"]; condition != nil {
 		r.checkCondition(at.Key("LoopCondition"), condition)
 	}
+
 	if itemType, ok := literal(s.Inputs["IteratorDataType"]); ok && !slices.Contains(iteratorTypes, itemType) {
 		r.Fail(at.Key("IteratorDataType"), "unknown type %.64q: %s", itemType, suggest(itemType, iteratorTypes))
 	} else {
-		r.try(s, func(s *Step) error { _, err := s.Items(beforeRun); return err })
+		r.try(s, errorBeforeRun((*Step).Items))
 	}
-	r.try(s, func(s *Step) error { _, err := s.Repeats(beforeRun, 0); return err })
+
+	r.try(s, func(s *Step) error {
+		_, err := s.Repeats(beforeRun, 0)
+		return err
+	})
 }
 
 func (r *reader) checkChoices(list document.Spot, v any) {

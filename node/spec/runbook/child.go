@@ -29,15 +29,18 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	for _, item := range e.items(e.at(s.Inputs, "TargetMaps")) {
 		c.Each = append(c.Each, e.parameters(item))
 	}
+
 	targets := e.targets(s)
+	noTargets := len(targets)+len(c.Each) == 0
+	wantsRateControl := c.TargetParameter != "" || s.Inputs["Targets"] != nil || s.Inputs["TargetMaps"] != nil
 	switch {
 	case len(targets) > 0 && len(c.Each) > 0:
 		e.fail("specify either Targets or TargetMaps")
 	case len(targets) > 0 && c.TargetParameter == "":
 		e.fail("TargetParameterName is required")
-	case len(targets)+len(c.Each) == 0 && (c.TargetParameter != "" || s.Inputs["Targets"] != nil || s.Inputs["TargetMaps"] != nil):
+	case noTargets && wantsRateControl:
 		e.fail("rate control requires at least one target")
-	case len(targets)+len(c.Each) == 0:
+	case noTargets:
 		return evaluated(e, c)
 	case slices.ContainsFunc(targets, target.isValues):
 		if len(targets) > 1 || len(targets[0].values) == 0 {
@@ -50,8 +53,10 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	if len(c.Each) > MaxTargets {
 		e.fail("%d targets exceed the limit of %d", len(c.Each), MaxTargets)
 	}
+
 	concurrency, maxErrors := e.rateControl(s)
-	c.MaxConcurrency, c.MaxErrors = cmp.Or(concurrency, "10"), cmp.Or(maxErrors, "0")
+	c.MaxConcurrency = cmp.Or(concurrency, "10")
+	c.MaxErrors = cmp.Or(maxErrors, "0")
 	return evaluated(e, c)
 }
 
@@ -69,6 +74,7 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 	if !in.RateControlled() {
 		return nil, fleet.Errorf(fleet.Invalid, "rate control requires Targets or TargetMaps")
 	}
+
 	asMap := func(parameters map[string][]string) map[string]any {
 		fields := make(map[string]any, len(parameters))
 		for name, texts := range parameters {
@@ -83,6 +89,7 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 	for _, m := range in.TargetMaps {
 		targetMaps = append(targetMaps, asMap(m))
 	}
+
 	step := &Step{Name: "targets", Action: ActionRunbook, MaxAttempts: 1, Critical: true, Inputs: map[string]any{
 		"DocumentName":        verbatim{Data: reference},
 		"RuntimeParameters":   verbatim{Data: asMap(in.Parameters)},
@@ -92,6 +99,8 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 		"MaxConcurrency":      verbatim{Data: in.MaxConcurrency},
 		"MaxErrors":           verbatim{Data: in.MaxErrors},
 	}}
+
+	// Verbatim inputs have no references, so they can be validated without a scope.
 	if _, err := step.Child(nil); err != nil {
 		return nil, err
 	}

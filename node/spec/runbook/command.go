@@ -51,11 +51,14 @@ func (s *Step) Command(scope Scope) (*Command, error) {
 const maxCommentLength = 100
 
 func (e *evaluator) runCommand(s *Step, c *Command) {
-	c.Task.Document, c.Task.Parameters = e.documentName(s), map[string][]string{}
+	c.Task.Document = e.documentName(s)
+	c.Task.Parameters = map[string][]string{}
 	c.Task.MaxConcurrency, c.Task.MaxErrors = e.rateControl(s)
-	if seconds := e.integer(e.at(s.Inputs, "TimeoutSeconds"), 0, 30, int(MaxWait.Seconds())); seconds > 0 {
+	seconds := e.integer(e.at(s.Inputs, "TimeoutSeconds"), 0, 30, int(MaxWait.Seconds()))
+	if seconds > 0 {
 		c.Task.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
+
 	comment := []rune(strings.Join(strings.Fields(e.jsonText(e.at(s.Inputs, "Comment"))), " "))
 	c.Comment = string(comment[:min(len(comment), maxCommentLength)])
 
@@ -63,14 +66,18 @@ func (e *evaluator) runCommand(s *Step, c *Command) {
 	e.requirePerson(origin)
 	isScript := isScriptDocument(c.Task.Document) && parameters["commands"] != nil
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		if parameters[name] == nil || isScript && (name == "commands" || name == "environment") {
+		partOfScript := isScript && (name == "commands" || name == "environment") // shellCommand sets these
+		if parameters[name] == nil || partOfScript {
 			continue
 		}
+
 		e.input = "Parameters: " + name
-		if c.Task.Parameters[name], origin = e.texts(parameters[name]); origin != fleet.FromPerson {
+		c.Task.Parameters[name], origin = e.texts(parameters[name])
+		if origin != fleet.FromPerson {
 			c.Data = append(c.Data, name)
 		}
 	}
+
 	if isScript {
 		e.input = "Parameters: shell"
 		e.trusted(parameters["shell"]) // the shell determines how the script is parsed
@@ -87,10 +94,12 @@ func (e *evaluator) documentName(s *Step) string {
 	if name == "" {
 		e.fail("a name is required")
 	}
+
 	version := e.trusted(e.at(s.Inputs, "DocumentVersion"))
 	if version == "" || version == "$DEFAULT" {
 		return name
-	} else if strings.Contains(name, ":") {
+	}
+	if strings.Contains(name, ":") {
 		e.fail("DocumentName already has a version")
 	}
 	return name + ":" + version
@@ -115,8 +124,13 @@ func (e *evaluator) webhookCommand(s *Step, task *fleet.WindowTask) {
 	} else if name[0] != '/' {
 		name = "/webhooks/" + name
 	}
+
 	task.Document = fleetWebhook
-	task.Parameters = map[string][]string{"integration": {"{{ssm:" + name + "}}"}, "bodyBase64": {toBase64(e.jsonText(e.at(s.Inputs, "Body")))}}
+	body := e.jsonText(e.at(s.Inputs, "Body"))
+	task.Parameters = map[string][]string{
+		"integration": {"{{ssm:" + name + "}}"},
+		"bodyBase64":  {toBase64(body)},
+	}
 }
 
 func toBase64(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }

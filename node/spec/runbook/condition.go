@@ -24,7 +24,11 @@ var (
 
 	// numericOperators maps each operator to the Cmp results that satisfy it.
 	numericOperators = map[string][]int{
-		"NumericEquals": {0}, "NumericGreater": {1}, "NumericLesser": {-1}, "NumericGreaterOrEquals": {0, 1}, "NumericLesserOrEquals": {-1, 0},
+		"NumericEquals":          {0},
+		"NumericGreater":         {1},
+		"NumericLesser":          {-1},
+		"NumericGreaterOrEquals": {0, 1},
+		"NumericLesserOrEquals":  {-1, 0},
 	}
 
 	decimalNumber = lazyregexp.New(`^[+-]?(\d{1,100}(\.\d{0,100})?|\.\d{1,100})([eE][+-]?\d{1,3})?$`)
@@ -49,9 +53,11 @@ func (e *evaluator) holds(condition any) bool {
 		e.fail("expected exactly one operator, got %.200q; combine conditions with And or Or", operators)
 		return false
 	}
+
 	operator := operators[0]
 	variable, hasVariable := fields["Variable"]
-	switch isLogical := operator == "And" || operator == "Or" || operator == "Not"; {
+	isLogical := operator == "And" || operator == "Or" || operator == "Not"
+	switch {
 	case isLogical && hasVariable:
 		e.fail("Variable belongs inside of %s", operator)
 	case operator == "Not":
@@ -75,8 +81,10 @@ func (e *evaluator) combine(operator string, input any) bool {
 	if len(conditions) == 0 {
 		e.fail("%s requires a list of conditions", operator)
 	}
+
 	decisive := operator == "Or"
 	for _, c := range conditions {
+		// Validation has no scope, and must visit every condition.
 		if e.holds(c) == decisive && e.scope != nil {
 			return decisive
 		}
@@ -89,12 +97,15 @@ func (e *evaluator) operand(operator string, input any) string {
 	written, isText := input.(string)
 	refers := isText && placeholder.MatchString(written)
 	if refers && e.scope == nil {
-		return "0"
+		return "0" // a placeholder; validation ignores the outcome
 	}
+
 	subject := ""
 	if refers {
-		input, subject = e.value(input).Data, " from "+describeData(written)
+		input = e.value(input).Data
+		subject = " from " + describeData(written)
 	}
+
 	text := toText(input)
 	switch input.(type) {
 	case nil, []any, map[string]any:
@@ -103,6 +114,7 @@ func (e *evaluator) operand(operator string, input any) string {
 	if stringOperators[operator] != nil {
 		return text
 	}
+
 	text = strings.ToLower(strings.TrimSpace(text))
 	if operator == "BooleanEquals" && text != "true" && text != "false" {
 		e.fail("%s expects true or false, got %s%s", operator, describeData(input), subject)
@@ -166,6 +178,7 @@ func (s *Step) Holds(scope Scope, response any) error {
 	if e.err != nil {
 		return e.err
 	}
+
 	selected, err := Select(selector, response)
 	if err != nil {
 		return err
@@ -174,12 +187,14 @@ func (s *Step) Holds(scope Scope, response any) error {
 	if !isList || len(found) == 0 {
 		found = []any{selected}
 	}
+
 	matched := map[string]bool{} // cache, because a selector can return the same value many times
 	for _, data := range found {
 		key := toJSON(data)
-		if matched[key] = matched[key] || isDesired(data, desired); !matched[key] {
+		if !matched[key] && !isDesired(data, desired) {
 			return fleet.Errorf(fleet.Invalid, "%s is %s, expected %.200s", selector, describeData(data), strings.Join(desired, " or "))
 		}
+		matched[key] = true
 	}
 	return nil
 }
@@ -193,8 +208,9 @@ func isDesired(data any, desired []string) bool {
 		case bool:
 			return strings.EqualFold(text, want)
 		case json.Number:
-			order, ok := compareNumbers(text, want)
-			return ok && order == 0 || text == want
+			if order, ok := compareNumbers(text, want); ok && order == 0 {
+				return true
+			}
 		}
 		return text == want
 	})

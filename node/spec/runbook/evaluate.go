@@ -81,21 +81,28 @@ func (e *evaluator) split(text string) (segments []segment) {
 		if e.err != nil {
 			return nil
 		}
+
 		name := text[m[2]:m[3]]
 		v, err := e.scope(name)
 		if err != nil && isTemplateWord(name) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			e.fail("{{ %s }}: %w", name, err)
 		}
-		if e.substituted += len(toText(v.Data)); e.substituted > maxSubstituted {
+
+		e.substituted += len(toText(v.Data))
+		if e.substituted > maxSubstituted {
 			e.fail("the values of the step's references exceed %d bytes", maxSubstituted)
 		}
+
 		if m[0] > end {
 			segments = append(segments, segment{Value: Value{Data: text[end:m[0]]}})
 		}
-		segments, end = append(segments, segment{v, name}), m[1]
+		segments = append(segments, segment{v, name})
+		end = m[1]
 	}
+
 	if end < len(text) {
 		segments = append(segments, segment{Value: Value{Data: text[end:]}})
 	}
@@ -106,7 +113,8 @@ func (e *evaluator) split(text string) (segments []segment) {
 // Surrounding white space, such as the newline that a YAML block adds, is allowed unless the
 // value is a string.
 func wholeValue(segments []segment) (Value, bool) {
-	rest := slices.DeleteFunc(slices.Clone(segments), func(s segment) bool { return s.name == "" && strings.TrimSpace(toText(s.Data)) == "" })
+	isBlank := func(s segment) bool { return s.name == "" && strings.TrimSpace(toText(s.Data)) == "" }
+	rest := slices.DeleteFunc(slices.Clone(segments), isBlank)
 	if len(rest) != 1 || rest[0].name == "" {
 		return Value{}, false
 	}
@@ -118,6 +126,7 @@ func joinSegments(segments []segment) Value {
 	if v, ok := wholeValue(segments); ok {
 		return v
 	}
+
 	var text strings.Builder
 	var origin Origin
 	for _, s := range segments {
@@ -139,6 +148,8 @@ func (e *evaluator) value(input any) Value {
 		list := []any{}
 		for _, item := range input {
 			v := e.value(item)
+
+			// Only a reference turns a string into a list. Its items are spliced into this one.
 			_, isReference := item.(string)
 			if items, isList := v.Data.([]any); isList && isReference {
 				list = append(list, items...)
@@ -152,7 +163,8 @@ func (e *evaluator) value(input any) Value {
 		fields := make(map[string]any, len(input))
 		for _, key := range slices.Sorted(maps.Keys(input)) {
 			v := e.value(input[key])
-			fields[key], origin = v.Data, max(origin, v.Origin)
+			fields[key] = v.Data
+			origin = max(origin, v.Origin)
 		}
 		return Value{fields, origin}
 	}
@@ -166,12 +178,14 @@ func (e *evaluator) items(input any) (items []any) {
 	if !ok && input != nil {
 		list = []any{input}
 	}
+
 	for _, item := range list {
 		v, _ := item.(verbatim)
 		if text, ok := item.(string); ok {
 			whole, _ := wholeValue(e.split(text))
 			v = verbatim(whole)
 		}
+
 		spliced, ok := v.Data.([]any)
 		if !ok {
 			items = append(items, item)
@@ -188,11 +202,13 @@ func (e *evaluator) fields(input any) (map[string]any, Origin) {
 	if fields, ok := input.(map[string]any); ok || input == nil {
 		return fields, fleet.FromPerson
 	}
+
 	v := e.value(input)
 	data, ok := v.Data.(map[string]any)
 	if !ok {
 		e.fail("expected a map, got %s", describeData(v.Data))
 	}
+
 	fields := make(map[string]any, len(data))
 	for key, field := range data {
 		fields[key] = verbatim{field, v.Origin}
@@ -249,22 +265,27 @@ var (
 // jsonText evaluates an input to text. If its author wrote a JSON object, a value cannot change
 // the structure around it.
 func (e *evaluator) jsonText(input any) string {
-	text, ok := input.(string)
 	if input == nil {
 		return ""
-	} else if !ok || !jsonObjectStart.MatchString(text) {
+	}
+	text, ok := input.(string)
+	if !ok || !jsonObjectStart.MatchString(text) {
 		return toText(e.value(input).Data)
 	}
+
 	var out strings.Builder
 	inString := false
 	for _, s := range e.split(text) {
 		part := toText(s.Data)
 		switch {
 		case s.name == "":
-			inString = inString != (strings.Count(jsonEscaped.ReplaceAllString(part, ""), `"`)%2 == 1)
+			unescapedQuotes := strings.Count(jsonEscaped.ReplaceAllString(part, ""), `"`)
+			if unescapedQuotes%2 == 1 {
+				inString = !inString
+			}
 		case inString:
 			part = toJSON(part)
-			part = part[1 : len(part)-1]
+			part = part[1 : len(part)-1] // the author wrote the quotes
 		case !json.Valid([]byte(part)):
 			part = toJSON(part)
 		}
@@ -282,6 +303,8 @@ var errAddsReference = errors.New("a value cannot refer to a secret or a stored 
 // run, because a delegated run has its owner's permissions.
 func (e *evaluator) texts(input any) ([]string, Origin) {
 	v := e.value(input)
+
+	// Evaluating the input again with every value masked shows which references the author wrote.
 	own := evaluator{scope: func(name string) (Value, error) {
 		_, err := e.scope(name)
 		return Value{Data: "\x00"}, err
@@ -292,6 +315,7 @@ func (e *evaluator) texts(input any) ([]string, Origin) {
 		}
 		return all
 	}
+
 	var written []string
 	if _, isValue := input.(verbatim); !isValue && e.err == nil {
 		written = find(own.value(input))

@@ -32,6 +32,7 @@ func (e *evaluator) handlerCommand(s *Step, task *fleet.WindowTask) {
 		e.fail("expected a map or JSON text: %w", err)
 	}
 	environment := []string{"RUNBOOK_SCRIPT=" + toBase64(e.handlerSource(s)), "RUNBOOK_PAYLOAD=" + toBase64(payload)}
+
 	wrapper, shell := powerShellWrapper, "powershell"
 	switch runtime := e.trusted(e.at(s.Inputs, "Runtime")); {
 	case strings.HasPrefix(runtime, "python3"):
@@ -44,10 +45,16 @@ func (e *evaluator) handlerCommand(s *Step, task *fleet.WindowTask) {
 	case !strings.HasPrefix(runtime, "PowerShell") && !strings.HasPrefix(runtime, "dotnet"):
 		e.fail("expected python3.x or PowerShell, got %.40q", runtime)
 	}
+
 	task.Document = fleetShellScript
-	task.Parameters = map[string][]string{"commands": {strings.ReplaceAll(wrapper, "\r", "")}, "environment": environment, "shell": {shell}}
+	task.Parameters = map[string][]string{
+		"commands":    {strings.ReplaceAll(wrapper, "\r", "")},
+		"environment": environment,
+		"shell":       {shell},
+	}
 	if s.Timeout > 0 {
-		task.Parameters["executionTimeout"] = []string{strconv.Itoa(int(min(max(s.Timeout, document.MinTimeout), document.MaxTimeout).Seconds()))}
+		timeout := min(max(s.Timeout, document.MinTimeout), document.MaxTimeout)
+		task.Parameters["executionTimeout"] = []string{strconv.Itoa(int(timeout.Seconds()))}
 	}
 }
 
@@ -71,6 +78,7 @@ func (e *evaluator) handlerSource(s *Step) string {
 	if v, whole := wholeValue(segments); whole && v.Origin == fleet.FromPerson {
 		return toText(v.Data)
 	}
+
 	for _, part := range segments {
 		if part.Origin != fleet.FromPerson {
 			e.fail("{{ %s }} comes from a host, an event or stored data, and cannot be part of a script: pass it in InputPayload", part.name)

@@ -38,15 +38,17 @@ func (s *Step) hosts(e *evaluator) (*Hosts, error) {
 		if !s.locksHosts() {
 			return nil, nil
 		}
-	case s.Action != ActionCommand:
+	case s.Action != ActionCommand: // a script or webhook, which runs on one host
 		text, origin := e.scalar(e.at(s.Inputs, "InstanceId"))
 		if text == "" && origin == fleet.FromPerson {
 			return evaluated[*Hosts](e, nil)
-		} else if origin == fleet.FromPerson && nodeset.IsExpression(text) {
+		}
+		if origin == fleet.FromPerson && nodeset.IsExpression(text) {
 			e.fail("expected the name or ID of one host, got %.80q", text)
 		}
 		return evaluated(e, &Hosts{Nodes: []string{e.host(verbatim{text, origin})}})
 	}
+
 	targets := e.targets(s)
 	ids := e.items(e.at(s.Inputs, "InstanceIds"))
 	switch {
@@ -85,7 +87,9 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 		if !e.released && strings.EqualFold(t.key, "InstanceIds") {
 			t.key = "InstanceIds"
 		}
+
 		label, isLabel := strings.CutPrefix(t.key, "tag:")
+		isGroup := strings.HasPrefix(t.key, "resource-groups:") || t.key == "ResourceGroup"
 		switch {
 		case len(t.values) == 0:
 			e.fail("the list for %.140s is empty, so it selects no hosts", t.key)
@@ -97,7 +101,7 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 			h.Labels = append(h.Labels, filter)
 		case t.key == "tag-key" && len(t.values) == 1:
 			h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.trusted(t.values[0])})
-		case !e.released && (strings.HasPrefix(t.key, "resource-groups:") || t.key == "ResourceGroup"):
+		case isGroup && !e.released:
 			e.group(h, t)
 		case t.key != "InstanceIds":
 			e.fail("invalid key %.140q: expected InstanceIds, tag:KEY, or tag-key with one value", t.key)
@@ -109,6 +113,7 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 			}
 		}
 	}
+
 	for i := range h.Labels {
 		if h.Labels[i].Key == "Patch Group" {
 			h.Labels[i].Key = "PatchGroup"
@@ -117,11 +122,13 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 		}
 		e.check(fleet.CheckLabel(h.Labels[i].Key, ""))
 	}
+
 	if h.Group != "" && h.Nodes != nil {
 		e.fail("specify either InstanceIds or a resource group")
 	}
 	if slices.Equal(h.Nodes, []string{"*"}) {
-		h.Nodes, h.All = nil, len(h.Labels) == 0
+		h.Nodes = nil
+		h.All = len(h.Labels) == 0
 	}
 	return h
 }
@@ -129,12 +136,13 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 // group evaluates a target that names a resource group, or the types of its resources.
 func (e *evaluator) group(h *Hosts, t target) {
 	isHosts := func(v any) bool { return slices.Contains(HostResourceTypes, e.trusted(v)) }
+	namesGroup := t.key == "resource-groups:Name" || t.key == "ResourceGroup"
 	switch {
 	case t.key == "resource-groups:ResourceTypeFilters":
 		if !slices.ContainsFunc(t.values, isHosts) {
 			e.fail("%s must include %s: fleet has no other resources", t.key, HostResourceTypes[0])
 		}
-	case t.key != "resource-groups:Name" && t.key != "ResourceGroup", len(t.values) > 1, h.Group != "":
+	case !namesGroup, len(t.values) > 1, h.Group != "":
 		e.fail("expected one target with the key resource-groups:Name and one value")
 	default:
 		var err error

@@ -39,14 +39,16 @@ func (r *reader) checkLock(at document.Spot, s *Step) {
 	if s.Continue {
 		r.Warn(r.sources[s].at.Key("onFailure"), "the run continues without the lock if another run holds it: use Abort")
 	}
-	r.try(s, func(s *Step) error { _, err := s.LockName(beforeRun); return err })
-	r.try(s, func(s *Step) error { _, err := s.Hosts(beforeRun); return err })
+
+	r.try(s, errorBeforeRun((*Step).LockName))
+	r.try(s, errorBeforeRun((*Step).Hosts))
 }
 
 // checkCleanup warns of a rollback that runs without its lock, or that a stop skips.
 func (r *reader) checkCleanup(at document.Spot, s *Step) {
 	switch handler := cmp.Or(s.OnFailure, s.OnCancel); {
 	case handler == nil:
+		return
 	case s.Action == ActionLock && handler.Action == ActionCommand:
 		r.Warn(at, "step %s would run while another run holds the lock", handler.Name)
 	case s.Action == ActionCommand && handler.Cleanup && !s.Cleanup && s.OnCancel == nil:

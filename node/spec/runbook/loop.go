@@ -11,10 +11,12 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 	if s.Inputs["Iterators"] == nil {
 		return nil, nil
 	}
+
 	e := &evaluator{scope: scope}
 	limit := e.maxIterations(s)
 	itemType := document.Type(e.trusted(e.at(s.Inputs, "IteratorDataType")))
 	v := e.value(e.at(s.Inputs, "Iterators"))
+
 	data := v.Data
 	if text, ok := data.(string); ok { // the list may be JSON text, such as a command's Output
 		data, _ = fromJSON(text) // invalid JSON fails the list check below
@@ -25,14 +27,18 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 	} else if len(list) > limit {
 		e.fail("the list has %d items, but the loop is limited to %d iterations", len(list), limit)
 	}
+
 	items := make([]any, len(list))
 	for i, item := range list {
-		if items[i] = item; itemType != "" {
-			converted, err := convert(document.Parameter{Type: itemType, MaxItems: -1, MaxChars: -1}, Value{Data: item})
-			if items[i] = converted.Data; err != nil {
-				e.fail("item %d: %w", i+1, err)
-			}
+		if itemType == "" {
+			items[i] = item
+			continue
 		}
+		converted, err := convert(document.Parameter{Type: itemType, MaxItems: -1, MaxChars: -1}, Value{Data: item})
+		if err != nil {
+			e.fail("item %d: %w", i+1, err)
+		}
+		items[i] = converted.Data
 	}
 	return evaluated(e, &Value{items, v.Origin})
 }
@@ -41,11 +47,19 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 // The first iteration always runs, and the loop stops at MaxIterations.
 func (s *Step) Repeats(scope Scope, done int) (bool, error) {
 	e := &evaluator{scope: scope}
-	return evaluated(e, done < e.maxIterations(s) && (done == 0 || e.holds(e.at(s.Inputs, "LoopCondition"))))
+	if done >= e.maxIterations(s) {
+		return evaluated(e, false)
+	}
+	again := done == 0 || e.holds(e.at(s.Inputs, "LoopCondition"))
+	return evaluated(e, again)
 }
 
 // Unfinished reports whether a loop has a LoopCondition that holds.
 func (s *Step) Unfinished(scope Scope) bool {
+	if s.Inputs["LoopCondition"] == nil {
+		return false
+	}
 	e := &evaluator{scope: scope}
-	return s.Inputs["LoopCondition"] != nil && e.holds(e.at(s.Inputs, "LoopCondition")) && e.err == nil
+	holds := e.holds(e.at(s.Inputs, "LoopCondition"))
+	return holds && e.err == nil
 }

@@ -18,12 +18,15 @@ func (rb *Runbook) Inputs(given map[string]Value, scope Scope) (map[string]Value
 	invalid := func(format string, args ...any) *fleet.Error {
 		return fleet.CodeErrorf(fleet.Invalid, "InvalidAutomationExecutionParametersException", format, args...)
 	}
+
 	names := slices.Sorted(maps.Keys(rb.Parameters))
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if !slices.Contains(names, name) {
-			return nil, invalid("the runbook has no parameter %.64q", name).WithHint("available parameters: %s", cmp.Or(strings.Join(names, ", "), "none"))
+			return nil, invalid("the runbook has no parameter %.64q", name).
+				WithHint("available parameters: %s", cmp.Or(strings.Join(names, ", "), "none"))
 		}
 	}
+
 	values := map[string]Value{}
 	for _, name := range names {
 		p := rb.Parameters[name]
@@ -42,6 +45,8 @@ func (rb *Runbook) Inputs(given map[string]Value, scope Scope) (map[string]Value
 		}
 		values[name] = v
 	}
+
+	// The default of a variable can refer to parameters, but not to other variables.
 	parameters := maps.Clone(values)
 	for _, name := range slices.Sorted(maps.Keys(rb.Variables)) {
 		v, err := initialValue(rb.Variables[name], parameters, scope)
@@ -60,10 +65,12 @@ func initialValue(p document.Parameter, parameters map[string]Value, scope Scope
 	if err != nil || len(referencesIn(data)) == 0 {
 		return Value{Data: data}, err
 	}
+
 	e := &evaluator{input: "default", scope: func(name string) (Value, error) {
 		if v, ok := parameters[name]; ok {
 			return v, nil
-		} else if scope == nil {
+		}
+		if scope == nil {
 			return Value{}, errNotYetKnown
 		}
 		return scope(name)
@@ -80,6 +87,7 @@ func convert(p document.Parameter, v Value) (Value, error) {
 	if v.Data == nil {
 		return Value{}, errors.New("the value is null")
 	}
+
 	texts := v.Texts()
 	if len(texts) == 1 && p.Type == document.MapList { // a MapList can also be given as a single JSON array
 		data, _ := fromJSON(texts[0]) // Accept reports invalid JSON below
@@ -87,6 +95,7 @@ func convert(p document.Parameter, v Value) (Value, error) {
 			texts = Value{Data: list}.Texts()
 		}
 	}
+
 	text, err := p.Accept(texts)
 	if err != nil {
 		return Value{}, err
@@ -104,8 +113,10 @@ func (s *Step) Assign(rb *Runbook, scope Scope) (string, Value, error) {
 	if !ok {
 		e.fail("the runbook has no variable %.64q", name)
 	}
+
 	v, err := convert(p, e.value(e.at(s.Inputs, "Value")))
-	if e.check(err); e.err != nil {
+	e.check(err)
+	if e.err != nil {
 		return "", Value{}, e.err
 	}
 	return "variable:" + name, v, nil

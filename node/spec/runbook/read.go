@@ -18,7 +18,11 @@ func Read(content []byte) (*Runbook, []document.Problem) {
 	rb := &Runbook{Parameters: map[string]document.Parameter{}, Variables: map[string]document.Parameter{}}
 	problems, valid := document.ReadWith(content, func(shared *document.Reader, root document.Spot, tree any) {
 		r := &reader{
-			Reader: shared, rb: rb, sources: map[*Step]*stepSource{}, needed: map[string]bool{}, builtins: map[string]*document.Document{},
+			Reader:   shared,
+			rb:       rb,
+			sources:  map[*Step]*stepSource{},
+			needed:   map[string]bool{},
+			builtins: map[string]*document.Document{},
 		}
 		r.runbook(root, tree)
 	})
@@ -37,10 +41,12 @@ func Parse(content []byte) (*Runbook, error) {
 	if rb != nil {
 		return rb, nil
 	}
+
 	kind, code := fleet.Invalid, "InvalidDocumentContent"
 	if len(content) > document.MaxContent {
 		kind, code = fleet.TooLarge, "MaxDocumentSizeExceeded"
 	}
+
 	var all []string
 	for _, p := range problems {
 		if p.Where == "schemaVersion" {
@@ -73,7 +79,8 @@ const maxFailures = 300
 
 // Fail reports an error, unless there are too many.
 func (r *reader) Fail(at document.Spot, format string, args ...any) {
-	if r.failures++; r.failures <= maxFailures {
+	r.failures++
+	if r.failures <= maxFailures {
 		r.Reader.Fail(at, format, args...)
 	} else if r.failures == maxFailures+1 {
 		r.Reader.Fail(at, "too many problems to list: fix the others first")
@@ -98,27 +105,37 @@ func (r *reader) runbook(at document.Spot, tree any) {
 		r.Fail(at, "too large once its YAML aliases are expanded: the limit is %d bytes", maxExpanded)
 		return
 	}
-	r.rb.Description, r.rb.AssumeRole = r.Text(at, m, "description"), r.Text(at, m, "assumeRole")
+
+	r.rb.Description = r.Text(at, m, "description")
+	r.rb.AssumeRole = r.Text(at, m, "assumeRole")
 	r.rb.FollowDocuments = r.flag(at, m, "followDocuments", false)
 	if m["files"] != nil {
 		r.Fail(at.Key("files"), "attachments need AWS: put the code in the step's Script, or run it with the document AWS-RunRemoteScript")
 	}
-	parameters, variables := r.declarations(at, m, "parameters"), r.declarations(at, m, "variables")
+
+	parameters := r.declarations(at, m, "parameters")
+	variables := r.declarations(at, m, "variables")
 	for name := range parameters {
 		r.rb.Parameters[name] = document.Parameter{} // steps need only the names
 	}
 	for name := range variables {
 		r.rb.Variables[name] = document.Parameter{}
 	}
-	if r.steps(at.Key("mainSteps"), m["mainSteps"], nil); len(r.rb.Steps) > MaxSteps {
+
+	r.steps(at.Key("mainSteps"), m["mainSteps"], nil)
+	if len(r.rb.Steps) > MaxSteps {
 		return
 	}
 	r.link()
 	r.checkReferences()
 	r.outputs(at.Key("outputs"), m["outputs"])
+
+	// How a parameter is read depends on whether a step or variable uses it. Triggers then need
+	// the parameters' types and defaults.
 	r.variables(at.Key("variables"), variables)
 	r.parameters(at.Key("parameters"), parameters)
 	r.triggers(at.Key("triggers"), m["triggers"])
+
 	for _, s := range r.rb.Steps {
 		if !r.sources[s].rejected {
 			r.checkValues(s)
@@ -205,10 +222,13 @@ func misspelled(m map[string]any, key string) bool {
 // suggest says what to write instead of an unknown word.
 func suggest(word string, known []string) string {
 	const most = 16
-	similar := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return len(k) > len(word)+8 }) // skip much longer words, because fuzzy matching is slow
+
+	// Skip much longer words, because fuzzy matching is slow.
+	similar := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return len(k) > len(word)+8 })
 	if meant := document.Meant(word, similar); meant != "" {
 		return "did you mean " + meant + "?"
 	}
+
 	switch {
 	case len(known) == 0:
 		return "there are none"

@@ -121,7 +121,9 @@ func (r *reader) action(s *Step) bool {
 	if !known {
 		return false
 	}
-	at, m := source.at.Key("inputs"), map[string]any{}
+
+	at := source.at.Key("inputs")
+	m := map[string]any{}
 	if v := source.keys["inputs"]; v != nil {
 		if m = r.Object(at, v); m == nil {
 			return false
@@ -129,6 +131,8 @@ func (r *reader) action(s *Step) bool {
 	} else if misspelled(source.keys, "inputs") {
 		return false
 	}
+
+	// The inputs of a call depend on its operation.
 	if slices.Contains(rule.required, "Api") {
 		api := r.operation(at, s, m)
 		if api == "" {
@@ -138,6 +142,7 @@ func (r *reader) action(s *Step) bool {
 		rule.optional = strings.Fields(requestFields[api].optional)
 	}
 	r.inputKeys(at, s, rule, m)
+
 	if s.Action == ActionLoop && m["Steps"] != nil {
 		r.body(at.Key("Steps"), s, m["Steps"])
 		delete(m, "Steps")
@@ -162,15 +167,18 @@ func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[str
 		required = nil // the errors for these two inputs already name the missing one
 	}
 	r.require(at, m, required...)
+
 	if len(rule.oneOf) > 0 {
 		switch a, b := rule.oneOf[0], rule.oneOf[1]; {
-		case s.Action == ActionCommand && (isReference(m[a]) || isReference(m[b])): // both may be set, because a reference can resolve to an empty list
+		case s.Action == ActionCommand && (isReference(m[a]) || isReference(m[b])):
+			// Both may be set, because a reference can resolve to an empty list.
 		case m[a] != nil && m[b] != nil:
 			r.Fail(at.Key(b), "%s is also set: remove one", a)
 		case m[a] == nil && m[b] == nil && !misspelled(m, a) && !misspelled(m, b):
 			r.Fail(at, "%s or %s is required", a, b)
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		switch refusal := refusedInputs[[2]string{s.Action, key}]; {
 		case slices.Contains(known, key):

@@ -11,17 +11,22 @@ import (
 
 // declarations returns the parameters or variables as they are written.
 func (r *reader) declarations(at document.Spot, m map[string]any, key string) map[string]any {
-	if list, isList := m[key].([]any); m[key] == nil || isList && len(list) == 0 {
+	list, isList := m[key].([]any)
+	emptyList := isList && len(list) == 0
+	if m[key] == nil || emptyList {
 		return nil
 	}
+
 	at = at.Key(key)
 	declared := r.Object(at, m[key])
 	if len(declared) > document.MaxParameters {
 		r.Fail(at, "too many %s: %d, the limit is %d", key, len(declared), document.MaxParameters)
 		return nil
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
-		if r.checkName(at.Key(name), name); isName(name) && strings.Contains(name, "-") {
+		r.checkName(at.Key(name), name)
+		if isName(name) && strings.Contains(name, "-") {
 			r.Fail(at.Key(name), "a reference cannot contain this name: replace its hyphens with underscores")
 		}
 	}
@@ -53,9 +58,11 @@ func (r *reader) parameters(at document.Spot, declared map[string]any) {
 	for _, s := range r.rb.Steps {
 		idle = append(idle, r.sources[s].ignoredRefs...)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		r.checkDefault(at.Key(name), declared[name], false)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		m := r.declaration(at.Key(name), declared[name])
 		if m == nil {

@@ -39,8 +39,17 @@ func (rb *Runbook) defaults(name string) (Value, error) {
 // Reference returns the document or runbook that a step runs. It is zero if there is none, or
 // if scope cannot resolve the name.
 func (s *Step) Reference(scope Scope) Reference {
-	e, typ := &evaluator{scope: scope}, map[string]string{ActionCommand: "Document", ActionRunbook: fleet.RunbookType}[s.Action]
-	if name := e.documentName(s); typ != "" && e.err == nil {
+	var typ string
+	switch s.Action {
+	case ActionCommand:
+		typ = "Document"
+	case ActionRunbook:
+		typ = fleet.RunbookType
+	}
+
+	e := &evaluator{scope: scope}
+	name := e.documentName(s)
+	if typ != "" && e.err == nil {
 		return Reference{Type: typ, Name: name, Line: s.Line}
 	}
 	return Reference{}

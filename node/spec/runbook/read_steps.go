@@ -31,18 +31,23 @@ func (r *reader) steps(at document.Spot, v any, loop *Step) (first *Step) {
 	if len(items) == 0 {
 		r.Fail(at, "expected a list of 1 to %d steps", MaxSteps)
 	}
+
 	var previous *Step
 	for i, item := range items {
 		if len(r.rb.Steps) > MaxSteps {
 			break
 		}
-		switch s := r.step(at.Item(i), item, loop); {
-		case s == nil:
-		case previous == nil:
-			first, previous = s, s
-		default:
-			previous.Next, previous = s, s
+		s := r.step(at.Item(i), item, loop)
+		if s == nil {
+			continue
 		}
+
+		if previous == nil {
+			first = s
+		} else {
+			previous.Next = s
+		}
+		previous = s
 	}
 	return first
 }
@@ -52,6 +57,7 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	if m == nil {
 		return nil
 	}
+
 	s := &Step{Name: r.Text(at, m, "name"), Line: at.Line(), Loop: loop, Inputs: map[string]any{}}
 	if m["name"] != nil {
 		r.checkName(at.Key("name"), s.Name)
@@ -61,32 +67,42 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	} else if isName(s.Name) {
 		at = at.Named(s.Name)
 	}
-	if r.rb.Steps = append(r.rb.Steps, s); len(r.rb.Steps) > MaxSteps {
+
+	r.rb.Steps = append(r.rb.Steps, s)
+	if len(r.rb.Steps) > MaxSteps {
 		r.Fail(at, "too many steps: the limit is %d, including those in loops; move some to another runbook", MaxSteps)
 		return nil
 	}
 	r.sources[s] = &stepSource{at: at, keys: m}
 	r.only(at, m, stepKeys)
 	r.require(at, m, "name", "action")
-	s.Action, s.Description = r.Text(at, m, "action"), r.Text(at, m, "description")
+
+	s.Action = r.Text(at, m, "action")
+	s.Description = r.Text(at, m, "description")
 	s.MaxAttempts = r.count(at, m, "maxAttempts", 1, MaxAttempts)
 	seconds := r.count(at, m, "timeoutSeconds", int(actionRules[s.Action].timeout/time.Second), int(MaxWait/time.Second))
 	s.Timeout = time.Duration(seconds) * time.Second
+
 	onFailure, _ := m["onFailure"].(string)
 	s.Continue = strings.EqualFold(strings.TrimSpace(onFailure), "Continue")
-	s.Critical, s.Ends = r.flag(at, m, "isCritical", !s.Continue), r.flag(at, m, "isEnd", false)
+	s.Critical = r.flag(at, m, "isCritical", !s.Continue)
+	s.Ends = r.flag(at, m, "isEnd", false)
 	r.cleanup(at, m, s)
+
 	r.sources[s].rejected = !r.action(s)
 	r.stepOutputs(s)
-	r.rb.Extended = r.rb.Extended || m["isCleanup"] != nil || s.Inputs["Strict"] != nil || s.Action == ActionLock ||
-		s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2 || s.extendsTargets()
+
+	newerKey := m["isCleanup"] != nil || s.Inputs["Strict"] != nil
+	newerAction := s.Action == ActionLock || s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2
+	r.rb.Extended = r.rb.Extended || newerKey || newerAction || s.extendsTargets()
 	return s
 }
 
 // cleanup reads isCleanup, which the steps of a loop inherit.
 func (r *reader) cleanup(at document.Spot, m map[string]any, s *Step) {
 	inherited := s.Loop != nil && s.Loop.Cleanup
-	switch s.Cleanup = r.flag(at, m, "isCleanup", inherited); {
+	s.Cleanup = r.flag(at, m, "isCleanup", inherited)
+	switch {
 	case inherited && !s.Cleanup:
 		r.Fail(at.Key("isCleanup"), "cannot be false inside a loop that has isCleanup")
 	case s.Cleanup && (s.Action == ActionApprove || s.Action == ActionPause):
@@ -115,6 +131,7 @@ func (r *reader) stepOutputs(s *Step) {
 	if len(items) > 0 && !source.rejected && !actionRules[s.Action].selects {
 		r.Fail(list, "%s has no result to select outputs from", s.Action)
 	}
+
 	for i, item := range items {
 		at := list.Item(i)
 		m := r.Object(at, item)
@@ -123,6 +140,7 @@ func (r *reader) stepOutputs(s *Step) {
 		}
 		r.only(at, m, []string{"Name", "Selector", "Type"})
 		r.require(at, m, "Name", "Selector", "Type")
+
 		out := Output{Name: r.Text(at, m, "Name"), Selector: r.Text(at, m, "Selector"), Type: document.Type(r.Text(at, m, "Type"))}
 		if m["Name"] != nil {
 			r.checkName(at.Key("Name"), out.Name)
@@ -143,38 +161,52 @@ func (r *reader) stepOutputs(s *Step) {
 // link resolves the names of the steps that each step leads to.
 func (r *reader) link() {
 	for _, s := range r.rb.Steps {
-		source := r.sources[s]
-		at, m := source.at, source.keys
-		if name := r.Text(at, m, "nextStep"); name != "" {
-			if next := r.target(at.Key("nextStep"), s, name); next != nil {
-				s.Next = next
-			}
-			if s.Ends {
-				r.Warn(at.Key("nextStep"), "no effect, because isEnd is true")
-			}
+		r.linkStep(s)
+	}
+	r.markUnreachable()
+}
+
+func (r *reader) linkStep(s *Step) {
+	source := r.sources[s]
+	at, m := source.at, source.keys
+	if name := r.Text(at, m, "nextStep"); name != "" {
+		if next := r.target(at.Key("nextStep"), s, name); next != nil {
+			s.Next = next
 		}
 		if s.Ends {
-			// Inside a loop, isEnd ends only the current iteration, because SSM runs the loop body as a
-			// nested runbook.
-			s.Next, s.Ends = nil, s.Loop == nil
-		}
-		s.OnFailure = r.handler(s, "onFailure", "Abort", "Continue")
-		s.OnCancel = r.handler(s, "onCancel", "Abort")
-		if s.OnCancel != nil && s.Action == ActionLoop {
-			r.Fail(at.Key("onCancel"), "a loop cannot have onCancel: set it on the loop's steps")
-		} else if s.OnCancel != nil && slices.Contains([]string{ActionApprove, ActionPause, ActionSleep, ActionLoop}, s.OnCancel.Action) {
-			r.Fail(at.Key("onCancel"), "cannot lead to an %s step, because a cancelled run must end promptly", s.OnCancel.Action)
-		}
-		r.checkLoopFailure(at, s)
-		r.checkCleanup(at, s)
-		source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
-		if s.Action != ActionBranch || s.Inputs["Default"] == nil || s.Continue {
-			source.successors = append(source.successors, s.Next)
-		}
-		if s.Action == ActionBranch {
-			source.successors = append(source.successors, r.branchTargets(s)...)
+			r.Warn(at.Key("nextStep"), "no effect, because isEnd is true")
 		}
 	}
+	if s.Ends {
+		// Inside a loop, isEnd ends only the current iteration, because SSM runs the loop body as a
+		// nested runbook.
+		s.Next = nil
+		s.Ends = s.Loop == nil
+	}
+
+	s.OnFailure = r.handler(s, "onFailure", "Abort", "Continue")
+	s.OnCancel = r.handler(s, "onCancel", "Abort")
+	waitingActions := []string{ActionApprove, ActionPause, ActionSleep, ActionLoop}
+	if s.OnCancel != nil && s.Action == ActionLoop {
+		r.Fail(at.Key("onCancel"), "a loop cannot have onCancel: set it on the loop's steps")
+	} else if s.OnCancel != nil && slices.Contains(waitingActions, s.OnCancel.Action) {
+		r.Fail(at.Key("onCancel"), "cannot lead to an %s step, because a cancelled run must end promptly", s.OnCancel.Action)
+	}
+	r.checkLoopFailure(at, s)
+	r.checkCleanup(at, s)
+
+	source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
+	alwaysJumps := s.Action == ActionBranch && s.Inputs["Default"] != nil && !s.Continue
+	if !alwaysJumps {
+		source.successors = append(source.successors, s.Next)
+	}
+	if s.Action == ActionBranch {
+		source.successors = append(source.successors, r.branchTargets(s)...)
+	}
+}
+
+// markUnreachable warns of steps that cannot run. An unreachable loop is reported without its steps.
+func (r *reader) markUnreachable() {
 	if len(r.rb.Steps) == 0 {
 		return
 	}
@@ -190,8 +222,9 @@ func (r *reader) link() {
 // checkLoopFailure warns of a step that aborts the run although its loop has an onFailure. As in
 // SSM, that applies only to the loop's own errors. Loops are linked before their steps.
 func (r *reader) checkLoopFailure(at document.Spot, s *Step) {
-	if loop := s.Loop; loop != nil && (loop.OnFailure != nil || loop.Continue) && s.OnFailure == nil && !s.Continue {
-		r.Warn(at, "if it fails, the run ends without the onFailure of loop %s; set onFailure on this step", loop.Name)
+	handlesFailure := func(s *Step) bool { return s.OnFailure != nil || s.Continue }
+	if s.Loop != nil && handlesFailure(s.Loop) && !handlesFailure(s) {
+		r.Warn(at, "if it fails, the run ends without the onFailure of loop %s; set onFailure on this step", s.Loop.Name)
 	}
 }
 
@@ -214,9 +247,11 @@ func (r *reader) branchTargets(s *Step) (targets []*Step) {
 	follow := func(at document.Spot, m map[string]any, key string) {
 		if m[key] != nil {
 			name := toText(m[key])
-			m[key], targets = name, append(targets, r.target(at.Key(key), s, name))
+			m[key] = name
+			targets = append(targets, r.target(at.Key(key), s, name))
 		}
 	}
+
 	at := r.sources[s].at.Key("inputs")
 	choices, _ := s.Inputs["Choices"].([]any)
 	for i, choice := range choices {
@@ -257,7 +292,8 @@ func (r *reader) after(first *Step, ends func(*Step) bool) map[*Step]bool {
 		}
 		for _, s := range r.sources[queue[0]].successors {
 			if s != nil && !reached[s] {
-				reached[s], queue = true, append(queue, s)
+				reached[s] = true
+				queue = append(queue, s)
 			}
 		}
 	}

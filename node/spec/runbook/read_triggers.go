@@ -22,6 +22,7 @@ func (r *reader) triggers(list document.Spot, v any) {
 		r.Fail(list, "too many triggers: %d, the limit is %d", len(items), MaxTriggers)
 		return
 	}
+
 	for i, item := range items {
 		at := list.Item(i)
 		m := r.Object(at, item)
@@ -45,6 +46,7 @@ func (r *reader) triggerPattern(at document.Spot, m map[string]any) string {
 	if m["on"] == nil {
 		return r.checkPattern(at.Key("pattern"), toText(m["pattern"]))
 	}
+
 	at = at.Key("on")
 	var patterns []string
 	for _, name := range (Value{Data: m["on"]}).Texts() {
@@ -52,10 +54,12 @@ func (r *reader) triggerPattern(at document.Spot, m map[string]any) string {
 		if i < 0 {
 			r.Fail(at, "unknown preset %.64q: %s", name, suggest(name, notification.PresetNames()))
 			return ""
-		} else if pattern := notification.Presets[i].Pattern; !slices.Contains(patterns, pattern) {
+		}
+		if pattern := notification.Presets[i].Pattern; !slices.Contains(patterns, pattern) {
 			patterns = append(patterns, r.checkPattern(at, pattern))
 		}
 	}
+
 	switch len(patterns) {
 	case 0:
 		r.Fail(at, "expected at least one preset")
@@ -87,29 +91,36 @@ func (r *reader) triggerParameters(at document.Spot, v any) map[string][]string 
 			return nil
 		}
 	}
+
 	given := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
-		p, declared := r.rb.Parameters[name]
 		if r.tooManyFailures() {
 			return nil
-		} else if !declared {
+		}
+		p, declared := r.rb.Parameters[name]
+		if !declared {
 			r.Fail(at.Key(name), "unknown parameter: %s", suggest(name, declaredNames(r.rb.Parameters)))
 			continue
 		}
+
 		given[name] = Value{Data: m[name]}.Texts()
 		for _, text := range given[name] {
 			if selectsFromEvent(text) {
-				if warning := notification.PathMistake(eventPath(r.selector(at.Key(name), text))); warning != "" {
+				selector := r.selector(at.Key(name), text)
+				if warning := notification.PathMistake(eventPath(selector)); warning != "" {
 					r.Warn(at.Key(name), "%s", warning)
 				}
 			}
 		}
+
+		// A value from the event is not known yet, so only fixed values can be checked.
 		if !slices.ContainsFunc(given[name], selectsFromEvent) && slices.Contains(outputTypes, string(p.Type)) {
 			if _, err := convert(p, Value{Data: m[name]}); err != nil {
 				r.Fail(at.Key(name), "%v", err)
 			}
 		}
 	}
+
 	for _, name := range declaredNames(r.rb.Parameters) {
 		if r.rb.Parameters[name].Default == nil && m[name] == nil {
 			r.Fail(at, "the parameter %s has no default, so the trigger must set it", name)

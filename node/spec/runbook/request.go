@@ -13,28 +13,34 @@ func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 	if s.Action == ActionTags {
 		api = AddTags
 	}
+
 	changes := api == AddTags || api == RemoveTags
 	fields := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		if slices.Contains([]string{"Service", "Api", "PropertySelector", "DesiredValues"}, key) {
 			continue
 		}
+
 		v := e.value(e.at(s.Inputs, key))
-		if changes && key == "ResourceId" {
+		switch {
+		case changes && key == "ResourceId":
 			v.Data = e.host(verbatim(v))
-		} else if key == "ResourceIds" {
+		case key == "ResourceIds":
 			v.Data = e.resourceIDs(s)
-		} else if changes {
+		case changes:
 			e.requirePerson(v.Origin)
 		}
-		fields[key], request.Origin = v.Data, max(request.Origin, v.Origin)
+		fields[key] = v.Data
+		request.Origin = max(request.Origin, v.Origin)
 	}
+	if e.err != nil {
+		return "", Value{}, e.err
+	}
+
 	if kind := fields["ResourceType"]; s.Action == ActionTags && (kind == nil || kind == "EC2") {
 		fields["ResourceType"] = "ManagedInstance"
 	}
-	if request.Data = fields; e.err != nil {
-		return "", Value{}, e.err
-	}
+	request.Data = fields
 	return api, request, nil
 }
 

@@ -25,7 +25,6 @@ func (s *Step) Results(result Value) (map[string]Value, error) {
 // results returns the outputs that could be selected, and the first error. origin returns the
 // Origin of a top-level key of result.
 func (s *Step) results(result any, origin func(key string) Origin) (map[string]Value, error) {
-	e, work := &evaluator{}, &selection{}
 	values := map[string]Value{}
 	fields, _ := result.(map[string]any)
 	for _, name := range s.Used {
@@ -33,6 +32,9 @@ func (s *Step) results(result any, origin func(key string) Origin) (map[string]V
 			values[s.Name+"."+name] = Value{data, origin(name)}
 		}
 	}
+
+	e := &evaluator{}
+	work := &selection{} // one budget for all selectors of the step
 	for _, o := range s.Outputs {
 		e.input = "output " + o.Name
 		data, err := work.find(o.Selector, result)
@@ -54,8 +56,12 @@ func (s *Step) declares(output string) bool {
 
 // firstKey returns the only key of a result that a selector reads, or "".
 func firstKey(selector string) string {
-	if steps, err := parseSelector(selector); err == nil && len(steps) > 0 && !steps[0].deep && len(steps[0].keys) == 1 {
-		return steps[0].keys[0]
+	steps, err := parseSelector(selector)
+	if err != nil || len(steps) == 0 {
+		return ""
+	}
+	if first := steps[0]; !first.deep && len(first.keys) == 1 {
+		return first.keys[0]
 	}
 	return ""
 }
@@ -69,9 +75,18 @@ func hasType(data any, t document.Type) bool {
 	case map[string]any:
 		return t == document.StringMap
 	case []any:
-		item, isList := map[document.Type]document.Type{document.StringList: document.String, document.MapList: document.StringMap}[t]
-		return isList && !slices.ContainsFunc(data, func(v any) bool { return !hasType(v, item) })
+		var item document.Type
+		switch t {
+		case document.StringList:
+			item = document.String
+		case document.MapList:
+			item = document.StringMap
+		default:
+			return false
+		}
+		return !slices.ContainsFunc(data, func(v any) bool { return !hasType(v, item) })
 	}
+
 	_, err := strconv.ParseInt(toJSON(data), 10, 64)
 	return err == nil && t == document.Integer
 }
@@ -94,21 +109,30 @@ func commandOrigin(key string) Origin {
 
 // ReadsOutput reports whether Results needs the standard output of a step's command.
 func (s *Step) ReadsOutput() bool {
-	needs := func(key string) bool {
-		return commandOrigin(key) == fleet.FromHost && (key != "ResponseCode" || s.Action == ActionWebhook)
+	if !s.SendsCommand() {
+		return false
 	}
-	return s.SendsCommand() && (slices.ContainsFunc(s.Outputs, func(o Output) bool { return needs(firstKey(o.Selector)) }) ||
-		slices.ContainsFunc(s.Used, func(name string) bool { return !s.declares(name) && needs(name) }))
+
+	needs := func(key string) bool {
+		if key == "ResponseCode" {
+			return s.Action == ActionWebhook // for the other actions, it is the exit code
+		}
+		return commandOrigin(key) == fleet.FromHost
+	}
+	forDeclared := slices.ContainsFunc(s.Outputs, func(o Output) bool { return needs(firstKey(o.Selector)) })
+	forBuiltIn := slices.ContainsFunc(s.Used, func(name string) bool { return !s.declares(name) && needs(name) })
+	return forDeclared || forBuiltIn
 }
 
 // CommandResults is like Results, for a step that sends a command. If the command did not
 // succeed, output errors are ignored so that they do not mask the command's failure.
 func (s *Step) CommandResults(ran Ran) (map[string]Value, error) {
 	result := map[string]any{"CommandId": string(ran.CommandID), "Status": ran.Status}
-	var problem error
 	if ran.Code != nil && s.Action != ActionWebhook {
 		result["ResponseCode"] = json.Number(strconv.Itoa(*ran.Code))
 	}
+
+	var problem error
 	switch {
 	case !s.ReadsOutput():
 	case ran.Code != nil:
@@ -116,9 +140,11 @@ func (s *Step) CommandResults(ran Ran) (map[string]Value, error) {
 	case s.Action != ActionCommand:
 		problem = fleet.Errorf(fleet.Invalid, "the host did not report a result")
 	}
+
 	values, err := s.results(result, commandOrigin)
 	switch {
 	case ran.Status != "Success":
+		return values, nil
 	case problem != nil:
 		return nil, problem
 	case err != nil && ran.Code == nil:
@@ -136,6 +162,7 @@ func (s *Step) addOutput(result map[string]any, output []byte) error {
 		result["Output"] = strings.ReplaceAll(text, "\x00", "\uFFFD") // no variable can hold a NUL
 		return nil
 	}
+
 	data, err := fromJSON(text)
 	switch {
 	case err != nil && len(output) >= MaxOutput:
@@ -146,10 +173,12 @@ func (s *Step) addOutput(result map[string]any, output []byte) error {
 		result["Payload"] = data
 		return nil
 	}
+
 	fields, _ := data.(map[string]any)
 	if !hasType(fields["ResponseCode"], document.Integer) || !hasType(fields["Response"], document.String) {
 		return fleet.Errorf(fleet.Invalid, "expected ResponseCode and Response, got %.80q", text)
 	}
-	result["ResponseCode"], result["Response"] = fields["ResponseCode"], fields["Response"]
+	result["ResponseCode"] = fields["ResponseCode"]
+	result["Response"] = fields["Response"]
 	return nil
 }

@@ -52,6 +52,7 @@ func parseSelector(selector string) (steps []pathStep, err error) {
 	if !ok || len(selector) > maxSelector {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid selector %.80q: expected a JSONPath of at most %d bytes, such as $.Items[0].Name", selector, maxSelector)
 	}
+
 	for rest != "" {
 		var step pathStep
 		text, dotted := strings.CutPrefix(rest, ".")
@@ -60,7 +61,8 @@ func parseSelector(selector string) (steps []pathStep, err error) {
 		if n == 0 {
 			return nil, fleet.Errorf(fleet.Invalid, "invalid selector %.80q at %.20q: expected .key, ..key, ['key'], [n], [a,b], [a:b] or [*]; filters and functions are not supported", selector, rest)
 		}
-		steps, rest = append(steps, step), text[n:]
+		steps = append(steps, step)
+		rest = text[n:]
 	}
 	return steps, nil
 }
@@ -75,12 +77,14 @@ func (p *pathStep) parse(text string, dotted bool) int {
 		p.keys = []string{m}
 		return len(m)
 	}
+
 	if m := bracketKeys.FindString(text); m != "" {
 		for _, key := range bracketKey.FindAllString(m, -1) {
 			p.keys = append(p.keys, key[1:len(key)-1])
 		}
 		return len(m)
 	}
+
 	if m := bracketIndex.FindString(text); m != "" {
 		for index := range strings.SplitSeq(m[1:len(m)-1], ",") {
 			n, _ := strconv.Atoi(strings.TrimSpace(index)) // it has at most 9 digits
@@ -88,10 +92,12 @@ func (p *pathStep) parse(text string, dotted bool) int {
 		}
 		return len(m)
 	}
+
 	if m := bracketSlice.FindStringSubmatch(text); m != nil {
 		p.bounds = m[1:]
 		return len(m[0])
 	}
+
 	p.all = true
 	return len(bracketAll.FindString(text))
 }
@@ -133,7 +139,8 @@ func sliceBound(text string, absent, length int) int {
 	n, err := strconv.Atoi(text)
 	if err != nil {
 		return absent
-	} else if n < 0 {
+	}
+	if n < 0 {
 		n += length
 	}
 	return min(max(n, 0), length)
@@ -148,9 +155,11 @@ type selection struct{ visits int }
 
 // weigh adds the size of data to the visit count. Shared parts count each time they occur.
 func (s *selection) weigh(data any) {
-	if s.visits++; s.visits > maxVisits {
+	s.visits++
+	if s.visits > maxVisits {
 		return
 	}
+
 	switch data := data.(type) {
 	case string:
 		s.visits += len(data) / bytesPerVisit
@@ -168,31 +177,42 @@ func (s *selection) weigh(data any) {
 	}
 }
 
+// appendMatches appends what a step selects from values. It stops once maxVisits is exceeded.
+func (s *selection) appendMatches(matches []any, step *pathStep, values []any) []any {
+	everyChild := pathStep{all: true}
+	for _, value := range values {
+		if s.visits > maxVisits {
+			break
+		}
+
+		found := step.children(value)
+		matches = append(matches, found...)
+		s.visits += 1 + len(found) + len(step.keys) + len(step.indexes)
+		if step.deep {
+			matches = s.appendMatches(matches, step, everyChild.children(value))
+		}
+	}
+	return matches
+}
+
 func (s *selection) find(selector string, in any) (any, error) {
 	steps, err := parseSelector(selector)
 	if err != nil {
 		return nil, err
 	}
-	current, several := []any{in}, false
+
+	current := []any{in}
+	several := false // depends only on the selector, not on how many values match
 	for _, step := range steps {
-		several = several || step.deep || len(step.keys)+len(step.indexes) != 1
-		var next []any
-		var visit func(values []any)
-		visit = func(values []any) {
-			for i := 0; i < len(values) && s.visits <= maxVisits; i++ {
-				found := step.children(values[i])
-				next, s.visits = append(next, found...), s.visits+1+len(found)+len(step.keys)+len(step.indexes)
-				if step.deep {
-					visit((&pathStep{all: true}).children(values[i]))
-				}
-			}
+		if step.deep || len(step.keys)+len(step.indexes) != 1 {
+			several = true
 		}
-		visit(current)
-		current = next
+		current = s.appendMatches(nil, &step, current)
 	}
 	if several {
 		s.weigh(current)
 	}
+
 	switch {
 	case s.visits > maxVisits:
 		return nil, fleet.Errorf(fleet.TooLarge, "selector %.80q looks at too many values: use fewer .. and *", selector)

@@ -22,26 +22,31 @@ func isScriptDocument(reference string) bool {
 func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTask) {
 	name, _ := fleet.CutSelector(task.Document)
 	script := document.Script{PowerShell: name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"})}
+
 	var environment []string
 	e.input = "Parameters: environment"
 	for _, item := range e.items(parameters["environment"]) {
 		texts, origin := e.texts(item)
-		if environment = append(environment, texts...); origin != fleet.FromPerson {
+		environment = append(environment, texts...)
+		if origin != fleet.FromPerson {
 			script.Untrusted = append(script.Untrusted, e.variableName(item))
 		}
 	}
+
 	e.input = "Parameters: commands"
 	script.Lines = e.scriptLines(parameters["commands"])
 	if e.err != nil {
 		return
 	}
 	lines, variables, err := script.Compose()
-	if e.check(err); err != nil {
+	if err != nil {
+		e.check(err)
 		return
 	}
 	if slices.ContainsFunc(variables, storedReference.MatchString) {
 		e.check(errAddsReference)
 	}
+
 	task.Parameters["commands"] = lines
 	if len(environment)+len(variables) > 0 {
 		task.Parameters["environment"] = append(environment, variables...)
@@ -49,6 +54,7 @@ func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTa
 	if len(variables) == 0 || name == fleetShellScript {
 		return
 	}
+
 	task.Document = fleetShellScript + strings.TrimPrefix(task.Document, name)
 	if script.PowerShell {
 		task.Parameters["shell"] = []string{"powershell"}
@@ -118,10 +124,15 @@ func (s *Step) checkScript(scope Scope) error {
 		e.handlerSource(s)
 		return e.err
 	}
+
 	name, _ := s.Inputs["DocumentName"].(string)
+	name = document.NameOf(name)
 	parameters, _ := s.Inputs["Parameters"].(map[string]any)
 	shell := Value{Data: parameters["shell"]}.Texts()
-	if name = document.NameOf(name); s.Action == ActionCommand && isScriptDocument(name) && parameters["commands"] != nil && !placeholder.MatchString(toJSON(shell)) {
+	runsScript := s.Action == ActionCommand && isScriptDocument(name) && parameters["commands"] != nil
+
+	// The shell determines how the script is parsed, so it must be known.
+	if runsScript && !placeholder.MatchString(toJSON(shell)) {
 		e.shellCommand(parameters, &fleet.WindowTask{Document: name, Parameters: map[string][]string{"shell": shell}})
 	}
 	return e.err

@@ -36,7 +36,9 @@ func eventPath(selector string) (path []string) {
 func triggerOrigin(text string) Origin {
 	if !selectsFromEvent(text) {
 		return fleet.FromPerson
-	} else if path := eventPath(text); len(path) > 1 && path[0] == "detail" && !slices.Contains(FleetKeys, path[1]) {
+	}
+	path := eventPath(text)
+	if len(path) > 1 && path[0] == "detail" && !slices.Contains(FleetKeys, path[1]) {
 		return fleet.FromHost
 	}
 	return fleet.FromFleet
@@ -45,21 +47,36 @@ func triggerOrigin(text string) Origin {
 // TriggerWarning explains why a pattern cannot start the runs that its author expects, or returns "".
 func TriggerWarning(p *eventpattern.Pattern) string {
 	const auditRecord = "Audit Record"
-	// The types that only one voter reports, as source, detail-type and the Kind of an audit record.
-	reported := [][3]string{
-		{"fleet", "Status Warning"}, {"fleet", "Test Notification"},
-		{"fleet", auditRecord, string(fleet.AuditDenial)}, {"fleet", auditRecord, string(fleet.AuditRead)},
+	type sample struct{ source, detailType, auditKind string }
+
+	// The types that only one voter reports.
+	reported := []sample{
+		{"fleet", "Status Warning", ""},
+		{"fleet", "Test Notification", ""},
+		{"fleet", auditRecord, string(fleet.AuditDenial)},
+		{"fleet", auditRecord, string(fleet.AuditRead)},
 	}
+
 	// A sample of event types that can start a run. A pattern that also matches one of these needs
 	// no warning about the types above.
-	others := [][3]string{
-		{"fleet", "Host State Change"}, {"fleet", "Session State Change"}, {"fleet", "Rollout State Change"},
-		{"fleet", auditRecord, string(fleet.AuditChange)}, {"fleet", auditRecord, string(fleet.AuditSession)},
-		{"aws.ssm", "EC2 Command Status-change Notification"}, {"aws.ssm", "EC2 Command Invocation Status-change Notification"},
-		{"aws.ssm", "Configuration Compliance State Change"}, {"aws.ssm", "Parameter Store Change"},
+	others := []sample{
+		{"fleet", "Host State Change", ""},
+		{"fleet", "Session State Change", ""},
+		{"fleet", "Rollout State Change", ""},
+		{"fleet", auditRecord, string(fleet.AuditChange)},
+		{"fleet", auditRecord, string(fleet.AuditSession)},
+		{"aws.ssm", "EC2 Command Status-change Notification", ""},
+		{"aws.ssm", "EC2 Command Invocation Status-change Notification", ""},
+		{"aws.ssm", "Configuration Compliance State Change", ""},
+		{"aws.ssm", "Parameter Store Change", ""},
 	}
-	allows := func(t [3]string) bool {
-		return p.MayMatch(map[string]any{"source": t[0], "detail-type": t[1], "detail": map[string]any{"record": map[string]any{"Kind": t[2]}}})
+
+	allows := func(s sample) bool {
+		return p.MayMatch(map[string]any{
+			"source":      s.source,
+			"detail-type": s.detailType,
+			"detail":      map[string]any{"record": map[string]any{"Kind": s.auditKind}},
+		})
 	}
 	switch {
 	case slices.ContainsFunc(reported, allows) && !slices.ContainsFunc(others, allows):

@@ -28,6 +28,7 @@ func (s *Step) Wake(scope Scope, started time.Time) (time.Time, error) {
 			e.fail("expected a time with a zone, such as 2030-01-31T22:00:00Z, got %.40q", text)
 		}
 	}
+
 	if wake.Sub(started) > MaxWait {
 		e.fail("a step can wait for at most %d days", MaxWait/(24*time.Hour))
 	} else if wake.Before(started) {
@@ -44,6 +45,8 @@ func (e *evaluator) period(text string) (total time.Duration) {
 		e.fail("expected an ISO 8601 duration, such as PT30S, PT10M or P1DT12H, got %.40q", text)
 		return 0
 	}
+
+	// Each part is parsed as seconds, and multiplied by the seconds in its unit.
 	for i, unit := range []time.Duration{7 * 24 * 3600, 24 * 3600, 3600, 60, 1} {
 		seconds, _ := time.ParseDuration("0" + m[i+1] + "s") // the pattern limits the digits
 		total += seconds * unit
@@ -64,7 +67,8 @@ func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 	a := &fleet.Approvers{}
 	for _, item := range e.items(e.at(s.Inputs, "Approvers")) {
 		for text := range strings.SplitSeq(e.trusted(item), ",") {
-			if name := e.approver(strings.TrimSpace(text)); !slices.Contains(a.From, name) && len(a.From) <= approverLimit {
+			name := e.approver(strings.TrimSpace(text))
+			if !slices.Contains(a.From, name) && len(a.From) <= approverLimit {
 				a.From = append(a.From, name)
 			}
 		}
@@ -72,10 +76,13 @@ func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 	if len(a.From) == 0 || len(a.From) > approverLimit {
 		e.fail("expected 1 to %d approvers", approverLimit)
 	}
+
 	a.Required = e.integer(e.at(s.Inputs, "MinRequiredApprovals"), 1, 1, approverLimit)
-	if a.Required > len(a.From) && !slices.ContainsFunc(a.From, func(name string) bool { return strings.HasPrefix(name, fleet.RolePrefix) }) {
+	hasRole := slices.ContainsFunc(a.From, func(name string) bool { return strings.HasPrefix(name, fleet.RolePrefix) })
+	if a.Required > len(a.From) && !hasRole { // a role can stand for several people
 		e.fail("%d approvals are required, but Approvers names only %d", a.Required, len(a.From))
 	}
+
 	message := fmt.Sprintf("%.*s", messageLimit, e.jsonText(e.at(s.Inputs, "Message")))
 	if e.err != nil {
 		return nil, "", e.err
@@ -86,7 +93,8 @@ func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 // approver returns an operator's name, or fleet.RolePrefix and a role.
 func (e *evaluator) approver(text string) string {
 	if m := iamPrincipal.FindStringSubmatch(text); m != nil {
-		if text = m[2]; m[1] == "role" {
+		text = m[2]
+		if m[1] == "role" {
 			text = fleet.RolePrefix + text
 		}
 	}
