@@ -71,7 +71,8 @@ func ShortID(id string) string { return idPrefix.ReplaceAllString(id, "") }
 func FindProfile(ids []string, name string) (string, error) {
 	var names []string
 	for _, id := range ids {
-		if names = append(names, ShortID(id)); strings.EqualFold(ShortID(id), ShortID(name)) {
+		names = append(names, ShortID(id))
+		if strings.EqualFold(ShortID(id), ShortID(name)) {
 			return id, nil
 		}
 	}
@@ -99,17 +100,24 @@ func Profiles(r io.Reader) (ids []string, _ error) {
 	root := ""
 	err := walk(r, func(_ *xml.Decoder, e *xml.StartElement) error {
 		if root == "" {
-			if root = e.Name.Local; root != "data-stream-collection" {
+			root = e.Name.Local
+			if root != "data-stream-collection" {
 				return fmt.Errorf("its root element is %.40q", root)
 			}
 		}
+		if e.Name.Local != "Profile" {
+			return nil
+		}
+
 		for _, a := range e.Attr {
-			if e.Name.Local == "Profile" && a.Name.Local == "id" && CheckName(ShortID(a.Value)) == nil && len(ids) < maxProfiles && !slices.Contains(ids, a.Value) {
+			validID := a.Name.Local == "id" && CheckName(ShortID(a.Value)) == nil
+			if validID && len(ids) < maxProfiles && !slices.Contains(ids, a.Value) {
 				ids = append(ids, a.Value)
 			}
 		}
 		return nil
 	})
+
 	if err == nil && len(ids) == 0 {
 		err = errors.New("it has no profiles")
 	}
@@ -131,7 +139,8 @@ type Result struct{ Rule, Result, Severity, Title string }
 
 // ParseResults reads the file of "oscap xccdf eval --results". It omits the rules that the profile does not select.
 func ParseResults(r io.Reader) (version string, results []Result, _ error) {
-	titles, tests := map[string]string{}, 0
+	titles := map[string]string{}
+	tests := 0
 	err := walk(r, func(in *xml.Decoder, e *xml.StartElement) (err error) {
 		var element struct {
 			ID       string   `xml:"id,attr"`
@@ -140,14 +149,17 @@ func ParseResults(r io.Reader) (version string, results []Result, _ error) {
 			Titles   []string `xml:"title"`
 			Result   string   `xml:"result"`
 		}
+
 		switch e.Name.Local {
 		case "TestResult": // the content can have earlier ones
-			tests, results = tests+1, nil
+			tests++
+			results = nil
 			if i := slices.IndexFunc(e.Attr, func(a xml.Attr) bool { return a.Name.Local == "version" }); i >= 0 {
 				version = e.Attr[i].Value
 			}
 		case "Rule":
-			if err = in.DecodeElement(&element, e); len(element.Titles) > 0 {
+			err = in.DecodeElement(&element, e)
+			if len(element.Titles) > 0 {
 				titles[element.ID] = strings.Join(strings.Fields(element.Titles[0]), " ")
 			}
 		case "rule-result":
@@ -161,6 +173,7 @@ func ParseResults(r io.Reader) (version string, results []Result, _ error) {
 		}
 		return err
 	})
+
 	if err == nil && tests == 0 {
 		err = errors.New("there is no TestResult")
 	}
