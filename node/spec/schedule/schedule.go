@@ -69,12 +69,14 @@ func Parse(expression, zone string, from time.Time) (*Schedule, error) {
 	if m[1] == "rate" {
 		return parseRate(m[2], zone, from)
 	}
+
 	s := &Schedule{}
 	if err := s.parseCron(m[2]); err != nil {
 		return nil, err
 	}
 	var err error
-	if s.zone, err = Zone(zone); err != nil {
+	s.zone, err = Zone(zone)
+	if err != nil {
 		return nil, err
 	}
 	if s.Next(from).IsZero() {
@@ -116,12 +118,16 @@ func Zone(name string) (*time.Location, error) {
 
 func parseRate(text, zone string, from time.Time) (*Schedule, error) {
 	m := rateForm.FindStringSubmatch(text)
+
+	// The unit is singular exactly if the number is 1.
 	if m == nil || (m[1] == "1") != (m[3] == "") {
-		return nil, fleet.Errorf(fleet.Invalid, "invalid rate expression rate(%.40s)", text).WithHint("for example: rate(30 minutes), rate(1 hour) or rate(2 days)")
+		return nil, fleet.Errorf(fleet.Invalid, "invalid rate expression rate(%.40s)", text).
+			WithHint("for example: rate(30 minutes), rate(1 hour) or rate(2 days)")
 	}
 	if zone != "" {
 		return nil, fleet.Errorf(fleet.Invalid, "a rate expression cannot have a time zone").WithHint("omit the time zone, or use cron(...)")
 	}
+
 	n, err := strconv.Atoi(m[1])
 	every := time.Duration(n) * units[m[2]]
 	if err != nil || every < minRate || every > maxRate {
@@ -147,70 +153,110 @@ var (
 	yearField    = field{"year", firstYear, lastYear, nil}
 )
 
-func (s *Schedule) parseCron(text string) error {
+// cronFields returns the six fields from minute to year. It stores an optional second in s.
+func (s *Schedule) cronFields(text string) ([]string, error) {
 	f := strings.Fields(text)
+
 	// Only the day fields can be ?, so its position shows whether six fields start with the second.
-	if n := len(f); n == 5 && slices.Contains(f, "?") || n == 6 && (f[3] == "?" || f[5] == "?") {
-		f, s.extended = append(f, "*"), true
+	fiveWithoutYear := len(f) == 5 && slices.Contains(f, "?")
+	sixWithoutYear := len(f) == 6 && (f[3] == "?" || f[5] == "?")
+	if fiveWithoutYear || sixWithoutYear {
+		f = append(f, "*")
+		s.extended = true
 	}
+
 	if len(f) == 7 {
-		var ok bool
-		if s.second, ok = secondField.value(f[0]); !ok {
-			return secondField.refuse(f[0])
+		second, ok := secondField.value(f[0])
+		if !ok {
+			return nil, secondField.refuse(f[0])
 		}
-		f, s.extended = f[1:], s.extended || f[0] != "0"
+		s.second = second
+		if f[0] != "0" {
+			s.extended = true
+		}
+		f = f[1:]
 	}
+
 	if len(f) != 6 {
-		return fleet.Errorf(fleet.Invalid, "cron(%.80s) has %d fields, expected 6", text, len(f)).
+		return nil, fleet.Errorf(fleet.Invalid, "cron(%.80s) has %d fields, expected 6", text, len(f)).
 			WithHint("the fields are minute, hour, day of the month, month, day of the week and year: cron(0 2 * * ? *)")
 	}
-	if (f[2] == "?") == (f[4] == "?") {
+	return f, nil
+}
+
+func (s *Schedule) parseCron(text string) error {
+	f, err := s.cronFields(text)
+	if err != nil {
+		return err
+	}
+	monthDays, weekdays := f[2], f[4]
+	if (monthDays == "?") == (weekdays == "?") {
 		return fleet.Errorf(fleet.Invalid, "cron(%.80s): exactly one of day of the month and day of the week must be ?", text).
 			WithHint("for example, Sundays at 02:00: cron(0 2 ? * SUN *)")
 	}
-	for _, part := range []struct {
+
+	parts := []struct {
 		field
 		text string
 		to   *set
-	}{{minuteField, f[0], &s.minutes}, {hourField, f[1], &s.hours}, {monthField, f[3], &s.months}, {yearField, f[5], &s.year}} {
+	}{
+		{minuteField, f[0], &s.minutes},
+		{hourField, f[1], &s.hours},
+		{monthField, f[3], &s.months},
+		{yearField, f[5], &s.year},
+	}
+	for _, part := range parts {
 		for item := range strings.SplitSeq(part.text, ",") {
 			if err := s.add(part.field, item, part.to); err != nil {
 				return err
 			}
 		}
 	}
+
 	s.hourly = !slices.Contains(s.hours[:24], false)
 	if err := s.checkRate(text); err != nil {
 		return err
 	}
-	var err error
-	if f[4] == "?" {
-		s.onDay, err = s.parseMonthDays(f[2])
+
+	if weekdays == "?" {
+		s.onDay, err = s.parseMonthDays(monthDays)
 	} else {
-		s.onDay, err = s.parseWeekdays(f[4])
+		s.onDay, err = s.parseWeekdays(weekdays)
 	}
 	return err
 }
 
 // checkRate limits the times in an hour. Some may be closer than minRate, as with the minutes */7.
 func (s *Schedule) checkRate(text string) error {
-	before, inHour := -24*time.Hour, [24]time.Duration{}
+	const maxPerHour = int(time.Hour / minRate)
+
+	var inHour [24]int
+	previous := -24 * time.Hour
 	for at := time.Duration(0); at < 24*time.Hour; at += time.Minute {
-		if !s.hours[at/time.Hour] || !s.minutes[at%time.Hour/time.Minute] {
+		hour := at / time.Hour
+		minute := at % time.Hour / time.Minute
+		if !s.hours[hour] || !s.minutes[minute] {
 			continue
 		}
-		if inHour[at/time.Hour] += minRate; inHour[at/time.Hour] > time.Hour {
+
+		inHour[hour]++
+		if inHour[hour] > maxPerHour {
 			return fleet.Errorf(fleet.Invalid, "cron(%.80s) runs more often than every %d minutes", text, minRate/time.Minute).
 				WithHint("for example, hourly: cron(0 * * * ? *)")
 		}
-		before, s.extended = at, s.extended || at-before < minRate
+
+		if at-previous < minRate {
+			s.extended = true
+		}
+		previous = at
 	}
 	return nil
 }
 
 func (f *field) refuse(item string) error {
 	if f.names != nil {
-		return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d, or %s to %s", f.name, item, f.lo, f.hi, f.names[0], f.names[len(f.names)-1]).
+		first, last := f.names[0], f.names[len(f.names)-1]
+		return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d, or %s to %s", f.name, item, f.lo, f.hi, first, last).
 			WithHint("%d is %s", f.lo, f.names[0])
 	}
 	return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d", f.name, item, f.lo, f.hi)
@@ -221,31 +267,44 @@ func (f *field) refuse(item string) error {
 func (s *Schedule) add(f field, item string, to *set) error {
 	span, step, stepped := strings.Cut(item, "/")
 	first, last, ranged := strings.Cut(span, "-")
+	size := f.hi - f.lo + 1
+
 	lo, ok := f.value(first)
-	hi, size := lo, f.hi-f.lo+1
+	hi := lo
 	switch {
 	case span == "*", span == "" && stepped:
-		lo, hi, ok, s.extended = f.lo, f.hi, true, s.extended || span == ""
+		lo, hi = f.lo, f.hi
+		ok = true
+		if span == "" {
+			s.extended = true
+		}
 	case ranged:
 		var known bool
-		if hi, known = f.value(last); ok && known && lo > hi {
+		hi, known = f.value(last)
+		ok = ok && known
+		if ok && lo > hi {
 			if f.name == yearField.name {
 				return fleet.Errorf(fleet.Invalid, "range of years %.40q ends before it starts", item)
 			}
-			hi, s.extended = hi+size, true
+			hi += size
+			s.extended = true
 		}
-		ok = ok && known
 	case stepped:
 		hi = f.hi
 	}
+
 	by := 1
 	if stepped {
 		n, err := strconv.ParseUint(step, 10, 16)
-		by, ok = int(n), ok && err == nil && n > 0
+		if err != nil || n == 0 {
+			return f.refuse(item)
+		}
+		by = int(n)
 	}
 	if !ok {
 		return f.refuse(item)
 	}
+
 	for ; lo <= hi; lo += by {
 		to[f.lo+(lo-f.lo)%size] = true
 	}
@@ -276,18 +335,29 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 	for item := range strings.SplitSeq(text, ",") {
 		if m := lastDayForm.FindStringSubmatch(item); m != nil {
 			n, _ := strconv.Atoi(m[1]) // 0 if it is absent
-			rules, s.extended = append(rules, rule{-n, m[2] != ""}), s.extended || item != "L"
-		} else if n, ok := monthDay.value(strings.TrimSuffix(item, "W")); ok && strings.HasSuffix(item, "W") {
-			rules = append(rules, rule{n, true})
-		} else if err := s.add(monthDay, item, &days); err != nil {
+			rules = append(rules, rule{n: -n, near: m[2] != ""})
+			if item != "L" {
+				s.extended = true
+			}
+			continue
+		}
+
+		number, near := strings.CutSuffix(item, "W")
+		if n, ok := monthDay.value(number); ok && near {
+			rules = append(rules, rule{n: n, near: true})
+			continue
+		}
+
+		if err := s.add(monthDay, item, &days); err != nil {
 			return nil, err
 		}
 	}
+
 	return func(day time.Time) bool {
 		return days[day.Day()] || slices.ContainsFunc(rules, func(r rule) bool {
 			month := day.Month()
 			if r.n <= 0 {
-				month++
+				month++ // for time.Date, day 0 of the next month is the last day of this one
 			}
 			due := time.Date(day.Year(), month, r.n, 0, 0, 0, 0, time.UTC)
 			if r.near {
@@ -300,10 +370,18 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 
 // workday returns the weekday (Monday to Friday) nearest to day within the same month.
 func workday(day time.Time) time.Time {
-	by := map[time.Weekday]int{time.Saturday: -1, time.Sunday: 1}[day.Weekday()]
+	by := 0
+	switch day.Weekday() {
+	case time.Saturday:
+		by = -1
+	case time.Sunday:
+		by = 1
+	}
 	if near := day.AddDate(0, 0, by); near.Month() == day.Month() {
 		return near
 	}
+
+	// The nearest weekday is in another month, so cross the weekend in the other direction.
 	return day.AddDate(0, 0, -2*by)
 }
 
@@ -325,7 +403,8 @@ func (s *Schedule) parseWeekdays(text string) (func(time.Time) bool, error) {
 		} else if day, ok := strings.CutSuffix(item, "L"); ok {
 			to, rest = &last, day
 		}
-		if to != &days {
+
+		if to != &days { // # and L take a single day, not a range
 			if _, ok := weekdayField.value(rest); !ok {
 				return nil, weekdayField.refuse(item)
 			}
@@ -334,9 +413,12 @@ func (s *Schedule) parseWeekdays(text string) (func(time.Time) bool, error) {
 			return nil, err
 		}
 	}
+
 	return func(day time.Time) bool {
 		d := int(day.Weekday()) + 1
-		return days[d] || nth[(day.Day()+6)/7][d] || last[d] && day.AddDate(0, 0, 7).Month() != day.Month()
+		occurrence := (day.Day() + 6) / 7
+		dueAsLast := last[d] && day.AddDate(0, 0, 7).Month() != day.Month()
+		return days[d] || nth[occurrence][d] || dueAsLast
 	}, nil
 }
 
@@ -345,6 +427,7 @@ func (s *Schedule) Next(t time.Time) time.Time {
 	if s.every > 0 {
 		return s.Last(t).Add(s.every)
 	}
+
 	for day := s.day(t).AddDate(0, 0, -1); day.Year() <= lastYear; day = day.AddDate(0, 0, 1) {
 		for _, due := range s.times(day) {
 			if due.After(t) {
@@ -364,6 +447,7 @@ func (s *Schedule) Last(t time.Time) time.Time {
 		}
 		return t.Add(-since)
 	}
+
 	for day := s.day(t).AddDate(0, 0, 1); day.Year() >= firstYear; day = day.AddDate(0, 0, -1) {
 		for _, due := range slices.Backward(s.times(day)) {
 			if !due.After(t) {
@@ -383,9 +467,12 @@ func (s *Schedule) day(t time.Time) time.Time {
 
 // times returns the due times on a calendar day, in order.
 func (s *Schedule) times(day time.Time) []time.Time {
-	if base := day.AddDate(0, 0, -s.offset); base.Year() > lastYear || !s.year[base.Year()] || !s.months[base.Month()] || !s.onDay(base) {
+	base := day.AddDate(0, 0, -s.offset)
+	inYear := base.Year() <= lastYear && s.year[base.Year()]
+	if !inYear || !s.months[base.Month()] || !s.onDay(base) {
 		return nil
 	}
+
 	var all []time.Time
 	for h := range 24 {
 		for m := range 60 {
@@ -400,6 +487,7 @@ func (s *Schedule) times(day time.Time) []time.Time {
 			}
 		}
 	}
+
 	if s.hourly {
 		slices.SortFunc(all, time.Time.Compare)
 	}
@@ -432,6 +520,8 @@ func FirstOccurrence(wall time.Time, zone *time.Location) time.Time {
 	case got.Before(wall):
 		return end
 	}
+
+	// time.Date can return either occurrence of a repeated time, so try the previous offset too.
 	if !begin.IsZero() {
 		_, before := begin.Add(-time.Second).Zone()
 		if first := wall.Add(-time.Duration(before) * time.Second); first.Before(begin) {
