@@ -75,7 +75,11 @@ func (s *Snapshot) Expires() time.Time { return s.Time().AddDate(0, 0, s.MaxAgeD
 
 // SameFiles reports whether two snapshots differ at most in what can change.
 func (s *Snapshot) SameFiles(o *Snapshot) bool {
-	return s.Manifest == o.Manifest && s.Created == o.Created && s.Size == o.Size && s.Origin == o.Origin && slices.Equal(s.Skip, o.Skip)
+	return s.Manifest == o.Manifest &&
+		s.Created == o.Created &&
+		s.Size == o.Size &&
+		s.Origin == o.Origin &&
+		slices.Equal(s.Skip, o.Skip)
 }
 
 // Skips reports whether a list names a repository, by its ID or by the start of its URL.
@@ -126,6 +130,7 @@ func (s *Snapshot) check() error {
 			return invalid("invalid store %.80q: expected distinct host IDs", id)
 		}
 	}
+
 	digest, notDigest := fleet.ParseDigest(s.Manifest)
 	_, notTime := time.Parse(time.RFC3339, s.Created)
 	switch {
