@@ -63,23 +63,34 @@ func LoginOf(name string, p *fleet.IdentityProvider, person *fleet.Person) fleet
 // includes part of the person's ID, in case the first is taken. If the first would not be a
 // valid operator name, only the fallback is returned.
 func Names(l *fleet.Login) []fleet.OperatorName {
-	suffix, id := "@"+l.Provider, ID(l)
-	user := strings.TrimSuffix(strings.Map(func(r rune) rune { // lowercase ASCII only: Unicode would map the Kelvin sign to "k"
-		if 'A' <= r && r <= 'Z' {
-			return r - 'A' + 'a'
-		}
-		return r
-	}, l.User), suffix)
-	plain := strings.TrimLeft(strings.Map(func(r rune) rune {
-		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' || strings.ContainsRune("_.@-", r) {
-			return r
-		}
-		return '_'
-	}, user), "_.@-")
+	suffix := "@" + l.Provider
+	user := strings.TrimSuffix(strings.Map(lowerASCII, l.User), suffix)
+	plain := strings.TrimLeft(strings.Map(nameCharacter, user), "_.@-")
+
+	id := ID(l)
 	tail := fmt.Sprintf("%x%s", id[:5], suffix)
-	unique := fleet.OperatorName(strings.TrimPrefix(plain[:min(len(plain), maxName-len(tail)-1)]+"-"+tail, "-"))
+	head := plain[:min(len(plain), maxName-len(tail)-1)]
+	unique := fleet.OperatorName(strings.TrimPrefix(head+"-"+tail, "-")) // head can be empty
+
 	if plain != user || plain == "" || len(plain+suffix) > maxName {
 		return []fleet.OperatorName{unique}
 	}
 	return []fleet.OperatorName{fleet.OperatorName(plain + suffix), unique}
+}
+
+// lowerASCII leaves other letters unchanged, because Unicode would map the Kelvin sign to "k".
+func lowerASCII(r rune) rune {
+	if 'A' <= r && r <= 'Z' {
+		return r - 'A' + 'a'
+	}
+	return r
+}
+
+// nameCharacter returns r if the name of a login can contain it, and otherwise an underscore.
+func nameCharacter(r rune) rune {
+	switch {
+	case 'a' <= r && r <= 'z', '0' <= r && r <= '9', strings.ContainsRune("_.@-", r):
+		return r
+	}
+	return '_'
 }

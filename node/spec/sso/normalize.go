@@ -25,15 +25,29 @@ type Field struct {
 func Fields(p *fleet.IdentityProvider) []Field {
 	if o := p.OIDC; o != nil {
 		return []Field{
-			{"Issuer", &o.Issuer, nil}, {"ClientID", &o.ClientID, nil}, {"ClientSecret", &o.ClientSecret, nil}, {"Scopes", nil, &o.Scopes},
-			{"UserClaim", &o.UserClaim, nil}, {"GroupsClaim", &o.GroupsClaim, nil}, {"RedirectURL", &o.RedirectURL, nil}, {"Proxy", &o.Proxy, nil},
+			{Name: "Issuer", Text: &o.Issuer},
+			{Name: "ClientID", Text: &o.ClientID},
+			{Name: "ClientSecret", Text: &o.ClientSecret},
+			{Name: "Scopes", List: &o.Scopes},
+			{Name: "UserClaim", Text: &o.UserClaim},
+			{Name: "GroupsClaim", Text: &o.GroupsClaim},
+			{Name: "RedirectURL", Text: &o.RedirectURL},
+			{Name: "Proxy", Text: &o.Proxy},
 		}
 	}
 	if l := p.LDAP; l != nil {
 		return []Field{
-			{"Servers", nil, &l.Servers}, {"Domain", &l.Domain, nil}, {"BaseDN", &l.BaseDN, nil}, {"BindDN", &l.BindDN, nil},
-			{"BindPassword", &l.BindPassword, nil}, {"UserAttribute", &l.UserAttribute, nil}, {"UserFilter", &l.UserFilter, nil},
-			{"GroupBaseDN", &l.GroupBaseDN, nil}, {"Consoles", nil, &l.Consoles}, {"ConsoleURL", &l.ConsoleURL, nil}, {"ConsoleCA", &l.ConsoleCA, nil},
+			{Name: "Servers", List: &l.Servers},
+			{Name: "Domain", Text: &l.Domain},
+			{Name: "BaseDN", Text: &l.BaseDN},
+			{Name: "BindDN", Text: &l.BindDN},
+			{Name: "BindPassword", Text: &l.BindPassword},
+			{Name: "UserAttribute", Text: &l.UserAttribute},
+			{Name: "UserFilter", Text: &l.UserFilter},
+			{Name: "GroupBaseDN", Text: &l.GroupBaseDN},
+			{Name: "Consoles", List: &l.Consoles},
+			{Name: "ConsoleURL", Text: &l.ConsoleURL},
+			{Name: "ConsoleCA", Text: &l.ConsoleCA},
 		}
 	}
 	return nil
@@ -59,7 +73,10 @@ func Normalize(p *fleet.IdentityProvider) {
 			*f.Text = strings.TrimSpace(*f.Text)
 		}
 	}
-	p.Description, p.CA, p.Groups = strings.TrimSpace(p.Description), normalizeCA(p.CA), mergeGroups(p.Groups, p.LDAP != nil)
+	p.Description = strings.TrimSpace(p.Description)
+	p.CA = normalizeCA(p.CA)
+	p.Groups = mergeGroups(p.Groups, p.LDAP != nil)
+
 	if o := p.OIDC; o != nil {
 		// A trailing slash stays, because tokens must name the issuer exactly.
 		if issuer, _, pasted := strings.Cut(o.Issuer, "/.well-known/openid-configuration"); pasted {
@@ -68,6 +85,7 @@ func Normalize(p *fleet.IdentityProvider) {
 		o.Issuer = withScheme(o.Issuer, "https")
 		notification.NormalizeReference(&o.ClientSecret)
 	}
+
 	if l := p.LDAP; l != nil {
 		for i, server := range l.Servers {
 			scheme := "ldaps"
@@ -76,8 +94,11 @@ func Normalize(p *fleet.IdentityProvider) {
 			}
 			l.Servers[i] = strings.TrimRight(withScheme(server, scheme), "/")
 		}
-		l.Servers, l.Domain = words(l.Servers), strings.ToLower(strings.TrimRight(l.Domain, "."))
-		l.ConsoleURL, l.ConsoleCA = strings.TrimRight(withScheme(l.ConsoleURL, "https"), "/"), normalizeCA(l.ConsoleCA)
+		l.Servers = words(l.Servers) // two spellings of a server may have become equal
+
+		l.Domain = strings.ToLower(strings.TrimRight(l.Domain, "."))
+		l.ConsoleURL = strings.TrimRight(withScheme(l.ConsoleURL, "https"), "/")
+		l.ConsoleCA = normalizeCA(l.ConsoleCA)
 		notification.NormalizeReference(&l.BindPassword)
 	}
 }
@@ -97,7 +118,8 @@ func words(lists []string) (all []string) {
 	seen := map[string]bool{}
 	for word := range strings.FieldsSeq(strings.ReplaceAll(strings.Join(lists, " "), ",", " ")) {
 		if !seen[word] {
-			all, seen[word] = append(all, word), true
+			seen[word] = true
+			all = append(all, word)
 		}
 	}
 	return all
@@ -111,9 +133,12 @@ func mergeGroups(groups []fleet.GroupRoles, ignoreCase bool) (merged []fleet.Gro
 		if ignoreCase {
 			key = strings.ToLower(name)
 		}
+
 		i, seen := places[key]
 		if !seen {
-			i, places[key], merged = len(merged), len(merged), append(merged, fleet.GroupRoles{Group: name})
+			i = len(merged)
+			places[key] = i
+			merged = append(merged, fleet.GroupRoles{Group: name})
 		}
 		merged[i].Roles = words(slices.Concat(merged[i].Roles, g.Roles))
 	}
@@ -121,7 +146,9 @@ func mergeGroups(groups []fleet.GroupRoles, ignoreCase bool) (merged []fleet.Gro
 }
 
 func normalizeCA(text string) string {
-	if text = strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\ufeff", "").Replace(text)); text == "" {
+	text = strings.NewReplacer("\r\n", "\n", "\ufeff", "").Replace(text)
+	text = strings.TrimSpace(text)
+	if text == "" {
 		return ""
 	}
 	return text + "\n"

@@ -63,6 +63,7 @@ func Decode(content []byte) (*fleet.IdentityProvider, error) {
 	if err := wire.StrictJSON(content, p); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the provider: %v", err)
 	}
+
 	switch {
 	case (p.OIDC == nil) == (p.LDAP == nil):
 		return nil, fleet.Errorf(fleet.Invalid, "a provider is either OIDC or LDAP")
@@ -78,6 +79,7 @@ func Parse(content []byte) (*fleet.IdentityProvider, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if p.OIDC != nil {
 		err = checkOIDC(p.OIDC)
 	} else {
@@ -103,6 +105,7 @@ func checkGroups(groups []fleet.GroupRoles) error {
 	if len(groups) > MaxGroups {
 		return invalid("Groups", "%d groups exceed the limit of %d", len(groups), MaxGroups)
 	}
+
 	for i, g := range groups {
 		switch {
 		case g.Group == "" || len(g.Roles) == 0 || len(g.Roles) > policy.MaxHeld:
@@ -142,18 +145,28 @@ func checkOIDC(p *fleet.OIDCProvider) error {
 	case notification.SecretName(p.Proxy) != "":
 		return invalid("Proxy", "expected a URL or none")
 	}
+
 	redirect := cmp.Or(p.RedirectURL, DefaultRedirectURL)
 	if u, err := notification.ParseURL(redirect, "http"); err != nil || !isLoopback(u.Hostname()) || u.Port() == "" {
 		return invalid("RedirectURL", "expected a port on this machine, such as %s", DefaultRedirectURL)
 	}
-	return cmp.Or(checkURL("Issuer", p.Issuer, false, "https"), checkURL("RedirectURL", redirect, false, "http"),
-		checkLine("ClientID", p.ClientID), checkLine("UserClaim", p.UserClaim), checkLine("GroupsClaim", p.GroupsClaim),
-		window.In("ClientSecret", notification.CheckSecret(p.ClientSecret)), window.In("Proxy", notification.CheckProxy(p.Proxy)))
+
+	return cmp.Or(
+		checkURL("Issuer", p.Issuer, false, "https"),
+		checkURL("RedirectURL", redirect, false, "http"),
+		checkLine("ClientID", p.ClientID),
+		checkLine("UserClaim", p.UserClaim),
+		checkLine("GroupsClaim", p.GroupsClaim),
+		window.In("ClientSecret", notification.CheckSecret(p.ClientSecret)),
+		window.In("Proxy", notification.CheckProxy(p.Proxy)))
 }
 
 func isLoopback(host string) bool {
+	if host == "localhost" {
+		return true
+	}
 	a, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && a.IsLoopback()
+	return err == nil && a.IsLoopback()
 }
 
 func checkLDAP(p *fleet.LDAPProvider) error {
@@ -171,10 +184,16 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 	case len(p.Consoles) == 0 || len(p.Consoles) > maxList:
 		return invalid("Consoles", "expected 1 to %d operators, whose shared consoles check the passwords", maxList)
 	}
+
 	problems := []error{
-		checkURL("ConsoleURL", p.ConsoleURL, true, "https"), window.In("ConsoleCA", notification.CheckCA(p.ConsoleCA)),
-		window.In("BindPassword", notification.CheckSecret(p.BindPassword)), checkLine("Domain", p.Domain), checkLine("BaseDN", p.BaseDN),
-		checkLine("BindDN", p.BindDN), checkLine("UserFilter", p.UserFilter), checkLine("GroupBaseDN", p.GroupBaseDN),
+		checkURL("ConsoleURL", p.ConsoleURL, true, "https"),
+		window.In("ConsoleCA", notification.CheckCA(p.ConsoleCA)),
+		window.In("BindPassword", notification.CheckSecret(p.BindPassword)),
+		checkLine("Domain", p.Domain),
+		checkLine("BaseDN", p.BaseDN),
+		checkLine("BindDN", p.BindDN),
+		checkLine("UserFilter", p.UserFilter),
+		checkLine("GroupBaseDN", p.GroupBaseDN),
 	}
 	for _, server := range p.Servers {
 		problems = append(problems, checkURL("Servers", server, true, "ldaps", "ldap"))
@@ -190,9 +209,12 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 func Offer(name string, p *fleet.IdentityProvider, content fleet.Digest) fleet.ProviderOffer {
 	o := fleet.ProviderOffer{Name: name, Description: p.Description, SHA256: content.String()}
 	if p.OIDC != nil {
-		o.Issuer, o.ClientID, o.RedirectURL = p.OIDC.Issuer, p.OIDC.ClientID, cmp.Or(p.OIDC.RedirectURL, DefaultRedirectURL)
+		o.Issuer = p.OIDC.Issuer
+		o.ClientID = p.OIDC.ClientID
+		o.RedirectURL = cmp.Or(p.OIDC.RedirectURL, DefaultRedirectURL)
 	} else {
-		o.ConsoleURL, o.ConsoleCA = p.LDAP.ConsoleURL, p.LDAP.ConsoleCA
+		o.ConsoleURL = p.LDAP.ConsoleURL
+		o.ConsoleCA = p.LDAP.ConsoleCA
 	}
 	return o
 }
