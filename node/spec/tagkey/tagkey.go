@@ -21,7 +21,8 @@ const (
 	// EscapedPrefix starts the label of every escaped key.
 	EscapedPrefix = "tag/"
 
-	patchGroupTag, patchGroupLabel = "Patch Group", "PatchGroup"
+	patchGroupTag   = "Patch Group"
+	patchGroupLabel = "PatchGroup"
 )
 
 var awsKey = lazyregexp.New(`^[\p{L}\p{Z}\p{N}_.:/=+@-]{1,128}$`)
@@ -32,14 +33,18 @@ func Label(tag string) string {
 	switch {
 	case tag == patchGroupTag:
 		return patchGroupLabel
-	case !awsKey.MatchString(tag), fleet.CheckLabel(tag, "") == nil && Unescape(tag) == tag:
+	case !awsKey.MatchString(tag):
+		return tag
+	case fleet.CheckLabel(tag, "") == nil && Unescape(tag) == tag: // a key that looks escaped is escaped again
 		return tag
 	}
+
 	label := []byte(EscapedPrefix)
 	for _, b := range []byte(tag) {
-		if 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '.' || b == '/' || b == '-' {
+		switch {
+		case 'a' <= b && b <= 'z', 'A' <= b && b <= 'Z', '0' <= b && b <= '9', b == '.', b == '/', b == '-':
 			label = append(label, b)
-		} else {
+		default:
 			label = fmt.Appendf(label, "_%02x", b)
 		}
 	}
