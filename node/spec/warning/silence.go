@@ -27,7 +27,8 @@ func CheckSilence(s fleet.Silence, now time.Time) error {
 		return fleet.Errorf(fleet.Invalid, "the reason has %d bytes; the limit is %d", len(s.Reason), maxReason)
 	case strings.ContainsFunc(s.Subject+s.Reason, unicode.IsControl):
 		return fleet.Errorf(fleet.Invalid, "the subject and the reason must each be one line of text")
-	case s.Until == 0:
+	case s.Until == 0: // the request ends a silence
+		return nil
 	case s.Code == fleet.WarnRootKeyPending:
 		return fleet.Errorf(fleet.Invalid, "%s cannot be silenced, because it prompts the holder of the root key to veto", s.Code)
 	case strings.TrimSpace(s.Reason) == "":

@@ -56,8 +56,10 @@ func (k Kind) With(values ...any) fleet.Warning {
 		}
 		return name
 	}
+
 	message := placeholder.ReplaceAllStringFunc(k.Text, fill)
 	w := fleet.Warning{Code: k.Code, Message: message, Remedy: placeholder.ReplaceAllStringFunc(k.Remedy, fill)}
+
 	if i := slices.IndexFunc(names, func(name string) bool { return slices.Contains(subjects, name) }); i >= 0 {
 		w.Subject = fill(names[i])
 	}
@@ -88,7 +90,11 @@ func Codes() (codes []string) {
 
 // MoreWork returns one summary warning for n further pieces of standing work that have the same warning.
 func MoreWork(code string, n int) fleet.Warning {
-	return fleet.Warning{Code: code, Message: fmt.Sprintf("%d more warnings have the code %s", n, code), Remedy: "list them all with: fleet coverage"}
+	return fleet.Warning{
+		Code:    code,
+		Message: fmt.Sprintf("%d more warnings have the code %s", n, code),
+		Remedy:  "list them all with: fleet coverage",
+	}
 }
 
 // OnHosts builds the warning for a code that other hosts reported. An unknown code, which may
@@ -108,5 +114,9 @@ func OnHosts(code string, hosts ...string) fleet.Warning {
 
 // MorePatchedHosts returns one summary warning for n further hosts that have the same patch warning.
 func MorePatchedHosts(k Kind, n int) fleet.Warning {
-	return fleet.Warning{Code: k.Code, Message: fmt.Sprintf("patching %d more hosts: %s", n, k.Code), Remedy: "fleet patch report --since 7d"}
+	return fleet.Warning{
+		Code:    k.Code,
+		Message: fmt.Sprintf("patching %d more hosts: %s", n, k.Code),
+		Remedy:  "fleet patch report --since 7d",
+	}
 }
