@@ -49,6 +49,7 @@ func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
 	if err != nil {
 		return nil, In("ScheduleTimezone", err)
 	}
+
 	c := &Calendar{zone: zone, after: since, end: endOfTime}
 	start := since
 	if w.StartDate != "" {
@@ -56,23 +57,27 @@ func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
 			return nil, In("StartDate", err)
 		}
 		if start.After(since) {
-			c.after = start.Add(-time.Nanosecond)
+			c.after = start.Add(-time.Nanosecond) // the start itself can be due
 		}
 	}
 	if w.EndDate != "" {
-		if c.end, err = parseEnd(w.EndDate, zone); err != nil {
+		c.end, err = parseEnd(w.EndDate, zone)
+		if err != nil {
 			return nil, In("EndDate", err)
 		}
 		if w.StartDate != "" && !c.end.After(start) {
 			return nil, invalid("EndDate", "%s must be after the start date, %s", w.EndDate, w.StartDate)
 		}
 	}
+
 	if err := c.parseSchedule(w, start); err != nil {
 		return nil, err
 	}
 	if c.next == nil || !c.Next(since).IsZero() {
 		return c, nil
 	}
+
+	// The schedule is never due. Report the field that causes it.
 	switch first := c.next(c.after); {
 	case !first.IsZero() && w.EndDate != "":
 		return nil, invalid("EndDate", "%s is before the first run, %s", w.EndDate, first.In(zone).Format(TimeLayout))
@@ -87,20 +92,24 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	if len(w.Schedule) > maxSchedule {
 		return invalid("Schedule", "%d bytes exceed the limit of %d", len(w.Schedule), maxSchedule)
 	}
+
 	var kind, body string
 	text := strings.Join(strings.Fields(w.Schedule), " ")
 	if m := scheduleForm.FindStringSubmatch(text); m != nil {
 		kind, body = strings.ToLower(m[1]), m[2]
 	} else if w.Schedule != "" {
-		return In("Schedule", suggest(text, fleet.Errorf(fleet.Invalid, "invalid schedule %.80q: expected cron(...), rate(...) or at(...)", w.Schedule).
-			WithHint("for example: cron(0 2 ? * SUN *), rate(12 hours) or at(2027-03-01T02:00:00)")))
+		err := fleet.Errorf(fleet.Invalid, "invalid schedule %.80q: expected cron(...), rate(...) or at(...)", w.Schedule).
+			WithHint("for example: cron(0 2 ? * SUN *), rate(12 hours) or at(2027-03-01T02:00:00)")
+		return In("Schedule", suggest(text, err))
 	}
+
 	switch {
 	case w.ScheduleOffset < 0 || w.ScheduleOffset > MaxOffset:
 		return invalid("ScheduleOffset", "invalid value %d: expected 1 to %d days", w.ScheduleOffset, MaxOffset)
 	case w.ScheduleOffset > 0 && kind != "cron":
 		return invalid("ScheduleOffset", "it requires a cron(...) schedule")
 	}
+
 	switch kind {
 	case "cron":
 		s, err := schedule.Cron(strings.ToUpper(body), c.zone, w.ScheduleOffset)
@@ -109,8 +118,10 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 		}
 		c.next = s.Next
 	case "rate":
+		// schedule.Parse requires the space, lower case and the correct plural.
 		if m := rateForm.FindStringSubmatch(strings.ToLower(body)); m != nil {
-			if body = m[1] + " " + m[2]; m[1] != "1" {
+			body = m[1] + " " + m[2]
+			if m[1] != "1" {
 				body += "s"
 			}
 		}

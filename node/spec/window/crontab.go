@@ -13,8 +13,13 @@ import (
 
 var (
 	crontabMacros = map[string]string{
-		"@HOURLY": "0 * * * *", "@DAILY": "0 0 * * *", "@MIDNIGHT": "0 0 * * *", "@WEEKLY": "0 0 * * 0",
-		"@MONTHLY": "0 0 1 * *", "@YEARLY": "0 0 1 1 *", "@ANNUALLY": "0 0 1 1 *",
+		"@HOURLY":   "0 * * * *",
+		"@DAILY":    "0 0 * * *",
+		"@MIDNIGHT": "0 0 * * *",
+		"@WEEKLY":   "0 0 * * 0",
+		"@MONTHLY":  "0 0 1 * *",
+		"@YEARLY":   "0 0 1 1 *",
+		"@ANNUALLY": "0 0 1 1 *",
 	}
 	crontabDays = strings.Fields("SUN MON TUE WED THU FRI SAT SUN")
 	crontabDay  = lazyregexp.New(`[/#]?[0-9]+`)
@@ -28,6 +33,7 @@ func suggest(text string, err error) error {
 	if macro, ok := crontabMacros[line]; ok {
 		line = macro
 	}
+
 	f := strings.Fields(line)
 	if len(f) == 5 {
 		if f[2] != "?" && f[4] != "?" { // with a "?", the line is already in cron(...) syntax and lacks only the year
@@ -35,6 +41,7 @@ func suggest(text string, err error) error {
 		}
 		f = append(f, "*")
 	}
+
 	fields := strings.Join(f, " ")
 	if _, wrong := schedule.Cron(fields, time.UTC, 0); wrong != nil {
 		return err
@@ -52,8 +59,10 @@ func fromCrontab(monthDay, weekday string) (string, string) {
 	if monthDay == "*" {
 		monthDay = "?"
 	}
+
 	items := strings.Split(weekday, ",")
 	for i, item := range items {
+		// In a crontab, Sunday can also end the week, as day 7.
 		if first, ok := strings.CutSuffix(item, "-7"); ok && first != "7" {
 			item = first + "-6,0"
 		}

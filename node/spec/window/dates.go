@@ -30,10 +30,12 @@ var (
 // an offset, in ISO 8601. An until without a time includes that day. The result is in zone.
 // Errors name the field, From or Until.
 func ParsePeriod(from, until string, zone *time.Location) (p fleet.FreezePeriod, err error) {
-	if p.From, err = parseStart(from, zone); err != nil {
+	p.From, err = parseStart(from, zone)
+	if err != nil {
 		return fleet.FreezePeriod{}, In("From", err)
 	}
-	if p.Until, err = parseEnd(until, zone); err != nil {
+	p.Until, err = parseEnd(until, zone)
+	if err != nil {
 		return fleet.FreezePeriod{}, In("Until", err)
 	}
 	if !p.From.Before(p.Until) {
@@ -74,19 +76,28 @@ func parseDate(text string, zone *time.Location, days int) (t time.Time, timed b
 	if m == nil {
 		return t, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a form such as 2027-12-20, 2027-12-20T18:00 or 2027-12-20T18:00:00+01:00", text)
 	}
-	date, clock, seconds, offset := m[1], m[2], m[3], strings.ReplaceAll(m[4], ":", "")
-	if timed = clock != ""; !timed {
+
+	date, clock, seconds := m[1], m[2], m[3]
+	timed = clock != ""
+	switch {
+	case !timed:
 		clock = "00:00"
-	} else if days = 0; clock == "24:00" && strings.Trim(seconds, ":0") == "" {
-		clock, days = "00:00", 1
+	case clock == "24:00" && strings.Trim(seconds, ":0") == "": // package time rejects the hour 24
+		clock = "00:00"
+		days = 1
+	default:
+		days = 0
 	}
 	if seconds == "" {
 		seconds = ":00"
 	}
+
+	offset := strings.ReplaceAll(m[4], ":", "")
 	numeric := offset + "00" // the minutes are optional
 	if offset == "" || offset == "Z" || offset == "UTC" {
 		numeric = "+0000"
 	}
+
 	t, err = time.ParseInLocation("2006-1-2 15:04:05 -0700", date+" "+clock+seconds+" "+numeric[:5], time.UTC)
 	switch {
 	case err != nil:

@@ -20,6 +20,7 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	if err := decode(content, f); err != nil {
 		return nil, err
 	}
+
 	if len(f.Description) > maxDescription {
 		return nil, invalid("Description", "%d bytes exceed the limit of %d", len(f.Description), maxDescription)
 	}
@@ -28,6 +29,7 @@ func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 			return nil, invalid("Windows", "invalid name or pattern %.140q", pattern)
 		}
 	}
+
 	for i, p := range f.Periods {
 		if p.From.IsZero() {
 			return nil, invalid(fmt.Sprintf("period %d: From", i+1), "it is required")

@@ -18,7 +18,13 @@ func TaskExecutionID(run, task string) string { return fleet.DerivedID(run, task
 
 // SSMStatuses maps the statuses of runs and steps to SSM's, which are fewer.
 var SSMStatuses = map[fleet.ExecutionStatus]string{
-	fleet.ExecutionPending: "PENDING", fleet.ExecutionInProgress: "IN_PROGRESS", fleet.ExecutionSuccess: "SUCCESS",
-	fleet.ExecutionFailed: "FAILED", fleet.ExecutionIncomplete: "FAILED", fleet.ExecutionCutOff: "TIMED_OUT", fleet.ExecutionMissed: "TIMED_OUT",
-	fleet.ExecutionCancelled: "CANCELLED", fleet.ExecutionSkipped: "SKIPPED_OVERLAPPING",
+	fleet.ExecutionPending:    "PENDING",
+	fleet.ExecutionInProgress: "IN_PROGRESS",
+	fleet.ExecutionSuccess:    "SUCCESS",
+	fleet.ExecutionFailed:     "FAILED",
+	fleet.ExecutionIncomplete: "FAILED",
+	fleet.ExecutionCutOff:     "TIMED_OUT",
+	fleet.ExecutionMissed:     "TIMED_OUT",
+	fleet.ExecutionCancelled:  "CANCELLED",
+	fleet.ExecutionSkipped:    "SKIPPED_OVERLAPPING",
 }

@@ -85,11 +85,13 @@ func (e *FieldError) Unwrap() error { return e.Err }
 // works for a FieldError that has crossed the API.
 func Fields(err error) iter.Seq2[string, string] {
 	return func(yield func(field, rest string) bool) {
-		for rest, more := err.Error(), true; more; {
-			var field string
-			if field, rest, more = strings.Cut(rest, ": "); !yield(field, rest) {
+		text := err.Error()
+		for {
+			field, rest, more := strings.Cut(text, ": ")
+			if !yield(field, rest) || !more {
 				return
 			}
+			text = rest
 		}
 	}
 }
@@ -112,11 +114,14 @@ func Check(w *fleet.Window) error {
 	if err != nil {
 		return err
 	}
-	if cutoff, err := between("Cutoff", cmp.Or(w.Cutoff, "0s"), 0, MaxDuration); err != nil {
+	cutoff, err := between("Cutoff", cmp.Or(w.Cutoff, "0s"), 0, MaxDuration)
+	if err != nil {
 		return err
-	} else if cutoff >= duration {
+	}
+	if cutoff >= duration {
 		return invalid("Cutoff", "%s must be shorter than the duration of %s", w.Cutoff, w.Duration)
 	}
+
 	switch {
 	case len(w.Description) > maxDescription:
 		return invalid("Description", "%d bytes exceed the limit of %d", len(w.Description), maxDescription)
@@ -126,6 +131,7 @@ func Check(w *fleet.Window) error {
 	if err := checkTargets(w.Targets, nil); err != nil {
 		return In("Targets", err)
 	}
+
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
 		if err := CheckName(t.Name); err != nil {
@@ -144,7 +150,8 @@ func Check(w *fleet.Window) error {
 func between(field, text string, least, most time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < least || d > most {
-		return 0, invalid(field, "invalid value %.40q: expected a duration from %s to 24h, such as 90m", text, strings.Replace(least.String(), "m0s", "m", 1))
+		shortest := strings.Replace(least.String(), "m0s", "m", 1)
+		return 0, invalid(field, "invalid value %.40q: expected a duration from %s to 24h, such as 90m", text, shortest)
 	}
 	return d, nil
 }
@@ -161,8 +168,10 @@ func StartWithin(w *fleet.Window) time.Duration { return checked(w.Duration) - c
 // Delivery returns how long a valid task waits for offline hosts; 0 skips them.
 func Delivery(t *fleet.WindowTask) time.Duration { return checked(t.DeliverWithin) }
 
-func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
-	kinds := slices.DeleteFunc([]string{strings.TrimSpace(t.Script), t.Document, t.Patch, t.Runbook}, func(s string) bool { return s == "" })
+// checkTaskKind checks that a task runs exactly one thing, and has only the fields that apply to it.
+func checkTaskKind(t *fleet.WindowTask) error {
+	kinds := []string{strings.TrimSpace(t.Script), t.Document, t.Patch, t.Runbook}
+	kinds = slices.DeleteFunc(kinds, func(s string) bool { return s == "" })
 	name, _ := fleet.CutSelector(document.NameOf(t.Document))
 	switch {
 	case len(kinds) != 1:
@@ -171,13 +180,22 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 		return invalid("Patch", "invalid value %.40q: expected Scan or Install", t.Patch)
 	case document.NeedsClient(name):
 		return invalid("Document", "%s cannot run unattended", name)
+	}
+
+	hasCommandOptions := t.RunAs != "" || t.DeliverWithin != "" || t.Canary != 0 || t.CanaryHosts != nil
+	switch {
 	case t.Runbook == "" && t.TargetParameter != "":
 		return invalid("TargetParameter", "it requires Runbook")
-	case t.Runbook != "" && (t.RunAs+t.DeliverWithin != "" || t.Canary != 0 || t.CanaryHosts != nil):
+	case t.Runbook != "" && hasCommandOptions:
 		return invalid("Runbook", "RunAs, DeliverWithin and canaries do not apply to it: use its steps, or MaxConcurrency 1")
 	case t.Runbook != "" && t.TargetParameter == "" && len(t.Targets) > 0:
 		return invalid("Targets", "a Runbook with targets requires a TargetParameter")
-	case t.Document+t.Runbook == "" && (len(t.Pinned) > 0 || t.FollowDocuments), t.FollowDocuments && len(t.Pinned) > 0:
+	}
+
+	hasVersions := t.Document != "" || t.Runbook != ""
+	pinned := len(t.Pinned) > 0
+	switch {
+	case !hasVersions && (pinned || t.FollowDocuments), pinned && t.FollowDocuments:
 		return invalid("FollowDocuments", "it and Pinned require a Document or Runbook, and exclude each other")
 	case t.Baseline != "" && t.Patch == "":
 		return invalid("Baseline", "it requires Patch")
@@ -187,15 +205,29 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 		return invalid("Like", "it requires Patch: Install, and replaces the parameter Like")
 	case t.Via != nil && (t.Patch == "" || t.Parameters["Via"] != nil):
 		return invalid("Via", "it requires Patch, and replaces the parameter Via")
+	}
+	return nil
+}
+
+func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
+	if err := checkTaskKind(t); err != nil {
+		return err
+	}
+
+	needsHosts := t.Runbook == "" || t.TargetParameter != ""
+	canariesTwice := t.Canary > 0 && t.CanaryHosts != nil
+	switch {
 	case t.Priority < 0:
 		return invalid("Priority", "it cannot be negative")
-	case t.Canary < 0 || t.Canary > 0 && t.CanaryHosts != nil:
+	case t.Canary < 0 || canariesTwice:
 		return invalid("Canary", "specify either a positive number or CanaryHosts")
 	case !slices.Contains([]string{"", fleet.ContinueTask, fleet.CancelTask}, t.CutoffBehavior):
 		return invalid("CutoffBehavior", "invalid value %.40q: expected %s or %s", t.CutoffBehavior, fleet.ContinueTask, fleet.CancelTask)
-	case len(t.Targets)+len(w.Targets) == 0 && (t.Runbook == "" || t.TargetParameter != ""):
+	case needsHosts && len(t.Targets)+len(w.Targets) == 0:
 		return invalid("Targets", "neither the task nor the window selects hosts")
 	}
+
+	// These fields are optional, so an empty one is replaced with any valid value.
 	_, err := between("DeliverWithin", cmp.Or(t.DeliverWithin, "1m"), minDelivery, MaxDuration)
 	for field, hosts := range OtherHosts(t) {
 		err = cmp.Or(err, In(field, checkTarget(hosts)))
@@ -211,6 +243,7 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 	if len(targets) > MaxTargets {
 		return fleet.Errorf(fleet.Invalid, "%d targets exceed the limit of %d", len(targets), MaxTargets)
 	}
+
 	for i := range targets {
 		t := &targets[i]
 		switch {
@@ -218,7 +251,8 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 			if named(w.Targets, t.Name) == nil {
 				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
 			}
-		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil: // the task's conditions would replace the window's instead of narrowing them
+		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil:
+			// The task's conditions would replace the window's instead of narrowing them.
 			return fleet.Errorf(fleet.Invalid, "the window's target %.140q cannot be narrowed: remove the Name, and state all conditions", t.Name)
 		case t.Name != "" && named(targets[:i], t.Name) != nil:
 			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
@@ -240,12 +274,14 @@ func checkTarget(t *fleet.WindowTarget) error {
 	case !selects(t):
 		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes; those of a task replace the window's")
 	}
+
 	for _, id := range slices.Concat(t.InstanceIds, t.ExcludeIds) {
 		if _, err := fleet.ParseNodeID(string(id)); err != nil {
 			return err
 		}
 	}
 	for _, filter := range slices.Concat(t.Labels, t.Without) {
+		// The empty value ensures that the key is checked even if the filter has no values.
 		for _, value := range append(slices.Clip(filter.Values), "") {
 			if err := fleet.CheckLabel(filter.Key, value); err != nil {
 				return err
