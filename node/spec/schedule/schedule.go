@@ -129,8 +129,10 @@ func parseRate(text, zone string, from time.Time) (*Schedule, error) {
 	}
 
 	n, err := strconv.Atoi(m[1])
-	every := time.Duration(n) * units[m[2]]
-	if err != nil || every < minRate || every > maxRate {
+	unit := units[m[2]]
+	every := time.Duration(n) * unit
+	tooLong := n > int(maxRate/unit) // divide, because the product can overflow
+	if err != nil || tooLong || every < minRate {
 		return nil, fleet.Errorf(fleet.Invalid, "rate(%s) is not between %d minutes and %d days", text, minRate/time.Minute, maxRate/units["day"])
 	}
 	return &Schedule{every: every, from: from}, nil

@@ -141,6 +141,7 @@ func TestRefusals(t *testing.T) {
 		"cron(0 2 * * ? 1970)":      "matches no future date", // the year is in the past
 		"rate(1 days)":              "invalid rate expression",
 		"rate(2 day)":               "invalid rate expression",
+		"rate(213504 days)":         "is not between",
 		"rate(0 days)":              "invalid rate expression",
 		"rate(1 week)":              "invalid rate expression",
 		"rate(4 minutes)":           "is not between",
