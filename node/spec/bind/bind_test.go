@@ -131,3 +131,10 @@ func TestDocumentAsSSM(t *testing.T) {
 		}
 	}
 }
+
+func TestBlankScriptDoesNotReplaceAPatch(t *testing.T) {
+	err := Pin(store{}, &fleet.WindowTask{Script: " ", Patch: fleet.PatchInstall})
+	if err == nil || !strings.Contains(err.Error(), "the script is blank") {
+		t.Errorf("got %v, want an error about the blank script", err)
+	}
+}

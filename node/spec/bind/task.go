@@ -129,6 +129,11 @@ func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandReques
 
 // Pin sets Pinned to the current versions of the stored documents, or of the runbook, that a task runs.
 func Pin(store Store, t *fleet.WindowTask) error {
+	// Validation ignores a blank script, but Task would run it in place of the document or patch.
+	if t.Script != "" && strings.TrimSpace(t.Script) == "" {
+		return window.In("Script", fleet.Errorf(fleet.Invalid, "the script is blank; remove it"))
+	}
+
 	t.Pinned = nil
 	if t.Runbook != "" {
 		return pinRunbook(store, t)
