@@ -13,13 +13,18 @@ import (
 func ensureGroup(ctx context.Context, s *step) error {
 	in := &inputReader{s: s}
 	in.note(s.checkInputs())
-	name, gid := in.line("name"), in.line("gid")
-	absent, system := in.choice("state", "present") == "absent", in.flag("system", false)
-	id, validID := parseID(gid)
-	var options []string
-	switch _, numeric := parseID(name); {
-	case in.err != nil:
+	name := in.line("name")
+	gid := in.line("gid")
+	absent := in.choice("state", "present") == "absent"
+	system := in.flag("system", false)
+	if in.err != nil {
 		return in.err
+	}
+
+	id, validID := parseID(gid)
+	_, numeric := parseID(name)
+	var options []string
+	switch {
 	case !userName().MatchString(name) || numeric:
 		return fmt.Errorf("input name: invalid group name %.64q", name)
 	case validID:
@@ -29,17 +34,24 @@ func ensureGroup(ctx context.Context, s *step) error {
 		return fmt.Errorf("input gid: invalid value %.40q: expected a number", gid)
 	}
 	s.subject = "group " + name
+
 	release, err := lockResource(ctx, "users")
 	if err != nil {
 		return err
 	}
 	defer release()
+
+	group, err := localRecord("group", fieldName, name)
+	if err != nil {
+		return err
+	}
+
 	change := func(what string, args ...string) error {
 		return s.change(what, func() error { return s.run(ctx, process.Spec{Args: append(args, "--", name)}) })
 	}
-	switch group, err := localRecord("group", fieldName, name); {
-	case err != nil, group == nil && absent:
-		return err
+	switch {
+	case group == nil && absent:
+		return nil
 	case group == nil:
 		if system {
 			options = append(options, "-r")

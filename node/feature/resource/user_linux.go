@@ -28,32 +28,48 @@ type userSpec struct {
 	absent, system, exclusive, lock, unlock      bool
 }
 
-var userName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`) })
+var userName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
+})
 
 // lockedSince is the expiry day of a locked account. A locked password alone still allows SSH keys.
 const lockedSince = "1"
 
 func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
-	in, u := &inputReader{s: s}, &userSpec{}
+	in := &inputReader{s: s}
 	in.note(s.checkInputs())
-	u.name, u.uid, u.group, u.comment = in.line("name"), in.line("uid"), in.line("group"), in.line("comment")
-	u.shell, u.home = in.path("shell"), in.path("home")
-	u.absent = in.choice("state", "present") == "absent"
-	u.system, u.exclusive = in.flag("system", false), in.flag("exclusiveKeys", false)
-	u.lock, u.unlock = in.flag("locked", false), !in.flag("locked", true)
-	u.groups, u.removeGroups = groupNames(in, "groups"), groupNames(in, "removeGroups")
+	u := &userSpec{
+		name:      in.line("name"),
+		uid:       in.line("uid"),
+		group:     in.line("group"),
+		comment:   in.line("comment"),
+		shell:     in.path("shell"),
+		home:      in.path("home"),
+		absent:    in.choice("state", "present") == "absent",
+		system:    in.flag("system", false),
+		exclusive: in.flag("exclusiveKeys", false),
+
+		// Both are false if the input is not set.
+		lock:   in.flag("locked", false),
+		unlock: !in.flag("locked", true),
+
+		groups:       groupNames(in, "groups"),
+		removeGroups: groupNames(in, "removeGroups"),
+	}
 	keys, err := document.AuthorizedKeys(in.texts("authorizedKeys"))
 	u.keys = keys
 	hash := strings.Join(in.texts("passwordHash"), " ")
 	if err := cmp.Or(in.err, err); err != nil {
 		return nil, err
 	}
+
 	if !u.absent {
 		if hash, _, err = s.OpenSecrets(ctx, hash); err != nil {
 			return nil, err
 		}
 		u.hash = strings.TrimSpace(hash)
 	}
+
 	uid, validID := parseID(u.uid)
 	_, numeric := parseID(u.name)
 	switch {
@@ -71,7 +87,8 @@ func readUserSpec(ctx context.Context, s *step) (*userSpec, error) {
 
 func groupNames(in *inputReader, input string) (names []string) {
 	for name := range strings.SplitSeq(strings.Join(in.texts(input), ","), ",") {
-		if name = strings.TrimSpace(name); strings.ContainsFunc(name, unicode.IsControl) {
+		name = strings.TrimSpace(name)
+		if strings.ContainsFunc(name, unicode.IsControl) {
 			in.note(fmt.Errorf("input %s: a name contains a control character", input))
 		} else if name != "" && !slices.Contains(names, name) {
 			names = append(names, name)
@@ -86,56 +103,92 @@ func ensureUser(ctx context.Context, s *step) error {
 		return err
 	}
 	s.subject = "user " + u.name
+
 	release, err := lockResource(ctx, "users")
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	account, err := localRecord("passwd", fieldName, u.name)
-	switch root := u.name == "root" || account != nil && account[fieldID] == "0"; {
-	case err != nil:
+	if err != nil {
 		return err
-	case root && (u.absent || u.lock || u.uid != "" && u.uid != "0"):
+	}
+
+	superuser := u.name == "root" || (account != nil && account[fieldID] == "0")
+	unprivilegedID := u.uid != "" && u.uid != "0"
+	switch {
+	case superuser && (u.absent || u.lock || unprivilegedID):
 		return fmt.Errorf("refusing to remove, lock or renumber %s, which is the superuser", u.name)
 	case u.absent && account == nil:
 		return nil
 	case u.absent:
 		return u.remove(ctx, s)
 	}
-	if len(u.keys) > 0 && u.shell != "" && !s.check && !s.mayInstallLater() {
-		if _, err := os.Stat(u.shell); err != nil {
-			return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.subject, u.shell)
-		}
+
+	if err := u.checkShell(s); err != nil {
+		return err
 	}
 	if err := u.checkNewHome(s, account); err != nil {
 		return err
 	}
+
 	if err := u.leaveGroups(ctx, s, account); err != nil {
 		return err
 	}
-	what, args, err := u.differences(ctx, s, account)
-	switch {
-	case err != nil:
-	case account == nil:
-		if args, err = u.creationOptions(s, args); err == nil {
-			err = u.change(ctx, s, "create", "useradd", args...)
-		}
-	case len(args) > 0:
-		if u.uid != "" && u.uid != account[fieldID] {
-			fmt.Fprintf(s.Stderr, "warning: the files of %s outside its home directory keep the user ID %s; find them with: find / -xdev -uid %[2]s\n", u.name, account[fieldID])
-		}
-		err = u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
-	}
-	if err != nil {
+	if err := u.createOrModify(ctx, s, account); err != nil {
 		return err
 	}
-	if account, err = localRecord("passwd", fieldName, u.name); account == nil {
+
+	// The account may have changed. In check mode, it may still not exist.
+	account, err = localRecord("passwd", fieldName, u.name)
+	if account == nil {
 		return err
 	}
 	if err := u.ensurePassword(ctx, s); err != nil {
 		return err
 	}
 	return u.ensureKeys(ctx, s, account)
+}
+
+// createOrModify runs useradd if account is nil, and usermod if it differs from u.
+func (u *userSpec) createOrModify(ctx context.Context, s *step, account []string) error {
+	what, args, err := u.differences(ctx, s, account)
+	if err != nil {
+		return err
+	}
+
+	if account == nil {
+		args, err = u.creationOptions(s, args)
+		if err != nil {
+			return err
+		}
+		return u.change(ctx, s, "create", "useradd", args...)
+	}
+
+	if len(args) == 0 {
+		return nil
+	}
+	if u.uid != "" && u.uid != account[fieldID] {
+		fmt.Fprintf(s.Stderr,
+			"warning: the files of %s outside its home directory keep the user ID %s; find them with: find / -xdev -uid %[2]s\n",
+			u.name, account[fieldID])
+	}
+	return u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
+}
+
+// checkShell fails if the account is to have SSH keys, but its shell does not exist.
+func (u *userSpec) checkShell(s *step) error {
+	if len(u.keys) == 0 || u.shell == "" {
+		return nil
+	}
+	if s.check || s.mayInstallLater() {
+		return nil
+	}
+	if _, err := os.Stat(u.shell); err != nil {
+		return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.subject, u.shell)
+	}
+	return nil
 }
 
 // checkNewHome guards against a change to a home directory that is missing, which would lock out
@@ -147,8 +200,10 @@ func (u *userSpec) checkNewHome(s *step, account []string) error {
 	if _, err := os.Stat(u.home); !errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
+
 	_, err := os.Stat(filepath.Join(account[fieldHome], ".ssh/authorized_keys"))
-	if (len(u.keys) > 0 || err == nil) && !s.check {
+	hasKeys := len(u.keys) > 0 || err == nil
+	if hasKeys && !s.check {
 		return fmt.Errorf("%s: not changed, because its SSH keys would stop working: the new home directory %s does not exist; create or move it first", s.subject, u.home)
 	}
 	fmt.Fprintf(s.Stderr, "warning: the new home directory %s does not exist\n", u.home)
@@ -167,6 +222,7 @@ func (u *userSpec) differences(ctx context.Context, s *step, account []string) (
 	if !exists {
 		account = make([]string, accountFields)
 	}
+
 	gid := ""
 	if u.group != "" {
 		id, err := s.lookUpID(ctx, "group", u.group)
@@ -175,17 +231,21 @@ func (u *userSpec) differences(ctx context.Context, s *step, account []string) (
 		}
 		gid = strconv.Itoa(id)
 	}
-	for _, f := range []struct{ name, option, has, want, shown string }{
+
+	fields := []struct{ name, option, has, want, shown string }{
 		{"uid", "-u", account[fieldID], u.uid, u.uid},
 		{"group", "-g", account[fieldGID], gid, u.group},
 		{"comment", "-c", account[fieldComment], u.comment, strconv.Quote(u.comment)},
 		{"home", "-d", filepath.Clean(account[fieldHome]), u.home, u.home},
 		{"shell", "-s", account[fieldShell], u.shell, u.shell},
-	} {
+	}
+	for _, f := range fields {
 		if f.want != "" && f.want != f.has {
-			what, args = append(what, f.name+" "+f.shown), append(args, f.option, f.want)
+			what = append(what, f.name+" "+f.shown)
+			args = append(args, f.option, f.want)
 		}
 	}
+
 	var missing []string
 	for _, name := range u.groups {
 		switch group, err := localGroup(name); {
@@ -198,9 +258,11 @@ func (u *userSpec) differences(ctx context.Context, s *step, account []string) (
 		}
 	}
 	if len(missing) > 0 {
-		what, args = append(what, "member of "+strings.Join(missing, ",")), append(args, "-G", strings.Join(missing, ","))
+		list := strings.Join(missing, ",")
+		what = append(what, "member of "+list)
+		args = append(args, "-G", list)
 		if exists {
-			args = append(args, "-a")
+			args = append(args, "-a") // otherwise usermod removes the user from all other groups
 		}
 	}
 	return what, args, nil
@@ -212,16 +274,20 @@ func (u *userSpec) leaveGroups(ctx context.Context, s *step, account []string) e
 	if account != nil {
 		primary = cmp.Or(primary, account[fieldGID])
 	}
+
 	for _, name := range u.removeGroups {
 		group, err := localGroup(name)
-		is := func(other string) bool { return other == group[fieldName] || other == group[fieldID] }
+		if err != nil {
+			return err
+		}
+
+		isGroup := func(other string) bool { return other == group[fieldName] || other == group[fieldID] }
 		switch {
-		case err != nil:
 		case group == nil:
 			fmt.Fprintf(s.Stderr, "%s: input removeGroups: there is no local group %.64q\n", s.subject, name)
-		case is(primary):
+		case isGroup(primary):
 			err = fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
-		case slices.ContainsFunc(u.groups, is):
+		case slices.ContainsFunc(u.groups, isGroup):
 			err = fmt.Errorf("the group %s is in both groups and removeGroups", name)
 		case slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
 			err = s.change("remove from group "+name, func() error {
@@ -242,14 +308,18 @@ func (u *userSpec) creationOptions(s *step, args []string) ([]string, error) {
 	if !u.system || u.home != "" || len(u.keys) > 0 {
 		args = append(args, "-m")
 	}
+
 	group, err := localRecord("group", fieldName, u.name)
 	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
 		args = append(args, "-g", group[fieldID])
 		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
 	}
+
 	if err != nil || s.check {
 		return args, err
 	}
+
+	// Record whether the group predates the user, so that remove can restore it.
 	if group == nil {
 		return args, s.noteAccount(earlierGroup, u.name, "")
 	}
@@ -261,11 +331,16 @@ func (u *userSpec) remove(ctx context.Context, s *step) error {
 	if err := u.change(ctx, s, "remove", "userdel"); err != nil || s.check {
 		return err
 	}
+
 	group, err := localRecord("group", fieldName, u.name)
-	if gid := s.accountNote(earlierGroup, u.name); err == nil && group == nil && gid != "" {
+	gid := s.accountNote(earlierGroup, u.name)
+	if err == nil && group == nil && gid != "" {
 		_, err = s.read(ctx, "groupadd", "-o", "-g", gid, "--", u.name)
 	}
-	return cmp.Or(err, s.noteAccount(earlierGroup, u.name, ""), s.noteAccount(earlierExpiry, u.name, ""))
+
+	groupNoteErr := s.noteAccount(earlierGroup, u.name, "")
+	expiryNoteErr := s.noteAccount(earlierExpiry, u.name, "")
+	return cmp.Or(err, groupNoteErr, expiryNoteErr)
 }
 
 // ensurePassword sets the password hash and the lock.
@@ -273,29 +348,27 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 	if u.hash == "" && !u.lock && !u.unlock {
 		return nil
 	}
+
 	shadow, err := localRecord("shadow", fieldName, u.name)
 	if shadow == nil {
 		return cmp.Or(err, fmt.Errorf("%s has no entry in /etc/shadow", s.subject))
 	}
+
+	// A lock has two parts: a "!" mark before the hash, and an expiry date in the past.
 	hash := strings.TrimLeft(shadow[fieldPassword], "!")
-	marked, expired := hash != shadow[fieldPassword], shadow[fieldExpires] == lockedSince
-	lockedHash := marked && hash != "" && hash != "*" // a new account has "!" without a hash
+	marked := hash != shadow[fieldPassword]
+	expired := shadow[fieldExpires] == lockedSince
+
 	if u.hash != "" && u.hash != hash {
-		line := u.name + ":" + u.hash + "\n"
-		if marked = u.lock || !u.unlock && (lockedHash || marked && expired); marked {
-			line = u.name + ":!" + u.hash + "\n"
-		}
-		err := s.change("set the password", func() error {
-			_, err := s.feed(ctx, line, "chpasswd", "-e")
-			if e, ok := errors.AsType[*exitError](err); ok {
-				e.stderr = strings.ReplaceAll(e.stderr, u.hash, "***")
-			}
-			return err
-		})
-		if err != nil {
+		// chpasswd replaces the mark too, so a new password would otherwise unlock the account.
+		hasPassword := hash != "" && hash != "*" // a new account has "!" without a hash
+		wasLocked := marked && (hasPassword || expired)
+		marked = u.lock || (wasLocked && !u.unlock)
+		if err := u.setPassword(ctx, s, marked); err != nil {
 			return err
 		}
 	}
+
 	var args []string
 	if u.unlock && marked && hash != "" { // without a hash, the password would become empty
 		args = append(args, "-U")
@@ -303,6 +376,7 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 	if u.unlock && expired {
 		args = append(args, "-e", s.accountNote(earlierExpiry, u.name))
 	}
+
 	switch {
 	case len(args) > 0:
 		return u.change(ctx, s, "unlock", "usermod", args...)
@@ -317,9 +391,27 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *step) error {
 	return nil
 }
 
+// setPassword stores u.hash. It is passed on stdin, because every user can read a command line.
+func (u *userSpec) setPassword(ctx context.Context, s *step, locked bool) error {
+	line := u.name + ":" + u.hash + "\n"
+	if locked {
+		line = u.name + ":!" + u.hash + "\n"
+	}
+	return s.change("set the password", func() error {
+		_, err := s.feed(ctx, line, "chpasswd", "-e")
+		if e, ok := errors.AsType[*exitError](err); ok {
+			e.stderr = strings.ReplaceAll(e.stderr, u.hash, "***")
+		}
+		return err
+	})
+}
+
 // mayInstallLater reports whether a later step of the document could install the shell.
 func (s *step) mayInstallLater() bool {
-	return slices.ContainsFunc(s.Siblings.Steps[slices.Index(s.Siblings.Steps, s.Step)+1:], func(later *document.Step) bool {
-		return later.Action == document.ActionPackage || !actions.All[later.Action].Resource || later.Inputs["path"] == any(fmt.Sprint(s.Step.Inputs["shell"]))
+	shell := fmt.Sprint(s.Step.Inputs["shell"])
+	next := slices.Index(s.Siblings.Steps, s.Step) + 1
+	return slices.ContainsFunc(s.Siblings.Steps[next:], func(later *document.Step) bool {
+		mayInstallAnything := later.Action == document.ActionPackage || !actions.All[later.Action].Resource
+		return mayInstallAnything || later.Inputs["path"] == any(shell)
 	})
 }

@@ -20,18 +20,26 @@ var accountDir = "/etc"
 
 // Fields of passwd, shadow and group.
 const (
-	fieldName, fieldPassword, fieldID             = 0, 1, 2
-	fieldGID, fieldComment, fieldHome, fieldShell = 3, 4, 5, 6 // passwd
-	fieldMembers                                  = 3          // group
-	fieldExpires                                  = 7          // shadow
-	accountFields                                 = 9
+	fieldName     = 0
+	fieldPassword = 1
+	fieldID       = 2
+
+	fieldGID     = 3 // passwd
+	fieldComment = 4 // passwd
+	fieldHome    = 5 // passwd
+	fieldShell   = 6 // passwd
+	fieldMembers = 3 // group
+	fieldExpires = 7 // shadow
+
+	accountFields = 9
 )
 
 // findRecord returns the first line of a database that has a value in a field, or nil.
 func findRecord(database string, field int, value string) []string {
 	for line := range strings.Lines(database) {
-		record := make([]string, accountFields)
-		if copy(record, strings.Split(strings.TrimSuffix(line, "\n"), ":")); record[field] == value {
+		record := make([]string, accountFields) // every field can be indexed, even in a short line
+		copy(record, strings.Split(strings.TrimSuffix(line, "\n"), ":"))
+		if record[field] == value {
 			return record
 		}
 	}
@@ -56,18 +64,22 @@ func localGroup(name string) ([]string, error) {
 func (s *step) lookUpID(ctx context.Context, database, name string) (int, error) {
 	if id, ok := parseID(name); ok {
 		return id, nil
-	} else if name == "" {
+	}
+	if name == "" {
 		return -1, nil
 	}
+
 	record, err := localRecord(database, fieldName, name)
 	if record == nil && err == nil && lookPath("getent") != "" {
 		var out string
-		if out, err = s.read(ctx, "getent", database, "--", name); exitCode(err) == 2 { // not found
+		out, err = s.read(ctx, "getent", database, "--", name)
+		if exitCode(err) == 2 { // not found
 			err = nil
 		}
 		found, _, _ := strings.Cut(out, ":") // a directory may spell it differently
 		record = findRecord(out, fieldName, found)
 	}
+
 	switch {
 	case err != nil:
 		return 0, err
@@ -76,6 +88,7 @@ func (s *step) lookUpID(ctx context.Context, database, name string) (int, error)
 	case record == nil:
 		return 0, fmt.Errorf("%s %.64q does not exist", strings.Replace(database, "passwd", "user", 1), name)
 	}
+
 	id, ok := parseID(record[fieldID])
 	if !ok {
 		return 0, fmt.Errorf("%s: %.64q has an invalid ID", database, name)
@@ -99,7 +112,10 @@ func (s *step) noteAccount(kind, name, value string) error {
 	if value == "" {
 		return rmtree.All(file)
 	}
-	return cmp.Or(os.MkdirAll(filepath.Dir(file), 0o700), private.Replace(file, []byte(value), 0o600))
+
+	mkdirErr := os.MkdirAll(filepath.Dir(file), 0o700)
+	writeErr := private.Replace(file, []byte(value), 0o600)
+	return cmp.Or(mkdirErr, writeErr)
 }
 
 func (s *step) accountNote(kind, name string) string {

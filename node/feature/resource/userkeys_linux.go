@@ -34,13 +34,16 @@ func isComment(line string) bool {
 // mergeKeys returns the new content of authorized_keys. A line that has a wanted key with other
 // options is replaced.
 func mergeKeys(old string, keys []string, exclusive bool) (content string, added, removed int) {
-	wanted, found := map[string]bool{}, map[string]bool{}
+	wanted := map[string]bool{} // by fingerprint
 	for _, key := range keys {
 		wanted[keyOf(key)] = true
 	}
+
+	found := map[string]bool{} // by line
 	var b strings.Builder
 	for line := range strings.Lines(old) {
-		if text := strings.TrimSpace(line); slices.Contains(keys, text) {
+		text := strings.TrimSpace(line)
+		if slices.Contains(keys, text) {
 			found[text] = true
 		} else if !isComment(text) && (exclusive || wanted[keyOf(text)]) {
 			removed++
@@ -48,6 +51,7 @@ func mergeKeys(old string, keys []string, exclusive bool) (content string, added
 		}
 		b.WriteString(strings.TrimSuffix(line, "\n") + "\n")
 	}
+
 	for _, key := range keys {
 		if !found[key] {
 			added++
@@ -82,12 +86,14 @@ func (u *userSpec) ensureKeys(ctx context.Context, s *step, account []string) er
 	if len(u.keys) == 0 && !u.exclusive {
 		return nil
 	}
+
 	uid, validUser := parseID(account[fieldID])
 	gid, validGroup := parseID(account[fieldGID])
 	home := filepath.Clean(account[fieldHome])
 	if !validUser || !validGroup || !filepath.IsAbs(home) {
 		return fmt.Errorf("%s has an invalid ID or home directory", s.subject)
 	}
+
 	sshd, err := readSSHDConfig(ctx, s, u.name)
 	if err != nil {
 		return err
@@ -104,18 +110,34 @@ func (u *userSpec) ensureKeys(ctx context.Context, s *step, account []string) er
 	if err != nil {
 		return err
 	}
-	for i, path := range slices.Concat(others, shared) {
-		if isShared := i >= len(others); followLinks(path) != followLinks(primary) && (u.exclusive || !isShared) {
-			err = errors.Join(err, u.removeKeys(s, path, uid, isShared))
-		}
-	}
-	if err != nil || len(u.keys) == 0 || len(s.differences) > 0 { // the next pass checks the result
+
+	if err := u.cleanOtherKeyFiles(s, primary, others, shared, uid); err != nil {
 		return err
+	}
+
+	if len(u.keys) == 0 || len(s.differences) > 0 { // the next pass checks the result
+		return nil
 	}
 	if err := sshd.checkAccess(primary, home, uid); err != nil {
 		return fmt.Errorf("%s: sshd would refuse the keys: %w", s.subject, err)
 	}
 	return nil
+}
+
+// cleanOtherKeyFiles applies removeKeys to the files that sshd reads besides primary.
+func (u *userSpec) cleanOtherKeyFiles(s *step, primary string, others, shared []string, uid int) error {
+	var err error
+	for i, path := range slices.Concat(others, shared) {
+		if followLinks(path) == followLinks(primary) {
+			continue
+		}
+		isShared := i >= len(others)
+		if isShared && !u.exclusive {
+			continue
+		}
+		err = errors.Join(err, u.removeKeys(s, path, uid, isShared))
+	}
+	return err
 }
 
 // readKeys opens a file of keys, which need not exist.
@@ -124,6 +146,7 @@ func readKeys(path string, uid int) (*entry, string, error) {
 	if err != nil || e.kind() == 0 {
 		return e, "", err
 	}
+
 	content, err := e.content(maxKeysFile + 1)
 	if len(content) > maxKeysFile {
 		err = fmt.Errorf("%s exceeds %d bytes", path, maxKeysFile)
@@ -138,73 +161,107 @@ func readKeys(path string, uid int) (*entry, string, error) {
 func ensureKeyDir(s *step, path string, uid, gid int) (exists bool, err error) {
 	dir, err := openUserEntry(path, unix.S_IFDIR, uid)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, s.change("add SSH keys", func() error { return fmt.Errorf("the home directory %s does not exist", filepath.Dir(path)) })
-	} else if err != nil {
+		// The error is part of a change, so that check mode reports drift instead of failing.
+		return false, s.change("add SSH keys", func() error {
+			return fmt.Errorf("the home directory %s does not exist", filepath.Dir(path))
+		})
+	}
+	if err != nil {
 		return false, err
 	}
 	defer dir.close()
-	if mode := dir.permissions().mode; dir.kind() == 0 {
-		err = s.change("create "+path, func() error { return dir.mkdir(permissions{uid, gid, 0o700}) })
-	} else if want := mode&^0o022 | 0o100; want != mode {
-		err = s.change("correct the mode of "+path, func() error { return permissions{-1, -1, want}.apply(dir.file) })
+
+	mode := dir.permissions().mode
+	safeMode := (mode &^ 0o022) | 0o100 // the owner can enter, and no other user can write
+	if dir.kind() == 0 {
+		err = s.change("create "+path, func() error {
+			return dir.mkdir(permissions{uid: uid, gid: gid, mode: 0o700})
+		})
+	} else if mode != safeMode {
+		err = s.change("correct the mode of "+path, func() error {
+			return permissions{uid: -1, gid: -1, mode: safeMode}.apply(dir.file)
+		})
 	}
 	return dir.kind() != 0, err
 }
 
-func (u *userSpec) addKeys(s *step, path, home string, uid, gid int) error {
-	p := permissions{0, 0, 0o644} // keys outside the home directory are not for the user to edit
-	if rest, inHome := strings.CutPrefix(path, home+"/"); inHome || filepath.Dir(path) == "/.ssh" {
-		p = permissions{uid, gid, 0o600}
-		for i, c := range rest {
-			if c != '/' || i == 0 {
-				continue
-			}
-			if exists, err := ensureKeyDir(s, filepath.Join(home, rest[:i]), uid, gid); err != nil || !exists {
-				return err
-			}
+// ensureKeyDirs calls ensureKeyDir for each directory in the path of file, which is relative to home.
+func ensureKeyDirs(s *step, home, file string, uid, gid int) (exist bool, err error) {
+	for i, c := range file {
+		if c != '/' || i == 0 {
+			continue
+		}
+		if exists, err := ensureKeyDir(s, filepath.Join(home, file[:i]), uid, gid); err != nil || !exists {
+			return false, err
 		}
 	}
+	return true, nil
+}
+
+// addKeys merges the wanted keys into the file at path.
+func (u *userSpec) addKeys(s *step, path, home string, uid, gid int) error {
+	perms := permissions{uid: 0, gid: 0, mode: 0o644} // keys outside the home directory are not for the user to edit
+	relative, inHome := strings.CutPrefix(path, home+"/")
+	if inHome || filepath.Dir(path) == "/.ssh" { // the prefix does not match if home is "/"
+		perms = permissions{uid: uid, gid: gid, mode: 0o600}
+		if exist, err := ensureKeyDirs(s, home, relative, uid, gid); err != nil || !exist {
+			return err
+		}
+	}
+
 	e, old, err := readKeys(path, uid)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.change("add SSH keys", func() error { return fmt.Errorf("sshd reads %s; create its directory first", path) })
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	defer e.close()
+
 	if e.kind() != 0 {
-		p = e.permissions()
-		p.mode = p.mode&0o644 | 0o400 // sshd ignores a file that others can write to
+		perms = e.permissions()
+		perms.mode = (perms.mode & 0o644) | 0o400 // sshd ignores a file that others can write to
 	}
+
 	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
 	what := fmt.Sprintf("SSH keys: add %d, remove %d", added, removed)
 	if added+removed == 0 {
-		if e.stat.Mode&0o422 == 0o400 {
+		ownerReads := e.stat.Mode&0o400 != 0
+		othersWrite := e.stat.Mode&0o022 != 0
+		if ownerReads && !othersWrite {
 			return nil
 		}
 		what = "restrict the mode of " + path
 	}
-	return s.change(what, func() error { return e.write([]byte(content), p, nil) })
+	return s.change(what, func() error { return e.write([]byte(content), perms, nil) })
 }
 
 // removeKeys removes the lines that addKeys would, and adds none.
 func (u *userSpec) removeKeys(s *step, path string, uid int, shared bool) error {
 	e, old, err := readKeys(path, uid)
-	if errors.Is(err, fs.ErrNotExist) || err != nil && !u.exclusive {
-		return nil
-	} else if err != nil {
+	if err != nil {
+		if errors.Is(err, fs.ErrNotExist) || !u.exclusive {
+			return nil
+		}
 		return err
 	}
 	defer e.close()
+
 	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
 	if removed == 0 {
 		return nil
-	} else if shared {
+	}
+	if shared {
 		return fmt.Errorf("%s: sshd also accepts other keys from %s, which fleet does not edit because accounts share it", s.subject, path)
 	}
+
+	// Drop the missing keys, which mergeKeys has appended.
 	lines := slices.Collect(strings.Lines(content))
+	content = strings.Join(lines[:len(lines)-added], "")
+
 	what := fmt.Sprintf("SSH keys: add 0, remove %d", removed)
 	if !strings.HasSuffix(path, "/.ssh/authorized_keys") {
 		what += " in " + path
 	}
-	return s.change(what, func() error { return e.write([]byte(strings.Join(lines[:len(lines)-added], "")), e.permissions(), nil) })
+	return s.change(what, func() error { return e.write([]byte(content), e.permissions(), nil) })
 }

@@ -37,11 +37,15 @@ type sshdConfig struct {
 }
 
 func readSSHDConfig(ctx context.Context, s *step, user string) (c *sshdConfig, err error) {
-	c = &sshdConfig{user: user, groups: sync.OnceValue(func() []string {
+	c = &sshdConfig{user: user}
+
+	// Only "Match Group" needs the groups. If the lookup fails during parse, err is set.
+	c.groups = sync.OnceValue(func() []string {
 		var out string
 		out, err = s.read(ctx, "id", "-Gn", "--", user)
 		return strings.Fields(out)
-	})}
+	})
+
 	text, missing := os.ReadFile(filepath.Join(accountDir, "ssh/sshd_config"))
 	if missing != nil {
 		text, _ = os.ReadFile(filepath.Join("/usr", accountDir, "ssh/sshd_config")) // SUSE's; without sshd, the defaults apply
@@ -50,53 +54,83 @@ func readSSHDConfig(ctx context.Context, s *step, user string) (c *sshdConfig, e
 	return c, err
 }
 
+// parse reads one file. For an included file, outer is the scope of the Include line.
 func (c *sshdConfig) parse(text string, outer, depth int) {
-	scope, personal := outer, false
+	scope := outer
+	personal := false
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		end := strings.IndexAny(line, " \t=")
 		if end < 0 || line[0] == '#' {
 			continue
 		}
-		var args []string
-		for _, word := range quotedWords.FindAllString(strings.TrimLeft(line[end:], " \t="), -1) {
-			if word[0] == '#' {
-				break
-			}
-			args = append(args, strings.Trim(word, `"'`))
-		}
-		switch key := strings.ToLower(line[:end]); {
-		case key == "match":
-			args = strings.Fields(strings.ReplaceAll(strings.Join(args, " "), "=", " "))
-			scope, personal = min(outer, c.match(args)), strings.EqualFold(strings.Join(args, " "), "user "+c.user)
-		case key == "strictmodes":
+		args := sshdArguments(line[end:])
+
+		switch strings.ToLower(line[:end]) {
+		case "match":
+			criteria := strings.Fields(strings.ReplaceAll(strings.Join(args, " "), "=", " "))
+			scope = min(outer, c.match(criteria))
+			personal = strings.EqualFold(strings.Join(criteria, " "), "user "+c.user)
+		case "strictmodes":
 			c.strictModes = cmp.Or(c.strictModes, strings.ToLower(strings.Join(args, "")))
-		case key == "authorizedkeysfile" && c.files[matchAlways] == nil && (c.files[scope] == nil || scope == matchSometimes):
-			c.files[scope] = append(c.files[scope], args...) // the first value that applies wins
-			c.personal = personal && scope == matchAlways
-		case key == "include" && depth < maxIncludeDepth:
-			for _, pattern := range args {
-				if !filepath.IsAbs(pattern) {
-					pattern = filepath.Join(accountDir, "ssh", pattern)
-				}
-				paths, _ := filepath.Glob(pattern) // a malformed pattern matches nothing
-				for _, path := range paths {
-					if text, err := os.ReadFile(path); err == nil && (filepath.Base(path)[0] != '.' || path == pattern) {
-						c.parse(string(text), scope, depth+1)
-					}
-				}
+		case "authorizedkeysfile":
+			// The first value that applies wins. Among conditional blocks, that can be any of them.
+			mayBeFirst := c.files[scope] == nil || scope == matchSometimes
+			if c.files[matchAlways] == nil && mayBeFirst {
+				c.files[scope] = append(c.files[scope], args...)
+				c.personal = personal && scope == matchAlways
+			}
+		case "include":
+			if depth < maxIncludeDepth {
+				c.include(args, scope, depth+1)
 			}
 		}
 	}
 }
 
+// sshdArguments splits the text after a keyword into words, up to a comment.
+func sshdArguments(text string) []string {
+	var args []string
+	for _, word := range quotedWords.FindAllString(strings.TrimLeft(text, " \t="), -1) {
+		if word[0] == '#' {
+			break
+		}
+		args = append(args, strings.Trim(word, `"'`))
+	}
+	return args
+}
+
+// include parses the files that an Include line names.
+func (c *sshdConfig) include(patterns []string, scope, depth int) {
+	for _, pattern := range patterns {
+		if !filepath.IsAbs(pattern) {
+			pattern = filepath.Join(accountDir, "ssh", pattern)
+		}
+		paths, _ := filepath.Glob(pattern) // a malformed pattern matches nothing
+		for _, path := range paths {
+			// Unlike Go's wildcards, those of glob(3) do not match a leading dot.
+			hidden := filepath.Base(path)[0] == '.' && path != pattern
+			if text, err := os.ReadFile(path); err == nil && !hidden {
+				c.parse(string(text), scope, depth)
+			}
+		}
+	}
+}
+
+// match returns the scope of a Match block.
 func (c *sshdConfig) match(criteria []string) int {
 	scope := matchAlways
 	for ; len(criteria) > 1; criteria = criteria[2:] { // "all" has no argument
-		switch key := strings.ToLower(criteria[0]); {
-		case key == "user" && !matchesPatterns(criteria[1], c.user), key == "group" && !matchesPatterns(criteria[1], c.groups()...):
-			return matchNever
-		case key != "user" && key != "group":
+		switch strings.ToLower(criteria[0]) {
+		case "user":
+			if !matchesPatterns(criteria[1], c.user) {
+				return matchNever
+			}
+		case "group":
+			if !matchesPatterns(criteria[1], c.groups()...) {
+				return matchNever
+			}
+		default:
 			scope = matchSometimes
 		}
 	}
@@ -106,11 +140,17 @@ func (c *sshdConfig) match(criteria []string) int {
 func matchesPatterns(list string, names ...string) (found bool) {
 	for pattern := range strings.SplitSeq(list, ",") {
 		pattern, negated := strings.CutPrefix(pattern, "!")
-		if slices.ContainsFunc(names, func(name string) bool { ok, _ := filepath.Match(pattern, name); return ok }) {
-			if found = !negated; negated {
-				break
-			}
+		matches := slices.ContainsFunc(names, func(name string) bool {
+			ok, _ := filepath.Match(pattern, name)
+			return ok
+		})
+		if !matches {
+			continue
 		}
+		if negated {
+			return false
+		}
+		found = true
 	}
 	return found
 }
@@ -124,6 +164,7 @@ func (c *sshdConfig) keyFiles(account []string) (primary string, others, shared 
 			always = files
 		}
 	}
+
 	home := account[fieldHome]
 	tokens := strings.NewReplacer("%%", "%", "%h", home, "%u", c.user, "%U", account[fieldID])
 	for i, pattern := range slices.Concat(always, c.files[matchSometimes]) {
@@ -136,33 +177,46 @@ func (c *sshdConfig) keyFiles(account []string) (primary string, others, shared 
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(home, path)
 		}
-		switch {
-		case strings.EqualFold(pattern, "none"), path == os.DevNull:
-		case !filepath.IsAbs(pattern) || strings.Contains(strings.ReplaceAll(pattern, "%%", ""), "%") || i < len(always) && c.personal:
-			if others = append(others, path); i < len(always) && (primary == "" || path == filepath.Join(home, ".ssh/authorized_keys")) {
-				primary = path
-			}
-		default:
+		if strings.EqualFold(pattern, "none") || path == os.DevNull {
+			continue
+		}
+
+		alwaysRead := i < len(always)
+		hasToken := strings.Contains(strings.ReplaceAll(pattern, "%%", ""), "%")
+		perUser := !filepath.IsAbs(pattern) || hasToken || (alwaysRead && c.personal)
+		if !perUser {
 			shared = append(shared, path)
+			continue
+		}
+
+		others = append(others, path)
+		isDefault := path == filepath.Join(home, ".ssh/authorized_keys")
+		if alwaysRead && (primary == "" || isDefault) {
+			primary = path
 		}
 	}
-	return primary, slices.DeleteFunc(others, func(path string) bool { return path == primary }), shared
+
+	others = slices.DeleteFunc(others, func(path string) bool { return path == primary })
+	return primary, others, shared
 }
 
 // checkAccess fails if sshd would refuse a file because of its owner or mode, or those of a
 // directory up to the home directory.
 func (c *sshdConfig) checkAccess(file, home string, uid int) error {
-	strict, home := c.strictModes != "no", followLinks(home)
+	strict := c.strictModes != "no"
+	home = followLinks(home)
 	for path := followLinks(file); ; path = filepath.Dir(path) {
 		var st unix.Stat_t
-		switch err := unix.Stat(path, &st); {
-		case err != nil:
+		if err := unix.Stat(path, &st); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
+		}
+
+		switch {
 		case strict && st.Uid != 0 && int(st.Uid) != uid:
 			return fmt.Errorf("%s belongs to user ID %d; change its owner", path, st.Uid)
-		case strict && (st.Mode&0o002 != 0 || st.Mode&0o020 != 0 && !c.trustsGroup(fmt.Sprint(st.Gid))):
+		case strict && c.othersCanWrite(&st):
 			return fmt.Errorf("other users can write to %s; restrict its mode", path)
-		case uid != 0 && st.Mode&unix.S_IFMT == unix.S_IFDIR && (int(st.Uid) == uid && st.Mode&0o100 == 0 || int(st.Uid) != uid && st.Mode&0o011 == 0):
+		case deniesEntry(&st, uid):
 			return fmt.Errorf("the user cannot access %s; change its owner or mode", path)
 		case path == home || path == "/":
 			return nil
@@ -170,15 +224,39 @@ func (c *sshdConfig) checkAccess(file, home string, uid int) error {
 	}
 }
 
+func (c *sshdConfig) othersCanWrite(st *unix.Stat_t) bool {
+	if st.Mode&0o002 != 0 {
+		return true
+	}
+	return st.Mode&0o020 != 0 && !c.trustsGroup(fmt.Sprint(st.Gid))
+}
+
+// deniesEntry reports whether st is a directory that the user cannot enter, whatever their groups.
+func deniesEntry(st *unix.Stat_t, uid int) bool {
+	if uid == 0 || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return false
+	}
+	if int(st.Uid) == uid {
+		return st.Mode&0o100 == 0
+	}
+	return st.Mode&0o011 == 0
+}
+
 // trustsGroup reports whether a group may have write access. Debian's sshd allows that if the
 // user is its only member.
 func (c *sshdConfig) trustsGroup(gid string) bool {
-	_, err1 := os.Stat(filepath.Join(accountDir, "debian_version"))
-	group, err2 := localRecord("group", fieldID, gid)
-	passwd, err3 := os.ReadFile(filepath.Join(accountDir, "passwd"))
-	if cmp.Or(err1, err2, err3) != nil || group == nil {
+	if _, err := os.Stat(filepath.Join(accountDir, "debian_version")); err != nil {
 		return false
 	}
+	group, err := localRecord("group", fieldID, gid)
+	if err != nil || group == nil {
+		return false
+	}
+	passwd, err := os.ReadFile(filepath.Join(accountDir, "passwd"))
+	if err != nil {
+		return false
+	}
+
 	members := strings.Fields(group[fieldMembers])
 	for line := range strings.Lines(string(passwd)) {
 		if account := findRecord(line, fieldGID, gid); account != nil {
