@@ -29,18 +29,31 @@ type fileInputs struct {
 func readFileInputs(s *step) (f fileInputs, err error) {
 	in := &inputReader{s: s}
 	in.note(s.checkInputs())
-	f.path, f.target, f.validate = in.path("path"), in.line("target"), in.line("validate")
+
+	f.path = in.path("path")
+	f.target = in.line("target")
+	f.validate = in.line("validate")
 	f.state = in.choice("state", "present")
-	if on, off := in.flag("guard", false), !in.flag("guard", true); on || off {
-		f.guard = strconv.FormatBool(on)
+
+	// Both are false if the input is not set.
+	guardOn := in.flag("guard", false)
+	guardOff := !in.flag("guard", true)
+	if guardOn || guardOff {
+		f.guard = strconv.FormatBool(guardOn)
 	}
-	f.owner, f.group = in.line("owner"), in.line("group")
+
+	f.owner = in.line("owner")
+	f.group = in.line("group")
 	f.mode, err = document.ParseMode(in.line("mode"))
 	in.note(err)
+
 	f.service, err = newFileService(in.line("reload"), in.line("restart"))
 	in.note(err)
-	f.verify, f.health, f.diff = strings.Join(in.texts("verify"), "\n"), strings.Join(in.texts("health"), "\n"), in.flag("diff", true)
-	in.flag("template", false)
+	f.verify = strings.Join(in.texts("verify"), "\n")
+	f.health = strings.Join(in.texts("health"), "\n")
+	f.diff = in.flag("diff", true)
+	in.flag("template", false) // only validated here; document.Resolve acts on it
+
 	if f.path == "" || f.path == "/" {
 		in.note(errors.New("input path: expected an absolute path other than /"))
 	}

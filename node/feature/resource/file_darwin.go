@@ -18,6 +18,7 @@ func (p permissions) applyToLink(dir *os.File, name string) error {
 		return err
 	}
 	defer unix.Close(link)
+
 	var stat unix.Stat_t
 	if err := unix.Fstat(link, &stat); err != nil {
 		return err
@@ -39,12 +40,14 @@ func (s *step) lookUpID(_ context.Context, database, name string) (int, error) {
 	} else if name == "" {
 		return -1, nil
 	}
+
 	text, err := directoryID(database, name)
 	if s.check && (errors.Is(err, user.UnknownUserError(name)) || errors.Is(err, user.UnknownGroupError(name))) {
 		return unknownID, nil
 	} else if err != nil {
 		return 0, err
 	}
+
 	id, err := strconv.Atoi(text)
 	return int(uint32(id)), err // the account "nobody" has the ID -2
 }

@@ -48,17 +48,21 @@ func newFileSpec(ctx context.Context, s *step, kind uint32) (f fileSpec, err err
 	case in.validate != "" && !strings.Contains(in.validate, "%s"):
 		return f, errors.New("input validate must contain %s, which is replaced by the path of the new content; to check all files in place, use verify")
 	}
-	if f.want.uid, err = s.lookUpID(ctx, "passwd", in.owner); err == nil {
-		f.want.gid, err = s.lookUpID(ctx, "group", in.group)
+
+	f.want.uid, err = s.lookUpID(ctx, "passwd", in.owner)
+	if err != nil {
+		return f, err
 	}
+	f.want.gid, err = s.lookUpID(ctx, "group", in.group)
 	return f, err
 }
 
 func ensureFile(ctx context.Context, s *step) error {
 	f, err := newFileSpec(ctx, s, fileKinds[s.file.state])
-	if err == nil {
-		f.content, err = s.wantedContent(ctx)
+	if err != nil {
+		return err
 	}
+	f.content, err = s.wantedContent(ctx)
 	if err != nil {
 		return err
 	}
@@ -73,7 +77,9 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 		return err
 	}
 	defer release()
-	e, err := openEntry(f.path, f.kind == unix.S_IFDIR && !s.check && !s.verifying)
+
+	createParents := f.kind == unix.S_IFDIR && !s.check && !s.verifying
+	e, err := openEntry(f.path, createParents)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && s.file.state == "absent":
 		return nil
@@ -84,38 +90,57 @@ func (f *fileSpec) ensure(ctx context.Context, s *step) error {
 		return err
 	}
 	defer e.close()
+
 	own := f.content
 	if f.edit != nil {
-		if f.bytes, err = e.edited(f.edit); f.bytes == nil {
+		f.bytes, err = e.edited(f.edit)
+		if f.bytes == nil {
 			return err
 		}
 	}
+
 	c, err := f.compare(e)
-	if err == nil && f.secret {
-		err = s.markSecret(e.path, own)
-	}
-	if err != nil || len(c.what) == 0 {
+	if err != nil {
 		return err
 	}
+	if f.secret {
+		if err := s.markSecret(e.path, own); err != nil {
+			return err
+		}
+	}
+	if len(c.what) == 0 {
+		return nil
+	}
+
 	if c.replace && f.kind == unix.S_IFREG {
 		s.printDiff(e, f.bytes, own)
 	}
+	f.warnOfSideEffects(s, e, c)
+	return s.change(strings.Join(c.what, ", "), func() error { return f.validateAndApply(ctx, s, e, c) })
+}
+
+func (f *fileSpec) warnOfSideEffects(s *step, e *entry, c fileChange) {
 	if c.replace && e.kind() == unix.S_IFREG && e.stat.Nlink > 1 {
 		fmt.Fprintf(s.Stderr, "warning: %s has other hard links, which keep the old content\n", f.path)
 	}
-	if e.kind() == 0 && f.kind != unix.S_IFLNK && f.want.mode < 0 && !f.secret && e.inheritsACL() {
+
+	defaultMode := f.kind != unix.S_IFLNK && f.want.mode < 0 && !f.secret
+	if e.kind() == 0 && defaultMode && e.inheritsACL() {
 		fmt.Fprintf(s.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.mode)
 	}
-	return s.change(strings.Join(c.what, ", "), func() error {
-		if s.file.guarded() && (e.movable || e.exposed()) { // that user could prevent the rollback
-			return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
+}
+
+// validateAndApply makes a change as part of the step's transaction.
+func (f *fileSpec) validateAndApply(ctx context.Context, s *step, e *entry, c fileChange) error {
+	if s.file.guarded() && (e.movable || e.exposed()) { // that user could prevent the rollback
+		return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
+	}
+	return f.apply(e, c, func(temporary string, commit func() error) error {
+		if err := f.runValidation(ctx, s, temporary); err != nil {
+			return err
 		}
-		return f.apply(e, c, func(temporary string, commit func() error) error {
-			if err := f.runValidation(ctx, s, temporary); err != nil {
-				return err
-			}
-			return s.commitFile(f.path, func() (savedFile, error) { return e.save(!c.replace && f.kind != 0) }, commit)
-		})
+		sameContent := !c.replace && f.kind != 0
+		return s.commitFile(f.path, func() (savedFile, error) { return e.save(sameContent) }, commit)
 	})
 }
 
@@ -128,6 +153,9 @@ type fileChange struct {
 }
 
 func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
+	insertsSecret := f.secret && f.edit != nil
+	othersHaveAccess := e.stat.Mode&0o007 != 0
+
 	switch has := e.kind(); {
 	case f.kind == 0 && has == 0:
 		return c, nil
@@ -141,12 +169,13 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 		return c, fmt.Errorf("%s is %s, not %s", f.path, kindName(has), kindName(f.kind))
 	case f.secret && f.isPlanted(e):
 		return f.replacePlanted(e)
-	case f.secret && f.edit != nil && f.want.mode < 0 && e.stat.Mode&0o007 != 0: // either default could do harm
+	case insertsSecret && f.want.mode < 0 && othersHaveAccess:
+		// Keeping the mode would expose the secret, and restricting it could break a service.
 		return c, fmt.Errorf("every user can read %s; to add a secret, set mode, and a group if a service must still read it", f.path)
 	case e.target != f.target:
 		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.target)}
 	case f.bytes != nil:
-		old, err := e.content(len(f.bytes) + 1)
+		old, err := e.content(len(f.bytes) + 1) // the extra byte detects a longer file
 		if err != nil {
 			return c, err
 		}
@@ -154,8 +183,10 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 			c.what = []string{cmp.Or(f.what, "set the content")}
 		}
 	}
+
 	has := e.permissions()
-	c.to, c.replace = f.permissionsAfter(has, e.kind()), len(c.what) > 0 || f.kind == unix.S_IFLNK
+	c.to = f.permissionsAfter(has, e.kind())
+	c.replace = len(c.what) > 0 || f.kind == unix.S_IFLNK
 	if c.to.uid != has.uid {
 		c.what = append(c.what, fmt.Sprintf("set the owner (was %d)", has.uid))
 	}
@@ -165,6 +196,7 @@ func (f *fileSpec) compare(e *entry) (c fileChange, err error) {
 	if c.to.mode != has.mode {
 		c.what = append(c.what, fmt.Sprintf("set the mode to %04o (was %04o)", c.to.mode, has.mode))
 	}
+
 	if len(c.what) > 0 {
 		err = e.checkLinks()
 	}
@@ -223,11 +255,13 @@ func (f *fileSpec) permissionsAfter(has permissions, kind uint32) permissions {
 	if p.mode >= 0 {
 		return p
 	}
-	if p.mode = has.mode; f.secret {
+
+	p.mode = has.mode
+	if f.secret {
 		p.mode &^= 0o007
 	}
 	if f.executable && p.mode&0o100 == 0 {
-		p.mode |= p.mode & 0o444 >> 2
+		p.mode |= (p.mode & 0o444) >> 2 // add an execute bit for each read bit
 	}
 	if kind == unix.S_IFREG && (p.uid != has.uid || p.gid != has.gid) { // as chown does
 		p.mode &^= unix.S_ISUID | unix.S_ISGID
@@ -261,6 +295,7 @@ func (f *fileSpec) runValidation(ctx context.Context, s *step, path string) erro
 	if s.file.validate == "" || path == "" {
 		return nil
 	}
+
 	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(s.file.validate)
 	stdout, err := s.read(ctx, "sh", "-c", script, "validate", path)
 	e, rejected := errors.AsType[*exitError](err)

@@ -46,14 +46,17 @@ func ensureFile(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
+
 	s.subject = "file " + in.path
-	f := fileSpec{fileKinds[in.state], c.bytes, c.secret || in.mode >= 0}
+	f := fileSpec{kind: fileKinds[in.state], content: c.bytes, private: c.secret || in.mode >= 0}
 	release, err := lockResource(ctx, in.key())
 	if err != nil {
 		return err
 	}
 	defer release()
-	e, err := openEntry(in.path, f.kind == kindDirectory && !s.check && !s.verifying)
+
+	createParents := f.kind == kindDirectory && !s.check && !s.verifying
+	e, err := openEntry(in.path, createParents)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && f.kind == kindAbsent:
 		return nil
@@ -63,6 +66,7 @@ func ensureFile(ctx context.Context, s *step) error {
 		return err
 	}
 	defer e.close()
+
 	what, commit, err := f.compare(e)
 	switch {
 	case err != nil:
@@ -80,7 +84,10 @@ var ensureLine, ensureBlock, ensureTree action
 func (f *fileInputs) key() string { return strings.ToLower(f.path) }
 
 func (f *fileInputs) guarded() bool {
-	return f.guard == "true" || f.guard == "" && strings.HasSuffix(f.key(), `\system32\drivers\etc\hosts`)
+	if f.guard != "" {
+		return f.guard == "true"
+	}
+	return strings.HasSuffix(f.key(), `\system32\drivers\etc\hosts`)
 }
 
 // compare returns the change that an entry needs; what is "" if there is none.
@@ -93,6 +100,7 @@ func (f fileSpec) compare(e *entry) (what string, commit func() error, err error
 	case e.kind != kindAbsent && e.kind != f.kind:
 		return "", nil, fmt.Errorf("it is %s, not %s", e.kind, f.kind)
 	}
+
 	sddl, loose, err := e.securityAfter(f.private, f.kind)
 	write := func() error { return e.write(f.content, sddl, f.private) }
 	switch {
@@ -103,6 +111,7 @@ func (f fileSpec) compare(e *entry) (what string, commit func() error, err error
 	case e.kind == kindAbsent:
 		return "create", write, nil
 	}
+
 	var old []byte
 	if f.content != nil {
 		if old, err = e.content(len(f.content) + 1); err != nil {
@@ -130,9 +139,10 @@ func (e *entry) save() (savedFile, error) {
 	if e.kind != kindFile || e.info.FileSizeHigh > 0 || e.info.FileSizeLow > maxSavedFile {
 		return savedFile{}, errCannotSave
 	}
-	content, err1 := e.content(maxSavedFile)
-	sddl, err2 := readSDDL(e.file)
-	return savedFile{Path: e.path, Content: content, SDDL: sddl}, errors.Join(err1, err2)
+
+	content, contentErr := e.content(maxSavedFile)
+	sddl, sddlErr := readSDDL(e.file)
+	return savedFile{Path: e.path, Content: content, SDDL: sddl}, errors.Join(contentErr, sddlErr)
 }
 
 func (f savedFile) restore() error {

@@ -24,10 +24,16 @@ const healthTimeout = 30 * time.Second // of one attempt
 var healthWait = 10 * time.Second
 
 func (tx *transaction) checkHealth(ctx context.Context) error {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		limited, cancel := context.WithTimeout(ctx, healthTimeout)
 		err := tx.runChecks(limited, "health", func(f *fileStep) string { return f.health })
-		if cancel(); err == nil || time.Since(began) >= healthWait || !sleep.For(ctx, 2*time.Second) {
+		cancel()
+
+		if err == nil || time.Since(began) >= healthWait {
+			return err
+		}
+		if !sleep.For(ctx, 2*time.Second) {
 			return err
 		}
 	}
@@ -42,6 +48,7 @@ func (tx *transaction) runChecks(ctx context.Context, input string, commandOf fu
 			continue
 		}
 		done[command] = true
+
 		stdout, err := s.read(ctx, "sh", "-ec", command)
 		if e, ok := errors.AsType[*exitError](err); ok {
 			return s.rejection(ctx, input, e.code, stdout+e.stderr)
@@ -64,6 +71,7 @@ func (s *step) rejection(ctx context.Context, input string, code int, output str
 	if output != "" {
 		fmt.Fprintln(s.Stderr, output)
 	}
+
 	summary := output
 	for line := range strings.Lines(output) {
 		if word.MatchString(line) {
@@ -113,22 +121,31 @@ func (tx *transaction) loadUnitFiles(ctx context.Context) error {
 // checkUnitFile rejects a drop-in with a setting that systemd would ignore. For a whole unit,
 // such settings are only printed, because vendors write one unit for many versions of systemd.
 func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
-	m, s := unitDir.FindStringSubmatch(file), tx.steps[0]
-	if info, err := os.Lstat(file); m == nil || err != nil || !info.Mode().IsRegular() || lookPath("systemd-analyze") == "" {
+	s := tx.steps[0]
+	m := unitDir.FindStringSubmatch(file)
+	if m == nil || lookPath("systemd-analyze") == "" {
+		return nil
+	}
+	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() {
 		return nil //nolint:nilerr // the file was removed
 	}
+
 	unit, dropIn := strings.CutSuffix(m[1], ".d")
 	if dropIn && path.Ext(file) != ".conf" {
 		fmt.Fprintf(s.Stderr, "%s: systemd ignores this file, because its name does not end in .conf\n", file)
 	}
+
 	// The exit code also reflects other units, so only the messages count.
 	output, _ := s.read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
 	for line := range strings.Lines(output) {
-		if message, own := strings.CutPrefix(line, file+":"); own && dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
-			return errors.New(tx.mask(ctx, strings.TrimSpace(line)))
-		} else if own {
-			fmt.Fprint(s.Stderr, tx.mask(ctx, line))
+		message, own := strings.CutPrefix(line, file+":")
+		if !own {
+			continue
 		}
+		if dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
+			return errors.New(tx.mask(ctx, strings.TrimSpace(line)))
+		}
+		fmt.Fprint(s.Stderr, tx.mask(ctx, line))
 	}
 	return nil
 }
@@ -140,10 +157,15 @@ func isNewerKey(ctx context.Context, s *step, message string) bool {
 	if m == nil {
 		return false
 	}
+
 	known, err := s.read(ctx, "sh", "-c", "PATH=/usr/lib/systemd:/lib/systemd; systemd --dump-configuration-items")
-	return err == nil && !slices.ContainsFunc(strings.Split(strings.ToLower(known), "\n"), func(line string) bool {
+	if err != nil {
+		return false
+	}
+	const maxTypos = 2
+	return !slices.ContainsFunc(strings.Split(strings.ToLower(known), "\n"), func(line string) bool {
 		key, _, _ := strings.Cut(line, "=")
-		return fleet.Slips(key, strings.ToLower(m[1])) <= 2
+		return fleet.Slips(key, strings.ToLower(m[1])) <= maxTypos
 	})
 }
 
@@ -154,6 +176,7 @@ func (tx *transaction) checkPrograms(ctx context.Context, s *step) error {
 		if m := unitDir.FindStringSubmatch(file); m == nil || strings.TrimSuffix(m[1], ".d") != s.file.service.unit {
 			continue
 		}
+
 		text, _ := os.ReadFile(file) // it may be a directory, or removed
 		for _, m := range startProgram.FindAllStringSubmatch(string(text), -1) {
 			if info, err := os.Stat(m[1]); err == nil && info.Mode()&0o111 != 0 {
@@ -171,9 +194,12 @@ func (tx *transaction) checkPrograms(ctx context.Context, s *step) error {
 
 // journalCause returns the first message since a time in which the service names a changed file.
 func (tx *transaction) journalCause(ctx context.Context, s *step, since time.Time) string {
-	output, _ := s.read(ctx, "journalctl", "--quiet", "--output=cat", "--lines=50", fmt.Sprint("--since=@", since.Unix()), "--unit", s.file.service.unit) // optional
+	// If the journal cannot be read, the caller reports its own error.
+	output, _ := s.read(ctx, "journalctl", "--quiet", "--output=cat", "--lines=50",
+		fmt.Sprint("--since=@", since.Unix()), "--unit", s.file.service.unit)
 	for line := range strings.Lines(output) {
-		if complaint.MatchString(line) && slices.ContainsFunc(tx.changed, func(file string) bool { return strings.Contains(line, path.Base(file)) }) {
+		isNamed := func(file string) bool { return strings.Contains(line, path.Base(file)) }
+		if complaint.MatchString(line) && slices.ContainsFunc(tx.changed, isNamed) {
 			return tx.mask(ctx, strings.TrimSpace(line))
 		}
 	}

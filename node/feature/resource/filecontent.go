@@ -47,12 +47,15 @@ func (s *step) inputContent(ctx context.Context, input string) (content, error) 
 	case source == "":
 		return content{}, nil
 	}
+
 	sources, err := s.sources()
 	if err != nil {
 		return content{}, err
-	} else if sources[0].Type == document.SourceDirectory {
+	}
+	if sources[0].Type == document.SourceDirectory {
 		return content{}, errors.New("input source is a directory; use the action fleet:tree")
-	} else if s.Step.Parameters != nil && !sources[0].IsText() {
+	}
+	if s.Step.Parameters != nil && !sources[0].IsText() {
 		return content{}, errors.New("input source: a template must be UTF-8 text")
 	}
 	return s.sourceContent(ctx, sources[0])
@@ -74,6 +77,7 @@ func (s *step) render(ctx context.Context, name, text string) (c content, err er
 	if c, known := s.file.rendered[name]; known {
 		return c, nil
 	}
+
 	host := &templateHost{step: s, permitted: text}
 	if s.Step.Parameters != nil {
 		host.permitted += fmt.Sprint(s.Step.Parameters)
@@ -81,6 +85,8 @@ func (s *step) render(ctx context.Context, name, text string) (c content, err er
 			return c, err
 		}
 	}
+
+	// The masked copy comes first, because this pass also checks that each secret is permitted.
 	masked, _, err := document.OpenSecrets([]string{text}, func(name string, version uint32) (string, error) {
 		mark := document.SecretMark(name, version)
 		if !strings.Contains(host.permitted, mark) {
@@ -93,10 +99,12 @@ func (s *step) render(ctx context.Context, name, text string) (c content, err er
 	if err != nil {
 		return c, err
 	}
+
 	if text, c.secret, err = s.OpenSecrets(ctx, text); err != nil {
 		return c, err
 	}
-	c.bytes, c.masked = append([]byte{}, text...), masked[0]
+	c.bytes = append([]byte{}, text...) // not nil, even if text is empty
+	c.masked = masked[0]
 	s.file.rendered[name] = c
 	return c, nil
 }
@@ -141,6 +149,8 @@ func (h *templateHost) Addresses() (all []string, err error) {
 		}
 	}
 	slices.Sort(all)
+
+	// The address that fleet uses comes first.
 	if m, ok := h.step.guard.host.(Member); ok {
 		if own, _, _ := net.SplitHostPort(m.Address()); net.ParseIP(own) != nil {
 			all = append([]string{own}, slices.DeleteFunc(all, func(a string) bool { return a == own })...)
@@ -158,9 +168,11 @@ func (h *templateHost) Parameter(ctx context.Context, name string) (string, erro
 	v, err := h.step.file.tx.part.values.Parameter(ctx, name, selector)
 	if err != nil {
 		return "", err
-	} else if v.Attributes[definition.ParameterType] != definition.TypeSecureString {
+	}
+	if v.Attributes[definition.ParameterType] != definition.TypeSecureString {
 		return v.Content, nil
 	}
+
 	mark := document.SecretMark(v.Name, v.Version)
 	if !strings.Contains(h.permitted, mark) {
 		h.permitted += mark

@@ -34,19 +34,30 @@ var privateKey = lazyregexp.New(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [
 // printDiff prints on stderr how an entry differs from next, which contains the step's own
 // content. It does so for checks and unattended runs.
 func (s *step) printDiff(e *entry, next []byte, own content) {
-	if s.verifying || !s.file.diff || !s.check && len(s.Ticket) > 0 && !fleet.IsDerivedID(string(s.Command)) {
+	if s.verifying || !s.file.diff {
 		return
 	}
+	unattended := len(s.Ticket) == 0 || fleet.IsDerivedID(string(s.Command))
+	if !s.check && !unattended {
+		return
+	}
+
 	var old []byte
 	var err error
 	if e.kind() == unix.S_IFREG {
 		old, err = e.content(maxDiffFile + 1)
 	}
-	if err != nil || max(len(old), len(next)) > maxDiffFile || bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(next, 0) >= 0 {
+	tooLarge := max(len(old), len(next)) > maxDiffFile
+	binary := bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(next, 0) >= 0
+	if err != nil || tooLarge || binary {
 		return
 	}
+
 	_, err = os.Stat(s.secretMarker(e.path))
-	public := errors.Is(err, fs.ErrNotExist) && !e.hidden && e.stat.Mode&0o004 != 0 && !bytes.Contains(old, []byte("PRIVATE KEY"))
+	unmarked := errors.Is(err, fs.ErrNotExist)
+	worldReadable := !e.hidden && e.stat.Mode&0o004 != 0
+	public := unmarked && worldReadable && !bytes.Contains(old, []byte("PRIVATE KEY"))
+
 	lines := maskDiff(textdiff.Unified(string(old), string(next)), own, public)
 	if n := len(lines) - maxDiffLines; n > 0 {
 		lines = append(lines[:maxDiffLines], fmt.Sprintf(`\ %d more lines`, n))
@@ -60,19 +71,28 @@ func (s *step) printDiff(e *entry, next []byte, own content) {
 // equal lines that result.
 func maskDiff(diff []string, own content, public bool) (lines []string) {
 	text := privateKey.ReplaceAllStringFunc(own.masked, func(key string) string { return anyLine.ReplaceAllString(key, "(hidden)") })
-	known, masked := map[string]string{}, strings.Split(text, "\n")
+	masked := strings.Split(text, "\n")
+
+	// known maps each of the step's own lines to how it is shown. If a line occurs twice, a masked form wins.
+	known := map[string]string{}
 	for i, line := range strings.Split(string(own.bytes), "\n") {
 		if key := strings.TrimSuffix(line, "\r"); known[key] == "" || masked[i] != line {
 			known[key] = strings.TrimSuffix(masked[i], "\r")
 		}
 	}
+
 	for _, line := range diff {
 		text, _, _ := strings.Cut(line[1:], "\n")
 		text = strings.TrimSuffix(text, "\r")
-		shown, ok := known[text]
-		if line[0] == '@' || shown == text || !ok && public && !credential.MatchString(text) {
+		shown, isOwn := known[text]
+		harmless := !isOwn && public && !credential.MatchString(text)
+		if line[0] == '@' || shown == text || harmless {
 			lines = append(lines, line)
-		} else if line = line[:1] + cmp.Or(shown, "(hidden)"); line != lines[len(lines)-1] {
+			continue
+		}
+
+		line = line[:1] + cmp.Or(shown, "(hidden)")
+		if line != lines[len(lines)-1] {
 			lines = append(lines, line)
 		}
 	}

@@ -30,26 +30,35 @@ func ensureLine(ctx context.Context, s *step) error {
 }
 
 func ensureBlock(ctx context.Context, s *step) error {
-	return ensureEdit(ctx, s, "block", func(t *lines, in document.Edit, own content) error { return t.setBlock(in, string(own.bytes)) })
+	return ensureEdit(ctx, s, "block", func(t *lines, in document.Edit, own content) error {
+		return t.setBlock(in, string(own.bytes))
+	})
 }
 
 func ensureEdit(ctx context.Context, s *step, input string, edit func(*lines, document.Edit, content) error) error {
-	in, err1 := s.Step.Edit()
-	create, err2 := s.flag("create", false)
-	own, err3 := s.inputContent(ctx, input)
-	f, err4 := newFileSpec(ctx, s, unix.S_IFREG)
-	if err := cmp.Or(err1, err2, err3, err4); err != nil {
+	in, editErr := s.Step.Edit()
+	create, createErr := s.flag("create", false)
+	own, contentErr := s.inputContent(ctx, input)
+	f, specErr := newFileSpec(ctx, s, unix.S_IFREG)
+	if err := cmp.Or(editErr, createErr, contentErr, specErr); err != nil {
 		return err
 	}
-	if f.content, f.executable, f.what = own, false, "set the "+input; in.Absent {
+
+	f.content = own
+	f.executable = false
+	f.what = "set the " + input
+	if in.Absent {
 		f.what = "remove the " + input
 	}
+
 	f.edit = func(old []byte) ([]byte, error) {
 		if old == nil && in.Absent {
 			return nil, nil
-		} else if old == nil && !create && !s.check { // in check mode, an earlier step may be about to create it
+		}
+		if old == nil && !create && !s.check { // in check mode, an earlier step may be about to create it
 			return nil, errors.New("the file does not exist; to create it, set create to true")
 		}
+
 		t := splitLines(string(old))
 		if err := edit(t, in, own); err != nil {
 			return nil, err
@@ -68,10 +77,12 @@ func (e *entry) edited(edit func(old []byte) ([]byte, error)) (b []byte, err err
 	case e.kind() != unix.S_IFREG || e.stat.Size > maxSavedFile:
 		err = fmt.Errorf("expected a regular file of at most %d MiB", maxSavedFile>>20)
 	default:
-		if b, err = e.content(maxSavedFile); slices.Contains(b, 0) {
+		b, err = e.content(maxSavedFile)
+		if slices.Contains(b, 0) {
 			err = errors.New("it is not a text file, or is encoded as UTF-16")
 		}
 	}
+
 	if err == nil {
 		b, err = edit(b)
 	}
@@ -117,6 +128,7 @@ func (t *lines) replace(from, to int, with ...string) {
 	if slices.EqualFunc(t.all[from:to], with, func(a, b string) bool { return bare(a) == bare(b) }) {
 		return
 	}
+
 	if from > 0 && !strings.HasSuffix(t.all[from-1], "\n") {
 		t.all[from-1] += t.ending
 	}
@@ -148,6 +160,7 @@ func (t *lines) setLine(in document.Edit, line string) {
 	if in.Match != nil {
 		matches = in.Match.MatchString
 	}
+
 	switch found := t.find(matches); {
 	case in.Absent:
 		t.all = slices.DeleteFunc(t.all, func(l string) bool { return matches(bare(l)) })
@@ -168,11 +181,15 @@ func (t *lines) setBlock(in document.Edit, text string) error {
 	if len(block.find(equalTo(in.Begin)))+len(block.find(equalTo(in.End))) > 0 {
 		return errors.New("the block contains its own marker")
 	}
+
 	var wanted []string
 	if !in.Absent && text != "" {
 		wanted = slices.Concat([]string{in.Begin}, block.all, []string{in.End})
 	}
-	switch begins, ends := t.find(equalTo(in.Begin)), t.find(equalTo(in.End)); {
+
+	begins := t.find(equalTo(in.Begin))
+	ends := t.find(equalTo(in.End))
+	switch {
 	case len(begins)+len(ends) == 0:
 		t.insert(in, wanted...)
 	case len(begins) == 1 && len(ends) == 1 && begins[0] < ends[0]:

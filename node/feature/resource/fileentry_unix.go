@@ -49,26 +49,35 @@ func openAt(dir int, name string, flags int) (*os.File, error) {
 // openEntry opens a clean absolute path. It returns fs.ErrNotExist if a parent directory is
 // missing, unless parents says to create it.
 func openEntry(path string, parents bool) (*entry, error) {
-	e, rest := &entry{path: "/"}, strings.Split(path, "/")
+	e := &entry{path: "/"}
 	var err error
 	if e.file, err = openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY); err != nil {
 		return nil, err
 	}
-	for links := 0; len(rest) > 0 && err == nil; {
+
+	rest := strings.Split(path, "/")
+	links := 0
+	for len(rest) > 0 && err == nil {
 		name := rest[0]
-		if rest = rest[1:]; name == "" {
+		rest = rest[1:]
+		if name == "" {
 			continue
 		}
+
 		parent := e.path
-		_ = e.dir.Close() // read-only, or nil
-		e = &entry{path: filepath.Join(parent, name), name: name, dir: e.file, movable: e.movable || e.dir != nil && e.replaceable(), hidden: e.hidden}
-		err = e.load()
-		e.hidden = e.hidden || e.dirStat.Mode&0o001 == 0
-		if err == nil && len(rest) > 0 && parents && e.kind() == 0 {
-			err = e.mkdir(permissions{-1, -1, e.directoryMode()})
+		e, err = e.descend(name)
+		if err != nil || len(rest) == 0 { // the last name is not followed, and may be missing
+			break
 		}
+		if parents && e.kind() == 0 {
+			err = e.mkdir(permissions{uid: -1, gid: -1, mode: e.directoryMode()})
+			if err != nil {
+				break
+			}
+		}
+
 		switch {
-		case err != nil, len(rest) == 0, e.kind() == unix.S_IFDIR:
+		case e.kind() == unix.S_IFDIR:
 		case e.kind() == 0:
 			err = fs.ErrNotExist
 		case e.kind() != unix.S_IFLNK:
@@ -78,19 +87,38 @@ func openEntry(path string, parents bool) (*entry, error) {
 		case links == maxLinks:
 			err = unix.ELOOP
 		default:
-			links, rest = links+1, append(strings.Split(e.target, "/"), rest...)
+			// Resolve the link name by name, so that its target gets the same checks.
+			links++
+			rest = append(strings.Split(e.target, "/"), rest...)
+			e.path = parent
 			start := "."
-			if e.path = parent; filepath.IsAbs(e.target) {
+			if filepath.IsAbs(e.target) {
 				e.path, start = "/", "/"
 			}
 			e.file, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
 		}
 	}
+
 	if err != nil {
 		e.close()
 		return nil, fmt.Errorf("%s: %w", e.path, err)
 	}
 	return e, nil
+}
+
+// descend returns the entry for a name in the directory e, even if it fails. The caller must close
+// that entry instead of e.
+func (e *entry) descend(name string) (*entry, error) {
+	_ = e.dir.Close() // read-only, or nil
+	child := &entry{
+		path:    filepath.Join(e.path, name),
+		name:    name,
+		dir:     e.file,
+		movable: e.movable || (e.dir != nil && e.replaceable()),
+	}
+	err := child.load()
+	child.hidden = e.hidden || child.dirStat.Mode&0o001 == 0
+	return child, err
 }
 
 // load reads what the name refers to. Devices and pipes are not opened.
@@ -103,6 +131,7 @@ func (e *entry) load() (err error) {
 	} else if err != nil {
 		return err
 	}
+
 	switch e.kind() {
 	case unix.S_IFLNK:
 		target := make([]byte, unix.PathMax)
@@ -119,7 +148,9 @@ func (e *entry) load() (err error) {
 }
 
 func (e *entry) close() {
-	_, _ = e.dir.Close(), e.file.Close() // read-only, or nil
+	// Both are read-only, or nil.
+	_ = e.dir.Close()
+	_ = e.file.Close()
 }
 
 // kind returns the file type, such as unix.S_IFREG, or 0 if the entry does not exist.
@@ -144,7 +175,10 @@ func (e *entry) exposed() bool { return !trusted(e.dirStat.Uid) || e.dirStat.Mod
 
 // replaceable reports whether other users can remove or rename the entry.
 func (e *entry) replaceable() bool {
-	return e.exposed() && (!trusted(e.dirStat.Uid) || !trusted(e.stat.Uid) || e.dirStat.Mode&unix.S_ISVTX == 0)
+	// In a sticky directory, only the owners of the directory and of the entry can do so.
+	sticky := e.dirStat.Mode&unix.S_ISVTX != 0
+	protected := sticky && trusted(e.dirStat.Uid) && trusted(e.stat.Uid)
+	return e.exposed() && !protected
 }
 
 // checkLinks refuses a file that may be another user's hard link to a file elsewhere.
@@ -195,7 +229,10 @@ func (e *entry) mkdir(p permissions) error {
 	if e.kind() != unix.S_IFDIR {
 		return unix.ENOTDIR
 	}
-	return cmp.Or(p.apply(e.file), selinux.LabelNew(e.path))
+
+	applyErr := p.apply(e.file)
+	labelErr := selinux.LabelNew(e.path)
+	return cmp.Or(applyErr, labelErr)
 }
 
 func (e *entry) remove() error {
@@ -215,14 +252,17 @@ func (e *entry) withTemporary(use func(temporary string, commit func() error) er
 	temporary := temporaryName(e.name)
 	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // remove a leftover; if this fails, creating the file reports an error
 	defer unix.Unlinkat(fd(e.dir), temporary, 0)
+
 	return use(temporary, func() error {
 		if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
 			return fmt.Errorf("replace the file: %w", err)
 		}
-		if e.kind() != unix.S_IFREG { // a file that is replaced passes its label on
-			return cmp.Or(e.dir.Sync(), selinux.LabelNew(e.path))
+		syncErr := e.dir.Sync()
+		if e.kind() == unix.S_IFREG { // a file that is replaced passes its label on
+			return syncErr
 		}
-		return e.dir.Sync()
+		labelErr := selinux.LabelNew(e.path)
+		return cmp.Or(syncErr, labelErr)
 	})
 }
 
@@ -254,6 +294,7 @@ func (e *entry) writeLike(model *os.File, content []byte, p permissions, install
 		if err != nil {
 			return fmt.Errorf("create a temporary file: %w", err)
 		}
+
 		if model != nil {
 			err = private.CopyAttributes(model, f)
 		}
@@ -265,7 +306,9 @@ func (e *entry) writeLike(model *os.File, content []byte, p permissions, install
 		}
 		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 			return err
-		} else if install == nil {
+		}
+
+		if install == nil {
 			return commit()
 		}
 		return install(filepath.Join(filepath.Dir(e.path), temporary), commit)

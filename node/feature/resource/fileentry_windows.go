@@ -62,13 +62,18 @@ func (e *entry) open(name string, o opening) (*os.File, error) {
 		return nil, err
 	}
 	object := windows.OBJECT_ATTRIBUTES{
-		RootDirectory: handle(e.dir), ObjectName: text, SecurityDescriptor: o.security,
-		Attributes: windows.OBJ_CASE_INSENSITIVE | windows.OBJ_DONT_REPARSE,
+		RootDirectory:      handle(e.dir),
+		ObjectName:         text,
+		SecurityDescriptor: o.security,
+		Attributes:         windows.OBJ_CASE_INSENSITIVE | windows.OBJ_DONT_REPARSE,
 	}
 	object.Length = uint32(unsafe.Sizeof(object))
+
+	access := o.access | windows.SYNCHRONIZE | windows.FILE_READ_ATTRIBUTES
+	options := o.options | windows.FILE_OPEN_REPARSE_POINT | windows.FILE_SYNCHRONOUS_IO_NONALERT
 	var h windows.Handle
-	err = windows.NtCreateFile(&h, o.access|windows.SYNCHRONIZE|windows.FILE_READ_ATTRIBUTES, &object, new(windows.IO_STATUS_BLOCK), nil,
-		o.attributes, o.share, o.disposition, o.options|windows.FILE_OPEN_REPARSE_POINT|windows.FILE_SYNCHRONOUS_IO_NONALERT, 0, 0)
+	err = windows.NtCreateFile(&h, access, &object, new(windows.IO_STATUS_BLOCK), nil,
+		o.attributes, o.share, o.disposition, options, 0, 0)
 	if err != nil {
 		return nil, win32Error(err)
 	}
@@ -83,21 +88,26 @@ func openEntry(path string, parents bool) (*entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	e := &entry{path: root.Name(), file: root, kind: kindDirectory}
 	for rest := names[1:]; len(rest) > 0 && err == nil; rest = rest[1:] {
 		_ = e.dir.Close() // read-only, or nil
 		e = &entry{path: filepath.Join(e.path, rest[0]), name: rest[0], dir: e.file}
-		if err = e.load(windows.READ_CONTROL); err == nil && len(rest) > 1 && parents && e.kind == kindAbsent {
+		err = e.load(windows.READ_CONTROL)
+		isParent := len(rest) > 1
+		if err == nil && isParent && parents && e.kind == kindAbsent {
 			err = e.mkdir("")
 		}
+
 		switch {
-		case err != nil, len(rest) == 1, e.kind == kindDirectory:
+		case err != nil, !isParent, e.kind == kindDirectory:
 		case e.kind == kindAbsent:
 			err = fs.ErrNotExist
 		default:
 			err = fmt.Errorf("it is %s, not a directory", e.kind)
 		}
 	}
+
 	if err != nil {
 		e.close()
 		return nil, fmt.Errorf("%s: %w", e.path, err)
@@ -109,11 +119,13 @@ func openEntry(path string, parents bool) (*entry, error) {
 func (e *entry) load(access uint32) (err error) {
 	_ = e.file.Close() // read-only, or nil
 	e.kind = kindAbsent
-	if e.file, err = e.open(e.name, existing(access)); errors.Is(err, fs.ErrNotExist) {
+	e.file, err = e.open(e.name, existing(access))
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
+
 	switch err := windows.GetFileInformationByHandle(handle(e.file), &e.info); {
 	case err != nil:
 		return err
@@ -140,7 +152,9 @@ func (e *entry) reopen(access uint32) error {
 }
 
 func (e *entry) close() {
-	_, _ = e.dir.Close(), e.file.Close() // read-only, or nil
+	// Both are read-only, or nil.
+	_ = e.dir.Close()
+	_ = e.file.Close()
 }
 
 // content returns at most limit bytes of a regular file.
@@ -183,11 +197,14 @@ func (e *entry) write(content []byte, sddl string, private bool) error {
 	temporary := temporaryName(strings.ToLower(e.name))
 	_ = e.remove(temporary) // remove a leftover; if this fails, creating the file reports an error
 	f, err := e.create(temporary, opening{
-		access: windows.FILE_GENERIC_WRITE | windows.DELETE, attributes: e.info.FileAttributes & keptAttributes, options: windows.FILE_NON_DIRECTORY_FILE,
+		access:     windows.FILE_GENERIC_WRITE | windows.DELETE,
+		attributes: e.info.FileAttributes & keptAttributes,
+		options:    windows.FILE_NON_DIRECTORY_FILE,
 	}, sddl)
 	if err != nil {
 		return fmt.Errorf("create a temporary file: %w", err)
 	}
+
 	if private {
 		err = checkPrivate(f)
 	}
@@ -208,6 +225,7 @@ func (e *entry) replaceWith(f *os.File) error {
 	if err != nil {
 		return err
 	}
+
 	rename := struct { // FILE_RENAME_INFORMATION
 		replaceIfExists uint32
 		root            windows.Handle
@@ -217,7 +235,9 @@ func (e *entry) replaceWith(f *os.File) error {
 	if copy(rename.name[:], name) < len(name) {
 		return windows.ERROR_FILENAME_EXCED_RANGE
 	}
-	err = windows.NtSetInformationFile(handle(f), new(windows.IO_STATUS_BLOCK), (*byte)(unsafe.Pointer(&rename)), uint32(unsafe.Sizeof(rename)), windows.FileRenameInformation)
+
+	err = windows.NtSetInformationFile(handle(f), new(windows.IO_STATUS_BLOCK),
+		(*byte)(unsafe.Pointer(&rename)), uint32(unsafe.Sizeof(rename)), windows.FileRenameInformation)
 	if err != nil {
 		return fmt.Errorf("replace the file, which must not be open or read-only: %w", win32Error(err))
 	}

@@ -31,19 +31,27 @@ type fileStep struct {
 
 // runFileSteps runs a file step and those that change together with it.
 func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
-	group, tx, plugins := groupOf(t), &transaction{part: p}, p.Plugins()
+	group := groupOf(t)
+	tx := &transaction{part: p}
+	plugins := p.Plugins()
 	for _, member := range group {
-		task, f := *t, &fileStep{tx: tx, rendered: map[string]content{}}
+		f := &fileStep{tx: tx, rendered: map[string]content{}}
 		f.plugin, _ = plugins[member.Action].(plugin)
-		task.Step, task.Stdout = member, &f.report
+		task := *t
+		task.Step = member
+		task.Stdout = &f.report
 		tx.steps = append(tx.steps, &step{Task: &task, guard: p.guard, file: f})
 	}
+
 	var started strings.Builder
 	if next := starterOf(t, group); next != nil {
 		task := *t
-		task.Step, task.Stdout, task.Start = next, &started, process.Run // as for a reload, no process outlives the agent
+		task.Step = next
+		task.Stdout = &started
+		task.Start = process.Run // as for a reload, no process outlives the agent
 		tx.starter = &step{Task: &task, guard: p.guard}
 	}
+
 	o := runLimited(ctx, t, group, tx.run)
 	if o.State == fleet.Success && started.Len() > 0 {
 		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: o, Stdout: started.String()}
@@ -54,6 +62,8 @@ func (p *Part) runFileSteps(ctx context.Context, t *runcmd.Task) runcmd.Outcome 
 	if tx.secrets != nil && t.Siblings.Secrets != nil {
 		t.Siblings.Secrets[t.Step] = tx.secrets
 	}
+
+	// Only the first step reports now. plugin.Run returns the other results when the runner reaches them.
 	for i, s := range tx.steps {
 		result := runcmd.Result{Outcome: o}
 		if o.State == fleet.Success || !tx.protected {
@@ -76,18 +86,26 @@ func groupOf(t *runcmd.Task) []*document.Step {
 		unit, _ = serviceName(cmp.Or(in.line("reload"), in.line("restart")))
 		return unit, in.flag("check", false)
 	}
+
 	unit, check := key(t.Step)
 	first := slices.Index(t.Siblings.Steps, t.Step)
 	if unit == "" || first < 0 {
 		return []*document.Step{t.Step}
 	}
-	steps, size := t.Siblings.Steps[first:], 1
+
+	steps := t.Siblings.Steps[first:]
+	size := 1
 	for i := 1; i < len(steps); i++ {
-		u, c := key(steps[i])
-		if !actions.All[steps[i].Action].ChangesFiles() || u != "" && u != unit || c != check || steps[i].Finally || steps[i-1].OnSuccess == document.SuccessExit {
+		nextUnit, nextCheck := key(steps[i])
+		otherService := nextUnit != "" && nextUnit != unit
+		if !actions.All[steps[i].Action].ChangesFiles() || otherService || nextCheck != check {
 			break
 		}
-		if u == unit {
+		// These steps do not run under the same conditions as the one before them.
+		if steps[i].Finally || steps[i-1].OnSuccess == document.SuccessExit {
+			break
+		}
+		if nextUnit == unit {
 			size = i + 1
 		}
 	}
@@ -102,13 +120,21 @@ func inputsOf(d *document.Step) *inputReader {
 func starterOf(t *runcmd.Task, group []*document.Step) *document.Step {
 	last := group[len(group)-1]
 	rest := t.Siblings.Steps[slices.Index(t.Siblings.Steps, last)+1:]
-	if runtime.GOOS != "linux" || len(rest) == 0 || rest[0].Action != document.ActionService || last.OnSuccess == document.SuccessExit {
+	serviceFollows := len(rest) > 0 && rest[0].Action == document.ActionService
+	if runtime.GOOS != "linux" || !serviceFollows || last.OnSuccess == document.SuccessExit {
 		return nil
 	}
+
 	files, in := inputsOf(last), inputsOf(rest[0])
 	own, _ := serviceName(cmp.Or(files.line("reload"), files.line("restart")))
 	unit, err := serviceName(in.line("name"))
-	if state := in.choice("state", ""); err != nil || unit != own || in.flag("check", false) || state == "stopped" || state == "" && in.line("enabled") != "" {
+	if err != nil || unit != own || in.flag("check", false) {
+		return nil
+	}
+
+	state := in.choice("state", "")
+	onlyEnabled := state == "" && in.line("enabled") != ""
+	if state == "stopped" || onlyEnabled {
 		return nil
 	}
 	return rest[0]

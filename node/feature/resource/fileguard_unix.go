@@ -41,8 +41,12 @@ func (f *fileInputs) guarded() bool {
 		path := strings.TrimPrefix(strings.ToLower(f.path), "/private")
 		return path == "/etc/hosts" || strings.HasPrefix(path, "/etc/resolver/")
 	}
+
 	name, _, _ := strings.Cut(strings.TrimSuffix(f.service.unit, ".service"), "@")
-	return slices.Contains(networkServices, name) || slices.ContainsFunc(networkPaths, func(p string) bool { return strings.HasPrefix(f.path+"/", p) })
+	if slices.Contains(networkServices, name) {
+		return true
+	}
+	return slices.ContainsFunc(networkPaths, func(prefix string) bool { return strings.HasPrefix(f.path+"/", prefix) })
 }
 
 // specialBits maps the mode bits of package fs to those of the kernel.
@@ -50,22 +54,34 @@ var specialBits = map[fs.FileMode]int{fs.ModeSetuid: unix.S_ISUID, fs.ModeSetgid
 
 // save returns the record that restores an entry's current state.
 func (e *entry) save(sameContent bool) (savedFile, error) {
-	f := savedFile{Path: e.path, Absent: e.kind() == 0, UID: int(e.stat.Uid), GID: int(e.stat.Gid), Target: e.target, SameContent: sameContent}
+	f := savedFile{
+		Path:        e.path,
+		Absent:      e.kind() == 0,
+		UID:         int(e.stat.Uid),
+		GID:         int(e.stat.Gid),
+		Target:      e.target,
+		SameContent: sameContent,
+	}
+
 	withContent := e.kind() == unix.S_IFREG && !sameContent
+	tooLarge := withContent && e.stat.Size > maxSavedFile
 	switch {
 	case !utf8.ValidString(e.path + e.target): // JSON would alter it
 		return f, errors.New("cannot prepare a rollback, because the name is not UTF-8")
 	case f.Absent || e.kind() == unix.S_IFLNK:
 		return f, nil
-	case e.file == nil || withContent && e.stat.Size > maxSavedFile:
+	case e.file == nil || tooLarge:
 		return f, errCannotSave
 	}
+
 	info, err := e.file.Stat()
 	if err != nil {
 		return f, err
 	}
-	f.Mode, f.Modified = info.Mode(), info.ModTime().UnixNano()
-	if f.Attributes, err = attributes(e.file); err == nil && withContent {
+	f.Mode = info.Mode()
+	f.Modified = info.ModTime().UnixNano()
+	f.Attributes, err = attributes(e.file)
+	if err == nil && withContent {
 		f.Content, err = e.content(maxSavedFile)
 	}
 	return f, err
@@ -73,13 +89,15 @@ func (e *entry) save(sameContent bool) (savedFile, error) {
 
 // attributes returns a file's extended attributes, which include its ACL and SELinux label.
 func attributes(f *os.File) (map[string][]byte, error) {
-	all, buffer := map[string][]byte{}, make([]byte, 64<<10)
+	all := map[string][]byte{}
+	buffer := make([]byte, 64<<10) // Linux's limit for the list, and for each value
 	n, err := unix.Flistxattr(fd(f), buffer)
 	if errors.Is(err, unix.ENOTSUP) || runtime.GOOS != "linux" {
 		return all, nil
 	} else if err != nil {
 		return nil, err
 	}
+
 	for name := range strings.FieldsFuncSeq(string(buffer[:n]), func(r rune) bool { return r == 0 }) {
 		if n, err = unix.Fgetxattr(fd(f), name, buffer); err != nil {
 			return nil, err
@@ -101,11 +119,12 @@ func (f savedFile) spec() *fileSpec {
 	case f.Absent:
 		spec.kind = 0
 	case f.Target != "":
-		spec.kind, spec.want.mode = unix.S_IFLNK, -1
+		spec.kind = unix.S_IFLNK
+		spec.want.mode = -1
 	case f.Mode.IsDir():
 		spec.kind = unix.S_IFDIR
 	case !f.SameContent:
-		spec.bytes = append([]byte{}, f.Content...)
+		spec.bytes = append([]byte{}, f.Content...) // not nil for an empty file: nil leaves the content alone
 	}
 	return spec
 }
@@ -119,25 +138,38 @@ func (f savedFile) restore() error {
 		return err
 	}
 	defer e.close()
+
 	spec := f.spec()
 	if spec.kind == unix.S_IFLNK && e.kind() == unix.S_IFREG {
 		return e.symlink(f.Target, spec.want)
 	}
 	c, err := spec.compare(e)
-	if err != nil || len(c.what) == 0 || f.SameContent && e.kind() == 0 {
+	if err != nil || len(c.what) == 0 {
 		return err
 	}
+	if f.SameContent && e.kind() == 0 { // the file is gone, and its content was not saved
+		return nil
+	}
+
 	err = spec.apply(e, c, func(_ string, commit func() error) error { return commit() })
 	if f.Absent && errors.Is(err, unix.ENOTEMPTY) { // the service has put its own files there
 		return nil
-	} else if err != nil || len(f.Attributes) == 0 && f.Modified == 0 {
+	}
+	if err != nil {
 		return err
 	}
+	if len(f.Attributes) == 0 && f.Modified == 0 {
+		return nil
+	}
+
+	// Reopen the entry, which may still refer to the file that apply replaced.
 	_ = e.file.Close() // read-only, or nil
 	if err := errors.Join(e.load(), e.checkLinks()); err != nil || e.permissions() != spec.want {
 		return err // another user may have replaced the file
 	}
-	if at := unix.NsecToTimeval(f.Modified); c.replace {
+
+	if c.replace {
+		at := unix.NsecToTimeval(f.Modified)
 		_ = unix.Futimes(fd(e.file), []unix.Timeval{at, at}) // not worth a failed rollback
 	}
 	for name, value := range f.Attributes {

@@ -47,7 +47,8 @@ func (in *inputReader) flag(name string, absent bool) bool {
 func (in *inputReader) line(name string) string {
 	text, err := in.s.text(name)
 	in.note(err)
-	if text = strings.TrimSpace(text); strings.ContainsFunc(text, unicode.IsControl) {
+	text = strings.TrimSpace(text)
+	if strings.ContainsFunc(text, unicode.IsControl) {
 		in.note(fmt.Errorf("input %s contains a control character", name))
 	}
 	return text
@@ -59,13 +60,19 @@ func (in *inputReader) path(name string) string {
 	if path == "" {
 		return ""
 	}
-	if runtime.GOOS == "windows" && (!document.IsWindowsPath(path) || !filepath.IsLocal(filepath.Clean(path)[3:])) { // devices such as NUL are not local
+
+	if runtime.GOOS == "windows" && !isOnDrive(path) {
 		in.note(fmt.Errorf(`input %s: invalid value %.200q: expected a path on a drive, such as C:\app\app.conf`, name, path))
 	}
 	if !filepath.IsAbs(path) || slices.Contains(strings.Split(path, "/"), "..") {
 		in.note(fmt.Errorf(`input %s: invalid value %.200q: expected an absolute path without ".."`, name, path))
 	}
 	return filepath.Clean(path)
+}
+
+// isOnDrive reports whether a Windows path names a file on a drive, and not a device such as NUL.
+func isOnDrive(path string) bool {
+	return document.IsWindowsPath(path) && filepath.IsLocal(filepath.Clean(path)[len(`C:\`):])
 }
 
 var resourceLocks = sync.OnceValue(func() (locks [64]chan struct{}) {

@@ -33,9 +33,14 @@ func (s *step) loadedRecord() string {
 func (s *step) isUnloaded() bool {
 	v := s.file.service
 	record, err := os.ReadFile(s.loadedRecord())
-	return err == nil && v.unit != "" && !slices.ContainsFunc(strings.Split(string(record), "\n"), func(line string) bool {
-		return line == v.String() || line == fileService{v.unit, "restart"}.String()
-	})
+	if err != nil || v.unit == "" {
+		return false
+	}
+
+	// A restart also counts as a reload.
+	restart := fileService{unit: v.unit, verb: "restart"}
+	done := strings.Split(string(record), "\n")
+	return !slices.Contains(done, v.String()) && !slices.Contains(done, restart.String())
 }
 
 // recordLoaded updates the records after a transaction has succeeded.
@@ -55,6 +60,8 @@ func (s *step) recordLoaded() error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+
+	// If the file is unchanged, its record is extended. Otherwise the record starts again.
 	var services []byte
 	records, err := os.ReadDir(filepath.Dir(path))
 	if len(s.reported) == 0 {
@@ -62,6 +69,8 @@ func (s *step) recordLoaded() error {
 	} else if len(records) >= maxLoaded {
 		err = os.Remove(filepath.Join(filepath.Dir(path), records[0].Name()))
 	}
+
 	// A truncated record would restart the service, so it is replaced atomically.
-	return cmp.Or(err, private.Replace(path, fmt.Appendln(services, s.file.service), 0o600))
+	writeErr := private.Replace(path, fmt.Appendln(services, s.file.service), 0o600)
+	return cmp.Or(err, writeErr)
 }

@@ -19,14 +19,17 @@ import (
 // another service it does nothing.
 func watchNginx(ctx context.Context, s *step, unit string) (reloaded func() error) {
 	u, _ := s.manager().Show(ctx, "MainPID", unit) // the reload reports any error
-	master, began := u["MainPID"], time.Now()
+	master := u["MainPID"]
+	began := time.Now()
 	if title, _ := os.ReadFile("/proc/" + master + "/cmdline"); !strings.HasPrefix(string(title), "nginx: master") {
 		return func() error { return nil }
 	}
+
 	old := childrenOf(master)
+	isNew := func(child string) bool { return !slices.Contains(old, child) }
 	return func() error {
 		limit := 10*time.Second + 3*time.Since(began) // a large configuration is also slow to check
-		for !slices.ContainsFunc(childrenOf(master), func(child string) bool { return !slices.Contains(old, child) }) {
+		for !slices.ContainsFunc(childrenOf(master), isNew) {
 			if time.Since(began) > limit || !sleep.For(ctx, time.Second/2) {
 				return errors.New("nginx kept its old configuration, for example because a port is in use (see its error log)")
 			}

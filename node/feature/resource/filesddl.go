@@ -21,26 +21,46 @@ var (
 
 // privilegedSID reports whether an account is the agent's, an administrator's or a service's.
 func privilegedSID(sid, agent string) bool {
-	return slices.Contains([]string{agent, "SY", "BA", "LA", "DA", "LS", "NS"}, sid) ||
-		strings.HasPrefix(sid, "S-1-5-80-") && sid != "S-1-5-80-0" || // NT SERVICE\NAME, but not all services
-		strings.HasPrefix(sid, "S-1-5-82-") // IIS APPPOOL\NAME
+	serviceAccount := strings.HasPrefix(sid, "S-1-5-80-") && sid != "S-1-5-80-0" // NT SERVICE\NAME, but not all services
+	appPool := strings.HasPrefix(sid, "S-1-5-82-")                               // IIS APPPOOL\NAME
+	return serviceAccount || appPool || slices.Contains([]string{agent, "SY", "BA", "LA", "DA", "LS", "NS"}, sid)
+}
+
+// privateEntry returns an access control entry without its "inherited" flag. It returns false if
+// the entry cannot be parsed, or grants access to ordinary users.
+func privateEntry(entry, agent string) (string, bool) {
+	m := sddlEntry().FindStringSubmatch(entry)
+	if m == nil {
+		return "", false
+	}
+	kind, flags, rights, sid := m[1], m[2], m[3], m[4]
+
+	denies := kind == "D"
+	forOwner := sid == "CO" || sid == "OW"
+	if !denies && !forOwner && !privilegedSID(sid, agent) {
+		return "", false
+	}
+	return "(" + kind + ";" + flags + rights + sid + ")", true
 }
 
 // privateSDDL returns the security descriptor old with inheritance disabled, and without the
 // entries that grant access to ordinary users. The bool result is true if there were no such
 // entries. If old cannot be parsed or its owner is an ordinary user, none of it is kept.
 func privateSDDL(old, agent string, directory bool) (sddl string, already bool) {
-	owner, entries := agent, ""
+	owner := agent
+	entries := ""
 	if m := sddlParts().FindStringSubmatch(old); m != nil && privilegedSID(m[1], agent) {
-		owner, already = m[1], true
+		owner = m[1]
+		already = true
 		for entry := range strings.SplitAfterSeq(m[2], ")") {
-			if e := sddlEntry().FindStringSubmatch(entry); e != nil && (e[1] == "D" || e[4] == "CO" || e[4] == "OW" || privilegedSID(e[4], agent)) {
-				entries += "(" + e[1] + ";" + e[2] + e[3] + e[4] + ")"
+			if kept, ok := privateEntry(entry, agent); ok {
+				entries += kept
 			} else if entry != "" {
 				already = false
 			}
 		}
 	}
+
 	inherit := ""
 	if directory {
 		inherit = "OICI"

@@ -22,7 +22,8 @@ const minWrittenSecret = 4
 // The program can read the files of any step, including those that a later step wrote in an earlier run,
 // and those of other documents.
 func (tx *transaction) mask(ctx context.Context, output string) string {
-	lead, all := tx.steps[0], slices.Clone(tx.secrets)
+	lead := tx.steps[0]
+	all := slices.Clone(tx.secrets)
 	for _, other := range lead.Siblings.Steps {
 		all = append(all, lead.Siblings.Secrets[other]...)
 		// A step reports its own secret if that cannot be opened.
@@ -75,7 +76,9 @@ var (
 // otherSecretFiles returns the content of each file that output names, if it has had a secret and
 // the transaction did not write it. Which part is the secret is unknown.
 func (tx *transaction) otherSecretFiles(output string) (contents []string) {
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(absolutePath.FindAllString(output, -1)))) {
+	paths := absolutePath.FindAllString(output, -1)
+	slices.Sort(paths)
+	for _, path := range slices.Compact(paths) {
 		resolved, _ := filepath.EvalSymlinks(path) // "" has no marker
 		if _, err := os.Stat(tx.steps[0].secretMarker(resolved)); err == nil && !slices.Contains(tx.changed, path) {
 			content, _ := bounded.ReadFile(resolved, maxSavedFile) // fleet writes no larger file

@@ -34,6 +34,7 @@ func (e *entry) securityAfter(private bool, kind fileKind) (sddl string, loose b
 	if err != nil || !private {
 		return sddl, false, err
 	}
+
 	user, err := windows.GetCurrentProcessToken().GetTokenUser()
 	if err != nil {
 		return "", false, err
@@ -61,6 +62,7 @@ func (e *entry) create(name string, o opening, sddl string) (f *os.File, err err
 	if sddl == "" {
 		return e.open(name, o)
 	}
+
 	if o.security, err = windows.SecurityDescriptorFromString(sddl); err != nil {
 		return nil, fmt.Errorf("copy the ACL: %w", err)
 	}
@@ -72,13 +74,15 @@ func (e *entry) create(name string, o opening, sddl string) (f *os.File, err err
 	if err != nil || strings.Contains(sddl, "D:P") {
 		return f, err
 	}
+
 	// Creating a file can merge the directory's entries into an unprotected ACL, and so can
 	// SetSecurityInfo. SetKernelObjectSecurity sets the ACL exactly; SE_DACL_AUTO_INHERIT_REQ
 	// keeps automatic inheritance enabled.
 	if strings.Contains(sddl, "D:AI") {
 		err = o.security.SetControl(windows.SE_DACL_AUTO_INHERIT_REQ, windows.SE_DACL_AUTO_INHERIT_REQ)
 	}
-	if err = errors.Join(err, windows.SetKernelObjectSecurity(handle(f), windows.DACL_SECURITY_INFORMATION, o.security)); err != nil {
+	setErr := windows.SetKernelObjectSecurity(handle(f), windows.DACL_SECURITY_INFORMATION, o.security)
+	if err = errors.Join(err, setErr); err != nil {
 		return nil, errors.Join(fmt.Errorf("copy the ACL: %w", err), deleteOnClose(f), f.Close())
 	}
 	return f, nil
@@ -92,17 +96,20 @@ func (e *entry) restrict(sddl string) error {
 	if e.kind == kindFile && e.info.NumberOfLinks > 1 {
 		return errors.New("it has several hard links, so its ACL is also that of another path")
 	}
+
 	sd, err := windows.SecurityDescriptorFromString(sddl)
 	if err != nil {
 		return err
 	}
-	owner, _, err1 := sd.Owner()
-	acl, _, err2 := sd.DACL()
-	if err := errors.Join(err1, err2); err != nil {
+	owner, _, ownerErr := sd.Owner()
+	acl, _, aclErr := sd.DACL()
+	if err := errors.Join(ownerErr, aclErr); err != nil {
 		return err
 	}
+
 	return withAnyOwner(func() error {
-		return windows.SetSecurityInfo(handle(e.file), windows.SE_FILE_OBJECT, ownerAndACL|windows.PROTECTED_DACL_SECURITY_INFORMATION, owner, nil, acl, nil)
+		const parts = ownerAndACL | windows.PROTECTED_DACL_SECURITY_INFORMATION
+		return windows.SetSecurityInfo(handle(e.file), windows.SE_FILE_OBJECT, parts, owner, nil, acl, nil)
 	})
 }
 
@@ -115,6 +122,7 @@ func withAnyOwner(do func() error) error {
 			runtime.UnlockOSThread()
 		}
 	}()
+
 	if err := windows.ImpersonateSelf(windows.SecurityImpersonation); err != nil {
 		return err
 	}
@@ -123,7 +131,11 @@ func withAnyOwner(do func() error) error {
 		return err
 	}
 	defer token.Close()
-	p := windows.Tokenprivileges{PrivilegeCount: 1, Privileges: [1]windows.LUIDAndAttributes{{Attributes: windows.SE_PRIVILEGE_ENABLED}}}
+
+	p := windows.Tokenprivileges{
+		PrivilegeCount: 1,
+		Privileges:     [1]windows.LUIDAndAttributes{{Attributes: windows.SE_PRIVILEGE_ENABLED}},
+	}
 	if err := windows.LookupPrivilegeValue(nil, windows.StringToUTF16Ptr("SeRestorePrivilege"), &p.Privileges[0].Luid); err != nil {
 		return err
 	}

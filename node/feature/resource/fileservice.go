@@ -42,9 +42,11 @@ func newFileService(reload, restart string) (v fileService, err error) {
 	default:
 		return v, nil
 	}
+
 	if v.unit, err = serviceName(cmp.Or(reload, restart)); err != nil {
 		return v, fmt.Errorf("input %s: %w", v.verb, err)
-	} else if isAgent(v.unit) {
+	}
+	if isAgent(v.unit) {
 		return v, fmt.Errorf("input %s: refusing to %[1]s the fleet agent, which runs this step", v.verb)
 	}
 	return v, nil
@@ -87,14 +89,20 @@ func (v fileService) due(ctx context.Context, s *step) (due, running bool, err e
 	if runtime.GOOS != "linux" {
 		return v.daemonDue(ctx, s, systemDaemon(s, v.unit))
 	}
+
 	u, err := showUnit(ctx, s, v.unit)
-	s.file.tx.job = isJob(u)
-	due = u["ActiveState"] != "inactive" || v.verb == "restart" && isJob(u) && !s.file.tx.newUnit
-	switch missing := u["LoadState"] == "not-found"; {
+	tx := s.file.tx
+	tx.job = isJob(u)
+	runsJob := v.verb == "restart" && tx.job && !tx.newUnit
+	due = u["ActiveState"] != "inactive" || runsJob
+
+	isUnitFile := func(path string) bool { return isUnitPath(path) && filepath.Base(path) == v.unit }
+	switch {
 	case err != nil:
 	case s.check: // an earlier step may install the unit
-	case missing && slices.ContainsFunc(s.file.tx.changed, func(path string) bool { return isUnitPath(path) && filepath.Base(path) == v.unit }):
-		due, s.file.tx.orphaned = false, u.Running() // the transaction removed it
+	case u["LoadState"] == "not-found" && slices.ContainsFunc(tx.changed, isUnitFile): // the transaction removed it
+		due = false
+		tx.orphaned = u.Running()
 	case due || u["LoadState"] != "masked":
 		err = u.Usable()
 	}
@@ -119,11 +127,15 @@ func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err 
 		}
 		return true, nil
 	}
-	unit, began := &unitStep{step: s}, time.Now()
+
+	unit := &unitStep{step: s}
+	began := time.Now()
 	if err := unit.load(ctx, v.unit); err != nil {
 		return false, fmt.Errorf("%s: %w", v, err)
 	}
-	before, reloaded := unit.unit, watchNginx(ctx, s, v.unit)
+	before := unit.unit
+	reloaded := watchNginx(ctx, s, v.unit)
+
 	if before["NeedDaemonReload"] == "yes" {
 		err = runDetached(ctx, daemonReload)
 	}
@@ -138,7 +150,10 @@ func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err 
 	} else if err == nil && v.verb == "reload" {
 		sleep.For(ctx, reloadSettle)
 	}
-	err = cmp.Or(err, unit.load(ctx, v.unit))
+
+	// Even after a failure, the caller must know whether the service was interrupted.
+	loadErr := unit.load(ctx, v.unit)
+	err = cmp.Or(err, loadErr)
 	interrupted = !unit.unit.Running() || unit.unit["InvocationID"] != before["InvocationID"]
 	if err == nil && interrupted && !isJob(before) {
 		err = unit.staysUp(ctx)
@@ -146,7 +161,8 @@ func (v fileService) apply(ctx context.Context, s *step) (interrupted bool, err 
 		err = reloaded()
 	}
 	if err != nil {
-		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(s.file.tx.journalCause(ctx, s, began), err.Error()))
+		cause := s.file.tx.journalCause(ctx, s, began)
+		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(cause, err.Error()))
 	}
 	return interrupted, nil
 }
@@ -186,6 +202,10 @@ func (v fileService) daemonDue(ctx context.Context, s *step, d daemon) (due, run
 	if err != nil {
 		return false, false, fmt.Errorf("%s: %s: %w", s.subject, v, err)
 	}
-	running = st.state == daemonRunning
-	return running || !st.barred && (st.state == daemonFailed || s.file.pending), running, nil
+
+	if st.state == daemonRunning {
+		return true, true, nil
+	}
+	needsStart := !st.barred && (st.state == daemonFailed || s.file.pending)
+	return needsStart, false, nil
 }

@@ -37,17 +37,24 @@ type transaction struct {
 }
 
 func (tx *transaction) run(ctx context.Context) (err error) {
-	lead, undoable := tx.steps[0], false
+	lead := tx.steps[0]
+	undoable := false
 	for _, s := range tx.steps {
-		if err = s.admit(); err == nil {
-			s.file.fileInputs, err = readFileInputs(s)
+		if err := s.admit(); err != nil {
+			return tx.blame(s, err)
 		}
+		s.file.fileInputs, err = readFileInputs(s)
 		if err != nil {
 			return tx.blame(s, err)
 		}
+
 		f := s.file
-		undoable = undoable || f.service.unit+f.verify+f.health != "" || f.guarded() || isUnitPath(f.path)
+		canFailAfterWrite := f.service.unit != "" || f.verify != "" || f.health != ""
+		if canFailAfterWrite || f.guarded() || isUnitPath(f.path) {
+			undoable = true
+		}
 	}
+
 	defer func() {
 		if err == nil && !lead.check {
 			tx.recordLoaded()
@@ -56,11 +63,13 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 	if !undoable {
 		return tx.write(ctx)
 	}
+
 	release, err := tx.part.guard.hold(ctx, lead)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	switch differs, err := tx.compare(ctx); {
 	case err != nil:
 		return err
@@ -91,11 +100,16 @@ func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 		if failure != nil && !differs { // otherwise an earlier step may remove the cause
 			return false, tx.blame(s, failure)
 		}
+
 		if s.file.pending, err = s.file.service.isPending(s, s.file.key()); err != nil {
 			return false, err
 		}
-		if s.file.unloaded = s.isUnloaded(); failure != nil || len(s.differences) > 0 || s.file.pending || s.file.unloaded {
-			differs, tx.network = true, tx.network || s.file.guarded()
+		s.file.unloaded = s.isUnloaded()
+
+		mayChange := failure != nil || len(s.differences) > 0
+		if mayChange || s.file.pending || s.file.unloaded {
+			differs = true
+			tx.network = tx.network || s.file.guarded()
 		}
 	}
 	return differs, nil
@@ -114,7 +128,11 @@ func (tx *transaction) write(ctx context.Context) error {
 func (tx *transaction) trigger() (found *step) {
 	for _, s := range tx.steps {
 		v := s.file.service
-		if v.unit != "" && (len(s.reported) > 0 || s.file.pending || s.file.unloaded) && (found == nil || v.verb == "restart" || found.file.service.verb == v.verb) {
+		needsReload := len(s.reported) > 0 || s.file.pending || s.file.unloaded
+		if v.unit == "" || !needsReload {
+			continue
+		}
+		if found == nil || v.verb == "restart" || found.file.service.verb == v.verb {
 			found = s
 		}
 	}
@@ -137,8 +155,9 @@ func (tx *transaction) check(ctx context.Context) error {
 }
 
 func (s *step) reportReload(prefix string) {
-	report, line := s.file.report.String(), fmt.Sprintf("%s%s: %s\n", prefix, s.subject, s.file.service)
-	switch s.file.report.Reset(); {
+	report := s.file.report.String()
+	line := fmt.Sprintf("%s%s: %s\n", prefix, s.subject, s.file.service)
+	switch {
 	case len(s.reported) == 0:
 		report = line
 	case s.file.guarded(): // one line, as released
@@ -146,6 +165,8 @@ func (s *step) reportReload(prefix string) {
 	default:
 		report += line
 	}
+
+	s.file.report.Reset()
 	s.file.report.WriteString(report)
 }
 
@@ -163,11 +184,14 @@ func (tx *transaction) apply(ctx context.Context) error {
 		tx.newUnit = err != nil
 		change.Retry = !running && !tx.network // a service that is down cannot be interrupted
 	}
+
 	tx.protected = true
 	err := tx.part.guard.protect(ctx, lead, change, func() error { return tx.commit(ctx) })
+
 	failedUndo := errors.Is(err, errRollbackFailed)
 	for _, s := range tx.steps {
-		if v := s.file.service; failedUndo { // later runs fail until a reload succeeds
+		v := s.file.service
+		if failedUndo { // later runs fail until a reload succeeds
 			err = errors.Join(err, v.markPending(s, s.file.key()))
 		} else if err == nil && s.file.pending {
 			err = rmtree.All(v.marker(s, s.file.key()))
@@ -180,13 +204,18 @@ func (tx *transaction) apply(ctx context.Context) error {
 func (tx *transaction) commit(ctx context.Context) error {
 	guard := tx.part.guard
 	s, running, err := tx.prepare(ctx)
+
+	// Drop the commands of undoAfterCrash. From here on, the rollback depends on how far commit gets.
 	u := guard.undo()
-	if u.Commands, u.Restart = nil, ""; slices.ContainsFunc(tx.changed, isUnitPath) {
+	u.Commands = nil
+	u.Restart = ""
+	if slices.ContainsFunc(tx.changed, isUnitPath) {
 		u.Commands = [][]string{daemonReload}
 	}
 	if err != nil { // the service has not read the files, so the rollback leaves it alone
 		return err
 	}
+
 	if s != nil {
 		if len(tx.changed) > 0 && (!tx.job || tx.network) { // a job could be a migration, so it does not run twice
 			s.file.service.addUndo(u)
@@ -199,19 +228,24 @@ func (tx *transaction) commit(ctx context.Context) error {
 			return disruptionIf(running && restarted && ctx.Err() == nil, err)
 		}
 	}
+
+	// The files need a reload, but none is due in the service's current state.
 	if stopped := tx.trigger(); s == nil && stopped != nil {
 		if tx.orphaned {
 			fmt.Fprintf(stopped.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", stopped.file.service.unit)
 			return nil
-		} else if tx.starter == nil {
+		}
+		if tx.starter == nil {
 			fmt.Fprintf(stopped.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", stopped.file.service)
 			return nil
 		}
 		u.Commands = append(u.Commands, stopped.file.service.stopCommand())
-		if err := (plugin{tx.part, ensureService}).converge(ctx, tx.starter); err != nil {
+		starter := plugin{tx.part, ensureService}
+		if err := starter.converge(ctx, tx.starter); err != nil {
 			return err
 		}
 	}
+
 	err = tx.checkHealth(ctx)
 	return disruptionIf(running && ctx.Err() == nil, err)
 }
@@ -228,13 +262,19 @@ func (tx *transaction) prepare(ctx context.Context) (s *step, running bool, err 
 	if err := tx.runChecks(ctx, "verify", func(f *fileStep) string { return f.verify }); err != nil {
 		return nil, false, err
 	}
-	if s = tx.trigger(); s == nil {
+
+	s = tx.trigger()
+	if s == nil {
 		return nil, false, nil
 	}
 	due, running, err := s.file.service.due(ctx, s)
-	if err == nil && !due {
-		s = nil
-	} else if err == nil && running {
+	if err != nil {
+		return s, running, err
+	}
+	if !due {
+		return nil, running, nil
+	}
+	if running {
 		err = tx.checkPrograms(ctx, s)
 	}
 	return s, running, err
@@ -244,9 +284,11 @@ var errCannotSave = fmt.Errorf("cannot prepare a rollback of a special file or o
 
 // save adds a path to the undo record. The caller must call flush before it changes the path.
 func (tx *transaction) save(s *step, path string, current func() (savedFile, error)) error {
-	if tx.changed = append(tx.changed, path); !tx.protected {
+	tx.changed = append(tx.changed, path)
+	if !tx.protected {
 		return nil
 	}
+
 	f, err := current()
 	if err == nil && tx.saved+len(f.Content) > maxSavedFile {
 		err = errCannotSave
@@ -254,13 +296,15 @@ func (tx *transaction) save(s *step, path string, current func() (savedFile, err
 	switch {
 	case err == nil:
 		u := tx.part.guard.undo()
-		u.Entries, tx.saved = append(u.Entries, f), tx.saved+len(f.Content)
+		u.Entries = append(u.Entries, f)
+		tx.saved += len(f.Content)
 		return nil
 	case !errors.Is(err, errCannotSave) || s.Step.Action != document.ActionFile:
 		return fmt.Errorf("%s: %w", path, err)
 	case s.file.guarded():
 		return fmt.Errorf("%w; set guard to false", err)
 	}
+
 	fmt.Fprintf(s.Stderr, "%s: %v, so this change is final\n", path, err)
 	s.file.pending = true
 	return s.file.service.markPending(s, s.file.key())

@@ -28,7 +28,9 @@ import (
 const maxPurged = 1000 // paths in one run
 
 func ensureTree(ctx context.Context, s *step) error {
+	// Each file sets the subject to its own path.
 	defer func() { s.subject = "tree " + s.file.path }()
+
 	in := &inputReader{s: s}
 	purge := in.flag("purge", false)
 	keep, err := document.KeepPatterns(in.texts("keep"))
@@ -37,6 +39,7 @@ func ensureTree(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
+
 	p := &purger{step: s, keep: keep, wanted: map[string]uint32{}}
 	if purge {
 		if err := p.plan(specs); err != nil {
@@ -46,8 +49,11 @@ func ensureTree(ctx context.Context, s *step) error {
 	if err := p.remove(p.obstacles); err != nil {
 		return err
 	}
+
+	// In a dry run, the obstacles are still there, so the paths at or below them cannot be compared.
+	dryRun := s.check || s.verifying
 	for _, f := range specs {
-		if (s.check || s.verifying) && slices.ContainsFunc(p.obstacles, func(o string) bool { return isWithin(f.path, o) }) {
+		if dryRun && slices.ContainsFunc(p.obstacles, func(o string) bool { return isWithin(f.path, o) }) {
 			s.subject = "file " + f.path
 			err = s.change("create", nil)
 		} else {
@@ -62,18 +68,22 @@ func ensureTree(ctx context.Context, s *step) error {
 
 // treeSpecs renders all files first, so that a bad template changes nothing.
 func treeSpecs(ctx context.Context, s *step, in *inputReader) (specs []fileSpec, err error) {
-	dirMode, err1 := document.ParseMode(in.line("directoryMode"))
-	base, err2 := newFileSpec(ctx, s, unix.S_IFREG)
-	sources, err3 := s.sources()
-	if err := cmp.Or(in.err, err1, err2, err3); err != nil {
+	dirMode, modeErr := document.ParseMode(in.line("directoryMode"))
+	base, specErr := newFileSpec(ctx, s, unix.S_IFREG)
+	sources, sourcesErr := s.sources()
+	if err := cmp.Or(in.err, modeErr, specErr, sourcesErr); err != nil {
 		return nil, err
-	} else if sources[0].Type != document.SourceDirectory {
+	}
+	if sources[0].Type != document.SourceDirectory {
 		return nil, errors.New("input source is not a directory; use the action fleet:file")
 	}
+
 	for _, source := range sources {
 		f := base
-		if f.path = path.Join(base.path, source.Path); source.Type == document.SourceDirectory {
-			f.kind, f.want.mode = unix.S_IFDIR, dirMode
+		f.path = path.Join(base.path, source.Path)
+		if source.Type == document.SourceDirectory {
+			f.kind = unix.S_IFDIR
+			f.want.mode = dirMode
 		} else if f.content, err = s.sourceContent(ctx, source); err != nil {
 			return nil, err
 		}
@@ -103,25 +113,37 @@ func (p *purger) plan(specs []fileSpec) error {
 	}
 	for _, other := range p.Siblings.Steps {
 		if file, ok := other.Inputs["path"].(string); ok && actions.All[other.Action].ChangesFiles() {
-			p.others = append(p.others, path.Clean(strings.TrimSpace(file)))
-			p.spareSources(other, p.others[len(p.others)-1])
+			file = path.Clean(strings.TrimSpace(file))
+			p.others = append(p.others, file)
+			p.spareSources(other, file)
 		}
 	}
+
 	root, err := filepath.EvalSymlinks(p.file.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	data, err2 := filepath.EvalSymlinks(p.guard.host.File("."))
-	mounts, err3 := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return err
+	}
+	data, err := filepath.EvalSymlinks(p.guard.host.File("."))
+	if err != nil {
+		return err
+	}
+
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return err
+	}
 	for line := range strings.Lines(string(mounts)) {
 		if m, ok := sysfile.ParseMount(line); ok {
 			p.mounts = append(p.mounts, m.Path)
 		}
 	}
-	switch {
-	case cmp.Or(err, err2, err3) != nil:
-		return cmp.Or(err, err2, err3)
-	case path.Dir(root) == "/" || path.Dir(root) == "/usr" || isWithin(data, root) || isWithin(root, data):
+
+	isSystemDir := path.Dir(root) == "/" || path.Dir(root) == "/usr"
+	overlapsData := isWithin(data, root) || isWithin(root, data)
+	if isSystemDir || overlapsData {
 		return errors.New("it is a system directory, or overlaps fleet's data directory")
 	}
 	_, err = p.visit(p.file.path, &p.extra)
@@ -149,19 +171,24 @@ var vital = lazyregexp.New(`/systemd/system/(.*/)?fleet\.service|^/etc/fleet/fle
 
 // visit adds what must be removed at or below a path to list, and reports whether the path stays.
 func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
-	kind, wanted := p.wanted[file]
-	if kept := slices.Contains(p.others, file) || p.isKept(file); kept && file != p.file.path {
+	isRoot := file == p.file.path
+	kept := slices.Contains(p.others, file) || p.isKept(file)
+	if kept && !isRoot {
 		return true, nil
 	}
+
 	e, err := openEntry(file, false)
 	if err != nil {
 		return false, err
 	}
 	defer e.close()
-	if file != p.file.path && slices.Contains(p.mounts, e.path) {
+	if !isRoot && slices.Contains(p.mounts, e.path) {
 		return false, fmt.Errorf("%s is a mount point; add it to the input keep", file)
 	}
-	if stays = kind == e.kind() || file == p.file.path; wanted && !stays {
+
+	kind, wanted := p.wanted[file]
+	stays = kind == e.kind() || isRoot
+	if wanted && !stays { // the source has another kind of file at this path
 		list = &p.obstacles
 	}
 	if e.kind() == unix.S_IFDIR {
@@ -172,14 +199,18 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 		slices.Sort(names)
 		for _, name := range names {
 			childStays, err := p.visit(file+"/"+name, list)
-			if stays = stays || childStays; err != nil {
+			if err != nil {
 				return false, err
 			}
+			stays = stays || childStays
 		}
 	}
-	if self, _ := os.Executable(); !stays && (vital.MatchString(e.path) || e.path == self) {
-		return false, fmt.Errorf("fleet or sshd needs %s; add it to the input keep", file)
-	} else if !stays {
+
+	if !stays {
+		self, _ := os.Executable()
+		if vital.MatchString(e.path) || e.path == self {
+			return false, fmt.Errorf("fleet or sshd needs %s; add it to the input keep", file)
+		}
 		*list = append(*list, file)
 	}
 	if len(p.obstacles)+len(p.extra) > maxPurged {
@@ -206,11 +237,14 @@ func (p *purger) remove(files []string) error {
 		defer e.close()
 		return use(e)
 	}
-	if tx := p.file.tx; !p.check && !p.verifying && len(files) > 0 {
+
+	if !p.check && !p.verifying && len(files) > 0 {
+		tx := p.file.tx
 		for _, file := range files {
-			if err := with(file, func(e *entry) error {
+			err := with(file, func(e *entry) error {
 				return tx.save(p.step, file, func() (savedFile, error) { return e.save(false) })
-			}); err != nil {
+			})
+			if err != nil {
 				return err
 			}
 		}
@@ -218,8 +252,10 @@ func (p *purger) remove(files []string) error {
 			return err
 		}
 	}
+
 	for _, file := range files {
-		if p.subject = "file " + file; strings.ContainsFunc(file, unicode.IsControl) {
+		p.subject = "file " + file
+		if strings.ContainsFunc(file, unicode.IsControl) {
 			p.subject = fmt.Sprintf("file %q", file)
 		}
 		if err := p.change("remove", func() error { return with(file, (*entry).remove) }); err != nil {
