@@ -19,19 +19,21 @@ func ensurePort(ctx context.Context, s *step) error {
 	if err := s.checkInputs(); err != nil {
 		return err
 	}
-	port, err1 := s.text("port")
-	source, err2 := s.text("source")
-	protocol, err3 := s.choice("protocol", "")
-	state, err4 := s.choice("state", "open")
-	backend, err5 := s.choice("backend", "auto")
-	if err := errors.Join(err1, err2, err3, err4, err5); err != nil {
+	port, portErr := s.text("port")
+	source, sourceErr := s.text("source")
+	protocol, protocolErr := s.choice("protocol", "")
+	state, stateErr := s.choice("state", "open")
+	backend, backendErr := s.choice("backend", "auto")
+	if err := errors.Join(portErr, sourceErr, protocolErr, stateErr, backendErr); err != nil {
 		return err
 	}
+
 	r, err := parsePortRule(port, protocol, source, state == "open")
 	if err != nil {
 		return err
 	}
 	s.subject = "port " + r.match()
+
 	release, err := s.guard.hold(ctx, s)
 	if err != nil {
 		return err
@@ -44,10 +46,20 @@ func ensurePort(ctx context.Context, s *step) error {
 		}
 		return ensureWindowsFirewall(ctx, s, r)
 	}
-	for _, b := range []struct {
+	return ensureLinuxFirewall(ctx, s, r, backend)
+}
+
+// ensureLinuxFirewall uses the named backend, or for "auto", the first one that is active.
+func ensureLinuxFirewall(ctx context.Context, s *step, r portRule, backend string) error {
+	backends := []struct {
 		name   string
 		ensure func(context.Context, *step, portRule) error
-	}{{"firewalld", ensureFirewalld}, {"ufw", ensureUFW}, {"nftables", ensureNftables}} {
+	}{
+		{"firewalld", ensureFirewalld},
+		{"ufw", ensureUFW},
+		{"nftables", ensureNftables},
+	}
+	for _, b := range backends {
 		if backend != "auto" && backend != b.name {
 			continue
 		}
@@ -59,6 +71,7 @@ func ensurePort(ctx context.Context, s *step) error {
 			return checkEffect(ctx, s, r, b.name)
 		}
 	}
+
 	if backend == "auto" || backend == "nftables" {
 		return errors.New("no firewall is available: firewalld and ufw are not in use, and nft is not installed")
 	}
@@ -68,10 +81,14 @@ func ensurePort(ctx context.Context, s *step) error {
 // changePort runs commands under the guard. prepare, if not nil, runs first.
 func changePort(ctx context.Context, s *step, r portRule, backend string, u undo, prepare func() error, commands [][]string) error {
 	own := int(ownAddress(s).Port())
+	includesOwnPort := r.first <= own && own <= r.last
+	closesToAll := !r.open && r.source.Bits() <= 0
 	c := guarded{
-		ID: backend + " " + r.String(), Undo: u,
-		MustVerify: !r.open && r.source.Bits() <= 0 && r.first <= own && own <= r.last,
+		ID:         backend + " " + r.String(),
+		Undo:       u,
+		MustVerify: closesToAll && includesOwnPort,
 	}
+
 	verb := "close"
 	if r.open {
 		verb = "open"
@@ -119,6 +136,7 @@ func checkEffect(ctx context.Context, s *step, r portRule, backend string) (err 
 	if !r.open && backend != "nftables" && !rules.has(backend) { // the rule that closes the port may not be listed
 		return nil
 	}
+
 	rules.trustUFW = backend == "ufw"
 	targets, err := localTargets(r, ownAddress(s).Addr())
 	if err != nil {

@@ -18,8 +18,12 @@ type addressSet []addressRange
 // addressesOf returns the addresses of a rule's source.
 func addressesOf(source netip.Prefix) addressSet {
 	if !source.IsValid() {
-		return append(addressesOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0)), addressesOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0))...)
+		allIPv4 := addressesOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0))
+		allIPv6 := addressesOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0))
+		return append(allIPv4, allIPv6...)
 	}
+
+	// The last address has all host bits set.
 	b := source.Addr().AsSlice()
 	for bit := source.Bits(); bit < 8*len(b); bit++ {
 		b[bit/8] |= 0x80 >> (bit % 8)
@@ -61,23 +65,35 @@ func (s addressSet) String() string {
 	return strings.Join(items, ",")
 }
 
+// parseAddressRange reads FIRST-LAST.
+func parseAddressRange(text string) (addressRange, bool) {
+	from, to, _ := strings.Cut(text, "-")
+	first, firstErr := netip.ParseAddr(from)
+	last, lastErr := netip.ParseAddr(to)
+	hasZone := strings.Contains(text, "%")
+	if firstErr != nil || lastErr != nil || hasZone {
+		return addressRange{}, false
+	}
+	return addressRange{first, last}, first.Is4() == last.Is4() && !last.Less(first)
+}
+
 // parseAddresses reads INetFwRule.RemoteAddresses. complete is false if it skipped an item, such
 // as the keyword LocalSubnet.
 func parseAddresses(text string) (s addressSet, complete bool) {
 	if text == "*" {
 		return addressesOf(netip.Prefix{}), true
 	}
+
 	items := strings.Split(text, ",")
 	for _, item := range items {
+		// Windows writes an IPv4 network with a netmask, as in 10.0.0.0/255.0.0.0.
 		address, suffix, _ := strings.Cut(item, "/")
 		if ones, bits := net.IPMask(net.ParseIP(suffix).To4()).Size(); bits != 0 {
 			item = address + "/" + strconv.Itoa(ones)
 		}
-		from, to, _ := strings.Cut(item, "-")
-		first, err1 := netip.ParseAddr(from)
-		last, err2 := netip.ParseAddr(to)
-		if err1 == nil && err2 == nil && first.Is4() == last.Is4() && !last.Less(first) && !strings.Contains(item, "%") {
-			s = append(s, addressRange{first, last})
+
+		if r, ok := parseAddressRange(item); ok {
+			s = append(s, r)
 		} else if p, ok := document.ParseNetwork(item); ok {
 			s = append(s, addressesOf(p)...)
 		}

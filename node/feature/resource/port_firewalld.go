@@ -35,7 +35,8 @@ func firewalldState(ctx context.Context, s *step) (state fleet.Digest, known boo
 	zones, _ := filepath.Glob("/etc/firewalld/zones/*.xml") // the pattern is valid
 	for _, path := range append(zones, firewalldConfig) {
 		content, readErr := os.ReadFile(path)
-		all, err = all+path+string(content), errors.Join(err, readErr)
+		all += path + string(content)
+		err = errors.Join(err, readErr)
 	}
 	return fleet.Sum([]byte(all)), err == nil
 }
@@ -43,7 +44,8 @@ func firewalldState(ctx context.Context, s *step) (state fleet.Digest, known boo
 // richRule formats a rule as firewalld lists it. Negative priorities come before the zone's
 // services and ports. A port that is open to all comes after them, so that bans still apply.
 func richRule(r portRule) string {
-	priority, source := -30001-r.source.Bits(), ""
+	priority := -30001 - r.source.Bits() // a narrower source comes first
+	source := ""
 	switch {
 	case r.source.Addr().Is4():
 		source = fmt.Sprintf(` family="ipv4" source address="%s"`, r.source)
@@ -76,6 +78,7 @@ func parseZones(listing string) (zones []zone) {
 		if len(zones) == 0 {
 			continue
 		}
+
 		z := &zones[len(zones)-1]
 		switch key, value, _ := strings.Cut(text, ":"); key {
 		case "target":
@@ -84,7 +87,8 @@ func parseZones(listing string) (zones []zone) {
 			z.hasInterfaces = value != ""
 		}
 		if m := richRulePattern.FindStringSubmatch(text); m != nil {
-			if r, err := parsePortRule(m[2], m[3], m[1], m[4] == "accept"); err == nil && richRule(r) == text {
+			network, ports, protocol, verdict := m[1], m[2], m[3], m[4]
+			if r, err := parsePortRule(ports, protocol, network, verdict == "accept"); err == nil && richRule(r) == text {
 				z.rules = append(z.rules, r)
 			}
 		}
@@ -98,10 +102,12 @@ func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
 	if lookPath("firewall-cmd") == "" || !firewalldRuns() {
 		return errInactive
 	}
+
 	state, known := firewalldState(ctx, s)
 	if known && s.guard.firewalld.state == state && s.guard.firewalld.inSync[r] {
 		return nil
 	}
+
 	defaultZone := cmp.Or(setting(firewalldConfig, "DefaultZone"), "public")
 	var used []string
 	var commands, reverse [][]string
@@ -112,14 +118,18 @@ func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
 		} else if err != nil {
 			return err
 		}
+
 		for _, z := range parseZones(listing) {
 			banList := z.blocks && !z.hasInterfaces
-			if z.name == defaultZone || z.active && !(r.open && banList) {
+			wouldLiftBan := r.open && banList
+			applies := z.active && !wouldLiftBan
+			if z.name == defaultZone || applies {
 				used = append(used, z.name)
 			}
 			if !slices.Contains(used, z.name) {
 				continue
 			}
+
 			edit := func(do, undo string, rules, except []portRule) {
 				for _, o := range rules {
 					if !slices.Contains(except, o) {
@@ -133,6 +143,7 @@ func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
 			edit("--remove-rich-rule=", "--add-rich-rule=", z.rules, wanted)
 		}
 	}
+
 	if len(used) == 0 {
 		return fmt.Errorf("firewalld has no active zone, and no zone %q", defaultZone)
 	}
@@ -143,6 +154,7 @@ func ensureFirewalld(ctx context.Context, s *step, r portRule) error {
 		s.guard.firewalld.inSync[r] = known
 		return nil
 	}
+
 	slices.Reverse(reverse)
 	return changePort(ctx, s, r, "firewalld", undo{Commands: reverse}, nil, commands)
 }

@@ -22,12 +22,14 @@ func (rs *ruleset) readLegacy(ctx context.Context, s *step) error {
 		if tables, _ := os.ReadFile("/proc/net/" + family + "_tables_names"); len(tables) == 0 { // absent without the module
 			continue
 		}
+
 		programs := []string{family + "tables-legacy-save", family + "tables-save"} // the latter before version 1.8
 		i := slices.IndexFunc(programs, func(name string) bool { return lookPath(name) != "" })
 		if i < 0 {
 			fmt.Fprintf(s.Stderr, "%s: legacy rules were not examined, because %s is not installed\n", s.subject, programs[0])
 			continue
 		}
+
 		listing, err := s.read(ctx, programs[i])
 		if err != nil {
 			return err
@@ -40,15 +42,24 @@ func (rs *ruleset) readLegacy(ctx context.Context, s *step) error {
 func (rs *ruleset) addLegacy(family, listing string) {
 	table := ""
 	for line := range strings.Lines(listing) {
-		switch w := quotedWords.FindAllString(line, -1); {
+		words := quotedWords.FindAllString(line, -1)
+		switch {
 		case line[0] == '*':
-			table = w[0][1:] + " (iptables-legacy)"
-		case len(w) < 2 || strings.HasPrefix(table, "nat "):
-		case w[0] == ":INPUT" || w[0] == ":PREROUTING":
-			rs.bases = append(rs.bases, nftObject{Family: family, Table: table, Name: w[0][1:], Hook: strings.ToLower(w[0][1:]), Policy: strings.ToLower(w[1])})
-		case w[0] == "-A":
-			chain := nftName{family, table, w[1]}
-			rs.rules[chain] = append(rs.rules[chain], nftObject{Handle: len(rs.rules[chain]) + 1, Expr: legacyRule(family, w[2:])})
+			table = words[0][1:] + " (iptables-legacy)"
+		case len(words) < 2 || strings.HasPrefix(table, "nat "):
+		case words[0] == ":INPUT" || words[0] == ":PREROUTING":
+			name := words[0][1:]
+			rs.bases = append(rs.bases, nftObject{
+				Family: family,
+				Table:  table,
+				Name:   name,
+				Hook:   strings.ToLower(name),
+				Policy: strings.ToLower(words[1]),
+			})
+		case words[0] == "-A":
+			chain := nftName{family, table, words[1]}
+			rule := nftObject{Handle: len(rs.rules[chain]) + 1, Expr: legacyRule(family, words[2:])}
+			rs.rules[chain] = append(rs.rules[chain], rule)
 		}
 	}
 }
@@ -62,12 +73,18 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 			return append(expr, map[string]any{"jump": map[string]any{"target": value}})
 		case option == "-g":
 			return append(expr, map[string]any{"goto": map[string]any{"target": value}})
-		case option == "--comment", option == "--limit", option == "--limit-burst", option == "-m" && value != "socket" && value != "rpfilter":
+		case option == "--comment", option == "--limit", option == "--limit-burst":
+			i++
+		case option == "-m" && value != "socket" && value != "rpfilter":
 			i++ // only those two modules are conditions without any option
 		case option[0] == '-':
 			key, values := legacyMatch(family, option, value, words[min(i+2, len(words)-1)])
 			header, field, _ := strings.Cut(key, " ")
-			match := map[string]any{"op": "==", "left": map[string]any{"payload": map[string]any{"protocol": header, "field": field}}, "right": values}
+			match := map[string]any{
+				"op":    "==",
+				"left":  map[string]any{"payload": map[string]any{"protocol": header, "field": field}},
+				"right": values,
+			}
 			if i > 0 && words[i-1] == "!" {
 				match["op"] = "!="
 			}
@@ -79,12 +96,14 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 
 // legacyMatch returns an option's selector, or "" if it is not understood, and its values.
 func legacyMatch(family, option, value, second string) (key string, values []any) {
+	// The traced packet always has the state "new", so that field can express both true and false.
 	constant := func(matches bool) (string, []any) {
 		if matches {
 			return "ct state", []any{"new"}
 		}
 		return "ct state", nil
 	}
+
 	switch option {
 	case "-p":
 		return "meta l4proto", []any{value}
@@ -109,7 +128,9 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 	case "--dst-type":
 		return constant(strings.Contains(value, "LOCAL"))
 	case "--tcp-flags":
-		return constant(second == "SYN" || second == "NONE" && !strings.Contains(value, "SYN"))
+		// value lists the flags to examine, and second those that must be set. A first packet has only SYN.
+		ignoresSYN := second == "NONE" && !strings.Contains(value, "SYN")
+		return constant(second == "SYN" || ignoresSYN)
 	case "--sport", "--sports": // an ordinary client uses a high port
 		return constant(strings.HasSuffix(value, ":65535"))
 	case "--rcheck", "--update", "--connlimit-above", "--hashlimit-above", "--mac-source", "--string", "--hex-string":

@@ -70,23 +70,45 @@ func (f firewallRule) origin() (r portRule, own bool) {
 
 // equal compares addresses by value, because Windows rewrites them.
 func (f firewallRule) equal(o firewallRule) bool {
-	a, ok1 := parseAddresses(f.Remote)
-	b, ok2 := parseAddresses(o.Remote)
-	return f.Name == o.Name && f.Enabled == o.Enabled && f.Action == o.Action && f.Direction == o.Direction &&
-		(f.Profiles^o.Profiles)&fwEveryProfile == 0 && f.Protocol == o.Protocol && f.Ports == o.Ports && maps.Equal(f.Limits, o.Limits) &&
-		(f.Remote == o.Remote || ok1 && ok2 && a.covers(b) && b.covers(a))
+	sameEffect := f.Enabled == o.Enabled && f.Action == o.Action
+	sameScope := f.Profiles&fwEveryProfile == o.Profiles&fwEveryProfile && maps.Equal(f.Limits, o.Limits)
+	sameTraffic := f.Direction == o.Direction && f.Protocol == o.Protocol && f.Ports == o.Ports
+	if f.Name != o.Name || !sameEffect || !sameScope || !sameTraffic {
+		return false
+	}
+
+	if f.Remote == o.Remote {
+		return true
+	}
+	a, validA := parseAddresses(f.Remote)
+	b, validB := parseAddresses(o.Remote)
+	return validA && validB && a.covers(b) && b.covers(a)
 }
 
 // blocks reports whether f blocks at least one of r's ports for all of r's source addresses,
 // in any of the given profiles.
 func (f firewallRule) blocks(r portRule, profiles int32) bool {
-	remote, _ := parseAddresses(f.Remote)
-	if !f.Enabled || f.Action != fwBlock || f.Direction != fwInbound || f.Profiles&profiles == 0 || len(f.Limits) > 0 || !remote.covers(addressesOf(r.source)) {
+	active := f.Enabled && f.Profiles&profiles != 0
+	blocksInbound := f.Action == fwBlock && f.Direction == fwInbound
+	if !active || !blocksInbound || len(f.Limits) > 0 {
 		return false
 	}
-	return f.Protocol == fwAnyProtocol || f.Protocol == r.protocolNumber() && slices.ContainsFunc(strings.Split(f.Ports, ","), func(ports string) bool {
+	if remote, _ := parseAddresses(f.Remote); !remote.covers(addressesOf(r.source)) {
+		return false
+	}
+
+	if f.Protocol == fwAnyProtocol {
+		return true
+	}
+	if f.Protocol != r.protocolNumber() {
+		return false
+	}
+	return slices.ContainsFunc(strings.Split(f.Ports, ","), func(ports string) bool {
+		if ports == "*" {
+			return true
+		}
 		first, last, ok := document.ParsePorts(ports)
-		return ports == "*" || ok && first <= r.last && r.first <= last
+		return ok && first <= r.last && r.first <= last
 	})
 }
 
@@ -98,22 +120,31 @@ func firewallRules(rules []portRule) (translated []firewallRule) {
 		exceptions := slices.DeleteFunc(slices.Clone(rules), func(o portRule) bool {
 			return r.open || !o.open || !o.sharesPorts(r) || o.source.Bits() <= r.source.Bits()
 		})
+
+		// Split r's ports wherever an exception begins or ends.
 		edges := []int{r.first, r.last + 1}
 		for _, o := range exceptions {
 			edges = append(edges, max(o.first, r.first), min(o.last, r.last)+1)
 		}
 		slices.Sort(edges)
-		for edges = slices.Compact(edges); len(edges) > 1; edges = edges[1:] {
-			part, remote := portRule{protocol: r.protocol, first: edges[0], last: edges[1] - 1}, addressesOf(r.source)
+		edges = slices.Compact(edges)
+
+		for ; len(edges) > 1; edges = edges[1:] {
+			part := portRule{protocol: r.protocol, first: edges[0], last: edges[1] - 1}
+			remote := addressesOf(r.source)
 			for _, o := range exceptions {
 				if o.sharesPorts(part) {
 					remote = remote.minus(addressesOf(o.source))
 				}
 			}
+
 			f := firewallRule{
 				Enabled:   len(remote) > 0, // with no addresses left, the rule is kept only as a record of r
-				Direction: fwInbound, Profiles: fwEveryProfile, Protocol: r.protocolNumber(),
-				Ports: part.ports("-"), Remote: cmp.Or(remote.String(), addressesOf(r.source).String()),
+				Direction: fwInbound,
+				Profiles:  fwEveryProfile,
+				Protocol:  r.protocolNumber(),
+				Ports:     part.ports("-"),
+				Remote:    cmp.Or(remote.String(), addressesOf(r.source).String()),
 			}
 			if r.open {
 				f.Action = fwAllow
@@ -128,7 +159,8 @@ func firewallRules(rules []portRule) (translated []firewallRule) {
 func (p firewallPolicy) own() (rules []firewallRule, origins []portRule) {
 	for _, f := range p.rules {
 		if r, own := f.origin(); own {
-			rules, origins = append(rules, f), append(origins, r)
+			rules = append(rules, f)
+			origins = append(origins, r)
 		}
 	}
 	return rules, origins
@@ -144,6 +176,7 @@ func (p firewallPolicy) admits(r portRule) error {
 	case p.modifyState != fwModifiable && p.modifyState != fwInboundBlocked:
 		return errors.New("local firewall rules are overridden by Group Policy")
 	}
+
 	for _, f := range p.rules {
 		if _, own := f.origin(); !own && r.open && f.blocks(r, p.profiles) {
 			return fmt.Errorf("the port is blocked by the firewall rule %.100q", f.Name)
@@ -165,6 +198,7 @@ func ensureWindowsFirewall(ctx context.Context, s *step, r portRule) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.subject, err)
 	}
+
 	has, origins := p.own()
 	wanted := firewallRules(sortRules(append(r.without(origins), r)))
 	if len(lacking(wanted, has))+len(lacking(has, wanted)) == 0 {
@@ -189,6 +223,7 @@ func (saved savedFirewall) restore() error {
 	if err != nil {
 		return err
 	}
+
 	has, _ := p.own()
 	stale := lacking(has, saved.Rules)
 	var kept []firewallRule
@@ -200,6 +235,7 @@ func (saved savedFirewall) restore() error {
 			kept = append(kept, f)
 		}
 	}
+
 	for _, f := range lacking(saved.Rules, kept) {
 		err = errors.Join(err, systemFirewall.add(f))
 	}

@@ -28,6 +28,7 @@ func nftScript(rules []portRule) string {
 	if len(rules) == 0 {
 		return b.String()
 	}
+
 	b.WriteString("table inet fleet {\n\tchain input {\n\t\ttype filter hook input priority -10; policy accept;\n" +
 		"\t\tiif lo accept\n\t\tct state established,related accept\n")
 	for _, r := range rules {
@@ -57,6 +58,7 @@ func ensureNftables(ctx context.Context, s *step, r portRule) error {
 	if lookPath("nft") == "" {
 		return errInactive
 	}
+
 	path := s.guard.host.File(portsFile)
 	script, err := os.ReadFile(path)
 	absent := errors.Is(err, fs.ErrNotExist)
@@ -66,6 +68,7 @@ func ensureNftables(ctx context.Context, s *step, r portRule) error {
 	if !absent && !strings.HasPrefix(string(script), portsHeader) {
 		return fmt.Errorf("%s is damaged or has an unsupported version; remove it to continue", path)
 	}
+
 	kernel, err := readRuleset(ctx, s)
 	if err != nil {
 		return err
@@ -76,18 +79,23 @@ func ensureNftables(ctx context.Context, s *step, r portRule) error {
 			loaded = append(loaded, o)
 		}
 	}
+
 	stored := parseNftScript(string(script))
 	wanted := r.without(stored)
 	if !r.open || r.source.IsValid() { // the chain's policy accepts the rest
 		wanted = sortRules(append(wanted, r))
 	}
+
 	targets, err := localTargets(r, ownAddress(s).Addr())
 	if err != nil {
 		return err
 	}
-	if slices.Equal(wanted, stored) && slices.Equal(wanted, loaded) && kernel.only(ownChain).check(r, targets) == nil {
+	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded)
+	// The loaded rules are known only by their comments, so their effect is checked too.
+	if sameRules && kernel.only(ownChain).check(r, targets) == nil {
 		return nil
 	}
+
 	u := undo{
 		Files:    []savedFile{{Path: path, Absent: absent, Content: script, UID: os.Getuid(), GID: os.Getgid(), Mode: 0o600}},
 		Commands: [][]string{{"nft", nftScript(loaded)}},

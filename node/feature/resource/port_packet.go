@@ -21,6 +21,9 @@ const (
 	maxJumps      = 16 // the kernel's limit
 )
 
+// protocolNumbers has the IP protocol numbers, as they are decoded from JSON.
+var protocolNumbers = map[string]float64{"tcp": 6, "udp": 17}
+
 // packet is the first packet of an inbound connection.
 type packet struct {
 	*ruleset
@@ -63,9 +66,11 @@ func (p *packet) family(v4, v6 string) string {
 // walk returns accept, drop, or "" if the chain returns.
 func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 	for _, rule := range p.rules[chain] {
-		if p.budget--; p.budget <= 0 || depth > maxJumps {
+		p.budget--
+		if p.budget <= 0 || depth > maxJumps {
 			break
 		}
+
 		switch verdict, next := p.apply(chain, rule); verdict {
 		case "accept", "drop":
 			return verdict, fmt.Sprintf("rule %d in %s", rule.Handle, chain)
@@ -86,41 +91,40 @@ func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 
 // apply returns the verdict of one rule, or "" if it does not apply.
 func (p *packet) apply(chain nftName, rule nftObject) (verdict, next string) {
-	unsure, named := false, false
+	unsure := false // a condition is not understood
+	named := false  // a condition names the packet's port
 	for _, statement := range rule.Expr {
 		for kind, value := range statement {
 			body := object(value)
 			switch kind {
 			case "match":
-				op, key := body["op"], selector(body["left"])
+				op := body["op"]
+				key := selector(body["left"])
 				is, known := p.is(chain, key, body["right"])
+				negated := op == "!="
+				knownOp := op == "==" || op == "in" || negated
 				switch {
 				case p.lacks(key):
 					return "", ""
-				case !known || op != "==" && op != "in" && op != "!=":
+				case !known || !knownOp:
 					unsure = true
-				case is == (op == "!="):
+				case is == negated: // the condition does not hold
 					return "", ""
-				default:
-					named = named || is && strings.HasSuffix(key, " dport")
+				case is && strings.HasSuffix(key, " dport"):
+					named = true
 				}
 			case "vmap":
 				key := selector(body["key"])
-				for _, element := range p.elements(chain, body["data"]) {
-					if pair, _ := element.([]any); len(pair) == 2 && !p.lacks(key) {
-						if is, _ := p.is(chain, key, pair[0]); is {
-							verdict, next = verdictOf(object(pair[1]))
-							named = named || strings.HasSuffix(key, " dport")
-							break
-						}
-					}
+				if entry, ok := p.lookUpVerdict(chain, key, body["data"]); ok {
+					verdict, next = verdictOf(entry)
+					named = named || strings.HasSuffix(key, " dport")
 				}
 			case "limit":
 				if body["inv"] == true { // "limit over" matches only traffic above a rate
 					return "", ""
 				}
 			case "meter", "ct count", "quota": // these usually drop only traffic above a limit
-				if slices.ContainsFunc(rule.Expr, func(s map[string]any) bool { v, _ := verdictOf(s); return v == "drop" }) {
+				if slices.ContainsFunc(rule.Expr, isDrop) {
 					return "", ""
 				}
 			case "xt": // an extension of iptables
@@ -135,10 +139,36 @@ func (p *packet) apply(chain nftName, rule nftObject) (verdict, next string) {
 			verdict, next = verdictOf(statement)
 		}
 	}
-	if unsure && verdict != "return" && (!named || verdict == "drop" && !p.rule.open) {
-		return "", ""
+
+	if unsure && verdict != "return" {
+		wouldProveClosed := verdict == "drop" && !p.rule.open
+		if !named || wouldProveClosed {
+			return "", ""
+		}
 	}
 	return verdict, next
+}
+
+// lookUpVerdict returns the statement that a verdict map has for the packet's field key.
+func (p *packet) lookUpVerdict(chain nftName, key string, data any) (statement map[string]any, ok bool) {
+	if p.lacks(key) {
+		return nil, false
+	}
+	for _, element := range p.elements(chain, data) {
+		pair, _ := element.([]any)
+		if len(pair) != 2 {
+			continue
+		}
+		if is, _ := p.is(chain, key, pair[0]); is {
+			return object(pair[1]), true
+		}
+	}
+	return nil, false
+}
+
+func isDrop(statement map[string]any) bool {
+	verdict, _ := verdictOf(statement)
+	return verdict == "drop"
 }
 
 func verdictOf(statement map[string]any) (verdict, next string) {
@@ -173,8 +203,11 @@ func selector(expr any) string {
 // lacks reports whether a selector reads a header that the packet does not have.
 func (p *packet) lacks(key string) bool {
 	header, _, _ := strings.Cut(key, " ")
-	return slices.Contains([]string{"ip", "ip6", "tcp", "udp", "udplite", "sctp", "dccp", "icmp", "icmpv6", "igmp"}, header) &&
-		header != p.rule.protocol && header != p.family("ip", "ip6")
+	switch header {
+	case "ip", "ip6", "tcp", "udp", "udplite", "sctp", "dccp", "icmp", "icmpv6", "igmp":
+		return header != p.rule.protocol && header != p.family("ip", "ip6")
+	}
+	return false
 }
 
 // elements returns the members of a list or set, or else the value itself.
@@ -206,7 +239,7 @@ func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
 		matches = func(v any) bool { return holds(v, netip.PrefixFrom(p.to.addr, p.to.addr.BitLen())) }
 	case "meta l4proto", "ip protocol", "ip6 nexthdr":
 		matches = func(v any) bool {
-			return v == p.rule.protocol || v == map[string]float64{"tcp": 6, "udp": 17}[p.rule.protocol]
+			return v == p.rule.protocol || v == protocolNumbers[p.rule.protocol]
 		}
 	case "meta nfproto":
 		matches = word(p.family("ipv4", "ipv6"))
@@ -219,12 +252,15 @@ func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
 	case "meta iif", "meta iifname":
 		matches = func(v any) bool {
 			name, _ := v.(string)
-			prefix, wildcard := strings.CutSuffix(name, "*")
-			return name == p.to.device || wildcard && strings.HasPrefix(p.to.device, prefix)
+			if prefix, wildcard := strings.CutSuffix(name, "*"); wildcard {
+				return strings.HasPrefix(p.to.device, prefix)
+			}
+			return name == p.to.device
 		}
 	default:
 		return false, false
 	}
+
 	return slices.ContainsFunc(p.elements(chain, values), func(v any) bool {
 		if element, ok := object(v)["elem"]; ok { // it has a comment, counter or timeout
 			v = object(element)["val"]
@@ -259,8 +295,14 @@ func holds(v any, network netip.Prefix) bool {
 		outer, ok := document.ParseNetwork(fmt.Sprint(prefix["addr"], "/", prefix["len"]))
 		return ok && covers(outer, network)
 	}
+
 	low, high := bounds(v)
-	first, err1 := netip.ParseAddr(fmt.Sprint(low))
-	last, err2 := netip.ParseAddr(fmt.Sprint(high))
-	return err1 == nil && err2 == nil && first.Compare(network.Addr()) <= 0 && network.Addr().Compare(last) <= 0 && !network.Contains(last.Next())
+	first, firstErr := netip.ParseAddr(fmt.Sprint(low))
+	last, lastErr := netip.ParseAddr(fmt.Sprint(high))
+	if firstErr != nil || lastErr != nil {
+		return false
+	}
+	startsInRange := first.Compare(network.Addr()) <= 0 && network.Addr().Compare(last) <= 0
+	exceedsRange := network.Contains(last.Next())
+	return startsInRange && !exceedsRange
 }

@@ -77,9 +77,17 @@ func (r portRule) without(rules []portRule) (rest []portRule) {
 			rest = append(rest, o)
 			continue
 		}
-		below, above := o, o
-		below.last, above.first = r.first-1, r.last+1
-		rest = append(rest, slices.DeleteFunc([]portRule{below, above}, func(p portRule) bool { return p.first > p.last })...)
+
+		if o.first < r.first {
+			below := o
+			below.last = r.first - 1
+			rest = append(rest, below)
+		}
+		if o.last > r.last {
+			above := o
+			above.first = r.last + 1
+			rest = append(rest, above)
+		}
 	}
 	return sortRules(rest)
 }

@@ -32,6 +32,11 @@ type nftObject struct {
 	Elem                       []any
 }
 
+// filtersInbound reports whether o is a base chain that filters inbound packets.
+func (o *nftObject) filtersInbound() bool {
+	return o.Type == "filter" && (o.Hook == "input" || o.Hook == "prerouting")
+}
+
 type ruleset struct {
 	bases []nftObject // the filter chains that inbound packets enter
 	rules map[nftName][]nftObject
@@ -57,17 +62,19 @@ func parseRuleset(listing string) (*ruleset, error) {
 	if err := json.Unmarshal([]byte(listing), &all); err != nil {
 		return nil, fmt.Errorf("%w: %w", errListing, err)
 	}
+
 	rs := &ruleset{rules: map[nftName][]nftObject{}, sets: map[nftName][]any{}}
 	dormant := map[[2]string]bool{}
 	for _, item := range all.Nftables {
 		if o := item.Table; o != nil && o.Flags != nil {
 			flags := fmt.Sprint(o.Flags)
-			if !slices.ContainsFunc([]string{"dormant", "owner", "persist"}, func(f string) bool { return strings.Contains(flags, f) }) {
+			has := func(flag string) bool { return strings.Contains(flags, flag) }
+			if !has("dormant") && !has("owner") && !has("persist") {
 				return nil, errListing
 			}
-			dormant[[2]string{o.Family, o.Name}] = strings.Contains(flags, "dormant")
+			dormant[[2]string{o.Family, o.Name}] = has("dormant")
 		}
-		if o := item.Chain; o != nil && o.Type == "filter" && (o.Hook == "input" || o.Hook == "prerouting") && !dormant[[2]string{o.Family, o.Table}] {
+		if o := item.Chain; o != nil && o.filtersInbound() && !dormant[[2]string{o.Family, o.Table}] {
 			rs.bases = append(rs.bases, *o)
 		}
 		if o := item.Rule; o != nil {
@@ -84,7 +91,10 @@ func parseRuleset(listing string) (*ruleset, error) {
 // has reports whether the ruleset includes the rules of firewalld or ufw.
 func (rs *ruleset) has(backend string) bool {
 	for name := range rs.rules {
-		if name.table == backend || strings.HasPrefix(name.name, backend+"-") || backend == "firewalld" && name.name == "INPUT_ZONES" {
+		if name.table == backend || strings.HasPrefix(name.name, backend+"-") {
+			return true
+		}
+		if backend == "firewalld" && name.name == "INPUT_ZONES" {
 			return true
 		}
 	}
@@ -111,6 +121,7 @@ func localTargets(r portRule, own netip.Addr) ([]target, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var targets []target
 	var facing, primary string
 	for _, device := range devices {
@@ -134,6 +145,7 @@ func localTargets(r portRule, own netip.Addr) ([]target, error) {
 			}
 		}
 	}
+
 	if device := cmp.Or(facing, primary); r.open && device != "" {
 		targets = slices.DeleteFunc(targets, func(t target) bool { return t.device != device })
 	}

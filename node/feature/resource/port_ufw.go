@@ -20,9 +20,22 @@ const (
 	ufwCommentHex = "comment=666c656574"
 )
 
+// The fields of a tuple in ufw's rule files. The direction is the last one.
+const (
+	tupleAction = iota
+	tupleProtocol
+	tuplePorts
+	tupleDestination
+	tupleSourcePorts
+	tupleSource
+
+	plainTupleLen   = 7
+	profileTupleLen = 9 // with two application profiles before the direction
+)
+
 // ufwRule is one numbered rule. An application profile can have several tuples.
 type ufwRule struct {
-	tuples   [][]string // action, protocol, ports, destination, source ports, source, [two profiles,] direction
+	tuples   [][]string
 	own      bool       // it has fleet's comment
 	iptables [][]string // the arguments that follow -A
 }
@@ -36,14 +49,20 @@ func parseUFW(content string) (rules []ufwRule) {
 		if args, ok := strings.CutPrefix(line, "-A "); ok && current >= 0 {
 			rules[current].iptables = append(rules[current].iptables, strings.Fields(args))
 		}
+
 		text, ok := strings.CutPrefix(line, "### tuple ### ")
-		t := slices.DeleteFunc(strings.Fields(text), func(f string) bool { return strings.HasPrefix(f, "comment=") })
-		if !ok || len(t) != 7 && len(t) != 9 {
+		if !ok {
 			continue
 		}
+		t := slices.DeleteFunc(strings.Fields(text), func(f string) bool { return strings.HasPrefix(f, "comment=") })
+		if len(t) != plainTupleLen && len(t) != profileTupleLen {
+			continue
+		}
+
 		current = len(rules)
-		if len(t) == 9 {
-			key := strings.Join([]string{t[3], t[5], t[6], t[7], t[8]}, " ")
+		if len(t) == profileTupleLen {
+			// Tuples with the same addresses, profiles and direction share a number.
+			key := t[tupleDestination] + " " + strings.Join(t[tupleSource:], " ")
 			if i, seen := profiles[key]; seen {
 				current = i
 			}
@@ -58,31 +77,50 @@ func parseUFW(content string) (rules []ufwRule) {
 }
 
 func (u ufwRule) allows() bool {
-	return strings.HasPrefix(u.tuples[0][0], "allow") || strings.HasPrefix(u.tuples[0][0], "limit")
+	action := u.tuples[0][tupleAction]
+	return strings.HasPrefix(action, "allow") || strings.HasPrefix(action, "limit")
 }
 
-func (u ufwRule) routes() bool { return strings.HasPrefix(u.tuples[0][0], "route:") }
+func (u ufwRule) routes() bool { return strings.HasPrefix(u.tuples[0][tupleAction], "route:") }
 
 // sameMatch reports whether ufw considers u and r the same rule, ignoring their actions.
 func (u ufwRule) sameMatch(r portRule) bool {
 	t := u.tuples[0]
-	source, _ := document.ParseNetwork(t[5])
-	return len(t) == 7 && !u.routes() && t[1] == r.protocol && t[2] == r.ports(":") && strings.HasSuffix(t[3], "/0") &&
-		t[4] == "any" && source == r.source && t[6] == "in"
+	if len(t) != plainTupleLen || u.routes() || t[len(t)-1] != "in" {
+		return false
+	}
+
+	source, _ := document.ParseNetwork(t[tupleSource])
+	samePorts := t[tupleProtocol] == r.protocol && t[tuplePorts] == r.ports(":") && t[tupleSourcePorts] == "any"
+	anyDestination := strings.HasSuffix(t[tupleDestination], "/0")
+	return samePorts && anyDestination && source == r.source
 }
 
 // contradicts reports whether u would defeat r. Bans, and fleet's own rules for a narrower
 // source, are exceptions that stay.
 func (u ufwRule) contradicts(r portRule) bool {
-	return !u.routes() && u.allows() != r.open && slices.ContainsFunc(u.tuples, func(t []string) bool {
-		source, _ := document.ParseNetwork(t[5])
-		exception := (u.own || r.open) && !covers(source, r.source)
-		if !strings.HasPrefix(t[len(t)-1], "in") || t[1] != "any" && t[1] != r.protocol || !source.Overlaps(r.source) || exception {
+	if u.routes() || u.allows() == r.open {
+		return false
+	}
+	return slices.ContainsFunc(u.tuples, func(t []string) bool {
+		inbound := strings.HasPrefix(t[len(t)-1], "in")
+		sameProtocol := t[tupleProtocol] == "any" || t[tupleProtocol] == r.protocol
+		if !inbound || !sameProtocol {
 			return false
 		}
-		return slices.ContainsFunc(strings.Split(t[2], ","), func(ports string) bool {
+
+		source, _ := document.ParseNetwork(t[tupleSource])
+		exception := (u.own || r.open) && !covers(source, r.source)
+		if !source.Overlaps(r.source) || exception {
+			return false
+		}
+
+		return slices.ContainsFunc(strings.Split(t[tuplePorts], ","), func(ports string) bool {
 			first, last, ok := document.ParsePorts(ports)
-			return !ok || first <= r.last && r.first <= last // not ok: any port
+			if !ok { // any port
+				return true
+			}
+			return first <= r.last && r.first <= last
 		})
 	})
 }
@@ -100,37 +138,51 @@ func planUFW(rules []ufwRule, offset int, r portRule) (commands [][]string, foun
 		commands = append(commands, []string{"ufw", "--force", "delete", strconv.Itoa(offset + same + 1)})
 		rules = slices.Delete(slices.Clone(rules), same, same+1)
 	}
-	add, action := []string{"ufw"}, "deny"
+
+	add := []string{"ufw"}
 	if i := slices.IndexFunc(rules, conflict); i >= 0 {
 		add = append(add, "insert", strconv.Itoa(offset+i+1))
 	}
+	action := "deny"
 	if r.open {
 		action = "allow"
 	}
-	return append(commands, append(add, action, "proto", r.protocol, "from", r.source.String(), "to", "any", "port", r.ports(":"), "comment", ufwComment)), nil
+	add = append(add, action, "proto", r.protocol, "from", r.source.String())
+	add = append(add, "to", "any", "port", r.ports(":"), "comment", ufwComment)
+	return append(commands, add), nil
+}
+
+// ufwFamilies are the address families, in the order in which ufw numbers their rules.
+var ufwFamilies = []struct {
+	path, program string
+	all           netip.Addr
+}{
+	{"/etc/ufw/user.rules", "iptables", netip.IPv4Unspecified()},
+	{"/etc/ufw/user6.rules", "ip6tables", netip.IPv6Unspecified()},
 }
 
 func ensureUFW(ctx context.Context, s *step, r portRule) error {
 	if lookPath("ufw") == "" || !strings.EqualFold(setting("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
 		return errInactive
 	}
-	if _, err := s.read(ctx, "iptables", "-w", "-S", "ufw-user-input"); exitCode(err) == 1 { // the check that ufw itself uses to tell whether it is active
+	// This is how ufw itself determines whether it is active.
+	if _, err := s.read(ctx, "iptables", "-w", "-S", "ufw-user-input"); exitCode(err) == 1 {
 		return errInactive
 	} else if err != nil {
 		return err
 	}
+
 	ipv6 := strings.EqualFold(setting("/etc/default/ufw", "IPV6"), "yes")
 	if r.source.Addr().Is6() && !ipv6 {
 		return fmt.Errorf("%s: IPv6 is disabled in /etc/default/ufw", s.subject)
 	}
+
 	reload := []string{"ufw", "reload"}
 	u := undo{Commands: [][]string{reload}}
 	var commands [][]string
-	offset, stale := 0, false
-	for _, family := range []struct {
-		path, program string
-		all           netip.Addr
-	}{{"/etc/ufw/user.rules", "iptables", netip.IPv4Unspecified()}, {"/etc/ufw/user6.rules", "ip6tables", netip.IPv6Unspecified()}} {
+	offset := 0
+	stale := false // a rule is in ufw's files, but not in the kernel
+	for _, family := range ufwFamilies {
 		if family.all.Is6() && !ipv6 {
 			break
 		}
@@ -139,7 +191,9 @@ func ensureUFW(ctx context.Context, s *step, r portRule) error {
 			return err
 		}
 		u.Files = append(u.Files, savedFile{Path: family.path, Content: content, Mode: 0o640}) // as ufw writes them
-		rules, part := parseUFW(string(content)), r
+		rules := parseUFW(string(content))
+
+		part := r
 		if !r.source.IsValid() {
 			part.source = netip.PrefixFrom(family.all, 0)
 		}
@@ -147,12 +201,14 @@ func ensureUFW(ctx context.Context, s *step, r portRule) error {
 			plan, found := planUFW(rules, offset, part)
 			commands = append(plan, commands...) // IPv6 first, because IPv4 rules shift its numbers
 			if found != nil && len(found.iptables) > 0 {
-				_, err := s.read(ctx, family.program, append([]string{"-w", "-C"}, found.iptables[len(found.iptables)-1]...)...)
+				last := found.iptables[len(found.iptables)-1]
+				_, err := s.read(ctx, family.program, append([]string{"-w", "-C"}, last...)...)
 				stale = stale || err != nil
 			}
 		}
 		offset = len(rules)
 	}
+
 	if stale {
 		commands = append([][]string{reload}, commands...)
 	}

@@ -25,6 +25,7 @@ func withPolicy(use func(c *com.Calls, a com.Apartment, policy, rules com.Object
 		return err
 	}
 	defer a.Close()
+
 	c := new(com.Calls)
 	policy := c.Create(a, "HNetCfg.FwPolicy2")
 	use(c, a, policy, c.Object(policy, com.Get, "Rules"))
@@ -50,7 +51,8 @@ func firewallEnabled(root registry.Key, profile string, local bool) (bool, error
 
 func (comFirewall) read() (p firewallPolicy, err error) {
 	err = withPolicy(func(c *com.Calls, _ com.Apartment, policy, rules com.Object) {
-		p.profiles, p.modifyState = com.Value[int32](c, policy, "CurrentProfileTypes"), com.Value[int32](c, policy, "LocalPolicyModifyState")
+		p.profiles = com.Value[int32](c, policy, "CurrentProfileTypes")
+		p.modifyState = com.Value[int32](c, policy, "LocalPolicyModifyState")
 		for i, name := range []string{"DomainProfile", "PrivateProfile", "PublicProfile"} {
 			if profile := int32(1) << i; p.profiles&profile != 0 {
 				on, err := firewallEnabled(registry.LOCAL_MACHINE, name, com.Value[bool](c, policy, "FirewallEnabled", profile))
@@ -60,6 +62,7 @@ func (comFirewall) read() (p firewallPolicy, err error) {
 				p.off = p.off || !on
 			}
 		}
+
 		for _, rule := range c.Items(rules) {
 			if f, relevant := readFirewallRule(c, rule); relevant {
 				p.rules = append(p.rules, f)
@@ -69,19 +72,37 @@ func (comFirewall) read() (p firewallPolicy, err error) {
 	return p, err
 }
 
+// limitingProperties maps each property that can narrow a rule to the value that does not.
+var limitingProperties = map[string]string{
+	"ApplicationName": "",
+	"ServiceName":     "",
+	"LocalAddresses":  "*",
+	"RemotePorts":     "*",
+	"InterfaceTypes":  "All",
+}
+
 func readFirewallRule(c *com.Calls, rule com.Object) (f firewallRule, relevant bool) {
 	number := func(name string) int32 { return com.Value[int32](c, rule, name) }
 	text := func(name string) string {
 		s, _ := c.Invoke(rule, com.Get, name).(string) //nolint:errcheck // null is ""
 		return s
 	}
-	f.Name, f.Action = text("Name"), number("Action")
+
+	f.Name = text("Name")
+	f.Action = number("Action")
 	if _, own := f.origin(); !own && f.Action != fwBlock {
 		return f, false
 	}
-	f.Enabled, f.Direction, f.Profiles = com.Value[bool](c, rule, "Enabled"), number("Direction"), number("Profiles")
-	f.Protocol, f.Ports, f.Remote, f.Limits = number("Protocol"), text("LocalPorts"), text("RemoteAddresses"), map[string]string{}
-	for name, unlimited := range map[string]string{"ApplicationName": "", "ServiceName": "", "LocalAddresses": "*", "RemotePorts": "*", "InterfaceTypes": "All"} {
+
+	f.Enabled = com.Value[bool](c, rule, "Enabled")
+	f.Direction = number("Direction")
+	f.Profiles = number("Profiles")
+	f.Protocol = number("Protocol")
+	f.Ports = text("LocalPorts")
+	f.Remote = text("RemoteAddresses")
+
+	f.Limits = map[string]string{}
+	for name, unlimited := range limitingProperties {
 		if value := text(name); value != "" && value != unlimited {
 			f.Limits[name] = value
 		}
@@ -100,6 +121,7 @@ func (comFirewall) add(f firewallRule) error {
 				c.Invoke(rule, com.Put, name, value)
 			}
 		}
+
 		put("Name", f.Name)
 		put("Grouping", "fleet")
 		put("Protocol", f.Protocol) // must precede the ports
