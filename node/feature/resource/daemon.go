@@ -60,7 +60,8 @@ func serviceName(name string) (string, error) {
 	if runtime.GOOS == "linux" {
 		return document.ServiceUnit(name)
 	}
-	if name = strings.TrimSpace(name); !document.IsDaemonName(name) {
+	name = strings.TrimSpace(name)
+	if !document.IsDaemonName(name) {
 		return "", fmt.Errorf("invalid service %.80q: expected one service name, without wildcards", name)
 	}
 	return name, nil
@@ -93,8 +94,9 @@ func ensureDaemon(ctx context.Context, s *step, d daemon, want daemonGoal) error
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.subject, err)
 	}
+
 	// launchd cannot load a disabled job, so enabling comes first and disabling last.
-	for _, c := range []struct {
+	changes := []struct {
 		needed    bool
 		verb, was string
 		do        func() error
@@ -103,22 +105,29 @@ func ensureDaemon(ctx context.Context, s *step, d daemon, want daemonGoal) error
 		{start, "start", st.state, func() error { return startDaemon(ctx, d) }},
 		{want.stop && st.active, "stop", st.state, func() error { return stopDaemon(ctx, d) }},
 		{want.disable && st.enabled, "disable", st.startup, func() error { return d.setEnabled(ctx, false) }},
-	} {
-		if c.needed && err == nil {
-			err = s.change(fmt.Sprintf("%s (was %s)", c.verb, c.was), c.do)
+	}
+	for _, c := range changes {
+		if !c.needed {
+			continue
+		}
+		if err := s.change(fmt.Sprintf("%s (was %s)", c.verb, c.was), c.do); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func awaitDaemon(ctx context.Context, d daemon, done func(daemonStatus) bool) (daemonStatus, error) {
-	for began := time.Now(); ; {
-		switch st, err := d.status(ctx); {
-		case err != nil || done(st):
+	began := time.Now()
+	for {
+		st, err := d.status(ctx)
+		if err != nil || done(st) {
 			return st, err
-		case time.Since(began) > serviceWait:
+		}
+		if time.Since(began) > serviceWait {
 			return st, fmt.Errorf("the service is still %s after %s", st.state, serviceWait)
-		case !sleep.For(ctx, daemonPoll):
+		}
+		if !sleep.For(ctx, daemonPoll) {
 			return st, context.Cause(ctx)
 		}
 	}
@@ -133,6 +142,7 @@ func startDaemon(ctx context.Context, d daemon) error {
 	if err := d.start(ctx); err != nil {
 		return fmt.Errorf("the service failed to start: %w", err)
 	}
+
 	first, err := settledStatus(ctx, d)
 	if err != nil {
 		return err
@@ -172,6 +182,7 @@ func restartDaemon(ctx context.Context, d daemon) error {
 	case st.active:
 		err = stopDaemon(ctx, d)
 	}
+
 	if err != nil {
 		return err
 	}

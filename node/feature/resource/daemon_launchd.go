@@ -42,11 +42,13 @@ func parseLaunchdList(output, label string) (daemonStatus, error) {
 	if !ok {
 		return daemonStatus{}, errors.New("cannot read the output of launchctl list")
 	}
+
 	for line := range strings.Lines(rows) {
 		columns := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		if len(columns) != 3 || columns[2] != label {
 			continue
 		}
+
 		st := daemonStatus{state: "loaded", active: true}
 		if pid, err := strconv.Atoi(columns[0]); err == nil && pid > 0 {
 			st.state, st.pid = daemonRunning, pid
@@ -63,11 +65,14 @@ func parseLaunchdOverride(output, label string) (disabled, found bool, err error
 	_, rest, ok := strings.Cut(output, "disabled services = ")
 	rest, _, _ = strings.Cut(rest, "login item associations")
 	_, rest, found = strings.Cut(rest, `"`+label+`" => `)
+
 	switch value, _, _ := strings.Cut(rest, "\n"); {
 	case value == "disabled" || value == "true":
 		return true, true, nil
-	case value == "enabled" || value == "false" || ok && !found:
-		return false, found, nil
+	case value == "enabled" || value == "false":
+		return false, true, nil
+	case ok && !found:
+		return false, false, nil
 	}
 	return false, false, errors.New("cannot read the output of launchctl print-disabled")
 }
@@ -80,6 +85,8 @@ func (j launchdJob) disabled(ctx context.Context) (bool, error) {
 	if disabled, found, err := parseLaunchdOverride(out, j.label); found || err != nil || j.plist() == "" {
 		return disabled, err
 	}
+
+	// Without an override, the property list decides.
 	out, err = j.step.read(ctx, "plutil", "-extract", "Disabled", "xml1", "-o", "-", j.plist())
 	if exitCode(err) == 1 { // no such key
 		return false, nil
@@ -103,10 +110,14 @@ func (j launchdJob) status(ctx context.Context) (daemonStatus, error) {
 	if err != nil {
 		return st, err
 	}
+
 	st.orphan = j.plist() == ""
-	st.missing, st.startup = st.orphan && !st.active, "disabled"
-	if st.barred, err = j.disabled(ctx); !st.barred {
-		st.enabled, st.startup = true, "enabled"
+	st.missing = st.orphan && !st.active
+	st.startup = "disabled"
+	st.barred, err = j.disabled(ctx)
+	if !st.barred {
+		st.enabled = true
+		st.startup = "enabled"
 	}
 	return st, err
 }

@@ -31,12 +31,16 @@ func (w windowsService) with(access uint32, use func(*mgr.Service) error) error 
 		return fmt.Errorf("connect to the service control manager: %w", err)
 	}
 	defer windows.CloseServiceHandle(manager)
+
 	h, err := windows.OpenService(manager, name, access)
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
 		// Detect a display name given by mistake. Otherwise the service would be treated as missing,
 		// and so as stopped, while it may be running.
-		key, size := [257]uint16{}, uint32(257)
-		if ok, _, _ := getServiceKeyName.Call(uintptr(manager), uintptr(unsafe.Pointer(name)), uintptr(unsafe.Pointer(&key)), uintptr(unsafe.Pointer(&size))); uint32(ok) != 0 {
+		var key [257]uint16
+		size := uint32(len(key))
+		ok, _, _ := getServiceKeyName.Call(uintptr(manager), uintptr(unsafe.Pointer(name)),
+			uintptr(unsafe.Pointer(&key)), uintptr(unsafe.Pointer(&size)))
+		if uint32(ok) != 0 {
 			return fmt.Errorf("this is a display name; use the service name %q", windows.UTF16ToString(key[:]))
 		}
 	}
@@ -48,6 +52,12 @@ func (w windowsService) with(access uint32, use func(*mgr.Service) error) error 
 }
 
 var getServiceKeyName = windows.NewLazySystemDLL("advapi32.dll").NewProc("GetServiceKeyNameW")
+
+var startTypeNames = map[uint32]string{
+	mgr.StartAutomatic: "automatic",
+	mgr.StartManual:    "manual",
+	mgr.StartDisabled:  "disabled",
+}
 
 func (w windowsService) status(context.Context) (st daemonStatus, err error) {
 	err = w.with(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
@@ -63,11 +73,15 @@ func (w windowsService) status(context.Context) (st daemonStatus, err error) {
 		if c.ServiceType&windows.SERVICE_WIN32 == 0 {
 			return errors.New("it is a driver, not a service")
 		}
+
 		now, err := s.Query()
 		st = daemonStatus{
-			state: daemonPending, active: now.State != svc.Stopped, pid: int(now.ProcessId),
-			startup: map[uint32]string{mgr.StartAutomatic: "automatic", mgr.StartManual: "manual", mgr.StartDisabled: "disabled"}[c.StartType],
-			enabled: c.StartType == mgr.StartAutomatic, barred: c.StartType == mgr.StartDisabled,
+			state:   daemonPending,
+			active:  now.State != svc.Stopped,
+			pid:     int(now.ProcessId),
+			startup: startTypeNames[c.StartType],
+			enabled: c.StartType == mgr.StartAutomatic,
+			barred:  c.StartType == mgr.StartDisabled,
 		}
 		switch now.State {
 		case svc.Running:
@@ -94,7 +108,8 @@ func (w windowsService) setEnabled(_ context.Context, on bool) error {
 		startType = mgr.StartAutomatic
 	}
 	return w.with(windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
-		return windows.ChangeServiceConfig(s.Handle, windows.SERVICE_NO_CHANGE, startType, windows.SERVICE_NO_CHANGE, nil, nil, nil, nil, nil, nil, nil)
+		return windows.ChangeServiceConfig(s.Handle, windows.SERVICE_NO_CHANGE, startType, windows.SERVICE_NO_CHANGE,
+			nil, nil, nil, nil, nil, nil, nil)
 	})
 }
 
@@ -105,6 +120,7 @@ func (w windowsService) start(ctx context.Context) error {
 			return err
 		})
 	}
+
 	err := w.with(windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
 	if errors.Is(err, windows.ERROR_SERVICE_ALREADY_RUNNING) {
 		return nil

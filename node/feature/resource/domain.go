@@ -31,16 +31,20 @@ func ensureDomain(ctx context.Context, s *step) error {
 	if err == nil && !forAWS {
 		err = s.checkInputs()
 	}
-	if runtime.GOOS == "windows" && err != nil {
-		return err
-	} else if runtime.GOOS == "windows" {
+	if runtime.GOOS == "windows" {
+		if err != nil {
+			return err
+		}
 		return d.ensureWindowsMember(ctx, systemNetSetup)
 	}
+
 	var realms []realm
 	if err == nil && lookPath("realm") != "" {
 		realms, err = d.realms(ctx, "list")
 	}
 	i := slices.IndexFunc(realms, func(r realm) bool { return strings.EqualFold(r.domain, d.name) })
+
+	// Unless the host is already a member, a step written for AWS is skipped, even if err is set.
 	switch {
 	case forAWS && (i < 0 || realms[i].client != "sssd"):
 		if s.Step.Old { // schemas before 2.2 have no skipped steps
@@ -50,6 +54,7 @@ func ensureDomain(ctx context.Context, s *step) error {
 	case err != nil:
 		return err
 	}
+
 	s.subject = "domain " + d.name
 	switch {
 	case len(realms) == 0:
@@ -79,18 +84,21 @@ func (d *domain) keepMember(ctx context.Context) error {
 		sleep.For(ctx, replicationWait)
 		rejected, err = d.testAccount(ctx)
 	}
+
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: cannot verify the machine account: %w", d.subject, err)
 	case rejected != nil:
 		// A renamed or cloned host must not take over the account of another.
 		if name, err := d.accountName(); err == nil && rejected.account != "" && !strings.EqualFold(name, rejected.account) {
-			return fmt.Errorf("%s: %s, and the host joined as %s, not %s; set hostName to %[3]s, or run realm leave", d.subject, rejected.reason, rejected.account, name)
+			return fmt.Errorf("%s: %s, and the host joined as %s, not %s; set hostName to %[3]s, or run realm leave",
+				d.subject, rejected.reason, rejected.account, name)
 		}
 		return d.changeAccount(ctx, rejected.reason+": rejoin as ", d.rejoin)
 	case lookPath("systemctl") == "":
 		return nil
 	}
+
 	if _, err := d.read(ctx, "systemctl", "is-active", "--quiet", "sssd.service"); exitCode(err) <= 0 {
 		return err
 	}
@@ -111,16 +119,22 @@ func (d *domain) testAccount(ctx context.Context) (*rejection, error) {
 	if err := needPrograms("adcli"); err != nil {
 		return nil, err
 	}
+
 	_, err := d.read(ctx, "adcli", d.adcli("testjoin")...)
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		switch m := accountError.FindStringSubmatch(exit.stderr); {
-		case m == nil:
-		case strings.Contains(m[2], "Key table file") && strings.HasSuffix(m[2], "not found"):
+	exit, ok := errors.AsType[*exitError](err)
+	if !ok {
+		return nil, err
+	}
+
+	if m := accountError.FindStringSubmatch(exit.stderr); m != nil {
+		account, message := m[1], m[2]
+		switch {
+		case strings.Contains(message, "Key table file") && strings.HasSuffix(message, "not found"):
 			return &rejection{reason: "the keytab is missing"}, nil
-		case strings.HasSuffix(m[2], "not found in Kerberos database"):
-			return &rejection{"the machine account was deleted", m[1]}, nil
-		case m[2] == "Preauthentication failed" || m[2] == "Password incorrect":
-			return &rejection{"the machine account was reset", m[1]}, nil
+		case strings.HasSuffix(message, "not found in Kerberos database"):
+			return &rejection{reason: "the machine account was deleted", account: account}, nil
+		case message == "Preauthentication failed" || message == "Password incorrect":
+			return &rejection{reason: "the machine account was reset", account: account}, nil
 		}
 	}
 	return nil, d.explain(err)
@@ -136,6 +150,7 @@ func (d *domain) changeAccount(ctx context.Context, what string, do func(ctx con
 	if !d.check && len(d.reported) > 0 {
 		return fmt.Errorf("%s: the join succeeded, but realm list does not show the domain", d.subject)
 	}
+
 	return d.change(what+account, func() error {
 		if d.user == "" || d.password == "" {
 			return fmt.Errorf("%s%s requires the inputs user and password", what, account)
@@ -148,6 +163,7 @@ func (d *domain) join(ctx context.Context, account string) error {
 	if err := needPrograms("realm", "adcli", "sssd"); err != nil {
 		return err
 	}
+
 	target := d.name
 	if d.server != "" {
 		target = d.server
@@ -163,6 +179,7 @@ func (d *domain) join(ctx context.Context, account string) error {
 	if err := d.needPackages(ctx, found[0].packages); err != nil {
 		return err
 	}
+
 	user, err := d.principal(ctx)
 	if err != nil {
 		return err
@@ -191,6 +208,7 @@ func (d *domain) rejoin(ctx context.Context, account string) error {
 	if d.ou != "" {
 		args = append(args, "--domain-ou="+d.ou)
 	}
+
 	if err := d.runWithPassword(ctx, "adcli", args); err != nil || lookPath("systemctl") == "" {
 		return err
 	}

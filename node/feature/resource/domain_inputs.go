@@ -38,22 +38,31 @@ const maxAccountName = 15
 
 func readDomain(s *step) (*domain, error) {
 	d := &domain{step: s}
-	for _, input := range []struct {
+	inputs := []struct {
 		name  string
 		value *string
 	}{
-		{"directoryName", &d.name}, {"directoryOU", &d.ou}, {"server", &d.server}, {"user", &d.user},
-		{"password", &d.password}, {"hostName", &d.hostName}, {"hostNameNumAppendDigits", &d.digits},
-	} {
+		{"directoryName", &d.name},
+		{"directoryOU", &d.ou},
+		{"server", &d.server},
+		{"user", &d.user},
+		{"password", &d.password},
+		{"hostName", &d.hostName},
+		{"hostNameNumAppendDigits", &d.digits},
+	}
+	for _, input := range inputs {
 		text, err := s.text(input.name)
 		if err != nil {
 			return nil, err
 		}
-		if *input.value = strings.TrimSpace(text); input.value != &d.password && strings.ContainsFunc(*input.value, unicode.IsControl) {
+		*input.value = strings.TrimSpace(text)
+		if input.value != &d.password && strings.ContainsFunc(*input.value, unicode.IsControl) {
 			return nil, fmt.Errorf("input %s: contains a control character", input.name)
 		}
 	}
-	d.name, d.server = strings.TrimSuffix(strings.ToLower(d.name), "."), strings.TrimSuffix(strings.ToLower(d.server), ".")
+
+	d.name = strings.TrimSuffix(strings.ToLower(d.name), ".")
+	d.server = strings.TrimSuffix(strings.ToLower(d.server), ".")
 	_, notAddress := netip.ParseAddr(d.server)
 	switch {
 	case !dnsName.MatchString(d.name):
@@ -67,6 +76,7 @@ func readDomain(s *step) (*domain, error) {
 	case d.ou != "" && !strings.Contains(strings.ToUpper(d.ou), "DC="):
 		d.ou += ",DC=" + strings.ReplaceAll(d.name, ".", ",DC=")
 	}
+
 	keep, err := s.flag("keepHostName", false)
 	if err != nil {
 		return nil, err
@@ -74,6 +84,7 @@ func readDomain(s *step) (*domain, error) {
 	if keep {
 		d.hostName, d.digits = "", ""
 	}
+
 	d.dns, err = s.texts("dnsIpAddresses")
 	return d, err
 }
@@ -94,6 +105,7 @@ func (d *domain) accountName() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	name, _, _ := strings.Cut(cmp.Or(d.hostName, host), ".")
 	switch {
 	case strings.Trim(d.digits, "0") != "":

@@ -22,6 +22,7 @@ type netSetup interface {
 
 const (
 	errNoLogonServers syscall.Errno = 1311
+	errLogonFailure   syscall.Errno = 1326
 	errNoSuchDomain   syscall.Errno = 1355
 	errNoTrustAccount syscall.Errno = 1787
 	errAccessDenied   syscall.Errno = 5
@@ -33,13 +34,14 @@ func explainNetSetup(err error) error {
 	if !ok {
 		return err
 	}
+
 	cause := `see C:\Windows\debug\NetSetup.log`
 	switch code {
 	case errAccessDenied:
 		cause = "the user lacks permission to create or reset the machine account"
 	case errNoLogonServers, errNoSuchDomain:
 		cause = noController
-	case 1326: // ERROR_LOGON_FAILURE
+	case errLogonFailure:
 		cause = "wrong user or password for the join account"
 	}
 	return fmt.Errorf("%s (error %d: %w)", cause, uint32(code), err)
@@ -52,6 +54,7 @@ func (d *domain) ensureWindowsMember(ctx context.Context, api netSetup) error {
 		return err
 	}
 	defer release()
+
 	current, controller, err := api.membership()
 	switch {
 	case err != nil:
@@ -65,6 +68,7 @@ func (d *domain) ensureWindowsMember(ctx context.Context, api netSetup) error {
 	case controller: // it needs no secure channel to itself
 		return nil
 	}
+
 	// After the reboot, Netlogon may still be starting and the account may not have replicated.
 	err = api.verify(d.name)
 	for try := 1; err != nil && try < replicationTries && sleep.For(ctx, replicationWait); try++ {
@@ -81,22 +85,27 @@ func (d *domain) ensureWindowsMember(ctx context.Context, api netSetup) error {
 
 func (d *domain) joinWindows(ctx context.Context, api netSetup) error {
 	host, err := systemHostName()
-	host, _, _ = strings.Cut(host, ".")
-	switch wanted, _, _ := strings.Cut(d.hostName, "."); {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	host, _, _ = strings.Cut(host, ".")
+	wanted, _, _ := strings.Cut(d.hostName, ".")
+	switch {
 	case wanted != "" && !strings.EqualFold(wanted, host):
 		return fmt.Errorf("input hostName: a Windows host joins under its own name, %s, and fleet does not rename it", host)
 	case len(host) > maxAccountName: // Windows would cut it, perhaps to the name of another host
 		return fmt.Errorf("the name %.64q exceeds Active Directory's limit of %d characters: rename the host", host, maxAccountName)
 	}
-	target, user := d.name, d.user
+
+	target := d.name
 	if d.server != "" {
 		target += `\` + d.server
 	}
+	user := d.user
 	if !strings.ContainsAny(user, `@\`) {
 		user += "@" + d.name
 	}
+
 	err = d.changeAccount(ctx, "join as ", func(ctx context.Context, _ string) error {
 		password, err := d.openPassword(ctx)
 		if err != nil {

@@ -71,11 +71,13 @@ func (d *domain) principal(ctx context.Context) (string, error) {
 	if !ok {
 		return d.user, nil
 	}
+
 	info, err := d.read(ctx, "adcli", d.adcli("info")...)
 	if err != nil {
 		return "", d.explain(err)
 	}
-	if !strings.EqualFold(prefix, d.name) && !strings.Contains(strings.ToLower(info), "\ndomain-short = "+strings.ToLower(prefix)+"\n") {
+	isShortName := strings.Contains(strings.ToLower(info), "\ndomain-short = "+strings.ToLower(prefix)+"\n")
+	if !strings.EqualFold(prefix, d.name) && !isShortName {
 		return "", fmt.Errorf("input user: %.64q is not this domain; write an account of another domain as NAME@DNS-DOMAIN", prefix)
 	}
 	return name, nil
@@ -101,6 +103,7 @@ func (d *domain) runWithPassword(ctx context.Context, program string, args []str
 	if _, err := d.openPassword(ctx); err != nil {
 		return err
 	}
+
 	err := d.run(ctx, process.Spec{
 		Args: append([]string{"/bin/sh", "-c", feedPassword, "sh", lookPath(program)}, args...),
 		Env:  []string{"JOIN_PASSWORD=" + d.password}, // a secret reference, which Task.Start resolves
@@ -136,7 +139,9 @@ func (d *domain) needPackages(ctx context.Context, required []string) error {
 		if strings.HasPrefix(name, "samba-common") { // always listed, but not used with adcli
 			continue
 		}
-		if status, _ := d.read(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "--", name); strings.HasPrefix(status, "installed") { //nolint:errcheck // then rpm is asked
+
+		status, _ := d.read(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "--", name) //nolint:errcheck // then rpm is asked
+		if strings.HasPrefix(status, "installed") {
 			continue
 		}
 		if _, err := d.read(ctx, "rpm", "--query", "--whatprovides", "--", name); err != nil {
@@ -178,12 +183,14 @@ func (d *domain) explain(err error) error {
 	if !ok {
 		return err
 	}
+
 	message := exit.Error()
 	for line := range strings.Lines(exit.stderr) {
 		if strings.HasPrefix(line, "adcli: ") { // more exact than realm's last line
 			message = strings.TrimSpace(line)
 		}
 	}
+
 	for _, a := range domainAdvice {
 		if !slices.ContainsFunc(a.messages, func(m string) bool { return strings.Contains(message, m) }) {
 			continue

@@ -40,13 +40,18 @@ func (netAPI) membership() (domain string, controller bool, err error) {
 		return "", false, err
 	}
 	defer windows.NetApiBufferFree((*byte)(unsafe.Pointer(flatName)))
+
 	switch status {
 	case windows.NetSetupUnjoined, windows.NetSetupWorkgroupName:
 		return "", false, nil
 	case windows.NetSetupUnknownStatus:
 		return "", false, errors.New("the join status is unknown")
 	}
-	const infoBasic, roleBackupController = 1, 4
+
+	const (
+		infoBasic            = 1
+		roleBackupController = 4
+	)
 	var info *struct { // the start of DSROLE_PRIMARY_DOMAIN_INFO_BASIC
 		role, _    uint32
 		_, dnsName *uint16
@@ -68,7 +73,11 @@ func (netAPI) join(domain, ou, user, password string) (err error) {
 			return err
 		}
 	}
-	const joinDomain, createAccount = 1, 2
+
+	const (
+		joinDomain    = 1
+		createAccount = 2
+	)
 	return callNetAPI("NetJoinDomain", 0, uintptr(unsafe.Pointer(p[0])), uintptr(unsafe.Pointer(p[1])),
 		uintptr(unsafe.Pointer(p[2])), uintptr(unsafe.Pointer(p[3])), joinDomain|createAccount)
 }
@@ -78,16 +87,23 @@ func (netAPI) verify(domain string) error {
 	if err != nil {
 		return err
 	}
-	const controlVerify, level, verifyStatusReturned = 10, 2, 0x80
+
+	const (
+		controlVerify        = 10
+		level                = 2
+		verifyStatusReturned = 0x80
+	)
 	var info *struct { // NETLOGON_INFO_2
 		flags, verifyStatus uint32
 		_                   *uint16
 		channelStatus       uint32
 	}
-	if err := callNetAPI("I_NetLogonControl2", 0, controlVerify, level, uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&info))); err != nil {
+	err = callNetAPI("I_NetLogonControl2", 0, controlVerify, level, uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&info)))
+	if err != nil {
 		return err
 	}
 	defer windows.NetApiBufferFree((*byte)(unsafe.Pointer(info)))
+
 	if info.channelStatus == 0 && info.flags&verifyStatusReturned != 0 {
 		return netStatus(info.verifyStatus)
 	}

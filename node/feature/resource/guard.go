@@ -50,6 +50,9 @@ const (
 	verifyRounds = 3                // minimum number of checks, however slow the host is
 	firstBackoff = time.Hour        // doubles with each rollback
 	maxDoublings = 5
+
+	undoAttempts     = 3  // for a change that was applied in full
+	recoveryAttempts = 10 // the firewall may still be starting after a reboot
 )
 
 // guarded describes a change.
@@ -121,8 +124,12 @@ func (st *guardState) take(change string) rollback {
 // remember records why the pending change is rolled back.
 func (st *guardState) remember(reason string, cuts int) {
 	r := st.take(st.Pending.Change)
-	r.Reason, r.At, r.Cuts = reason, time.Now(), r.Cuts+cuts
-	st.Rollbacks = append(st.Rollbacks[max(0, len(st.Rollbacks)+1-maxRollbacks):], r)
+	r.Reason = reason
+	r.At = time.Now()
+	r.Cuts += cuts
+
+	excess := max(0, len(st.Rollbacks)+1-maxRollbacks)
+	st.Rollbacks = append(st.Rollbacks[excess:], r)
 }
 
 // guard rolls back a change that cuts the host off from the fleet.
@@ -147,13 +154,16 @@ func (g *guard) log() *slog.Logger {
 }
 
 func (g *guard) load() (*guardState, error) {
-	path, st := g.host.File(guardFile), &guardState{Version: guardVersion}
+	path := g.host.File(guardFile)
+	st := &guardState{Version: guardVersion}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return st, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	if err := json.Unmarshal(b, st); err != nil {
 		return nil, fmt.Errorf("%s is damaged; remove it to continue: %w", path, err)
 	}
@@ -189,6 +199,7 @@ func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 	if g.holder.Load() == s {
 		return func() {}, nil
 	}
+
 	select {
 	case g.turn <- struct{}{}:
 	case <-ctx.Done():
@@ -199,18 +210,21 @@ func (g *guard) hold(ctx context.Context, s *step) (release func(), err error) {
 		g.holder.Store(nil)
 		<-g.turn
 	}
+
 	st, err := g.load()
 	if err == nil && st.Pending != nil {
 		cause := errors.New("the agent stopped before it verified the change")
 		st.remember(cause.Error(), 0)
-		_ = g.rollBack(ctx, st, cause, 10) // rollBack logs errors; retry, since the firewall may still be starting after a reboot
+		_ = g.rollBack(ctx, st, cause, recoveryAttempts) // rollBack logs errors
 	}
+
 	if !g.restored {
 		g.restored = true
 		if err := restorePorts(context.WithoutCancel(ctx), g.host); err != nil {
 			g.log().Error("cannot restore the firewall", "err", err)
 		}
 	}
+
 	if err != nil {
 		release()
 		return nil, err
@@ -226,6 +240,7 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 		return err
 	}
 	defer release()
+
 	st, err := g.load()
 	if err != nil {
 		return err
@@ -235,9 +250,13 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	if last.Reason != "" {
 		st.Rollbacks = append(st.Rollbacks, last)
 	}
+
 	scheduled := len(s.Ticket) == 0
-	if since := time.Since(last.At); scheduled && !c.Retry && since >= 0 && since < last.backoff() {
-		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", last.At.Add(last.backoff()).UTC().Format(time.RFC3339), last.Reason)
+	since := time.Since(last.At)
+	backingOff := since >= 0 && since < last.backoff()
+	if scheduled && !c.Retry && backingOff {
+		next := last.At.Add(last.backoff()).UTC().Format(time.RFC3339)
+		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", next, last.Reason)
 	}
 
 	var w links.Witnesses
@@ -245,14 +264,15 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 		w = m.Witnesses()
 	}
 	before := baseline(ctx, w, scheduled)
-	switch blind := w.Offline(before); {
+	unreachable := w.Offline(before) && len(w.Hosts) > 0
+	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case c.MustVerify && !w.CoversPort(before):
 		return errors.New("not applied: the change affects fleet's own port, and no other host can verify that the port stays reachable")
-	case blind && len(w.Hosts) > 0 && last.Reason != "":
+	case unreachable && last.Reason != "":
 		return fmt.Errorf("rolled back earlier, and not tried again while the fleet is unreachable: %s", last.Reason)
-	case blind && len(w.Hosts) > 0:
+	case unreachable:
 		fmt.Fprintf(s.Stderr, "%s: the fleet was unreachable before the change, so connectivity is not verified\n", s.subject)
 	}
 
@@ -262,28 +282,35 @@ func (g *guard) protect(ctx context.Context, s *step, c guarded, apply func() er
 	}
 	g.open = st
 	defer func() { g.open = nil }()
+
 	if err := apply(); err != nil {
 		if errors.As(err, &disruption{}) {
 			st.remember(err.Error(), 1)
 		}
 		return g.rollBack(ctx, st, err, 1)
 	}
+	return g.keepOrRollBack(ctx, st, w, before)
+}
+
+// keepOrRollBack keeps the pending change if the links that worked before it still work.
+func (g *guard) keepOrRollBack(ctx context.Context, st *guardState, w links.Witnesses, before links.Report) error {
 	lost := verify(ctx, w, before)
 	switch {
 	case lost == nil:
 		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
-		done.take(change)
+		done.take(st.Pending.Change)
 		if err := g.store(&done); err != nil { // still pending on disk, so an agent restart would roll it back anyway
-			return g.rollBack(ctx, st, err, 3)
+			return g.rollBack(ctx, st, err, undoAttempts)
 		}
 		return nil
 	case ctx.Err() != nil:
 		lost = errors.New("the step was stopped before it verified the change")
 		st.remember(lost.Error(), 0)
-		return g.rollBack(ctx, st, lost, 3)
+		return g.rollBack(ctx, st, lost, undoAttempts)
 	}
+
 	st.remember(lost.Error(), 1)
-	err = g.rollBack(ctx, st, lost, 3)
+	err := g.rollBack(ctx, st, lost, undoAttempts)
 	if verify(ctx, w, before) != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w; connectivity has not returned", err)
 	}
@@ -304,16 +331,19 @@ func (g *guard) storeUndo() error {
 // rollBack reverts the pending change, even if ctx has ended, and returns the step's error.
 // An undo that keeps failing is dropped, because it would overwrite later changes.
 func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attempts int) error {
-	ctx, pending := context.WithoutCancel(ctx), st.Pending
+	ctx = context.WithoutCancel(ctx)
+	pending := st.Pending
 	err := pending.Undo.run(ctx)
 	for attempt := 1; err != nil && attempt < attempts; attempt++ {
 		sleep.For(ctx, time.Duration(attempt)*time.Second)
 		err = pending.Undo.run(ctx)
 	}
+
 	st.Pending = nil
 	if err := g.store(st); err != nil {
 		g.log().Error("cannot record a rollback", "subject", pending.Subject, "err", err)
 	}
+
 	if err != nil {
 		g.log().Error("rollback failed", "subject", pending.Subject, "cause", cause, "err", err)
 		return fmt.Errorf("%w; %w: %w", cause, errRollbackFailed, err)
@@ -329,12 +359,17 @@ func (g *guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 // protected, so it tries twice. For a command, which proves that the fleet was just reachable,
 // it also waits out a witness that is about to roll back a change of its own.
 func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Report {
-	r, start := links.Report{}, time.Now()
+	r := links.Report{}
+	start := time.Now()
 	complete := func() bool { return w.Complete(r) }
 	for round := 1; ; round++ {
 		w.Measure(ctx, r, complete)
 		wait := !scheduled && w.Offline(r) && time.Since(start) < 3*verifyTime
-		if complete() || round >= 2 && !wait || !sleep.For(ctx, time.Second) {
+		giveUp := round >= 2 && !wait
+		if complete() || giveUp {
+			return r
+		}
+		if !sleep.For(ctx, time.Second) {
 			return r
 		}
 	}
@@ -345,10 +380,14 @@ func verify(ctx context.Context, w links.Witnesses, before links.Report) error {
 	if w.Offline(before) {
 		return nil
 	}
-	after, start := links.Report{}, time.Now()
+
+	after := links.Report{}
+	start := time.Now()
 	for round := 1; sleep.For(ctx, settleTime); round++ {
 		w.Measure(ctx, after, func() bool { return w.Lost(before, after) == nil })
-		if err := w.Lost(before, after); err == nil || round >= verifyRounds && time.Since(start) >= verifyTime {
+		err := w.Lost(before, after)
+		giveUp := round >= verifyRounds && time.Since(start) >= verifyTime
+		if err == nil || giveUp {
 			return err
 		}
 	}

@@ -56,6 +56,7 @@ func (u undo) run(ctx context.Context) error {
 	for _, f := range u.Files {
 		errs = append(errs, f.restore())
 	}
+
 	for _, args := range u.Commands {
 		err := runDetached(ctx, args)
 		if err != nil && len(u.Entries) > 0 && errors.Join(errs...) == nil {
@@ -63,6 +64,7 @@ func (u undo) run(ctx context.Context) error {
 		}
 		errs = append(errs, err)
 	}
+
 	if runtime.GOOS != "linux" && u.Restart != "" {
 		ctx, cancel := context.WithTimeout(ctx, undoCommandTimeout)
 		defer cancel()

@@ -30,6 +30,7 @@ func ensurePackage(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
+
 	// This file exists if a worker was started before an agent restart. That worker's result must
 	// still be reported.
 	order := fmt.Sprintf("package-%d.json", s.Number)
@@ -42,39 +43,54 @@ func ensurePackage(ctx context.Context, s *step) error {
 			return reportPackages(s, differences)
 		}
 	}
+
 	if s.snapshots != nil && d.State != patch.Absent {
 		name, err := s.text("snapshot")
-		var stop func() error
-		if err == nil {
-			d.Snapshot, stop, err = s.snapshots.UseSnapshot(ctx, s.Task, name)
+		if err != nil {
+			return fmt.Errorf("%s: %w", s.subject, err)
 		}
+		var stop func() error
+		d.Snapshot, stop, err = s.snapshots.UseSnapshot(ctx, s.Task, name)
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.subject, err)
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
+
 	result, err := runPackageWorker(ctx, s, d, order)
 	if err == nil && result.Error != "" {
 		err = errors.New(result.Error)
 	}
-	if err = errors.Join(err, reportPackages(s, result.Changes)); err != nil {
+
+	// A worker that failed may still have changed some packages.
+	err = errors.Join(err, reportPackages(s, result.Changes))
+	if err != nil {
 		return fmt.Errorf("%s: %w", s.subject, err)
 	}
 	return nil
 }
 
 func desiredPackages(s *step) (d patch.Desired, err error) {
-	names, err1 := s.texts("name")
-	state, err2 := s.choice("state", patch.Present)
-	removals, err3 := s.flag("allowRemovals", false)
-	if err := errors.Join(s.checkInputs(), err1, err2, err3); err != nil {
+	names, nameErr := s.texts("name")
+	state, stateErr := s.choice("state", patch.Present)
+	removals, removalsErr := s.flag("allowRemovals", false)
+	if err := errors.Join(s.checkInputs(), nameErr, stateErr, removalsErr); err != nil {
 		return d, err
 	}
-	d = patch.Desired{State: state, AllowRemovals: removals, Check: s.check, Dir: s.guard.host.File(patch.DirName), Command: string(s.Command)}
+
+	d = patch.Desired{
+		State:         state,
+		AllowRemovals: removals,
+		Check:         s.check,
+		Dir:           s.guard.host.File(patch.DirName),
+		Command:       string(s.Command),
+	}
 	if d.Packages, err = patch.ParseNames(state, names); err != nil {
 		return d, fmt.Errorf("input name: %w", err)
 	}
-	if s.subject = "package " + d.Packages[0].Name; len(d.Packages) > 1 {
+
+	s.subject = "package " + d.Packages[0].Name
+	if len(d.Packages) > 1 {
 		s.subject += fmt.Sprintf(" and %d more", len(d.Packages)-1)
 	}
 	return d, nil
@@ -100,26 +116,33 @@ func runPackageWorker(ctx context.Context, s *step, d patch.Desired, order strin
 			return result, err
 		}
 	}
+
 	program, err := os.Executable()
 	if err != nil {
 		return result, err
 	}
 	stdout := process.Buffer{Limit: maxRead}
 	spec := process.Spec{
-		Args: []string{strings.TrimSuffix(program, " (deleted)"), patch.EnsureCommand, filepath.Join(s.DirPath, order)},
-		Env:  environment(s.Env), Stdout: &stdout, Stderr: s.Stderr, StopsItself: true,
+		Args:        []string{strings.TrimSuffix(program, " (deleted)"), patch.EnsureCommand, filepath.Join(s.DirPath, order)},
+		Env:         environment(s.Env),
+		Stdout:      &stdout,
+		Stderr:      s.Stderr,
+		StopsItself: true,
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		spec.Timeout = max(time.Until(deadline), time.Second)
 	}
+
 	exit, err := s.Start(ctx, spec)
-	if errors.Is(err, process.ErrLost) && ctx.Err() == nil { // the host rebooted; start a new worker to repair the interrupted change
+	if errors.Is(err, process.ErrLost) && ctx.Err() == nil {
+		// The host rebooted. Start a new worker to repair the interrupted change.
 		stdout = process.Buffer{Limit: maxRead}
 		exit, err = s.Start(ctx, spec)
 	}
 	if errors.Is(err, process.ErrDetached) {
 		return result, err
 	}
+
 	if err = errors.Join(err, s.Dir.Remove(order)); err != nil {
 		return result, err
 	}

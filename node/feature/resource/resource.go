@@ -82,10 +82,12 @@ const exitReboot = 3010
 
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	// The step may already have run, as part of an earlier step's transaction.
 	if early, ok := t.Siblings.Results[t.Step]; ok {
 		fmt.Fprint(t.Stdout, early.Stdout)
 		return early.Outcome
 	}
+
 	if actions.All[t.Step.Action].ChangesFiles() {
 		return p.part.runFileSteps(ctx, t)
 	}
@@ -104,10 +106,13 @@ func runLimited(ctx context.Context, t *runcmd.Task, steps []*document.Step, run
 		}
 		timeout += own
 	}
+
 	limited, cancel := context.WithTimeoutCause(ctx, timeout, errTimedOut)
 	defer cancel()
 	err := run(limited)
-	switch reason, skipped := errors.AsType[skip](err); {
+
+	reason, skipped := errors.AsType[skip](err)
+	switch {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}
 	case skipped:
@@ -119,6 +124,7 @@ func runLimited(ctx context.Context, t *runcmd.Task, steps []*document.Step, run
 	case limited.Err() != nil:
 		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
 	}
+
 	fmt.Fprintln(t.Stderr, err) // the reason is cut after 256 bytes
 	return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 }
@@ -128,8 +134,11 @@ func (s *step) admit() (err error) {
 	if s.check, err = s.flag("check", false); err != nil {
 		return err
 	}
-	switch joins := s.Step.Action == document.ActionDomainJoin; {
-	case joins && runtime.GOOS != "windows" && (runtime.GOOS != "linux" || !s.Account.Own) && writtenForAWS(s) && !s.Step.Old:
+
+	canJoin := runtime.GOOS == "windows" || (runtime.GOOS == "linux" && s.Account.Own)
+	unsupportedJoin := s.Step.Action == document.ActionDomainJoin && !canJoin
+	switch {
+	case unsupportedJoin && writtenForAWS(s) && !s.Step.Old:
 		return skip("aws:domainJoin runs only on Linux, as root") // as in release 0.2.0
 	case actions.Implemented(s.Step.Action) && !actions.All[s.Step.Action].On(runtime.GOOS).Runs():
 		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
@@ -144,17 +153,23 @@ func (p plugin) converge(ctx context.Context, s *step) error {
 	if err := s.admit(); err != nil {
 		return err
 	}
+
 	for pass := 1; ; pass++ {
-		s.differences, s.verifying = nil, pass == maxPasses
-		switch err := p.ensure(ctx, s); {
-		case err != nil:
+		s.differences = nil
+		s.verifying = pass == maxPasses
+		if err := p.ensure(ctx, s); err != nil {
 			return err
-		case len(s.differences) == 0 && pass == 1 && s.Resumed && !s.check:
+		}
+
+		converged := len(s.differences) == 0
+		unchanged := converged && pass == 1
+		switch {
+		case unchanged && s.Resumed && !s.check:
 			return s.change("finished while the agent restarted", func() error { return nil })
-		case len(s.differences) == 0 && pass == 1:
+		case unchanged:
 			fmt.Fprintf(s.Stdout, "unchanged: %s\n", s.subject)
 			return nil
-		case len(s.differences) == 0 || s.check:
+		case converged || s.check:
 			return nil
 		case s.verifying:
 			return fmt.Errorf("%s: the change did not take effect: %s", s.subject, strings.Join(s.differences, "; "))

@@ -49,26 +49,36 @@ type unitStep struct {
 }
 
 func ensureService(ctx context.Context, s *step) error {
-	name, err1 := s.text("name")
-	state, err2 := s.choice("state", "")
-	enable, err3 := s.flag("enabled", false)
-	if err := errors.Join(s.checkInputs(), err1, err2, err3); err != nil {
+	name, nameErr := s.text("name")
+	state, stateErr := s.choice("state", "")
+	enable, enabledErr := s.flag("enabled", false)
+	if err := errors.Join(s.checkInputs(), nameErr, stateErr, enabledErr); err != nil {
 		return err
 	}
-	orUnset, _ := s.flag("enabled", true) //nolint:errcheck // checked above
-	disable := !orUnset
+	enableOrUnset, _ := s.flag("enabled", true) //nolint:errcheck // checked above
+
+	goal := daemonGoal{stop: state == "stopped", enable: enable, disable: !enableOrUnset}
+	// The service is started by default, unless the step sets only the input enabled.
+	onlyEnabled := state == "" && (goal.enable || goal.disable)
+	goal.start = !goal.stop && !onlyEnabled
+
 	name, err := serviceName(name)
 	if err != nil {
 		return fmt.Errorf("input name: %w", err)
 	}
 	s.subject = "service " + strings.TrimSuffix(name, ".service")
-	if runtime.GOOS != "linux" {
-		if isAgent(name) && (state == "stopped" || disable) {
-			return fmt.Errorf("%s: %w", s.subject, errOwnService)
-		}
-		start := state != "stopped" && (state != "" || !enable && !disable)
-		return ensureDaemon(ctx, s, systemDaemon(s, name), daemonGoal{start: start, stop: state == "stopped", enable: enable, disable: disable})
+
+	if runtime.GOOS == "linux" {
+		return ensureUnit(ctx, s, name, goal)
 	}
+	if isAgent(name) && (goal.stop || goal.disable) {
+		return fmt.Errorf("%s: %w", s.subject, errOwnService)
+	}
+	return ensureDaemon(ctx, s, systemDaemon(s, name), goal)
+}
+
+// ensureUnit makes one pass over a systemd unit.
+func ensureUnit(ctx context.Context, s *step, name string, goal daemonGoal) error {
 	if _, err := os.Stat(systemdDir); err != nil {
 		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
 	}
@@ -76,23 +86,29 @@ func ensureService(ctx context.Context, s *step) error {
 	if err := v.load(ctx, name); err != nil {
 		return v.wrap(err)
 	}
-	u := v.unit
-	dependents := strings.Fields(u["RequiredBy"] + " " + u["BoundBy"] + " " + u["ConsistsOf"])
-	if u["Id"] == agentUnit && (state == "stopped" || disable) || state == "stopped" && slices.Contains(dependents, agentUnit) {
+
+	if v.unit["Id"] == agentUnit && (goal.stop || goal.disable) {
 		return v.wrap(errOwnService)
 	}
-	if v.awaited(enable, state != "stopped" && (state != "" || !disable)) {
+	// systemd also stops a unit's dependents.
+	dependents := strings.Fields(v.unit["RequiredBy"] + " " + v.unit["BoundBy"] + " " + v.unit["ConsistsOf"])
+	if goal.stop && slices.Contains(dependents, agentUnit) {
+		return v.wrap(errOwnService)
+	}
+
+	if v.awaited(goal.enable, goal.start) {
 		return v.change("the unit does not exist yet", nil)
 	}
-	if enable || disable {
-		if err := v.setEnabled(ctx, enable); err != nil {
+
+	if goal.enable || goal.disable {
+		if err := v.setEnabled(ctx, goal.enable); err != nil {
 			return err
 		}
 	}
 	switch {
-	case state == "stopped":
+	case goal.stop:
 		return v.stop(ctx)
-	case state != "" || !enable && !disable:
+	case goal.start:
 		return v.start(ctx)
 	}
 	return nil
@@ -102,7 +118,10 @@ func ensureService(ctx context.Context, s *step) error {
 // counts as drift rather than an error, because an earlier step might install the unit in a
 // real run.
 func (v *unitStep) awaited(enable, start bool) bool {
-	return v.check && v.unit["LoadState"] == "not-found" && (enable || start && !v.unit.Running())
+	if !v.check || v.unit["LoadState"] != "not-found" {
+		return false
+	}
+	return enable || (start && !v.unit.Running())
 }
 
 func (v *unitStep) wrap(err error) error {
@@ -143,6 +162,7 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 	if v.unit["LoadState"] == "not-found" && !want {
 		return nil
 	}
+
 	state, err := v.manager().EnabledState(ctx, id)
 	verb := []string{"disable"}
 	switch state {
@@ -155,18 +175,7 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		if also := readInstall(id)["Also"]; state == "indirect" && len(also) > 0 {
 			return v.setOthersEnabled(ctx, also, want)
 		}
-		// Such a unit cannot be enabled directly, so it counts as enabled if another unit starts it.
-		starters := slices.DeleteFunc(strings.Fields(v.unit["WantedBy"]+" "+v.unit["RequiredBy"]+" "+v.unit["TriggeredBy"]), func(name string) bool {
-			state, _ := v.manager().EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
-			return state == "disabled" || state == "masked"
-		})
-		switch {
-		case want == (len(starters) > 0):
-			return nil
-		case want:
-			return v.wrap(fmt.Errorf("the unit is %s and cannot be enabled; enable a unit that starts it", state))
-		}
-		return v.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
+		return v.checkStarters(ctx, state, want)
 	case "enabled-runtime":
 		verb = append(verb, "--runtime")
 	case "enabled":
@@ -182,13 +191,34 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 			return nil
 		}
 	}
+
 	if want {
 		if err := v.prepare(ctx); err != nil {
 			return v.wrap(err)
 		}
 		verb = []string{"enable"}
 	}
-	return v.change(fmt.Sprintf("%s (was %s)", verb[0], state), func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
+	what := fmt.Sprintf("%s (was %s)", verb[0], state)
+	return v.change(what, func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
+}
+
+// checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another
+// unit starts it.
+func (v *unitStep) checkStarters(ctx context.Context, state string, want bool) error {
+	starters := strings.Fields(v.unit["WantedBy"] + " " + v.unit["RequiredBy"] + " " + v.unit["TriggeredBy"])
+	starters = slices.DeleteFunc(starters, func(name string) bool {
+		state, _ := v.manager().EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
+		return state == "disabled" || state == "masked"
+	})
+
+	enabled := len(starters) > 0
+	switch {
+	case want == enabled:
+		return nil
+	case want:
+		return v.wrap(fmt.Errorf("the unit is %s and cannot be enabled; enable a unit that starts it", state))
+	}
+	return v.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
 }
 
 // setOthersEnabled changes the units that an indirect unit lists in Also, as systemctl does.
@@ -197,14 +227,17 @@ func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bo
 	if want {
 		verb, wrong = "enable", "disabled"
 	}
+
 	for _, name := range names {
 		switch state, err := v.manager().EnabledState(ctx, name); {
 		case want && (state == "" || state == "masked" || state == "not-found"):
-			return v.wrap(errors.Join(fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing")), err))
+			unusable := fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing"))
+			return v.wrap(errors.Join(unusable, err))
 		case state == wrong && name == agentUnit && !want:
 			return v.wrap(errOwnService)
 		case state == wrong:
-			if err := v.change(fmt.Sprintf("%s %s (was %s)", verb, name, state), func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
+			what := fmt.Sprintf("%s %s (was %s)", verb, name, state)
+			if err := v.change(what, func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
 				return err
 			}
 		}
@@ -228,6 +261,7 @@ func (v *unitStep) stop(ctx context.Context) error {
 			}
 		}
 	}
+
 	was := v.unit.String()
 	if v.unit.Stopped() {
 		if !v.queued(ctx, "start") {
@@ -247,26 +281,36 @@ func (v *unitStep) queued(ctx context.Context, typ string) bool {
 	return err != nil || slices.Contains(strings.Fields(jobs), typ)
 }
 
+// starting reports whether the unit is starting, and not just waiting for an automatic restart.
+func (v *unitStep) starting() bool {
+	return v.unit["ActiveState"] == "activating" && !strings.HasPrefix(v.unit["SubState"], "auto-restart")
+}
+
 func (v *unitStep) start(ctx context.Context) error {
 	id := v.unit["Id"]
+
 	// A unit that is still starting, as at boot, has not drifted.
-	for began := time.Now(); v.unit["ActiveState"] == "activating" && !strings.HasPrefix(v.unit["SubState"], "auto-restart") && time.Since(began) < serviceWait; {
+	began := time.Now()
+	for v.starting() && time.Since(began) < serviceWait {
 		if err := v.loadAfter(ctx, time.Second); err != nil {
 			return v.wrap(err)
 		}
 	}
+
 	if v.unit.Running() && !v.queued(ctx, "stop") {
 		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
 			return v.wrap(v.staysUp(ctx))
 		}
 		return nil
 	}
+
 	if err := v.prepare(ctx); err != nil {
 		return v.wrap(err)
 	}
-	if v.unit["Type"] == "oneshot" && v.unit["RemainAfterExit"] != "yes" {
+	if isJob(v.unit) {
 		return v.wrap(errors.New("a oneshot unit without RemainAfterExit cannot be kept running; set only Enabled, or name its timer"))
 	}
+
 	return v.change(fmt.Sprintf("start (was %s)", v.unit), func() error {
 		if v.unit["ActiveState"] == "failed" { // clears the start limit
 			if err := v.systemctl(ctx, "reset-failed", "--", id); err != nil {
@@ -300,6 +344,7 @@ func (v *unitStep) staysUp(ctx context.Context) error {
 			return err
 		}
 	}
+
 	problem := "the service did not stay running: " + v.unit.String()
 	switch {
 	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:

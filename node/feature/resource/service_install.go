@@ -11,7 +11,13 @@ import (
 )
 
 // installDirs are the directories of units that can be enabled, by priority. Links go in the first.
-var installDirs = []string{"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
+var installDirs = []string{
+	"/etc/systemd/system",
+	"/run/systemd/system",
+	"/usr/local/lib/systemd/system",
+	"/usr/lib/systemd/system",
+	"/lib/systemd/system",
+}
 
 // missingLinks returns the links that enabling a unit would add.
 func missingLinks(id string) []string {
@@ -30,11 +36,14 @@ func readInstall(id string) installSettings {
 	if prefix, _, ok := strings.Cut(id, "@"); ok {
 		names = append(names, prefix+"@"+path.Ext(id))
 	}
+
+	// The first unit file that exists is used, along with the drop-ins from all directories.
 	var text []byte
 	var dirs []string
 	for _, name := range names {
 		for _, dir := range installDirs {
-			if dirs = append(dirs, path.Join(dir, name+".d")); text == nil {
+			dirs = append(dirs, path.Join(dir, name+".d"))
+			if text == nil {
 				text, _ = os.ReadFile(path.Join(dir, name)) // a SysV script has no unit file
 			}
 		}
@@ -53,14 +62,19 @@ func instanceOf(id string) string {
 
 // parseInstall omits names with a specifier other than %i.
 func parseInstall(id, text string) installSettings {
-	values, section, continued := installSettings{}, "", ""
+	values := installSettings{}
+	var section, continued string
 	for line := range strings.Lines(text + "\n\n") {
-		if line = strings.TrimSpace(line); strings.IndexAny(line, "#;") == 0 {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 			continue
 		}
-		line, continued = continued+line, ""
+		line = continued + line
+		continued = ""
+
 		key, value, _ := strings.Cut(line, "=")
-		switch key = strings.TrimSpace(key); {
+		key = strings.TrimSpace(key)
+		switch {
 		case strings.HasSuffix(line, `\`):
 			continued = line[:len(line)-1] + " "
 		case strings.HasPrefix(line, "["):
@@ -70,7 +84,8 @@ func parseInstall(id, text string) installSettings {
 			delete(values, key)
 		default:
 			for name := range strings.FieldsSeq(strings.ReplaceAll(value, "%i", instanceOf(id))) {
-				if name = strings.Trim(name, `"'`); path.Ext(name) != "" && !strings.ContainsAny(name, "%/") {
+				name = strings.Trim(name, `"'`)
+				if path.Ext(name) != "" && !strings.ContainsAny(name, "%/") {
 					values[key] = append(values[key], name)
 				}
 			}
@@ -81,13 +96,18 @@ func parseInstall(id, text string) installSettings {
 
 // links returns the links for WantedBy, RequiredBy and Alias, except the aliases of templates.
 func (values installSettings) links(id string) (links []string) {
-	for key, suffix := range map[string]string{"WantedBy": ".wants/" + id, "RequiredBy": ".requires/" + id, "Alias": ""} {
-		for _, name := range values[key] {
-			if key != "Alias" || instanceOf(id) == "" && name != id {
-				links = append(links, name+suffix)
-			}
+	for _, name := range values["WantedBy"] {
+		links = append(links, name+".wants/"+id)
+	}
+	for _, name := range values["RequiredBy"] {
+		links = append(links, name+".requires/"+id)
+	}
+	for _, name := range values["Alias"] {
+		if instanceOf(id) == "" && name != id {
+			links = append(links, name)
 		}
 	}
+
 	slices.Sort(links)
 	return slices.Compact(links)
 }

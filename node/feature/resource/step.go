@@ -54,6 +54,8 @@ func (s *step) change(what string, do func() error) error {
 			return fmt.Errorf("%s: %w", s.subject, err)
 		}
 	}
+
+	// A later pass can repeat a change, which is reported only once.
 	if line := prefix + s.subject + ": " + what; !slices.Contains(s.reported, line) {
 		s.reported = append(s.reported, line)
 		fmt.Fprintln(s.Stdout, line)
@@ -87,6 +89,7 @@ func (s *step) texts(name string) ([]string, error) {
 	default:
 		v = document.Spelled(v)
 	}
+
 	texts, ok := document.Strings(v)
 	if !ok {
 		return nil, fmt.Errorf("input %s: expected a string or a list of strings", name)
@@ -110,7 +113,8 @@ func (s *step) choice(name, absent string) (string, error) {
 
 func (s *step) oneOf(name, absent string, words []string) (string, error) {
 	text, err := s.text(name)
-	if text = strings.ToLower(strings.TrimSpace(text)); text == "" {
+	text = strings.ToLower(strings.TrimSpace(text))
+	if text == "" {
 		return absent, err
 	}
 	if !slices.Contains(words, text) {
@@ -122,7 +126,10 @@ func (s *step) oneOf(name, absent string, words []string) (string, error) {
 // flag returns an input that is true or false.
 func (s *step) flag(name string, absent bool) (bool, error) {
 	word, err := s.oneOf(name, "", actions.Flag)
-	return word == "true" || word == "yes" || word == "" && absent, err
+	if word == "" {
+		return absent, err
+	}
+	return word == "true" || word == "yes", err
 }
 
 // systemPath is where programs are looked up. Tests replace it.
@@ -161,7 +168,8 @@ func (e *exitError) Error() string {
 func exitCode(err error) int {
 	if e, ok := errors.AsType[*exitError](err); ok {
 		return e.code
-	} else if err != nil {
+	}
+	if err != nil {
 		return -1
 	}
 	return 0
@@ -170,9 +178,10 @@ func exitCode(err error) int {
 const maxRead = 16 << 20 // bytes of a program's output
 
 func environment(base []string) []string {
-	return append(slices.DeleteFunc(slices.Clone(base), func(v string) bool {
+	env := slices.DeleteFunc(slices.Clone(base), func(v string) bool {
 		return strings.HasPrefix(v, "LC_ALL=") || strings.HasPrefix(v, document.EnvPrefix) // parameters can hold secrets
-	}), "LC_ALL=C")
+	})
+	return append(env, "LC_ALL=C")
 }
 
 // read runs a program that changes nothing, and returns its stdout, also with an exitError.
@@ -187,6 +196,7 @@ func (s *step) feed(ctx context.Context, input, program string, args ...string) 
 	if path == "" {
 		return "", fmt.Errorf("%s is not installed", program)
 	}
+
 	spec := process.Spec{Args: append([]string{path}, args...), Env: environment(s.Env)}
 	if input != "" {
 		r, w, err := os.Pipe()
@@ -199,6 +209,7 @@ func (s *step) feed(ctx context.Context, input, program string, args ...string) 
 			_, _ = io.WriteString(w, input) // the exit code reports a failure
 		}()
 	}
+
 	stdout, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxRead, Stderr: maxRead})
 	switch {
 	case err != nil:
@@ -216,16 +227,24 @@ func (s *step) feed(ctx context.Context, input, program string, args ...string) 
 // stderr, so that stdout has only the report.
 func (s *step) run(ctx context.Context, spec process.Spec) error {
 	program := spec.Args[0]
-	if spec.Args = slices.Clone(spec.Args); !filepath.IsAbs(program) {
-		if spec.Args[0] = lookPath(program); spec.Args[0] == "" {
+	spec.Args = slices.Clone(spec.Args)
+	if !filepath.IsAbs(program) {
+		spec.Args[0] = lookPath(program)
+		if spec.Args[0] == "" {
 			return fmt.Errorf("%s is not installed", program)
 		}
 	}
+
 	stderr := process.Buffer{Limit: maxRead}
-	spec.Env, spec.Stdout, spec.Stderr = append(environment(s.Env), spec.Env...), s.Stderr, io.MultiWriter(s.Stderr, &stderr)
-	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 { // the keeper process enforces the timeout even if the agent exits
+	spec.Env = append(environment(s.Env), spec.Env...)
+	spec.Stdout = s.Stderr
+	spec.Stderr = io.MultiWriter(s.Stderr, &stderr)
+
+	// The keeper process enforces the timeout even if the agent exits.
+	if deadline, ok := ctx.Deadline(); ok && spec.Timeout == 0 {
 		spec.Timeout = max(time.Until(deadline), time.Second)
 	}
+
 	switch exit, err := s.Start(ctx, spec); {
 	case err != nil:
 		return err

@@ -40,9 +40,13 @@ func readSysctl(s *step) (sysctl, error) {
 	value, err := s.text("value")
 	in.note(err)
 	c := sysctl{
-		name: in.line("name"), value: strings.TrimSpace(value), absent: in.choice("state", "present") == "absent",
-		file: cmp.Or(in.path("file"), filepath.Join(sysctlDirs[0], sysctlName)),
+		name:   in.line("name"),
+		value:  strings.TrimSpace(value),
+		absent: in.choice("state", "present") == "absent",
+		file:   cmp.Or(in.path("file"), filepath.Join(sysctlDirs[0], sysctlName)),
 	}
+
+	isDropIn := filepath.Dir(c.file) == sysctlDirs[0] && isConfFile(filepath.Base(c.file))
 	switch {
 	case !validSysctl.MatchString(c.name):
 		in.note(fmt.Errorf("input name: invalid value %.100q: expected a name such as net.ipv4.ip_forward", c.name))
@@ -50,7 +54,7 @@ func readSysctl(s *step) (sysctl, error) {
 		in.note(errors.New("input value: expected one line"))
 	case c.absent && c.value != "", !c.absent && s.Step.Inputs["value"] == nil:
 		in.note(errors.New("set either the input value or state: absent"))
-	case c.file != sysctlConf && (filepath.Dir(c.file) != sysctlDirs[0] || !isConfFile(filepath.Base(c.file))):
+	case c.file != sysctlConf && !isDropIn:
 		in.note(fmt.Errorf("input file: %.200q is not read at boot: expected %s/NAME.conf or %s", c.file, sysctlDirs[0], sysctlConf))
 	}
 	return c, in.err
@@ -62,25 +66,33 @@ func ensureSysctl(ctx context.Context, s *step) error {
 		return err
 	}
 	s.subject = "sysctl " + c.name
+
 	release, err := s.guard.hold(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	old, err := os.ReadFile(c.file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	content := c.edit(string(old))
-	what, save := []string{}, func() error { return nil }
-	if content != string(old) {
-		what, save = append(what, "save in "+c.file), func() error { return saveSysctls(followLinks(c.file), content) }
-		if c.absent {
-			return s.change("remove from "+c.file, save)
+	fileDiffers := content != string(old)
+	save := func() error {
+		if !fileDiffers {
+			return nil
 		}
-	} else if c.absent {
-		return nil
+		return saveSysctls(followLinks(c.file), content)
 	}
+
+	if c.absent {
+		if !fileDiffers {
+			return nil
+		}
+		return s.change("remove from "+c.file, save)
+	}
+
 	if err := c.checkOverrides(); err != nil {
 		return fmt.Errorf("%s: %w", s.subject, err)
 	}
@@ -92,20 +104,30 @@ func ensureSysctl(ctx context.Context, s *step) error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", s.subject, err)
 	case !sameFields(was, c.value):
-		return s.change(strings.Join(slices.Insert(what, 0, fmt.Sprintf("set to %q", c.value)), ", "), func() error {
-			// The value is saved only once it is verified, so a reboot undoes it too.
-			reset := undo{Commands: [][]string{{"sh", "-c", `[ "$(cat "$2")" = "$1" ] || printf '%s\n' "$1" >"$2"`, "sh", was, c.kernelFile()}}}
-			change := guarded{ID: s.subject + "=" + c.value, Undo: reset, Local: !strings.HasPrefix(c.name, "net")}
-			err := s.guard.protect(ctx, s, change, c.set)
-			if err != nil {
-				return err
-			} else if err = save(); err != nil {
-				return errors.Join(err, reset.run(context.WithoutCancel(ctx)))
-			}
-			return nil
-		})
-	case len(what) > 0:
-		return s.change(what[0], save)
+		what := fmt.Sprintf("set to %q", c.value)
+		if fileDiffers {
+			what += ", save in " + c.file
+		}
+		return s.change(what, func() error { return c.setAndSave(ctx, s, was, save) })
+	case fileDiffers:
+		return s.change("save in "+c.file, save)
+	}
+	return nil
+}
+
+// setAndSave changes the running value under the guard, and then calls save. If either fails, it
+// restores the value in was.
+func (c sysctl) setAndSave(ctx context.Context, s *step, was string, save func() error) error {
+	const script = `[ "$(cat "$2")" = "$1" ] || printf '%s\n' "$1" >"$2"`
+	reset := undo{Commands: [][]string{{"sh", "-c", script, "sh", was, c.kernelFile()}}}
+	change := guarded{ID: s.subject + "=" + c.value, Undo: reset, Local: !strings.HasPrefix(c.name, "net")}
+	if err := s.guard.protect(ctx, s, change, c.set); err != nil {
+		return err
+	}
+
+	// The value is saved only once it is verified, so a reboot undoes it too.
+	if err := save(); err != nil {
+		return errors.Join(err, reset.run(context.WithoutCancel(ctx)))
 	}
 	return nil
 }
@@ -154,19 +176,26 @@ func (c sysctl) assigned(line string) (value string, ok bool) {
 // edit keeps lines in place, because setting one parameter can reset others.
 func (c sysctl) edit(old string) string {
 	var b strings.Builder
-	wanted, done := c.name+" = "+c.value+"\n", c.absent
+	wanted := c.name + " = " + c.value + "\n"
+	done := c.absent
 	for line := range strings.Lines(old) {
 		value, ok := c.assigned(line)
-		if !ok || !c.absent && sameFields(value, c.value) {
+		if !ok {
+			b.WriteString(line)
+			continue
+		}
+		if !c.absent && sameFields(value, c.value) {
 			b.WriteString(line)
 		} else if !done {
 			b.WriteString(wanted)
 		}
-		done = done || ok
+		done = true
 	}
+
 	if done {
 		return b.String()
-	} else if old != "" && !strings.HasSuffix(old, "\n") {
+	}
+	if old != "" && !strings.HasSuffix(old, "\n") {
 		old += "\n"
 	}
 	return old + wanted
@@ -176,20 +205,26 @@ func (c sysctl) edit(old string) string {
 // file. The latter reads sysctl.conf last; systemd reads it only through a link. Wildcards do not
 // apply to a parameter that has its own line.
 func (c sysctl) checkOverrides() error {
-	files, own, position := confFiles(sysctlDirs), followLinks(c.file), filepath.Base(c.file)
+	files := confFiles(sysctlDirs)
+	own := followLinks(c.file)
+	position := filepath.Base(c.file)
 	if c.file == sysctlConf {
 		i := slices.IndexFunc(files, func(file string) bool { return followLinks(file) == own })
-		if _, err := os.Stat(systemdDir); i < 0 && err == nil {
-			return fmt.Errorf("this host does not read %s at boot; omit the input file", c.file)
-		} else if i < 0 {
+		if i < 0 {
+			if _, err := os.Stat(systemdDir); err == nil {
+				return fmt.Errorf("this host does not read %s at boot; omit the input file", c.file)
+			}
 			return nil
 		}
 		position = filepath.Base(files[i])
 	}
+
 	for _, file := range append(files, sysctlConf) {
-		if file != sysctlConf && filepath.Base(file) <= position || followLinks(file) == own {
+		readLater := file == sysctlConf || filepath.Base(file) > position
+		if !readLater || followLinks(file) == own {
 			continue
 		}
+
 		text, _ := os.ReadFile(file) // an unreadable file sets nothing
 		last := c.value
 		for line := range strings.Lines(string(text)) {
