@@ -47,6 +47,7 @@ func (k *Reconciler) Digest() *fleet.Digest {
 func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.answered[voter] = k.host.Now()
 	switch {
 	case digest == nil:
@@ -58,6 +59,7 @@ func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
 		_, known := k.confirmed[voter]
 		k.confirmed[voter] = k.host.Now()
 		delete(k.dissent, voter)
+
 		maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
 		if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
 			k.disputed, k.dispute = time.Time{}, nil
@@ -107,15 +109,19 @@ func (k *Reconciler) follow(ctx context.Context) {
 			k.unstored = k.files.write(listFile, k.list.Encode()) != nil
 			continue
 		case <-audit.C:
-			if audit.Reset(auditEvery); !k.auditUnpolledVoter() {
+			audit.Reset(auditEvery)
+			if !k.auditUnpolledVoter() {
 				continue
 			}
 		case <-k.fetch:
 		}
+
 		before := *k.Digest()
 		err := k.update(ctx)
+
 		k.mu.Lock()
-		if k.dispute = err; err == nil {
+		k.dispute = err
+		if err == nil {
 			k.disputed = time.Time{}
 		} else if k.disputed.IsZero() && ctx.Err() == nil {
 			k.disputed = k.host.Now()
@@ -126,6 +132,7 @@ func (k *Reconciler) follow(ctx context.Context) {
 			pause = pauseAfterNone
 		}
 		k.mu.Unlock()
+
 		if errors.Is(err, errDelayed) {
 			audit.Reset(warnAfter / 2)
 		}
@@ -139,11 +146,16 @@ func (k *Reconciler) follow(ctx context.Context) {
 func (k *Reconciler) auditUnpolledVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now, confirmed := k.host.Now(), k.confirmedLocked()
+
+	now := k.host.Now()
+	confirmed := k.confirmedLocked()
 	if k.digest == association.Unused || now.Sub(confirmed) > warnAfter {
 		return false
 	}
-	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool { return confirmed.Sub(k.answered[v]) < warnAfter/4 })
+
+	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool {
+		return confirmed.Sub(k.answered[v]) < warnAfter/4
+	})
 	for _, voter := range silent {
 		k.dissent[voter] = now
 	}
@@ -155,6 +167,7 @@ func (k *Reconciler) update(ctx context.Context) error {
 	k.mu.Lock()
 	held := k.list // only this goroutine replaces it
 	k.mu.Unlock()
+
 	list, voters, outvoted, err := k.fetchAgreed(ctx, held)
 	if err != nil {
 		return err
@@ -166,6 +179,7 @@ func (k *Reconciler) update(ctx context.Context) error {
 		k.adopt(list, held)
 		defer k.refreshOwnRecord(ctx)
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, voter := range voters {
@@ -184,15 +198,19 @@ func (k *Reconciler) adopt(list, held *association.List) {
 	defer k.disk.Unlock()
 	k.markLost(list)
 	k.trackDropped(list)
+
 	err := k.files.write(listFile, list.Encode())
-	if k.unstored = err != nil; k.unstored { // delete the old list, so that it is not run after an agent restart
+	k.unstored = err != nil
+	if k.unstored { // delete the old list, so that it is not run after an agent restart
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
 	}
+
 	k.mu.Lock()
 	clear(k.confirmed)
 	k.useLocked(list)
 	keep := k.forgetLocked(held)
 	k.mu.Unlock()
+
 	if err = errors.Join(err, k.files.prune(keep)); err != nil {
 		k.log.Warn("failed to store the association list", "err", err)
 	}
@@ -207,7 +225,8 @@ func (k *Reconciler) adopt(list, held *association.List) {
 
 // fetchAgreed queries the voters in turn, until k have returned the same list.
 func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
-	voters, need := k.rankedVoters(), k.host.Trust().K
+	voters := k.rankedVoters()
+	need := k.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
 	for _, voter := range voters {
 		list, failure := k.fetchList(ctx, voter, held)
@@ -216,10 +235,12 @@ func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (l
 			continue
 		}
 		digest := fleet.Sum(list.Encode())
-		if votes[digest] = append(votes[digest], voter); len(votes[digest]) >= need {
+		votes[digest] = append(votes[digest], voter)
+		if len(votes[digest]) >= need {
 			return list, votes[digest], len(votes) > 1, nil
 		}
 	}
+
 	if len(votes) > 1 || err == nil {
 		err = errNoAgreement
 	}
@@ -245,8 +266,10 @@ func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *as
 	if err != nil {
 		return nil, err
 	}
+
 	list, err := association.ParseList(resp.List)
-	switch now, _ := k.host.FleetTime(); {
+	now, _ := k.host.FleetTime()
+	switch {
 	case err != nil:
 		return nil, err
 	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
@@ -270,15 +293,18 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 			missing = append(missing, a.Job)
 		}
 	}
+
 	failure := errors.New("the voters did not send the documents that the association list refers to")
 	for len(missing) > 0 {
 		if len(voters) == 0 {
 			return failure
 		}
+
 		before := len(missing)
 		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
 		if err != nil {
-			resp, failure = &rpc.JobsResponse{}, err
+			resp = &rpc.JobsResponse{}
+			failure = err
 		}
 		for _, job := range resp.Jobs {
 			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {
@@ -288,6 +314,8 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 				missing = slices.Delete(missing, i, i+1)
 			}
 		}
+
+		// A response has a size limit, so a voter is asked again as long as it sends something.
 		if len(missing) == before {
 			voters = voters[1:]
 		}
@@ -297,8 +325,12 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 
 // useLocked makes list the current list.
 func (k *Reconciler) useLocked(list *association.List) {
-	known, now := k.timetables, k.host.Now()
-	k.list, k.digest, k.timetables = list, list.Digest(), map[string]timetable{}
+	known := k.timetables
+	now := k.host.Now()
+	k.list = list
+	k.digest = list.Digest()
+
+	k.timetables = map[string]timetable{}
 	for _, a := range list.Assignments {
 		t, same := known[a.Name]
 		if !same || t.revision != a.Revision {
@@ -316,9 +348,11 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	for _, a := range k.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
 	}
+
 	for name, r := range k.records {
 		last := r.last()
-		awaited := last != nil && (last.Rollout || last.Inherited != 0) && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
+		mayPrecedeList := last != nil && (last.Rollout || last.Inherited != 0)
+		awaited := mayPrecedeList && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
 		switch {
 		case last != nil && last.open():
 			keep = append(keep, recordFile(name), jobFile(last.Job))

@@ -86,20 +86,42 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 	if a.catalog != nil && time.Since(a.built) < maxAge {
 		return nil
 	}
+
 	eligible, err := a.host.Eligible(ctx)
 	if err != nil {
 		return err
 	}
 	store := a.host.Store()
-	if a.catalog != nil && store.LastStamp() < a.catalog.Expires && store.PausedSince() == a.catalog.PausedSince &&
-		store.Features() == a.level && slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed) {
+	if a.isCurrentLocked(store, eligible) {
 		return nil
 	}
+
 	store = store.Snapshot()
 	a.level = store.Features()
-	a.stale = []<-chan struct{}{store.WatchDefinitions(), store.WatchExecutions(), store.WatchOperators(), store.WatchRoles(), store.WatchTrust(), store.Abandoned()}
-	a.catalog, a.built, a.eligible, a.digests = derive.NewCatalog(store.View, eligible), time.Now(), eligible, map[fleet.NodeID]listDigest{}
+	a.stale = []<-chan struct{}{
+		store.WatchDefinitions(),
+		store.WatchExecutions(),
+		store.WatchOperators(),
+		store.WatchRoles(),
+		store.WatchTrust(),
+		store.Abandoned(),
+	}
+	a.catalog = derive.NewCatalog(store.View, eligible)
+	a.built = time.Now()
+	a.eligible = eligible
+	a.digests = map[fleet.NodeID]listDigest{}
 	return nil
+}
+
+// isCurrentLocked reports whether there is a catalog, and none of its inputs has changed.
+func (a *Assigner) isCurrentLocked(store *state.Store, eligible []fleet.NodeID) bool {
+	if a.catalog == nil || store.LastStamp() >= a.catalog.Expires {
+		return false
+	}
+	if store.PausedSince() != a.catalog.PausedSince || store.Features() != a.level {
+		return false
+	}
+	return slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed)
 }
 
 func closed(c <-chan struct{}) bool {
@@ -132,9 +154,11 @@ func (a *Assigner) ExchangeDigest(ctx context.Context, node fleet.NodeID, held *
 	if held == nil || n == nil {
 		return nil
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.held[node] = *held; a.refreshLocked(ctx, hintAge) != nil {
+	a.held[node] = *held
+	if a.refreshLocked(ctx, hintAge) != nil {
 		return nil
 	}
 	return new(a.digestLocked(store.View, n))
@@ -167,17 +191,22 @@ func (a *Assigner) Answer(s *rpc.Server) {
 		}
 		return &rpc.AssignmentsResponse{List: list.Encode(), Applied: applied}, nil
 	})
+
 	rpc.MethodOwnRecord.Handle(s, a.ownRecord)
 	rpc.MethodWithdrawn.Handle(s, a.withdrawn)
+
 	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)
 		if err != nil {
 			return nil, err
 		}
-		resp, room := &rpc.JobsResponse{}, rpc.MaxJobs
+
+		resp := &rpc.JobsResponse{}
+		room := rpc.MaxJobs
 		for _, d := range req.Digests {
 			if job := jobs[d]; job != nil && len(job) <= room {
-				resp.Jobs, room = append(resp.Jobs, job), room-len(job)
+				resp.Jobs = append(resp.Jobs, job)
+				room -= len(job)
 				delete(jobs, d)
 			}
 		}
@@ -188,11 +217,20 @@ func (a *Assigner) Answer(s *rpc.Server) {
 // Lead tells hosts when their lists change, so that they need not wait for a heartbeat.
 func (a *Assigner) Lead(ctx context.Context) {
 	for {
-		began, store := time.Now(), a.host.Store()
-		definitions, executions, nodes, operators := store.WatchDefinitions(), store.WatchExecutions(), store.WatchNodes(), store.WatchOperators()
+		began := time.Now()
+		store := a.host.Store()
+
+		// Watch before reading, so that no change is missed.
+		definitions := store.WatchDefinitions()
+		executions := store.WatchExecutions()
+		nodes := store.WatchNodes()
+		operators := store.WatchOperators()
+
 		outdated := a.outdated(ctx, store)
 		cost := time.Since(began)
 		a.notify(ctx, outdated)
+
+		// In a large fleet, limit the comparison to about a tenth of the time.
 		if !sleep.For(ctx, max(notifyPause, 10*cost)) {
 			return
 		}
@@ -214,6 +252,7 @@ func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fl
 	if a.refreshLocked(ctx, 0) != nil || a.catalog.Unused() {
 		return nil
 	}
+
 	maps.DeleteFunc(a.held, func(id fleet.NodeID, _ fleet.Digest) bool { return store.Node(id) == nil })
 	for id, held := range a.held {
 		n := store.Node(id)
@@ -221,7 +260,8 @@ func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fl
 			continue
 		}
 		if want := a.digestLocked(store.View, n); want != held {
-			a.held[id], hosts = want, append(hosts, id)
+			a.held[id] = want
+			hosts = append(hosts, id)
 		}
 	}
 	return hosts

@@ -95,12 +95,23 @@ type Reconciler struct {
 // New returns a host's Reconciler, with its stored state loaded.
 func New(host Host, i Inventory) *Reconciler {
 	k := &Reconciler{
-		host: host, inventory: i, files: files{host.File(dirName)}, log: host.Log("associations"),
-		fetch: make(chan struct{}, 1), wake: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
-		busy: map[string]*activity{}, answered: map[fleet.NodeID]time.Time{}, confirmed: map[fleet.NodeID]time.Time{},
-		dissent: map[fleet.NodeID]time.Time{}, send: make(chan struct{}, 1),
+		host:      host,
+		inventory: i,
+		files:     files{host.File(dirName)},
+		log:       host.Log("associations"),
+
+		fetch:      make(chan struct{}, 1),
+		wake:       make(chan struct{}, 1),
+		send:       make(chan struct{}, 1),
+		confirming: make(chan struct{}, 1),
+
+		busy:      map[string]*activity{},
+		answered:  map[fleet.NodeID]time.Time{},
+		confirmed: map[fleet.NodeID]time.Time{},
+		dissent:   map[fleet.NodeID]time.Time{},
 	}
 	k.boot, _ = process.BootID() // without a boot ID, an association scheduled at boot runs only once
+
 	list, records, err := k.files.load(host.Fleet(), host.ID())
 	if err != nil {
 		k.log.Warn("failed to read stored associations", "err", err)
@@ -110,11 +121,14 @@ func New(host Host, i Inventory) *Reconciler {
 		switch last := r.last(); {
 		case last == nil || !last.open():
 		case last.Rollout: // if the command resumes, Reconciler.Rollout overwrites this result
-			last.Ended, last.Reason, last.Since = last.Started, "the run was interrupted", last.Started
-		default:
+			last.Ended = last.Started
+			last.Since = last.Started
+			last.Reason = "the run was interrupted"
+		default: // reserve the name until resume continues the run
 			k.busy[name] = newActivity(true)
 		}
 	}
+
 	k.useLocked(list)
 	i.Add(collector{k})
 	return k
@@ -124,7 +138,9 @@ func New(host Host, i Inventory) *Reconciler {
 func (k *Reconciler) Run(ctx context.Context) error {
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	defer context.AfterFunc(k.host.InFleet(), stop)()
+	unregister := context.AfterFunc(k.host.InFleet(), stop)
+	defer unregister()
+
 	var wg sync.WaitGroup
 	if !k.host.Left() {
 		wg.Go(func() { k.follow(working) })
@@ -132,6 +148,7 @@ func (k *Reconciler) Run(ctx context.Context) error {
 		k.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()
+
 	if k.host.Left() {
 		if err := k.files.remove(); err != nil {
 			k.log.Warn("failed to remove stored associations", "err", err)

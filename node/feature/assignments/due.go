@@ -52,7 +52,8 @@ type situation struct {
 // plan returns the time of the next run, or zero if none is scheduled. If the host's current
 // status cannot be inferred from its last result, unknown gives the reason.
 func (s *situation) plan() (next time.Time, unknown string) {
-	last, own := s.record.last(), s.record.lastOf(s.Revision)
+	last := s.record.last()
+	own := s.record.lastOf(s.Revision)
 	switch {
 	case s.Problem != "" && s.Problem != association.VotersInstall:
 		return time.Time{}, s.Problem
@@ -63,13 +64,17 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	case s.Problem == association.VotersInstall:
 		return time.Time{}, s.missedInstall(own)
 	}
+
 	if until := s.suspendedUntil(last); until.After(s.now) {
 		return until, "the host applied a change whose rollout is still in progress"
 	}
+
+	needsResult := own == nil || own.Retry
+	checkFailed := !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now)
 	switch {
 	case s.Schedule.OnlyAtCron:
 		return s.atCron(own)
-	case (own == nil || own.Retry) && !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now):
+	case needsResult && checkFailed:
 		return s.timetable.checkFailed.Add(recheckAfter), "waiting for the voters to confirm that it has not run before"
 	case own == nil:
 		return s.now, "it has not run yet"
@@ -84,6 +89,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	case s.Schedule.Recurs():
 		next = s.timetable.Next(s.host, s.Name, own.ended())
 	}
+
 	if retry := own.ended().Add(retryAfter); own.Retry && (next.IsZero() || retry.Before(next)) {
 		next = retry
 	}
@@ -122,12 +128,16 @@ func (s *situation) missedInstall(own *run) string {
 
 // suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.
 func (s *situation) suspendedUntil(last *run) time.Time {
-	if last == nil || !last.Rollout || last.Revision == s.Revision || last.Sent <= s.Settled || s.inFuture(last) {
+	if last == nil || !last.Rollout || last.Revision == s.Revision {
+		return time.Time{}
+	}
+	if last.Sent <= s.Settled || s.inFuture(last) {
 		return time.Time{}
 	}
 	if last.Epoch < s.epoch { // a restored fleet does not continue that rollout
 		return time.Time{}
 	}
+
 	until := last.ended()
 	if s.confirmed.After(until) {
 		until = s.confirmed
@@ -140,10 +150,12 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 
 // atCron plans the next scheduled run, without catching up on missed ones.
 func (s *situation) atCron(own *run) (next time.Time, unknown string) {
-	from, earliest, latest := s.timetable.since, s.now.Add(-lateAfter), s.now.Add(lateAfter)
+	from := s.timetable.since
+	earliest, latest := s.now.Add(-lateAfter), s.now.Add(lateAfter)
 	if from.Before(earliest) || from.After(latest) { // from is in the future if the clock was set back
 		from = earliest
 	}
+
 	if own == nil {
 		unknown = "its first scheduled time has not come"
 	} else if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
@@ -156,7 +168,13 @@ func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 
 func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
 	return &situation{
-		Assignment: a, host: k.host.ID(), epoch: k.list.Epoch, timetable: k.timetables[a.Name], record: k.records[a.Name], boot: k.boot,
-		now: k.host.Now().Round(0), confirmed: k.confirmedLocked(),
+		Assignment: a,
+		host:       k.host.ID(),
+		epoch:      k.list.Epoch,
+		timetable:  k.timetables[a.Name],
+		record:     k.records[a.Name],
+		boot:       k.boot,
+		now:        k.host.Now().Round(0), // compare by the wall clock only
+		confirmed:  k.confirmedLocked(),
 	}
 }

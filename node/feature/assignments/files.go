@@ -72,15 +72,18 @@ func parseRecord(b []byte) (*record, error) {
 
 // load returns what can be read, even with an error. It discards the files of another identity.
 func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[string]*record, error) {
-	list, records := &association.List{}, map[string]*record{}
+	list := &association.List{}
+	records := map[string]*record{}
 	entries, err := os.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return list, records, nil
 	}
+
 	for _, e := range entries {
 		if e.Name() != listFile && !strings.HasPrefix(e.Name(), recordPrefix) {
 			continue
 		}
+
 		var r *record
 		var l *association.List
 		b, problem := f.read(e.Name())
@@ -91,6 +94,7 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 		default:
 			r, problem = parseRecord(b)
 		}
+
 		switch {
 		case problem != nil:
 			err = errors.Join(err, fmt.Errorf("%s: %w", e.Name(), problem))
@@ -109,7 +113,8 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		if e.Name() != listFile && e.Name() != ownFile && !slices.Contains(keep, e.Name()) && enrol.Owns(dirName+"/"+e.Name()) {
+		needed := e.Name() == listFile || e.Name() == ownFile || slices.Contains(keep, e.Name())
+		if !needed && enrol.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
 		}
 	}

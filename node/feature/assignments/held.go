@@ -10,7 +10,8 @@ func (k *Reconciler) Held() (all []rpc.HeldVersion) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, r := range k.records {
-		if a, last := k.list.Find(name), r.last(); last != nil {
+		if last := r.last(); last != nil {
+			a := k.list.Find(name)
 			settled := a != nil && a.Schedule.Expression == fleet.ScheduleOnce && r.lastOf(a.Revision) != nil
 			all = append(all, rpc.HeldVersion{Name: name, Version: last.Version, Revision: last.Revision, Settled: settled})
 		}

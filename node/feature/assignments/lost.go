@@ -36,11 +36,19 @@ func (r *run) succeeded() bool {
 // has a later epoch and lacks that revision. The caller must hold k.disk.
 func (k *Reconciler) markLost(next *association.List) {
 	k.rewrite(func() (changed []*record) {
+		if next.Epoch <= k.list.Epoch {
+			return nil
+		}
 		for _, a := range k.list.Assignments {
-			r, now := k.records[a.Name], next.Find(a.Name)
-			if last := r.last(); next.Epoch > k.list.Epoch && a.Schedule.Expression == fleet.ScheduleOnce && last != nil && last.Revision == a.Revision &&
-				last.succeeded() && (now == nil || now.Revision != a.Revision) {
-				r.Lost = &lostRun{a.Job, k.stamp()}
+			r := k.records[a.Name]
+			last := r.last()
+			succeeded := last != nil && last.Revision == a.Revision && last.succeeded()
+			if a.Schedule.Expression != fleet.ScheduleOnce || !succeeded {
+				continue
+			}
+
+			if now := next.Find(a.Name); now == nil || now.Revision != a.Revision {
+				r.Lost = &lostRun{Job: a.Job, At: k.stamp()}
 				changed = append(changed, r)
 			}
 		}
@@ -53,16 +61,24 @@ func (k *Reconciler) markLost(next *association.List) {
 func (k *Reconciler) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
 	k.mu.Lock()
 	r := k.records[name]
-	if own := r.lastOf(revision); r.last() == nil || r.Lost == nil || own != nil && own != r.last() {
+	own := r.lastOf(revision)
+	marked := r.last() != nil && r.Lost != nil
+	ranEarlier := own != nil && own != r.last()
+	if !marked || ranEarlier {
 		k.mu.Unlock()
 		return false
 	}
-	job, last := r.Lost.Job, *r.last()
+	job := r.Lost.Job
+	last := *r.last()
 	k.mu.Unlock()
+
 	if !same(job) {
 		return false
 	}
-	last.Revision, last.Version, last.Inherited = revision, version, k.stamp()
+
+	last.Revision = revision
+	last.Version = version
+	last.Inherited = k.stamp()
 	if err := k.store(name, last); err != nil {
 		k.log.Warn("failed to record association run", "association", name, "err", err)
 	}
@@ -73,28 +89,42 @@ func (k *Reconciler) inheritLost(name, revision string, version uint32, same fun
 // starts again after a restore, before its revision became active.
 func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
 	k.mu.Lock()
-	last, active := k.records[mark.Name].last(), k.list.Find(mark.Name)
-	if last != nil && last.Rollout && last.Epoch < t.Epoch && last.Revision == mark.Revision && last.succeeded() && (active == nil || active.Revision != mark.Revision) {
+	last := k.records[mark.Name].last()
+	active := k.list.Find(mark.Name)
+	rolledOutEarlier := last != nil && last.Rollout && last.Epoch < t.Epoch && last.Revision == mark.Revision
+	becameActive := active != nil && active.Revision == mark.Revision
+	if rolledOutEarlier && last.succeeded() && !becameActive {
 		credited := *last
 		k.mu.Unlock()
-		credited.Epoch, credited.Sent = t.Epoch, t.Created // it counts for this rollout only
+
+		// The run counts for this rollout only.
+		credited.Epoch = t.Epoch
+		credited.Sent = t.Created
 		if err := k.store(mark.Name, credited); err != nil {
 			k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 		}
 		return true
 	}
-	next := &association.List{Epoch: t.Epoch, Assignments: slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
+
+	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
 		return a.Name == mark.Name && a.Revision != mark.Revision
-	})}
+	})
+	next := &association.List{Epoch: t.Epoch, Assignments: remaining}
 	k.mu.Unlock()
+
 	k.disk.RLock()
 	k.markLost(next) // the rollout can arrive before the first list of its epoch
 	k.disk.RUnlock()
+
 	parameters = maps.Clone(parameters)
 	delete(parameters, document.Association)
 	return k.inheritLost(mark.Name, mark.Revision, mark.Version, func(d fleet.Digest) bool {
 		job, err := k.files.job(d)
-		return err == nil && fleet.Sum(job.Document) == t.Document && job.RunAs == t.RunAs && maps.EqualFunc(job.Parameters, parameters, slices.Equal)
+		if err != nil {
+			return false
+		}
+		sameParameters := maps.EqualFunc(job.Parameters, parameters, slices.Equal)
+		return fleet.Sum(job.Document) == t.Document && job.RunAs == t.RunAs && sameParameters
 	})
 }
 
@@ -109,15 +139,21 @@ const droppedPrefix = "dropped/"
 func (k *Reconciler) trackDropped(next *association.List) {
 	k.rewrite(func() (changed []*record) {
 		for _, a := range k.list.Assignments {
-			if own := k.records[a.Name].lastOf(a.Revision); own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
+			own := k.records[a.Name].lastOf(a.Revision)
+			if own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
 				r := &record{Format: recordFormat, Name: droppedPrefix + a.Name, Runs: []run{*own}, Lost: &lostRun{At: k.stamp()}}
-				r.Runs[0].Output, changed = "", append(changed, r)
+				r.Runs[0].Output = ""
+				changed = append(changed, r)
 			}
 		}
+
+		restored := next.Epoch > k.list.Epoch
 		for _, a := range next.Assignments {
-			if own := k.records[droppedPrefix+a.Name].lastOf(a.Revision); own != nil && next.Epoch > k.list.Epoch && k.records[a.Name].lastOf(a.Revision) == nil {
+			saved := k.records[droppedPrefix+a.Name].lastOf(a.Revision)
+			if restored && saved != nil && k.records[a.Name].lastOf(a.Revision) == nil {
 				r := cmp.Or(k.records[a.Name], &record{Format: recordFormat, Name: a.Name})
-				r.Runs, changed = slices.Insert(r.Runs, 0, *own), append(changed, r)
+				r.Runs = slices.Insert(r.Runs, 0, *saved)
+				changed = append(changed, r)
 			}
 		}
 		return changed
@@ -129,9 +165,11 @@ func (k *Reconciler) rewrite(change func() []*record) {
 	encoded := map[string][]byte{}
 	k.mu.Lock()
 	for _, r := range change() {
-		k.records[r.Name], encoded[r.Name] = r, wire.MustMarshal(r)
+		k.records[r.Name] = r
+		encoded[r.Name] = wire.MustMarshal(r)
 	}
 	k.mu.Unlock()
+
 	for name, b := range encoded {
 		if err := k.files.write(recordFile(name), b); err != nil {
 			k.log.Warn("failed to record association run", "association", name, "err", err)

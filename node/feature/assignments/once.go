@@ -59,10 +59,12 @@ func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
 func (k *Reconciler) receipts() (all []receipt) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for _, name := range slices.Sorted(maps.Keys(k.records)) {
 		if strings.HasPrefix(name, droppedPrefix) {
 			continue
 		}
+
 		runs := []*run{k.records[name].last()}
 		if a := k.list.Find(name); a != nil {
 			if a.Schedule.Expression != fleet.ScheduleOnce {
@@ -70,6 +72,7 @@ func (k *Reconciler) receipts() (all []receipt) {
 			}
 			runs = append(runs, k.records[name].lastOf(a.Revision))
 		}
+
 		for _, r := range slices.Compact(runs) {
 			if r != nil && !r.open() && !r.Retry {
 				summary := r.AssociationRun
@@ -93,22 +96,30 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 			return
 		case <-k.send:
 		}
-		all, trust := k.receipts(), k.host.Trust()
+
+		// Send to all voters again whenever the receipts or the trust bundle change.
+		all := k.receipts()
+		trust := k.host.Trust()
 		if v := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all))); v != version {
-			version, pending, retryAt = v, slices.Clone(k.host.Voters()), time.Time{}
+			version = v
+			pending = slices.Clone(k.host.Voters())
+			retryAt = time.Time{}
 		}
 		if len(all)+len(sent) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
 			continue
 		}
+
 		req := &rpc.OnceRunsRequest{}
 		for _, r := range all {
 			req.Receipts = append(req.Receipts, r.sign(k.host.Key()))
 			sent[r.Name] = true
 		}
 		req.Drop = k.unassigned(sent)
+
 		replies := k.exchangeReceipts(ctx, pending, req)
 		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
-		if retryAt = time.Now().Add(resendAfter); len(pending) == 0 {
+		retryAt = time.Now().Add(resendAfter)
+		if len(pending) == 0 {
 			maps.DeleteFunc(sent, func(name string, _ bool) bool { return slices.Contains(req.Drop, name) })
 		}
 	}
@@ -154,27 +165,36 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	if k.inheritLost(name, a.Revision, a.Version, func(job fleet.Digest) bool { return job == a.Job }) {
 		return false
 	}
-	voters, found := k.host.Voters(), false
+
+	voters := k.host.Voters()
+	found := false
 	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: a.Revision})
 	for voter, resp := range replies {
 		if found || resp == nil || len(resp.Receipt) == 0 {
 			continue
 		}
 		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
-		if found = err == nil && r.Name == name && r.Revision == a.Revision; !found {
+		found = err == nil && r.Name == name && r.Revision == a.Revision
+		if !found {
 			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
-			delete(replies, voter)
-		} else if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
+			delete(replies, voter) // it does not count toward the majority
+			continue
+		}
+		if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
 			k.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.list != list || ctx.Err() != nil { // it may have been paused or removed
 		return false
 	}
+
 	t := k.timetables[name]
-	if t.checkFailed = (time.Time{}); !found && len(replies) <= len(voters)/2 {
+	t.checkFailed = time.Time{}
+	majority := len(replies) > len(voters)/2
+	if !found && !majority {
 		t.checkFailed = k.host.Now()
 	}
 	k.timetables[name] = t

@@ -37,7 +37,9 @@ func NewReceiptStore(host Quorum, dir string) *ReceiptStore {
 func (s *ReceiptStore) Run(ctx context.Context) error {
 	for {
 		store := s.host.Store()
-		changed, abandoned := store.WatchRemovals(), store.Abandoned()
+		changed := store.WatchRemovals()
+		abandoned := store.Abandoned()
+
 		entries, err := os.ReadDir(s.files.dir)
 		for _, e := range entries {
 			if store.Removal(fleet.NodeID(e.Name())) != nil {
@@ -47,6 +49,7 @@ func (s *ReceiptStore) Run(ctx context.Context) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.host.Log("associations").Warn("cannot delete the run receipts of removed hosts", "err", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -64,9 +67,11 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	if err != nil {
 		return nil, err
 	}
-	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active { // the receipt of an inactive revision may have been pruned
+	// The receipt of an inactive revision may have been pruned.
+	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active {
 		return nil, fleet.Errorf(fleet.Conflict, "this revision of the association is not active")
 	}
+
 	lock := &s.locks[int(peer.Key[0])%len(s.locks)]
 	lock.Lock()
 	defer lock.Unlock()
@@ -74,24 +79,34 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the host and the other voters have copies
 		s.host.Log("associations").Warn("cannot read run receipts", "node", peer.Node, "err", err)
 	}
-	signed, newest := map[slot][]byte{}, map[slot]fleet.AssociationRun{}
+
+	// Each slot keeps its newest receipt. In a tie, the request wins.
+	signed := map[slot][]byte{}
+	newest := map[slot]fleet.AssociationRun{}
 	for _, b := range slices.Concat(stored, req.Receipts) {
 		r, err := parseReceipt(b, peer.Key)
 		if err != nil || slices.Contains(req.Drop, r.Name) {
 			s.host.Log("associations").Debug("run receipt dropped", "node", peer.Node, "err", err)
 			continue
 		}
+
 		at := slotOf(store.View, r.Name, r.Revision)
-		if old := newest[at]; at.name != "" && cmp.Or(cmp.Compare(r.Run.Version, old.Version), cmp.Compare(r.Run.Ended, old.Ended)) >= 0 {
-			signed[at], newest[at] = b, r.Run
+		old := newest[at]
+		order := cmp.Or(cmp.Compare(r.Run.Version, old.Version), cmp.Compare(r.Run.Ended, old.Ended))
+		if at.name != "" && order >= 0 {
+			signed[at] = b
+			newest[at] = r.Run
 		}
 	}
-	if kept := slices.SortedFunc(maps.Values(signed), bytes.Compare); len(req.Receipts)+len(req.Drop) > 0 && !slices.EqualFunc(kept, stored, bytes.Equal) {
+
+	kept := slices.SortedFunc(maps.Values(signed), bytes.Compare)
+	isUpdate := len(req.Receipts) > 0 || len(req.Drop) > 0
+	if isUpdate && !slices.EqualFunc(kept, stored, bytes.Equal) {
 		if err := s.save(peer.Node, kept); err != nil {
 			return nil, err
 		}
 	}
-	return &rpc.OnceRunsResponse{Receipt: signed[slot{req.Name, true}]}, nil
+	return &rpc.OnceRunsResponse{Receipt: signed[slot{name: req.Name, active: true}]}, nil
 }
 
 // load returns the signed receipts of a host, without verifying them.
@@ -127,6 +142,7 @@ func slotOf(v state.View, name, revision string) slot {
 	if active := v.Rollouts(name).Active; active != nil && active.Revision == revision {
 		return slot{name, true}
 	}
+
 	// If this release cannot parse the association, keep the receipt: the schedule could be "once".
 	if a, err := association.Parse(v.DefinedContent(d.Newest().Content)); err == nil && a.Schedule != fleet.ScheduleOnce {
 		return slot{}

@@ -71,10 +71,12 @@ func (o *output) keep(b []byte) {
 
 func (o *output) stdout(b []byte) {
 	o.keep(b)
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for line := range bytes.Lines(b) {
-		o.line = append(o.line, line[:min(len(line), 2*maxLine-len(o.line))]...)
+		room := 2*maxLine - len(o.line)
+		o.line = append(o.line, line[:min(len(line), room)]...)
 		if line[len(line)-1] == '\n' {
 			o.endLineLocked()
 		}
@@ -90,6 +92,7 @@ func (o *output) endLine() {
 func (o *output) endLineLocked() {
 	line := string(o.line)
 	o.line = o.line[:0]
+
 	if tasks, ansible := o.play.read(line); ansible {
 		for _, task := range tasks {
 			o.note(task, o.checks)
@@ -102,7 +105,12 @@ func (o *output) endLineLocked() {
 }
 
 func (o *output) note(change string, drift bool) {
-	o.Changed, o.Drifted = o.Changed || !drift, o.Drifted || drift
+	if drift {
+		o.Drifted = true
+	} else {
+		o.Changed = true
+	}
+
 	if len(o.Changes) < maxChanges {
 		o.Changes = append(o.Changes, clean(change, maxLine))
 	} else {
@@ -114,8 +122,10 @@ func (o *output) note(change string, drift bool) {
 func (o *output) result() (changes []string, tail string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	o.endLineLocked()
-	if changes = o.Changes; o.Omitted > 0 {
+	changes = o.Changes
+	if o.Omitted > 0 {
 		changes = append(slices.Clip(changes), fmt.Sprintf("and %d more", o.Omitted))
 	}
 	return changes, strings.ToValidUTF8(string(o.tail), "")
@@ -125,6 +135,7 @@ func (o *output) result() (changes []string, tail string) {
 func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	switch {
 	case outcome.State == fleet.Failed && o.play.failed != "" && o.Changed:
 		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed + "; without force_handlers, Ansible never runs the handlers of the earlier changes"
@@ -146,7 +157,8 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 
 // clean returns text as one line of at most limit bytes.
 func clean(text string, limit int) string {
-	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, ""), func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), " ")
+	words := strings.FieldsFunc(strings.ToValidUTF8(text, ""), func(r rune) bool { return r == ' ' || unicode.IsControl(r) })
+	text = strings.Join(words, " ")
 	if len(text) > limit {
 		text = strings.ToValidUTF8(text[:limit-3], "") + "..."
 	}

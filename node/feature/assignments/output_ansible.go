@@ -30,24 +30,29 @@ func (p *play) read(line string) (changes []string, ansible bool) {
 		p.task = clean(m[1], maxLine)
 		return nil, true
 	}
+
 	if m := ansibleResult.FindStringSubmatch(line); m != nil {
-		if name := "Ansible task: " + p.task; m[1] != "changed" {
+		name := "Ansible task: " + p.task
+		if m[1] != "changed" {
 			p.fatal = p.task
 		} else if p.task != "" && len(p.changed) < maxTasks && !slices.Contains(p.changed, name) { // a loop has a line per item
 			p.changed = append(p.changed, name)
 		}
 		return nil, true
 	}
+
 	m := ansibleRecap.FindStringSubmatch(line)
 	if m == nil {
 		return nil, false
 	}
-	if m[2] != "" {
+	changedCount, failures := m[1], m[2]
+	if failures != "" {
 		p.failed = p.fatal
 	}
-	if m[1] != "0" {
-		if changes = p.changed; len(changes) == 0 {
-			changes = []string{"Ansible tasks: " + m[1]}
+	if changedCount != "0" {
+		changes = p.changed
+		if len(changes) == 0 {
+			changes = []string{"Ansible tasks: " + changedCount}
 		}
 	}
 	*p = play{failed: p.failed}

@@ -17,7 +17,10 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-const ownFile = "record"
+const (
+	ownFile           = "record"
+	ownRecordAttempts = 5 // enough to outlast a leader election
+)
 
 // storedRecord is the content of ownFile.
 type storedRecord struct {
@@ -46,19 +49,28 @@ func (k *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRec
 	k.mu.Lock()
 	list := k.list
 	k.mu.Unlock()
+
 	var held storedRecord
 	b, err := k.files.read(ownFile)
-	if scheduled && err == nil && wire.Unmarshal(b, &held) == nil && held.Format == recordFormat && held.Node == k.host.ID() &&
-		held.Record.Epoch == list.Epoch && held.Record.Index >= list.Labels {
-		return &held.Record, nil
+	if scheduled && err == nil && wire.Unmarshal(b, &held) == nil {
+		usable := held.Format == recordFormat && held.Node == k.host.ID()
+		current := held.Record.Epoch == list.Epoch && held.Record.Index >= list.Labels
+		if usable && current {
+			return &held.Record, nil
+		}
 	}
+
 	r, err := k.fetchOwnRecord(ctx)
-	for attempt := 1; err != nil && attempt < 5 && sleep.For(ctx, pauseAfterNone); attempt++ { // outlasts a leader election
+	for attempt := 1; err != nil && attempt < ownRecordAttempts; attempt++ {
+		if !sleep.For(ctx, pauseAfterNone) {
+			break
+		}
 		r, err = k.fetchOwnRecord(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot get this host's name and labels from the voters: %w", err)
 	}
+
 	if now := wire.MustMarshal(&storedRecord{recordFormat, k.host.ID(), *r}); !bytes.Equal(now, b) {
 		k.disk.RLock()
 		defer k.disk.RUnlock()
@@ -87,11 +99,14 @@ func (k *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error)
 		if fleet.KindOf(err) == fleet.NotFound {
 			err = errors.New("a voter needs an upgrade")
 		}
-		if failure = cmp.Or(failure, err); err != nil {
+		if err != nil {
+			failure = cmp.Or(failure, err)
 			continue
 		}
+
 		key := fmt.Sprintf("%#v", *r)
-		if votes[key]++; votes[key] >= k.host.Trust().K {
+		votes[key]++
+		if votes[key] >= k.host.Trust().K {
 			return r, nil
 		}
 	}

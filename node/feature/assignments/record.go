@@ -55,7 +55,9 @@ func (r *run) ended() time.Time { return time.Unix(0, max(r.Started, r.Ended).Na
 
 // corrections returns the corrections of drift within driftSpan.
 func (r *run) corrections(now time.Time) []fleet.Instant {
-	return slices.DeleteFunc(slices.Clone(r.Corrections), func(at fleet.Instant) bool { return now.Sub(time.Unix(0, at.Nanos())) > driftSpan })
+	return slices.DeleteFunc(slices.Clone(r.Corrections), func(at fleet.Instant) bool {
+		return now.Sub(time.Unix(0, at.Nanos())) > driftSpan
+	})
 }
 
 // last returns the newest run, or nil.
@@ -84,11 +86,14 @@ func (r *record) put(now run, assigned string) {
 	r.Lost = nil
 	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == now.CommandId })
 	if !now.open() {
-		now.accumulate(r.lastOf(now.Revision), r.last() != nil && r.last().Revision != now.Revision)
+		undoes := r.last() != nil && r.last().Revision != now.Revision
+		now.accumulate(r.lastOf(now.Revision), undoes)
 	}
 	r.Runs = append(r.Runs, now)
+
 	var kept []run
-	own, notable := r.lastOf(assigned), 0
+	own := r.lastOf(assigned)
+	notable := 0
 	for i := range slices.Backward(r.Runs) {
 		switch old := &r.Runs[i]; {
 		case len(kept) < keptRuns || old == own:
@@ -107,14 +112,20 @@ func (r *record) put(now run, assigned string) {
 // nil. undoes means that this run reverted another revision's changes, which does not count as
 // drift.
 func (r *run) accumulate(before *run, undoes bool) {
-	if r.Since = r.Ended; before != nil {
-		r.Applied, r.Corrections, r.Corrected = before.Applied, before.corrections(r.ended()), before.Corrected
+	r.Since = r.Ended
+	if before != nil {
+		r.Applied = before.Applied
+		r.Corrections = before.corrections(r.ended())
+		r.Corrected = before.Corrected
 		if before.Status == r.Status {
 			r.Since = before.Since
 		}
 	}
+
 	if r.Applied && !undoes && r.Status == fleet.SyncCorrected {
-		r.Corrections, r.Corrected = append(r.Corrections[max(0, len(r.Corrections)-maxCorrections+1):], r.Ended), r.Changes
+		excess := max(0, len(r.Corrections)+1-maxCorrections)
+		r.Corrections = append(r.Corrections[excess:], r.Ended)
+		r.Corrected = r.Changes
 	}
-	r.Applied = r.Applied || r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+	r.Applied = r.Applied || r.succeeded()
 }

@@ -55,6 +55,8 @@ func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]associatio
 		k.nextRound = nil
 		held := k.list
 		k.mu.Unlock()
+
+		// Other sessions share this round, so it must not end with this caller's context.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmTimeout)
 		defer cancel()
 		round.policies, round.err = k.confirm(ctx, held)
@@ -64,21 +66,30 @@ func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]associatio
 }
 
 func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
-	voters, need := k.rankedVoters(), k.host.Trust().K
-	replies, open := make(chan *association.List, len(voters)), 0
+	voters := k.rankedVoters() // not asked yet
+	need := k.host.Trust().K
+	replies := make(chan *association.List, len(voters))
+	open := 0 // requests in progress
 	askMore := func(n int) {
-		for ; n > 0 && len(voters) > 0; n, open, voters = n-1, open+1, voters[1:] {
-			go func(voter fleet.NodeID) {
+		for range min(n, len(voters)) {
+			voter := voters[0]
+			voters = voters[1:]
+			open++
+			go func() {
 				list, _ := k.fetchList(ctx, voter, held) // an error counts as no response
 				replies <- list
-			}(voters[0])
+			}()
 		}
 	}
+
 	var answers [][]association.Recording
-	additional := false
+	additional := false // a voter has returned a policy that this host lacks
+	isNew := func(r association.Recording) bool { return !slices.ContainsFunc(held.Recordings, r.Equal) }
 	patience := time.NewTicker(voterWait)
 	defer patience.Stop()
-	for askMore(need); open > 0; {
+
+	askMore(need)
+	for open > 0 {
 		select {
 		case <-patience.C:
 			if len(voters) == 0 && len(answers) > 0 && !additional {
@@ -86,22 +97,31 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 			}
 			askMore(len(voters))
 		case list := <-replies:
-			if open--; list == nil {
+			open--
+			if list == nil {
 				askMore(1)
 				continue
 			}
 			if !sameRecordings(list.Recordings, held.Recordings) {
 				signal(k.fetch)
 			}
+
 			answers = append(answers, list.Recordings)
-			votes := len(slices.DeleteFunc(slices.Clone(answers), func(a []association.Recording) bool { return !sameRecordings(a, list.Recordings) }))
+			votes := 0
+			for _, answer := range answers {
+				if sameRecordings(answer, list.Recordings) {
+					votes++
+				}
+			}
 			if votes >= need {
 				return list.Recordings, nil
 			}
-			additional = additional || slices.ContainsFunc(list.Recordings, func(r association.Recording) bool { return !slices.ContainsFunc(held.Recordings, r.Equal) })
+
+			additional = additional || slices.ContainsFunc(list.Recordings, isNew)
 			askMore(need - votes - open)
 		}
 	}
+
 	if additional {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has a new recording policy, but cannot confirm it with %d voters", need).
 			WithHint("check that the host reaches the voters, then try again")
@@ -117,15 +137,18 @@ func sameRecordings(a, b []association.Recording) bool {
 // and those that have left a policy by enrolling again.
 func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 	store := a.host.Store()
-	if !slices.ContainsFunc(store.Definitions(fleet.RecordingPolicyType, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed }) {
+	policies := store.Definitions(fleet.RecordingPolicyType, "", "", 0)
+	if !slices.ContainsFunc(policies, func(d *fleet.Definition) bool { return !d.Newest().Removed }) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), presenceTimeout)
 	defer cancel()
 	catalog, err := a.Catalog(ctx)
 	if err != nil {
 		return nil // this voter is stopping
 	}
+
 	var old, stale []string
 	heard := a.host.Presence(ctx)
 	for id, seen := range heard {
@@ -137,6 +160,7 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 			stale = append(stale, n.Name)
 		}
 	}
+
 	warn := func(names []string, kind warning.Kind) {
 		if len(names) > 0 {
 			slices.Sort(names)

@@ -47,25 +47,36 @@ func (k *Reconciler) reportLocked() {
 
 func (s *situation) row() inventory.Association {
 	row := inventory.Association{
-		Name: s.Name, Version: inventory.N(s.Version), Revision: s.Revision, Severity: s.Severity, Status: string(fleet.SyncUnknown),
-		Corrections: "0", RecurringDrift: "0",
+		Name:           s.Name,
+		Version:        inventory.N(s.Version),
+		Revision:       s.Revision,
+		Severity:       s.Severity,
+		Status:         string(fleet.SyncUnknown),
+		Corrections:    "0",
+		RecurringDrift: "0",
 	}
 	_, row.Reason = s.plan()
 	own := s.record.lastOf(s.Revision)
 	if own == nil {
 		return row
 	}
+
 	changes := own.Changes
 	if corrections := own.corrections(s.now); len(corrections) > 0 {
-		row.LastCorrected, row.Corrections = time.Unix(0, corrections[len(corrections)-1].Nanos()), inventory.N(len(corrections))
+		row.LastCorrected = time.Unix(0, corrections[len(corrections)-1].Nanos())
+		row.Corrections = inventory.N(len(corrections))
 		row.RecurringDrift = inventory.Yes(len(corrections) >= fleet.RecurringDrift)
 		if own.Status == fleet.SyncInSync {
 			changes = own.Corrected
 		}
 	}
 	row.Changes = clean(strings.Join(changes, "; "), maxReportedChanges)
+
+	// The last result counts only if plan has found no reason to doubt it.
 	if row.Reason == "" {
-		row.Status, row.Reason, row.Since = string(own.Status), own.Reason, time.Unix(0, own.Since.Nanos())
+		row.Status = string(own.Status)
+		row.Reason = own.Reason
+		row.Since = time.Unix(0, own.Since.Nanos())
 	}
 	return row
 }
@@ -74,6 +85,7 @@ func (s *situation) row() inventory.Association {
 func (k *Reconciler) Runs(name string) *rpc.RunsResponse {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	resp := &rpc.RunsResponse{}
 	if r := k.records[name]; r != nil {
 		for _, old := range slices.Backward(r.Runs) {

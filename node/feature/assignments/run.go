@@ -42,6 +42,7 @@ func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *syn
 	for {
 		wait := k.startDue(ctx, wg, began)
 		signal(k.send)
+
 		var timeout <-chan time.Time
 		if wait > 0 {
 			timeout = time.After(wait)
@@ -60,6 +61,7 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reportLocked()
+
 	if len(k.list.Assignments) == 0 {
 		return 0
 	}
@@ -69,19 +71,28 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 	if k.host.Halted() {
 		return busyRetry
 	}
+
 	wait = k.queueLocked()
 	locals := 0
 	for _, b := range k.busy {
-		if left := overlapAfter - time.Since(b.since); b.local && left > 0 {
-			return min(wait, left)
-		} else if b.local {
-			locals++
+		if !b.local {
+			continue
 		}
+		if left := overlapAfter - time.Since(b.since); left > 0 {
+			return min(wait, left)
+		}
+		locals++
 	}
+
 	if len(k.waiting) > 0 && locals < maxParallel {
 		a := k.list.Find(k.waiting[0])
 		k.waiting = k.waiting[1:]
-		k.startLocked(ctx, wg, a.Name, run{AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version}, Revision: a.Revision, Job: a.Job}, false)
+		r := run{
+			AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version},
+			Revision:       a.Revision,
+			Job:            a.Job,
+		}
+		k.startLocked(ctx, wg, a.Name, r, false)
 	}
 	return min(wait, overlapAfter)
 }
@@ -100,8 +111,11 @@ func (k *Reconciler) queueLocked() time.Duration {
 			due = append(due, s.Name)
 		}
 	}
+
+	// Associations that are already waiting keep their positions, so that none is starved.
 	k.waiting = slices.DeleteFunc(k.waiting, func(name string) bool { return !slices.Contains(due, name) })
-	k.waiting = append(k.waiting, slices.DeleteFunc(due, func(name string) bool { return slices.Contains(k.waiting, name) })...)
+	added := slices.DeleteFunc(due, func(name string) bool { return slices.Contains(k.waiting, name) })
+	k.waiting = append(k.waiting, added...)
 	return wait
 }
 
@@ -109,13 +123,16 @@ func (k *Reconciler) queueLocked() time.Duration {
 func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	open := map[string]run{}
 	var ids []fleet.CommandID
 	for name, r := range k.records {
 		if last := r.last(); last != nil && last.open() && !last.Rollout {
-			open[name], ids = *last, append(ids, last.CommandId)
+			open[name] = *last
+			ids = append(ids, last.CommandId)
 		}
 	}
+
 	k.host.Runner().SweepLocal(ids)
 	for name, r := range open {
 		k.startLocked(ctx, wg, name, r, true)
@@ -129,7 +146,9 @@ type activity struct {
 	ended chan struct{} // closed by release
 }
 
-func newActivity(local bool) *activity { return &activity{local, time.Now(), make(chan struct{})} }
+func newActivity(local bool) *activity {
+	return &activity{local: local, since: time.Now(), ended: make(chan struct{})}
+}
 
 func (k *Reconciler) release(name string) {
 	k.mu.Lock()
@@ -143,16 +162,19 @@ func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name s
 	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
 		k.busy[name] = newActivity(true)
 	}
+
 	list := k.list
 	wg.Go(func() {
 		defer k.release(name)
 		if !resume && !k.mayStart(ctx, list, name) {
 			return
 		}
+
 		err := k.runLocal(ctx, name, r, resume)
 		for resume && errors.Is(err, runcmd.ErrBusy) && sleep.For(ctx, busyRetry/10) {
 			err = k.runLocal(ctx, name, r, resume)
 		}
+
 		switch {
 		case errors.Is(err, runcmd.ErrBusy):
 			sleep.For(ctx, busyRetry)
@@ -169,21 +191,29 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 		signal(k.fetch)
 		return fmt.Errorf("cannot read the stored document: %w", err)
 	}
+
 	if !resume {
-		r.Started, r.Boot = fleet.InstantOf(k.host.Now().UnixNano()), k.boot
+		r.Started = fleet.InstantOf(k.host.Now().UnixNano())
+		r.Boot = k.boot
 	}
 	out := newOutput(job.Parameters)
 	if r.Report != nil {
 		out.report = *r.Report
 	}
+
 	observer := out.observer(func(o runcmd.Outcome) {
 		if o.State == fleet.Interrupted {
 			d, err := document.Parse(job.Document)
 			r.Retry = err == nil && d.Idempotent
 		}
-		r.Retry, r.Boot = r.Retry || o.State == fleet.Undeliverable, k.boot // the run may have rebooted the host
+		if o.State == fleet.Undeliverable {
+			r.Retry = true
+		}
+		r.Boot = k.boot // the run may have rebooted the host
 		k.conclude(name, r, o, out)
 	})
+
+	// Store the changes after each step, so that a resumed run still reports them.
 	observer.StepEnded = func() {
 		out.endLine()
 		if now := out.reported(); len(now.Changes) > 0 && !reflect.DeepEqual(r.Report, &now) {
@@ -193,10 +223,15 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 			}
 		}
 	}
+
 	return k.host.Runner().RunLocal(ctx, runcmd.Local{
-		ID: r.CommandId, Document: job.Document, Parameters: wire.MustMarshal(job.Parameters), RunAs: job.RunAs,
-		Resume: resume, Leftover: r.Spawned,
-		Starting: func() error { return k.begin(name, r) },
+		ID:         r.CommandId,
+		Document:   job.Document,
+		Parameters: wire.MustMarshal(job.Parameters),
+		RunAs:      job.RunAs,
+		Resume:     resume,
+		Leftover:   r.Spawned,
+		Starting:   func() error { return k.begin(name, r) },
 		Spawned: func(s journal.Spawned) error {
 			r.Spawned = &s
 			return k.begin(name, r)
@@ -211,6 +246,7 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	if !ok {
 		return nil
 	}
+
 	waited, ok := k.acquire(ctx, mark.Name)
 	if !ok {
 		return nil
@@ -225,13 +261,23 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 		k.release(mark.Name)
 		return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Success, Reason: "the host ran this job before the restore"}}
 	}
+
 	r := run{
-		AssociationRun: fleet.AssociationRun{CommandId: t.Command, Rollout: true, Version: mark.Version, Started: fleet.InstantOf(k.host.Now().UnixNano())},
-		Revision:       mark.Revision, Sent: t.Created, Epoch: t.Epoch, Boot: k.boot,
+		AssociationRun: fleet.AssociationRun{
+			CommandId: t.Command,
+			Rollout:   true,
+			Version:   mark.Version,
+			Started:   fleet.InstantOf(k.host.Now().UnixNano()),
+		},
+		Revision: mark.Revision,
+		Sent:     t.Created,
+		Epoch:    t.Epoch,
+		Boot:     k.boot,
 	}
 	if err := k.begin(mark.Name, r); err != nil {
 		k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 	}
+
 	out := newOutput(parameters)
 	return new(out.observer(func(o runcmd.Outcome) {
 		k.conclude(mark.Name, r, o, out)
@@ -240,7 +286,7 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 }
 
 func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool) {
-	for ; ; waited = true {
+	for {
 		k.mu.Lock()
 		other := k.busy[name]
 		if other == nil {
@@ -250,8 +296,10 @@ func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool)
 		if other == nil {
 			return waited, true
 		}
+
 		select {
 		case <-other.ended:
+			waited = true
 		case <-ctx.Done():
 			return true, false
 		}
@@ -275,10 +323,15 @@ func (k *Reconciler) conclude(name string, r run, o runcmd.Outcome, out *output)
 }
 
 func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason string) {
-	r.Ended, r.Status, r.Reason, r.Spawned = fleet.InstantOf(k.host.Now().UnixNano()), status, clean(reason, maxReason), nil
-	if r.Report = nil; r.Started == 0 {
+	r.Ended = fleet.InstantOf(k.host.Now().UnixNano())
+	r.Status = status
+	r.Reason = clean(reason, maxReason)
+	r.Spawned = nil
+	r.Report = nil
+	if r.Started == 0 {
 		r.Started = r.Ended
 	}
+
 	if status != fleet.SyncInSync {
 		k.log.Info("association ran", "association", name, "version", r.Version, "status", status, "reason", r.Reason, "changes", r.Changes)
 	}
@@ -290,6 +343,7 @@ func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason 
 func (k *Reconciler) store(name string, r run) error {
 	k.disk.RLock()
 	defer k.disk.RUnlock()
+
 	k.mu.Lock()
 	if k.records[name] == nil {
 		k.records[name] = &record{Format: recordFormat, Name: name}
@@ -301,6 +355,7 @@ func (k *Reconciler) store(name string, r run) error {
 	k.records[name].put(r, assigned)
 	b := wire.MustMarshal(k.records[name])
 	k.mu.Unlock()
+
 	// Heartbeats need k.mu, and must not wait for the disk. Runs of one name do not overlap.
 	return k.files.write(recordFile(name), b)
 }

@@ -17,11 +17,14 @@ func (a *Assigner) withdrawn(ctx context.Context, peer identity.Peer, req *rpc.W
 	if err != nil {
 		return nil, err
 	}
-	resp, v := &rpc.WithdrawnResponse{}, store.Snapshot()
+
+	resp := &rpc.WithdrawnResponse{}
+	v := store.Snapshot()
 	c := v.Command(req.Command)
 	if c == nil || !slices.Contains(c.Targets, peer.Node) || v.Execution(c.Execution) == nil {
 		return resp, nil
 	}
+
 	e := v.Execution(c.Execution)
 	switch newest := v.Newest(e.Type, e.Name); {
 	case newest == nil:
@@ -39,7 +42,8 @@ func (a *Assigner) withdrawn(ctx context.Context, peer identity.Peer, req *rpc.W
 // withdrawn returns why a rollout's command must not start, or "". Without an answer, it starts.
 func (k *Reconciler) withdrawn(ctx context.Context, command fleet.CommandID) string {
 	for _, voter := range k.host.Voters() {
-		if resp, err := rpc.MethodWithdrawn.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command}); err == nil {
+		resp, err := rpc.MethodWithdrawn.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
+		if err == nil {
 			return clean(resp.Reason, maxReason)
 		}
 	}
