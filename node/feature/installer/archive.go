@@ -25,17 +25,20 @@ import (
 // fetch returns the version to install. Unless that is installed already, it unpacks its archive.
 func (s *step) fetch(ctx context.Context) (*version, error) {
 	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, &rpc.PackageRequest{Name: s.name, Version: s.version})
-	if v := s.installed(); err != nil && ctx.Err() == nil && v != nil && v.Version == s.version {
-		return v, nil // an association with a fixed version needs no quorum
-	} else if err != nil {
+	if err != nil {
+		if v := s.installed(); ctx.Err() == nil && v != nil && v.Version == s.version {
+			return v, nil // an association with a fixed version needs no quorum
+		}
 		return nil, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
-	} else if resp.Problem != "" {
+	}
+	if resp.Problem != "" {
 		return nil, errors.New(resp.Problem)
 	}
 	p, err := distributor.Parse(resp.Content)
 	if err != nil {
 		return nil, err
 	}
+
 	instance, err := inventory.ThisInstance(ctx)
 	if err != nil {
 		return nil, err
@@ -45,42 +48,70 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 	if name == "" {
 		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
 	}
-	v := &version{Version: p.Spec.Version, Publisher: p.Spec.Publisher, Architecture: host.Architecture, SHA256: p.Spec.Files[name].Checksums.SHA256}
+
+	v := &version{
+		Version:      p.Spec.Version,
+		Publisher:    p.Spec.Publisher,
+		Architecture: host.Architecture,
+		SHA256:       p.Spec.Files[name].Checksums.SHA256,
+	}
 	if err := s.checkUnattended(v, p.Spec); err != nil {
 		return nil, err
 	}
-	if v.is(s.installed()) || s.Good != nil && s.Good.SHA256 == v.SHA256 && s.has(script{Name: install, Of: v}) {
+	if v.is(s.installed()) {
 		return v, nil
 	}
-	if err := cmp.Or(s.prune(), os.MkdirAll(s.record.dir, 0o700)); err != nil {
+	sameArchive := s.Good != nil && s.Good.SHA256 == v.SHA256
+	if sameArchive && s.has(script{Name: install, Of: v}) { // it is still unpacked
+		return v, nil
+	}
+
+	pruneErr := s.prune()
+	mkdirErr := os.MkdirAll(s.record.dir, 0o700)
+	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
 		return nil, err
 	}
-	archive, unpacked := s.folder(v)+".zip", s.folder(v)+".new"
-	err = s.files.From(s.host.Voters()).Download(ctx, filestore.File{SHA256: v.SHA256, Size: p.Sizes[name]}, archive)
-	if fleet.KindOf(err) == fleet.NotFound {
-		err = errors.New("no voter has it: store the version again with fleet package put")
-	} else if err == nil {
-		err = unpack(ctx, archive, unpacked)
-	}
-	if err == nil {
-		err = cmp.Or(rmtree.All(s.folder(v)), os.Rename(unpacked, s.folder(v)), os.Remove(archive))
-	}
-	if err != nil {
+	if err := s.download(ctx, v, filestore.File{SHA256: v.SHA256, Size: p.Sizes[name]}); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
 	}
 	return v, nil
 }
 
-// checkUnattended keeps a scheduled run from replacing working software with what nobody has tried.
+// download fetches the archive of a version from the voters, and unpacks it to the version's folder.
+func (s *step) download(ctx context.Context, v *version, file filestore.File) error {
+	archive := s.folder(v) + ".zip"
+	err := s.files.From(s.host.Voters()).Download(ctx, file, archive)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return errors.New("no voter has it: store the version again with fleet package put")
+	}
+	if err != nil {
+		return err
+	}
+
+	// The folder gets its final name only once it is complete.
+	unpacked := s.folder(v) + ".new"
+	if err := unpack(ctx, archive, unpacked); err != nil {
+		return err
+	}
+	clearErr := rmtree.All(s.folder(v))
+	renameErr := os.Rename(unpacked, s.folder(v))
+	removeErr := os.Remove(archive)
+	return cmp.Or(clearErr, renameErr, removeErr)
+}
+
+// checkUnattended keeps a scheduled run from replacing working software with a failed or untested archive.
 func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
 	old := s.installed()
 	if old == nil || !s.task.Local() {
 		return nil
 	}
+
 	if r := s.Rejected; r != nil && r.Attempt == s.attempt(v) {
 		return fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, old.Version)
 	}
-	if old.Version == v.Version && !slices.ContainsFunc(m.FileNames(), func(name string) bool { return m.Files[name].Checksums.SHA256 == old.SHA256 }) {
+
+	isInstalled := func(name string) bool { return m.Files[name].Checksums.SHA256 == old.SHA256 }
+	if old.Version == v.Version && !slices.ContainsFunc(m.FileNames(), isInstalled) {
 		return fmt.Errorf("%s %s was stored again with other archives; the earlier one stays installed until you use fleet state run", s.name, v.Version)
 	}
 	return nil
@@ -89,7 +120,11 @@ func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
 // platformOf returns SSM's names for a host.
 func platformOf(i inventory.Instance, goos, goarch string) distributor.Platform {
 	names := map[string]string{"rhel": "redhat", "ol": "oracle", "amzn": "amazon", "sles": "suse", "opensuse-leap": "opensuseleap"}
-	p := distributor.Platform{Name: cmp.Or(names[i.PlatformId], i.PlatformId, goos), Release: i.PlatformVersion, Architecture: strings.Replace(goarch, "amd64", "x86_64", 1)}
+	p := distributor.Platform{
+		Name:         cmp.Or(names[i.PlatformId], i.PlatformId, goos),
+		Release:      i.PlatformVersion,
+		Architecture: strings.Replace(goarch, "amd64", "x86_64", 1),
+	}
 	if goos == "darwin" {
 		p.Name = "mac_os_x"
 	} else if p.Name == "debian" { // SSM ignores the point release
@@ -105,15 +140,19 @@ func unpack(ctx context.Context, archive, dir string) error {
 		return err
 	}
 	defer z.Close() //nolint:errcheck // only read
+
 	size, err := distributor.CheckArchive(&z.Reader)
 	if err != nil {
 		return err
 	}
-	if space, err := disk.Free(archive); err != nil {
+	space, err := disk.Free(archive)
+	if err != nil {
 		return err
-	} else if size > space.Free-disk.Floor {
+	}
+	if size > space.Free-disk.Floor {
 		return fmt.Errorf("not enough disk space for %d MiB in %s", size>>20+1, dir)
 	}
+
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
@@ -122,8 +161,11 @@ func unpack(ctx context.Context, archive, dir string) error {
 		return err
 	}
 	defer root.Close() //nolint:errcheck // a directory handle has nothing to flush
+
 	for _, f := range z.File {
-		if err := cmp.Or(context.Cause(ctx), unpackEntry(ctx, root, f)); err != nil {
+		stopped := context.Cause(ctx)
+		unpackErr := unpackEntry(ctx, root, f)
+		if err := cmp.Or(stopped, unpackErr); err != nil {
 			return fmt.Errorf("%.200s: %w", f.Name, err)
 		}
 	}
@@ -138,16 +180,23 @@ func unpackEntry(ctx context.Context, root *os.Root, f *zip.File) error {
 	if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
 		return err
 	}
+
 	r, err := f.Open()
 	if err != nil {
 		return err
 	}
 	defer r.Close() //nolint:errcheck // only read
+
 	w, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = w.Close() })() //nolint:errcheck // the copy fails
-	_, err = io.Copy(w, r)
-	return cmp.Or(err, w.Chmod(f.Mode().Perm()&0o755|0o600), w.Sync(), w.Close())
+	stop := context.AfterFunc(ctx, func() { _ = w.Close() }) //nolint:errcheck // the copy fails
+	defer stop()
+
+	_, copyErr := io.Copy(w, r)
+	chmodErr := w.Chmod((f.Mode().Perm() & 0o755) | 0o600) // only the owner can write
+	syncErr := w.Sync()
+	closeErr := w.Close()
+	return cmp.Or(copyErr, chmodErr, syncErr, closeErr)
 }

@@ -33,7 +33,10 @@ import (
 // the unpacked archives, which are named by their SHA-256.
 const DirName = "packages"
 
-const stateFile, stateFormat = "state.json", 1
+const (
+	stateFile   = "state.json"
+	stateFormat = 1
+)
 
 // maxState has room for the largest arguments that a command can carry, as JSON escapes.
 const maxState = 16 << 20
@@ -83,14 +86,20 @@ func (r *record) present() *version { return cmp.Or(r.Partial, r.Good) }
 func (r *record) folder(v *version) string { return filepath.Join(r.dir, v.SHA256) }
 
 func load(dir string) (*record, error) {
-	r, path := &record{dir: dir}, filepath.Join(dir, stateFile)
+	r := &record{dir: dir}
+	path := filepath.Join(dir, stateFile)
 	b, err := bounded.ReadFile(path, maxState)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
-	} else if err == nil && (json.Unmarshal(b, r) != nil || r.Format != stateFormat) {
-		err = fmt.Errorf("%s is damaged or from a newer release: remove it, and install the package again", path)
 	}
-	return r, err
+	if err != nil {
+		return r, err
+	}
+
+	if err := json.Unmarshal(b, r); err != nil || r.Format != stateFormat {
+		return r, fmt.Errorf("%s is damaged or from a newer release: remove it, and install the package again", path)
+	}
+	return r, nil
 }
 
 func (r *record) save() error {
@@ -107,6 +116,7 @@ func (r *record) prune() error {
 	if r.present() == nil {
 		return rmtree.All(r.dir)
 	}
+
 	entries, err := os.ReadDir(r.dir)
 	for _, e := range entries {
 		needs := func(v *version) bool { return v != nil && v.SHA256 == e.Name() }
@@ -158,6 +168,7 @@ func (p *Part) Collect(context.Context) (inventory.Content, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return inventory.Content{}, err
 	}
+
 	var rows []inventory.Component
 	for _, e := range entries {
 		if !e.IsDir() {
@@ -166,8 +177,17 @@ func (p *Part) Collect(context.Context) (inventory.Content, error) {
 		r, err := load(filepath.Join(p.host.File(DirName), e.Name()))
 		if err != nil {
 			return inventory.Content{}, err
-		} else if v := r.installed(); v != nil {
-			rows = append(rows, inventory.Component{Name: r.Name, Publisher: v.Publisher, Version: v.Version, InstalledTime: r.Since, Architecture: v.Architecture, Status: "installed"})
+		}
+
+		if v := r.installed(); v != nil {
+			rows = append(rows, inventory.Component{
+				Name:          r.Name,
+				Publisher:     v.Publisher,
+				Version:       v.Version,
+				InstalledTime: r.Since,
+				Architecture:  v.Architecture,
+				Status:        "installed",
+			})
 		} else if r.Partial != nil {
 			rows = append(rows, inventory.Component{Name: r.Name, Status: "incomplete"})
 		}

@@ -18,7 +18,10 @@ import (
 )
 
 // Values of the input installationType.
-const reinstall, inPlace = "Uninstall and reinstall", "In-place update"
+const (
+	reinstall = "Uninstall and reinstall"
+	inPlace   = "In-place update"
+)
 
 // order is the inputs of a step.
 type order struct {
@@ -40,19 +43,28 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 		text, isText := document.Spelled(v).(string)
 		switch name {
 		case "name", "action", "installationType", "version":
-			if texts[name] = strings.TrimSpace(text); !isText && v != nil {
+			if !isText && v != nil {
 				return o, fmt.Errorf("%s must be a string", name)
 			}
+			texts[name] = strings.TrimSpace(text)
 		case "additionalArguments", "timeoutSeconds", "id":
 		default:
 			return o, fmt.Errorf("%s has no input %.64q", document.ActionConfigurePackage, name)
 		}
 	}
-	action, how := texts["action"], cmp.Or(texts["installationType"], reinstall)
-	o = order{name: document.NameOf(texts["name"]), version: texts["version"], uninstall: action == "Uninstall", inPlace: how == inPlace}
+
+	action := texts["action"]
+	how := cmp.Or(texts["installationType"], reinstall)
+	o = order{
+		name:      document.NameOf(texts["name"]),
+		version:   texts["version"],
+		uninstall: action == "Uninstall",
+		inPlace:   how == inPlace,
+	}
 	if o.version == distributor.Latest {
 		o.version = ""
 	}
+
 	switch {
 	case !o.uninstall && action != "Install":
 		return o, fmt.Errorf("action must be Install or Uninstall, not %.64q", action)
@@ -61,6 +73,7 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 	case len(o.version) > 128:
 		return o, errors.New("version exceeds 128 characters")
 	}
+
 	o.env, err = parseArguments(inputs["additionalArguments"])
 	return o, cmp.Or(definition.CheckPackageName(o.name), err)
 }
@@ -74,10 +87,12 @@ func parseArguments(v any) (env []string, _ error) {
 	if !ok && v != nil {
 		return nil, errors.New(`additionalArguments must be a map, such as {"SSM_PORT": "8080"}`)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		value, ok := document.Spelled(arguments[name]).(string)
 		switch {
-		case !argumentName.MatchString(name) || name == "SSM_COMMAND_ID": // others, such as PATH, would let the sender choose what runs
+		case !argumentName.MatchString(name) || name == "SSM_COMMAND_ID":
+			// Other names, such as PATH, would let the sender choose what runs.
 			return nil, fmt.Errorf("additionalArguments: the name %.64q is reserved, or is not SSM_ followed by letters, digits and _", name)
 		case !ok:
 			return nil, fmt.Errorf("additionalArguments: the value of %.64s must be a string", name)
@@ -91,8 +106,9 @@ func parseArguments(v any) (env []string, _ error) {
 
 // merged returns the variables in first, and those in second that have other names.
 func merged(first, second []string) []string {
-	return slices.Concat(first, slices.DeleteFunc(slices.Clone(second), func(v string) bool {
+	added := slices.DeleteFunc(slices.Clone(second), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
 		return slices.ContainsFunc(first, func(other string) bool { return strings.HasPrefix(other, name+"=") })
-	}))
+	})
+	return slices.Concat(first, added)
 }

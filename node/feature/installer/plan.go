@@ -7,7 +7,12 @@ import (
 )
 
 // The scripts of a package, without their extension.
-const install, uninstall, update, validate = "install", "uninstall", "update", "validate"
+const (
+	install   = "install"
+	uninstall = "uninstall"
+	update    = "update"
+	validate  = "validate"
+)
 
 // script is one script of a change.
 type script struct {
@@ -47,10 +52,16 @@ func (r *record) has(s script) bool {
 // installation returns the scripts that install a version.
 func (r *record) installation(v *version, inPlace bool) []script {
 	scripts := []script{{Name: install, Of: v}, {Name: validate, Of: v, MayLack: true}}
-	if old := r.present(); inPlace && r.Good != nil && !r.Good.is(v) {
-		scripts[0].Name = update
-	} else if !inPlace && old != nil && !old.is(v) {
-		return append([]script{{Name: uninstall, Of: old, MayLack: true, MayFail: r.Partial != nil}}, scripts...)
+	if inPlace {
+		if r.Good != nil && !r.Good.is(v) {
+			scripts[0].Name = update
+		}
+		return scripts
+	}
+
+	if old := r.present(); old != nil && !old.is(v) {
+		removal := script{Name: uninstall, Of: old, MayLack: true, MayFail: r.Partial != nil}
+		return append([]script{removal}, scripts...)
 	}
 	return scripts
 }

@@ -33,13 +33,15 @@ type step struct {
 
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
-	s, hasTurn := &step{Part: p.Part, task: t}, false
+	s := &step{Part: p.Part, task: t}
+	hasTurn := false
 	defer func() {
 		if hasTurn {
 			p.inventory.Refresh(inventory.ComponentType)
 			<-p.turn
 		}
 	}()
+
 	o := runcmd.RootAction(func(ctx context.Context, _ *runcmd.Task) error {
 		select {
 		case p.turn <- struct{}{}:
@@ -53,6 +55,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if o.State != fleet.Success || s.Change == nil {
 		return o
 	}
+
 	o, err := s.apply(ctx)
 	if err != nil {
 		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: fmt.Sprintf("cannot save the state of %s: %v", s.name, err)}
@@ -68,40 +71,80 @@ func (s *step) prepare(ctx context.Context) (err error) {
 	if s.record, err = load(s.Part.dir(s.name)); err != nil {
 		return err
 	}
-	c := &change{Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(), ID: rand.Text()}
-	if s.Change != nil && s.Change.Step == c.Step {
+
+	c := &change{
+		Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(),
+		ID:   rand.Text(),
+	}
+	if s.Change != nil && s.Change.Step == c.Step { // this step continues after a reboot or an agent restart
 		return nil
 	}
-	s.Name, s.Change = s.name, nil
+	s.Name = s.name
+	s.Change = nil
+
 	if s.uninstall {
-		v := s.present()
-		if v == nil {
-			s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
-			return nil
-		} else if s.version != "" && s.version != v.Version {
-			s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
-			return nil
-		}
-		c.Scripts = []script{{Name: uninstall, Of: v}}
-	} else if c.Result, err = s.fetch(ctx); err != nil {
+		return s.prepareUninstall(c)
+	}
+	return s.prepareInstall(ctx, c)
+}
+
+func (s *step) prepareUninstall(c *change) error {
+	v := s.present()
+	if v == nil {
+		s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
+		return nil
+	}
+	if s.version != "" && s.version != v.Version {
+		s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
+		return nil
+	}
+
+	c.Scripts = []script{{Name: uninstall, Of: v}}
+	if err := s.checkScripts(c.Scripts); err != nil {
+		return errors.Join(err, s.prune())
+	}
+	s.Change = c
+	s.Good = nil // no later rollback may bring it back
+	return nil
+}
+
+func (s *step) prepareInstall(ctx context.Context, c *change) error {
+	v, err := s.fetch(ctx)
+	if err != nil {
 		return err
-	} else if c.Result.is(s.installed()) {
-		s.say("%s %s is already installed", s.name, c.Result.Version)
+	}
+	if v.is(s.installed()) {
+		s.say("%s %s is already installed", s.name, v.Version)
 		if len(s.env) > 0 && !slices.Equal(s.env, s.Arguments) {
 			s.say("%s%s was installed with other additionalArguments; to apply these, uninstall it first", fleet.WouldChangePrefix, s.name)
 		}
 		return nil
-	} else {
-		c.Scripts = s.installation(c.Result, s.inPlace)
 	}
-	for _, one := range c.Scripts {
-		if !one.MayLack && !s.has(one) {
-			advice := map[string]string{update: fmt.Sprintf(", or use the installationType %q", reinstall), uninstall: ", and install that first"}[one.Name]
-			return errors.Join(fmt.Errorf("%s %s has no %s: store a version that has one%s", s.name, one.Of.Version, one.file(), advice), s.prune())
+
+	c.Result = v
+	c.Scripts = s.installation(v, s.inPlace)
+	if err := s.checkScripts(c.Scripts); err != nil {
+		return errors.Join(err, s.prune())
+	}
+	s.Change = c
+	return nil
+}
+
+// checkScripts fails if a required script is missing.
+func (s *step) checkScripts(scripts []script) error {
+	for _, one := range scripts {
+		if one.MayLack || s.has(one) {
+			continue
 		}
-	}
-	if s.Change = c; s.uninstall { // no later failure may bring it back
-		s.Good = nil
+
+		advice := ""
+		switch one.Name {
+		case update:
+			advice = fmt.Sprintf(", or use the installationType %q", reinstall)
+		case uninstall:
+			advice = ", and install that first"
+		}
+		return fmt.Errorf("%s %s has no %s: store a version that has one%s", s.name, one.Of.Version, one.file(), advice)
 	}
 	return nil
 }
@@ -117,15 +160,19 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 			c.Scripts = c.Scripts[1:]
 			continue
 		}
+
+		// Save first, so that the package does not count as installed after a crash in the script.
 		s.Partial = next.Of
 		if err := s.save(); err != nil {
 			return runcmd.Outcome{}, err
 		}
 		s.inventory.Refresh(inventory.ComponentType)
+
 		o := s.run(ctx, next)
 		if o.State == fleet.Cancelled || o.State == fleet.Interrupted {
 			return o, nil
 		}
+
 		c.Started++
 		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
 		switch {
@@ -139,24 +186,45 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 		case c.Failure != "":
 			return s.finish(c.failed("the rollback failed too, and the package is incomplete: " + failure))
 		default:
-			c.Failure, c.Code, c.TimedOut = failure, o.Code, o.State == fleet.ExecutionTimedOut
-			if c.Scripts = s.rollback(); c.Scripts == nil {
+			c.Failure = failure
+			c.Code = o.Code
+			c.TimedOut = o.State == fleet.ExecutionTimedOut
+
+			// The loop continues with the scripts of the rollback.
+			c.Scripts = s.rollback()
+			if c.Scripts == nil {
 				return s.finish(c.failed("the package is incomplete"))
 			}
-			s.Rejected, c.Result = &rejected{s.attempt(c.Result), failure}, s.Good
+			s.Rejected = &rejected{Attempt: s.attempt(c.Result), Failure: failure}
+			c.Result = s.Good
 		}
 	}
+	return s.complete(c)
+}
+
+// complete records the result after the last script of a change, or of its rollback.
+func (s *step) complete(c *change) (runcmd.Outcome, error) {
 	last := s.Partial
-	s.Good, s.Partial, s.Since = c.Result, nil, time.Now().Truncate(time.Second)
+	s.Good = c.Result
+	s.Partial = nil
+	s.Since = time.Now().Truncate(time.Second)
 	if c.Failure != "" {
 		return s.finish(c.failed("rolled back to " + s.Good.Version))
 	}
-	s.Arguments, s.Rejected = s.env, nil
+
+	s.Arguments = s.env
+	s.Rejected = nil
 	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
-	if err == nil {
-		s.say("%s%s %s %s", fleet.ChangedPrefix, map[bool]string{false: "installed", true: "uninstalled"}[s.uninstall], s.name, cmp.Or(c.Result, last).Version)
+	if err != nil {
+		return o, err
 	}
-	return o, err
+
+	verb := "installed"
+	if s.uninstall {
+		verb = "uninstalled"
+	}
+	s.say("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, last).Version)
+	return o, nil
 }
 
 func (c *change) failed(consequence string) runcmd.Outcome {
@@ -190,12 +258,14 @@ func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
 	if s.Change.Failure != "" {
 		limit = max(limit, rollbackTime)
 	}
+
 	line := "exec /bin/sh " + one.file()
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
 	}
 	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
-	return s.task.RunScript(ctx, fmt.Sprint(s.Change.ID, "-", s.Change.Started), line, s.folder(one.Of), s.argumentsOf(one), limit)
+	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
+	return s.task.RunScript(ctx, id, line, s.folder(one.Of), s.argumentsOf(one), limit)
 }
 
 // argumentsOf returns the variables of a script. Those of the earlier version depend on how it was installed.
