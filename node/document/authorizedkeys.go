@@ -23,7 +23,15 @@ func invalidKeyOption(options []string) int {
 		name, value, _ := strings.Cut(strings.ToLower(option), "=")
 		repeated := seen[name] && slices.Contains([]string{"command", "from", "principals"}, name)
 		seen[name] = true
-		return repeated || !keyOption.MatchString(option) || name == "from" && slices.ContainsFunc(strings.Split(strings.Trim(value, `"`), ","), isInvalidSource)
+		if repeated || !keyOption.MatchString(option) {
+			return true
+		}
+
+		if name != "from" {
+			return false
+		}
+		sources := strings.Split(strings.Trim(value, `"`), ",")
+		return slices.ContainsFunc(sources, isInvalidSource)
 	})
 }
 
@@ -41,11 +49,13 @@ func isInvalidSource(pattern string) bool {
 // AuthorizedKeys returns one line for each key in the input authorizedKeys. A value can have
 // several lines. Errors quote nothing, because a line may be a private key.
 func AuthorizedKeys(values []string) (keys []string, _ error) {
-	for _, line := range strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' }) {
+	lines := strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' })
+	for _, line := range lines {
 		line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
 		if line == "" || line[0] == '#' || slices.Contains(keys, line) {
 			continue
 		}
+
 		_, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
 		if err != nil {
 			return nil, fmt.Errorf("input authorizedKeys: key %d is not an SSH public key, such as ssh-ed25519 AAAA... COMMENT", len(keys)+1)

@@ -80,7 +80,11 @@ const (
 
 // IsCarried reports whether a parameter name is reserved, so that callers cannot set it.
 func IsCarried(parameter string) bool {
-	return slices.Contains([]string{Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, Tunnels, Association, fromStep}, parameter)
+	switch parameter {
+	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, Tunnels, Association, fromStep:
+		return true
+	}
+	return false
 }
 
 // Find looks up a reference in a document. kind is Documents, Stored or StoredTypes. A name
@@ -102,67 +106,98 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
 		}
 	}
-	type referenceKey struct{ kind, name string }
-	carried := map[referenceKey][]byte{}
-	needsUpgrade := false
-	find := func(kind, name string) (content []byte, err error) {
-		if kind == NeedsUpgrade {
-			needsUpgrade = true
-			return nil, nil
-		}
-		if content, found := carried[referenceKey{kind, name}]; found {
-			return content, nil
-		}
-		builtin, asked := false, name
-		if kind == Documents {
-			asked = NameOf(name)
-			content, _, builtin = Builtin(asked)
-		}
-		switch {
-		case builtin:
-		case other == nil:
-			return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "document or parameter %.140q not found", name)
-		default:
-			content, err = other(kind, asked)
-			if err == nil && kind == Documents {
-				content, err = savedtext.Decode(content)
-			}
-		}
-		if err != nil {
-			return nil, err
-		}
-		if kind == StoredTypes && string(content) != string(StringList) {
-			return nil, nil
-		}
-		carried[referenceKey{kind, name}] = content
-		return content, nil
-	}
-	if _, err := seconds(d, parameters, find, 0); err != nil {
+
+	// Computing the timeout resolves every step, including nested ones, and so finds all references.
+	b := &binder{other: other, carried: map[referenceKey][]byte{}}
+	if _, err := seconds(d, parameters, b.find, 0); err != nil {
 		return nil, err
 	}
-	if len(carried) == 0 && !needsUpgrade {
+	return b.embed(parameters)
+}
+
+type referenceKey struct{ kind, name string }
+
+// binder collects the content that a command must carry.
+type binder struct {
+	other        Find // may be nil
+	carried      map[referenceKey][]byte
+	needsUpgrade bool
+}
+
+// find is a Find that records its results.
+func (b *binder) find(kind, name string) ([]byte, error) {
+	if kind == NeedsUpgrade {
+		b.needsUpgrade = true
+		return nil, nil
+	}
+	if content, found := b.carried[referenceKey{kind, name}]; found {
+		return content, nil
+	}
+
+	content, err := b.lookUp(kind, name)
+	if err != nil {
+		return nil, err
+	}
+	if kind == StoredTypes && string(content) != string(StringList) {
+		return nil, nil
+	}
+	b.carried[referenceKey{kind, name}] = content
+	return content, nil
+}
+
+// lookUp returns the content of a reference. Built-in documents take precedence.
+func (b *binder) lookUp(kind, name string) ([]byte, error) {
+	asked := name
+	if kind == Documents {
+		asked = NameOf(name)
+		if content, _, builtin := Builtin(asked); builtin {
+			return content, nil
+		}
+	}
+	if b.other == nil {
+		return nil, fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "document or parameter %.140q not found", name)
+	}
+
+	content, err := b.other(kind, asked)
+	if err != nil || kind != Documents {
+		return content, err
+	}
+	return savedtext.Decode(content)
+}
+
+// embed returns parameters with the collected content added. It does not change its argument.
+func (b *binder) embed(parameters map[string][]string) (map[string][]string, error) {
+	needsUpgrade := b.needsUpgrade
+	if len(b.carried) == 0 && !needsUpgrade {
 		return parameters, nil
 	}
 	all := maps.Clone(parameters)
 	if all == nil {
 		all = map[string][]string{}
 	}
+
 	size := 0
-	for t, content := range carried {
-		all[t.kind] = append(all[t.kind], t.name+"\n"+string(content))
-		size += len(t.name) + 1 + len(content)
-		if t.kind == StoredTypes || t.kind == Stored && isFlatSecret(content) {
+	for key, content := range b.carried {
+		all[key.kind] = append(all[key.kind], key.name+"\n"+string(content))
+		size += len(key.name) + 1 + len(content)
+
+		flatSecret := key.kind == Stored && isFlatSecret(content)
+		if key.kind == StoredTypes || flatSecret {
 			needsUpgrade = true
 		}
 	}
 	if needsUpgrade {
 		all[NeedsUpgrade] = []string{"true"}
 	}
+
+	// The result is signed, so it must not depend on the iteration order of a map.
 	slices.Sort(all[Documents])
 	slices.Sort(all[Stored])
 	slices.Sort(all[StoredTypes])
+
 	if size > maxCarried {
-		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "the documents and stored parameters that this document references total %d bytes; the limit per command is %d",
+		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize,
+			"the documents and stored parameters that this document references total %d bytes; the limit per command is %d",
 			size, maxCarried)
 	}
 	return all, nil
@@ -194,52 +229,71 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 	if err != nil {
 		return 0, err
 	}
+
 	for i := range steps {
 		s := &steps[i]
-		if !slices.ContainsFunc(platforms, func(p string) bool { met, _ := s.Precondition.Met(p); return met }) {
+		if !slices.ContainsFunc(platforms, s.appliesTo) {
 			continue // the precondition is false on every platform
 		}
-		if s.needsUpgrade {
-			_, _ = find(NeedsUpgrade, "") // not a lookup: this makes Bind add the NeedsUpgrade marker
-		}
-		if err := s.checkResource(); err != nil {
-			return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)
-		}
-		t, err := s.Timeout()
+		own, err := s.seconds(find, depth)
 		if err != nil {
 			return 0, err
 		}
-		inner := int(t.Seconds())
-		switch {
-		case s.downloads():
-			in, err := s.Download(find)
-			if err != nil {
-				return 0, err
-			}
-			if in.Carried() {
-				if _, err := find(Documents, in.Info["name"]); err != nil {
-					return 0, fmt.Errorf("step %s: %w", s.Name, err)
-				}
-			}
-		case s.runsDocument():
-			in, err := s.Document(find)
-			if err != nil {
-				return 0, err
-			}
-			if in.Local {
-				break // a local file can only be read at run time
-			}
-			content, err := find(Documents, in.Path)
-			if err != nil {
-				return 0, fmt.Errorf("step %s: %w", s.Name, err)
-			}
-			if inner, err = nested(content, in.Parameters, find, depth+1); err != nil {
-				return 0, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(in.Path), err)
-			}
-		}
-		sum += inner
+		sum += own
 	}
 	return sum, nil
+}
+
+// appliesTo reports whether the step's precondition is met on a platform.
+func (s *Step) appliesTo(platform string) bool {
+	met, _ := s.Precondition.Met(platform)
+	return met
+}
+
+// seconds validates a resolved step, and returns its timeout, or that of the document that it runs.
+func (s *Step) seconds(find Find, depth int) (int, error) {
+	if s.needsUpgrade {
+		_, _ = find(NeedsUpgrade, "") // not a lookup: this makes Bind add the NeedsUpgrade marker
+	}
+	if err := s.checkResource(); err != nil {
+		return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)
+	}
+	t, err := s.Timeout()
+	if err != nil {
+		return 0, err
+	}
+
+	switch {
+	case s.downloads():
+		in, err := s.Download(find)
+		if err != nil {
+			return 0, err
+		}
+		if in.Carried() {
+			if _, err := find(Documents, in.Info["name"]); err != nil {
+				return 0, fmt.Errorf("step %s: %w", s.Name, err)
+			}
+		}
+	case s.runsDocument():
+		in, err := s.Document(find)
+		if err != nil {
+			return 0, err
+		}
+		if in.Local {
+			break // a local file can only be read at run time
+		}
+
+		content, err := find(Documents, in.Path)
+		if err != nil {
+			return 0, fmt.Errorf("step %s: %w", s.Name, err)
+		}
+		inner, err := nested(content, in.Parameters, find, depth+1)
+		if err != nil {
+			return 0, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(in.Path), err)
+		}
+		return inner, nil
+	}
+	return int(t.Seconds()), nil
 }
 
 func nested(content []byte, parameters map[string][]string, find Find, depth int) (int, error) {
@@ -287,8 +341,10 @@ func (s *Step) Document(find Find) (Inner, error) {
 		if source.Git != nil && source.Git.Path == "" {
 			return in, s.inputError("sourceInfo", "path is required: the document's file in the repository")
 		}
-		if in.Path = source.Info["name"]; !source.Carried() {
-			in.Source, in.Local = &source, true
+		in.Path = source.Info["name"]
+		if !source.Carried() {
+			in.Source = &source
+			in.Local = true
 		}
 	case strings.EqualFold(kind, "LocalPath"):
 		in.Local = true
@@ -298,6 +354,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 	if in.Path == "" && in.Source == nil {
 		return in, s.inputError("documentPath", "a document name or path is required")
 	}
+
 	parameters, err := mapInput(s.Inputs["documentParameters"])
 	if err != nil {
 		return in, s.inputError("documentParameters", "%w", err)
@@ -312,6 +369,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 		}
 		in.Parameters[name] = []string{asText(v)}
 	}
+
 	if len(storeReferences(parameters)) > 0 {
 		in.Parameters[fromStep] = []string{}
 	}
@@ -333,6 +391,7 @@ func mapInput(v any) (map[string]any, error) {
 	} else if ok {
 		v = nil
 	}
+
 	if v == nil {
 		return nil, nil //nolint:nilnil // an empty map
 	}

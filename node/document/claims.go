@@ -22,10 +22,25 @@ type Claim struct {
 
 // Conflicts reports whether two steps manage the same thing, and so can undo each other.
 func (c Claim) Conflicts(other Claim) bool {
-	covers := func(a, b *Claim) bool { return a.below && strings.HasPrefix(b.Resource, a.Resource+"/") }
-	shared := c.part != other.part && (c.part != "" || c.metadata) && (other.part != "" || other.metadata)
-	return (c.Resource == other.Resource && !shared || covers(&c, &other) || covers(&other, &c)) &&
-		slices.ContainsFunc(c.platforms, func(p string) bool { return slices.Contains(other.platforms, p) })
+	samePlatform := slices.ContainsFunc(c.platforms, func(p string) bool { return slices.Contains(other.platforms, p) })
+	if !samePlatform {
+		return false
+	}
+	if c.covers(other) || other.covers(c) {
+		return true
+	}
+
+	separateParts := c.isPartial() && other.isPartial() && c.part != other.part
+	return c.Resource == other.Resource && !separateParts
+}
+
+// covers reports whether c manages everything in a directory that contains other.
+func (c Claim) covers(other Claim) bool {
+	return c.below && strings.HasPrefix(other.Resource, c.Resource+"/")
+}
+
+func (c Claim) isPartial() bool {
+	return c.part != "" || c.metadata
 }
 
 func (s *Step) setsOnlyMetadata() bool {
@@ -35,9 +50,11 @@ func (s *Step) setsOnlyMetadata() bool {
 
 // claims returns the resources of a resolved step, with one spelling for each.
 func (s *Step) claims(on []string) (all []Claim) {
-	c, input := Claim{platforms: on}, s.identityInput()
+	c := Claim{platforms: on}
+	input := s.identityInput()
 	_, kind, _ := strings.Cut(s.Action, ":")
 	id := s.inputLine(input)
+
 	switch {
 	case s.Action == ActionPackage:
 		for _, word := range s.inputNames(input) {
@@ -51,27 +68,32 @@ func (s *Step) claims(on []string) (all []Claim) {
 		if IsWindowsPath(id) {
 			id = strings.ToLower(strings.ReplaceAll(id, `\`, "/"))
 		}
-		if c.below = isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil; s.Action == ActionLine || s.Action == ActionBlock {
+		c.below = isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil
+		if s.Action == ActionLine || s.Action == ActionBlock {
 			c.part = kind + cmp.Or(s.inputLine("marker"), s.inputLine("regexp"), s.inputLine("line"))
 		}
+
 		for _, f := range s.Sources {
 			if s.Action == ActionTree && f.Type != SourceDirectory {
 				all = append(all, Claim{Resource: "path " + path.Join(id, f.Path), platforms: on})
 			}
 		}
 		c.metadata = s.setsOnlyMetadata()
-		kind, id = "path", path.Clean(id)
+		kind = "path"
+		id = path.Clean(id)
 	case s.Action == ActionService:
 		id = strings.TrimSuffix(id, ".service")
 	case s.Action == ActionPort:
 		p, _ := ParsePort(id, s.inputWord("protocol"), s.inputLine("source")) // Bind has reported any error
-		if id = fmt.Sprintf("%d/%s", p.Last, p.Protocol); p.First != p.Last {
+		id = fmt.Sprintf("%d/%s", p.Last, p.Protocol)
+		if p.First != p.Last {
 			id = fmt.Sprintf("%d-%s", p.First, id)
 		}
 		if p.Source.IsValid() {
 			id += " from " + p.Source.String()
 		}
 	}
+
 	c.Resource = kind + " " + id
 	return append(all, c)
 }

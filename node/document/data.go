@@ -16,22 +16,29 @@ import (
 // values, except that they must not form a reference to a secret.
 func CheckData(d *Document, parameters map[string][]string, data []string) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
-		p := d.Parameters[name] // a parameter with a fixed set of values is safe, so it needs no check
-		return p.Type == Boolean || len(p.AllowedValues) > 0 && p.Type != StringMap && p.Type != MapList
+		// A parameter with a fixed set of values is safe. allowedValues does not restrict maps.
+		p := d.Parameters[name]
+		restricted := len(p.AllowedValues) > 0 && p.Type != StringMap && p.Type != MapList
+		return p.Type == Boolean || restricted
 	})
 	if len(data) == 0 {
 		return nil
 	}
+
 	find := CarriedBy(parameters)
 	values, err := d.values(parameters, find)
 	if err != nil {
 		return err
 	}
-	c := dataCheck{resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}}, data}
 	for _, name := range data {
 		if t := d.Parameters[name].Type; (t == StringMap || t == MapList) && secretMark.MatchString(asText(values[name])) {
 			return fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %v", name, errFormsSecret)
 		}
+	}
+
+	c := dataCheck{
+		resolver: resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}},
+		data:     data,
 	}
 	for i := range d.Steps {
 		s := &d.Steps[i]
@@ -68,6 +75,7 @@ func (c *dataCheck) firstIn(v any) string {
 			parts = append(parts, v[key])
 		}
 	}
+
 	for _, part := range parts {
 		if name := c.firstIn(part); name != "" {
 			return name
@@ -84,8 +92,12 @@ func (c *dataCheck) input(s *Step, key string) error {
 	if script, sh := s.scriptInput(); script != "" && script == key {
 		return c.checkScript(s, v, sh)
 	}
+
 	name := c.firstIn(v)
-	switch action := actions.All[s.Action]; {
+	action := actions.All[s.Action]
+	acceptsData := action.Resource || action.AcceptsData
+	isCommand := key == "validate" || key == "verify" || key == "health"
+	switch {
 	case name == "":
 		return nil
 	case s.takesSecret(key) && action.Resource:
@@ -93,7 +105,7 @@ func (c *dataCheck) input(s *Step, key string) error {
 	case s.Action == "fleet:runScript" && key == "environment":
 		_, err := c.environment(s)
 		return err
-	case (action.Resource || action.AcceptsData) && !slices.Contains([]string{"validate", "verify", "health"}, key) && !slices.Contains(controlKeys, key):
+	case acceptsData && !isCommand && !slices.Contains(controlKeys, key):
 		return nil
 	}
 	return fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot set this input: give the parameter allowedValues, or use a fixed value", name)
@@ -101,12 +113,16 @@ func (c *dataCheck) input(s *Step, key string) error {
 
 // checkSecrets rejects data that combines with the surrounding text to form a secret placeholder.
 func (c *dataCheck) checkSecrets(v any) error {
+	// A placeholder cannot contain NUL, so one that spans the edge of a value disappears in this copy.
 	apart := c.resolver
 	apart.values = maps.Clone(c.values)
 	for _, name := range c.data {
 		apart.values[name] = "\x00" + asText(c.values[name]) + "\x00"
 	}
-	if !slices.Equal(secretMark.FindAllString(asText(c.replace(v)), -1), secretMark.FindAllString(asText(apart.replace(v)), -1)) {
+
+	actual := secretMark.FindAllString(asText(c.replace(v)), -1)
+	separated := secretMark.FindAllString(asText(apart.replace(v)), -1)
+	if !slices.Equal(actual, separated) {
 		return errFormsSecret
 	}
 	return nil
@@ -139,6 +155,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 			variables = append(variables, variable(name))
 		}
 	}
+
 	lines, _ := Strings(v)
 	d := &scriptData{marks: newMarks([]any{asText(v), asText(c.values)}), variables: variables, pasted: true}
 	marked := make([]any, len(lines))
@@ -149,7 +166,9 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 			if name == "" || p.Type == Integer {
 				return ref
 			}
-			if err == nil && (p.Interpolation == AsText || p.Type == StringList && wholeReference.MatchString(line)) {
+
+			becomesLines := p.Type == StringList && wholeReference.MatchString(line)
+			if err == nil && (p.Interpolation == AsText || becomesLines) {
 				err = untrustedAt("parameter "+name, "the text of a script")
 			}
 			d.untrusted = append(d.untrusted, len(d.marks.names))
@@ -162,12 +181,14 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	if len(d.untrusted) > maxScriptValues {
 		return fmt.Errorf("the script has more than %d references to values that no person wrote", maxScriptValues)
 	}
+
 	resolved, err := c.script(s, marked, sh)
 	if err != nil {
 		return err
 	}
 	lines, _ = Strings(resolved)
 	script := strings.Join(lines, "\n") + "\n"
+
 	isPowerShell := actions.All[s.Action].Shell == actions.PowerShell || c.replace(s.Inputs["shell"]) == "powershell"
 	if isPowerShell {
 		sh = powerShell

@@ -121,12 +121,14 @@ func (s *Step) control(key string, v any) error {
 	switch key {
 	case "onFailure":
 		text, _ := v.(string)
-		if s.OnFailure = OnFailure(text); s.OnFailure != FailureExit && s.OnFailure != FailureSuccess {
+		s.OnFailure = OnFailure(text)
+		if s.OnFailure != FailureExit && s.OnFailure != FailureSuccess {
 			return fmt.Errorf("expected %s or %s", FailureExit, FailureSuccess)
 		}
 	case "onSuccess":
 		text, _ := v.(string)
-		if s.OnSuccess = OnSuccess(text); s.OnSuccess != SuccessExit {
+		s.OnSuccess = OnSuccess(text)
+		if s.OnSuccess != SuccessExit {
 			return fmt.Errorf("expected %s", SuccessExit)
 		}
 	case "finallyStep":
@@ -160,10 +162,11 @@ func (s *Step) Timeout() (time.Duration, error) {
 }
 
 func timeout(v any) (time.Duration, error) {
-	text, ok := scalarText(v)
-	if v == nil || text == "" && ok {
+	if v == nil || v == "" {
 		return DefaultTimeout, nil
 	}
+
+	text, ok := scalarText(v)
 	seconds, err := strconv.ParseInt(strings.TrimSpace(text), 10, 32)
 	switch {
 	case !ok || err != nil:

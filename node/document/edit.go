@@ -32,19 +32,26 @@ func (s *Step) Edit() (e Edit, err error) {
 		}
 		return compiled
 	}
+
 	marker := cmp.Or(s.inputLine("marker"), "# {mark} FLEET MANAGED BLOCK")
 	e = Edit{
-		Absent: s.inputWord("state") == "absent", AtStart: s.inputLine("insertBefore") == "BOF",
-		Match: pattern("regexp", ""), After: pattern("insertAfter", "EOF"), Before: pattern("insertBefore", "BOF"),
-		Begin: strings.ReplaceAll(marker, "{mark}", "BEGIN"), End: strings.ReplaceAll(marker, "{mark}", "END"),
+		Absent:  s.inputWord("state") == "absent",
+		AtStart: s.inputLine("insertBefore") == "BOF",
+		Match:   pattern("regexp", ""),
+		After:   pattern("insertAfter", "EOF"),
+		Before:  pattern("insertBefore", "BOF"),
+		Begin:   strings.ReplaceAll(marker, "{mark}", "BEGIN"),
+		End:     strings.ReplaceAll(marker, "{mark}", "END"),
 	}
+
+	removesMatches := e.Absent && e.Match != nil
 	switch {
 	case err != nil:
 	case s.inputLine("insertAfter") != "" && s.inputLine("insertBefore") != "":
 		err = errors.New("set only one of the inputs insertAfter and insertBefore")
 	case e.Begin == e.End || strings.ContainsAny(marker, "\r\n"):
 		err = errors.New("input marker: expected one line that contains {mark}")
-	case s.Action == ActionLine && s.Inputs["line"] == nil && (!e.Absent || e.Match == nil):
+	case s.Action == ActionLine && s.Inputs["line"] == nil && !removesMatches:
 		err = errors.New("input line is required")
 	case s.Action == ActionBlock && s.Inputs["block"] == nil && s.SourcePath() == "" && !e.Absent:
 		err = errors.New("one of the inputs block and source is required")

@@ -39,7 +39,8 @@ var equivalents = []struct{ names, advice string }{
 // Equivalent returns what to use instead of a well-known AWS document or action that
 // fleet lacks, or "". A document may be named by its ARN and with a version.
 func Equivalent(name string) string {
-	if name = NameOf(name); !strings.HasPrefix(name, "aws:") {
+	name = NameOf(name)
+	if !strings.HasPrefix(name, "aws:") { // an action's colon does not start a version
 		name, _ = fleet.CutSelector(name)
 	}
 	for _, e := range equivalents {

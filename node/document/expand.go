@@ -20,7 +20,9 @@ func ExpandStored(d *Document, parameters map[string][]string, find Find) (map[s
 		if !declared || p.Interpolation == WithStored || len(storeReferences(strings.Join(parameters[name], "\n"))) == 0 {
 			continue
 		}
-		r.escapeJSON, expanded[name] = p.Type != StringList, nil
+
+		r.escapeJSON = p.Type != StringList
+		expanded[name] = nil
 		for _, text := range parameters[name] {
 			texts, err := r.expand(text, p.Type == StringList)
 			if err != nil {
@@ -46,6 +48,9 @@ func (r *resolver) expand(text string, inList bool) ([]string, error) {
 			}
 		}
 	}
+
+	// The values must not add a reference, even in combination with the text around them. To
+	// detect that, compare the result with a copy that has NUL in place of each value.
 	own := reference.ReplaceAllStringFunc(text, func(ref string) string {
 		if r.values[reference.FindStringSubmatch(ref)[1]] != nil {
 			return "\x00"
@@ -53,10 +58,12 @@ func (r *resolver) expand(text string, inList bool) ([]string, error) {
 		return ref
 	})
 	expanded := r.text(text)
-	if !slices.Equal(storeReferences(own), storeReferences(expanded)) ||
-		!slices.Equal(secretMark.FindAllString(own, -1), secretMark.FindAllString(expanded, -1)) {
+	sameReferences := slices.Equal(storeReferences(own), storeReferences(expanded))
+	sameSecrets := slices.Equal(secretMark.FindAllString(own, -1), secretMark.FindAllString(expanded, -1))
+	if !sameReferences || !sameSecrets {
 		return nil, ErrNestedReference()
 	}
+
 	if elements, ok := r.list(text, false); ok && inList {
 		texts, _ := Strings(elements)
 		return texts, nil

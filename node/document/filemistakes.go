@@ -22,7 +22,9 @@ var (
 
 func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	s := &d.Steps[i]
-	inputs, own := s.spot.key("inputs"), actions.All[s.Action].Secret
+	inputs := s.spot.key("inputs")
+	own := actions.All[s.Action].Secret // the input that holds the content
+
 	fails := func(problem string) { warn(inputs.key("source"), "the step will fail: %v", problem) }
 	sources := d.sourcesOf(s)
 	switch source := s.SourcePath(); {
@@ -36,6 +38,7 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	case s.Inputs[own] != nil:
 		fails("set only one of source and " + own)
 	}
+
 	if s.Action == ActionLine || s.Action == ActionBlock {
 		if _, err := s.Edit(); err != nil && !isTemplate(s.inputLine("state")+s.inputLine("marker")) {
 			warn(inputs, "the step will fail: %v", err)
@@ -44,9 +47,11 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	if text, ok := s.Inputs[own].(string); ok {
 		d.lintText(s, own, own, text, warn)
 	}
+
 	paths := []string{s.inputLine("path")}
 	for _, f := range sources {
-		if paths = append(paths, path.Join(paths[0], f.Path)); editorFile.MatchString(f.Path) {
+		paths = append(paths, path.Join(paths[0], f.Path))
+		if editorFile.MatchString(f.Path) {
 			warn(inputs.key("source"), "%s looks like an editor's temporary file, and is copied too", f.Path)
 		}
 		if f.IsText() {
@@ -56,6 +61,7 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 			}
 		}
 	}
+
 	lintEffect(s, paths, warn, advise)
 	d.lintService(s, paths, warn)
 	d.lintOverwrite(i, warn)
@@ -64,15 +70,21 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 // lintEffect finds changes of paths that succeed but do not have the intended effect.
 func lintEffect(s *Step, paths []string, warn, advise warnFunc) {
 	inputs := s.spot.key("inputs")
-	if i := slices.IndexFunc(paths, sudoIgnores.MatchString); i >= 0 && s.inputWord("state") != "absent" {
+	absent := s.inputWord("state") == "absent"
+	if i := slices.IndexFunc(paths, sudoIgnores.MatchString); i >= 0 && !absent {
 		warn(inputs.key("path"), "sudo ignores %s, because its name has a dot", paths[i])
 	}
-	if paths[0] == "/etc/ssh/sshd_config" && s.Action == ActionLine && s.inputLine("insertBefore")+s.inputLine("insertAfter") == "" && s.inputWord("state") != "absent" {
+
+	appendsLine := s.Action == ActionLine && s.inputLine("insertBefore") == "" && s.inputLine("insertAfter") == ""
+	if paths[0] == "/etc/ssh/sshd_config" && appendsLine && !absent {
 		advise(inputs.key("path"), "sshd uses the first value, and a new last line joins any Match block; set insertBefore: BOF, or use a file in sshd_config.d")
 	}
-	if file := paths[0]; strings.Contains(file, "/systemd/system/") && strings.Contains(file, ".service.d/") && s.inputLine("restart") == "" {
+
+	isDropIn := strings.Contains(paths[0], "/systemd/system/") && strings.Contains(paths[0], ".service.d/")
+	if isDropIn && s.inputLine("restart") == "" {
 		advise(inputs.key("path"), "a running service gets most settings of a drop-in only when it restarts; set the input restart")
 	}
+
 	if line := s.inputLine("line"); strings.Contains(line, "{{ssm") && s.Inputs["regexp"] == nil {
 		warn(inputs.key("line"), "when the value changes, the old line stays; set regexp to replace it")
 	} else if strings.Contains(line, `\1`) && s.Inputs["regexp"] != nil {
@@ -91,7 +103,8 @@ func (s *Step) serviceName() string {
 
 // lintService finds a change of paths that can leave a service with files that it rejects.
 func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
-	inputs, own := s.spot.key("inputs"), s.serviceName()
+	inputs := s.spot.key("inputs")
+	own := s.serviceName()
 	if own != "" {
 		tested := slices.ContainsFunc(d.Steps, func(o Step) bool {
 			return o.serviceName() == own && o.inputLine("verify")+o.inputLine("validate") != ""
@@ -101,15 +114,28 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 		}
 		return
 	}
+
 	for _, other := range d.Steps {
 		service := other.serviceName()
-		reads := strings.HasPrefix(paths[0], "/etc/"+strings.Replace(service, "sshd", "ssh", 1)+"/") && slices.ContainsFunc(paths, configurationFile.MatchString) &&
-			!strings.HasPrefix(paths[0], "/etc/ssh/ssh_") && s.inputWord("state") != "directory" && !s.setsOnlyMetadata()
-		if service != "" && (reads || other.inputLine("target") != "" && slices.Contains(paths, other.inputLine("target"))) {
+		target := other.inputLine("target")
+		linksHere := target != "" && slices.Contains(paths, target)
+		if service != "" && (linksHere || s.configures(service, paths)) {
 			warn(inputs, "a change of this file does not reload %s: only step %s names that service; name it here too", service, other.Name)
 			return
 		}
 	}
+}
+
+// configures reports whether the step seems to write a configuration file of a service.
+func (s *Step) configures(service string, paths []string) bool {
+	dir := "/etc/" + strings.Replace(service, "sshd", "ssh", 1) + "/"
+	if !strings.HasPrefix(paths[0], dir) || strings.HasPrefix(paths[0], "/etc/ssh/ssh_") {
+		return false
+	}
+	if s.inputWord("state") == "directory" || s.setsOnlyMetadata() {
+		return false
+	}
+	return slices.ContainsFunc(paths, configurationFile.MatchString)
 }
 
 // lintText checks the text that an input gives a file.
@@ -124,8 +150,12 @@ func (d *Document) lintText(s *Step, input, name, text string, warn warnFunc) {
 	if strings.HasPrefix(text, "\ufeff") && strings.HasPrefix(s.inputLine("path"), "/etc/") {
 		warn(at, "%s starts with a byte order mark, which most Linux services reject; save it without one", name)
 	}
-	switch use := templateUse.FindString(text); {
-	case s.Inputs["template"] == nil && use != "" && (input == "source" || !strings.Contains(use, "ssm")):
+
+	// References to stored parameters need a template only in source files.
+	use := templateUse.FindString(text)
+	needsTemplate := use != "" && (input == "source" || !strings.Contains(use, "ssm"))
+	switch {
+	case s.Inputs["template"] == nil && needsTemplate:
 		warn(at, "%s looks like a template, but is written as it is; set template to true or false", name)
 	case !isTrue(s.inputLine("template")):
 	case jinjaTag.MatchString(text):
@@ -152,11 +182,13 @@ func (d *Document) withoutReferences(text string) string {
 // lintOverwrite warns if step i undoes an earlier one, so that every run changes the file.
 func (d *Document) lintOverwrite(i int, warn warnFunc) {
 	claims := func(s Step) []Claim {
-		if s.Sources = d.sourcesOf(&s); s.Precondition != nil || slices.Contains([]string{"absent", "directory"}, s.inputWord("state")) {
+		s.Sources = d.sourcesOf(&s)
+		if s.Precondition != nil || slices.Contains([]string{"absent", "directory"}, s.inputWord("state")) {
 			return nil
 		}
 		return slices.DeleteFunc(s.claims(platforms), func(c Claim) bool { return c.metadata || c.below })
 	}
+
 	own := claims(d.Steps[i])
 	for _, earlier := range d.Steps[:i] {
 		for _, c := range claims(earlier) {

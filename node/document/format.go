@@ -16,18 +16,21 @@ func IsJSON(content []byte) bool {
 
 // ToJSON returns a document as indented JSON with the same meaning and order of keys.
 func ToJSON(content []byte) (string, error) {
-	format := datafile.JSON
 	content, err := savedtext.Decode(content)
 	if err != nil {
 		return "", err
 	}
+
+	format := datafile.JSON
 	if !IsJSON(content) {
-		format, content = datafile.YAML, trimYAML(content)
+		format = datafile.YAML
+		content = trimYAML(content)
 	}
 	root, err := parseNodes(format, content)
 	if err != nil {
 		return "", err
 	}
+
 	var indented bytes.Buffer
 	err = json.Indent(&indented, root.JSON(), "", "  ")
 	return indented.String() + "\n", err

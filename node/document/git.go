@@ -25,6 +25,8 @@ type Repository struct {
 	SkipHostKeyChecking    bool
 }
 
+const fullCommitLen = 40 // hexadecimal digits of a SHA-1 hash
+
 var (
 	scpAddress = lazyregexp.New(`^([\w.][\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\]):[^:]+$`)
 	gitHubName = lazyregexp.New(`^[\w.-]+$`)
@@ -36,33 +38,46 @@ var (
 // quote no value, which could be a credential.
 func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 	r := &Repository{
-		URL: strings.TrimSpace(info["repository"]), User: info["username"], Password: info["password"], SSHKey: info["privateSSHKey"],
+		URL:                 strings.TrimSpace(info["repository"]),
+		User:                info["username"],
+		Password:            info["password"],
+		SSHKey:              info["privateSSHKey"],
 		SkipHostKeyChecking: strings.EqualFold(info["skipHostKeyChecking"], "true"),
 	}
 	if info["path"] != "" || gitHub {
-		if r.Path = path.Clean("./" + info["path"]); !fs.ValidPath(r.Path) {
+		r.Path = path.Clean("./" + info["path"])
+		if !fs.ValidPath(r.Path) {
 			return nil, errors.New("path must be inside the repository")
 		}
 	}
+
 	if gitHub {
 		owner := strings.TrimSpace(info["owner"])
 		if !gitHubName.MatchString(owner) || !gitHubName.MatchString(r.URL) {
 			return nil, errors.New("owner and repository must be names, as in github.com/OWNER/REPOSITORY")
 		}
 		r.URL = "https://github.com/" + owner + "/" + strings.TrimSuffix(r.URL, ".git") + ".git"
-		if r.Password = info["tokenInfo"]; r.Password != "" {
+		r.Password = info["tokenInfo"]
+		if r.Password != "" {
 			r.User = "x-access-token"
 		}
 	}
-	if err := cmp.Or(r.parseOptions(info["getOptions"]), r.parseURL()); err != nil {
+
+	if err := r.parseOptions(info["getOptions"]); err != nil {
 		return nil, err
 	}
-	switch plain := r.Protocol == "http" || r.Protocol == "git"; {
+	if err := r.parseURL(); err != nil {
+		return nil, err
+	}
+
+	unencrypted := r.Protocol == "http" || r.Protocol == "git"
+	pinned := len(r.Commit) >= fullCommitLen
+	switch {
 	case r.SSHKey != "" && r.Protocol != "ssh":
 		return nil, errors.New("privateSSHKey requires an SSH repository URL")
 	case r.User+r.Password != "" && r.Origin == "":
 		return nil, errors.New("username and password require an HTTPS repository URL")
-	case plain && len(r.Commit) < 40 && !strings.EqualFold(info["allowInsecureDownload"], "true"):
+	case unencrypted && !pinned && !strings.EqualFold(info["allowInsecureDownload"], "true"):
 		return nil, errors.New("the repository URL is not encrypted: use https or ssh, give a full commitID, or set allowInsecureDownload")
 	}
 	return r, nil
@@ -70,13 +85,16 @@ func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 
 func (r *Repository) parseOptions(options string) error {
 	key, value, _ := strings.Cut(options, ":")
+	key = strings.TrimSpace(key)
 	value = strings.TrimSpace(value)
-	switch key = strings.TrimSpace(key); {
+	branch := refPrefix.ReplaceAllString(value, "")
+
+	switch {
 	case key == "" && value == "":
 	case strings.EqualFold(key, "commitID") && commitID.MatchString(value):
 		r.Commit = value
-	case strings.EqualFold(key, "branch") && refPrefix.ReplaceAllString(value, "") != "" && !strings.ContainsAny(value, ": \t\r\n"):
-		r.Branch = refPrefix.ReplaceAllString(value, "")
+	case strings.EqualFold(key, "branch") && branch != "" && !strings.ContainsAny(value, ": \t\r\n"):
+		r.Branch = branch
 	default:
 		return errors.New("getOptions must be either branch:NAME or commitID:HASH")
 	}
@@ -95,16 +113,25 @@ func (r *Repository) parseURL() error {
 		r.Protocol = "ssh"
 		return nil
 	}
+
 	u, err := url.Parse(r.URL)
-	if err != nil || spelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" || u.Host == "" && u.Scheme != "file" {
+	if err != nil || spelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" {
+		return invalid
+	}
+	if u.Host == "" && u.Scheme != "file" {
 		return invalid
 	}
 	if _, set := u.User.Password(); set {
 		return errors.New("the repository URL contains a password, which logs would show: use username and password")
 	}
-	if r.Protocol = u.Scheme; strings.HasPrefix(u.Scheme, "http") {
-		r.User, u.User = cmp.Or(r.User, u.User.Username()), nil // some servers take a token as the user name
-		r.URL, r.Origin = u.String(), u.Scheme+"://"+u.Host
+
+	r.Protocol = u.Scheme
+	if strings.HasPrefix(u.Scheme, "http") {
+		// Move the user name out of the URL, because some servers take a token there.
+		r.User = cmp.Or(r.User, u.User.Username())
+		u.User = nil
+		r.URL = u.String()
+		r.Origin = u.Scheme + "://" + u.Host
 	}
 	return nil
 }

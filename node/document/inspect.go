@@ -54,20 +54,26 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 	values, _ := d.values(parameters, find)     // the same
 	value, declared := values["Check"]
 	checks := declared && isTrue(asText(value))
+
 	for i := range steps {
 		s := &steps[i]
-		on := slices.DeleteFunc(slices.Clone(on), func(p string) bool { met, _ := s.Precondition.Met(p); return !met })
+		written := &d.Steps[i]
+		on := slices.DeleteFunc(slices.Clone(on), func(p string) bool { return !s.appliesTo(p) })
 		if len(on) == 0 {
 			continue
 		}
+
 		s.lintInputs(func(at spot, format string, args ...any) {
 			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
 		})
 		if s.isRecent() || s.Action == ActionConfigurePackage {
 			x.Recent = append(x.Recent, s.Name)
 		}
+
 		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.
-		aware := checks && d.Steps[i].usesCheck() || !declared && passed && isTemplate(fmt.Sprint(d.Steps[i].Inputs))
+		indirect := !declared && passed && isTemplate(fmt.Sprint(written.Inputs))
+		direct := checks && written.usesCheck()
+		aware := direct || indirect
 		if in, err := s.Document(find); s.runsDocument() && err == nil && !in.Local {
 			content, _ := find(Documents, in.Path)
 			if inner, err := Parse(content); err == nil {
@@ -75,10 +81,12 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 				continue
 			}
 		}
+
+		handlesCheck := aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads()
 		switch {
-		case d.Steps[i].Inputs["check"] == nil && s.Inputs["check"] != nil:
+		case written.Inputs["check"] == nil && s.Inputs["check"] != nil:
 			x.Implied = append(x.Implied, Finding{s.lacksCheck(), name})
-		case s.readOnly(), aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads():
+		case s.readOnly(), handlesCheck:
 		default:
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
 			x.Claims = append(x.Claims, s.claims(on)...)
@@ -99,10 +107,19 @@ func (s *Step) hasCheckMode() bool {
 
 // readOnly reports whether a step is known to change nothing outside the command's directory.
 func (s *Step) readOnly() bool {
-	to := s.inputLine("destinationPath")
-	return s.hasCheckMode() && isTrue(s.inputLine("check")) || s.Action == ActionInventory ||
-		strings.HasPrefix(s.Action, "fleet:patch") && s.inputWord("operation") == "scan" ||
-		s.downloads() && (to == "" || filepath.IsLocal(to) && !strings.ContainsAny(to, `\:`))
+	switch {
+	case s.hasCheckMode() && isTrue(s.inputLine("check")):
+		return true
+	case s.Action == ActionInventory:
+		return true
+	case strings.HasPrefix(s.Action, "fleet:patch"):
+		return s.inputWord("operation") == "scan"
+	case s.downloads():
+		to := s.inputLine("destinationPath")
+		local := filepath.IsLocal(to) && !strings.ContainsAny(to, `\:`) // also on a Windows host
+		return to == "" || local
+	}
+	return false
 }
 
 // ignoresCheck describes a step that can change a host during a check. received is false if its
@@ -126,30 +143,51 @@ func (s *Step) lacksCheck() Problem {
 
 // lintCheck finds the steps that ignore the parameter Check whatever the other parameters are.
 func (d *Document) lintCheck() (all []Problem) {
-	_, declared := d.Parameters["Check"]
+	if _, declared := d.Parameters["Check"]; !declared {
+		return nil
+	}
+	checking := &resolver{doc: d, values: map[string]any{"Check": true}}
 	explicit := slices.ContainsFunc(d.Steps, func(s Step) bool { return isTemplate(s.Inputs["check"]) })
+
 	for _, s := range d.Steps {
+		if s.usesCheck() {
+			continue
+		}
+
+		lacksInput := s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent()
 		// If no step has the input, the author relies on current hosts, and one note is enough.
-		if declared && s.hasCheckMode() && s.Inputs["check"] == nil && !s.usesCheck() && !s.isRecent() && (explicit || len(all) == 0) {
+		if lacksInput && (explicit || len(all) == 0) {
 			p := s.ignoresCheck(true)
-			if (&resolver{doc: d, values: map[string]any{"Check": true}}).impliesCheck(&s) {
+			if checking.impliesCheck(&s) {
 				p = s.lacksCheck()
 				p.Advice = !explicit
 			}
 			all = append(all, p)
 		}
+
 		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
-		if declared && !s.usesCheck() && !s.readOnly() && (overrides || actions.All[s.Action].Shell != "" || s.runsDocument() || s.downloads()) {
+		mayChangeAnything := actions.All[s.Action].Shell != "" || s.runsDocument() || s.downloads()
+		if !s.readOnly() && (overrides || mayChangeAnything) {
 			all = append(all, s.ignoresCheck(!s.runsDocument()))
 		}
 	}
 	return all
 }
 
+// recentInputs maps each resource of release 0.3.0 to inputs that were added later.
+var recentInputs = map[string][]string{
+	ActionFile:    {"source", "template", "verify", "health", "diff"},
+	ActionUser:    {"removeGroups"},
+	ActionPackage: nil,
+	ActionService: nil,
+	ActionPort:    nil,
+}
+
 // isRecent reports whether a step uses a resource or input that release 0.3.0 lacks.
 func (s *Step) isRecent() bool {
-	inputs, released := map[string][]string{
-		ActionFile: {"source", "template", "verify", "health", "diff"}, ActionUser: {"removeGroups"}, ActionPackage: nil, ActionService: nil, ActionPort: nil,
-	}[s.Action]
-	return actions.All[s.Action].Resource && !released || slices.ContainsFunc(inputs, func(name string) bool { return s.Inputs[name] != nil })
+	inputs, released := recentInputs[s.Action]
+	if !released {
+		return actions.All[s.Action].Resource
+	}
+	return slices.ContainsFunc(inputs, func(name string) bool { return s.Inputs[name] != nil })
 }

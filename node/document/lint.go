@@ -17,6 +17,7 @@ func (d *Document) lint() (all []Problem) {
 		warn(s, format, args...)
 		all[len(all)-1].Advice = true
 	}
+
 	for i := range d.Steps {
 		s := &d.Steps[i]
 		inputs := s.spot.key("inputs")
@@ -28,23 +29,9 @@ func (d *Document) lint() (all []Problem) {
 		if v, ok := s.Inputs["finallyStep"]; ok && i < len(d.Steps)-1 && v != false && v != "false" {
 			warn(inputs.key("finallyStep"), "has no effect here: only the last step can be a finallyStep")
 		}
-		if s.Precondition != nil {
-			for _, platform := range platforms {
-				if met, problems := s.Precondition.Met(platform); met && len(problems) > 0 && !s.usesParameters() {
-					warn(s.spot.key("precondition"), "the step fails on every host: %s", strings.Join(problems, ", "))
-					break
-				}
-			}
-		}
-		if key, text := s.unsupported(); text != "" {
-			at := inputs.key(key)
-			if key == "action" {
-				at, text = s.spot.key(key), text+s.actionAdvice()
-			}
-			warn(at, "%s", text)
-		} else if advice := s.actionAdvice(); advice != "" {
-			warn(s.spot.key("action"), "fleet has no action %s%s", s.Action, advice)
-		}
+
+		s.lintPrecondition(warn)
+		s.lintAction(warn)
 		s.lintInputs(warn)
 		if actions.All[s.Action].Resource {
 			d.lintReferences(s, warn)
@@ -52,6 +39,7 @@ func (d *Document) lint() (all []Problem) {
 		if actions.All[s.Action].ChangesFiles() {
 			d.lintFileStep(i, warn, advise)
 		}
+
 		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
 			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
@@ -62,6 +50,33 @@ func (d *Document) lint() (all []Problem) {
 	return all
 }
 
+func (s *Step) lintPrecondition(warn warnFunc) {
+	if s.Precondition == nil || s.usesParameters() {
+		return
+	}
+	for _, platform := range platforms {
+		if met, problems := s.Precondition.Met(platform); met && len(problems) > 0 {
+			warn(s.spot.key("precondition"), "the step fails on every host: %s", strings.Join(problems, ", "))
+			return
+		}
+	}
+}
+
+// lintAction warns about an action or input that fleet does not support.
+func (s *Step) lintAction(warn warnFunc) {
+	key, text := s.unsupported()
+	switch {
+	case text == "":
+		if advice := s.actionAdvice(); advice != "" {
+			warn(s.spot.key("action"), "fleet has no action %s%s", s.Action, advice)
+		}
+	case key == "action":
+		warn(s.spot.key(key), "%s", text+s.actionAdvice())
+	default:
+		warn(s.spot.key("inputs").key(key), "%s", text)
+	}
+}
+
 // after returns the first step after step i that runs on the same platform and is not a
 // finallyStep, or nil.
 func (d *Document) after(i int) *Step {
@@ -70,11 +85,8 @@ func (d *Document) after(i int) *Step {
 		if v := next.Inputs["finallyStep"]; j == len(d.Steps)-1 && (v == true || v == "true") {
 			continue
 		}
-		if slices.ContainsFunc(platforms, func(p string) bool {
-			here, _ := d.Steps[i].Precondition.Met(p)
-			there, _ := next.Precondition.Met(p)
-			return here && there
-		}) {
+		bothApply := func(platform string) bool { return d.Steps[i].appliesTo(platform) && next.appliesTo(platform) }
+		if slices.ContainsFunc(platforms, bothApply) {
 			return next
 		}
 	}
@@ -92,35 +104,37 @@ func (s *Step) usesParameters() bool {
 
 // lintScript checks the references in a script, and warns at most once per parameter.
 func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
-	lines, ok := v.([]any)
-	if !ok {
+	lines, isList := v.([]any)
+	if !isList {
 		lines = []any{v}
 	}
+
 	marks := newMarks(lines)
 	var texts []string
 	var where []spot
 	for i, line := range lines {
 		text, _ := line.(string)
 		at := s
-		if ok {
+		if isList {
 			at = s.item(i)
 		}
 		texts = append(texts, reference.ReplaceAllStringFunc(text, func(ref string) string {
 			name := reference.FindStringSubmatch(ref)[1]
-			p, there := d.Parameters[name]
+			p, declared := d.Parameters[name]
 			if _, stored := cutStored(name); stored {
-				p, there = Parameter{Type: String}, true
+				p, declared = Parameter{Type: String}, true
 			}
-			free := len(p.AllowedValues) == 0 && p.pattern == nil
+
+			freeText := p.Type == String && len(p.AllowedValues) == 0 && p.pattern == nil
 			switch {
-			case !there && d.parameterAdvice(name) != "":
+			case !declared && d.parameterAdvice(name) != "":
 				warn(at, undeclared, clip(ref), d.parameterAdvice(name))
-			case !there:
+			case !declared:
 				advise(at, undeclared, clip(ref), "")
-			case p.Interpolation == AsText && free && p.Type == String:
+			case freeText && p.Interpolation == AsText:
 				advise(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
 					"or use interpolationType %s", name, EnvVar)
-			case p.Interpolation != AsText && free && p.Type == String:
+			case freeText:
 				where = append(where, at)
 				return marks.add(name)
 			}
@@ -130,6 +144,7 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 	if len(marks.names) == 0 {
 		return
 	}
+
 	warned := map[string]bool{}
 	places, _, _ := sh.requote(strings.Join(texts, "\n")+"\n", marks)
 	for i, place := range places {

@@ -14,8 +14,13 @@ import (
 
 // takesMap reports whether an input is a map that may be written as JSON or YAML text.
 func (s *Step) takesMap(input string) bool {
-	return input == "documentParameters" && s.runsDocument() ||
-		input == "sourceInfo" && (s.downloads() || s.Action == ActionRemoteDocument)
+	switch input {
+	case "documentParameters":
+		return s.runsDocument()
+	case "sourceInfo":
+		return s.downloads() || s.Action == ActionRemoteDocument
+	}
+	return false
 }
 
 // mapValue resolves an input for which takesMap is true. Text is parsed before values are
@@ -29,16 +34,21 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		s.needsUpgrade = s.needsUpgrade || asText(resolved) != asText(r.replace(v))
 		return resolved, nil
 	}
+
 	if m := wholeReference.FindStringSubmatch(text); m != nil {
 		// The input is a single reference, so one parameter supplies the whole map. References inside
 		// that value are resolved only if it is the parameter's default.
 		initial, _ := r.doc.Parameters[m[1]].Default.(string)
 		stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
-		if loadStored(initial, stored.values, r.find) != nil || wholeReference.MatchString(initial) || r.values[m[1]] != stored.text(initial) {
+		if err := loadStored(initial, stored.values, r.find); err != nil {
+			return r.replace(v), nil //nolint:nilerr // a caller's value does not depend on the default
+		}
+		if wholeReference.MatchString(initial) || r.values[m[1]] != stored.text(initial) {
 			return r.replace(v), nil
 		}
 		return stored.mapValue(s, input, initial)
 	}
+
 	t := r.template(text, nil)
 	if len(t.values) == 0 {
 		return text, nil
@@ -51,6 +61,8 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %v", s.Name, input, err).
 			WithHint("the text must be a JSON or YAML map in which each {{ reference }} is a value or part of one; to paste several entries, declare interpolationType: %s", AsText)
 	}
+
+	// Release 0.2.0 pastes the values first, and then parses the text.
 	pasted, err := mapInput(r.text(text))
 	s.needsUpgrade = s.needsUpgrade || err != nil || !strings.EqualFold(asText(pasted), asText(resolved))
 	return resolved, nil
@@ -71,6 +83,7 @@ func (r *resolver) template(text string, paste func(name string) bool) *template
 	for strings.Contains(text, prefix) {
 		prefix += "1"
 	}
+
 	t := &template{mark: regexp.MustCompile(prefix + `[0-9]{5}`), values: map[string]any{}}
 	t.text = reference.ReplaceAllStringFunc(text, func(ref string) string {
 		name := reference.FindStringSubmatch(ref)[1]
@@ -98,6 +111,7 @@ func (t *template) parse(input string) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if root.Kind != datafile.Map {
 		return nil, root.Errorf("expected a map")
 	}
@@ -125,14 +139,13 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 			}
 		}
 		return m, nil
+
 	case datafile.List:
+		if items, ok := t.bracketedList(n); ok {
+			return items, nil
+		}
 		list := make([]any, len(n.Items))
 		for i, item := range n.Items {
-			if text, ok := t.values[item.Text].(string); ok && len(list) == 1 && regexp.MustCompile(`\[\s*`+item.Text+`\s*\]`).MatchString(t.text) {
-				if items, ok := unquoted("[" + text + "]").([]any); ok { // [{{ Items }}]
-					return items, nil
-				}
-			}
 			var err error
 			if list[i], err = t.value(item, input); err != nil {
 				return nil, err
@@ -140,6 +153,26 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 		}
 		return list, nil
 	}
+	return t.scalar(n, input)
+}
+
+// bracketedList handles a list written as [{{ Items }}], where the value supplies all its items.
+func (t *template) bracketedList(n *datafile.Node) (items []any, ok bool) {
+	if len(n.Items) != 1 {
+		return nil, false
+	}
+	mark := n.Items[0].Text
+	text, isText := t.values[mark].(string)
+	if !isText || !regexp.MustCompile(`\[\s*`+mark+`\s*\]`).MatchString(t.text) {
+		return nil, false
+	}
+
+	items, ok = unquoted("[" + text + "]").([]any)
+	return items, ok
+}
+
+// scalar is value for a node that is neither a map nor a list.
+func (t *template) scalar(n *datafile.Node, input string) (any, error) {
 	value, whole := t.values[n.Text]
 	text, isText := value.(string)
 	switch bare := n.Kind != datafile.String; {
@@ -175,17 +208,25 @@ func unquoted(text string) any {
 func (t *template) fill(s string) string {
 	object := strings.HasPrefix(strings.TrimSpace(s), "{") && json.Valid([]byte(s))
 	var out strings.Builder
-	inString, end := false, 0
+	inString := false
+	end := 0
 	for _, at := range t.mark.FindAllStringIndex(s, -1) {
 		value, ok := t.values[s[at[0]:at[1]]]
 		if !ok {
 			continue
 		}
-		before, text := s[end:at[0]], asText(value)
-		inString = inString != (strings.Count(jsonEscape.ReplaceAllString(before, ""), `"`)%2 == 1)
+
+		before := s[end:at[0]]
+		quotes := strings.Count(jsonEscape.ReplaceAllString(before, ""), `"`)
+		if quotes%2 == 1 {
+			inString = !inString
+		}
+
+		text := asText(value)
 		if object && (inString || !json.Valid([]byte(text))) {
-			if text = asJSON(text); inString {
-				text = text[1 : len(text)-1]
+			text = asJSON(text)
+			if inString {
+				text = text[1 : len(text)-1] // the quotes are already there
 			}
 		}
 		out.WriteString(before + text)

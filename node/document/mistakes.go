@@ -17,23 +17,50 @@ type warnFunc = func(s spot, format string, args ...any)
 
 // ansibleInputs maps Ansible's keys to inputs. The first one that an action has is suggested.
 var ansibleInputs = map[string][]string{
-	"notify": {"reload"}, "src": {"source"}, "dest": {"path"}, "name": {"path"}, "pkg": {"name"}, "user": {"name", "owner"},
-	"password": {"passwordHash"}, "password_lock": {"locked"}, "key": {"authorizedKeys", "name"}, "exclusive": {"exclusiveKeys"},
-	"proto": {"protocol"}, "from_ip": {"source"}, "content": {"block", "line"}, "delete": {"purge"}, "exclude": {"keep"}, "no_log": {"diff"},
+	"notify":        {"reload"},
+	"src":           {"source"},
+	"dest":          {"path"},
+	"name":          {"path"},
+	"pkg":           {"name"},
+	"user":          {"name", "owner"},
+	"password":      {"passwordHash"},
+	"password_lock": {"locked"},
+	"key":           {"authorizedKeys", "name"},
+	"exclusive":     {"exclusiveKeys"},
+	"proto":         {"protocol"},
+	"from_ip":       {"source"},
+	"content":       {"block", "line"},
+	"delete":        {"purge"},
+	"exclude":       {"keep"},
+	"no_log":        {"diff"},
 }
 
 // ansibleKeywords has advice for Ansible's keys that have no equivalent input.
 var ansibleKeywords = map[string]string{
-	"notify": "set reload or restart in the inputs of the step that changes the file", "when": "use a precondition",
-	"become": "steps run as root by default", "loop": "write one step for each item", "with_items": "write one step for each item",
-	"ignore_errors": "the next step runs by default", "check_mode": "use the input check",
+	"notify":        "set reload or restart in the inputs of the step that changes the file",
+	"when":          "use a precondition",
+	"become":        "steps run as root by default",
+	"loop":          "write one step for each item",
+	"with_items":    "write one step for each item",
+	"ignore_errors": "the next step runs by default",
+	"check_mode":    "use the input check",
 }
 
 // ansibleModules maps Ansible's modules to actions.
 var ansibleModules = map[string]string{
-	"copy": ActionFile, "template": ActionFile, "lineinfile": ActionLine, "blockinfile": ActionBlock, "synchronize": ActionTree,
-	"apt": ActionPackage, "dnf": ActionPackage, "yum": ActionPackage, "systemd": ActionService, "ufw": ActionPort, "firewalld": ActionPort,
-	"shell": "aws:runShellScript", "command": "aws:runShellScript",
+	"copy":        ActionFile,
+	"template":    ActionFile,
+	"lineinfile":  ActionLine,
+	"blockinfile": ActionBlock,
+	"synchronize": ActionTree,
+	"apt":         ActionPackage,
+	"dnf":         ActionPackage,
+	"yum":         ActionPackage,
+	"systemd":     ActionService,
+	"ufw":         ActionPort,
+	"firewalld":   ActionPort,
+	"shell":       "aws:runShellScript",
+	"command":     "aws:runShellScript",
 }
 
 // ansibleAdvice returns what to write instead of one of Ansible's keys, or "".
@@ -52,10 +79,14 @@ func (s *Step) ansibleAdvice(key string) string {
 // suggestKeys adds advice to the reader's warnings about unknown keys beside a step's inputs.
 func (s *Step) suggestKeys(problems []Problem) {
 	inputs := slices.Concat(actions.All[s.Action].Inputs, controlKeys, []string{"timeoutSeconds"})
+	if actions.All[s.Action].Resource {
+		inputs = append(inputs, "check")
+	}
+
 	for i := range problems {
 		switch key, own := strings.CutPrefix(problems[i].Where, s.spot.path+"."); {
 		case !own || problems[i].Text != unknownKey:
-		case slices.Contains(inputs, key) || key == "check" && actions.All[s.Action].Resource:
+		case slices.Contains(inputs, key):
 			problems[i].Text += "; move it into inputs"
 		case s.ansibleAdvice(key) != "":
 			problems[i].Text += "; " + s.ansibleAdvice(key)
@@ -68,6 +99,7 @@ func (s *Step) actionAdvice() string {
 	if actions.Implemented(s.Action) {
 		return ""
 	}
+
 	prefix, word, _ := strings.Cut(s.Action, ":")
 	known := slices.DeleteFunc(slices.Sorted(maps.Keys(actions.All)), func(name string) bool { return !actions.Implemented(name) })
 	for _, meant := range []string{ansibleModules[word], closestMatch("fleet:"+word, known), closestMatch("aws:"+word, known)} {
@@ -75,10 +107,12 @@ func (s *Step) actionAdvice() string {
 			return "; did you mean " + meant + "?"
 		}
 	}
+
 	if prefix != "fleet" && prefix != "ansible" { // only a host knows its plugins
 		return ""
 	}
-	return "; the resource actions are " + strings.Join(slices.DeleteFunc(known, func(name string) bool { return !actions.All[name].Resource }), ", ")
+	resources := slices.DeleteFunc(known, func(name string) bool { return !actions.All[name].Resource })
+	return "; the resource actions are " + strings.Join(resources, ", ")
 }
 
 // identityInput returns the input that identifies the resource of a step, or "".
@@ -93,12 +127,13 @@ func (s *Step) identityInput() string {
 
 // lintInputs checks the names and values of a resource's inputs. The step may be resolved.
 func (s *Step) lintInputs(warn warnFunc) {
-	action, inputs := actions.All[s.Action], s.spot.key("inputs")
+	action := actions.All[s.Action]
+	inputs := s.spot.key("inputs")
 	if !action.Resource {
 		return
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
-		alone := Step{Action: s.Action, Inputs: map[string]any{name: s.Inputs[name]}}
 		if slices.Contains(action.Inputs, name) || name == "check" {
 			if text := s.valueMistake(name); text != "" {
 				warn(inputs.key(name), "the step will fail: %s", text)
@@ -108,9 +143,11 @@ func (s *Step) lintInputs(warn warnFunc) {
 		} else if advice := s.ansibleAdvice(name); advice != "" {
 			warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
 		} else {
+			alone := Step{Action: s.Action, Inputs: map[string]any{name: s.Inputs[name]}}
 			alone.lintResource(inputs, warn)
 		}
 	}
+
 	if name := s.identityInput(); name != "" && (s.Inputs[name] == nil || s.Inputs[name] == "") {
 		warn(inputs, "the step will fail: %s requires the input %s", s.Action, name)
 	}
@@ -119,14 +156,33 @@ func (s *Step) lintInputs(warn warnFunc) {
 // valueMistake returns why a host would reject the value of an input, or "". It skips values
 // that depend on a parameter.
 func (s *Step) valueMistake(name string) string {
-	v, value, state := s.Inputs[name], s.inputLine(name), s.inputWord("state")
+	v := s.Inputs[name]
 	_, isText := v.(string)
 	_, isMap := v.(map[string]any)
-	switch file := s.Action == ActionFile && !isTemplate(state); {
-	case slices.Contains([]string{"content", "line", "block"}, name) && v != nil && !isText, isMap:
+	needsText := name == "content" || name == "line" || name == "block"
+	wrongType := needsText && v != nil && !isText
+	if wrongType || isMap {
 		return fmt.Sprintf("expected text, got %s; put it in quotes", kindOf(v))
-	case value == "" || isTemplate(value), (name == "passwordHash" || name == "validate") && state == "absent":
+	}
+
+	value := s.inputLine(name)
+	ignored := (name == "passwordHash" || name == "validate") && s.inputWord("state") == "absent"
+	if value == "" || isTemplate(value) || ignored {
 		return ""
+	}
+
+	if text := s.commonMistake(name, value); text != "" {
+		return text
+	}
+	if text := s.fileStateMistake(name); text != "" {
+		return text
+	}
+	return s.bindMistake(name)
+}
+
+// commonMistake applies the rules for particular inputs to a value that is not empty.
+func (s *Step) commonMistake(name, value string) string {
+	switch {
 	case name == "validate" && !strings.Contains(value, "%s"):
 		return "the command must contain %s, which is replaced by the path of the new content; to check all files in place, use verify"
 	case (name == "template" || name == "diff") && !slices.Contains(actions.Flag, strings.ToLower(value)):
@@ -155,13 +211,35 @@ func (s *Step) valueMistake(name string) string {
 		}
 	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":
 		return "expected a number"
-	case file && name == "target" && state != "link" && state != "absent", file && name == "state" && state == "link" && s.inputLine("target") == "":
+	}
+	return ""
+}
+
+// fileStateMistake reports an input of fleet:file that conflicts with the input state.
+func (s *Step) fileStateMistake(name string) string {
+	state := s.inputWord("state")
+	if s.Action != ActionFile || isTemplate(state) {
+		return ""
+	}
+
+	switch {
+	case name == "target" && state != "link" && state != "absent",
+		name == "state" && state == "link" && s.inputLine("target") == "":
 		return "use state: link and target together"
-	case file && name == "mode" && state == "link", file && name == "content" && (state == "link" || state == "directory"):
+	case name == "mode" && state == "link",
+		name == "content" && (state == "link" || state == "directory"):
 		return fmt.Sprintf("a %s has no %s; remove it", state, name)
 	}
+	return ""
+}
+
+// bindMistake applies the checks of Bind to a single input.
+func (s *Step) bindMistake(name string) string {
 	alone := Step{Action: s.Action, Inputs: map[string]any{"port": "1"}} // a port's other inputs are checked only with a port
-	if alone.Inputs[name] = v; slices.Contains([]string{"path", "mode", "reload", "restart"}, name) && actions.All[s.Action].Choices[name] == nil && s.identityInput() == "path" {
+	alone.Inputs[name] = s.Inputs[name]
+
+	shared := slices.Contains([]string{"path", "mode", "reload", "restart"}, name)
+	if shared && actions.All[s.Action].Choices[name] == nil && s.identityInput() == "path" {
 		alone.Action = ActionFile // all actions on paths share these inputs
 	}
 	if err := alone.checkResource(); err != nil {
@@ -200,17 +278,25 @@ func lintStoreReferences(at spot, text string, warn warnFunc) {
 // text of a file can contain another tool's templates, so there it reports only likely mistakes.
 func (d *Document) lintReferences(s *Step, warn warnFunc) {
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
-		at, text := s.spot.key("inputs").key(name), s.inputLine(name)
+		at := s.spot.key("inputs").key(name)
+		text := s.inputLine(name)
 		lintStoreReferences(at, text, warn)
 		if m := ansibleVariable.FindStringSubmatch(text); m != nil {
 			warn(at, "the Ansible variable %s is not replaced; use a parameter, or template: true with fleet's variables", clip(m[1]))
 			continue
 		}
+
 		for _, m := range reference.FindAllStringSubmatch(text, -1) {
 			_, declared := d.Parameters[m[1]]
 			_, stored := cutStored(m[1])
-			free := name == actions.All[s.Action].Secret
-			if meant := d.parameterAdvice(m[1]); !declared && !stored && (!free || meant != "" && !isTrue(s.inputLine("template"))) {
+			if declared || stored {
+				continue
+			}
+
+			freeText := name == actions.All[s.Action].Secret
+			meant := d.parameterAdvice(m[1])
+			likelyTypo := meant != "" && !isTrue(s.inputLine("template"))
+			if !freeText || likelyTypo {
 				warn(at, undeclared, clip(m[0]), meant)
 			}
 		}

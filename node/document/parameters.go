@@ -87,13 +87,19 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		return Parameter{}
 	}
 	r.keys(s, m, parameterKeys, nil)
+
 	p := Parameter{
-		Type: Type(r.text(s, m, "type")), Description: r.text(s, m, "description"),
-		AllowedPattern: r.text(s, m, "allowedPattern"), DisplayType: r.text(s, m, "displayType"),
-		Interpolation: Interpolation(r.text(s, m, "interpolationType")),
-		MinItems:      r.count(s, m, "minItems", 0), MaxItems: r.count(s, m, "maxItems", -1),
-		MinChars: r.count(s, m, "minChars", 0), MaxChars: r.count(s, m, "maxChars", -1),
+		Type:           Type(r.text(s, m, "type")),
+		Description:    r.text(s, m, "description"),
+		AllowedPattern: r.text(s, m, "allowedPattern"),
+		DisplayType:    r.text(s, m, "displayType"),
+		Interpolation:  Interpolation(r.text(s, m, "interpolationType")),
+		MinItems:       r.count(s, m, "minItems", 0),
+		MaxItems:       r.count(s, m, "maxItems", -1),
+		MinChars:       r.count(s, m, "minChars", 0),
+		MaxChars:       r.count(s, m, "maxChars", -1),
 	}
+
 	if !slices.Contains(types, p.Type) {
 		r.fail(s.key("type"), "%.64q is not one of %v", p.Type, types)
 		return p
@@ -101,6 +107,23 @@ func (r *reader) parameter(s spot, v any) Parameter {
 	if !slices.Contains([]string{"", "textfield", "textarea"}, p.DisplayType) {
 		r.warn(s.key("displayType"), "ignored: expected textfield or textarea")
 	}
+	r.checkInterpolation(s, &p)
+
+	if p.AllowedPattern != "" {
+		p.pattern = r.allowedPattern(s.key("allowedPattern"), p.AllowedPattern)
+	}
+	if v, present := m["allowedValues"]; present {
+		p.AllowedValues = r.allowedValues(s.key("allowedValues"), v)
+	}
+
+	// The default comes last, because it is checked against the constraints above.
+	if v, present := m["default"]; present {
+		r.setDefault(s.key("default"), &p, v)
+	}
+	return p
+}
+
+func (r *reader) checkInterpolation(s spot, p *Parameter) {
 	switch p.Interpolation {
 	case ByDefault, AsText:
 	case EnvVar:
@@ -114,37 +137,52 @@ func (r *reader) parameter(s spot, v any) Parameter {
 	default:
 		r.fail(s.key("interpolationType"), "expected %s, %s or %s", EnvVar, AsText, WithStored)
 	}
-	if p.AllowedPattern != "" {
-		var err error
-		if len(p.AllowedPattern) > maxPattern {
-			r.fail(s.key("allowedPattern"), "too long: %d bytes, the limit is %d", len(p.AllowedPattern), maxPattern)
-		} else if p.pattern, err = regexp.Compile(`^(?:` + p.AllowedPattern + `)$`); err != nil {
-			r.fail(s.key("allowedPattern"), "invalid RE2 pattern (lookahead and backreferences are not supported): %s",
-				strings.TrimPrefix(err.Error(), "error parsing regexp: "))
-		}
+}
+
+// allowedPattern compiles a pattern to match whole values. It returns nil if the pattern is invalid.
+func (r *reader) allowedPattern(s spot, text string) *regexp.Regexp {
+	if len(text) > maxPattern {
+		r.fail(s, "too long: %d bytes, the limit is %d", len(text), maxPattern)
+		return nil
 	}
-	if v, present := m["allowedValues"]; present {
-		list, ok := v.([]any)
+	pattern, err := regexp.Compile(`^(?:` + text + `)$`)
+	if err != nil {
+		r.fail(s, "invalid RE2 pattern (lookahead and backreferences are not supported): %s",
+			strings.TrimPrefix(err.Error(), "error parsing regexp: "))
+	}
+	return pattern
+}
+
+func (r *reader) allowedValues(s spot, v any) (values []string) {
+	list, ok := v.([]any)
+	if !ok {
+		r.fail(s, "expected a list, got %s", kindOf(v))
+	}
+	for i, e := range list {
+		text, ok := scalarText(e)
 		if !ok {
-			r.fail(s.key("allowedValues"), "expected a list, got %s", kindOf(v))
+			r.fail(s.item(i), "expected a string, got %s", kindOf(e))
 		}
-		for i, e := range list {
-			text, ok := scalarText(e)
-			if !ok {
-				r.fail(s.key("allowedValues").item(i), "expected a string, got %s", kindOf(e))
-			}
-			p.AllowedValues = append(p.AllowedValues, text)
-		}
+		values = append(values, text)
 	}
-	if v, present := m["default"]; present {
-		var err error
-		if p.Default, err = p.typedDefault(v); err != nil {
-			r.fail(s.key("default"), "%v", err)
-		} else if err := p.allows(p.Default); err != nil && v != "" && len(storeReferences(v)) == 0 { // many documents use "" for unset
-			r.warn(s.key("default"), "the default is not an allowed value: %v", err)
-		}
+	return values
+}
+
+func (r *reader) setDefault(s spot, p *Parameter, v any) {
+	var err error
+	p.Default, err = p.typedDefault(v)
+	if err != nil {
+		r.fail(s, "%v", err)
+		return
 	}
-	return p
+
+	// Many documents use "" for unset. A stored value is checked when it is resolved.
+	if v == "" || len(storeReferences(v)) > 0 {
+		return
+	}
+	if err := p.allows(p.Default); err != nil {
+		r.warn(s, "the default is not an allowed value: %v", err)
+	}
 }
 
 func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
@@ -152,6 +190,7 @@ func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
 	if !present {
 		return absent
 	}
+
 	text, _ := scalarText(v)
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 0 || n > 1<<30 {
@@ -179,6 +218,7 @@ func (p *Parameter) typed(v any) (any, error) {
 	if p.Type == Integer {
 		wrong = fmt.Errorf("expected an Integer, got %s", kindOf(v))
 	}
+
 	switch p.Type {
 	case String:
 		if s, ok := scalarText(v); ok {
@@ -233,10 +273,14 @@ func (p *Parameter) typed(v any) (any, error) {
 // maps written as strings.
 func (p *Parameter) typedDefault(v any) (any, error) {
 	text, ok := v.(string)
-	if !ok || p.Type != StringList && p.Type != StringMap && p.Type != MapList {
+	isCollection := p.Type == StringList || p.Type == StringMap || p.Type == MapList
+	if !ok || !isCollection {
 		return p.typed(v)
 	}
-	switch blank, stored := strings.TrimSpace(text) == "", isStoredReference(text); {
+
+	blank := strings.TrimSpace(text) == ""
+	stored := isStoredReference(text)
+	switch {
 	case blank && p.Type == StringMap:
 		return map[string]any{}, nil
 	case blank:
@@ -246,6 +290,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 	case stored && p.Type == StringMap:
 		return text, nil // Parameter.stored parses the value
 	}
+
 	tree, _, err := parseJSON([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("a %s given as a string must be valid JSON: %w", p.Type, err)
@@ -260,6 +305,7 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 			return nil, fmt.Errorf("values must be UTF-8 text without NUL bytes")
 		}
 	}
+
 	if p.Type == StringList {
 		list := make([]any, len(values))
 		for i, s := range values {
@@ -278,6 +324,7 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 		}
 		return p.typed(list)
 	}
+
 	if len(values) != 1 {
 		return nil, fmt.Errorf("expected one value, got %d", len(values))
 	}
@@ -288,6 +335,7 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 		}
 		return p.typed(v)
 	}
+
 	v, err := p.typed(values[0])
 	switch {
 	case err != nil && p.Type == Boolean:
@@ -327,14 +375,14 @@ func (p *Parameter) allows(v any) error {
 }
 
 func (p *Parameter) allowsItems(n int) error {
-	if n < p.MinItems || p.MaxItems >= 0 && n > p.MaxItems {
+	if !inSpan(n, p.MinItems, p.MaxItems) {
 		return fmt.Errorf("got %d items, expected %s", n, span(p.MinItems, p.MaxItems))
 	}
 	return nil
 }
 
 func (p *Parameter) allowsText(s string) error {
-	if n := utf8.RuneCountInString(s); n < p.MinChars || p.MaxChars >= 0 && n > p.MaxChars {
+	if n := utf8.RuneCountInString(s); !inSpan(n, p.MinChars, p.MaxChars) {
 		return fmt.Errorf("got %d characters, expected %s", n, span(p.MinChars, p.MaxChars))
 	}
 	if len(p.AllowedValues) > 0 && !slices.Contains(p.AllowedValues, s) {
@@ -347,6 +395,11 @@ func (p *Parameter) allowsText(s string) error {
 		return fmt.Errorf("the value does not match %s", shorten(p.AllowedPattern, maxText))
 	}
 	return nil
+}
+
+// inSpan reports whether n is between low and high. A negative high means no upper limit.
+func inSpan(n, low, high int) bool {
+	return n >= low && (high < 0 || n <= high)
 }
 
 func span(low, high int) string {
@@ -364,6 +417,7 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 				WithHint("available parameters: %s", d.parameterNames())
 		}
 	}
+
 	values := make(map[string]any, len(d.Parameters))
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		p := d.Parameters[name]
@@ -378,12 +432,14 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 			}
 			continue
 		}
+
 		if _, nested := given[fromStep]; p.Interpolation == WithStored && !nested {
 			var err error
 			if texts, err = expandStored(texts, find); err != nil {
 				return nil, fmt.Errorf("parameter %s: %w", name, err)
 			}
 		}
+
 		v, err := p.parseValues(texts)
 		if err == nil {
 			err = p.allows(v)
@@ -402,6 +458,7 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 	if len(storeReferences(p.Default)) == 0 {
 		return p.Default, nil
 	}
+
 	r := resolver{values: map[string]any{}, find: find}
 	if err := loadStored(p.Default, r.values, find); err != nil {
 		return nil, fmt.Errorf("parameter %s: %w", name, err)
@@ -410,12 +467,14 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 	if r.findErr != nil {
 		return nil, fmt.Errorf("parameter %s: %w", name, r.findErr)
 	}
+
 	var err error
 	if text, ok := v.(string); ok && p.Type == StringMap {
 		v, err = p.parseValues([]string{text})
 	}
 	if err = cmp.Or(err, p.allows(v)); err != nil {
-		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %s: %v", name, strings.Join(storeReferences(p.Default), ", "), err)
+		references := strings.Join(storeReferences(p.Default), ", ")
+		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %s: %v", name, references, err)
 	}
 	return v, nil
 }

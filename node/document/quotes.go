@@ -18,31 +18,48 @@ var singleQuotedSyntax = regexp.MustCompile("'")
 // before is the result of places.
 func (sh shell) requote(script string, m *marks) (places, before []string, _ *strings.Replacer) {
 	before = sh.places(script, m)
-	quoted, replacer := m.quoted, strings.NewReplacer(m.requotes...)
+	quoted := m.quoted // the second call of places can add to m.quoted
 	if len(quoted) == 0 {
 		return before, before, nil
 	}
+
+	replacer := strings.NewReplacer(m.requotes...)
 	script = replacer.Replace(script)
 	places = sh.places(script, m)
-	if slices.ContainsFunc(quoted, func(i int) bool { return places[i] != "" }) || (&scriptData{marks: m, untrusted: quoted}).check(script, sh.isPowerShell) != nil {
+	if slices.ContainsFunc(quoted, func(i int) bool { return places[i] != "" }) {
 		return before, before, nil
 	}
+	data := &scriptData{marks: m, untrusted: quoted}
+	if data.check(script, sh.isPowerShell) != nil {
+		return before, before, nil
+	}
+
 	for _, i := range quoted {
 		m.syntax[i] = singleQuotedSyntax
 	}
 	return places, before, replacer
 }
 
+// addRequote records that replacing the text from with to puts placeholder i in double quotes.
+func (m *marks) addRequote(i int, from, to string) {
+	m.quoted = append(m.quoted, i)
+	m.requotes = append(m.requotes, from, to)
+}
+
 // requoteBourne closes the single quotes of q around each placeholder. above lists the
 // ancestors of q, outermost first.
 func (m *marks) requoteBourne(q *syntax.SglQuoted, above []syntax.Node) {
+	isExpansion := func(n syntax.Node) bool {
+		_, ok := n.(*syntax.ParamExp)
+		return ok
+	}
 	m.each(q.Value, func(i int) {
 		switch mark := m.mark(i); {
-		case q.Dollar || slices.ContainsFunc(above, func(n syntax.Node) bool { _, ok := n.(*syntax.ParamExp); return ok }): // quotes have other rules there
+		case q.Dollar || slices.ContainsFunc(above, isExpansion): // quotes have other rules there
 		case q.Value == mark:
-			m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, "'"+mark+"'", `"`+mark+`"`)
+			m.addRequote(i, "'"+mark+"'", `"`+mark+`"`)
 		case !followsCodeOption(above):
-			m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, mark, `'"`+mark+`"'`)
+			m.addRequote(i, mark, `'"`+mark+`"'`)
 		}
 	})
 }
@@ -63,11 +80,13 @@ func followsCodeOption(nodes []syntax.Node) bool {
 // it means the same there. PowerShell treats typographic quotes like plain ones.
 func (m *marks) requotePowerShell(script string, from, to int) {
 	text := script[from:to]
-	if to == len(script) || strings.ContainsAny(text, "\"$`\n‘’‚‛“”„") || strings.HasSuffix(script[:from], "''") || strings.HasPrefix(script[to:], "''") {
+	unterminated := to == len(script)
+	besideEscapedQuote := strings.HasSuffix(script[:from], "''") || strings.HasPrefix(script[to:], "''")
+	if unterminated || besideEscapedQuote || strings.ContainsAny(text, "\"$`\n‘’‚‛“”„") {
 		return
 	}
 	m.each(text, func(i int) {
-		m.quoted, m.requotes = append(m.quoted, i), append(m.requotes, "'"+text+"'", `"`+text+`"`)
+		m.addRequote(i, "'"+text+"'", `"`+text+`"`)
 	})
 }
 

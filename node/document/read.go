@@ -47,10 +47,12 @@ func Parse(content []byte) (*Document, error) {
 	if d != nil {
 		return d, nil
 	}
+
 	kind, code := fleet.Invalid, codeContent
 	if len(content) > MaxContent {
 		kind, code = fleet.TooLarge, codeSize
 	}
+
 	var all []string
 	for _, p := range problems {
 		if p.Warning {
@@ -61,6 +63,7 @@ func Parse(content []byte) (*Document, error) {
 		}
 		all = append(all, p.String())
 	}
+
 	if n := len(all) - maxShown; n > 0 {
 		all = append(all[:maxShown], fmt.Sprintf("and %d more", n))
 	}
@@ -109,6 +112,7 @@ func read(content []byte) (*Document, []Problem) {
 	if problems != nil {
 		return nil, problems
 	}
+
 	r := &reader{}
 	d := r.document(spot{at: at}, tree)
 	sortProblems(r.problems)
@@ -186,6 +190,7 @@ func (r *reader) keys(s spot, m map[string]any, known, ignored []string) {
 		if slices.Contains(known, k) {
 			continue
 		}
+
 		suggestion := ""
 		if !slices.Contains(ignored, k) {
 			suggestion = closestMatch(k, known)
@@ -209,6 +214,7 @@ func closestMatch(word string, known []string) string {
 	plain := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("_", "", "-", "", " ", "").Replace(s))
 	}
+
 	best, least := "", 3
 	for _, k := range known {
 		// Allow fewer edits for short words.
@@ -240,6 +246,7 @@ func (r *reader) document(s spot, tree any) *Document {
 	if m == nil {
 		return nil
 	}
+
 	d := &Document{Parameters: map[string]Parameter{}}
 	switch v := m["schemaVersion"].(type) {
 	case string:
@@ -249,6 +256,7 @@ func (r *reader) document(s spot, tree any) *Document {
 	case spelledNumber:
 		d.SchemaVersion = strconv.FormatFloat(v.value, 'f', 1, 64)
 	}
+
 	steps, other := "mainSteps", "runtimeConfig"
 	if d.SchemaVersion == "1.2" {
 		steps, other = other, steps
@@ -257,6 +265,7 @@ func (r *reader) document(s spot, tree any) *Document {
 	delete(m, sourcesKey)
 	r.keys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
 	d.Description = r.text(s, m, "description")
+
 	if !slices.Contains(schemas, d.SchemaVersion) {
 		text := fmt.Sprintf("unknown version %.20q", d.SchemaVersion)
 		if m["schemaVersion"] == nil {
@@ -267,6 +276,7 @@ func (r *reader) document(s spot, tree any) *Document {
 		r.fail(s.key("schemaVersion"), "%s: Command documents use \"1.2\", \"2.0\" or \"2.2\"", text)
 		return nil // other schemas have different keys
 	}
+
 	if v, there := m["idempotent"]; there {
 		b, ok := v.(bool)
 		if !ok {
@@ -274,6 +284,7 @@ func (r *reader) document(s spot, tree any) *Document {
 		}
 		d.Idempotent = b
 	}
+
 	if v, there := m["parameters"]; there {
 		s := s.key("parameters")
 		parameters := r.object(s, v)
@@ -291,6 +302,7 @@ func (r *reader) document(s spot, tree any) *Document {
 			d.Parameters[name] = r.parameter(s.key(name), parameters[name])
 		}
 	}
+
 	if d.SchemaVersion == "1.2" {
 		r.plugins(s.key("runtimeConfig"), d, m["runtimeConfig"])
 	} else {
@@ -317,7 +329,8 @@ func (r *reader) add(s spot, d *Document, step Step) {
 			r.fail(s.key("name"), "duplicate step name %.64q", step.Name)
 		}
 	}
-	step.spot, step.Old = s, d.SchemaVersion != "2.2"
+	step.spot = s
+	step.Old = d.SchemaVersion != "2.2"
 	d.Steps = append(d.Steps, step)
 }
 
@@ -337,6 +350,7 @@ func (r *reader) step(s spot, v any) Step {
 	}
 	delete(m, "description") // allowed without a warning
 	r.keys(s, m, stepKeys, ignoredKeys)
+
 	step := Step{Name: r.text(s, m, "name"), Action: r.text(s, m, "action"), Inputs: map[string]any{}}
 	if step.Name == "" || len(step.Name) > maxName || strings.ContainsFunc(step.Name, unprintable) {
 		r.fail(s.key("name"), "a step needs a name of 1 to %d characters", maxName)
@@ -344,6 +358,7 @@ func (r *reader) step(s spot, v any) Step {
 	if len(step.Action) > maxName || !actionName.MatchString(step.Action) {
 		r.fail(s.key("action"), "expected an action such as aws:runShellScript")
 	}
+
 	if v, there := m["inputs"]; there {
 		step.Inputs = r.inputs(s.key("inputs"), step.Action, r.object(s.key("inputs"), v))
 	} else if actions.All[step.Action].Required != "" {
@@ -365,11 +380,13 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 		r.fail(s, "expected a map with at least one plugin, such as aws:runShellScript")
 		return
 	}
+
 	// Use source order. SSM leaves the order unspecified.
 	names := slices.SortedFunc(maps.Keys(plugins), func(a, b string) int {
 		x, y := s.key(a).at, s.key(b).at
 		return cmp.Or(cmp.Compare(x.line, y.line), cmp.Compare(x.column, y.column), cmp.Compare(a, b))
 	})
+
 	for _, action := range names {
 		s := s.key(action)
 		if len(action) > maxName || !actionName.MatchString(action) {
@@ -377,18 +394,20 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 		}
 		m := r.object(s, plugins[action])
 		r.keys(s, m, []string{"properties"}, ignoredKeys)
+
 		s = s.key("properties")
-		list, ok := m["properties"].([]any)
-		if !ok {
+		list, isList := m["properties"].([]any)
+		if !isList {
 			list = []any{m["properties"]}
 		}
 		if len(list) == 0 || len(d.Steps)+len(list) > MaxSteps {
 			r.fail(s, "expected a list of 1 to %d items", MaxSteps)
 			return
 		}
+
 		for i, v := range list {
 			at := s
-			if ok {
+			if isList {
 				at = s.item(i)
 			}
 			step := Step{Name: action, Action: action}
@@ -401,6 +420,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 				}
 				step.Inputs = r.inputs(at, action, m)
 			}
+
 			if slices.ContainsFunc(d.Steps, func(s Step) bool { return s.Name == step.Name }) {
 				step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // IDs have no effect, and documents often repeat them
 			}
@@ -413,18 +433,8 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any {
 	if known := actions.All[action]; known.Required != "" {
 		all := slices.Concat(known.Inputs, controlKeys)
-		// SSM's agent matches input names case-insensitively, and AWS's own documents rely on that.
-		for _, k := range slices.Sorted(maps.Keys(m)) {
-			i := slices.IndexFunc(all, func(name string) bool { return strings.EqualFold(name, k) })
-			if i < 0 || all[i] == k || m[all[i]] != nil {
-				continue
-			}
-			m[all[i]] = m[k]
-			delete(m, k)
-			if s.at != nil && s.at.keys[k] != nil {
-				s.at.keys[all[i]] = s.at.keys[k]
-			}
-		}
+		normalizeKeys(s, m, all)
+
 		delete(m, "id")
 		r.keys(s, m, all, []string{"maxAttempts"})
 		maps.DeleteFunc(m, func(k string, _ any) bool { return !slices.Contains(all, k) })
@@ -432,6 +442,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 			r.fail(s, "%s requires %s", action, known.Required)
 		}
 	}
+
 	// Inputs without parameter references can be validated now.
 	for _, key := range controlKeys {
 		if v, there := m[key]; there && !isTemplate(v) {
@@ -447,6 +458,23 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 		}
 	}
 	return m
+}
+
+// normalizeKeys renames the keys of m that differ from a known one only in case. SSM's agent
+// matches input names case-insensitively, and AWS's own documents rely on that.
+func normalizeKeys(s spot, m map[string]any, known []string) {
+	for _, given := range slices.Sorted(maps.Keys(m)) {
+		name := spelling(known, given)
+		if name == "" || name == given || m[name] != nil {
+			continue
+		}
+
+		m[name] = m[given]
+		delete(m, given)
+		if s.at != nil && s.at.keys[given] != nil {
+			s.at.keys[name] = s.at.keys[given]
+		}
+	}
 }
 
 func (r *reader) precondition(s spot, v any) Precondition {

@@ -61,12 +61,14 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 	if err != nil {
 		return nil, nil, err
 	}
+
 	r := &resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}}
 	for name, p := range d.Parameters {
 		if p.Type == String && p.Interpolation != AsText {
 			r.export(name)
 		}
 	}
+
 	steps := make([]Step, 0, len(d.Steps))
 	for _, s := range d.Steps {
 		resolved, err := r.step(s)
@@ -75,6 +77,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 		}
 		steps = append(steps, resolved)
 	}
+
 	env := make([]string, 0, len(r.env))
 	for _, name := range slices.Sorted(maps.Keys(r.env)) {
 		if len(r.env[name]) > maxEnvValue {
@@ -118,11 +121,13 @@ func (r *resolver) step(s Step) (Step, error) {
 	if err := r.fileStep(&s, &out); err != nil {
 		return out, fmt.Errorf("step %s: %w", s.Name, err)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		v := s.Inputs[key]
 		if err := loadStored(v, r.values, r.find); err != nil {
 			return out, fmt.Errorf("step %s: %w", s.Name, err)
 		}
+
 		var err error
 		switch {
 		case script != "" && script == key:
@@ -139,6 +144,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		if err := cmp.Or(err, r.findErr, refuseSecret(&s, key, v)); err != nil {
 			return out, err
 		}
+
 		if slices.Contains(controlKeys, key) {
 			if err := out.control(key, v); err != nil {
 				return out, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %v", s.Name, key, err)
@@ -147,21 +153,33 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 		out.Inputs[key] = v
 	}
-	out.warnings, r.warnings, out.requoted, r.requoted = r.warnings, nil, r.requoted, nil
+
+	out.warnings = r.warnings
+	out.requoted = r.requoted
+	r.warnings = nil
+	r.requoted = nil
+
 	if r.impliesCheck(&s) {
 		out.Inputs["check"] = r.values["Check"]
 	}
+
 	if s.Precondition != nil {
-		out.Precondition = Precondition{}
-		for operator, arguments := range s.Precondition {
-			resolved := make([]Argument, 0, len(arguments))
-			for _, a := range arguments {
-				resolved = append(resolved, Argument{a.Initial, r.text(a.Initial)})
-			}
-			out.Precondition[operator] = resolved
-		}
+		out.Precondition = r.precondition(s.Precondition)
 	}
 	return out, nil
+}
+
+// precondition returns a copy of p with the references in its arguments substituted.
+func (r *resolver) precondition(p Precondition) Precondition {
+	out := Precondition{}
+	for operator, arguments := range p {
+		resolved := make([]Argument, 0, len(arguments))
+		for _, a := range arguments {
+			resolved = append(resolved, Argument{Initial: a.Initial, Resolved: r.text(a.Initial)})
+		}
+		out[operator] = resolved
+	}
+	return out
 }
 
 // storeReferences returns the stored parameter references in an unresolved value.
@@ -191,7 +209,8 @@ func isStoredReference(text string) bool {
 func storedName(ref string) (string, error) {
 	m := wholeReference.FindStringSubmatch(ref)
 	if m == nil {
-		return "", fleet.CodeErrorf(fleet.Invalid, codeContent, "invalid parameter reference %s: expected {{ssm:/path}}, {{ssm:/path:3}} or {{ssm:/path:label}}", clip(ref))
+		return "", fleet.CodeErrorf(fleet.Invalid, codeContent,
+			"invalid parameter reference %s: expected {{ssm:/path}}, {{ssm:/path:3}} or {{ssm:/path:label}}", clip(ref))
 	}
 	return m[1], nil
 }
@@ -225,15 +244,20 @@ func (r *resolver) list(v any, inScript bool) (elements []any, ok bool) {
 	if m == nil {
 		return nil, false
 	}
+
 	name, stored := cutStored(m[1])
 	value, _ := r.values[m[1]].(string)
-	if !stored || !strings.Contains(value, ",") && (!inScript || isWords(value)) {
+	typeMatters := strings.Contains(value, ",") || (inScript && !isWords(value))
+	if !stored || !typeMatters {
 		return nil, false
 	}
+
 	kind, err := r.find(StoredTypes, name)
-	if r.findErr = cmp.Or(r.findErr, err); string(kind) != string(StringList) {
+	r.findErr = cmp.Or(r.findErr, err)
+	if string(kind) != string(StringList) {
 		return nil, false
 	}
+
 	for element := range strings.SplitSeq(value, ",") {
 		elements = append(elements, element)
 	}
@@ -288,10 +312,11 @@ func (r *resolver) text(s string) string {
 // script substitutes the references in a script of step s. A value is inserted as text if that
 // is safe, and otherwise as a variable that the shell expands.
 func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
-	lines, ok := v.([]any)
-	if !ok {
+	lines, isList := v.([]any)
+	if !isList {
 		lines = []any{v}
 	}
+
 	out := make([]any, len(lines))
 	marks := newMarks(lines)
 	for i, line := range lines {
@@ -308,6 +333,7 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 			out[i] = elements
 			continue
 		}
+
 		out[i] = reference.ReplaceAllStringFunc(text, func(ref string) string {
 			name := reference.FindStringSubmatch(ref)[1]
 			value, ok := r.values[name]
@@ -320,38 +346,62 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 			return marks.add(name)
 		})
 	}
+
 	if len(marks.names) > 0 {
-		texts, _ := Strings(out)
-		places, before, requote := sh.requote(strings.Join(texts, "\n")+"\n", marks)
-		variables := make([]string, 0, 2*len(marks.names))
-		for i, name := range marks.names {
-			value := asText(r.values[name])
-			if where := places[i]; where != "" && (where != asCommand || !isWords(value)) {
-				return nil, r.unsafeValueError(s, name, where, sh)
-			}
-			if places[i] != before[i] && r.requoted == nil {
-				r.requoted = r.unsafeValueError(s, name, before[i], sh)
-			}
-			if marks.syntax[i].MatchString(value) && r.doc.Parameters[name].Interpolation != EnvVar && !secretMark.MatchString(value) {
-				r.warnings = append(r.warnings, dataWarning(s, name))
-			}
-			r.export(name)
-			variables = append(variables, marks.mark(i), sh.read(variable(name)))
-		}
-		put := strings.NewReplacer(variables...)
-		for i := range out {
-			if text, ok := out[i].(string); ok {
-				if requote != nil {
-					text = requote.Replace(text)
-				}
-				out[i] = put.Replace(text)
-			}
+		if err := r.insertVariables(s, out, marks, sh); err != nil {
+			return nil, err
 		}
 	}
-	if !ok {
+	if !isList {
 		return out[0], nil
 	}
 	return out, nil
+}
+
+// insertVariables replaces the placeholders in lines with variables, and exports those. It fails
+// if the shell would not treat a variable as data at its position.
+func (r *resolver) insertVariables(s *Step, lines []any, marks *marks, sh shell) error {
+	texts, _ := Strings(lines)
+	places, before, requote := sh.requote(strings.Join(texts, "\n")+"\n", marks)
+
+	variables := make([]string, 0, 2*len(marks.names))
+	for i, name := range marks.names {
+		value := asText(r.values[name])
+		if !allowsVariable(places[i], value) {
+			return r.unsafeValueError(s, name, places[i], sh)
+		}
+		if places[i] != before[i] && r.requoted == nil {
+			r.requoted = r.unsafeValueError(s, name, before[i], sh)
+		}
+
+		hasSyntax := marks.syntax[i].MatchString(value)
+		wantsVariable := r.doc.Parameters[name].Interpolation == EnvVar
+		if hasSyntax && !wantsVariable && !secretMark.MatchString(value) {
+			r.warnings = append(r.warnings, dataWarning(s, name))
+		}
+
+		r.export(name)
+		variables = append(variables, marks.mark(i), sh.read(variable(name)))
+	}
+
+	put := strings.NewReplacer(variables...)
+	for i := range lines {
+		if text, ok := lines[i].(string); ok {
+			if requote != nil {
+				text = requote.Replace(text)
+			}
+			lines[i] = put.Replace(text)
+		}
+	}
+	return nil
+}
+
+// allowsVariable reports whether a variable can replace a value at a place that shell.places describes.
+func allowsVariable(place, value string) bool {
+	if place == asCommand {
+		return isWords(value)
+	}
+	return place == ""
 }
 
 // unsafeValueError explains why a value is unsafe at its position in a script, and how to fix that.
@@ -360,13 +410,16 @@ func (r *resolver) unsafeValueError(s *Step, name, where string, sh shell) error
 	if s.spot.at != nil && s.spot.at.line > 0 {
 		place += fmt.Sprintf(" (line %d of the document)", s.spot.at.line)
 	}
+
 	alternative := fmt.Sprintf("have the program read %s from its environment, or declare interpolationType: %s if the value is meant to be code", EnvPrefix+name, AsText)
 	if _, stored := cutStored(name); stored {
 		alternative = fmt.Sprintf("or declare a parameter with default: %q, which the program reads from its environment", "{{"+name+"}}")
 	}
+
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters,
 		"parameter %s: the value contains special characters that are unsafe in %s: {{ %s }} is %s", name, place, name, where).
-		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s", safePunctuation, name, alternative)
+		WithHint("use only letters, digits and %s in the value; or change the document: put {{ %s }} in double quotes, %s",
+			safePunctuation, name, alternative)
 }
 
 // safePunctuation lists the characters that are not special in any shell or language, at any
@@ -378,13 +431,24 @@ const safePunctuation = "_ . / : @ % + = , -"
 // if the value has no unsafe characters.
 func (r *resolver) isText(name string) bool {
 	p := r.doc.Parameters[name]
+	if p.Interpolation == AsText || p.Type == Boolean || p.Type == Integer {
+		return true
+	}
+
 	text := asText(r.values[name])
-	return p.Interpolation == AsText || p.Type == Boolean || p.Type == Integer || slices.Contains(p.AllowedValues, text) ||
-		p.Default != nil && text == asText(p.Default) || !strings.ContainsFunc(text, harmful)
+	isDefault := p.Default != nil && text == asText(p.Default)
+	fromDocument := isDefault || slices.Contains(p.AllowedValues, text)
+	return fromDocument || IsHarmless(text)
 }
 
 func harmful(c rune) bool {
-	return !unicode.IsLetter(c) && !unicode.IsMark(c) && (c < '0' || c > '9') && (c == ' ' || !strings.ContainsRune(safePunctuation, c))
+	switch {
+	case unicode.IsLetter(c), unicode.IsMark(c), '0' <= c && c <= '9':
+		return false
+	case c == ' ': // safePunctuation has spaces only as separators
+		return true
+	}
+	return !strings.ContainsRune(safePunctuation, c)
 }
 
 // isWords reports whether a value has only safe characters and spaces, so that inserting it as

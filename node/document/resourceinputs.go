@@ -21,6 +21,7 @@ func (s *Step) checkResource() error {
 			return fmt.Errorf("input %s: invalid value %.40q: expected %s", name, word, strings.Join(choices[name], ", "))
 		}
 	}
+
 	switch s.Action {
 	case ActionService:
 		return s.checkUnit("name")
@@ -49,6 +50,7 @@ func (s *Step) inputLine(name string) string {
 	if !ok {
 		values = []any{s.Inputs[name]}
 	}
+
 	var line strings.Builder
 	for _, v := range values {
 		text, _ := Spelled(v).(string)

@@ -28,12 +28,14 @@ func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args .
 	if !action.Resource {
 		return
 	}
+
 	known := append([]string{"check"}, action.Inputs...)
 	slices.Sort(known)
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
 		if slices.Contains(known, name) || slices.Contains(controlKeys, name) || name == "timeoutSeconds" {
 			continue
 		}
+
 		advice := "its inputs are " + strings.Join(known, ", ")
 		if meant := closestMatch(name, known); meant != "" {
 			advice = "did you mean " + meant + "?"
@@ -54,11 +56,14 @@ func (r *resolver) exactText(v any) (any, error) {
 	if !ok {
 		return r.replace(v), nil
 	}
+
 	if m := wholeReference.FindStringSubmatch(text); m != nil {
 		if _, given := r.given[m[1]]; !given && r.doc.Parameters[m[1]].Default == "" {
 			return nil, nil //nolint:nilnil // the input is unset
 		}
 	}
+
+	// Only the check for imitated secrets is needed here.
 	if _, err := expandStored([]string{text}, r.find); err != nil {
 		return nil, err
 	}
@@ -76,12 +81,16 @@ func expandStored(texts []string, find Find) ([]string, error) {
 			return nil, err
 		}
 		expanded[i] = r.text(text)
+
+		// Count the legitimate placeholders: those in the text, and one for each reference to a secret.
 		marks := len(secretMark.FindAllString(text, -1))
 		for _, ref := range reference.FindAllStringSubmatch(text, -1) {
 			value, _ := r.values[ref[1]].(string)
 			asked, _ := cutStored(ref[1])
 			name, _, _ := strings.Cut(asked, ":")
-			if m := secretMark.FindStringSubmatch(value); m != nil && m[0] == value && strings.TrimPrefix(m[1], "/") == strings.TrimPrefix(name, "/") {
+			m := secretMark.FindStringSubmatch(value)
+			isMark := m != nil && m[0] == value
+			if isMark && strings.TrimPrefix(m[1], "/") == strings.TrimPrefix(name, "/") {
 				marks++
 			}
 		}
@@ -107,13 +116,23 @@ func Spelled(v any) any {
 // release 0.3.0.
 func (r *resolver) impliesCheck(s *Step) bool {
 	value, declared := r.values["Check"]
-	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() || slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {
+	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() {
 		return false
 	}
-	return !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) ||
-		slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
-			return checkReference.MatchString(asText(other.Inputs["check"])) || other.isRecent() || strings.Contains(asText(other.Inputs), fleet.WouldChangePrefix)
-		})
+	if slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {
+		return false
+	}
+	if !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) {
+		return true
+	}
+
+	// A step uses Check. Look for evidence that it means check mode.
+	return slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
+		if checkReference.MatchString(asText(other.Inputs["check"])) || other.isRecent() {
+			return true
+		}
+		return strings.Contains(asText(other.Inputs), fleet.WouldChangePrefix)
+	})
 }
 
 // fileStep sets the Sources and Parameters of a resolved step.
@@ -121,9 +140,12 @@ func (r *resolver) fileStep(s, out *Step) (err error) {
 	if !actions.All[s.Action].ChangesFiles() {
 		return nil
 	}
-	if out.Sources = r.doc.sourcesOf(s); !isTrue(asText(r.replace(s.Inputs["template"]))) {
+	out.Sources = r.doc.sourcesOf(s)
+	template := r.replace(s.Inputs["template"])
+	if !isTrue(asText(template)) {
 		return nil
 	}
+
 	out.Parameters = map[string]any{}
 	for name := range r.doc.Parameters {
 		out.Parameters[name] = r.values[name]

@@ -22,12 +22,16 @@ func ParseMode(text string) (int, error) {
 	if text == "" {
 		return -1, nil
 	}
+
 	digits := strings.TrimPrefix(text, "0o")
 	mode, err := strconv.ParseUint(digits, 8, 12)
-	switch {
-	case err != nil || len(digits) < 3:
+	if err != nil || len(digits) < 3 {
 		return 0, fmt.Errorf("input mode: invalid value %.40q: expected 3 or 4 octal digits, such as 0644", text)
-	case text[0] != '0' && (mode>>3|mode)&^(mode>>6)&7 != 0:
+	}
+
+	owner, group, others := (mode>>6)&7, (mode>>3)&7, mode&7
+	ownerLacks := (group | others) &^ owner
+	if text[0] != '0' && ownerLacks != 0 {
 		return 0, fmt.Errorf("input mode: %s gives the owner fewer permissions than others; if that is intended, write \"0%[1]s\"", text)
 	}
 	return int(mode), nil
@@ -37,9 +41,11 @@ var serviceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompi
 
 // ServiceUnit returns the full name of a unit.
 func ServiceUnit(name string) (string, error) {
-	if name = strings.TrimSpace(name); !serviceName().MatchString(name) {
+	name = strings.TrimSpace(name)
+	if !serviceName().MatchString(name) {
 		return "", fmt.Errorf("invalid service %.80q: expected one unit name, without wildcards", name)
 	}
+
 	switch path.Ext(name) {
 	case ".service", ".socket", ".timer", ".path":
 	case ".target", ".mount", ".automount", ".swap", ".device", ".slice", ".scope":
@@ -47,6 +53,7 @@ func ServiceUnit(name string) (string, error) {
 	default:
 		name += ".service"
 	}
+
 	if strings.HasSuffix(strings.TrimSuffix(name, path.Ext(name)), "@") {
 		return "", fmt.Errorf("%s is a template; name an instance, such as %s", name, strings.Replace(name, "@", "@NAME", 1))
 	}
@@ -72,9 +79,11 @@ func ParsePorts(text string) (first, last int, ok bool) {
 	if !isRange {
 		to = from
 	}
-	first, err1 := strconv.Atoi(strings.TrimSpace(from))
-	last, err2 := strconv.Atoi(strings.TrimSpace(to))
-	return first, last, err1 == nil && err2 == nil && 1 <= first && first <= last && last <= 65535
+
+	first, firstErr := strconv.Atoi(strings.TrimSpace(from))
+	last, lastErr := strconv.Atoi(strings.TrimSpace(to))
+	inRange := 1 <= first && first <= last && last <= 65535
+	return first, last, firstErr == nil && lastErr == nil && inRange
 }
 
 // ParseNetwork reads an address or a CIDR.
@@ -98,13 +107,17 @@ func ParsePort(port, protocol, source string) (Port, error) {
 	ports, suffix, _ := strings.Cut(strings.ToLower(port), "/")
 	p := Port{Protocol: cmp.Or(strings.TrimSpace(suffix), protocol, "tcp")}
 	var ok bool
-	if p.First, p.Last, ok = ParsePorts(ports); !ok || p.Protocol != "tcp" && p.Protocol != "udp" {
+	p.First, p.Last, ok = ParsePorts(ports)
+	knownProtocol := p.Protocol == "tcp" || p.Protocol == "udp"
+	if !ok || !knownProtocol {
 		return p, fmt.Errorf("input port: invalid value %.40q: expected a port from 1 to 65535, such as 23 or 53/udp, or a range, such as 6000-6010", port)
 	}
 	if protocol != "" && protocol != p.Protocol {
 		return p, fmt.Errorf("input port specifies %s, but input protocol specifies %s", p.Protocol, protocol)
 	}
-	if source = strings.TrimSpace(source); source != "" && !strings.EqualFold(source, "any") {
+
+	source = strings.TrimSpace(source)
+	if source != "" && !strings.EqualFold(source, "any") {
 		if p.Source, ok = ParseNetwork(source); !ok {
 			return p, fmt.Errorf("input source: invalid value %.60q: expected an IP address or a CIDR, such as 10.0.0.0/8", source)
 		}
@@ -128,10 +141,12 @@ func KeepPatterns(texts []string) (patterns []string, _ error) {
 	for _, text := range texts {
 		for _, pattern := range slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text)) {
 			pattern = strings.TrimSpace(pattern)
-			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") || strings.Contains(pattern, "[:") || strings.HasPrefix(pattern, "!")
+			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") ||
+				strings.Contains(pattern, "[:") || strings.HasPrefix(pattern, "!")
 			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || unsupported {
 				return nil, fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
 			}
+
 			// A shell negates a class with "!", but path.Match only with "^".
 			patterns = append(patterns, strings.NewReplacer(`\\`, `\\`, `\[`, `\[`, "[!", "[^").Replace(path.Clean(pattern)))
 		}

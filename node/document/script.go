@@ -42,16 +42,26 @@ func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks
 		texts = append(texts, all.String())
 	}
 	m = newMarks(texts)
-	delimiters := map[string]bool{} // a value that equals a here-document delimiter must not be pasted, even if it is harmless
+
+	// A value that equals a here-document delimiter must not be pasted, even if it is harmless.
+	delimiters := map[string]bool{}
 	for _, text := range texts {
 		for _, found := range hereDocument.FindAllStringSubmatch(asText(text), -1) {
 			delimiters[found[1]] = true
 		}
 	}
+	pastes := func(p *ScriptPart) bool {
+		if p.Untrusted {
+			return false
+		}
+		harmless := IsHarmless(p.Text) && !delimiters[p.Text]
+		return harmless || isText(p)
+	}
+
 	for _, line := range s.Lines {
 		var text strings.Builder
 		for i := range line {
-			if p := &line[i]; p.Name == "" || !p.Untrusted && (IsHarmless(p.Text) && !delimiters[p.Text] || isText(p)) {
+			if p := &line[i]; p.Name == "" || pastes(p) {
 				text.WriteString(p.Text)
 			} else {
 				text.WriteString(m.add(p.Name))
@@ -68,9 +78,11 @@ func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
 	lines, m, values := s.marked(func(*ScriptPart) bool { return false })
 	if len(values) > maxScriptValues {
 		return nil, fmt.Errorf("the script has %d references that need a variable; the limit is %d", len(values), maxScriptValues)
-	} else if len(values) == 0 {
+	}
+	if len(values) == 0 {
 		return nil, nil
 	}
+
 	script := strings.Join(lines, "\n") + "\n"
 	places := sh.places(script, m)
 	continued := false
@@ -97,6 +109,7 @@ func (s *Script) Compose() (lines, env []string, err error) {
 	if s.PowerShell {
 		sh = powerShell
 	}
+
 	whole, err := s.wholeLines(sh)
 	if err != nil {
 		return nil, nil, err
@@ -105,36 +118,12 @@ func (s *Script) Compose() (lines, env []string, err error) {
 	if len(values)+len(s.Untrusted) == 0 {
 		return lines, nil, nil
 	}
-	script := strings.Join(lines, "\n") + "\n"
-	data := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
-	special := &scriptData{marks: m} // user-supplied values, possibly from the operator who started a delegated runbook
-	var interpreter string
-	if s.PowerShell {
-		interpreter = powerShellInterpreter.FindString(script)
-	}
-	for i, where := range sh.places(script, m) {
-		switch p := values[i]; {
-		case p.Untrusted && where != "":
-			return nil, nil, untrustedAt("{{ "+p.Name+" }}", where)
-		case p.Untrusted:
-			data.untrusted = append(data.untrusted, i)
-		case where != "" && (where != asCommand || !isWords(p.Text)):
-			return nil, nil, specialAt("{{ "+p.Name+" }}", where)
-		case !isWords(p.Text) && !s.PowerShell:
-			special.untrusted = append(special.untrusted, i)
-		case s.PowerShell && interpreter != "" && !isWords(strings.ReplaceAll(p.Text, `\`, "/")): // looser than checkPowerShell, which would reject too many file paths
-			return nil, nil, specialAt("{{ "+p.Name+" }}", usedInPowerShell(interpreter))
-		}
-	}
-	if err := data.check(script, s.PowerShell); err != nil {
+
+	iterated, err := s.checkValues(strings.Join(lines, "\n")+"\n", sh, m, values)
+	if err != nil {
 		return nil, nil, err
 	}
-	if err := special.check(script, s.PowerShell); err != nil {
-		if at, ok := errors.AsType[*placeError](err); ok {
-			err = specialAt(at.what, at.where)
-		}
-		return nil, nil, err
-	}
+
 	var names, replacements []string
 	for i, p := range values {
 		if !slices.Contains(names, p.Name) {
@@ -142,16 +131,56 @@ func (s *Script) Compose() (lines, env []string, err error) {
 			env = append(env, fmt.Sprintf("%s%d=%s", scriptVariable, len(names), p.Text))
 		}
 		read := sh.read(fmt.Sprint(scriptVariable, slices.Index(names, p.Name)+1))
-		if p.Untrusted && m.syntax[i] == unquotedSyntax && !slices.Contains(data.iterated, i) {
+		if p.Untrusted && m.syntax[i] == unquotedSyntax && !slices.Contains(iterated, i) {
 			read = `"` + read + `"` // unquoted, the value could inject arguments
 		}
 		replacements = append(replacements, m.mark(i), read)
 	}
+
 	replacer := strings.NewReplacer(replacements...)
 	for i := range lines {
 		lines[i] = replacer.Replace(lines[i])
 	}
 	return lines, env, nil
+}
+
+// checkValues fails if a script could execute the value of a placeholder. It returns the
+// placeholders that a for loop iterates over.
+func (s *Script) checkValues(script string, sh shell, m *marks, values []*ScriptPart) (iterated []int, _ error) {
+	data := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
+	special := &scriptData{marks: m} // user-supplied values, possibly from the operator who started a delegated runbook
+	var interpreter string
+	if s.PowerShell {
+		interpreter = powerShellInterpreter.FindString(script)
+	}
+
+	for i, where := range sh.places(script, m) {
+		switch p := values[i]; {
+		case p.Untrusted && where != "":
+			return nil, untrustedAt("{{ "+p.Name+" }}", where)
+		case p.Untrusted:
+			data.untrusted = append(data.untrusted, i)
+		case !allowsVariable(where, p.Text):
+			return nil, specialAt("{{ "+p.Name+" }}", where)
+		case !isWords(p.Text) && !s.PowerShell:
+			special.untrusted = append(special.untrusted, i)
+		case s.PowerShell && interpreter != "" && !isWords(strings.ReplaceAll(p.Text, `\`, "/")):
+			// This is looser than checkPowerShell, which would reject too many file paths.
+			return nil, specialAt("{{ "+p.Name+" }}", usedInPowerShell(interpreter))
+		}
+	}
+
+	if err := data.check(script, s.PowerShell); err != nil {
+		return nil, err
+	}
+	if err := special.check(script, s.PowerShell); err != nil {
+		if at, ok := errors.AsType[*placeError](err); ok {
+			err = specialAt(at.what, at.where)
+		}
+		return nil, err
+	}
+
+	return data.iterated, nil
 }
 
 const (

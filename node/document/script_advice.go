@@ -25,9 +25,10 @@ func specialAt(what, where string) error {
 
 // withAdvice replaces the explanation in a shell context's description with a suggested fix.
 func withAdvice(where string) string {
-	place, _, _ := strings.Cut(where, ", wh")
+	place, _, _ := strings.Cut(where, ", wh") // the explanation starts with "where" or "which"
 	name, isArgument := strings.CutPrefix(place, "in an argument of ")
 	name = program(name)
+
 	advice := "pass it as an argument to a fixed command"
 	switch {
 	case place == asCommand:

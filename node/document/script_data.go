@@ -52,27 +52,35 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 	if isPowerShell {
 		return d.checkPowerShell(script)
 	}
+
 	if line, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(line, "#!") && d.first(line) != "" {
 		return untrustedAt(d.first(line), "in the #! line")
 	}
 	if d.first(script) == "" && !slices.ContainsFunc(d.variables, func(v string) bool { return strings.Contains(script, v) }) {
 		return nil
 	}
+
 	probe := newMarks([]any{script}) // appended as a comment to detect whether this is a shell script
-	if where := bournePlaces(script+"# "+probe.add("")+"\n", probe)[0]; strings.HasPrefix(where, "in a script for ") {
+	where := bournePlaces(script+"# "+probe.add("")+"\n", probe)[0]
+	if strings.HasPrefix(where, "in a script for ") {
 		return nil // a non-shell script gets values only through its environment
-	} else if where != "" {
+	}
+	if where != "" {
 		return untrustedAt(cmp.Or(d.first(script), "a variable"), where)
 	}
+
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangBash)).Parse(strings.NewReader(script), "")
 	if err != nil {
 		return err
 	}
+
+	// Repeat until a pass finds no further variable that holds an untrusted value.
 	for range maxAssignments {
 		known := len(d.variables)
 		if err := d.walk(file); err != nil || len(d.variables) == known {
 			return err
-		} else if len(d.variables) > maxScriptValues {
+		}
+		if len(d.variables) > maxScriptValues {
 			break
 		}
 	}
@@ -108,29 +116,35 @@ func (d *scriptData) walk(file *syntax.File) (err error) {
 // use returns an error if lit is an untrusted value or variable in an unsafe context. nodes is
 // the path from the root of the syntax tree to lit.
 func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
-	what := d.first(lit.Value)
-	if what == "" {
-		if !slices.Contains(d.variables, lit.Value) {
+	if what := d.first(lit.Value); what != "" {
+		return d.follow(what, lit, nodes)
+	}
+	if !slices.Contains(d.variables, lit.Value) {
+		return nil
+	}
+
+	what := "$" + lit.Value
+	switch parent := nodes[len(nodes)-2].(type) {
+	case *syntax.ParamExp:
+		if parent.Length {
 			return nil
 		}
-		what = "$" + lit.Value
-		switch parent := nodes[len(nodes)-2].(type) {
-		case *syntax.ParamExp:
-			if parent.Length {
-				return nil
-			}
-			if parent.Excl || parent.Exp != nil && parent.Exp.Op == syntax.OtherParamOps {
-				return untrustedAt(what, "in an expansion that would evaluate it")
-			}
-		case *syntax.Word: // in arithmetic, a bare name refers to a variable
-			if isArithmetic(nodes[len(nodes)-3], parent) && syntax.ValidName(lit.Value) {
-				return untrustedAt(what, inArithmetic)
-			}
-			return nil
-		default:
-			return nil
+		transforms := parent.Exp != nil && parent.Exp.Op == syntax.OtherParamOps // such as ${name@P}
+		if parent.Excl || transforms {
+			return untrustedAt(what, "in an expansion that would evaluate it")
+		}
+		return d.follow(what, lit, nodes)
+	case *syntax.Word: // in arithmetic, a bare name refers to a variable
+		if isArithmetic(nodes[len(nodes)-3], parent) && syntax.ValidName(lit.Value) {
+			return untrustedAt(what, inArithmetic)
 		}
 	}
+	return nil
+}
+
+// follow checks each construct around an untrusted literal, from the innermost one outward, and
+// records the variables that receive its value. what names the value in errors.
+func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) error {
 	for i := len(nodes) - 2; i >= 0; i-- {
 		switch n := nodes[i].(type) {
 		case *syntax.CallExpr, *syntax.DeclClause, *syntax.BinaryCmd:
@@ -138,27 +152,32 @@ func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 		case *syntax.Redirect:
 			d.examined += nodes[i-1].End().Offset() - nodes[i-1].Pos().Offset()
 		}
-		if d.examined++; d.examined > maxExamined {
+		d.examined++
+		if d.examined > maxExamined {
 			return fmt.Errorf("the script uses %s too often to be checked: move the code to a file on the host, and pass the value as an argument", what)
 		}
-		if where := codePlace(nodes[:i+1], nodes[i+1]); where != "" {
+
+		child := nodes[i+1]
+		if where := codePlace(nodes[:i+1], child); where != "" {
 			return untrustedAt(what, where)
 		}
+
 		switch n := nodes[i].(type) {
 		case *syntax.CmdSubst:
 			if len(n.Stmts) == 1 && printsCount(n.Stmts[0]) {
 				return nil
 			}
 		case *syntax.BinaryCmd:
-			if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == nodes[i+1] {
+			if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
 				d.assignRead(n.Y)
 			}
 		case *syntax.Stmt:
-			if r, ok := nodes[i+1].(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
+			if r, ok := child.(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
 				d.assignRead(n.Cmd)
 			}
 		case *syntax.CallExpr:
 			if len(n.Args) > 0 && n.Args[0].Lit() == "set" {
+				// The value can end up in any positional parameter.
 				for _, name := range "123456789*@" {
 					d.assign(&syntax.Lit{Value: string(name)})
 				}
@@ -166,11 +185,12 @@ func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 		case *syntax.Assign:
 			d.assign(n.Name)
 		case *syntax.WordIter:
-			if d.assign(n.Name); i == len(nodes)-3 {
+			d.assign(n.Name)
+			if i == len(nodes)-3 { // lit is an unquoted part of a word in the loop's list
 				d.marks.each(lit.Value, func(mark int) { d.iterated = append(d.iterated, mark) })
 			}
 		case *syntax.Redirect:
-			if d.pasted && n.Hdoc == nodes[i+1] && d.canEqual(lit.Value, n.Word.Lit()) {
+			if d.pasted && n.Hdoc == child && d.canEqual(lit.Value, n.Word.Lit()) {
 				return untrustedAt(what, "on a line that could end its here-document")
 			}
 		}
@@ -210,11 +230,16 @@ func printsCount(s *syntax.Stmt) bool {
 // canEqual reports whether substituting untrusted values could make any line in lines equal to word.
 func (d *scriptData) canEqual(lines, word string) bool {
 	for line := range strings.SplitSeq(lines, "\n") {
-		if before, _, _ := strings.Cut(strings.TrimLeft(line, "\t"), d.marks.prefix); d.first(line) != "" && strings.HasPrefix(word, before) {
-			after := line[strings.LastIndex(line, d.marks.prefix)+len(d.marks.prefix):]
-			if _, after, _ = strings.Cut(after, "x"); strings.HasSuffix(word, after) {
-				return true
-			}
+		if d.first(line) == "" {
+			continue
+		}
+
+		// Only the text before the first placeholder and after the last one is compared.
+		before, _, _ := strings.Cut(strings.TrimLeft(line, "\t"), d.marks.prefix)
+		afterPrefix := line[strings.LastIndex(line, d.marks.prefix)+len(d.marks.prefix):]
+		_, after, _ := strings.Cut(afterPrefix, "x") // a placeholder ends with its number and "x"
+		if strings.HasPrefix(word, before) && strings.HasSuffix(word, after) {
+			return true
 		}
 	}
 	return false
@@ -228,12 +253,14 @@ const (
 // isArithmetic reports whether a node evaluates its child as a number, which in bash can run commands.
 func isArithmetic(n, child syntax.Node) bool {
 	switch n := n.(type) {
-	case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm, *syntax.CStyleLoop:
+	case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.CStyleLoop,
+		*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
 		return true
 	case *syntax.BinaryTest:
 		return n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr
 	case *syntax.ParamExp:
-		return n.Index == child || n.Slice != nil && (n.Slice.Offset == child || n.Slice.Length == child)
+		inSlice := n.Slice != nil && (n.Slice.Offset == child || n.Slice.Length == child)
+		return n.Index == child || inSlice
 	case *syntax.Assign:
 		return n.Index == child
 	case *syntax.ArrayElem:
@@ -249,16 +276,23 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 	if isArithmetic(n, child) {
 		return inArithmetic
 	}
+
 	switch n := n.(type) {
 	case *syntax.UnaryTest:
 		if n.Op == syntax.TsVarSet || n.Op == syntax.TsRefVar {
 			return asVariableName
 		}
 	case *syntax.DeclClause:
+		a, ok := child.(*syntax.Assign)
+		if !ok {
+			return ""
+		}
+		// These options declare an integer, a name reference or an array.
 		evaluates := slices.ContainsFunc(n.Args, func(a *syntax.Assign) bool {
 			return a.Name == nil && strings.HasPrefix(wordText(a.Value), "-") && strings.ContainsAny(wordText(a.Value), "inaA")
 		})
-		if a, ok := child.(*syntax.Assign); ok && (evaluates || a.Name == nil && !assignment.MatchString(wordText(a.Value))) {
+		inName := a.Name == nil && !assignment.MatchString(wordText(a.Value))
+		if evaluates || inName {
 			return asVariableName
 		}
 	case *syntax.Assign:
@@ -266,8 +300,12 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 			return "in " + n.Name.Value + ", which decides what runs"
 		}
 	case *syntax.CallExpr:
-		if word, ok := child.(*syntax.Word); ok && !setsAwkVariable(n, slices.Index(n.Args, word)) {
-			return argumentPlace(wordTexts(n.Args[:slices.Index(n.Args, word)]), wordText(word))
+		word, ok := child.(*syntax.Word)
+		if !ok {
+			return ""
+		}
+		if at := slices.Index(n.Args, word); !setsAwkVariable(n, at) {
+			return argumentPlace(wordTexts(n.Args[:at]), wordText(word))
 		}
 	case *syntax.BinaryCmd:
 		if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
@@ -346,14 +384,18 @@ func launched(words []string) []string {
 		hasOperand := launcher == "chroot" || launcher == "flock"
 		for words = words[1:]; len(words) > 0; words = words[1:] {
 			w := words[0]
-			if len(w) == 2 && w[0] == '-' && strings.Contains(valueOptions[launcher], w[1:]) && len(words) > 1 {
+			takesValue := len(w) == 2 && w[0] == '-' && strings.Contains(valueOptions[launcher], w[1:])
+			if takesValue && len(words) > 1 {
 				words = words[1:]
-			} else if !strings.HasPrefix(w, "-") && !assignment.MatchString(w) && !duration.MatchString(w) {
-				if !hasOperand {
-					break
-				}
-				hasOperand = false
+				continue
 			}
+			if strings.HasPrefix(w, "-") || assignment.MatchString(w) || duration.MatchString(w) {
+				continue
+			}
+			if !hasOperand {
+				break
+			}
+			hasOperand = false
 		}
 	}
 	return words
@@ -370,24 +412,35 @@ var valueOptions = map[string]string{
 func argumentPlace(before []string, word string) string {
 	words := launched(before)
 	if len(words) == 0 {
+		// A launcher such as env can set a variable for the command that follows.
 		if len(before) > 0 && assignment.MatchString(word) && !codeVariable.MatchString(word[:strings.Index(word, "=")]) {
 			return ""
 		}
 		return asCommand
 	}
-	name, last := program(words[0]), words[len(words)-1]
+
+	name := program(words[0])
+	last := words[len(words)-1]
+	afterCodeOption := codeOption.MatchString(last)
+	sourced := len(words) == 1 && (name == "." || name == "source")
+	unknownProgram := name == "$" // see wordText
 	switch {
 	case last == "-exec" || last == "-execdir":
 		return asCommand
 	case slices.Contains(readers, name), name == "unset", name == "getopts",
 		slices.Contains([]string{"printf", "test", "["}, name) && last == "-v":
 		return asVariableName
-	case slices.Contains(evaluators, name), len(words) == 1 && (name == "." || name == "source"), name == "$" && codeOption.MatchString(last):
+	case slices.Contains(evaluators, name), sourced, unknownProgram && afterCodeOption:
 		return "in an argument of " + name + ", which would run it as code"
 	}
+
 	for i, w := range words { // the interpreter may not be the first word, as in "docker exec NAME sh -c"
-		if name := program(w); slices.Contains(interpreters, name) && (i == 0 || codeOption.MatchString(last)) &&
-			(!hasProgram(words[i+1:]) || codeOption.MatchString(last)) {
+		name := program(w)
+		if !slices.Contains(interpreters, name) {
+			continue
+		}
+		expectsProgram := i == 0 && !hasProgram(words[1:])
+		if afterCodeOption || expectsProgram {
 			return "in an argument of " + name + ", which would run it as code"
 		}
 	}
@@ -396,22 +449,34 @@ func argumentPlace(before []string, word string) string {
 
 // setsAwkVariable reports whether an argument is name="..." after awk's option -v, which is only data.
 func setsAwkVariable(call *syntax.CallExpr, at int) bool {
-	if at < 2 || !slices.Contains([]string{"awk", "gawk", "mawk"}, path.Base(call.Args[0].Lit())) || call.Args[at-1].Lit() != "-v" || len(call.Args[at].Parts) != 2 {
+	if at < 2 {
 		return false
 	}
+	isAwk := slices.Contains([]string{"awk", "gawk", "mawk"}, path.Base(call.Args[0].Lit()))
+	if !isAwk || call.Args[at-1].Lit() != "-v" || len(call.Args[at].Parts) != 2 {
+		return false
+	}
+
 	name, isLiteral := call.Args[at].Parts[0].(*syntax.Lit)
 	_, isQuoted := call.Args[at].Parts[1].(*syntax.DblQuoted)
-	return isLiteral && isQuoted && assignment.FindString(name.Value) == name.Value && !strings.Contains(name.Value, markPrefix)
+	if !isLiteral || !isQuoted {
+		return false
+	}
+	return assignment.FindString(name.Value) == name.Value && !strings.Contains(name.Value, markPrefix)
 }
 
 // hasProgram reports whether the arguments of an interpreter include its program or a script file.
 func hasProgram(arguments []string) bool {
 	previous := ""
 	for _, w := range arguments {
-		isValue := strings.HasPrefix(previous, "-") && !codeOption.MatchString(previous) && (len(w) < 3 || !strings.ContainsAny(w, "./{") || assignment.MatchString(w))
 		if w == "-" || w == "-s" || w == "/dev/stdin" {
 			return false
-		} else if !strings.HasPrefix(w, "-") && !isValue {
+		}
+
+		afterOption := strings.HasPrefix(previous, "-") && !codeOption.MatchString(previous)
+		looksLikeProgram := len(w) >= 3 && strings.ContainsAny(w, "./{") && !assignment.MatchString(w)
+		isValue := afterOption && !looksLikeProgram
+		if !strings.HasPrefix(w, "-") && !isValue {
 			return true
 		}
 		previous = w
@@ -426,15 +491,19 @@ func inputPlace(n syntax.Node) (where string) {
 		if !ok || len(call.Args) == 0 || where != "" {
 			return where == ""
 		}
+
 		all := wordTexts(call.Args)
 		words := launched(all)
 		if len(words) == 0 {
 			words = []string{"sh"} // a launcher with no command, such as "sudo -s", may start a shell
 		}
+
 		name := program(words[0])
 		isFilter := name == "sed" || strings.HasSuffix(name, "awk")
 		isInterpreter := slices.Contains(interpreters, name) || name == "."
-		if slices.Contains(all, "xargs") && isInterpreter || slices.Contains(evaluators, name) || isInterpreter && !isFilter && !hasProgram(words[1:]) {
+		getsInputAsArguments := isInterpreter && slices.Contains(all, "xargs")
+		readsProgram := isInterpreter && !isFilter && !hasProgram(words[1:])
+		if getsInputAsArguments || readsProgram || slices.Contains(evaluators, name) {
 			where = "in the input of " + name + ", which would run it as code"
 		}
 		return true
@@ -472,6 +541,7 @@ func (d *scriptData) checkPowerShell(script string) error {
 	if found := powerShellEvaluator.FindString(script); what != "" && found != "" {
 		return untrustedAt(what, usedInPowerShell(found))
 	}
+
 	for line := range strings.SplitSeq(script, "\n") {
 		if !strings.Contains(line, d.marks.prefix) {
 			continue
@@ -481,9 +551,16 @@ func (d *scriptData) checkPowerShell(script string) error {
 			if !found {
 				continue
 			}
+
 			inString := d.marks.syntax[i] == quotedSyntax && !strings.Contains(before, "$(")
+			if inString {
+				continue
+			}
+
 			start := strings.TrimSpace(before)
-			if !inString && (start == "" || strings.HasSuffix(start, "&") || strings.HasSuffix(start, ".") || d.pasted && !powerShellArgument.MatchString(before)) {
+			startsCommand := start == "" || strings.HasSuffix(start, "&") || strings.HasSuffix(start, ".")
+			pastedOutsideArgument := d.pasted && !powerShellArgument.MatchString(before)
+			if startsCommand || pastedOutsideArgument {
 				return untrustedAt(d.first(d.marks.mark(i)), asCommand)
 			}
 		}

@@ -85,6 +85,7 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 	if err != nil {
 		return nil, err
 	}
+
 	for _, platform := range platforms {
 		steps, err := StepsOf(d, parameters, platform, anyAction)
 		if err != nil {
@@ -96,6 +97,7 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 				return nil, err
 			}
 			texts = append(texts, more...)
+
 			if steps[i].Parameters != nil { // a template
 				texts = append(texts, asText(steps[i].Parameters))
 				for _, f := range steps[i].Sources {
@@ -107,6 +109,7 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 			}
 		}
 	}
+
 	var names []string
 	for _, text := range texts {
 		for _, m := range secretMark.FindAllStringSubmatch(text, -1) {
@@ -132,6 +135,7 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 	if !s.runsDocument() {
 		return texts, nil
 	}
+
 	in, err := s.Document(find)
 	if err != nil {
 		return nil, err
@@ -142,6 +146,7 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 		}
 		return texts, nil
 	}
+
 	content, err := find(Documents, in.Path)
 	if err != nil {
 		return nil, err
@@ -157,8 +162,12 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 // refuseSecret rejects a step input that contains a secret. Secrets are allowed only in a
 // script's environment and in secret inputs. Step.Download checks sourceInfo.
 func refuseSecret(s *Step, input string, v any) error {
-	if s.runsDocument() || s.takesSecret(input) || s.downloads() && input == "sourceInfo" || !secretMark.MatchString(asText(v)) {
+	isSourceInfo := s.downloads() && input == "sourceInfo"
+	allowed := s.runsDocument() || s.takesSecret(input) || isSourceInfo
+	if allowed || !secretMark.MatchString(asText(v)) {
 		return nil
 	}
-	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: a secret parameter can only be used as a script variable or a download credential, or as a file's content or a password", s.Name, input)
+	return fleet.CodeErrorf(fleet.Invalid, codeParameters,
+		"step %s: %s: a secret parameter can only be used as a script variable or a download credential, or as a file's content or a password",
+		s.Name, input)
 }

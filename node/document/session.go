@@ -70,10 +70,13 @@ func ParseSession(content []byte) (*Session, error) {
 	if len(content) > MaxContent {
 		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "session document: %s", problems[0])
 	}
-	r, d := &sessionReader{reader: reader{problems}, unresolved: true}, &Session{Parameters: map[string]Parameter{}}
+
+	r := &sessionReader{reader: reader{problems}, unresolved: true}
+	d := &Session{Parameters: map[string]Parameter{}}
 	if problems == nil {
 		r.session(spot{at: at}, d, tree)
 	}
+
 	for _, p := range r.problems {
 		if !p.Warning {
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeContent, "session document: %s", p)
@@ -91,12 +94,17 @@ func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
 		}
 	}
-	values, err := (&Document{Parameters: d.Parameters}).values(given, nil)
+
+	declared := &Document{Parameters: d.Parameters}
+	values, err := declared.values(given, nil)
 	if err != nil {
 		return nil, err
 	}
+	substitution := &resolver{values: values}
+	tree := substitution.replace(d.tree).(map[string]any)
+
 	r := new(sessionReader)
-	settings := r.settings(spot{}, d.Type, (&resolver{values: values}).replace(d.tree).(map[string]any))
+	settings := r.settings(spot{}, d.Type, tree)
 	if i := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning }); i >= 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "%s", r.problems[i])
 	}
@@ -114,30 +122,43 @@ func (r *sessionReader) session(s spot, d *Session, tree any) {
 	if version := asText(m["schemaVersion"]); version != SessionSchema && version != "1" { // unquoted, 1.0 is a number
 		r.fail(s.key("schemaVersion"), "expected %q", SessionSchema)
 	}
-	if d.tree, d.Description, d.Type = m, r.text(s, m, "description"), r.text(s, m, "sessionType"); !slices.Contains(sessionTypes, d.Type) {
+
+	d.tree = m
+	d.Description = r.text(s, m, "description")
+	d.Type = r.text(s, m, "sessionType")
+	if !slices.Contains(sessionTypes, d.Type) {
 		r.fail(s.key("sessionType"), "expected one of %s", strings.Join(sessionTypes, ", "))
 	}
-	if references := storeReferences(m); len(references) > 0 { // anyone who can write the parameter would run code in other people's sessions
+
+	// Anyone who can write a stored parameter would run code in other people's sessions.
+	if references := storeReferences(m); len(references) > 0 {
 		r.fail(s, "references to stored parameters are not supported: %s", clip(references[0]))
 	}
+
 	at, parameters := r.section(s, m, "parameters", nil)
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		if !parameterName().MatchString(name) || IsCarried(name) {
 			r.fail(at.key(name), "a parameter name must be 1 to 128 letters and digits, and not be reserved by fleet")
 		}
-		if d.Parameters[name] = r.parameter(at.key(name), parameters[name]); !slices.Contains([]Interpolation{ByDefault, AsText}, d.Parameters[name].Interpolation) {
+		p := r.parameter(at.key(name), parameters[name])
+		d.Parameters[name] = p
+		if p.Interpolation != ByDefault && p.Interpolation != AsText {
 			r.fail(at.key(name), "a session document inserts values only as text: remove interpolationType")
 		}
 	}
+
 	r.settings(s, d.Type, m)
 }
 
 // section returns the optional map at key, and checks its keys unless known is nil.
 func (r *sessionReader) section(s spot, m map[string]any, key string, known []string) (spot, map[string]any) {
-	if s = s.key(key); m[key] == nil {
+	s = s.key(key)
+	if m[key] == nil {
 		return s, nil
 	}
-	if m = r.object(s, m[key]); known != nil {
+
+	m = r.object(s, m[key])
+	if known != nil {
 		r.keys(s, m, known, nil)
 	}
 	return s, m
@@ -152,6 +173,7 @@ func (r *sessionReader) settings(s spot, sessionType string, m map[string]any) *
 		settings.Port = r.port(r.section(s, m, "properties", sessionPortKeys))
 		return settings
 	}
+
 	s, m = r.section(s, m, "properties", sessionPlatforms)
 	for _, platform := range sessionPlatforms {
 		s, m := r.section(s, m, platform, []string{"commands", "runAsElevated"})
@@ -159,10 +181,12 @@ func (r *sessionReader) settings(s spot, sessionType string, m map[string]any) *
 		if !ok && m["commands"] != nil {
 			r.fail(s.key("commands"), "expected a string or a list of strings")
 		}
-		if command := (SessionCommand{strings.Join(lines, "\n"), r.flag(s, m, "runAsElevated")}); command.Script != "" {
+		command := SessionCommand{Script: strings.Join(lines, "\n"), Elevated: r.flag(s, m, "runAsElevated")}
+		if command.Script != "" {
 			settings.Commands[platform] = command
 		}
 	}
+
 	if len(settings.Commands) == 0 && sessionType != SessionShell {
 		r.fail(s, "%s requires commands for at least one of %s", sessionType, strings.Join(sessionPlatforms, ", "))
 	}
@@ -178,12 +202,15 @@ func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
 	if r.text(s, m, "kmsKeyId") != "" {
 		r.warn(s.key("kmsKeyId"), "has no effect; sessions are encrypted with TLS and SSH")
 	}
+
 	at, profiles := r.section(s, m, "shellProfile", []string{"linux", "windows"})
 	return &SessionInputs{
-		RunAs: r.flag(s, m, "runAsEnabled"), User: r.text(s, m, "runAsDefaultUser"),
-		Idle:         time.Duration(r.number(s, m, "idleSessionTimeout", 1, 60)) * time.Minute,
-		MaxDuration:  time.Duration(r.number(s, m, "maxSessionDuration", 1, 1440)) * time.Minute,
-		LinuxProfile: r.text(at, profiles, "linux"), WindowsProfile: r.text(at, profiles, "windows"),
+		RunAs:          r.flag(s, m, "runAsEnabled"),
+		User:           r.text(s, m, "runAsDefaultUser"),
+		Idle:           time.Duration(r.number(s, m, "idleSessionTimeout", 1, 60)) * time.Minute,
+		MaxDuration:    time.Duration(r.number(s, m, "maxSessionDuration", 1, 1440)) * time.Minute,
+		LinuxProfile:   r.text(at, profiles, "linux"),
+		WindowsProfile: r.text(at, profiles, "windows"),
 	}
 }
 
@@ -194,8 +221,10 @@ func (r *sessionReader) port(s spot, m map[string]any) map[string]string {
 			port[key] = text
 		}
 	}
+
 	r.number(s, m, "localPortNumber", 0, 65535)
-	if r.number(s, m, "portNumber", 1, 65535); port["portNumber"] == "" {
+	r.number(s, m, "portNumber", 1, 65535)
+	if port["portNumber"] == "" {
 		r.fail(s, "a Port session requires portNumber")
 	}
 	if kind := r.literal(s, m, "type"); kind != "" && kind != "LocalPortForwarding" {

@@ -53,9 +53,12 @@ func ReadWith(content []byte, read func(r *Reader, root Spot, tree any)) (proble
 	if problems != nil {
 		return problems, false
 	}
+
 	r := &Reader{}
 	read(r, Spot{spot{at: at}}, tree)
 	sortProblems(r.problems)
+
+	// A no-break space is invisible, so it is reported in place of the error that it may have caused.
 	first := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning })
 	var e *datafile.Error
 	if first >= 0 && errors.As(datafile.ExplainSpace(content, errors.New(r.problems[first].String())), &e) {

@@ -25,8 +25,15 @@ type shell struct {
 }
 
 var (
-	bourne     = shell{func(v string) string { return "${" + v + "}" }, bournePlaces, false}
-	powerShell = shell{func(v string) string { return "${env:" + v + "}" }, powerShellPlaces, true}
+	bourne = shell{
+		read:   func(v string) string { return "${" + v + "}" },
+		places: bournePlaces,
+	}
+	powerShell = shell{
+		read:         func(v string) string { return "${env:" + v + "}" },
+		places:       powerShellPlaces,
+		isPowerShell: true,
+	}
 )
 
 // asCommand describes the command name position. A variable there is split into words, but
@@ -77,8 +84,13 @@ const markPrefix = "Xmark"
 // newMarks chooses a placeholder prefix that does not occur in lines.
 func newMarks(lines []any) *marks {
 	m := &marks{prefix: markPrefix}
-	for slices.ContainsFunc(lines, func(v any) bool { s, _ := v.(string); return strings.Contains(s, m.prefix) }) {
-		m.prefix = markPrefix + fleet.Sum([]byte(m.prefix + asText(lines))).String()[:16] // hashing keeps the length fixed for any input
+	containsPrefix := func(line any) bool {
+		text, _ := line.(string)
+		return strings.Contains(text, m.prefix)
+	}
+	for slices.ContainsFunc(lines, containsPrefix) {
+		// Hashing keeps the length fixed for any input.
+		m.prefix = markPrefix + fleet.Sum([]byte(m.prefix + asText(lines))).String()[:16]
 	}
 	return m
 }
@@ -86,7 +98,8 @@ func newMarks(lines []any) *marks {
 func (m *marks) mark(i int) string { return fmt.Sprintf("%s%dx", m.prefix, i) }
 
 func (m *marks) add(name string) string {
-	m.names, m.syntax = append(m.names, name), append(m.syntax, anySyntax)
+	m.names = append(m.names, name)
+	m.syntax = append(m.syntax, anySyntax)
 	return m.mark(len(m.names) - 1)
 }
 
@@ -131,6 +144,7 @@ func bournePlaces(script string, m *marks) (places []string) {
 			places = m.everywhere(unreadable)
 		}
 	}()
+
 	if first, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(first, "#!") {
 		words := strings.Fields(first[2:])
 		if len(words) > 1 && path.Base(words[0]) == "env" {
@@ -140,17 +154,27 @@ func bournePlaces(script string, m *marks) (places []string) {
 			return m.everywhere("in a script for " + clip(path.Base(words[0])))
 		}
 	}
-	if strings.Count(script, "$(")+strings.Count(script, "$[")+strings.Count(script, "<(") > maxNested {
+
+	substitutions := strings.Count(script, "$(") + strings.Count(script, "$[") + strings.Count(script, "<(")
+	if substitutions > maxNested {
 		return m.everywhere(unreadable)
 	}
-	if len(script) > maxParsed || strings.Count(script, "(")+strings.Count(script, "[")+strings.Count(script, "{") > maxBrackets {
+	brackets := strings.Count(script, "(") + strings.Count(script, "[") + strings.Count(script, "{")
+	if len(script) > maxParsed || brackets > maxBrackets {
 		return m.everywhere("in a script that is too large to be checked")
 	}
+
 	file, err := syntax.NewParser(syntax.KeepComments(true), syntax.Variant(syntax.LangBash)).Parse(strings.NewReader(script), "")
 	if err != nil {
 		return m.everywhere(fmt.Sprintf("%s (%s)", unreadable, shorten(err.Error(), maxText)))
 	}
-	places = m.everywhere("where the shell does not expand variables")
+	return parsedPlaces(file, m)
+}
+
+// parsedPlaces is bournePlaces for a parsed script.
+func parsedPlaces(file *syntax.File, m *marks) []string {
+	// A placeholder is unsafe unless the walk finds it in a safe context.
+	places := m.everywhere("where the shell does not expand variables")
 	var above []syntax.Node
 	syntax.Walk(file, func(n syntax.Node) bool {
 		switch n := n.(type) {
@@ -161,11 +185,18 @@ func bournePlaces(script string, m *marks) (places []string) {
 			m.each(n.Value, func(i int) { places[i] = "in single quotes, where the shell does not expand variables" })
 			m.requoteBourne(n, above)
 		case *syntax.Comment:
-			m.each(n.Text, func(i int) { places[i], m.syntax[i] = "", commentSyntax })
+			m.each(n.Text, func(i int) {
+				places[i] = ""
+				m.syntax[i] = commentSyntax
+			})
 		case *syntax.Lit:
 			m.each(n.Value, func(i int) {
-				places[i], m.syntax[i] = literalPlace(n, above, places[i]), syntaxBelow(above)
-				if before, _, _ := strings.Cut(n.Value, m.mark(i)); (len(before)-len(strings.TrimRight(before, `\`)))%2 == 1 {
+				places[i] = literalPlace(n, above, places[i])
+				m.syntax[i] = syntaxBelow(above)
+
+				before, _, _ := strings.Cut(n.Value, m.mark(i))
+				backslashes := len(before) - len(strings.TrimRight(before, `\`))
+				if backslashes%2 == 1 {
 					places[i] = "after a backslash, where the shell does not expand variables"
 				}
 			})
@@ -189,7 +220,8 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 				word = n
 			}
 			continue
-		case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm, *syntax.CStyleLoop:
+		case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.CStyleLoop,
+			*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
 			return "in an arithmetic expression, where the shell would evaluate it"
 		case *syntax.BinaryTest:
 			if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr {
@@ -214,12 +246,19 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 			if at == 0 {
 				return asCommand
 			}
-			if name := interpreter(n.Args[:max(at, 0)]); name != "" && (!isWholeWord(word, lit) || takesCode(n.Args[at-1])) && !setsAwkVariable(n, at) {
+
+			name := interpreter(n.Args[:max(at, 0)])
+			if name == "" {
+				break
+			}
+			mayBeCode := !isWholeWord(word, lit) || takesCode(n.Args[at-1])
+			if mayBeCode && !setsAwkVariable(n, at) {
 				return "in an argument of " + name + ", which would run it as code"
 			}
 		}
 		break //nolint:staticcheck // only the first ancestor outside the word matters
 	}
+
 	if word == nil {
 		return other
 	}
@@ -259,14 +298,16 @@ func isWholeWord(w *syntax.Word, lit *syntax.Lit) bool {
 // interpreter or an option such as -c.
 func takesCode(w *syntax.Word) bool {
 	s := w.Lit()
-	return slices.Contains(interpreters, path.Base(s)) || strings.HasPrefix(s, "-") && strings.ContainsAny(s[len(s)-1:], "ceErl")
+	isCodeOption := strings.HasPrefix(s, "-") && strings.ContainsAny(s[len(s)-1:], "ceErl")
+	return isCodeOption || slices.Contains(interpreters, path.Base(s))
 }
 
 // powerShellPlaces implements shell.places for PowerShell. It recognizes comments,
 // here-strings, and single- and double-quoted strings with their escapes.
 func powerShellPlaces(script string, m *marks) []string {
 	places := m.everywhere("")
-	end, from := "", 0 // terminator and start offset of the open quote
+	end := "" // terminator of the open quote
+	from := 0 // offset of its content
 	closeQuote := func(to int) {
 		if end == "'" || end == "\n'@" {
 			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
@@ -277,6 +318,7 @@ func powerShellPlaces(script string, m *marks) []string {
 			m.each(script[from:to], func(i int) { m.syntax[i] = quotedSyntax })
 		}
 	}
+
 	for i := 0; i < len(script); {
 		rest := script[i:]
 		if end != "" {
@@ -292,6 +334,7 @@ func powerShellPlaces(script string, m *marks) []string {
 			}
 			continue
 		}
+
 		opened := 1
 		switch {
 		case rest[0] == '`':
@@ -301,7 +344,8 @@ func powerShellPlaces(script string, m *marks) []string {
 		case rest[0] == '#':
 			end = "\n"
 		case strings.HasPrefix(rest, "@'"), strings.HasPrefix(rest, `@"`):
-			end, opened = "\n"+rest[1:2]+"@", 2
+			end = "\n" + rest[1:2] + "@"
+			opened = 2
 		case rest[0] == '\'', rest[0] == '"':
 			end = rest[:1]
 		}

@@ -60,20 +60,27 @@ var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInf
 func (s *Step) Download(find Find) (Source, error) {
 	in := Source{Info: map[string]string{}}
 	kind, _ := s.Inputs["sourceType"].(string)
-	if in.Type = spelling(sourceTypes, kind); in.Type == "" {
+	in.Type = spelling(sourceTypes, kind)
+	if in.Type == "" {
 		return in, s.inputError("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
 	info, err := mapInput(s.Inputs["sourceInfo"])
 	if err != nil {
 		return in, s.inputError("sourceInfo", "%w", err)
 	}
+
 	keys := sourceKeys[in.Type]
 	for _, given := range slices.Sorted(maps.Keys(info)) {
-		key, value := spelling(keys, given), asText(info[given])
-		switch credential := slices.Contains(credentialKeys, key); {
+		key := spelling(keys, given)
+		value := asText(info[given])
+		credential := slices.Contains(credentialKeys, key)
+		// A null sha256 is not skipped, so that it fails validation.
+		unset := info[given] == nil && in.Type != "HTTP" && key != "sha256"
+
+		switch {
 		case key == "" && !in.Carried():
 			return in, s.inputError("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
-		case key == "" || info[given] == nil && in.Type != "HTTP" && key != "sha256": // a null sha256 is not skipped, so that it fails validation
+		case key == "" || unset:
 			continue
 		case !credential && secretMark.MatchString(value):
 			return in, s.inputError("sourceInfo", "%s cannot be a secret parameter", key)
@@ -87,6 +94,7 @@ func (s *Step) Download(find Find) (Source, error) {
 		}
 		in.Info[key] = value
 	}
+
 	// Accept an S3 download step without a path here, and let it fail on the host: a custom
 	// document may be written to continue after that step fails.
 	if in.Info[keys[0]] == "" && (in.Type != "S3" || s.Action != ActionDownload) {
@@ -100,6 +108,7 @@ func (s *Step) Download(find Find) (Source, error) {
 			return in, s.inputError("sourceInfo", "%w", err)
 		}
 	}
+
 	in.Destination, _ = s.Inputs["destinationPath"].(string)
 	if s.Action == ActionDownloadScripts && in.Destination != "" {
 		in.Destination += "/"

@@ -71,12 +71,14 @@ func readSources(v any) map[string]SourceFile {
 				f.Content = text
 			default:
 				decoded, err := base64.StdEncoding.DecodeString(text)
-				f.Content, ok = string(decoded), ok && key == "base64" && err == nil
+				f.Content = string(decoded)
+				ok = ok && key == "base64" && err == nil
 			}
 			if !ok || len(fields) > 2 {
 				return nil
 			}
 		}
+
 		if name != path.Clean(name) || !slices.Contains([]SourceType{SourceRegular, SourceExecutable, SourceDirectory}, f.Type) {
 			return nil
 		}
@@ -102,6 +104,7 @@ func (d *Document) sourcesOf(s *Step) []SourceFile {
 	if !ok {
 		return nil
 	}
+
 	top.Path = "."
 	all := []SourceFile{top}
 	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
@@ -123,6 +126,7 @@ func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]b
 		name := names[slices.IndexFunc(names, func(name string) bool { return files[name] != d.sources[name] })]
 		return nil, fmt.Errorf("the section %s differs from %s: remove the section to use the files beside the document, or the files to use the exported version", sourcesKey, name)
 	}
+
 	joined, err := appendSources(content, files)
 	if errors.Is(err, errAltered) { // the YAML is indented or ends with "...", or the parser misreads a value
 		var text string
@@ -139,7 +143,9 @@ var errAltered = errors.New("cannot add the source files to the document; remove
 func appendSources(content []byte, files map[string]SourceFile) ([]byte, error) {
 	stored := map[string]storedSource{}
 	for name, f := range files {
-		if stored[name] = (storedSource{Text: f.Content, Type: f.Type}); !f.IsText() {
+		if f.IsText() {
+			stored[name] = storedSource{Text: f.Content, Type: f.Type}
+		} else {
 			stored[name] = storedSource{Base64: []byte(f.Content), Type: f.Type}
 		}
 	}
@@ -147,14 +153,18 @@ func appendSources(content []byte, files map[string]SourceFile) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	if IsJSON(content) {
 		open := bytes.TrimSpace(content[:bytes.LastIndexByte(content, '}')])
 		content = slices.Concat(open, []byte(","), section[1:], []byte("\n"))
-	} else if text, err := datafile.ToYAML(section); err != nil {
-		return nil, err
 	} else {
+		text, err := datafile.ToYAML(section)
+		if err != nil {
+			return nil, err
+		}
 		content = append(trimYAML(content), text...)
 	}
+
 	if len(content) > MaxContent {
 		return nil, ErrSourcesTooLarge
 	}
@@ -170,14 +180,18 @@ var ErrSourcesTooLarge = fmt.Errorf("a document and its source files can have %d
 // Readable returns a document with its source files as plain lines, so that a diff shows what
 // changed in them. Any other text is returned unchanged.
 func Readable(text string) string {
-	at := max(strings.LastIndex(text, "\n"+sourcesKey+":\n"), strings.LastIndex(text, ",\n  \""+sourcesKey+"\": {\n"))
+	inYAML := strings.LastIndex(text, "\n"+sourcesKey+":\n")
+	inJSON := strings.LastIndex(text, ",\n  \""+sourcesKey+"\": {\n")
+	at := max(inYAML, inJSON)
 	if at < 0 {
 		return text
 	}
+
 	own := text[:at] + "\n"
 	if IsJSON([]byte(text)) {
 		own += "}\n"
 	}
+
 	d, _ := read([]byte(text))
 	if d == nil {
 		return text

@@ -25,13 +25,15 @@ func stepsOf(d *Document, parameters map[string][]string, find Find, platform st
 	if err != nil {
 		return nil, err
 	}
+
 	for _, s := range steps {
-		if met, _ := s.Precondition.Met(platform); !met {
+		if !s.appliesTo(platform) {
 			continue
 		}
 		if slices.Contains(actions, s.Action) || slices.Contains(actions, anyAction) {
 			found = append(found, s)
 		}
+
 		in, err := s.Document(find)
 		if !s.runsDocument() || err != nil || in.Local {
 			continue

@@ -40,6 +40,7 @@ func parseTree(content []byte) (any, *place, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if bytes.HasPrefix(bytes.TrimLeft(content, " \t\r\n"), []byte("{")) {
 		return parseJSON(content)
 	}
@@ -56,6 +57,7 @@ func checkSpaces(content []byte, tree any, at *place) error {
 	if SchemaOf(tree) == RunbookSchema {
 		return nil // runbooks are validated in ReadWith instead
 	}
+
 	r := &reader{}
 	r.document(spot{at: at}, tree)
 	sortProblems(r.problems)
@@ -63,6 +65,7 @@ func checkSpaces(content []byte, tree any, at *place) error {
 	if i < 0 {
 		return nil
 	}
+
 	var e *datafile.Error
 	if !errors.As(datafile.ExplainSpace(content, errors.New(r.problems[i].String())), &e) {
 		return nil
@@ -77,6 +80,7 @@ func Tree(content []byte) (any, error) {
 	if len(content) > MaxContent {
 		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", len(content), MaxContent)
 	}
+
 	v, _, err := parseTree(content)
 	var syntaxErr *syntaxError
 	if errors.As(err, &syntaxErr) {
@@ -111,6 +115,7 @@ func parseAs(format datafile.Format, content []byte) (v any, at *place, err erro
 	default:
 		v, at, err = typed(root)
 	}
+
 	var e *datafile.Error
 	if errors.As(err, &e) {
 		return nil, nil, &syntaxError{int(e.Line), int(e.Column), e.Text}
@@ -130,6 +135,7 @@ func typed(n *datafile.Node) (any, *place, error) {
 	case datafile.Integer, datafile.Number:
 		v, err := number(n)
 		return v, at, err
+
 	case datafile.List:
 		list := make([]any, 0, len(n.Items))
 		for _, item := range n.Items {
@@ -137,9 +143,11 @@ func typed(n *datafile.Node) (any, *place, error) {
 			if err != nil {
 				return nil, nil, err
 			}
-			list, at.items = append(list, v), append(at.items, inner)
+			list = append(list, v)
+			at.items = append(at.items, inner)
 		}
 		return list, at, nil
+
 	case datafile.Map:
 		m := make(map[string]any, len(n.Pairs))
 		at.keys = make(map[string]*place, len(n.Pairs))
@@ -152,7 +160,8 @@ func typed(n *datafile.Node) (any, *place, error) {
 				return nil, nil, err
 			}
 			inner.line, inner.column = int(p.Line), int(p.Column) // report the key's position, which is easier to find
-			m[p.Key], at.keys[p.Key] = v, inner
+			m[p.Key] = v
+			at.keys[p.Key] = inner
 		}
 		return m, at, nil
 	}
@@ -167,6 +176,7 @@ func number(n *datafile.Node) (any, error) {
 	case err == nil:
 		return i, nil
 	}
+
 	f, err := strconv.ParseFloat(n.Text, 64)
 	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
 		return nil, n.Errorf("the number %.40s is out of range", n.Text)

@@ -26,11 +26,13 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 			}
 		}
 	}
+
 	if AsksForCheck(parameters) {
 		for _, f := range Inspect(d, parameters).Unchecked {
 			all = append(all, f.Text)
 		}
 	}
+
 	for _, l := range Literals(d, parameters) {
 		all = append(all, fmt.Sprintf("parameter %s: %s is sent as literal text, unlike in SSM. Put the reference in the document, "+
 			"or pass the value from: fleet param get %s", l.Parameter, l.Reference, l.Stored))
@@ -66,6 +68,7 @@ func downloadCredentials(d *Document, parameters map[string][]string) (names []s
 		names = append(names, name)
 		return CarriedBy(parameters)(kind, name)
 	}
+
 	for _, platform := range platforms {
 		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
 		for _, s := range steps {
