@@ -63,17 +63,20 @@ func OpenInherited(k *identity.SecretKey, root identity.PrivateKey, inherited []
 	if direct == nil || len(inherited) == 0 {
 		return ring, direct
 	}
+
 	in, err := openInheritance(inherited, root)
 	if err != nil {
 		return Ring{}, err
 	}
-	keys, rings := []identity.PrivateKey{root}, []*identity.SecretKey{k}
+	keys := []identity.PrivateKey{root}
 	for _, seed := range in.Seeds {
 		keys = append(keys, identity.KeyFromSeed(seed))
 	}
+	rings := []*identity.SecretKey{k}
 	if in.Ring != nil {
 		rings = append(rings, in.Ring)
 	}
+
 	isK := func(one *age.X25519Identity) bool { return one.Recipient().String() == k.Public }
 	for _, sealed := range rings {
 		for _, key := range keys {

@@ -49,7 +49,8 @@ func Seal(to *identity.SecretKey, name string, value []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("secret key %d: %w", to.N, err)
 	}
-	return seal(wire.MustMarshal(&content{1, to.Fleet, name, value}), recipient)
+	plain := wire.MustMarshal(&content{Version: 1, Fleet: to.Fleet, Name: name, Value: value})
+	return seal(plain, recipient)
 }
 
 func seal(plain []byte, to ...age.Recipient) ([]byte, error) {
@@ -133,10 +134,12 @@ func (r Ring) Open(fleetID fleet.ID, name string, sealed []byte) ([]byte, error)
 	if len(with) == 0 {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not have the fleet's secret key")
 	}
+
 	plain, err := unseal(sealed, with...)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Corrupt, "cannot decrypt secret %s: %w", name, err)
 	}
+
 	var c content
 	if err := wire.UnmarshalStrict(plain, &c); err != nil || c.Version != 1 {
 		return nil, fleet.Errorf(fleet.Corrupt, "secret %s has a format that this release does not support", name)
@@ -155,11 +158,13 @@ func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identi
 	if err != nil {
 		return identity.SecretKey{}, fmt.Errorf("generate a secret key: %w", err)
 	}
+
 	var lines strings.Builder
 	for _, k := range older.all() {
 		lines.WriteString(k.String() + "\n")
 	}
 	lines.WriteString(newKey.String() + "\n")
+
 	next := identity.SecretKey{Fleet: t.Fleet, N: n, Public: newKey.Recipient().String()}
 	to, err := recipientOf(root)
 	if err != nil {
@@ -170,8 +175,10 @@ func Next(older Ring, n uint32, t *identity.Trust, root fleet.PublicKey) (identi
 		if to, err = recipientOf(v.Key); err != nil {
 			return next, err
 		}
-		all, next.Voters = append(all, to), append(next.Voters, v.Key)
+		all = append(all, to)
+		next.Voters = append(next.Voters, v.Key)
 	}
+
 	next.Ring, err = seal([]byte(lines.String()), all...)
 	return next, err
 }
@@ -220,6 +227,7 @@ func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 	if err != nil {
 		return Ring{}, fmt.Errorf("decrypt secret key %d: %w", k.N, err)
 	}
+
 	plain, err := unseal(k.Ring, by)
 	var none *age.NoIdentityMatchError
 	if errors.As(err, &none) {
@@ -228,6 +236,7 @@ func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 	if err != nil {
 		return Ring{}, fleet.Errorf(fleet.Unavailable, "secret key %d: %w", k.N, err)
 	}
+
 	all, err := age.ParseIdentities(bytes.NewReader(plain))
 	if err != nil {
 		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d holds no keys", k.N) // omit err, which may quote a private key
@@ -240,6 +249,7 @@ func OpenRing(k *identity.SecretKey, with identity.PrivateKey) (Ring, error) {
 		}
 		keys = append(keys, key)
 	}
+
 	ring := ringOf(keys)
 	if ring.Newest() != k.Public {
 		return Ring{}, fleet.Errorf(fleet.Corrupt, "secret key %d: the public key does not match the private key", k.N)
