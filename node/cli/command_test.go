@@ -156,20 +156,20 @@ func TestCommandVerbs(t *testing.T) {
 
 	// output for several hosts.
 	w.check(t, 0, `^node01: hello\nnode02: hello\n$`, `^$`, "command", "output", failed, "node[01-02]")
-	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^$`, "command", "output", id, "node01", "node02")
+	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^note: .*--raw.*\n$`, "command", "output", id, "node01", "node02")
 	w.check(t, 0, `^node01! err match\nnode02! err match\n$`, ``, "command", "output", id, "node[01-02]", "--stderr")
 	w.check(t, 2, `^node01: plain\n`, `node03: command .* was not sent to`, "command", "output", id, "node[01,03]")
 	w.check(t, 0, "^node01: plain\nnode01: =cmd.calc\nnode01: \x1b", ``, "command", "output", id, "node[01]", "--raw")
 
 	// Test "fleet command grep".
-	w.check(t, 0, `^node01:3:\\x1b\]0;owned\\x07 match\nnode01!1:err match\nnode02:3:.*\nnode02!1:err match\n$`, `^$`, "command", "grep", "match")
+	w.check(t, 0, `^node01:3:\\x1b\]0;owned\\x07 match\nnode01!1:err match\nnode02:3:.*\nnode02!1:err match\n$`, `^searching .*\n$`, "command", "grep", "match")
 	w.check(t, 0, `^node01:2\nnode02:2\n$`, ``, "command", "grep", "-c", "match", id)
 	w.check(t, 0, `^node01:0\nnode02:1\nnode03:0\n$|^node01:1\nnode02:1\nnode03:1\n$`, ``, "command", "grep", "-c", "-i", "HELLO", failed)
 	w.check(t, 0, `^node01\nnode02\n$`, ``, "command", "grep", "-l", "match")
 	w.check(t, 0, `^`+id[:8]+` node01:1:plain\n.*\n`+failed[:8]+` node01:1:hello\n`, ``, "command", "grep", "plain|hello", "--last", "2")
 	w.check(t, 0, `(?m)^node01:1:plain\nnode01:2:=cmd\|calc\nnode01:4:\\xff$`, ``, "command", "grep", "-v", "match")
 	w.check(t, 0, `"Line": 3,`, ``, "command", "grep", "match", "-o", "json")
-	w.check(t, 1, `^$`, `^$`, "command", "grep", "nothing like it")
+	w.check(t, 1, `^$`, `^searching .*\n$`, "command", "grep", "nothing like it")
 	w.check(t, 64, `^$`, `PATTERN: missing closing \)`, "command", "grep", "(")
 	w.check(t, 64, `^$`, `"xx"`, "command", "grep", "x", "xx")
 
@@ -297,7 +297,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not prompt, because the terminal may be unattended.
-	if sending.On(w.Env).PromptOnInterrupt(nil, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
+	if sending.On(w.Env).PromptOnInterrupt(sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
 		t.Error("SIGTERM caused a prompt")
 	}
 }

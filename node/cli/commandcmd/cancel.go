@@ -69,6 +69,11 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 		return err
 	}
 	nodes := operator.Map(named, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
+
+	// This only chooses a message, so a failed read must not prevent the cancellation.
+	before, err := run.Get(c.Context, api, id)
+	hadFinished := err == nil && before.CompletedCount == before.TargetCount
+
 	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
 		return err
 	}
@@ -77,6 +82,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 			return err
 		}
 	}
+
 	// Report the results so far, even if the wait was interrupted.
 	c.Context = context.WithoutCancel(unbounded)
 	d, err := run.Describe(c.Context, api, id)
@@ -88,9 +94,18 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	}
 	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { e.writeStates(w, d) }})
 	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
-	if err != nil || len(open) == 0 {
+	if err != nil {
 		return err
 	}
+
+	if len(open) == 0 {
+		anyCancelled := slices.ContainsFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
+		if hadFinished || !anyCancelled {
+			e.reportNothingCancelled(c, api, id)
+		}
+		return nil
+	}
+
 	fmt.Fprintf(e.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):

@@ -1,9 +1,7 @@
 package commandcmd
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -18,7 +16,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
-	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
@@ -35,6 +32,9 @@ func (e *CLI) CommandCommand() *cli.Command {
 				Description: `Lists commands. --since and --until take a duration (90s, 2h, 7d) or a time:
 yesterday, monday 9:30, 14:00, 2026-07-07, 2026-07-07T09:30Z (default zone: local).
 
+On a terminal, the table omits sessions and internal file transfers unless you pass
+--all or --document.
+
 Examples:
   fleet command ls
   fleet command ls --limit 200 --status Failed --since 24h
@@ -42,6 +42,7 @@ Examples:
   fleet command ls --node web1 --operator ci` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
 					opt.Limit.Default(20).Define("list at most `N` commands (default 20)"),
+					kit.Opt.All.Define("include sessions and internal file transfers on a terminal", "a"),
 					opt.Status.Define("only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")),
 					opt.NodeString.Define("only commands that target `NODE`, a name or an ID"),
 					opt.Operator.Define("only commands sent by the operator, person or lease `NAME`, or by their leases and runs"),
@@ -81,8 +82,8 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 --timeout.
 
 With one NODE, writes that host's stored stdout or stderr and reports any truncation.
-With --raw, redirected output is written byte for byte. With several hosts or a node
-set, each line is prefixed with the host name.
+Binary output goes into a file byte for byte; with --raw, so does text, also into a
+pipe. With several hosts or a node set, each line is prefixed with the host name.
 
 ` + commandArgHelp + `
 
@@ -124,10 +125,20 @@ func (e *CLI) commandLs(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := run.History(c.Context, api, filters, opt.NodeString.Get(c), limit)
+
+	// Scripts get every row.
+	interactive := e.OutTTY && kit.Opt.Output.Get(c) == kit.FormTable
+	listing := run.Listing{
+		Filters:      filters,
+		Host:         opt.NodeString.Get(c),
+		Limit:        limit,
+		HideInternal: interactive && !kit.Opt.All.Get(c) && sending.Opt.Document.Get(c) == "",
+	}
+	all, hidden, err := listing.Read(c.Context, api)
 	if err != nil {
 		return err
 	}
+
 	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
 	t := kit.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
 	for _, cmd := range all.Commands {
@@ -137,7 +148,15 @@ func (e *CLI) commandLs(c *cli.Context) error {
 	if t.DropEmpty(1); !e.OutTTY && !opt.Operator.IsSet(c) { // scripts read the comment up to the end of the line
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:8] })
 	}
-	return e.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
+
+	err = e.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
+	if hidden > 0 {
+		e.Notes([]string{kit.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
+	}
+	if hidden == run.MaxHidden {
+		e.Notes([]string{"older commands were not searched; narrow the list with --until, --operator or --document"})
+	}
+	return err
 }
 
 func (e *CLI) commandShow(c *cli.Context) error {
@@ -149,7 +168,7 @@ func (e *CLI) commandShow(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	id, err := run.Find(c.Context, api, c.Args().First(), run.Commands)
+	id, err := e.findCommand(c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -217,78 +236,11 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	switch {
-	case len(names) == 0:
+
+	if len(names) == 0 {
 		return sending.On(e.Env).Follow(c, api, sending.NewAnswers(id))
-	case len(names) > 1 || nodeset.IsExpression(names[0]):
-		return e.outputOfMany(c, api, id, names)
 	}
-	w := e.Out
-	if !sending.Opt.Raw.Get(c) || e.OutTTY {
-		w = &kit.EscapeWriter{W: e.Out}
-	}
-	n, err := targets.One(c.Context, api, names[0], true)
-	if err == nil {
-		err = e.writeOutput(c, api, id, n, w)
-	}
-	if targets.IsMissing(err) {
-		if gone := run.RemovedTarget(c.Context, api, id, names[0], n); gone != nil {
-			return e.writeOutput(c, api, id, gone, w)
-		}
-	}
-	return err
-}
-
-// outputOfMany writes one output stream of several hosts, prefixing each line with the host
-// name. Hosts that were not targets are reported at the end.
-func (e *CLI) outputOfMany(c *cli.Context, api *client.Client, id fleet.CommandID, sets []string) error {
-	nodes, err := kit.ExpandSets(c, api, sets)
-	if err != nil {
-		return err
-	}
-	var outcome error
-	for i := range nodes {
-		mark := ": "
-		if opt.Stderr.Get(c) {
-			mark = "! "
-		}
-		err := e.writeOutput(c, api, id, &nodes[i], kit.NewLineWriter(e.Out, kit.EscapeCell(nodes[i].Name)+mark, !sending.Opt.Raw.Get(c) || e.OutTTY))
-		switch kind := fleet.KindOf(err); {
-		case kind == fleet.NotFound || kind == fleet.Unavailable && c.Context.Err() == nil:
-			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodes[i].Name), kit.EscapeCell(err.Error()))
-			outcome = kit.ExitError(kit.ExitSome)
-		case errors.Is(err, kit.ExitError(kit.ExitPart)):
-			outcome = cmp.Or(outcome, err)
-		case err != nil:
-			return err
-		}
-	}
-	return outcome
-}
-
-// writeOutput writes the stored stdout or stderr of one host.
-func (e *CLI) writeOutput(c *cli.Context, api *client.Client, id fleet.CommandID, n *fleet.NodeView, w io.Writer) error {
-	req := fleet.GetCommandOutputRequest{CommandId: id, InstanceId: n.InstanceId, StepName: opt.Step.Get(c)}
-	if opt.Stderr.Get(c) {
-		req.Stream = fleet.StreamStderr
-	}
-	kept, total, err := run.Copy(c.Context, api, req, w)
-	if err != nil {
-		return err
-	}
-	if w, ok := w.(interface{ flush() error }); ok {
-		if err := w.flush(); err != nil {
-			return err
-		}
-	}
-	if kept < total {
-		fmt.Fprintf(e.Err, "%s: output truncated: stored %s of %s\n", kit.EscapeCell(n.Name), kit.Size(kept), kit.Size(total))
-		if end, err := run.EndOf(c.Context, api, req); err == nil { // the exit code already reports missing output
-			sending.ShowEnd(e.Err, kit.EscapeCell(n.Name), cmp.Or(req.Stream, fleet.StreamStdout), end)
-		}
-		return kit.ExitError(kit.ExitPart)
-	}
-	return nil
+	return e.printStored(c, api, id, names)
 }
 
 // commandArgHelp explains the argument COMMAND.
@@ -301,7 +253,7 @@ func (e *CLI) resolveCommand(c *cli.Context) (api *client.Client, id fleet.Comma
 	if api, end, err = e.ConnectWithin(c); err != nil {
 		return nil, "", nil, err
 	}
-	if id, err = run.Find(c.Context, api, c.Args().First(), run.Commands); err != nil {
+	if id, err = e.findCommand(c, api, c.Args().First()); err != nil {
 		end()
 		return nil, "", nil, err
 	}

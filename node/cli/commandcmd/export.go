@@ -39,7 +39,7 @@ Examples:
   fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o csv - > out.csv
   fleet command export 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b -o dir ./out
 
-Exit codes: 0 success, 1 request failed, 2 some output could not be read,
+Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and altered,
 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
 			opt.Format.Define("output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)", "o"),

@@ -77,7 +77,7 @@ func (e *CLI) grep(c *cli.Context) error {
 	}
 	defer end()
 	for _, text := range c.Args().Tail() {
-		id, err := run.Find(c.Context, api, text, run.Commands)
+		id, err := e.findCommand(c, api, text)
 		if err != nil {
 			return err
 		}
@@ -92,6 +92,9 @@ func (e *CLI) grep(c *cli.Context) error {
 		if len(ids) == 0 {
 			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
 		}
+		if len(ids) == 1 { // otherwise each line names its command
+			e.Say("searching command " + e.commandLine(newest.Commands[0]))
+		}
 	}
 	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
 }
@@ -100,9 +103,11 @@ func (e *CLI) grep(c *cli.Context) error {
 func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
 	table, onlyHosts, onlyCounts := kit.Opt.Output.Get(c) == kit.FormTable, opt.Hosts.Get(c), opt.Count.Get(c)
 	var head string // line prefix for the current host
+	printedBinary := false
 	if table {
 		s.Each = func(m run.Match) (err error) {
 			if !onlyHosts && !onlyCounts {
+				printedBinary = printedBinary || sending.IsBinary(m.Text)
 				_, err = fmt.Fprintf(e.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
 			}
 			return err
@@ -140,6 +145,10 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 				found = append(found, string(i.InstanceId))
 			}
 		}
+	}
+
+	if printedBinary {
+		e.Notes([]string{"binary lines were escaped; for the exact bytes: fleet command output COMMAND NODE --raw > FILE"})
 	}
 	if !table {
 		if err := e.Print(c, kit.Result{Value: s.Matches, Names: found}); err != nil {

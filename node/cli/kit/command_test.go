@@ -1,8 +1,6 @@
 package kit
 
 import (
-	"bytes"
-	"strings"
 	"testing"
 	"time"
 )
@@ -25,27 +23,5 @@ func TestParseWhen(t *testing.T) {
 	}
 	if got, err := ParseWhen("until", "yesterday", now, true); err != nil || got.UTC().Format(time.RFC3339) != "2026-07-06T22:00:00Z" {
 		t.Errorf("until yesterday: %v, %v", got, err)
-	}
-}
-
-func TestLineWriter(t *testing.T) {
-	for _, escaped := range []bool{true, false} {
-		var out bytes.Buffer
-		w := NewLineWriter(&out, "h: ", escaped)
-		for _, part := range []string{"a", "b\nc\n\n\xc3", "\xa9\x1b", "z"} {
-			if _, err := w.Write([]byte(part)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := w.flush(); err != nil {
-			t.Fatal(err)
-		}
-		want := "h: ab\nh: c\nh: \nh: é\x1bz\n"
-		if escaped {
-			want = strings.ReplaceAll(want, "\x1b", `\x1b`)
-		}
-		if out.String() != want {
-			t.Errorf("got %q, want %q", out.String(), want)
-		}
 	}
 }

@@ -1,7 +1,6 @@
 package kit
 
 import (
-	"bytes"
 	"io"
 	"unicode/utf8"
 
@@ -30,7 +29,7 @@ func EscapeJSON(s string) string {
 	return escapeWith(s, func(r rune) bool { return r < 0x80 || r > 0xffff })
 }
 
-// EscapeWriter escapes a stream. A character may be split between two writes.
+// EscapeWriter escapes a stream that ends with a newline. A character may be split between two writes.
 type EscapeWriter struct {
 	W    io.Writer
 	rest []byte // incomplete UTF-8 sequence from the last write
@@ -49,70 +48,6 @@ func (e *EscapeWriter) Write(b []byte) (int, error) {
 	}
 	e.rest = append([]byte(nil), all[whole:]...)
 	if _, err := io.WriteString(e.W, Escape(string(all[:whole]))); err != nil {
-		return 0, err
-	}
-	return len(b), nil
-}
-
-// flush writes any incomplete UTF-8 sequence, escaped.
-func (e *EscapeWriter) flush() error {
-	_, err := io.WriteString(e.W, Escape(string(e.rest)))
-	e.rest = nil
-	return err
-}
-
-// lineWriter prefixes each line of a stream with the host name, so that one host cannot spoof
-// another's output.
-type lineWriter struct {
-	w      io.Writer
-	before string
-	inLine bool
-	esc    *EscapeWriter // nil disables escaping
-}
-
-func NewLineWriter(w io.Writer, before string, escaped bool) *lineWriter {
-	l := &lineWriter{w: w, before: before}
-	if escaped {
-		l.esc = &EscapeWriter{W: plainLines{l}}
-	}
-	return l
-}
-
-func (l *lineWriter) Write(b []byte) (int, error) {
-	if l.esc != nil {
-		return l.esc.Write(b)
-	}
-	return plainLines{l}.Write(b)
-}
-
-// flush adds a newline to an unterminated last line.
-func (l *lineWriter) flush() error {
-	if l.esc != nil {
-		if err := l.esc.flush(); err != nil {
-			return err
-		}
-	}
-	if !l.inLine {
-		return nil
-	}
-	l.inLine = false
-	_, err := io.WriteString(l.w, "\n")
-	return err
-}
-
-// plainLines writes to a lineWriter without escaping.
-type plainLines struct{ l *lineWriter }
-
-func (p plainLines) Write(b []byte) (int, error) {
-	var out []byte
-	for line := range bytes.Lines(b) {
-		if !p.l.inLine {
-			out = append(out, p.l.before...)
-		}
-		out = append(out, line...)
-		p.l.inLine = line[len(line)-1] != '\n'
-	}
-	if _, err := p.l.w.Write(out); err != nil {
 		return 0, err
 	}
 	return len(b), nil

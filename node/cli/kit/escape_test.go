@@ -63,15 +63,12 @@ func FuzzEscape(f *testing.F) {
 		cut := min(max(at, 0), len(s))
 		var buf bytes.Buffer
 		w := &EscapeWriter{W: &buf}
-		for _, part := range []string{s[:cut], s[cut:]} {
+		for _, part := range []string{s[:cut], s[cut:], "\n"} {
 			if n, err := w.Write([]byte(part)); err != nil || n != len(part) {
 				t.Fatalf("write: %d, %v", n, err)
 			}
 		}
-		if err := w.flush(); err != nil {
-			t.Fatal(err)
-		}
-		if buf.String() != got {
+		if buf.String() != got+"\n" {
 			t.Errorf("%q cut at %d: got %q, want %q", s, cut, buf.String(), got)
 		}
 	})

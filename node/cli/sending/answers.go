@@ -24,6 +24,8 @@ type Answers struct {
 	// incomplete is set if some output is missing.
 	fetchFull  func(fleet.InvocationEvent) fleet.InvocationEvent
 	incomplete bool
+
+	altered Alterations
 }
 
 func NewAnswers(command fleet.CommandID) *Answers {
@@ -74,17 +76,22 @@ func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 }
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
-// pipe or file.
-func (e *CLI) writePlain(a *Answers, raw bool) {
+// pipe or file. sole is false if another command's output goes there too.
+func (e *CLI) writePlain(a *Answers, raw, sole bool) {
 	for _, i := range a.Final {
 		i = a.full(i)
-		for stream, w := range map[string]io.Writer{fleet.StreamStdout: e.Out, fleet.StreamStderr: e.Err} {
-			text := run.Text(*run.Stream(&i, stream))
-			if !raw {
-				text = kit.Escape(text)
-			}
-			_, _ = io.WriteString(w, text) // e.Out records the error
-			e.noteTruncation(e.Err, "", a, i, stream)
+
+		stdout := run.Text(i.Stdout)
+		exact := raw || (sole && e.SavesExactly(stdout))
+		fmt.Fprint(e.Out, a.altered.Verbatim(nameOf(i), stdout, exact))
+		e.noteTruncation(e.Err, "", a, i, fleet.StreamStdout)
+
+		fmt.Fprint(e.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), raw && !e.ErrTTY))
+		e.noteTruncation(e.Err, "", a, i, fleet.StreamStderr)
+
+		// The end of the data may be missing. WriteFailures prints the host's warning.
+		if fleet.OutputCut.In(i.Reason) && IsBinary(stdout) {
+			a.incomplete = true
 		}
 		if i.OutputError != "" {
 			fmt.Fprintf(e.Err, "%s\n", kit.EscapeCell(i.OutputError))
@@ -118,7 +125,8 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 				if s.name == "stderr" {
 					fmt.Fprintln(w, "  stderr:")
 				}
-				e.writeDiffLines(w, lines, raw)
+				a.altered.check(nameOf(i), run.Text(s.new))
+				e.writeDiffLines(w, &a.altered, lines, raw)
 			}
 			if s.old.Truncated || s.new.Truncated {
 				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", kit.Size(fleet.MaxEventOutput), s.name)
@@ -130,11 +138,11 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 	}
 }
 
-func (e *CLI) writeDiffLines(w io.Writer, lines []string, raw bool) {
+func (e *CLI) writeDiffLines(w io.Writer, altered *Alterations, lines []string, raw bool) {
 	for _, l := range lines {
 		text := l
 		if !raw {
-			text = kit.Escape(l)
+			text = altered.escape(l)
 		}
 		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
@@ -149,15 +157,8 @@ func (e *CLI) writeDiffLines(w io.Writer, lines []string, raw bool) {
 
 // writeStream writes one output stream, indented, and reports any truncation.
 func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
-	text := run.Text(*run.Stream(&i, stream))
-	if !raw {
-		text = kit.Escape(text)
-	}
-	if text != "" {
-		for line := range strings.SplitSeq(strings.TrimSuffix(text, "\n"), "\n") {
-			fmt.Fprintf(w, "%s%s\n", indent, line)
-		}
-	}
+	output := run.Text(*run.Stream(&i, stream))
+	fmt.Fprint(w, a.altered.Prefixed(nameOf(i), indent, output, raw))
 	e.noteTruncation(w, indent, a, i, stream)
 }
 
@@ -192,7 +193,7 @@ func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.Inv
 
 // ShowEnd prints the last lines of output that was too long to store.
 func ShowEnd(w io.Writer, host, stream, end string) {
-	if end == "" {
+	if end == "" || IsBinary(end) {
 		return
 	}
 	lines := strings.Split(strings.TrimSuffix(end, "\n"), "\n")

@@ -1,6 +1,7 @@
 package sending
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,15 +26,51 @@ type Exporter struct {
 	API        *client.Client
 	Detail     *run.Detail
 	Answers    *run.Answers
-	Incomplete bool // some output could not be read
+	Incomplete bool // some output could not be read, or is binary and was not exported exactly
 }
 
 // full returns an invocation with its full output, and reports unreadable streams on stderr.
-func (x *Exporter) full(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
-	return run.Whole(x.C.Context, x.API, x.Answers.Command, i, func(stream string, err error) {
+func (x *Exporter) full(ctx context.Context, i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
+	return run.Whole(ctx, x.API, x.Answers.Command, i, func(stream string, err error) {
 		x.Incomplete = true
 		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId))), stream, kit.EscapeCell(err.Error()))
 	})
+}
+
+// exported is like full, but also reports truncation. Part of a text is still useful, so only
+// binary output makes the export incomplete.
+func (x *Exporter) exported(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
+	i, err := x.full(x.C.Context, i)
+	if err != nil {
+		return i, err
+	}
+
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		output := run.Stream(&i, stream)
+		text := run.Text(*output)
+		switch {
+		case output.Truncated:
+			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream, kit.Size(uint64(len(text))), kit.Size(output.Total)))
+		case text != "" && fleet.OutputCut.In(i.Reason):
+			x.Env.Say(fmt.Sprintf("%s: %s may be truncated: a background process kept it open", nameOf(i), stream))
+		default:
+			continue
+		}
+		if IsBinary(text) {
+			x.Incomplete = true
+		}
+	}
+	return i, nil
+}
+
+// checkCells reports binary output, which a CSV cell cannot hold.
+func (x *Exporter) checkCells(i fleet.InvocationEvent) {
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		if IsBinary(run.Text(*run.Stream(&i, stream))) {
+			x.Incomplete = true
+			x.Env.Say(fmt.Sprintf("%s: %s is binary, and was escaped; for the exact bytes, use -o dir or -o json", nameOf(i), stream))
+		}
+	}
 }
 
 // File writes JSON or CSV one host at a time, because the total output may not fit in memory.
@@ -65,7 +102,7 @@ func (x *Exporter) json(w io.Writer) error {
 	}
 	separator := "\n"
 	for _, i := range x.Answers.Sorted() {
-		i, err := x.full(i)
+		i, err := x.exported(i)
 		if err != nil {
 			return err
 		}
@@ -85,10 +122,12 @@ func (x *Exporter) json(w io.Writer) error {
 func (x *Exporter) csv(w io.Writer) error {
 	rows := [][]string{{"command", "node", "id", "status", "details", "exit_code", "reason", "started", "ended", "stdout", "stderr"}}
 	for _, i := range x.Answers.Sorted() {
-		i, err := x.full(i)
+		i, err := x.exported(i)
 		if err != nil {
 			return err
 		}
+		x.checkCells(i)
+
 		rows = append(rows, []string{
 			string(x.Answers.Command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
 			kit.Date(i.Started), kit.Date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
@@ -127,7 +166,7 @@ func (x *Exporter) Directory(path string) error {
 			name += "." + FileName(string(i.InstanceId))
 		}
 		taken[strings.ToLower(name)] = true
-		i, err := x.full(i)
+		i, err := x.exported(i)
 		if err != nil {
 			return err
 		}

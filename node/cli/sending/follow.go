@@ -2,7 +2,6 @@ package sending
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -93,7 +92,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	v.progress = e.newProgress(v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
-		v.live = &liveOutput{out: e.Out, raw: v.raw, partial: map[string]*bytes.Buffer{}}
+		v.live = newLiveOutput(e.Out, v.raw, &a.altered)
 		req.Live, req.Output = &fleet.LiveOutput{}, false
 	} else if v.progress.W != nil {
 		req.Live = &fleet.LiveOutput{Newest: true}
@@ -156,6 +155,8 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 			e.WriteFailures(e.Err, a.Answers)
 		},
 	})
+	corrupted := e.ReportAlterations(&a.altered, a.Command)
+
 	switch {
 	case printErr != nil:
 		return printErr
@@ -163,7 +164,7 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 		return e.reportDetached(a, err)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return kit.ExitError(kit.ExitSome)
-	case a.incomplete:
+	case a.incomplete, corrupted:
 		return kit.ExitError(kit.ExitPart)
 	}
 	return nil
@@ -217,7 +218,7 @@ func (v *viewer) write() {
 	case Opt.Diff.Get(v.c):
 		v.writeDiff(v.Out, v.a, v.raw)
 	case !v.OutTTY && !v.stream && v.live == nil && v.a.Counts.TargetCount == 1:
-		v.writePlain(v.a, v.raw)
+		v.writePlain(v.a, v.raw, Opt.Canary.Get(v.c) == "")
 	default:
 		v.WriteFolded(v.Out, v.a, v.raw)
 	}
@@ -228,8 +229,14 @@ func (v *viewer) write() {
 
 // fetchFull fetches the full stored output of a result.
 func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
+	// Results are also printed after Ctrl-C, which has canceled the command's context.
+	ctx := v.c.Context
+	if errors.As(context.Cause(ctx), new(kit.Interrupted)) {
+		ctx = context.WithoutCancel(ctx)
+	}
+
 	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
-	full, err := x.full(i)
+	full, err := x.full(ctx, i)
 	if v.a.incomplete = v.a.incomplete || x.Incomplete || err != nil; err != nil {
 		fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
 	}
@@ -278,7 +285,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			}
 			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
-			next := v.PromptOnInterrupt(v.c, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
+			next := v.PromptOnInterrupt(v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
 				return run.Cancel(ctx, v.api, v.a.Command, nil)
 			})
 			v.screen.Unlock()
@@ -385,32 +392,59 @@ func offlineAdvice(hosts string, online bool) string {
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
 // cancellation, the wait continues until all hosts have confirmed.
-func (e *CLI) PromptOnInterrupt(c *cli.Context, a *Answers, cause error, p *Progress,
+func (e *CLI) PromptOnInterrupt(a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
 	var s kit.Interrupted
 	if !errors.As(cause, &s) || s.Signal != os.Interrupt || !e.InTTY || !e.ErrTTY || e.NewSignalContext == nil {
 		return nil
 	}
+
+	// Another Ctrl-C detaches. Uncaught, it would kill the process before any result is printed.
+	prompt, stop := e.NewSignalContext()
+	defer stop()
+
 	p.Clear()
 	summary := "no result yet"
 	if a.Counts.TargetCount > 0 {
 		summary = a.Totals()
 	}
 	fmt.Fprintf(e.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
-	answer, err := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine)).ReadString('\n')
-	answer = strings.ToLower(strings.TrimSpace(answer))
+	answer, answered := e.readAnswer(prompt)
+
 	switch {
-	case err != nil || strings.HasPrefix(answer, "d"):
+	case !answered:
+		fmt.Fprintln(e.Err)
+		return nil
+	case strings.HasPrefix(answer, "d"):
 		return nil
 	case strings.HasPrefix(answer, "c"):
-		// Ctrl-C has already canceled c.Context.
-		if err := cancel(context.WithoutCancel(c.Context)); err != nil {
+		if err := cancel(prompt); err != nil {
 			fmt.Fprintf(e.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
 		} else {
 			fmt.Fprintln(e.Err, "cancelled; waiting for the hosts to confirm")
 		}
 	}
 	return e.NewSignalContext
+}
+
+// readAnswer returns a typed line in lower case, unless the input or ctx ends first. A read from
+// a terminal cannot be interrupted, so it may continue until the process exits.
+func (e *CLI) readAnswer(ctx context.Context) (answer string, answered bool) {
+	input := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine))
+	lines := make(chan string, 1)
+	go func() {
+		defer close(lines)
+		if line, err := input.ReadString('\n'); err == nil {
+			lines <- line
+		}
+	}()
+
+	select {
+	case line, ok := <-lines:
+		return strings.ToLower(strings.TrimSpace(line)), ok
+	case <-ctx.Done():
+		return "", false
+	}
 }
 
 // reportDetached explains a wait that ended before the command did.

@@ -25,7 +25,7 @@ func AnswerFlags() []cli.Flag {
 		Opt.Diff.Define("show how results differ from the most common one"),
 		Opt.NoFold.Define("show each result when its host finishes, each line prefixed with the host name"),
 		kit.Opt.Quiet.Define("print nothing for hosts that succeed, and nothing at all if all do (for cron)", "q"),
-		Opt.Raw.Define("do not escape control characters in output; ignored on a terminal"),
+		Opt.Raw.Define("do not escape output, for example to pipe binary data; ignored on a terminal"),
 	}
 }
 
@@ -54,7 +54,15 @@ const maxLine = 1 << 20
 type liveOutput struct {
 	out     io.Writer
 	raw     bool
-	partial map[string]*bytes.Buffer
+	altered *Alterations
+
+	// These are keyed by host ID and stream.
+	partial  map[string]*bytes.Buffer
+	sniffers map[string]sniffer
+}
+
+func newLiveOutput(out io.Writer, raw bool, altered *Alterations) *liveOutput {
+	return &liveOutput{out: out, raw: raw, altered: altered, partial: map[string]*bytes.Buffer{}, sniffers: map[string]sniffer{}}
 }
 
 // add writes the lines that p completes, and buffers the rest.
@@ -65,8 +73,14 @@ func (l *liveOutput) add(p *fleet.OutputPiece) {
 
 // end flushes a finished host's unterminated lines.
 func (l *liveOutput) end(i *fleet.InvocationEvent) {
-	l.write(i.InstanceId, i.Name, fleet.StreamStdout, nil, true)
-	l.write(i.InstanceId, i.Name, fleet.StreamStderr, nil, true)
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		l.write(i.InstanceId, i.Name, stream, nil, true)
+
+		// Judge the whole stream, so that the result does not depend on how it was split.
+		if seen := l.sniffers[string(i.InstanceId)+stream]; seen.binary() {
+			l.altered.binaryHost = cmp.Or(l.altered.binaryHost, nameOf(*i))
+		}
+	}
 }
 
 func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end bool) {
@@ -91,19 +105,16 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if text == "" {
 		return
 	}
+
+	seen := l.sniffers[key]
+	seen.add(text)
+	l.sniffers[key] = seen
+
 	if !l.raw {
-		text = kit.Escape(text)
+		text = l.altered.escape(text)
 	}
-	before := kit.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
-	var lines strings.Builder
-	for part := range strings.Lines(text) {
-		lines.WriteString(before)
-		lines.WriteString(part)
-	}
-	if !strings.HasSuffix(text, "\n") {
-		lines.WriteByte('\n')
-	}
-	_, _ = io.WriteString(l.out, lines.String())
+	prefix := kit.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
+	fmt.Fprint(l.out, prefixLines(prefix, text))
 }
 
 // shownHosts is how many hosts have a line of their own below the progress.

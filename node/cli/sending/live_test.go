@@ -13,7 +13,7 @@ import (
 // line uses bounded memory.
 func TestLiveLines(t *testing.T) {
 	var out bytes.Buffer
-	l := &liveOutput{out: &out, partial: map[string]*bytes.Buffer{}}
+	l := newLiveOutput(&out, false, new(Alterations))
 	piece := func(name, text string) {
 		l.add(&fleet.OutputPiece{Name: name, Next: fleet.OutputPlace{InstanceId: fleet.NodeID(name)}, Stdout: []byte(text)})
 	}

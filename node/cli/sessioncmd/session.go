@@ -125,13 +125,33 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 	}{all}, Names: names, Table: t.Write})
 }
 
+// sessionArgument returns the argument SESSION. It replaces "last" with an ID, and names that session.
+func (e *CLI) sessionArgument(c *cli.Context, api *client.Client) (string, error) {
+	text := c.Args().First()
+	if text != run.Last {
+		return text, nil
+	}
+
+	s, err := e.sessions(api).Find(c.Context, text, false)
+	if err != nil {
+		return "", err
+	}
+	e.Say(fmt.Sprintf("%q is session %.8s on %s (%s, %s)", text, s.CommandId, s.Name, s.Status, kit.Ago(e.Now(), s.Began)))
+	return s.CommandId, nil
+}
+
 func (e *CLI) sessionShow(c *cli.Context) error {
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	s, err := e.sessions(api).Describe(c.Context, c.Args().First())
+
+	name, err := e.sessionArgument(c, api)
+	if err != nil {
+		return err
+	}
+	s, err := e.sessions(api).Describe(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -151,7 +171,12 @@ func (e *CLI) sessionKill(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	id, ended, err := e.sessions(api).Kill(c.Context, c.Args().First())
+
+	name, err := e.sessionArgument(c, api)
+	if err != nil {
+		return err
+	}
+	id, ended, err := e.sessions(api).Kill(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -182,7 +207,12 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	id, err := e.sessions(api).FindID(c.Context, c.Args().First())
+
+	name, err := e.sessionArgument(c, api)
+	if err != nil {
+		return err
+	}
+	id, err := e.sessions(api).FindID(c.Context, name)
 	if err != nil {
 		return err
 	}

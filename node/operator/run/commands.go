@@ -16,9 +16,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// lastCommand selects the caller's own newest command, so that they cannot accidentally cancel
+// Last selects the caller's own newest command, so that they cannot accidentally cancel
 // one that another operator sent in the meantime.
-const lastCommand = "last"
+const Last = "last"
 
 // prefixSearchLimit is the number of recent commands that are searched for an ID prefix.
 const prefixSearchLimit = 200
@@ -28,7 +28,7 @@ var IDPrefix = regexp.MustCompile(`^[0-9a-f][0-9a-f-]{3,34}$`)
 
 // CheckID rejects text that Find cannot resolve in any fleet.
 func CheckID(text string) error {
-	if text == lastCommand || IDPrefix.MatchString(text) {
+	if text == Last || IDPrefix.MatchString(text) {
 		return nil
 	}
 	if _, err := fleet.ParseCommandID(text); err != nil {
@@ -61,7 +61,7 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	switch text {
 	case "": // an empty prefix would match all
 		return "", operator.Usagef("the %s ID is empty", of.noun).WithHint("list them with: fleet %s ls", of.noun)
-	case lastCommand:
+	case Last:
 		return ownNewest(ctx, api, of)
 	}
 	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixSearchLimit)

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // Statuses are the values of Filter.Status.
@@ -54,19 +57,87 @@ func (f Filter) Parse(now time.Time) ([]ssm.CommandFilter, error) {
 // History lists at most limit commands, newest first. host is the name or ID of a
 // current or removed target; empty is any.
 func History(ctx context.Context, api *client.Client, filters []ssm.CommandFilter, host string, limit int) (*ssm.ListCommandsResult, error) {
-	req := ssm.ListCommandsRequest{Filters: filters}
-	if host != "" {
-		n, err := targets.OneOrRemoved(ctx, api, host, true)
+	all, _, err := Listing{Filters: filters, Host: host, Limit: limit}.Read(ctx, api)
+	return all, err
+}
+
+// A Listing has the arguments of History, and further options.
+type Listing struct {
+	Filters []ssm.CommandFilter
+	Host    string
+	Limit   int
+
+	// HideInternal omits sessions, and the commands that move and describe stored files.
+	HideInternal bool
+}
+
+// Read lists the commands, newest first. Hidden ones do not count toward the limit.
+func (l Listing) Read(ctx context.Context, api *client.Client) (all *ssm.ListCommandsResult, hidden int, err error) {
+	req := ssm.ListCommandsRequest{Filters: l.Filters}
+	if l.Host != "" {
+		n, err := targets.OneOrRemoved(ctx, api, l.Host, true)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		req.InstanceId = string(n.InstanceId)
 	}
-	all, err := Newest(ctx, api, req, limit)
+
+	all, hidden, err = l.pages(ctx, api, req)
 	if UseOperatorFilter(&req, err) {
-		return Newest(ctx, api, req, limit)
+		return l.pages(ctx, api, req)
 	}
-	return all, err
+	return all, hidden, err
+}
+
+var internalDocuments = []string{entry.SessionDocument, document.StoreFiles, document.KeepFiles, document.DescribePackages}
+
+// MaxHidden is the number of hidden commands after which a Listing stops early. Tools such as
+// Ansible open thousands of sessions.
+const MaxHidden = 1000
+
+func (l Listing) pages(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest) (all *ssm.ListCommandsResult, hidden int, err error) {
+	if !l.HideInternal {
+		all, err = Newest(ctx, api, req, l.Limit)
+		return all, 0, err
+	}
+
+	all = &ssm.ListCommandsResult{Commands: []ssm.Command{}}
+	req.MaxResults = commandsPage
+	for {
+		var page ssm.ListCommandsResult
+		if err := ops.ListCommands.Call(ctx, api, req, &page); err != nil {
+			return nil, 0, err
+		}
+
+		for _, cmd := range page.Commands {
+			if slices.Contains(internalDocuments, cmd.DocumentName) {
+				hidden++
+			} else {
+				all.Commands = append(all.Commands, cmd)
+			}
+			if len(all.Commands) >= l.Limit || hidden == MaxHidden {
+				return all, hidden, nil
+			}
+		}
+
+		if page.NextToken == "" {
+			return all, hidden, nil
+		}
+		req.NextToken = page.NextToken
+	}
+}
+
+// OwnRunning lists at most limit of the caller's unfinished commands, except internal ones.
+func OwnRunning(ctx context.Context, api *client.Client, limit int) ([]ssm.Command, error) {
+	filters := []ssm.CommandFilter{
+		{Key: "Operator", Value: string(api.Operator())},
+		{Key: "ExecutionStage", Value: "Executing"},
+	}
+	all, _, err := Listing{Filters: filters, Limit: limit, HideInternal: true}.Read(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	return all.Commands, nil
 }
 
 // UseOperatorFilter reports whether err is from a voter that is too old for the ssm.PersonFilter

@@ -69,6 +69,16 @@ func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, hos
 	return page.CommandInvocations[0].Status
 }
 
+// WasCut reports whether a host stopped reading output that a background process held open.
+func WasCut(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID) (bool, error) {
+	var page ssm.ListCommandInvocationsResult
+	err := ops.ListCommandInvocations.Call(ctx, api, ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}, &page)
+	if err != nil || len(page.CommandInvocations) == 0 {
+		return false, err
+	}
+	return fleet.OutputCut.In(page.CommandInvocations[0].TraceOutput), nil
+}
+
 // Copy writes the stored output of a stream to w. total is the number of bytes that the host produced.
 func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, w io.Writer) (kept, total uint64, err error) {
 	out, err := api.Output(ctx, req)
