@@ -37,6 +37,7 @@ func (e *env) topCommands() []topCommand {
 		{"shell", sessioncmd.On(e.Env).ShellCommand},
 		{"exec", sessioncmd.On(e.Env).ExecCommand},
 		{"cp", commandcmd.On(e.Env).CpCommand},
+		{"reboot", commandcmd.On(e.Env).RebootCommand},
 		{"ssh-config", sessioncmd.On(e.Env).SSHConfigCommand},
 		{"ssh-proxy", sessioncmd.On(e.Env).SSHProxyCommand},
 		{"query", querycmd.On(e.Env).QueryCommand},

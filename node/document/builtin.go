@@ -38,6 +38,9 @@ const (
 // The document and action of "fleet hardening scan".
 const HardeningScan, ActionHardeningScan = "Fleet-HardeningScan", "fleet:hardeningScan"
 
+// Reboot is the document of "fleet reboot". It has only script steps, so older agents can run it.
+const Reboot = "Fleet-Reboot"
+
 // ActionConfigurePackage installs or uninstalls a software package.
 const ActionConfigurePackage = "aws:configurePackage"
 

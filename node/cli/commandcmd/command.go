@@ -238,7 +238,7 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	defer end()
 
 	if len(names) == 0 {
-		return sending.On(e.Env).Follow(c, api, sending.NewAnswers(id))
+		return sending.On(e.Env).Attach(c, api, id)
 	}
 	return e.printStored(c, api, id, names)
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -26,6 +27,9 @@ type Answers struct {
 	incomplete bool
 
 	altered Alterations
+
+	// patience is how long to keep watching while no voter responds.
+	patience time.Duration
 }
 
 func NewAnswers(command fleet.CommandID) *Answers {

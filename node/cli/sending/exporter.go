@@ -150,6 +150,7 @@ func (x *Exporter) Directory(path string) error {
 		return fmt.Errorf("export: %w", err)
 	}
 	defer root.Close() //nolint:errcheck // its files are closed one by one
+
 	type entry struct {
 		fleet.InvocationEvent
 		OutFile string `json:"OutFile"`
@@ -159,6 +160,7 @@ func (x *Exporter) Directory(path string) error {
 		Command     any     `json:"Command"`
 		Invocations []entry `json:"Invocations"`
 	}{x.Detail.Command, []entry{}}
+
 	taken := map[string]bool{}
 	for _, i := range x.Answers.Sorted() {
 		name := FileName(i.Name)
@@ -184,6 +186,7 @@ func (x *Exporter) Directory(path string) error {
 		}
 		index.Invocations = append(index.Invocations, en)
 	}
+
 	b, err := json.MarshalIndent(index, "", "  ")
 	if err != nil {
 		return fmt.Errorf("export: %w", err)

@@ -42,6 +42,23 @@ func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) err
 	for _, n := range command.Nodes {
 		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
 	}
+
+	a.expectReboot(sent.DocumentName, command.Parameters())
+	if a.Reboot == run.ManagedReboot && !kit.Opt.Quiet.Get(c) {
+		e.Say("rebooting; if you lose this terminal: fleet command attach " + sent.CommandId)
+	}
+	return e.Follow(c, api, a)
+}
+
+// Attach follows a command that was sent earlier.
+func (e *CLI) Attach(c *cli.Context, api *client.Client, id fleet.CommandID) error {
+	cmd, err := run.Get(c.Context, api, id)
+	if err != nil {
+		return err
+	}
+
+	a := NewAnswers(id)
+	a.expectReboot(cmd.DocumentName, cmd.Parameters)
 	return e.Follow(c, api, a)
 }
 
@@ -88,6 +105,11 @@ type viewer struct {
 // results so far.
 func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	v := &viewer{CLI: e, c: c, api: api, a: a, raw: Opt.Raw.Get(c) && !e.OutTTY, table: kit.Opt.Output.Get(c) == kit.FormTable, stream: Opt.NoFold.Get(c), quiet: kit.Opt.Quiet.Get(c)}
+	rebooting := a.Reboot == run.ManagedReboot
+	if rebooting && !Opt.Diff.Get(c) {
+		v.stream = true // hosts finish minutes apart
+	}
+
 	began := e.Now()
 	v.progress = e.newProgress(v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
@@ -110,10 +132,16 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 			fmt.Fprintln(e.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
 		}
 	}
-	go func() { ended <- run.Watch(ctx, api, req, older, v.event) }()
-	if !v.quiet {
+	switch {
+	case v.quiet:
+	case rebooting:
+		v.waitReported = true // explainReboot reports every reason
+		v.checks.Go(func() { v.explainReboot(ctx) })
+	default:
 		v.checks.Go(func() { v.explainWait(ctx) })
 	}
+	go func() { ended <- v.watch(ctx, req, older) }()
+
 	err := v.await(ctx, ended, stop)
 	stop(nil)
 	v.checks.Wait()

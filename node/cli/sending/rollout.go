@@ -66,6 +66,10 @@ func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 
 // Launch sends a bound command and follows it, on the canaries first if there are any.
 func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) error {
+	if command.RebootKind() == run.ScriptedReboot && !kit.Opt.Quiet.Get(c) {
+		e.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
+	}
+
 	var plan rollout.Plan
 	if Opt.Canary.Get(c) != "" {
 		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
@@ -88,7 +92,7 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 	if kit.Opt.DryRun.Get(c) {
 		return e.dryRun(c, command)
 	}
-	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
+	if err := e.confirm(c, command); err != nil {
 		return err
 	}
 	if others == "" {

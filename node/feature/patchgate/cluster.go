@@ -107,15 +107,19 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	}
 }
 
-// harm describes the problem that patching caused on a cluster member, or returns "".
+// harm describes the problem that patching or a reboot caused on a cluster member, or returns "".
 func (s *survey) harm(id fleet.NodeID) string {
 	a, row, recorded := s.answers[id], target{s.c.ID, id}.row(s.v), s.v.PatchHost(id)
+	failed := row != nil && derive.PatchOutcome(row) == fleet.PatchFailed
+
 	switch {
+	case failed && reboots(s.c): // the host's patch state does not record this
+		return "its reboot failed"
 	case a.up && (!a.legacy || a.Trouble != ""):
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
 	case !a.up && recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
-	case row != nil && derive.PatchOutcome(row) == fleet.PatchFailed:
+	case failed:
 		return "its installation failed"
 	}
 	return ""

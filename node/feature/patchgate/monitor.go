@@ -90,6 +90,14 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 		notes = append(notes, note(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text))
 	}
 	for _, c := range v.OpenCommands() {
+		if reboots(c) {
+			obstacles := m.rebootObstacles(ctx, v, c)
+			for t, obstacle := range obstacles {
+				delay(t, obstacle, waits[t])
+			}
+			continue
+		}
+
 		installs := m.installs(v, c)
 		if !installs && !c.Turns {
 			continue

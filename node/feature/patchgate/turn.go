@@ -63,8 +63,8 @@ func openTargets(store state.View, c *fleet.Command, voters []fleet.NodeID, lead
 	}
 }
 
-// A decision holds the state of all open installations, for deciding which targets of one
-// command may start.
+// A decision holds the state of all open installations and reboots, for deciding which targets of
+// one command may start.
 type decision struct {
 	*survey
 	voters []fleet.NodeID
@@ -83,8 +83,8 @@ type decision struct {
 // the function returns false, it gives that host its turn.
 func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) bool {
 	v := g.host.Store().View
-	installs := g.installs(v, c)
-	if !installs && !c.Turns {
+	disrupts := g.disrupts(v, c)
+	if !disrupts && !c.Turns {
 		return nil
 	}
 	select {
@@ -95,8 +95,12 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	return func(id fleet.NodeID) (held bool) {
 		blocker := ""
 		if other := d.installing[id]; other != "" && other != c.ID {
-			held, blocker = true, fmt.Sprintf("command %s, which is installing patches", other)
-		} else if installs {
+			activity := "installing patches"
+			if reboots(v.Command(other)) {
+				activity = "rebooting this host"
+			}
+			held, blocker = true, fmt.Sprintf("command %s, which is %s", other, activity)
+		} else if disrupts {
 			held, blocker = d.holds(ctx, id)
 		}
 		g.setWait(target{c.ID, id}, blocker)
@@ -113,7 +117,7 @@ func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, o := range v.OpenCommands() {
-		if !g.installs(v, o) {
+		if !g.disrupts(v, o) {
 			continue
 		}
 		before := cmp.Or(cmp.Compare(o.Created, c.Created), cmp.Compare(o.ID, c.ID)) < 0
@@ -162,6 +166,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 		case by == "" || by == id:
 		case d.installing[by] == "" || d.installing[by] == d.c.ID:
 			return true, ""
+		case reboots(d.v.Command(d.installing[by])):
+			return true, fmt.Sprintf("%s: command %s is rebooting it", by, d.installing[by])
 		default:
 			return true, fmt.Sprintf("%s: command %s is patching it", by, d.installing[by])
 		}
@@ -170,7 +176,9 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	if d.free <= 0 || votes && (d.openOthers > 0 || id == d.host.ID() && d.openVoters > 1) {
 		return true, ""
 	}
-	if blocker = d.judge(ctx, id).wait; d.ignoresSnapshot(ctx, id) {
+
+	blocker = d.judge(ctx, id).wait
+	if !reboots(d.c) && d.ignoresSnapshot(ctx, id) {
 		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
 	}
 	blocked := blocker != ""

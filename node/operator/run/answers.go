@@ -25,6 +25,7 @@ type Answers struct {
 	Final, Open map[fleet.NodeID]fleet.InvocationEvent
 	Expected    map[fleet.NodeID]string    // names of the targets, if the caller knows them
 	Active      map[fleet.NodeID]*Activity // latest output of each running host; see RecordOutput
+	Reboot      RebootKind                 // selects the advice for failures; see RebootOf
 }
 
 // NewAnswers returns the empty state of a command.
@@ -36,6 +37,7 @@ func NewAnswers(command fleet.CommandID) *Answers {
 func (d *Detail) Answers() *Answers {
 	a := NewAnswers(fleet.CommandID(d.Command.CommandId))
 	a.Counts.TargetCount = d.Command.TargetCount
+	a.Reboot = RebootOf(d.Command.DocumentName, d.Command.Parameters)
 	for _, i := range d.CommandInvocations {
 		if IsFinal(i.Status) {
 			a.Add(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName,

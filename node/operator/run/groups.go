@@ -139,7 +139,9 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 	case state == "Failed" && (i.ResponseCode < 0 || i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0):
 		state = withoutExit
 	}
-	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(remedies[state])
+
+	advice := cmp.Or(a.Reboot.remedy(state, i.ResponseCode), remedies[state])
+	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(advice)
 }
 
 // Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps do not

@@ -1,0 +1,139 @@
+package commandcmd
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+func (e *CLI) RebootCommand() *cli.Command {
+	return kit.Leaf(&cli.Command{
+		Name: "reboot", Category: kit.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",
+		Description: `Reboots the selected hosts, a few at a time, and stops at the first failure.
+
+A host succeeds once it has booted and its agent is connected. With systemd, it fails
+if a service that ran before has failed by then.
+
+Hosts with the same "cluster" label reboot one at a time, and not while another is
+being patched. Voters go last, one at a time, and only while all others are online.
+Each host first gives its running commands ten minutes to finish.
+
+The reboots continue if the client exits, or if this machine is one of the hosts.
+Follow them with "fleet command attach", or stop them with "fleet command cancel".
+
+Examples:
+  fleet reboot web1
+  fleet reboot --label role=web --concurrency 1
+  fleet reboot --all --exclude db1 --dry-run
+
+Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
+2 some hosts failed, 3 no quorum, 4 permission denied, 5 output incomplete,
+64 usage error`,
+		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns"),
+			sending.Opt.Concurrency.Define("reboot at most `N` or N% of the hosts at a time (default " + run.RebootConcurrency + ")"),
+			sending.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
+		}, sending.RolloutFlags(), []cli.Flag{
+			kit.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
+			sending.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),
+			opt.Comment.Define("`TEXT` to store with the command"),
+			sending.Opt.Notify.Define("report the result to the notification `NAME`, even if you detach; repeatable"),
+			sending.Opt.Detach.Define("print the command ID and do not wait for the hosts"),
+			kit.Opt.DryRun.Define("list the target hosts without rebooting them"),
+			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
+		}, kit.OutputFlag(), kit.ClientFlags()),
+	}, 0, -1, e.reboot)
+}
+
+func (e *CLI) reboot(c *cli.Context) error {
+	if err := errors.Join(kit.CheckForm(c), sending.On(e.Env).CheckCanary(c)); err != nil {
+		return err
+	}
+	for _, set := range c.Args().Slice() {
+		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
+			return err
+		}
+	}
+	selector, err := kit.ReadSelection(c)
+	if err != nil {
+		return err
+	}
+	command, err := rebootToSend(c)
+	if err != nil {
+		return err
+	}
+
+	// --timeout applies to the hosts, not to each request.
+	api, err := e.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
+	selector.For = command.Permission()
+	hosts, err := e.hostsToReboot(c, api, selector)
+	if err != nil {
+		return err
+	}
+	notes, err := command.BindReboot(c.Context, api, hosts)
+	e.Notes(notes)
+	if err != nil {
+		return err
+	}
+
+	e.noteOwnReboot(c, hosts.Nodes)
+	return sending.On(e.Env).Launch(c, api, command)
+}
+
+func rebootToSend(c *cli.Context) (*run.Command, error) {
+	options, err := runOptions(c)
+	if err != nil {
+		return nil, err
+	}
+	timeout, err := run.ParseTimeout(kit.Opt.Timeout.Get(c))
+	if err != nil {
+		return nil, err
+	}
+	return run.Reboot(timeout, options)
+}
+
+func (e *CLI) hostsToReboot(c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return nil, err
+	}
+	e.Notes(hosts.Notes)
+
+	if err := e.Where(c, api, hosts); err != nil {
+		return nil, err
+	}
+	return hosts, e.OnlyOnline(c, api, hosts)
+}
+
+// noteOwnReboot warns if the client runs on one of the hosts, and so cannot report the result.
+func (e *CLI) noteOwnReboot(c *cli.Context, hosts []fleet.NodeView) {
+	ctx, cancel := context.WithTimeout(c.Context, 2*time.Second)
+	defer cancel()
+	self, err := e.Local(c).Status(ctx)
+	if err != nil {
+		return // no agent runs here
+	}
+	if _, selected := targets.NamesByID(hosts)[self.InstanceId]; !selected {
+		return
+	}
+
+	e.Notes([]string{self.Name + " is this machine; after its reboot, see the result with: fleet command attach last"})
+	if sending.Opt.Canary.Get(c) != "" {
+		e.Notes([]string{"if this machine is a canary, the other hosts are not rebooted"})
+	}
+}

@@ -1,0 +1,120 @@
+package sending
+
+// What differs when a command reboots its hosts, which may include the voter that serves this client.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
+)
+
+// confirm prompts before every reboot, and before any other command on many hosts.
+func (e *CLI) confirm(c *cli.Context, command *run.Command) error {
+	if command.RebootKind() != run.ManagedReboot {
+		return e.ConfirmMany(c, len(command.Nodes))
+	}
+	names := kit.Cut(kit.FoldViews(command.Nodes), 200)
+	return e.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", kit.Count(len(command.Nodes), "host"), names))
+}
+
+// expectReboot records whether the command reboots its hosts.
+func (a *Answers) expectReboot(documentName string, parameters map[string][]string) {
+	a.Reboot = run.RebootOf(documentName, parameters)
+	if a.Reboot == run.ManagedReboot {
+		a.patience = run.RebootTimeout(parameters)
+	}
+}
+
+// outageKinds are the errors of a watch while its voter is down or has no quorum.
+var outageKinds = []fleet.Kind{fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader}
+
+// watch displays the command's events until it ends. It survives an outage of up to v.a.patience.
+func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older func()) error {
+	var outageBegan time.Time
+	finished := map[fleet.NodeID]bool{}
+	handle := func(ev fleet.WatchEvent) error {
+		outageBegan = time.Time{}
+
+		// A new watch repeats the results so far.
+		if i := ev.Invocation; i != nil {
+			if finished[i.InstanceId] {
+				return nil
+			}
+			finished[i.InstanceId] = i.Final
+		}
+		return v.event(ev)
+	}
+
+	for {
+		err := run.Watch(ctx, v.api, req, older, handle)
+		outage := err != nil && ctx.Err() == nil && slices.Contains(outageKinds, fleet.KindOf(err))
+		if !outage || v.a.patience == 0 {
+			return err
+		}
+
+		if outageBegan.IsZero() {
+			outageBegan = time.Now()
+			v.notice("no response from the voters; waiting up to " + kit.Short(v.a.patience) + " for their return")
+		}
+		if time.Since(outageBegan) > v.a.patience {
+			return err
+		}
+		if !sleep.For(ctx, time.Second) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// notice prints a line above the progress display.
+func (v *viewer) notice(text string) {
+	if v.quiet {
+		return
+	}
+	v.screen.Lock()
+	defer v.screen.Unlock()
+	v.progress.Clear()
+	v.Say(text)
+}
+
+// reasonInterval is how often the reasons of waiting hosts are read while nothing else happens.
+const reasonInterval = 10 * time.Second
+
+// explainReboot reports why hosts wait, until ctx ends. It polls, because a watch has no event for
+// a new reason.
+func (v *viewer) explainReboot(ctx context.Context) {
+	reported := map[fleet.NodeID]string{}
+	for sleep.For(ctx, reasonInterval) {
+		v.screen.Lock()
+		idle := v.Now().Sub(v.lastEvent) >= explainAfter
+		v.screen.Unlock()
+		if !idle {
+			continue
+		}
+
+		now, err := run.Present(ctx, v.api, v.a.Command)
+		if err != nil {
+			continue // the watch reports a lasting failure
+		}
+
+		hosts := map[string][]string{} // by new reason
+		for id, i := range now.Open {
+			if i.Reason != "" && i.Reason != reported[id] {
+				reported[id] = i.Reason
+				hosts[i.Reason] = append(hosts[i.Reason], nameOf(i))
+			}
+		}
+		for _, reason := range slices.Sorted(maps.Keys(hosts)) {
+			v.notice(nodeset.Fold(hosts[reason]) + ": " + reason)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/bind"
+)
+
+// Defaults of Reboot.
+const (
+	RebootConcurrency = "10%"
+	RebootMaxErrors   = "0"
+
+	defaultRebootTimeout = 30 * time.Minute
+)
+
+// Reboot returns a command that reboots hosts, and succeeds on each when it is back. The leader
+// orders the hosts as it does for patching. A timeout of 0 is 30 minutes. Bind it with BindReboot.
+func Reboot(timeout time.Duration, o Options) (*Command, error) {
+	o.Concurrency = cmp.Or(o.Concurrency, RebootConcurrency)
+	o.MaxErrors = cmp.Or(o.MaxErrors, RebootMaxErrors)
+	parameters := map[string][]string{"executionTimeout": Seconds(cmp.Or(timeout, defaultRebootTimeout))}
+	return BuiltIn(document.Reboot, parameters, o)
+}
+
+// RebootTimeout returns the timeout of a reboot command with these parameters.
+func RebootTimeout(parameters map[string][]string) time.Duration {
+	for _, text := range parameters["executionTimeout"] {
+		if seconds, err := strconv.Atoi(text); err == nil {
+			return time.Duration(seconds) * time.Second
+		}
+	}
+	return defaultRebootTimeout
+}
+
+// BindReboot is Bind for a command from Reboot. It also warns about hosts that are down already.
+func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *targets.Selection) ([]string, error) {
+	// Without rate control, a host could wait for its turn only until its delivery timeout.
+	bind.TakeTurns(&c.request, len(hosts.Nodes))
+	notes, err := c.Bind(ctx, api, hosts)
+	if err != nil {
+		return notes, err
+	}
+
+	all, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return append(notes, "cannot check whether other cluster members are online: "+err.Error()), nil
+	}
+	return append(notes, rebootWarnings(targets.NamesByID(hosts.Nodes), all)...), nil
+}
+
+func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView) []string {
+	rebootsVoter := false
+	affected := map[string]bool{} // clusters with a selected member
+	limited := map[string]bool{}  // clusters with fleet.MaxDownLabel
+	for _, n := range all {
+		cluster := n.Labels[fleet.ClusterLabel]
+		if _, ok := n.Labels[fleet.MaxDownLabel]; ok {
+			limited[cluster] = true
+		}
+		if _, ok := selected[n.InstanceId]; ok {
+			affected[cluster] = cluster != ""
+			rebootsVoter = rebootsVoter || n.Role == fleet.RoleNameVoter
+		}
+	}
+
+	hosts := map[string][]string{} // by warning
+	warn := func(n fleet.NodeView, text string) { hosts[text] = append(hosts[text], n.Name) }
+	for _, n := range all {
+		if _, ok := selected[n.InstanceId]; ok && n.Platform != "" {
+			warn(n, "rebooting has never been tested on "+n.Platform+"; try a spare host first")
+		}
+		if n.PingStatus == fleet.PingOnline {
+			continue
+		}
+
+		if rebootsVoter && n.Role == fleet.RoleNameVoter {
+			warn(n, "offline; a voter reboots only while all other voters are online")
+		}
+		switch cluster := n.Labels[fleet.ClusterLabel]; {
+		case !affected[cluster]:
+		case limited[cluster]:
+			warn(n, "offline; the rest of cluster "+cluster+" waits while "+fleet.MaxDownLabel+" is reached")
+		default:
+			warn(n, "offline; the rest of cluster "+cluster+" reboots anyway, unless it has the label "+fleet.MaxDownLabel+"=1")
+		}
+	}
+	return byReason(hosts)
+}
+
+// A RebootKind is how a command reboots its hosts.
+type RebootKind int
+
+// The values of RebootKind.
+const (
+	NoReboot       RebootKind = iota // none that is evident
+	ScriptedReboot                   // its script calls a program such as reboot, which interrupts the command
+	ManagedReboot                    // see Reboot
+)
+
+// rebootCall matches the usual ways to reboot, at the start of a statement. It only selects advice,
+// so it need not understand quoting.
+var rebootCall = lazyregexp.New(`(?im)(^|[;&({]|\|\||\b(then|else) )\s*((sudo|nohup|exec) +(-\S+ +)*)*(/[\w/]*/)?` +
+	`(reboot|systemctl +(-\S+ +)*reboot|shutdown(\.exe)? +([^\s;&|]+ +)*(-r|--reboot|/r)|(tel)?init +6|Restart-Computer)($|[\s;&)])`)
+
+// RebootOf classifies a command by its document and parameters.
+func RebootOf(documentName string, parameters map[string][]string) RebootKind {
+	switch {
+	case documentName == document.Reboot:
+		return ManagedReboot
+	case slices.ContainsFunc(parameters["commands"], rebootCall.MatchString):
+		return ScriptedReboot
+	}
+	return NoReboot
+}
+
+// RebootKind classifies a bound command.
+func (c *Command) RebootKind() RebootKind {
+	return RebootOf(c.request.DocumentName, c.request.Parameters)
+}
+
+// Exit codes of a shell that was ended by a shutdown.
+const (
+	exitSIGHUP  = 129
+	exitSIGKILL = 137
+	exitSIGTERM = 143
+)
+
+// remedy replaces the entries of remedies that would advise a second reboot. It returns "" for
+// the others.
+func (k RebootKind) remedy(state string, exitCode int) string {
+	wentDown := state == "Interrupted" || state == lostContact
+	killed := state == withoutExit && slices.Contains([]int{exitSIGHUP, exitSIGKILL, exitSIGTERM}, exitCode)
+
+	switch {
+	case k == ScriptedReboot && (wentDown || killed):
+		return "the command probably rebooted the host; check with: fleet run NODE -- uptime; next time, use: fleet reboot NODE"
+	case k != ManagedReboot:
+		return ""
+	case wentDown:
+		return "the host did not confirm its reboot in time; check its console, and: fleet node show NODE"
+	case state == "ExecutionTimedOut":
+		return "the host did not finish booting; see what it waits for: fleet run NODE -- systemctl list-jobs"
+	case state == "Failed":
+		return "see the output above, or run: fleet command output %s"
+	case state == "Terminated":
+		return "not rebooted because too many other hosts failed; fix the cause, then select these hosts with fleet reboot"
+	}
+	return ""
+}

@@ -1,0 +1,62 @@
+package run
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet/node/fleet"
+	"fleet/node/ssm"
+)
+
+// These scripts are only classified, never run.
+func TestAdviceAfterScriptedReboot(t *testing.T) {
+	for script, reboots := range map[string]bool{
+		"reboot":                                true,
+		"sudo -n /sbin/reboot -f":               true,
+		"apt-get -y upgrade && shutdown -r now": true,
+		"sync\nsystemctl --no-wall reboot":      true,
+		"if true; then init 6; fi":              true,
+		"Restart-Computer -Force":               true,
+		"last reboot":                           false,
+		"cat /run/reboot-required":              false,
+		"reboot-notifier":                       false,
+		"grep -E 'halt|reboot' log":             false,
+		"shutdown -c; ls -r":                    false,
+	} {
+		d := Detail{
+			Command:            ssm.Command{Parameters: map[string][]string{"commands": {script}}},
+			CommandInvocations: []ssm.CommandInvocation{{InstanceName: "web1", Status: "Failed", StatusDetails: "Interrupted"}},
+		}
+
+		advice := d.Answers().Failures()[0].Remedy
+		if strings.Contains(advice, "fleet reboot web1") != reboots || strings.Contains(advice, "rerun") == reboots {
+			t.Errorf("%q: got the advice %q", script, advice)
+		}
+	}
+}
+
+func TestRebootWarnings(t *testing.T) {
+	db := map[string]string{fleet.ClusterLabel: "db"}
+	web := map[string]string{fleet.ClusterLabel: "web", fleet.MaxDownLabel: "1"}
+	all := []fleet.NodeView{
+		{InstanceId: "db1", Labels: db, PingStatus: fleet.PingOnline},
+		{InstanceId: "web1", Labels: web, PingStatus: fleet.PingOnline},
+		{InstanceId: "voter1", Role: fleet.RoleNameVoter, PingStatus: fleet.PingOnline},
+		{InstanceId: "alone", PingStatus: fleet.PingOnline},
+		{Name: "db2", Labels: db},
+		{Name: "web2", Labels: web},
+		{Name: "voter2", Role: fleet.RoleNameVoter},
+	}
+
+	for host, want := range map[fleet.NodeID][]string{
+		"alone":  nil,
+		"db1":    {"db2: offline; the rest of cluster db reboots anyway, unless it has the label cluster-max-down=1"},
+		"web1":   {"web2: offline; the rest of cluster web waits while cluster-max-down is reached"},
+		"voter1": {"voter2: offline; a voter reboots only while all other voters are online"},
+	} {
+		if got := rebootWarnings(map[fleet.NodeID]string{host: ""}, all); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", host, got, want)
+		}
+	}
+}

@@ -1,0 +1,60 @@
+//go:build lab && linux
+
+package lab_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/scripts/lab"
+)
+
+// TestReboot reboots a cluster and the only voter, which also serves the client.
+func TestReboot(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 4, Names: []string{"desk", "voter", "db1", "db2"}, Systemd: true})
+	desk, voter := l.Host("desk"), l.Host("voter")
+	hosts := l.Hosts()[1:]
+	cluster := hosts[1:]
+	slow := lab.Input{Limit: 6 * time.Minute}
+
+	voter.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
+	voter.Fleet("activation", "create", "--limit", "2", "--label", "cluster=db", "--token-file", lab.Token).OK()
+	voter.CopyTo(desk, credential)
+	for _, h := range cluster {
+		voter.CopyTo(h, lab.Token)
+		h.Fleet("join", "--token-file", lab.Token).OK()
+	}
+
+	// The voter stays down for longer than the client's request timeout.
+	voter.Sh(`mkdir -p /etc/systemd/system/fleet.service.d &&
+		printf '[Service]\nExecStartPre=/bin/sleep 40\n' >/etc/systemd/system/fleet.service.d/slow.conf`).OK()
+
+	bootID := func(h *lab.Host) string { return h.Run("cat", "/proc/sys/kernel/random/boot_id").OK().Stdout }
+	before := map[*lab.Host]string{}
+	for _, h := range hosts {
+		before[h] = bootID(h)
+	}
+	desk.RunIn(slow, "fleet", "reboot", "--all", "--concurrency", "3", "--yes").OK().
+		Has(`\A(db\d: rebooted\n){2}voter: rebooted\n`).Has(`no response from the voters`).Has(`3 Success of 3`)
+	for _, h := range hosts {
+		if bootID(h) == before[h] {
+			t.Errorf("%s did not reboot", h.Name())
+		}
+	}
+
+	// A service that does not survive the reboot keeps the other member from starting.
+	for _, h := range cluster {
+		h.WriteFile("/etc/systemd/system/db.service",
+			"[Service]\nExecStartPre=/bin/test -e /run/db.key\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
+		h.Sh("touch /run/db.key && systemctl enable --now db").OK()
+	}
+	desk.RunIn(slow, "fleet", "reboot", "db*", "--concurrency", "2", "--yes").Want(2).
+		Has(`services that ran before have failed: db.service`).Has(`1 Failed, 1 Terminated of 2`)
+
+	r := desk.RunIn(slow, "fleet", "run", "db1", "--", "reboot; sleep 600").Want(2).Has(`next time, use: fleet reboot db1`)
+	if strings.Contains(r.Stderr, "rerun") {
+		t.Errorf("the advice is to reboot again:\n%s", r.Stderr)
+	}
+}
