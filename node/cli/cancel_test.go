@@ -36,7 +36,7 @@ func TestCommandCancel(t *testing.T) {
 		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, `^$`},
 		{[]string{"--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
 		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, `^$`},
-		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, `^$`},
+		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, `^nothing to cancel: .*\n$`},
 	} {
 		if code := w.run(t, append([]string{"command", "cancel", id}, step.args...)...); code != step.code {
 			t.Errorf("%q: exit %d, want %d", step.args, code, step.code)

@@ -88,7 +88,7 @@ func TestRunPassesInputIntact(t *testing.T) {
 	answer(`x`, "run", "--all", "--comment", "apt-get update", "--", "echo x")
 	w.check(t, 0, `echo x +apt-get update\n`, ``, "command", "ls", "--limit", "1")
 	w.check(t, 0, `(?m)^what +echo x\ncomment +apt-get update$`, ``, "command", "show", "last")
-	w.check(t, 0, ``, `^rerunning on node\[01-02\] \(2\): echo x\n`, "command", "rerun", "last")
+	w.check(t, 0, ``, `^"last" is command .*\nrerunning on node\[01-02\] \(2\): echo x\n`, "command", "rerun", "last")
 
 	// FLEET_CREDENTIAL can hold the credential itself.
 	key, err := os.ReadFile(w.vars["FLEET_CREDENTIAL"])
