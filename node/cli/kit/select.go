@@ -10,8 +10,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
-	"fleet/node/lib/savedtext"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -32,48 +30,26 @@ func SelectFlags() []cli.Flag {
 	}
 }
 
-// maxHostFile is the size limit of a host list file. It leaves room for a short comment after
-// each name.
-const maxHostFile = 1 << 20
-
-// HostSets normalizes node set arguments. It also accepts files (@./FILE) and their contents
-// ("$(cat hosts)"), with optional commas, comments, byte order marks and CRLF line endings.
-func HostSets(values []string) ([]string, error) {
-	sets := make([]string, 0, len(values))
-	for _, v := range values {
-		v = strings.TrimPrefix(v, "\ufeff")
-		path, isFile := strings.CutPrefix(v, "@")
-		if isFile = isFile && strings.ContainsAny(path, `/\`); isFile {
-			b, err := bounded.ReadFile(path, maxHostFile)
-			if err != nil {
-				return nil, err
-			}
-			if b, err = savedtext.Decode(b); err != nil {
-				return nil, Usagef("%s: %s", path, err)
-			}
-			v = string(b)
-		}
-		if isFile || strings.ContainsAny(v, "\r\n") {
-			var hosts []string
-			for line := range strings.Lines(v) {
-				line, _, _ = strings.Cut(line, "#")
-				if line = strings.Trim(line, ", \t\r\n"); line != "" {
-					hosts = append(hosts, line)
-				}
-			}
-			v = strings.Join(hosts, ",")
-		}
-		if isFile && v == "" {
-			return nil, Usagef("%s lists no hosts", path)
-		}
-		sets = append(sets, v)
-	}
-	return sets, nil
-}
-
 // ReadSelection reads the host selection flags.
 func ReadSelection(c *cli.Context) (targets.Selector, error) {
 	return ReadSelectionExcept(c, Opt.Exclude.Get(c))
+}
+
+// AllExceptExcluded selects all hosts except those of --exclude, for a command without the
+// other selection flags.
+func AllExceptExcluded(c *cli.Context) (s targets.Selector, err error) {
+	s.All = true
+	s.Exclude, err = readHostSets(Opt.Exclude.Get(c), &s.Origin)
+	if err != nil {
+		return s, err
+	}
+
+	for _, set := range s.Exclude {
+		if err := targets.CheckSet(set); err != nil {
+			return s, fmt.Errorf("--exclude: %w", err)
+		}
+	}
+	return s, nil
 }
 
 // ReadSelectionExcept is ReadSelection with other values in place of those of --exclude.
@@ -82,10 +58,12 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
 		return s, err
 	}
-	if s.Sets, err = HostSets(Opt.Node.Get(c)); err != nil {
+	s.Sets, err = readHostSets(Opt.Node.Get(c), &s.Origin)
+	if err != nil {
 		return s, err
 	}
-	if s.Exclude, err = HostSets(exclude); err != nil {
+	s.Exclude, err = readHostSets(exclude, &s.Origin)
+	if err != nil {
 		return s, err
 	}
 	for _, name := range Opt.Target.Get(c) {
@@ -94,6 +72,7 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 		}
 		s.Sets = append(s.Sets, "@"+name)
 	}
+
 	labels := len(s.Labels) + len(s.Without)
 	none := !s.All && len(s.Sets) == 0 && labels == 0
 	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
@@ -113,6 +92,7 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 	case none:
 		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
+
 	// Report syntax errors before connecting.
 	for _, set := range slices.Concat(s.Sets, s.Exclude) {
 		if err := targets.CheckSet(set); err != nil {
@@ -180,15 +160,22 @@ func NodesOf(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeVie
 
 // ExpandSets returns the hosts of node sets that are given as arguments.
 func ExpandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
-	sets, err := HostSets(args)
-	if err != nil {
-		return nil, err
-	}
-	s, err := targets.Expand(c.Context, api, "", sets)
+	s, err := expandArguments(c, api, args)
 	if err != nil {
 		return nil, err
 	}
 	return s.Nodes, nil
+}
+
+func expandArguments(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) (*targets.Selection, error) {
+	var origin targets.Origin
+	sets, err := readHostSets(args, &origin)
+	if err != nil {
+		return nil, err
+	}
+
+	s, err := targets.Expand(c.Context, api, "", sets, requests...)
+	return s, origin.Explain(c.Context, api, err)
 }
 
 // NodesFor is like NodesOf, limited to the hosts on which the caller's roles allow all requests.
@@ -196,11 +183,7 @@ func (e *Env) NodesFor(c *cli.Context, api *client.Client, args []string, reques
 	if !api.Limited() {
 		return NodesOf(c, api, args)
 	}
-	sets, err := HostSets(args)
-	if err != nil {
-		return nil, err
-	}
-	s, err := targets.Expand(c.Context, api, "", sets, requests...)
+	s, err := expandArguments(c, api, args, requests...)
 	if err != nil {
 		return nil, err
 	}

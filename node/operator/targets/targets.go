@@ -38,6 +38,9 @@ type Selector struct {
 
 	// Role is one of the caller's roles, which counts as if its approvers had agreed.
 	Role string
+
+	// Origin is optional. It lets errors name the file and line of a host.
+	Origin Origin
 }
 
 // Selection is the result of resolving a Selector.
@@ -93,7 +96,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	}
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
 	if err := s.find(ctx, api, sel); err != nil {
-		return nil, err
+		return nil, sel.Origin.Explain(ctx, api, err)
 	}
 	if len(s.Nodes) == 0 {
 		s.suggestion = SuggestLabel(ctx, api, s.labels)
