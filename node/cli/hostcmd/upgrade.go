@@ -43,18 +43,23 @@ The upgrade runs the document Fleet-Upgrade and requires the SendCommand permiss
 To resume, run the command again; upgraded and offline hosts are skipped. To
 downgrade, pass an older binary.
 
+Hosts that cannot install the binary, such as containers, are skipped and give exit
+code 2. To leave them out on purpose, use --exclude.
+
 "fleet upgrade ls" shows which binaries the hosts run.
 
 Examples:
   fleet upgrade --file ./fleet --canary 5 --concurrency 10%
   fleet upgrade --file ./fleet --canary web01,web02 --dry-run
   fleet upgrade --file ./fleet-amd64 --file ./fleet-arm64 --yes
+  fleet upgrade --file ./fleet --exclude @containers
   fleet upgrade ls
 
 Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
 			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
+			kit.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
 		}, sending.PhaseFlags("upgrade"), []cli.Flag{
 			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
 			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
@@ -85,23 +90,31 @@ func (e *CLI) upgrade(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	selector, err := kit.AllExceptExcluded(c)
+	if err != nil {
+		return err
+	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	u, err := rollout.PlanUpgrade(c.Context, api, binaries, options)
+	u, err := rollout.PlanUpgrade(c.Context, api, binaries, options, selector)
 	if err != nil {
 		return err
 	}
+
 	e.Notes(u.Notes)
 	e.showUpgrade(binaries, u.Plan)
+	e.showSkipped(u.Skipped)
 	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
 	}
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
 		return err
 	}
+
 	e.IgnoreBrokenPipe()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
 		Sent: func(phase string, hosts []rollout.Host, id string) {
@@ -185,6 +198,18 @@ func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
 	}
 }
 
+// showSkipped prints the hosts that cannot install the binary, grouped by reason.
+func (e *CLI) showSkipped(hosts []rollout.UpgradedHost) {
+	byReason := map[string][]string{}
+	for _, h := range hosts {
+		byReason[h.Reason] = append(byReason[h.Reason], h.Name)
+	}
+
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		e.Say(fmt.Sprintf("%-9s %s: %s", "skipped", nodeset.Fold(byReason[reason]), reason))
+	}
+}
+
 // upgraded prints the result of an upgrade that ended with err.
 func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err error) error {
 	good, bad, untouched := len(u.Done), 0, 0
@@ -202,22 +227,25 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 			names = append(names, h.Name)
 		}
 	}
+
 	printErr := e.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
 		if kit.Opt.DryRun.Get(c) {
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
 		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.CountIfAny(bad, e.Wording("do not", "failed"))+
-			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+sending.CountIfAny(len(u.Away), e.Wording("are away", "offline")))
+			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+sending.CountIfAny(len(u.Away), e.Wording("are away", "offline"))+
+			sending.CountIfAny(len(u.Skipped), "skipped"))
 	}})
+
 	var stopped *rollout.Stopped
 	switch {
 	case printErr != nil:
 		return printErr
 	case errors.As(err, &stopped):
-		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume\n", kit.EscapeCell(err.Error()))
+		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", kit.EscapeCell(err.Error()))
 		return kit.ExitError(kit.ExitSome)
-	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away) > 0:
+	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err

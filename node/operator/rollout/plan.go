@@ -44,7 +44,8 @@ type Plan struct {
 	Done   []Host  // hosts that already run the binary
 	Away   []Host  // offline hosts, which are skipped
 
-	round int // the most hosts in one step of Run; 0 is no limit
+	skipped []Host // see Options.skips
+	round   int    // the most hosts in one step of Run; 0 is no limit
 }
 
 // Portion is a number or percentage of hosts.
@@ -113,8 +114,9 @@ type Options struct {
 	// them on named canaries.
 	For []policy.Request
 
-	named     []fleet.NodeID        // CanarySets, resolved
-	installed map[fleet.Digest]bool // hosts that run one of these binaries are done
+	named     []fleet.NodeID          // CanarySets, resolved
+	installed map[fleet.Digest]bool   // hosts that run one of these binaries are done
+	obstacles map[fleet.NodeID]string // see readObstacles
 }
 
 // makePlan divides hosts into phases: canaries, other hosts, then voters one at a time with
@@ -127,12 +129,16 @@ func makePlan(hosts []Host, c Options) Plan {
 		}
 		return cmp.Compare(a.ID, b.ID)
 	})
+
+	var p Plan
 	var canaries, rest, voters []Host
 	left := c.Canary
 	for _, h := range hosts {
 		h.Voter = h.Voter && !c.Plain
 		named := slices.Contains(c.named, h.ID)
 		switch {
+		case c.skips(h):
+			p.skipped = append(p.skipped, h)
 		case named:
 			canaries = append(canaries, h)
 		case h.Voter:
@@ -144,6 +150,7 @@ func makePlan(hosts []Host, c Options) Plan {
 			rest = append(rest, h)
 		}
 	}
+
 	slices.SortStableFunc(voters, func(a, b Host) int {
 		switch {
 		case a.Leader == b.Leader:
@@ -158,7 +165,7 @@ func makePlan(hosts []Host, c Options) Plan {
 		canaries = []Host{voters[i]}
 		voters = slices.Delete(voters, i, i+1)
 	}
-	var p Plan
+
 	add := func(name string, all []Host, atOnce, maxErrors int) {
 		var todo []Host
 		for _, h := range all {
@@ -175,6 +182,7 @@ func makePlan(hosts []Host, c Options) Plan {
 			p.Phases = append(p.Phases, Phase{name, todo, max(1, min(atOnce, len(todo))), maxErrors})
 		}
 	}
+
 	// If the canaries include a voter, they also go one at a time.
 	atOnce := len(canaries)
 	if slices.ContainsFunc(canaries, func(h Host) bool { return h.Voter }) {

@@ -28,6 +28,9 @@ type Upgrade struct {
 	Away     []UpgradedHost `json:"Away,omitempty"` // offline, and left out
 	Commands []PhaseCommand `json:"Commands,omitempty"`
 
+	// Skipped are the hosts that cannot install the binary, each with its Reason.
+	Skipped []UpgradedHost `json:"Skipped,omitempty"`
+
 	Plan  Plan     `json:"-"`
 	Notes []string `json:"-"` // warnings for the user
 
@@ -59,21 +62,25 @@ type UpgradedHost struct {
 	CommandId  string       `json:"CommandId,omitempty"`
 }
 
-// PlanUpgrade plans the upgrade of all hosts that do not run one of the binaries.
-func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options) (*Upgrade, error) {
+// PlanUpgrade plans the upgrade of the selected hosts that do not run one of the binaries.
+func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options, selector targets.Selector) (*Upgrade, error) {
 	u := &Upgrade{Version: b.Order.Version, binaries: b}
 	o.installed = map[fleet.Digest]bool{}
 	for _, p := range b.Order.Programs {
 		u.Programs, o.installed[p.Digest] = append(u.Programs, p.String()), true
 	}
-	nodes, err := u.permitted(ctx, api, &o)
+
+	nodes, err := u.selected(ctx, api, &o, selector)
 	if err != nil {
 		return nil, err
 	}
+	o.obstacles = readObstacles(ctx, api, b.Order)
 	if u.Plan, err = New(ctx, api, nodes, o); err != nil {
 		return nil, err
 	}
+	u.reportObstacles(o.obstacles)
 	u.Plan.round = entry.MaxTargetNodes // voters are upgraded last, and their old release may reject more targets
+
 	results := func(hosts []Host) (all []UpgradedHost) {
 		for _, h := range hosts {
 			all = append(all, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})
@@ -87,17 +94,20 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	return u, nil
 }
 
-// permitted returns the hosts that the caller's roles allow upgrading, or nil for all.
-func (u *Upgrade) permitted(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
-	if !api.Limited() {
+// selected returns the hosts of a selector that the caller's roles allow upgrading, or nil for all.
+func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options, selector targets.Selector) ([]fleet.NodeView, error) {
+	if selector.All && len(selector.Exclude) == 0 && !api.Limited() {
 		return nil, nil
 	}
+
 	command, err := run.BuiltIn(upgrade.Document, u.binaries.Order.Parameters(), run.Options{})
 	if err != nil {
 		return nil, err
 	}
 	o.For = append(o.For, command.Permission())
-	hosts, err := targets.Resolve(ctx, api, targets.Selector{All: true, For: command.Permission()})
+	selector.For = command.Permission()
+
+	hosts, err := targets.Resolve(ctx, api, selector)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,88 @@
+package rollout
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/patch"
+	"fleet/node/feature/upgrade"
+	"fleet/node/fleet"
+	"fleet/node/operator/query"
+	"fleet/node/spec/nodeset"
+)
+
+// An agent can collect its inventory while its own service is starting or stopping.
+const obstaclesSQL = `SELECT node_id, Architecture, node_id IN (
+	SELECT node_id FROM service WHERE Name = 'fleet.service' AND Status IN ('Running', 'Starting', 'Stopping')
+) AS systemd FROM instance ORDER BY node_id`
+
+const notUnderSystemd = "the agent is not a systemd service; replace its binary or container image yourself"
+
+// readObstacles returns why each host cannot carry out an order, or "" if its inventory shows
+// no reason. Hosts without a current inventory are absent.
+func readObstacles(ctx context.Context, api *client.Client, order upgrade.Order) map[fleet.NodeID]string {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+
+	obstacles := map[fleet.NodeID]string{}
+	result, err := query.EachRow(ctx, api, obstaclesSQL, "", func(row patch.Row) {
+		obstacles[fleet.NodeID(row["node_id"])] = obstacle(order, row["systemd"] == "1", row["Architecture"])
+	})
+	if err != nil {
+		return nil // an upgrade must work without the inventory, and without permission to read it
+	}
+
+	for _, host := range result.Unknown {
+		// A container cannot list its services, which is itself the evidence.
+		noServiceManager := inventory.Part{Problem: host.Problem}.Unsupported()
+		if !noServiceManager {
+			delete(obstacles, host.InstanceId)
+		}
+	}
+	return obstacles
+}
+
+// obstacle returns why a host cannot carry out an order, or "".
+func obstacle(order upgrade.Order, underSystemd bool, architecture string) string {
+	if !underSystemd {
+		return notUnderSystemd
+	}
+
+	platform := "linux/" + inventory.GoArchitecture(architecture)
+	if _, ok := order.For(platform); !ok {
+		return "the upgrade has no binary for " + platform
+	}
+	return ""
+}
+
+// skips reports whether an upgrade leaves out a host that would fail and stop the rollout.
+// A named canary is always tried: the others must not start without it.
+func (o Options) skips(h Host) bool {
+	due := h.Online && !o.installed[h.Digest]
+	return due && o.obstacles[h.ID] != "" && !slices.Contains(o.named, h.ID)
+}
+
+// reportObstacles lists the skipped hosts, and adds notes about the planned hosts that may fail.
+func (u *Upgrade) reportObstacles(obstacles map[fleet.NodeID]string) {
+	for _, h := range u.Plan.skipped {
+		u.Skipped = append(u.Skipped, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version, Reason: obstacles[h.ID]})
+	}
+
+	var unknown []string
+	for _, phase := range u.Plan.Phases {
+		for _, h := range phase.Hosts {
+			switch reason, known := obstacles[h.ID]; {
+			case !known:
+				unknown = append(unknown, h.Name)
+			case reason != "":
+				u.Notes = append(u.Notes, "the canary "+h.Name+" will probably fail: "+reason)
+			}
+		}
+	}
+	if len(unknown) > 0 {
+		u.Notes = append(u.Notes, "without a current inventory, it is unknown whether these hosts can install the binary: "+nodeset.Fold(unknown))
+	}
+}
