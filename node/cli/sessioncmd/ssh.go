@@ -19,7 +19,8 @@ func (e *CLI) SSHConfigCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
 		Name: "ssh-config", Category: kit.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
 		Description: `Prints lines for ~/.ssh/config that let any tool that uses ssh connect to HOST.FLEET.
-Hosts need no SSH server or authorized keys.
+Hosts need no SSH server or authorized keys. ssh uses the first value that it finds for
+each setting, so the command warns if your ~/.ssh/config overrides these lines.
 
 Examples:
   fleet ssh-config >> ~/.ssh/config
@@ -70,6 +71,7 @@ func (e *CLI) sshConfig(c *cli.Context) error {
 	if err != nil {
 		return e.NameFleet(c, err)
 	}
+
 	words := []string{program, "ssh-proxy"}
 	if path == "" {
 		e.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
@@ -83,21 +85,49 @@ func (e *CLI) sshConfig(c *cli.Context) error {
 	for _, a := range addresses {
 		words = append(words, "--connect", a)
 	}
+
 	for i, w := range words {
 		words[i] = kit.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh expands % tokens, then passes the line to a shell
 	}
-	fmt.Fprintf(e.Out, `# The hosts of %[1]s, for ssh and all that uses it: ssh HOST.%[1]s
+
+	// The first line is empty, in case the output is appended to a file without a final newline.
+	// GlobalKnownHostsFile applies even if an earlier "Host *" sets UserKnownHostsFile. ssh
+	// expands % tokens only in the latter.
+	section := fmt.Sprintf(`
+# The hosts of %[1]s, for ssh and all that uses it: ssh HOST.%[1]s
 Host *.%[1]s
     ProxyCommand %[2]s %%r@%%h
     User %[3]s
     UserKnownHostsFile "%[4]s"
+    GlobalKnownHostsFile "%[5]s"
     StrictHostKeyChecking yes
     Ciphers aes128-gcm@openssh.com
     ForwardAgent no
     ForwardX11 no
     ServerAliveInterval 30
-`, cred.Name, strings.Join(words, " "), opt.User.Get(c), strings.ReplaceAll(known, "%", "%%"))
+`, cred.Name, strings.Join(words, " "), opt.User.Get(c), strings.ReplaceAll(known, "%", "%%"), known)
+	fmt.Fprint(e.Out, section)
+
+	// Check after printing, because the output may go to a file that the configuration includes.
+	e.warnOfOverrides(c.Context, section, cred.Name)
 	return nil
+}
+
+// warnOfOverrides warns if the user's SSH configuration takes precedence over section.
+func (e *CLI) warnOfOverrides(ctx context.Context, section, fleetName string) {
+	file := filepath.Join(e.Home, ".ssh", "config")
+	overrides, err := sshOverrides(ctx, file, section, "host."+fleetName)
+	if err != nil {
+		e.Notes([]string{fmt.Sprintf("cannot check whether %s overrides these settings: %s", file, err)})
+		return
+	}
+
+	if len(overrides) > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("earlier lines in %s override fleet's settings: %s", file, strings.Join(overrides, ", ")),
+			Remedy:  fmt.Sprintf(`ssh uses the first value that it finds: put the new "Host *.%s" section above those lines`, fleetName),
+		}})
+	}
 }
 
 func (e *CLI) sshProxy(c *cli.Context) error {
