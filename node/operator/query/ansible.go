@@ -14,22 +14,52 @@ import (
 var notInGroupName = lazyregexp.New(`[^a-zA-Z0-9]`)
 
 // Ansible returns the nodes as a dynamic inventory: the answer to --list, each host's
-// variables, and a warning for each group that different labels map to.
+// variables, and warnings about hosts that share a name and labels that share a group.
 func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byHost map[string]map[string]any, warnings []fleet.Warning) {
+	// IDs count too, because a host can name itself after another host's ID.
+	uses, lowercaseUses := map[string]int{}, map[string]int{}
+	for _, n := range nodes {
+		for _, name := range []string{n.Name, string(n.InstanceId)} {
+			uses[name]++
+			lowercaseUses[strings.ToLower(name)]++
+		}
+	}
+
+	var ambiguous []string
 	byHost = map[string]map[string]any{}
 	groups, labels := map[string][]string{"fleet": {}}, map[string][]string{}
 	for _, n := range nodes {
 		name := n.Name
-		if _, twice := byHost[name]; twice {
+		if uses[name] > 1 {
+			ambiguous = append(ambiguous, name)
 			name = string(n.InstanceId)
 		}
-		byHost[name] = map[string]any{"ansible_host": name + "." + fleetName, "fleet_id": n.InstanceId, "fleet_labels": n.Labels}
+
+		// ssh converts the address to lowercase.
+		address := n.Name
+		if lowercaseUses[strings.ToLower(address)] > 1 {
+			address = string(n.InstanceId)
+		}
+
+		byHost[name] = map[string]any{
+			"ansible_host": address + "." + fleetName,
+			"fleet_id":     n.InstanceId,
+			"fleet_name":   n.Name,
+			"fleet_labels": n.Labels,
+		}
 		groups["fleet"] = append(groups["fleet"], name)
 		for k, v := range n.Labels {
 			group := notInGroupName.ReplaceAllString(k+"_"+v, "_")
 			groups[group], labels[group] = append(groups[group], name), append(labels[group], k+"="+v)
 		}
 	}
+	if len(ambiguous) > 0 {
+		warnings = append(warnings, fleet.Warning{
+			Message: "hosts that share a name are listed by ID: " + nodeset.Fold(ambiguous),
+			Remedy:  "give each its own name: fleet node rename ID NAME",
+		})
+	}
+
 	list = map[string]any{}
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		slices.SortFunc(groups[group], nodeset.Compare)
