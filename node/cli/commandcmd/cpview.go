@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -78,6 +79,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		statuses[h.Status]++
 		received += h.Received
 	}
+
 	if e.Notes(r.Notes); len(isolated) > 0 && !kit.Opt.Quiet.Get(c) {
 		e.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
 	}
@@ -85,10 +87,15 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		fmt.Fprintf(e.Err, "%s %s had altered data, which %s rejected; check that host\n",
 			e.Paint(e.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(peer), kit.EscapeCell(nodeset.Fold(rejected[peer])))
 	}
+
 	err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
+		if !kit.Opt.Quiet.Get(c) {
+			e.showSavedPaths(job.Destination, r.Hosts)
+		}
+
 		traffic := "sent " + kit.Size(uint64(r.Sent))
 		if job.Collect {
 			traffic = "received " + kit.Size(uint64(received))
@@ -104,6 +111,23 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
+}
+
+// showSavedPaths reports where collected files are. Unlike scp, fleet always creates a folder for each host.
+func (e *CLI) showSavedPaths(destination string, hosts []*copying.Host) {
+	var paths []string
+	for _, h := range hosts {
+		if h.Path != "" {
+			paths = append(paths, h.Path)
+		}
+	}
+
+	switch {
+	case len(paths) == 1:
+		e.Say("saved to " + paths[0])
+	case len(paths) > 1:
+		e.Say(fmt.Sprintf("saved to %s, such as %s", filepath.Join(destination, "HOST"), slices.Min(paths)))
+	}
 }
 
 // listChanges returns the indented lines that follow a host's status.

@@ -118,6 +118,7 @@ type Collected struct {
 	Files, Changed int
 	Size, Received int64
 	Notes          []string
+	OnlyFile       string // if Files is 1, its relative path with slashes
 }
 
 // Collect receives a host's files into the folder name of parent, and closes conn. Whatever the
@@ -129,13 +130,18 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 	if err != nil {
 		return c, err
 	}
+
 	c = Collected{Files: m.Files, Size: m.Size, Notes: m.Notes}
 	for i := range m.entries {
 		e := &m.entries[i]
+		if m.Files == 1 && (e.Kind == kindFile || e.Kind == kindLink) {
+			c.OnlyFile = e.Path
+		}
 		if e.Mode = e.Mode&0o755 | 0o400; e.Kind == kindLink && leavesFolder(e.Target) {
 			return c, fmt.Errorf("the host sent the symbolic link %.100q, which leaves its folder", e.Path)
 		}
 	}
+
 	keep := permissions{unset, unset, unset}
 	if err := keep.mkdir(parent, name, 0o700); err != nil {
 		return c, pathError(parent, name, err)
@@ -150,6 +156,7 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 		return c, pathError(parent, name, err)
 	}
 	defer unlock()
+
 	var present int64
 	d := newDestination(m, base, keep, func(n int64) {
 		present += n

@@ -25,6 +25,7 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	if err := c.load(ctx, nodes); err != nil {
 		return err
 	}
+
 	folders := folderNames(c.result.Hosts)
 	return c.repeat(func(pending []*Host) ([]*Host, error) {
 		batch := pending[:min(len(pending), maxAttached)]
@@ -36,9 +37,14 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 			got, err := transfer.Collect(ctx, conn, dir, folders[h], func(present, total int64) {
 				c.locked(func() { h.present, h.total = present, total })
 			})
+
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if h.Changed, h.Received, errs[h] = h.Changed+got.Changed, h.Received+got.Received, err; err == nil {
+			h.Changed += got.Changed
+			h.Received += got.Received
+			errs[h] = err
+			if err == nil {
+				h.Path = filepath.Join(c.Destination, folders[h], filepath.FromSlash(got.OnlyFile))
 				h.succeed()
 			}
 			if !transfer.Retryable(err) {
@@ -48,6 +54,7 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 				}
 			}
 		}
+
 		err := a.run(ctx)
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -77,6 +77,7 @@ type Host struct {
 	From        map[string]int64 `json:"From,omitempty"`        // bytes received per sender: a host or "client"
 	Corrupt     []string         `json:"Corrupt,omitempty"`     // senders whose data this host rejected
 	Unreachable []string         `json:"Unreachable,omitempty"` // senders that it could not connect to
+	Path        string           `json:"Path,omitempty"`        // the local folder with its collected files, or the only file
 
 	node           fleet.NodeView
 	present, total int64 // bytes, if the client is connected
