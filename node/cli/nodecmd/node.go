@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/operator/query"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -44,8 +45,11 @@ Examples:
 			}, 0, -1, e.nodeLs),
 			kit.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
-				Description: `Shows a host. "sessions" is the running agent's policy, unknown if the host is
-offline or has an older agent. For all hosts, query the table session_policy.
+				Description: `Shows a host. "hostname" is the machine's own name, as of its last inventory. Its name
+in the fleet changes only with "fleet node rename".
+
+"sessions" is the running agent's policy, unknown if the host is offline or has an
+older agent. For all hosts, query the table session_policy.
 
 Example:
   fleet node show web1` + kit.RequestExits,
@@ -192,15 +196,23 @@ func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
 	if n.Removed != nil {
 		return e.showRemoved(c, n)
 	}
+
 	shown := struct {
 		*fleet.NodeView
-		SessionPolicy *sessions.Policy `json:"SessionPolicy"` // null if unknown
-	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId)}
+		SessionPolicy *sessions.Policy `json:"SessionPolicy"`      // null if unknown
+		Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
+	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
+
 	return e.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		kit.Properties(w, "name", n.Name, "ID", string(n.InstanceId), "role", kit.RoleText(n.Role, n.Leader), "status", n.PingStatus,
 			"heard", kit.Ago(e.Now(), n.LastPing), "reach", kit.ReachText(n.Reach, string(n.ReachVia)), "address", n.Address, "version", n.AgentVersion, "labels", kit.LabelText(n.Labels),
 			"enrolled", kit.Date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces), "warnings", strings.Join(n.Warnings, " "),
-			"sessions", shown.SessionPolicy.String())
+			"sessions", shown.SessionPolicy.String(), "hostname", shown.Hostname)
+
+		differs := shown.Hostname != "" && !strings.EqualFold(shown.Hostname, n.Name)
+		if differs && e.OutTTY {
+			e.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
+		}
 	}})
 }
 
