@@ -262,14 +262,17 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 		return err
 	}
 	preview := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove) || plan && opt.Snapshot.IsSet(c)
-	err = p.Scan(c.Context, p.api, options, preview, func(hosts int) {
-		if e.ErrTTY {
-			fmt.Fprintf(e.Err, "scanning %s ...\n", kit.Count(hosts, "host"))
-		}
+
+	stopProgress := func() {}
+	err = p.Scan(c.Context, p.api, options, preview, func(int) {
+		stopProgress = showScanProgress(c.Context, e.Env, p.Set)
 	})
-	if p.report(err); err != nil {
+	stopProgress()
+	p.report(err)
+	if err != nil {
 		return err
 	}
+
 	if plan {
 		err = p.printPlan()
 	} else {
