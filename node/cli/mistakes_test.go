@@ -42,7 +42,8 @@ func TestOversizedInput(t *testing.T) {
 	for line, limit := range map[string]string{
 		"window put --file": "256 KiB", "state put --file": "256 KiB", "notify put --file": "256 KiB", "sso put --file": "256 KiB",
 		"document put": "64 KiB", "runbook put": "64 KiB", "baseline put": "64 KiB", "role put r --file": "1 MiB",
-		"param put /p --file": "60 KiB", "freeze put f --calendar": "8 MiB", "run --all --script": "", "rule put": "",
+		"param put /p --file": "64 KiB", "param put /p --secret --file": "60 KiB",
+		"freeze put f --calendar": "8 MiB", "run --all --script": "", "rule put": "",
 	} {
 		if w.run(t, append(strings.Fields(line), file)...) == 0 || !strings.Contains(w.stderr.String(), "has 9000000 bytes, which exceeds the limit of "+limit) {
 			t.Errorf("%s: %s", line, &w.stderr)

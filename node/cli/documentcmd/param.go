@@ -21,6 +21,7 @@ import (
 	"fleet/node/secrets"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 var parameters = &stored.Noun{
@@ -289,7 +290,12 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 		}
 		return first, err
 	}
-	b, err := e.ReadEncoded(kit.FirstOf(file, "-"), secrets.MaxValue)
+
+	limit := int64(entry.MaxDocument)
+	if opt.Secret.Get(c) {
+		limit = secrets.MaxValue
+	}
+	b, err := e.ReadEncoded(kit.FirstOf(file, "-"), limit)
 	var named *fs.PathError
 	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
