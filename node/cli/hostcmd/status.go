@@ -217,7 +217,8 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 		kit.Properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
 			"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
 			"quorum", quorum, e.Wording("ring", "gossip"), fmt.Sprintf(e.Wording("%d alive", "%d online"), h.RingAlive),
-			"running", fmt.Sprint(h.OpenInvocations), "containment", h.Containment,
+			"running", fmt.Sprint(h.OpenInvocations),
+			e.Wording("containment", "commands"), e.Wording(h.Containment, "tracked by "+h.Containment),
 			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
 		e.WarningLines(h.Warnings)
 	}
@@ -242,7 +243,9 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 			"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
 				fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
 			"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"), "commands", fmt.Sprintf("%d running", f.OpenCommands),
-			"trust", fmt.Sprintf("version %d", f.TrustVersion), "features", fmt.Sprintf("level %d", f.FeatureLevel), "backups", e.lastBackups(f.Backups))
+			e.Wording("trust", "voters"), fmt.Sprintf(e.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
+			"features", fmt.Sprintf(e.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
+			"backups", e.lastBackups(f.Backups))
 		var warnings []fleet.Warning
 		for _, warning := range f.Warnings {
 			if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {

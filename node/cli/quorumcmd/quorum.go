@@ -36,7 +36,7 @@ func (e *CLI) QuorumCommand() *cli.Command {
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
 				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
 "fleet status" on that host. It covers the host's ID and two keys, so it differs from
-the QUORUM KEY shown afterwards. No private key is transferred.
+the QUORUM KEY in "fleet quorum ls". No private key is transferred.
 
 A fleet has one, three or five voters. With an even number, the last host stays
 eligible until you add another.
@@ -157,24 +157,61 @@ func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
 	ids := operator.Map(q.Members, func(m fleet.QuorumMember) string { return string(m.InstanceId) })
 	return e.Print(c, kit.Result{Value: q, Names: ids, Table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
-		t := kit.NewTable("NAME", "ID", "ROLE", "ANSWERS", "APPLIED", "ADDRESS", "EXPIRES", "QUORUM KEY")
-		for _, m := range q.Members {
-			answers := "no"
-			if m.Reachable {
-				answers = "yes"
-			}
-			expires := ""
-			if m.CertificateExpires != 0 {
-				expires = kit.Until(e.Now(), m.CertificateExpires)
-			}
-			t.Add(m.Name, string(m.InstanceId), kit.RoleText(m.Role, m.Leader), answers, fmt.Sprint(m.AppliedIndex),
-				m.Address, expires, m.Fingerprint)
-		}
-		t.Write(w)
+
+		// After a change, the key looks like a mismatch with the fingerprint that the user has
+		// just compared, and new voters are still catching up.
+		brief := e.OutTTY && c.Command.Name != "ls"
+		e.writeMembers(w, q.Members, brief)
+
 		if q.Threshold > 0 {
-			fmt.Fprintf(e.Err, "%s required to authorize a command; trust version %d\n", kit.Count(q.Threshold, "voter"), q.TrustVersion)
+			version := e.Wording(fmt.Sprintf("; trust version %d", q.TrustVersion), "")
+			fmt.Fprintf(e.Err, "%s required to authorize a command%s\n", kit.Count(q.Threshold, "voter"), version)
 		}
 	}})
+}
+
+// writeMembers writes the table of quorum members. A brief one omits their logs and keys.
+func (e *CLI) writeMembers(w io.Writer, members []fleet.QuorumMember, brief bool) {
+	var newest uint64
+	for _, m := range members {
+		newest = max(newest, m.AppliedIndex)
+	}
+
+	t := kit.NewTable("NAME", "ID", "ROLE", e.Wording("ANSWERS", "ONLINE"), e.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
+	if brief {
+		t = kit.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
+	}
+
+	for _, m := range members {
+		role := kit.RoleText(m.Role, m.Leader)
+		online := "no"
+		if m.Reachable {
+			online = "yes"
+		}
+		expires := ""
+		if m.CertificateExpires != 0 {
+			expires = kit.Until(e.Now(), m.CertificateExpires)
+		}
+
+		if brief {
+			t.Add(m.Name, string(m.InstanceId), role, online, m.Address, expires)
+			continue
+		}
+		applied := e.Wording(fmt.Sprint(m.AppliedIndex), lagText(m, newest))
+		t.Add(m.Name, string(m.InstanceId), role, online, applied, m.Address, expires, m.Fingerprint)
+	}
+	t.Write(w)
+}
+
+// lagText compares a member's log with the newest index that any member has applied.
+func lagText(m fleet.QuorumMember, newest uint64) string {
+	switch {
+	case !m.Reachable || m.AppliedIndex == 0:
+		return "unknown"
+	case m.AppliedIndex < newest:
+		return kit.Count(int(newest-m.AppliedIndex), "change") + " behind"
+	}
+	return "up to date"
 }
 
 // withRootKey is an action that changes the quorum with the root key.

@@ -143,7 +143,7 @@ func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.
 	}
 	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, e.Wording("%s votes alone, in epoch %d, trust version %d\n",
-			"%s is now the only voter, in epoch %d, trust version %d\n"), kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
+			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"), kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", kit.EscapeCell(file.Path))
 		if done.AutomationPaused {
