@@ -330,7 +330,7 @@ func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []st
 	all, age, err := e.Local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
-		if err != nil && e.EnrolledHere() {
+		if err != nil && e.EnrolledHere(c.Context) {
 			return nil, kit.ExitError(e.Fail(kit.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
 		}
 		if err != nil { // this machine is not enrolled

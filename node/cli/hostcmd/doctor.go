@@ -14,8 +14,10 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/operator/credentials"
 	"fleet/node/operator/doctor"
 	"fleet/node/operator/setup"
+	"fleet/node/operator/voters"
 	"fleet/node/system/config"
 )
 
@@ -31,11 +33,15 @@ addresses of the voters and a few other hosts. The default port is 7790.
 It changes nothing and needs no agent or credential. If no agent is running, it opens
 the port briefly so that the other host can test it.
 
-Example:
+On a machine that is only a client, it checks your credential, the quorum and the
+connection to each voter instead. Use --context or --credential to do that on a host.
+
+Examples:
+  fleet doctor
   fleet doctor 10.0.0.5:7790
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), hostFlags()),
+		Flags: kit.Flags(kit.OutputFlag(), hostFlags(), kit.ContextFlags()),
 	}, 0, -1, kit.FormChecked(e.doctor))
 }
 
@@ -51,7 +57,17 @@ func (e *CLI) doctor(c *cli.Context) error {
 		}
 		addresses = append(addresses, a)
 	}
-	findings := e.examine(c.Context, cfg, addresses)
+
+	var findings []doctor.Finding
+	if e.diagnosesClient(c) {
+		findings, err = e.examineClient(c, addresses)
+		if err != nil {
+			return err
+		}
+	} else {
+		findings = e.examine(c.Context, cfg, addresses)
+	}
+
 	var names []string // failed checks, for -o name
 	for _, f := range findings {
 		if f.State == doctor.Problem {
@@ -63,6 +79,57 @@ func (e *CLI) doctor(c *cli.Context) error {
 		return kit.ExitError(kit.ExitFailed)
 	}
 	return err
+}
+
+// diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
+func (e *CLI) diagnosesClient(c *cli.Context) bool {
+	if kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
+		return true
+	}
+
+	// An address or a host setting asks whether this machine could join.
+	if c.Args().Present() || kit.AnySet(c, opt.Config, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket) {
+		return false
+	}
+	if e.EnrolledHere(c.Context) {
+		return false
+	}
+	if _, err := e.Local(c).Status(c.Context); fleet.KindOf(err) != fleet.Unavailable {
+		return false
+	}
+
+	_, err := e.Choose(c)
+	return !kit.IsNoCredential(err)
+}
+
+// examineClient checks the credential, the quorum and the connections to addresses, which
+// default to those that other commands would use.
+func (e *CLI) examineClient(c *cli.Context, addresses []string) ([]doctor.Finding, error) {
+	cred, path, options, err := e.ClientOptions(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(addresses) > 0 {
+		options.Addresses = addresses
+	}
+
+	finished := e.WhileWaiting("waiting for the voters to respond")
+	defer finished()
+
+	var status *fleet.GetStatusResult
+	probes := doctor.Options{Fleet: cred.Fleet, Addresses: cred.Addresses, Now: e.Now, Dial: e.Dial}
+	api, err := credentials.Open(c.Context, cred, path, options, e.Say)
+	if err == nil {
+		defer api.Close()
+		probes.Addresses = api.Quorum() // the credential may list former voters
+		status, err = voters.Status(c.Context, api)
+	}
+	if len(options.Addresses) > 0 {
+		probes.Addresses = options.Addresses
+	}
+
+	findings := doctor.Access(cred.Operator, status, err)
+	return append(findings, doctor.ExamineVoters(c.Context, probes)...), nil
 }
 
 // examine checks this host and its connectivity to addresses, which default to the known

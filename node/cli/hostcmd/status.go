@@ -52,6 +52,7 @@ func (e *CLI) status(c *cli.Context) error {
 	if opt.Strict.Get(c) {
 		return kit.Usagef("--strict requires --check")
 	}
+
 	var s statusResult
 	local, localErr := e.Local(c).Status(c.Context)
 	var left error // why no agent runs, according to the data directory
@@ -66,7 +67,8 @@ func (e *CLI) status(c *cli.Context) error {
 	if s.Host != nil && s.Host.Version != e.Version {
 		defer e.WarningLines(e.binaryWarnings(c.Context, s.Host))
 	}
-	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere()
+	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere(c.Context)
+
 	api, err := e.Connect(c)
 	if err == nil {
 		defer api.Close()
@@ -81,6 +83,7 @@ func (e *CLI) status(c *cli.Context) error {
 	case s.Host == nil && s.Fleet == nil && err != nil:
 		return err
 	}
+
 	var names []string
 	switch {
 	case s.Fleet != nil:
@@ -96,6 +99,7 @@ func (e *CLI) status(c *cli.Context) error {
 	if quorumUnreachable && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
+
 	printErr := e.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
 		e.statusText(w, s)
 		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.Store().FirstTime("only-admin-"+string(f.FleetId)) {
@@ -106,6 +110,7 @@ func (e *CLI) status(c *cli.Context) error {
 	if left != nil {
 		e.WarningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
 	}
+
 	switch {
 	case printErr != nil:
 		return printErr
@@ -136,7 +141,7 @@ func (e *CLI) check(c *cli.Context) error {
 	h, err := e.Local(c).Health(ctx)
 	switch {
 	case err == nil:
-	case fleet.KindOf(err) == fleet.Unavailable && e.EnrolledHere():
+	case fleet.KindOf(err) == fleet.Unavailable && e.EnrolledHere(c.Context):
 		if _, left := e.leftHere(); enrol.IsCopy(left) {
 			err = left
 		}
@@ -221,6 +226,7 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 			e.Wording("containment", "commands"), e.Wording(h.Containment, "tracked by "+h.Containment),
 			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
 		e.WarningLines(h.Warnings)
+
 	}
 	if s.Host != nil && s.Fleet != nil {
 		fmt.Fprintln(w)
@@ -238,6 +244,7 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 		}
 		if len(f.Unheard) > 0 {
 			nodes += ": " + nodeset.Fold(f.Unheard)
+
 		}
 		kit.Properties(w, "fleet", f.Name+"  "+string(f.FleetId), "nodes", nodes,
 			"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),

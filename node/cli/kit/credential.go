@@ -1,10 +1,12 @@
 package kit
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"os/user"
+	"slices"
 	"strings"
 
 	"filippo.io/age"
@@ -151,13 +153,40 @@ func (e *Env) socket(c *cli.Context) string {
 	return cfg.Socket
 }
 
-// EnrolledHere reports whether this host should be running an agent. It checks only that the
-// data directory exists, because other users cannot read it.
-func (e *Env) EnrolledHere() bool {
-	cfg, err := config.Load(config.Sources{File: FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
+// EnrolledHere reports whether this machine should be running an agent.
+func (e *Env) EnrolledHere(ctx context.Context) bool {
+	file := FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile)
+	cfg, err := config.Load(config.Sources{File: file, Getenv: e.Getenv})
 	if err != nil {
 		return true // a broken configuration still indicates an agent
 	}
-	_, err = os.Stat(cfg.DataDir)
-	return err == nil
+
+	if _, err := os.Stat(cfg.DataDir); err != nil {
+		return false
+	}
+	if !isUnused(cfg.DataDir) {
+		return true
+	}
+
+	// An empty directory is a leftover on a client, but on a host its disk may have failed to mount.
+	_, err = os.Stat(file)
+	configured := !errors.Is(err, fs.ErrNotExist) || cfg.DataDir != config.DefaultDataDir
+	return configured || e.mayHaveService(ctx)
+}
+
+// isUnused reports whether a directory is known to be empty. Only an administrator can read an agent's.
+func isUnused(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	used := slices.ContainsFunc(entries, func(entry fs.DirEntry) bool { return entry.Name() != "lost+found" })
+	return err == nil && !used
+}
+
+// mayHaveService reports false only if the agent's service is certainly not installed.
+func (e *Env) mayHaveService(ctx context.Context) bool {
+	manager, err := e.Manager()
+	if err != nil {
+		return fleet.KindOf(err) != fleet.Unavailable // Unavailable means that there is no service manager
+	}
+	status, err := manager.Status(ctx)
+	return err != nil || status.Installed
 }

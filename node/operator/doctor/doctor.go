@@ -161,9 +161,15 @@ func Examine(ctx context.Context, o Options) []Finding {
 	e.dataDir()
 	e.port()
 	e.system()
-	peers := make([]*remote, len(o.Addresses))
+	e.remotes(ctx)
+	return e.found
+}
+
+// remotes checks all of Addresses at once.
+func (e *examination) remotes(ctx context.Context) {
+	peers := make([]*remote, len(e.Addresses))
 	var wg sync.WaitGroup
-	for i, addr := range o.Addresses {
+	for i, addr := range e.Addresses {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, probeTime)
 			defer cancel()
@@ -173,17 +179,18 @@ func Examine(ctx context.Context, o Options) []Finding {
 		})
 	}
 	wg.Wait()
+
 	e.blameClocks(peers)
 	for _, p := range peers {
 		e.found = append(e.found, p.found...)
 	}
-	return e.found
 }
 
 // examination holds the state of one call to Examine.
 type examination struct {
 	Options
-	found []Finding
+	found  []Finding
+	client bool // this machine only makes outbound TCP connections
 
 	// listener holds the fleet port open so that remote hosts can connect back. It is nil if the
 	// agent or another process is using the port.

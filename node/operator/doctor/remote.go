@@ -39,6 +39,7 @@ func (r *remote) examine(ctx context.Context) {
 		r.add("address", Problem, fmt.Sprintf("%q is not HOST:PORT", r.addr), "")
 		return
 	}
+
 	addresses, err := client.Resolve(ctx, r.addr)
 	if err != nil {
 		r.add("names", Problem, fmt.Sprintf("%s has no address: %v", host, err), "check the name, or use the IP address")
@@ -51,17 +52,26 @@ func (r *remote) examine(ctx context.Context) {
 	if net.ParseIP(host) == nil {
 		r.add("names", OK, host+" resolves to "+strings.Join(ips, ", "), "")
 	}
+
 	if r.e.listener != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
 		r.add("address", Problem, "this address belongs to the local host, where no agent is running", "specify another host that is in the fleet")
 		return
 	}
+
 	callBack := r.e.Running || r.e.listener != nil
 	answer, ip, err := r.probeAddresses(ctx, ips, port, callBack)
 	if err != nil {
 		r.unreachable(err, port)
 	} else {
 		r.answer = answer
-		r.reportProbe(answer, port, callBack)
+		r.reportProbe(answer)
+	}
+	if r.e.client {
+		return
+	}
+
+	if err == nil {
+		r.reportCallBack(answer, callBack)
 	}
 	r.udp(ctx, net.JoinHostPort(ip, port), err == nil)
 }
@@ -143,7 +153,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-func (r *remote) reportProbe(a *enrol.ProbeResult, port string, tried bool) {
+func (r *remote) reportProbe(a *enrol.ProbeResult) {
 	if r.e.Fleet != "" && a.Fleet != r.e.Fleet {
 		r.add("fleet", Problem, fmt.Sprintf("that host belongs to another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
 			"check the address, or the token")
@@ -155,6 +165,9 @@ func (r *remote) reportProbe(a *enrol.ProbeResult, port string, tried bool) {
 	} else {
 		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}
+}
+
+func (r *remote) reportCallBack(a *enrol.ProbeResult, tried bool) {
 	own := strconv.Itoa(int(r.e.listenPort()))
 	from, _, _ := net.SplitHostPort(a.Observed) // from is empty on error
 	switch {
