@@ -54,8 +54,9 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 		}
 	}
 	if len(ambiguous) > 0 {
+		slices.Sort(ambiguous)
 		warnings = append(warnings, fleet.Warning{
-			Message: "hosts that share a name are listed by ID: " + nodeset.Fold(ambiguous),
+			Message: "hosts that share a name are listed by ID: " + nodeset.Fold(slices.Compact(ambiguous)),
 			Remedy:  "give each its own name: fleet node rename ID NAME",
 		})
 	}
