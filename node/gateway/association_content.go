@@ -92,7 +92,8 @@ func associationDescriptionOf(v *fleet.DefinitionView) (*model.AssociationDescri
 // task returns the document and parameters that SSM would need for the same effect.
 // The version is empty if the association follows a version label.
 func (a *associationVersion) task() (name, version string, parameters map[string][]string) {
-	reference, parameters := windowCommandOf(&fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters})
+	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters}
+	reference, parameters := windowCommandOf(task)
 	name, version = fleet.CutSelector(reference)
 	switch pin, pinned := a.Pinned[reference]; {
 	case pinned: // report the number: a client would send $DEFAULT back in an update, which would unpin the document
@@ -132,17 +133,27 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 		}
 		return value
 	}
+
 	x := &a.extras
 	d := &model.AssociationDescription{
-		AssociationId: association.ID(a.view.Name), AssociationName: unless(x.Unnamed, ssmName(a.view)), AssociationVersion: fmt.Sprint(a.view.Version),
-		Date: createdAt(a.view), LastUpdateAssociationDate: timeOf(a.view.Modified), Targets: x.Targets.or(a.targets()),
-		ScheduleExpression: unless(a.Schedule == fleet.ScheduleOnce, a.Schedule), ApplyOnlyAtCronInterval: a.ApplyOnlyAtCronInterval,
-		MaxConcurrency:     unless(x.DefaultConcurrency && a.MaxConcurrency == associationNoLimit, a.MaxConcurrency),
-		MaxErrors:          unless(x.DefaultErrors && a.MaxErrors == associationNoLimit, a.MaxErrors),
-		ComplianceSeverity: unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
-		SyncCompliance:     x.SyncCompliance, AssociationDispatchAssumeRole: x.Role, OutputLocation: x.Output,
+		AssociationId:                 association.ID(a.view.Name),
+		AssociationName:               unless(x.Unnamed, ssmName(a.view)),
+		AssociationVersion:            fmt.Sprint(a.view.Version),
+		Date:                          createdAt(a.view),
+		LastUpdateAssociationDate:     timeOf(a.view.Modified),
+		Targets:                       x.Targets.or(a.targets()),
+		ScheduleExpression:            unless(a.Schedule == fleet.ScheduleOnce, a.Schedule),
+		ApplyOnlyAtCronInterval:       a.ApplyOnlyAtCronInterval,
+		MaxConcurrency:                unless(x.DefaultConcurrency && a.MaxConcurrency == associationNoLimit, a.MaxConcurrency),
+		MaxErrors:                     unless(x.DefaultErrors && a.MaxErrors == associationNoLimit, a.MaxErrors),
+		ComplianceSeverity:            unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
+		SyncCompliance:                x.SyncCompliance,
+		AssociationDispatchAssumeRole: x.Role,
+		OutputLocation:                x.Output,
 	}
-	if d.Name, d.DocumentVersion, d.Parameters = a.task(); associationDocument(x.DocumentARN) == d.Name {
+
+	d.Name, d.DocumentVersion, d.Parameters = a.task()
+	if associationDocument(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
 	}
 	if a.ScheduleOffset != 0 {
@@ -159,16 +170,24 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 	if req.SyncCompliance == "MANUAL" {
 		return unsupported("SyncCompliance=MANUAL").WithHint("omit it: compliance follows the result of each run")
 	}
+
 	shown := old.describe()
 	req.Name = cmp.Or(req.Name, shown.Name)
 	next := &associationVersion{Association: old.Association, extras: associationExtras{
-		Unnamed: req.AssociationName == "", LatestBuiltIn: req.DocumentVersion == fleet.SelectNewest, InstanceId: cmp.Or(req.InstanceId, shown.InstanceId),
-		DefaultConcurrency: req.MaxConcurrency == "", DefaultErrors: req.MaxErrors == "", SyncCompliance: req.SyncCompliance,
-		Role: req.AssociationDispatchAssumeRole, Output: req.OutputLocation, Request: shortDigest(c.requestID),
+		Unnamed:            req.AssociationName == "",
+		LatestBuiltIn:      req.DocumentVersion == fleet.SelectNewest,
+		InstanceId:         cmp.Or(req.InstanceId, shown.InstanceId),
+		DefaultConcurrency: req.MaxConcurrency == "",
+		DefaultErrors:      req.MaxErrors == "",
+		SyncCompliance:     req.SyncCompliance,
+		Role:               req.AssociationDispatchAssumeRole,
+		Output:             req.OutputLocation,
+		Request:            shortDigest(c.requestID),
 	}}
 	if associationDocument(req.Name) != req.Name {
 		next.extras.DocumentARN = req.Name
 	}
+
 	next.setOptions(req)
 	pins, err := next.setTask(old, req)
 	if err != nil {
@@ -179,32 +198,41 @@ func (c *call) writeAssociation(ctx context.Context, ch *change, old *associatio
 	}
 
 	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
-	keepTargets := len(old.Targets) > 0 && !usesResourceGroup(req.Targets) && (len(req.Targets) == 0 || reflect.DeepEqual(req.Targets, shown.Targets))
+	sameTargets := len(req.Targets) == 0 || reflect.DeepEqual(req.Targets, shown.Targets)
+	keepTargets := len(old.Targets) > 0 && sameTargets && !usesResourceGroup(req.Targets)
 	target := fleet.WindowTarget{All: true}
 	if !keepTargets {
 		if target, err = windowTargetOf(req.Targets); err != nil {
 			return recode(err, fleet.Invalid, associationInvalidTarget)
 		}
 	}
-	next.Targets, next.CanaryHosts = []fleet.WindowTarget{target}, nil
+	next.Targets = []fleet.WindowTarget{target}
+	next.CanaryHosts = nil
 	notes, err := associations.Resolve(ctx, c.api, c.associationStore(ctx, pins), &next.Association, c.api.Time())
 	if err != nil {
 		return err
 	}
-	if next.CanaryHosts = old.CanaryHosts; keepTargets {
-		next.Targets, next.extras.Targets = old.Targets, old.extras.Targets
+
+	// Restore the hosts that were hidden from Resolve.
+	next.CanaryHosts = old.CanaryHosts
+	if keepTargets {
+		next.Targets = old.Targets
+		next.extras.Targets = old.extras.Targets
 	} else {
 		next.extras.Targets = spellTargets(req.Targets, next.targets())
 	}
 	c.warn(notes...)
 	c.warnOfPins(old.Pinned, next.Pinned, next.FollowDocuments)
-	destinations, err := c.destinationsOf(ctx, valueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{}).S3Location, association.RunsOnHosts(&next.Association))
+
+	output := valueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{})
+	destinations, err := c.destinationsOf(ctx, output.S3Location, association.RunsOnHosts(&next.Association))
 	if err != nil {
 		return err
 	}
 	ch.annotate(notification.DestinationsKey(""), destinations)
 
-	if ch.Content, err = association.Encode(&next.Association); err != nil {
+	ch.Content, err = association.Encode(&next.Association)
+	if err != nil {
 		return err
 	}
 	// Terraform sends SyncCompliance only when it changes, so an update of something else must not clear it.
@@ -231,14 +259,17 @@ func (c *call) associationStore(ctx context.Context, pins map[string]fleet.Docum
 // setOptions replaces the schedule, rate control and severity with those in req. It preserves
 // fleet-specific values that SSM clients cannot see.
 func (a *associationVersion) setOptions(req *model.AssociationDescription) {
-	a.Schedule, a.ScheduleOffset = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce), valueOr(req.ScheduleOffset, 0)
-	if a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval; !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
+	a.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
+	a.ScheduleOffset = valueOr(req.ScheduleOffset, 0)
+	a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
+	if !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
 		a.ScheduleTimezone = ""
 	}
-	if req.MaxConcurrency+a.MaxConcurrency != "" {
+
+	if req.MaxConcurrency != "" || a.MaxConcurrency != "" {
 		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, associationNoLimit)
 	}
-	if req.MaxErrors+a.MaxErrors != "" {
+	if req.MaxErrors != "" || a.MaxErrors != "" {
 		a.MaxErrors = cmp.Or(req.MaxErrors, associationNoLimit)
 	}
 	if req.ComplianceSeverity != "" || a.ComplianceSeverity != associationOwnSeverity {
@@ -253,33 +284,54 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	if err := checkAssociationParameters(name, req.Parameters, oldParameters); err != nil {
 		return nil, err
 	}
-	numbered, builtIn := isVersionNumber(version), definition.BuiltIn(name)
-	a.Script, a.Patch, a.Document, a.Parameters, a.FollowDocuments = "", "", name, maps.Clone(req.Parameters), false
-	if numbered || version == fleet.SelectNewest && !builtIn {
+
+	numbered := isVersionNumber(version)
+	builtIn := definition.BuiltIn(name)
+	newestStored := version == fleet.SelectNewest && !builtIn
+
+	a.Script = ""
+	a.Patch = ""
+	a.Parameters = maps.Clone(req.Parameters)
+	a.Document = name
+	if numbered || newestStored {
 		a.Document += ":" + version
 	}
-	if builtIn && name == oldName { // keep the pins: a built-in's version does not determine the versions of the stored documents that it runs
-		a.FollowDocuments, pins = old.FollowDocuments, old.Pinned
+
+	if builtIn && name == oldName {
+		// Keep the pins: a built-in's version does not determine the versions of the stored documents that it runs.
+		a.FollowDocuments = old.FollowDocuments
+		pins = old.Pinned
 	} else {
 		a.FollowDocuments = name == nestingDocument
 	}
-	switch commands, operation := a.Parameters["commands"], strings.Join(a.Parameters["Operation"], " "); {
+
+	commands := a.Parameters["commands"]
+	operation := strings.Join(a.Parameters["Operation"], " ")
+	switch {
 	case builtIn && numbered && document.BuiltinVersions(name) != nil:
 		if _, _, found := document.Builtin(a.Document); !found {
 			return nil, awsjson.Errorf("InvalidDocumentVersion", "document %s has no version %s", name, version)
 		}
 	case name == definition.PatchDocument && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation):
-		a.Patch, a.Document, a.FollowDocuments = operation, "", false
+		a.Patch = operation
+		a.Document = ""
+		a.FollowDocuments = false
 		delete(a.Parameters, "Operation")
 	case name == oldName && old.Script != "" && len(commands) == 1:
-		a.Script, a.Document, a.FollowDocuments = commands[0], "", false
+		// Clients see a script as a document with one command. Store it as a script again.
+		a.Script = commands[0]
+		a.Document = ""
+		a.FollowDocuments = false
 		delete(a.Parameters, "commands")
 	case builtIn:
 	case name == oldName && version == oldVersion:
-		a.Document, a.FollowDocuments, pins = old.Document, old.FollowDocuments, old.Pinned
+		a.Document = old.Document
+		a.FollowDocuments = old.FollowDocuments
+		pins = old.Pinned
 	default:
 		a.FollowDocuments = !numbered
 	}
+
 	if a.Patch == "" {
 		a.Baseline = ""
 	}
@@ -303,7 +355,9 @@ func checkAssociationDocumentName(name string) error {
 
 // checkAssociationParameters rejects values that would not have their SSM effect on hosts.
 func checkAssociationParameters(documentName string, parameters, old map[string][]string) error {
-	if files := strings.TrimSpace(strings.Join(parameters["files"], "")); documentName == "AWS-GatherSoftwareInventory" && files != "" && files != "[]" {
+	files := strings.TrimSpace(strings.Join(parameters["files"], ""))
+	listsFiles := files != "" && files != "[]"
+	if documentName == "AWS-GatherSoftwareInventory" && listsFiles {
 		return awsjson.Errorf(associationInvalidParameters, "fleet does not support the parameter files of %s", documentName).
 			WithHint(`list the patterns in the file "files" in each host's inventory folder`)
 	}
@@ -316,8 +370,9 @@ func associationError(err error) error {
 	kind := kindOf(err)
 	var field, code string
 	for field = range window.Fields(err) {
-		break
+		break // only the first field counts
 	}
+
 	switch {
 	case kind == fleet.TooLarge && fleet.TooManyOfType.In(err):
 		code = "AssociationLimitExceeded"

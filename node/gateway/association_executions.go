@@ -42,10 +42,12 @@ func (c *call) startAssociations(ctx context.Context, req *model.StartAssociatio
 			return nil, recode(err, fleet.NotFound, associationKind.missing)
 		}
 		if v.Paused {
-			return nil, awsjson.Errorf(associationInvalid, "association %s is paused", id).WithHint("resume it with: fleet state resume %s", name)
+			return nil, awsjson.Errorf(associationInvalid, "association %s is paused", id).
+				WithHint("resume it with: fleet state resume %s", name)
 		}
 		all = append(all, v)
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, associationStartWait)
 	defer cancel()
 	for i, v := range all {
@@ -55,9 +57,11 @@ func (c *call) startAssociations(ctx context.Context, req *model.StartAssociatio
 		}
 		if _, err := associations.Start(client.WithRequestID(ctx, c.requestID+v.Name), c.api, v.Name); err != nil {
 			if i > 0 {
-				err = fmt.Errorf("%w; already started: %s", err, strings.Join(operator.Map(all[:i], func(v *fleet.AssociationView) string { return v.Name }), ", "))
+				started := operator.Map(all[:i], func(v *fleet.AssociationView) string { return v.Name })
+				err = fmt.Errorf("%w; already started: %s", err, strings.Join(started, ", "))
 			}
-			return nil, recode(recode(err, fleet.NotFound, associationKind.missing), fleet.Conflict, associationInvalid)
+			err = recode(err, fleet.NotFound, associationKind.missing)
+			return nil, recode(err, fleet.Conflict, associationInvalid)
 		}
 	}
 	return &model.StartAssociationsOnceResult{}, nil
@@ -70,24 +74,38 @@ func (c *call) associationRollouts(ctx context.Context, id, execution string) ([
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: versions[0].Name, ExecutionId: execution}, 0)
-	return slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
-		return r.Version < versions[0].Version && (r.Version != 0 || r.Due < versions[0].Modified) // a rollout has version 0 until it starts, so compare times instead
-	}), recode(err, fleet.NotFound, associationNoExecution)
+
+	oldest := &versions[0]
+	req := fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: oldest.Name, ExecutionId: execution}
+	all, err := c.api.Executions(ctx, req, 0)
+	all = slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
+		if r.Version >= oldest.Version {
+			return false
+		}
+		// A rollout has version 0 until it starts, so compare times instead.
+		return r.Version != 0 || r.Due < oldest.Modified
+	})
+	return all, recode(err, fleet.NotFound, associationNoExecution)
 }
 
 func associationExecutionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
 	e := model.AssociationExecution{
-		AssociationId: id, ExecutionId: r.ExecutionId, CreatedTime: timeOf(r.Due), Status: string(r.Status), DetailedStatus: cmp.Or(r.Reason, string(r.Status)),
+		AssociationId:  id,
+		ExecutionId:    r.ExecutionId,
+		CreatedTime:    timeOf(r.Due),
+		Status:         string(r.Status),
+		DetailedStatus: cmp.Or(r.Reason, string(r.Status)),
 	}
 	switch r.Status {
 	case fleet.ExecutionIncomplete:
-		if e.Status = associationPending; r.HostsDropped { // offline hosts apply it later, but these never do
+		e.Status = associationPending
+		if r.HostsDropped { // offline hosts apply it later, but these never do
 			e.Status = associationFailed
 		}
 	case fleet.ExecutionCancelled, fleet.ExecutionMissed:
 		e.Status = associationFailed
 	}
+
 	if len(r.Steps) > 0 {
 		e.LastExecutionDate = timeOf(r.Started)
 	} else if r.Status == fleet.ExecutionSuccess { // no host had to run it
@@ -96,8 +114,12 @@ func associationExecutionOf(id string, r *fleet.ExecutionView) model.Association
 	if r.Version != 0 {
 		e.AssociationVersion = fmt.Sprint(r.Version)
 	}
+
 	counts := associationRolloutCounts(r)
-	pairs := operator.Map(slices.Sorted(maps.Keys(counts)), func(status string) string { return fmt.Sprintf("%s=%d", status, counts[status]) })
+	var pairs []string
+	for _, status := range slices.Sorted(maps.Keys(counts)) {
+		pairs = append(pairs, fmt.Sprintf("%s=%d", status, counts[status]))
+	}
 	e.ResourceCountByStatus = "{" + strings.Join(pairs, ", ") + "}"
 	return e
 }
@@ -115,6 +137,8 @@ func (c *call) describeAssociationExecutions(ctx context.Context, req *model.Des
 	all := operator.Map(rollouts, func(r fleet.ExecutionView) model.AssociationExecution {
 		return associationExecutionOf(req.AssociationId, &r)
 	})
+
+	comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
 	for _, f := range req.Filters {
 		var at ssm.Time
 		if f.Key == "CreatedTime" {
@@ -126,11 +150,13 @@ func (c *call) describeAssociationExecutions(ctx context.Context, req *model.Des
 		}
 		all = slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
 			if f.Key == "CreatedTime" {
-				return cmp.Compare(e.CreatedTime, at) != map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}[f.Type]
+				return cmp.Compare(e.CreatedTime, at) != comparisons[f.Type]
 			}
-			return f.Value != map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}[f.Key]
+			fields := map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}
+			return f.Value != fields[f.Key]
 		})
 	}
+
 	all, next, err := page(c, all, func(e *model.AssociationExecution) string { return newestFirst(e.CreatedTime, e.ExecutionId) })
 	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
 }
@@ -139,43 +165,63 @@ func (c *call) describeAssociationExecutions(ctx context.Context, req *model.Des
 func (c *call) describeAssociationTargets(ctx context.Context, req *model.DescribeAssociationExecutionTargetsRequest) (*model.DescribeAssociationExecutionTargetsResult, error) {
 	found, err := c.associationRollouts(ctx, req.AssociationId, req.ExecutionId)
 	if len(found) == 0 {
-		return nil, cmp.Or(err, error(awsjson.Errorf(associationNoExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)))
+		if err == nil {
+			err = awsjson.Errorf(associationNoExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
+		}
+		return nil, err
 	}
-	r, result := &found[0], new(model.DescribeAssociationExecutionTargetsResult)
-	steps := slices.DeleteFunc(r.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
+	rollout := &found[0]
+	steps := slices.DeleteFunc(rollout.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
+
 	number, token, _ := strings.Cut(cmp.Or(req.NextToken, "0"), ":")
 	step, err := strconv.Atoi(number)
 	if err != nil || step < 0 || step >= max(len(steps), 1) {
 		return nil, awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
 	}
+
 	instance := ""
 	for _, f := range req.Filters {
 		if f.Key == "ResourceId" && instanceID.MatchString(f.Value) {
 			instance = f.Value
 		}
 	}
+
+	result := new(model.DescribeAssociationExecutionTargetsResult)
 	for step < len(steps) {
 		room := c.pageSize() - len(result.AssociationExecutionTargets)
-		if room == 0 || token != "" && room < c.pageSize() {
+		// Within a step, continue only while the filters leave the page empty.
+		midStepWithResults := token != "" && room < c.pageSize()
+		if room == 0 || midStepWithResults {
 			result.NextToken = fmt.Sprintf("%d:%s", step, token)
 			break
 		}
+
 		var got ssm.ListCommandInvocationsResult
-		ask := ssm.ListCommandInvocationsRequest{CommandId: string(steps[step].CommandId), InstanceId: instance, MaxResults: room, NextToken: token}
-		if err := ops.ListCommandInvocations.Call(ctx, c.api, ask, &got); kindOf(err) == fleet.NotFound && instance != "" {
+		ask := ssm.ListCommandInvocationsRequest{
+			CommandId:  string(steps[step].CommandId),
+			InstanceId: instance,
+			MaxResults: room,
+			NextToken:  token,
+		}
+		err := ops.ListCommandInvocations.Call(ctx, c.api, ask, &got)
+		if kindOf(err) == fleet.NotFound && instance != "" {
 			instance = "" // the host may have been removed since
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, recode(err, fleet.NotFound, associationNoExecution)
 		}
+
 		for _, invocation := range got.CommandInvocations {
-			t := associationTargetOf(req.AssociationId, r, &steps[step], &invocation)
+			t := associationTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
 			fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
-			if !slices.ContainsFunc(req.Filters, func(f model.AssociationExecutionTargetsFilter) bool { return fields[f.Key] != f.Value }) {
+			rejects := func(f model.AssociationExecutionTargetsFilter) bool { return fields[f.Key] != f.Value }
+			if !slices.ContainsFunc(req.Filters, rejects) {
 				result.AssociationExecutionTargets = append(result.AssociationExecutionTargets, t)
 			}
 		}
-		if token = got.NextToken; token == "" {
+		token = got.NextToken
+		if token == "" {
 			step++
 		}
 	}
@@ -184,18 +230,29 @@ func (c *call) describeAssociationTargets(ctx context.Context, req *model.Descri
 
 func associationTargetOf(id string, r *fleet.ExecutionView, step *fleet.StepView, i *ssm.CommandInvocation) model.AssociationExecutionTarget {
 	t := model.AssociationExecutionTarget{
-		AssociationId: id, AssociationVersion: fmt.Sprint(r.Version), ExecutionId: r.ExecutionId, ResourceId: i.InstanceId, ResourceType: ssm.ResourceManagedInstance,
-		Status: i.Status, DetailedStatus: i.StatusDetails, LastExecutionDate: timeOf(step.Started),
-		OutputSource: &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
+		AssociationId:      id,
+		AssociationVersion: fmt.Sprint(r.Version),
+		ExecutionId:        r.ExecutionId,
+		ResourceId:         i.InstanceId,
+		ResourceType:       ssm.ResourceManagedInstance,
+		Status:             i.Status,
+		DetailedStatus:     i.StatusDetails,
+		LastExecutionDate:  timeOf(step.Started),
+		OutputSource:       &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
 	}
+
+	unlistedFailures := len(r.Failed) < r.Hosts.Failed
+	unverified := strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)
 	switch {
 	case fleet.HostOffline.In(i.TraceOutput), i.StatusDetails == "Terminated": // it did not run
-		t.Status, t.LastExecutionDate = associationPending, 0
+		t.Status = associationPending
+		t.LastExecutionDate = 0
 	case i.Status == associationSuccess && slices.Contains(r.Failed, i.InstanceName):
-		t.Status, t.DetailedStatus = associationFailed, "the host reported success, but its result could not be verified"
-	case i.Status == associationSuccess && len(r.Failed) < r.Hosts.Failed && // r.Failed is incomplete
-		(strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)):
-		t.Status, t.DetailedStatus = associationFailed, "unknown: the host reported success, but some results could not be verified"
+		t.Status = associationFailed
+		t.DetailedStatus = "the host reported success, but its result could not be verified"
+	case i.Status == associationSuccess && unlistedFailures && unverified:
+		t.Status = associationFailed
+		t.DetailedStatus = "unknown: the host reported success, but some results could not be verified"
 	}
 	return t
 }

@@ -56,9 +56,11 @@ func addAssociationResults(d *model.AssociationDescription, v *fleet.Association
 		d.Overview = &model.AssociationOverview{Status: associationPending}
 		return
 	}
+
 	d.Overview = associationOverview(v, now)
 	if r := v.Rollout; r != nil && len(r.Steps) > 0 {
-		if d.LastExecutionDate = timeOf(r.Started); r.Status == fleet.ExecutionSuccess {
+		d.LastExecutionDate = timeOf(r.Started)
+		if r.Status == fleet.ExecutionSuccess {
 			d.LastSuccessfulExecutionDate = d.LastExecutionDate
 		}
 	}
@@ -69,7 +71,10 @@ func addAssociationResults(d *model.AssociationDescription, v *fleet.Association
 func associationOverview(v *fleet.AssociationView, now time.Time) *model.AssociationOverview {
 	n, r := v.Hosts, v.Rollout
 	succeeded := n.InSync + n.Corrected + n.Drifted
-	status, detail, counts := associationPending, associations.Notes(v, nil), associationCounts(succeeded, n.Failed, n.Unknown)
+
+	status := associationPending
+	detail := associations.Notes(v, nil)
+	counts := associationCounts(succeeded, n.Failed, n.Unknown)
 	switch {
 	case v.Paused:
 	case associations.StatusOf(v).Problem != "":
@@ -77,11 +82,13 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 	case associations.Rolling(v):
 		counts = associationRolloutCounts(r)
 	case v.Pending, r == nil && !associations.Passed(v):
-		detail, counts = cmp.Or(v.Problem, detail), associationCounts(0, 0, succeeded+n.Failed+n.Unknown)
+		detail = cmp.Or(v.Problem, detail)
+		counts = associationCounts(0, 0, succeeded+n.Failed+n.Unknown)
 	case r != nil && r.Status == fleet.ExecutionSkipped:
 		detail = "skipped: " + r.Reason
 	case !associations.Passed(v):
-		status, counts = associationFailed, associationRolloutCounts(r)
+		status = associationFailed
+		counts = associationRolloutCounts(r)
 	case n.Failed > 0:
 		status, detail = associationFailed, "failed on "+operator.Count(n.Failed, "host")
 	case n.Unknown > 0:
@@ -89,7 +96,8 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 	case succeeded == 0:
 		detail = "no hosts match"
 	case associations.ReportsMayLag(v, now):
-		detail, counts = "waiting for the hosts' reports", associationRolloutCounts(r)
+		detail = "waiting for the hosts' reports"
+		counts = associationRolloutCounts(r)
 	case n.Drifted > 0:
 		status, detail = associationSuccess, "drift on "+operator.Count(n.Drifted, "host")
 	default:
@@ -110,11 +118,17 @@ func (c *call) associationPage(ctx context.Context, all []fleet.AssociationHost)
 	if all, next, err = page(c, all, func(h *fleet.AssociationHost) string { return h.Name }); err != nil {
 		return nil, nil, "", err
 	}
-	newest, err := definitions.Newest(ctx, c.api, fleet.AssociationType, true, operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })...)
+
+	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
+	newest, err := definitions.Newest(ctx, c.api, fleet.AssociationType, true, names...)
 	if err != nil {
 		return nil, nil, "", err
 	}
-	all = slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { v, found := newest[h.Name]; return !found || v.Removed })
+	all = slices.DeleteFunc(all, func(h fleet.AssociationHost) bool {
+		v, found := newest[h.Name]
+		return !found || v.Removed
+	})
+
 	versions := map[string]*associationVersion{}
 	for _, h := range all {
 		v := newest[h.Name]
@@ -137,15 +151,23 @@ func (c *call) describeInstanceAssociations(ctx context.Context, req *model.Desc
 	if err != nil {
 		return nil, err
 	}
+
 	all, versions, next, err := c.associationPage(ctx, all)
 	return &model.DescribeInstanceAssociationsStatusResult{
 		NextToken: next,
 		InstanceAssociationStatusInfos: operator.Map(all, func(h fleet.AssociationHost) model.InstanceAssociationStatusInfo {
 			d := versions[h.Name].describe()
 			return model.InstanceAssociationStatusInfo{
-				AssociationId: d.AssociationId, AssociationName: d.AssociationName, AssociationVersion: d.AssociationVersion,
-				Name: d.Name, DocumentVersion: d.DocumentVersion, InstanceId: req.InstanceId, ExecutionDate: timeOf(h.Since),
-				Status: associationHostStatus(h.Status), DetailedStatus: string(h.Status), ExecutionSummary: associations.HostDetails(&h),
+				AssociationId:      d.AssociationId,
+				AssociationName:    d.AssociationName,
+				AssociationVersion: d.AssociationVersion,
+				Name:               d.Name,
+				DocumentVersion:    d.DocumentVersion,
+				InstanceId:         req.InstanceId,
+				ExecutionDate:      timeOf(h.Since),
+				Status:             associationHostStatus(h.Status),
+				DetailedStatus:     string(h.Status),
+				ExecutionSummary:   associations.HostDetails(&h),
 			}
 		}),
 	}, err
@@ -156,26 +178,34 @@ func (c *call) describeEffectiveAssociations(ctx context.Context, req *model.Des
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range all {
 		if h := &all[i]; h.Status == fleet.SyncUnknown { // with any other status, the row already has the active version
 			found, err := c.api.Associations(ctx, h.Name)
 			if err != nil {
 				return nil, err
 			}
-			if h.Version = 0; len(found) > 0 && !found[0].Paused {
+			h.Version = 0
+			if len(found) > 0 && !found[0].Paused {
 				h.Version = found[0].ActiveVersion
 			}
 		}
 	}
-	all, versions, next, err := c.associationPage(ctx, slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { return h.Version == 0 }))
+
+	active := slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { return h.Version == 0 })
+	all, versions, next, err := c.associationPage(ctx, active)
 	result := &model.DescribeEffectiveInstanceAssociationsResult{NextToken: next}
 	for _, h := range all {
+		// If the caller cannot read the document, the association is listed without its content.
 		content, err := c.associationDocument(ctx, versions[h.Name])
 		if err != nil && kindOf(err) != fleet.Denied && kindOf(err) != fleet.NotFound {
 			return nil, err
 		}
 		result.Associations = append(result.Associations, model.InstanceAssociation{
-			AssociationId: association.ID(h.Name), AssociationVersion: fmt.Sprint(h.Version), InstanceId: req.InstanceId, Content: string(content),
+			AssociationId:      association.ID(h.Name),
+			AssociationVersion: fmt.Sprint(h.Version),
+			InstanceId:         req.InstanceId,
+			Content:            string(content),
 		})
 	}
 	return result, err
@@ -188,6 +218,7 @@ func (c *call) associationDocument(ctx context.Context, a *associationVersion) (
 	if content, _, found := document.BuiltinFor(reference, parameters); found {
 		return content, nil
 	}
+
 	v, err := bind.BuiltInDocument(reference)
 	if !definition.BuiltIn(name) {
 		v, err = c.associationStore(ctx, a.Pinned).Find(documentKind.typ, reference)

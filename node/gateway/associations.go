@@ -27,6 +27,7 @@ func associationOperations() []operation {
 			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation"
 		inert = "AssociationDispatchAssumeRole"
 	)
+
 	return []operation{
 		{
 			Name: "CreateAssociation", Serve: handle((*call).createAssociation), Uses: settings + " InstanceId Tags", Inert: inert,
@@ -34,7 +35,8 @@ func associationOperations() []operation {
 				"and hosts collect inventory types that are `Disabled`. " + destinationsNote,
 		},
 		{
-			Name: "UpdateAssociation", Serve: handle((*call).updateAssociation), Uses: settings + " AssociationId AssociationVersion", Inert: inert,
+			Name: "UpdateAssociation", Serve: handle((*call).updateAssociation),
+			Uses: settings + " AssociationId AssociationVersion", Inert: inert,
 			Note: "Omitted fields are cleared, except `Name`, `Targets`, `SyncCompliance` and what only fleet has, such as canaries. " +
 				"If the rollout exceeds `MaxErrors`, hosts keep the previous version.",
 		},
@@ -51,6 +53,7 @@ func associationOperations() []operation {
 			Name: "ListAssociationVersions", Serve: handle((*call).listAssociationVersions), Uses: "AssociationId",
 			Note: "The last 100 versions are kept. All show the current `AssociationName`.",
 		},
+
 		{
 			Name: "StartAssociationsOnce", Serve: handle((*call).startAssociations), Uses: "AssociationIds",
 			Note: "It fails if an association is paused, or if its running rollout does not end within 20 seconds.",
@@ -60,9 +63,11 @@ func associationOperations() []operation {
 			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`. Hosts record their scheduled runs themselves: see `fleet state history NAME HOST`.",
 		},
 		{
-			Name: "DescribeAssociationExecutionTargets", Serve: handle((*call).describeAssociationTargets), Uses: "AssociationId ExecutionId Filters",
+			Name: "DescribeAssociationExecutionTargets", Serve: handle((*call).describeAssociationTargets),
+			Uses: "AssociationId ExecutionId Filters",
 			Note: "`OutputSourceId` is a command ID. Hosts that a failed canary held back are not listed.",
 		},
+
 		{
 			Name: "DescribeInstanceAssociationsStatus", Serve: handle((*call).describeInstanceAssociations), Uses: "InstanceId",
 			Note: "Includes scheduled runs. `ExecutionDate` is that of the first run with the current result.",
@@ -78,7 +83,8 @@ var associationWordStart = lazyregexp.New(`([a-z0-9])([A-Z])`)
 
 // associationNameFor names an association after its document, as in run-shell-script.
 func associationNameFor(documentName string) string {
-	name := strings.ToLower(associationWordStart.ReplaceAllString(strings.TrimPrefix(documentName, "AWS-"), "$1-$2"))
+	name := strings.TrimPrefix(documentName, "AWS-")
+	name = strings.ToLower(associationWordStart.ReplaceAllString(name, "$1-$2"))
 	return cmp.Or(name[:min(len(name), maxName)], "association")
 }
 
@@ -95,12 +101,16 @@ func (c *call) createAssociation(ctx context.Context, req *model.CreateAssociati
 	if err := checkAssociationDocumentName(req.Name); err != nil {
 		return nil, err
 	}
+
 	name := cmp.Or(req.AssociationName, associationNameFor(document.NameOf(req.Name)))
 	v, err := c.create(ctx, associationKind, name, "", func(ch *change) error {
 		if req.InstanceId != "" {
-			if id, err := c.associationIDOf(ctx, "", req.Name, req.InstanceId); err == nil {
-				return awsjson.Errorf("AssociationAlreadyExists", "association %s already applies %s to %s", id, req.Name, req.InstanceId)
-			} else if kindOf(err) != fleet.NotFound {
+			id, err := c.associationIDOf(ctx, "", req.Name, req.InstanceId)
+			if err == nil {
+				return awsjson.Errorf("AssociationAlreadyExists",
+					"association %s already applies %s to %s", id, req.Name, req.InstanceId)
+			}
+			if kindOf(err) != fleet.NotFound {
 				return err
 			}
 		}
@@ -112,6 +122,7 @@ func (c *call) createAssociation(ctx context.Context, req *model.CreateAssociati
 	if err != nil {
 		return nil, associationError(err)
 	}
+
 	d, err := changedAssociation(v, "Creating")
 	return &model.CreateAssociationResult{AssociationDescription: d}, err
 }
@@ -120,10 +131,15 @@ func (c *call) updateAssociation(ctx context.Context, req *model.UpdateAssociati
 	if err := checkAssociationDocumentName(req.Name); err != nil {
 		return nil, err
 	}
+
 	v, err := c.edit(ctx, associationKind, req.AssociationId, func(newest *fleet.DefinitionView, ch *change) error {
 		old, err := parseAssociationVersion(newest)
-		if err != nil || old.extras.Request == shortDigest(c.requestID) { // on a retry, store no new version, which would run the association again
+		if err != nil {
 			return err
+		}
+		// On a retry, store no new version, which would run the association again.
+		if old.extras.Request == shortDigest(c.requestID) {
+			return nil
 		}
 		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {
 			return awsjson.Errorf(associationInvalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
@@ -134,6 +150,7 @@ func (c *call) updateAssociation(ctx context.Context, req *model.UpdateAssociati
 	if err != nil {
 		return nil, associationError(err)
 	}
+
 	d, err := changedAssociation(v, "Updating")
 	return &model.UpdateAssociationResult{AssociationDescription: d}, err
 }
@@ -165,6 +182,7 @@ func (c *call) associationIDOf(ctx context.Context, id, documentName, instance s
 	if documentName == "" || instance == "" {
 		return "", awsjson.Invalidf("specify AssociationId, or both Name and InstanceId")
 	}
+
 	all, err := listParsed(ctx, c, associationKind, associationDescriptionOf)
 	for _, d := range all {
 		if d.InstanceId == instance && document.NameOf(d.Name) == document.NameOf(documentName) {
@@ -191,12 +209,14 @@ func (c *call) describeAssociation(ctx context.Context, req *model.DescribeAssoc
 	if err != nil {
 		return nil, err
 	}
+
 	isNewest := slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(v.Version)}, req.AssociationVersion)
 	if !isNewest {
 		if v, err = definitions.Find(ctx, c.api, fleet.AssociationType, v.Name+":"+req.AssociationVersion); err != nil {
 			return nil, recode(err, fleet.NotFound, associationInvalidVersion)
 		}
 	}
+
 	d, err := associationDescriptionOf(v)
 	if err == nil && isNewest {
 		var state *fleet.AssociationView
@@ -213,10 +233,17 @@ func (c *call) associationVersions(ctx context.Context, id string, contents bool
 	if err != nil {
 		return nil, err
 	}
-	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.AssociationType, Names: []string{name}, Versions: true, Contents: contents})
+
+	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     fleet.AssociationType,
+		Names:    []string{name},
+		Versions: true,
+		Contents: contents,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	all := slices.DeleteFunc(found.Definitions, func(v fleet.DefinitionView) bool { return v.Removed })
 	if len(all) == 0 {
 		return nil, associationKind.notFound(id)
@@ -229,6 +256,8 @@ func (c *call) listAssociationVersions(ctx context.Context, req *model.ListAssoc
 	if err != nil {
 		return nil, err
 	}
+
+	// All versions are shown with the annotations of the newest, such as its name.
 	annotations := all[len(all)-1].Annotations
 	all, next, err := page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) })
 	result := &model.ListAssociationVersionsResult{NextToken: next}
@@ -254,9 +283,13 @@ func (c *call) listAssociations(ctx context.Context, req *model.ListAssociations
 		statesRead <- err
 	}()
 	all, err := listParsed(ctx, c, associationKind, associationDescriptionOf)
-	if err = cmp.Or(<-statesRead, err); err != nil {
+	if statesErr := <-statesRead; statesErr != nil {
+		return nil, statesErr
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	byID := map[string]fleet.AssociationView{}
 	for _, state := range states {
 		byID[association.ID(state.Name)] = state
@@ -264,6 +297,7 @@ func (c *call) listAssociations(ctx context.Context, req *model.ListAssociations
 	for _, d := range all {
 		addAssociationResults(d, new(byID[d.AssociationId]), c.api.Time())
 	}
+
 	for _, f := range req.AssociationFilterList {
 		matches, err := c.associationFilter(ctx, f)
 		if err != nil {
@@ -271,6 +305,7 @@ func (c *call) listAssociations(ctx context.Context, req *model.ListAssociations
 		}
 		all = slices.DeleteFunc(all, func(d *model.AssociationDescription) bool { return !matches(d) })
 	}
+
 	all, next, err := page(c, all, func(d **model.AssociationDescription) string { return (*d).AssociationId })
 	return &model.ListAssociationsResult{Associations: convert[[]model.Association](all), NextToken: next}, err
 }
@@ -284,10 +319,12 @@ func (c *call) associationFilter(ctx context.Context, f model.AssociationFilter)
 	case "LastExecutedBefore", "LastExecutedAfter":
 		at, err = associationFilterTime(f.Key, f.Value)
 	case "InstanceId":
-		if hosts, err = c.associationsOfHost(ctx, f.Value); kindOf(err) == fleet.NotFound {
-			err = nil
+		hosts, err = c.associationsOfHost(ctx, f.Value)
+		if kindOf(err) == fleet.NotFound {
+			err = nil // an unknown host matches nothing
 		}
 	}
+
 	return func(d *model.AssociationDescription) bool {
 		switch f.Key {
 		case "LastExecutedBefore":
@@ -297,10 +334,16 @@ func (c *call) associationFilter(ctx context.Context, f model.AssociationFilter)
 		case "InstanceId":
 			return slices.ContainsFunc(hosts, func(h fleet.AssociationHost) bool { return association.ID(h.Name) == d.AssociationId })
 		case "ResourceGroupName":
-			return slices.ContainsFunc(d.Targets, func(t ssm.Target) bool { return t.Key == groupKey && slices.Contains(t.Values, f.Value) })
+			return slices.ContainsFunc(d.Targets, func(t ssm.Target) bool {
+				return t.Key == groupKey && slices.Contains(t.Values, f.Value)
+			})
 		}
-		return f.Value == map[string]string{
-			"Name": d.Name, "AssociationId": d.AssociationId, "AssociationName": d.AssociationName, "AssociationStatusName": d.Overview.Status,
-		}[f.Key]
+		fields := map[string]string{
+			"Name":                  d.Name,
+			"AssociationId":         d.AssociationId,
+			"AssociationName":       d.AssociationName,
+			"AssociationStatusName": d.Overview.Status,
+		}
+		return f.Value == fields[f.Key]
 	}, err
 }

@@ -53,7 +53,8 @@ func automationOperations() []operation {
 			Note: "The filters `TagKey`, `TargetResourceGroup`, `AutomationSubtype` and `OpsItemId` are rejected. `ResolvedTargets` is only in `GetAutomationExecution`.",
 		},
 		{
-			Name: "DescribeAutomationStepExecutions", Serve: handle((*call).describeAutomationSteps), Uses: "AutomationExecutionId Filters ReverseOrder",
+			Name: "DescribeAutomationStepExecutions", Serve: handle((*call).describeAutomationSteps),
+			Uses: "AutomationExecutionId Filters ReverseOrder",
 			Note: "Only the latest `aws:approve` step has `Inputs`, with its message and approvers. Of a loop's iterations, only the last has declared `Outputs`, and none has a number or iterator value.",
 		},
 	}
@@ -63,14 +64,20 @@ func (c *call) startAutomation(ctx context.Context, req *model.StartAutomationEx
 	if cmp.Or(req.Mode, automationAuto) != automationAuto {
 		return nil, unsupported("the Mode %s", req.Mode).WithHint("add aws:pause steps to the runbook instead")
 	}
+
 	input := convert[fleet.RunbookInput](req)
-	if !input.RateControlled() && req.TargetParameterName+req.MaxConcurrency+req.MaxErrors != "" {
-		return nil, awsjson.Errorf(badAutomationArgs, "TargetParameterName, MaxConcurrency and MaxErrors require Targets or TargetMaps")
+	hasRateOptions := req.TargetParameterName != "" || req.MaxConcurrency != "" || req.MaxErrors != ""
+	if hasRateOptions && !input.RateControlled() {
+		return nil, awsjson.Errorf(badAutomationArgs,
+			"TargetParameterName, MaxConcurrency and MaxErrors require Targets or TargetMaps")
 	}
 	var err error
-	if input.Targets, err = c.automationTargets(ctx, req.Targets); err != nil {
-		return nil, recode(recode(err, fleet.Invalid, badTarget), fleet.NotFound, badTarget)
+	input.Targets, err = c.automationTargets(ctx, req.Targets)
+	if err != nil {
+		err = recode(err, fleet.Invalid, badTarget)
+		return nil, recode(err, fleet.NotFound, badTarget)
 	}
+
 	v, _, err := c.selectDocumentOf(ctx, runbookKind, req.DocumentName, req.DocumentVersion, "")
 	switch {
 	case codeOf(err) == documentKind.missing:
@@ -80,6 +87,7 @@ func (c *call) startAutomation(ctx context.Context, req *model.StartAutomationEx
 	case err != nil:
 		return nil, err
 	}
+
 	once := c.once(ctx)
 	if req.ClientToken != "" { // the run ID is derived from the credential and this token
 		once = client.WithRequestID(ctx, "ClientToken "+strings.ToLower(req.ClientToken))
@@ -99,9 +107,11 @@ func (c *call) startAutomation(ctx context.Context, req *model.StartAutomationEx
 
 // automationTargets converts the targets of rate control. A resource group is a saved target.
 func (c *call) automationTargets(ctx context.Context, sent []ssm.Target) ([]fleet.RunbookTarget, error) {
-	if len(sent) == 0 || len(sent) == 1 && sent[0].Key == "ParameterValues" {
+	literalValues := len(sent) == 1 && sent[0].Key == "ParameterValues"
+	if len(sent) == 0 || literalValues {
 		return convert[[]fleet.RunbookTarget](sent), nil
 	}
+
 	if i := slices.IndexFunc(sent, func(t ssm.Target) bool { return t.Key == "ResourceGroup" }); i >= 0 {
 		sent[i].Key = groupKey
 	}
@@ -143,8 +153,10 @@ func (c *call) stopAutomation(ctx context.Context, req *model.StopAutomationExec
 		return nil, err
 	}
 	if run.Status.Final() {
-		return nil, awsjson.Errorf("InvalidAutomationStatusUpdateException", "automation execution %s has already ended with the status %s", run.ExecutionId, automationStatus(run))
+		return nil, awsjson.Errorf("InvalidAutomationStatusUpdateException",
+			"automation execution %s has already ended with the status %s", run.ExecutionId, automationStatus(run))
 	}
+
 	_, err = c.api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: run.ExecutionId})
 	return &model.StopAutomationExecutionResult{}, recode(err, fleet.NotFound, noAutomation)
 }
@@ -157,13 +169,19 @@ func (c *call) signalAutomation(ctx context.Context, req *model.SendAutomationSi
 	if keys == nil {
 		return nil, awsjson.Errorf(badSignal, "fleet does not support the SignalType %s: use Approve, Reject or Resume", req.SignalType)
 	}
+
 	payload := map[string]string{}
 	for key, values := range req.Payload {
-		if !slices.Contains(keys, key) || len(values) != 1 || key == "Digest" && values[0] == "" {
-			return nil, awsjson.Errorf(badSignal, "the Payload of %s can only have the key %s, with one value", req.SignalType, strings.Join(keys, " and the key "))
+		wellFormed := slices.Contains(keys, key) && len(values) == 1
+		// An empty digest would count as none, and approve without the comparison.
+		emptyDigest := wellFormed && key == "Digest" && values[0] == ""
+		if !wellFormed || emptyDigest {
+			return nil, awsjson.Errorf(badSignal, "the Payload of %s can only have the key %s, with one value",
+				req.SignalType, strings.Join(keys, " and the key "))
 		}
 		payload[key] = values[0]
 	}
+
 	run, err := c.findAutomation(ctx, req.AutomationExecutionId)
 	if err != nil {
 		return nil, err
@@ -174,8 +192,10 @@ func (c *call) signalAutomation(ctx context.Context, req *model.SendAutomationSi
 	} else {
 		err = c.answerAutomation(c.once(ctx), run.ExecutionId, req.SignalType == "Approve", payload["Comment"], payload["Digest"])
 	}
+
 	if codeOf(err) != fleet.CodeNonceReused && codeOf(err) != noAutomationStep {
-		err = recode(recode(err, fleet.Conflict, badSignal), fleet.Invalid, badSignal)
+		err = recode(err, fleet.Conflict, badSignal)
+		err = recode(err, fleet.Invalid, badSignal)
 	}
 	return &model.SendAutomationSignalResult{}, recode(err, fleet.NotFound, noAutomation)
 }
@@ -191,7 +211,9 @@ func (c *call) resumeAutomation(ctx context.Context, run *fleet.ExecutionView, n
 	if paused := run.Steps[step-1].Task; name != "" && name != paused {
 		return awsjson.Errorf(noAutomationStep, "automation execution %s is paused at the step %s, not at %q", run.ExecutionId, paused, name)
 	}
-	_, err := c.api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: run.ExecutionId, Step: step})
+
+	signal := fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: run.ExecutionId, Step: step}
+	_, err := c.api.SignalExecution(ctx, signal)
 	return err
 }
 
@@ -201,6 +223,7 @@ func (c *call) answerAutomation(ctx context.Context, id string, approve bool, co
 	if err != nil {
 		return err
 	}
+
 	switch a := request.Execution.Approval; {
 	case a == nil || !a.Waiting:
 		return awsjson.Invalidf("automation execution %s is not waiting for approval", id)
@@ -210,8 +233,10 @@ func (c *call) answerAutomation(ctx context.Context, id string, approve bool, co
 		return awsjson.Invalidf("automation execution %s asks for the role %s, which this API cannot show", id, request.Execution.Role).
 			WithHint("review it with: fleet approve %s", id)
 	case request.Subject == nil:
-		return fleet.Errorf(fleet.Denied, "you cannot approve automation execution %s: %s", id, cmp.Or(a.Obstacle, "you cannot read what it would do"))
+		obstacle := cmp.Or(a.Obstacle, "you cannot read what it would do")
+		return fleet.Errorf(fleet.Denied, "you cannot approve automation execution %s: %s", id, obstacle)
 	}
+
 	if err := c.checkReviewed(request, digest); err != nil {
 		return err
 	}

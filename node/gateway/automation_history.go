@@ -24,7 +24,9 @@ const (
 
 // automationStatuses has the statuses that SSM does not spell as fleet does.
 var automationStatuses = map[fleet.ExecutionStatus]fleet.ExecutionStatus{
-	fleet.ExecutionIncomplete: fleet.ExecutionFailed, fleet.ExecutionSkipped: fleet.ExecutionCancelled, fleet.ExecutionMissed: fleet.ExecutionCutOff,
+	fleet.ExecutionIncomplete: fleet.ExecutionFailed,
+	fleet.ExecutionSkipped:    fleet.ExecutionCancelled,
+	fleet.ExecutionMissed:     fleet.ExecutionCutOff,
 }
 
 func automationStatus(r *fleet.ExecutionView) string {
@@ -62,12 +64,25 @@ func currentStep(r *fleet.ExecutionView) fleet.StepView {
 // describeAutomation describes a run without its steps. nested says that its parent is the run
 // of a runbook, and not of a window.
 func describeAutomation(r *fleet.ExecutionView, nested bool) *model.AutomationExecution {
-	run, step := runOf(r), currentStep(r)
+	run := runOf(r)
 	d := new(convert[model.AutomationExecution](run.Input))
-	d.AutomationExecutionId, d.AutomationExecutionStatus, d.FailureMessage = r.ExecutionId, automationStatus(r), failureMessage(r.Status, r.Reason)
-	d.DocumentName, d.Mode, d.Target, d.Targets = r.Name, automationAuto, run.Target, mapTargetKeys(d.Targets, tagKey)
-	d.ExecutionStartTime, d.ExecutionEndTime, d.CurrentStepName, d.CurrentAction = automationStart(r), timeOf(r.Ended), step.Task, step.Action
-	d.Parameters, d.Outputs, d.Variables = mergeValues(d.Parameters, run.Parameters), mergeValues(run.Outputs), run.Variables
+	d.AutomationExecutionId = r.ExecutionId
+	d.DocumentName = r.Name
+	d.Mode = automationAuto
+	d.Target = run.Target
+	d.Targets = mapTargetKeys(d.Targets, tagKey)
+	d.Parameters = mergeValues(d.Parameters, run.Parameters)
+
+	step := currentStep(r)
+	d.AutomationExecutionStatus = automationStatus(r)
+	d.FailureMessage = failureMessage(r.Status, r.Reason)
+	d.ExecutionStartTime = automationStart(r)
+	d.ExecutionEndTime = timeOf(r.Ended)
+	d.CurrentStepName = step.Task
+	d.CurrentAction = step.Action
+	d.Outputs = mergeValues(run.Outputs)
+	d.Variables = run.Variables
+
 	if r.Version > 0 {
 		d.DocumentVersion = documentNumber(r.Version)
 	}
@@ -96,12 +111,14 @@ func (c *call) getAutomation(ctx context.Context, req *model.GetAutomationExecut
 	if err != nil {
 		return nil, err
 	}
+
 	var parent *fleet.ExecutionView
 	if id := runOf(r).Parent; id != "" {
 		if parent, err = runbooks.Find(ctx, c.api, id); err != nil && kindOf(err) != fleet.NotFound {
 			return nil, err
 		}
 	}
+
 	d := describeAutomation(r, parent != nil)
 	if d.StepExecutions, err = c.automationSteps(ctx, r); err != nil {
 		return nil, err
@@ -121,6 +138,7 @@ func filterAutomations[T any](all []T, filters []ssm.Target, fields filterFields
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range filters {
 		if f.Key != "StartTimeBefore" && f.Key != "StartTimeAfter" {
 			if all, err = fields.keep(all, f.Key, f.Values, ssm.InvalidFilterKey); err != nil {
@@ -128,6 +146,7 @@ func filterAutomations[T any](all []T, filters []ssm.Target, fields filterFields
 			}
 			continue
 		}
+
 		if len(f.Values) != 1 {
 			return nil, awsjson.Errorf(badFilterValue, "the filter %s takes one value", f.Key)
 		}
@@ -137,7 +156,14 @@ func filterAutomations[T any](all []T, filters []ssm.Target, fields filterFields
 		}
 		all = slices.DeleteFunc(all, func(item T) bool {
 			at := started(&item)
-			return at == 0 || time.Unix(0, at.Nanos()).Before(bound) == (f.Key == "StartTimeAfter")
+			if at == 0 { // not started, so neither filter matches
+				return true
+			}
+			startedBefore := time.Unix(0, at.Nanos()).Before(bound)
+			if f.Key == "StartTimeAfter" {
+				return startedBefore
+			}
+			return !startedBefore
 		})
 	}
 	return all, nil
@@ -147,8 +173,14 @@ func filterAutomations[T any](all []T, filters []ssm.Target, fields filterFields
 func checkStatusFilters(filters []ssm.Target) error {
 	known := model.SSM().Shapes["AutomationExecutionStatus"].Enum
 	for _, f := range filters {
-		if i := slices.IndexFunc(f.Values, func(v string) bool { return !slices.Contains(known, v) }); i >= 0 && strings.HasSuffix(f.Key, "Status") {
-			return awsjson.Errorf(badFilterValue, "invalid value %q for %s: expected a status such as InProgress or Success", f.Values[i], f.Key)
+		if !strings.HasSuffix(f.Key, "Status") {
+			continue
+		}
+		for _, value := range f.Values {
+			if !slices.Contains(known, value) {
+				return awsjson.Errorf(badFilterValue,
+					"invalid value %q for %s: expected a status such as InProgress or Success", value, f.Key)
+			}
 		}
 	}
 	return nil
@@ -168,6 +200,8 @@ func (c *call) describeAutomations(ctx context.Context, req *model.DescribeAutom
 	if err != nil {
 		return nil, err
 	}
+
+	// Collect the IDs first, because the filters can remove a run's parent.
 	isAutomation := map[string]bool{}
 	for i := range all {
 		isAutomation[all[i].ExecutionId] = true
@@ -175,16 +209,22 @@ func (c *call) describeAutomations(ctx context.Context, req *model.DescribeAutom
 	if all, err = filterAutomations(all, convert[[]ssm.Target](req.Filters), automationFilters, automationStart); err != nil {
 		return nil, err
 	}
+
 	result := new(model.DescribeAutomationExecutionsResult)
 	// Sort by request time, because a run's start time can change between pages.
-	if all, result.NextToken, err = page(c, all, func(r *fleet.ExecutionView) string { return newestFirst(timeOf(r.Due), r.ExecutionId) }); err != nil {
+	all, result.NextToken, err = page(c, all, func(r *fleet.ExecutionView) string {
+		return newestFirst(timeOf(r.Due), r.ExecutionId)
+	})
+	if err != nil {
 		return nil, err
 	}
+
 	for _, r := range all {
 		detailed, err := runbooks.Find(ctx, c.api, r.ExecutionId) // a list has neither inputs nor outputs
 		if kindOf(err) == fleet.NotFound {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		r.Run = detailed.Run // copy only the details, to keep the status that matched the filters

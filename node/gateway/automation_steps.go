@@ -49,20 +49,34 @@ func (c *call) childRuns(ctx context.Context, r *fleet.ExecutionView, step int) 
 	return ofStep, err
 }
 
+// childSteps describes each child of a rate-controlled run as a step.
+func (c *call) childSteps(ctx context.Context, r *fleet.ExecutionView) ([]model.StepExecution, error) {
+	steps := []model.StepExecution{}
+	if len(r.Steps) == 0 {
+		return steps, nil
+	}
+
+	children, err := c.childRuns(ctx, r, 0)
+	for _, child := range children {
+		steps = append(steps, model.StepExecution{
+			StepExecutionId:    child.ExecutionId,
+			StepName:           runOf(&child).Target,
+			Action:             runbook.ActionRunbook,
+			StepStatus:         automationStatus(&child),
+			ExecutionStartTime: automationStart(&child),
+			ExecutionEndTime:   timeOf(child.Ended),
+			FailureMessage:     failureMessage(child.Status, child.Reason),
+		})
+	}
+	return steps, err
+}
+
 // automationSteps returns the steps of a run in the order of their start, and then those that have not started.
 func (c *call) automationSteps(ctx context.Context, r *fleet.ExecutionView) ([]model.StepExecution, error) {
 	if isRateControlled(r) {
-		if len(r.Steps) == 0 {
-			return []model.StepExecution{}, nil
-		}
-		children, err := c.childRuns(ctx, r, 0)
-		return append([]model.StepExecution{}, operator.Map(children, func(child fleet.ExecutionView) model.StepExecution {
-			return model.StepExecution{
-				StepExecutionId: child.ExecutionId, StepName: runOf(&child).Target, Action: runbook.ActionRunbook, StepStatus: automationStatus(&child),
-				ExecutionStartTime: automationStart(&child), ExecutionEndTime: timeOf(child.Ended), FailureMessage: failureMessage(child.Status, child.Reason),
-			}
-		})...), err
+		return c.childSteps(ctx, r)
 	}
+
 	// The operator who started a run can read it, but not always its runbook.
 	v, rb, err := runbooks.Content(ctx, c.api, r.Name+":"+documentNumber(r.Version))
 	if err != nil && !slices.Contains([]fleet.Kind{fleet.NotFound, fleet.Denied, fleet.Invalid}, kindOf(err)) {
@@ -76,28 +90,44 @@ func (c *call) automationSteps(ctx context.Context, r *fleet.ExecutionView) ([]m
 
 // describeAutomationSteps describes the steps of a run. rb is empty if it is not available.
 func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []model.StepExecution {
-	all, latest, times := []model.StepExecution{}, map[string]int{}, map[string]int{}
+	all := []model.StepExecution{}
+	latest := map[string]int{} // by step name, the index in all of its last execution
+	times := map[string]int{}  // by step name, the number of its executions
 	add := func(name, action string) {
 		d := model.StepExecution{
-			StepExecutionId: fleet.DerivedID(r.ExecutionId, name, strconv.Itoa(times[name])), StepName: name, Action: action,
-			StepStatus: string(fleet.ExecutionPending), Outputs: map[string][]string{},
+			StepExecutionId: fleet.DerivedID(r.ExecutionId, name, strconv.Itoa(times[name])),
+			StepName:        name,
+			Action:          action,
+			StepStatus:      string(fleet.ExecutionPending),
+			Outputs:         map[string][]string{},
 		}
 		if s := rb.Step(name); s != nil {
 			describeStepSettings(&d, s)
 			if s.Loop != nil && times[s.Loop.Name] > 0 {
-				d.ParentStepDetails = &model.ParentStepDetails{StepExecutionId: all[latest[s.Loop.Name]].StepExecutionId, StepName: s.Loop.Name, Action: s.Loop.Action}
+				d.ParentStepDetails = &model.ParentStepDetails{
+					StepExecutionId: all[latest[s.Loop.Name]].StepExecutionId,
+					StepName:        s.Loop.Name,
+					Action:          s.Loop.Action,
+				}
 			}
 		}
-		latest[name], all = len(all), append(all, d)
+		latest[name] = len(all)
+		all = append(all, d)
 		times[name]++
 	}
+
 	for i, s := range r.Steps {
+		// A retry updates the execution of the first attempt.
 		if s.Attempt <= 1 || times[s.Task] == 0 {
 			add(s.Task, s.Action)
 		}
 		d := &all[latest[s.Task]]
-		d.StepStatus, d.FailureMessage = string(cmp.Or(automationStatuses[s.Status], s.Status)), failureMessage(s.Status, s.Reason)
-		d.ExecutionStartTime, d.ExecutionEndTime, d.Outputs = cmp.Or(d.ExecutionStartTime, timeOf(s.Started)), timeOf(s.Ended), mergeValues(s.Outputs)
+		d.StepStatus = string(cmp.Or(automationStatuses[s.Status], s.Status))
+		d.FailureMessage = failureMessage(s.Status, s.Reason)
+		d.ExecutionStartTime = cmp.Or(d.ExecutionStartTime, timeOf(s.Started))
+		d.ExecutionEndTime = timeOf(s.Ended)
+
+		d.Outputs = mergeValues(s.Outputs)
 		if s.CommandId != "" {
 			d.Outputs["CommandId"] = []string{string(s.CommandId)}
 		}
@@ -108,6 +138,7 @@ func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []mode
 			describeApproval(d, r.Approval)
 		}
 	}
+
 	for _, s := range rb.Steps {
 		if times[s.Name] == 0 {
 			add(s.Name, s.Action)
@@ -117,12 +148,17 @@ func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []mode
 }
 
 func describeStepSettings(d *model.StepExecution, s *runbook.Step) {
-	d.MaxAttempts, d.IsCritical, d.IsEnd, d.OnFailure = new(s.MaxAttempts), new(s.Critical), new(s.Ends), "Abort"
+	d.MaxAttempts = new(s.MaxAttempts)
+	d.IsCritical = new(s.Critical)
+	d.IsEnd = new(s.Ends)
+
+	d.OnFailure = "Abort"
 	if s.OnFailure != nil {
 		d.OnFailure = "step:" + s.OnFailure.Name
 	} else if s.Continue {
 		d.OnFailure = "Continue"
 	}
+
 	if s.Next != nil && !s.Ends && s.Action != runbook.ActionBranch {
 		d.NextStep = s.Next.Name
 	}
@@ -137,25 +173,37 @@ func describeApproval(d *model.StepExecution, a *fleet.ApprovalView) {
 	if a.Message != "" {
 		d.Inputs["Message"] = encode(a.Message)
 	}
+
 	if a.Subject != "" { // hash it here, so that a voter cannot pair one subject with the digest of another
-		d.Outputs["ApprovalSubject"], d.Outputs["ApprovalDigest"] = []string{a.Subject}, []string{fleet.Sum([]byte(a.Subject)).String()}
+		d.Outputs["ApprovalSubject"] = []string{a.Subject}
+		d.Outputs["ApprovalDigest"] = []string{fleet.Sum([]byte(a.Subject)).String()}
 	}
-	decisions, status := []string{}, ""
+
+	decisions := []string{}
+	status := ""
 	for _, answer := range a.Answers {
 		decision := "Approved"
 		if !answer.Approved {
 			decision, status = "Rejected", "Rejected"
 		}
 		if answer.Lapsed == "" {
-			decisions = append(decisions, encode(map[string]string{"Approver": operatorARN(answer.Person), "Decision": decision, "Comment": answer.Comment}))
+			decisions = append(decisions, encode(map[string]string{
+				"Approver": operatorARN(answer.Person),
+				"Decision": decision,
+				"Comment":  answer.Comment,
+			}))
 		}
 	}
+	d.Outputs["ApproverDecisions"] = decisions
+
 	if status == "" && a.Waiting {
-		status, d.Response = "Waiting", strings.TrimSuffix(fmt.Sprintf("waiting for %s; %s", operator.Count(approvals.Missing(a), "approval"), a.Obstacle), "; ")
+		status = "Waiting"
+		missing := operator.Count(approvals.Missing(a), "approval")
+		d.Response = strings.TrimSuffix(fmt.Sprintf("waiting for %s; %s", missing, a.Obstacle), "; ")
 	} else if d.StepStatus == string(fleet.ExecutionSuccess) {
 		status = "Approved"
 	}
-	if d.Outputs["ApproverDecisions"] = decisions; status != "" {
+	if status != "" {
 		d.Outputs["ApprovalStatus"] = []string{status}
 	}
 }
@@ -179,6 +227,7 @@ func (c *call) describeAutomationSteps(ctx context.Context, req *model.DescribeA
 	if err != nil {
 		return nil, err
 	}
+
 	order := map[string]string{}
 	for i, s := range all {
 		if valueOr(req.ReverseOrder, false) {
@@ -186,7 +235,9 @@ func (c *call) describeAutomationSteps(ctx context.Context, req *model.DescribeA
 		}
 		order[s.StepExecutionId] = fmt.Sprintf("%010d", i)
 	}
-	all, err = filterAutomations(all, convert[[]ssm.Target](req.Filters), automationStepFilters, func(s *model.StepExecution) ssm.Time { return s.ExecutionStartTime })
+
+	started := func(s *model.StepExecution) ssm.Time { return s.ExecutionStartTime }
+	all, err = filterAutomations(all, convert[[]ssm.Target](req.Filters), automationStepFilters, started)
 	if err != nil {
 		return nil, err
 	}
