@@ -28,6 +28,7 @@ func (c *call) getCalendarState(ctx context.Context, req *model.GetCalendarState
 	if len(req.CalendarNames) == 0 {
 		return nil, awsjson.Invalidf("CalendarNames requires at least one name")
 	}
+
 	var periods []fleet.FreezePeriod
 	var newest fleet.DefinitionView
 	for _, name := range req.CalendarNames {
@@ -39,22 +40,26 @@ func (c *call) getCalendarState(ctx context.Context, req *model.GetCalendarState
 		if err != nil {
 			return nil, awsjson.Errorf(unsupportedCalendar, "cannot read the freeze %s: %v", v.Name, err)
 		}
-		if periods = append(periods, f.Periods...); v.Modified >= newest.Modified {
+		periods = append(periods, f.Periods...)
+		if v.Modified >= newest.Modified {
 			newest = *v
 		}
 	}
+
 	at := c.api.Time()
 	if req.AtTime != "" {
 		if at, err = ssm.ParseISO(req.AtTime); err != nil {
 			return nil, awsjson.Invalidf("invalid AtTime %.40q: expected a time such as 2026-07-07T00:00:00Z", req.AtTime)
 		}
 	}
+
 	result := &model.GetCalendarStateResponse{State: "OPEN", AtTime: at.UTC().Format(time.RFC3339)}
 	closed, next := derive.NextTransition(periods, at)
 	if closed {
 		result.State = "CLOSED"
 	} else if req.AtTime != "" && at.Unix() < int64(newest.Modified) {
-		return nil, awsjson.Errorf(unsupportedCalendar, "the state at %s is unknown: the freeze %s was stored later, and can omit earlier periods", result.AtTime, newest.Name)
+		return nil, awsjson.Errorf(unsupportedCalendar,
+			"the state at %s is unknown: the freeze %s was stored later, and can omit earlier periods", result.AtTime, newest.Name)
 	}
 	if !next.IsZero() {
 		result.NextTransitionTime = next.UTC().Format(time.RFC3339)

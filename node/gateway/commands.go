@@ -45,6 +45,7 @@ func commandOperations() []operation {
 
 func (c *call) sendCommand(ctx context.Context, req *model.SendCommandRequest) (_ *model.SendCommandResult, err error) {
 	defer func() { err = c.forwardedError(err) }()
+
 	cmd, err := c.commandOf(ctx, req)
 	if err != nil {
 		return nil, err
@@ -53,43 +54,56 @@ func (c *call) sendCommand(ctx context.Context, req *model.SendCommandRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	notes, err := cmd.Bind(ctx, c.api, hosts)
-	if c.warn(slices.Concat(hosts.Notes, notes)...); err != nil {
+	c.warn(slices.Concat(hosts.Notes, notes)...)
+	if err != nil {
 		return nil, err
 	}
+
 	sent, err := cmd.Send(c.once(ctx), c.api)
 	return &model.SendCommandResult{Command: new(commandView(sent))}, err
 }
 
 // commandOf returns the request's command with its document bound.
 func (c *call) commandOf(ctx context.Context, req *model.SendCommandRequest) (*run.Command, error) {
-	name, hash := document.NameOf(req.DocumentName), strings.ToLower(req.DocumentHash)
+	name := document.NameOf(req.DocumentName)
+	hash := strings.ToLower(req.DocumentHash)
 	if strings.Contains(name, ":") || document.NeedsClient(name) {
 		return nil, awsjson.Errorf(documentKind.missing, "%s is not a document that SendCommand can run", name)
 	}
 	if req.DocumentHashType == "Sha1" {
 		return nil, unsupported("the DocumentHashType Sha1: use Sha256")
 	}
+
 	version := req.DocumentVersion
 	if document.BuiltinVersions(name) != nil && (version == "" || version[0] == '$') {
 		_, version, _ = document.BuiltinByDigest(name, hash) // if no version has this hash, one is chosen when the document is bound
 	}
 	reference := strings.TrimSuffix(name+":"+version, ":")
+
 	destinations, err := c.destinationsOf(ctx, req, false)
 	if err != nil {
 		return nil, err
 	}
 	cmd := run.Document(reference, req.Parameters, run.Options{
-		Comment: req.Comment, ServiceRole: req.ServiceRoleArn, Destinations: destinations, AsSSM: true,
+		Comment:       req.Comment,
+		ServiceRole:   req.ServiceRoleArn,
+		Destinations:  destinations,
+		AsSSM:         true,
 		DeliverWithin: time.Duration(valueOr(req.TimeoutSeconds, entry.DefaultDeliverySeconds)) * time.Second,
-		Concurrency:   cmp.Or(req.MaxConcurrency, entry.DefaultMaxConcurrency), MaxErrors: cmp.Or(req.MaxErrors, entry.DefaultMaxErrors),
+		Concurrency:   cmp.Or(req.MaxConcurrency, entry.DefaultMaxConcurrency),
+		MaxErrors:     cmp.Or(req.MaxErrors, entry.DefaultMaxErrors),
 	})
+
 	notes, err := cmd.BindDocument(ctx, c.api)
 	if kindOf(err) == fleet.NotFound {
 		return nil, recode(err, fleet.NotFound, c.missingFromCommand(ctx, name, reference))
 	}
-	if c.warn(notes...); err == nil && hash != "" && hash != cmd.DocumentHash() {
-		err = awsjson.Errorf(documentKind.missing, "document %s has the SHA-256 %s, which is not the DocumentHash", reference, cmd.DocumentHash())
+	c.warn(notes...)
+	if err == nil && hash != "" && hash != cmd.DocumentHash() {
+		err = awsjson.Errorf(documentKind.missing,
+			"document %s has the SHA-256 %s, which is not the DocumentHash", reference, cmd.DocumentHash())
 	}
 	return cmd, err
 }
@@ -112,6 +126,7 @@ func (c *call) commandHosts(ctx context.Context, req *model.SendCommandRequest, 
 	if len(req.InstanceIds) > 0 {
 		return c.commandInstances(ctx, req.InstanceIds, cmd)
 	}
+
 	sel, err := selectorOf(req.Targets)
 	if err != nil {
 		return nil, err
@@ -148,26 +163,31 @@ func (c *call) commandInstances(ctx context.Context, ids []string, cmd *run.Comm
 	if len(nodes) < len(ids) {
 		return nil, awsjson.Errorf("DuplicateInstanceId", "InstanceIds lists a managed node more than once")
 	}
+
 	var platforms map[string]nodePlatform
 	excluded := cmd.UnsupportedPlatforms()
 	if len(excluded) > 0 {
-		if platforms, err = c.nodePlatforms(ctx, ids); err != nil && kindOf(err) != fleet.Denied { // each host checks the preconditions anyway
+		platforms, err = c.nodePlatforms(ctx, ids)
+		if err != nil && kindOf(err) != fleet.Denied { // each host checks the preconditions anyway
 			return nil, err
 		}
 	}
+
 	for _, n := range nodes {
 		if n.PingStatus != fleet.PingOnline {
 			return nil, awsjson.Errorf(ssm.InvalidInstanceId, "%s (%s) is not online", n.InstanceId, n.Name).
 				WithHint("to wait for it until TimeoutSeconds, select it with Targets")
 		}
 		if platform := platforms[string(n.InstanceId)].typ; slices.Contains(excluded, platform) {
-			return nil, awsjson.Errorf("UnsupportedPlatformType", "the document has no steps for %s, the platform of %s (%s)", platform, n.InstanceId, n.Name)
+			return nil, awsjson.Errorf("UnsupportedPlatformType",
+				"the document has no steps for %s, the platform of %s (%s)", platform, n.InstanceId, n.Name)
 		}
 	}
 	return targets.Named(nodes), nil
 }
 
 func (c *call) cancelCommand(ctx context.Context, req *model.CancelCommandRequest) (*model.CancelCommandResult, error) {
-	err := ops.CancelCommand.Call(c.once(ctx), c.api, ssm.CancelCommandRequest{CommandId: req.CommandId, InstanceIds: req.InstanceIds}, nil)
+	ask := ssm.CancelCommandRequest{CommandId: req.CommandId, InstanceIds: req.InstanceIds}
+	err := ops.CancelCommand.Call(c.once(ctx), c.api, ask, nil)
 	return &model.CancelCommandResult{}, c.forwardedError(err)
 }

@@ -41,7 +41,8 @@ func commandQueryOf(id string, filters []model.CommandFilter) (*commandQuery, er
 	for _, f := range filters {
 		switch {
 		case f.Key == "Status" && commandDetails[f.Value] != "":
-			q.details, f.Value = append(q.details, f.Value), commandDetails[f.Value]
+			q.details = append(q.details, f.Value)
+			f.Value = commandDetails[f.Value]
 		case f.Key == "Status" && !slices.Contains(run.Statuses, f.Value):
 			return nil, awsjson.Invalidf("unknown value %q of the filter Status", f.Value)
 		case f.Key == "InvokedAfter" || f.Key == "InvokedBefore":
@@ -59,7 +60,8 @@ func (q *commandQuery) keeps(documentName, details string) (bool, error) {
 	if documentName == entry.SessionDocument && q.id != "" {
 		return false, awsjson.Errorf(ssm.InvalidCommandId, "%s is a session, not a command", q.id)
 	}
-	return documentName != entry.SessionDocument && !slices.ContainsFunc(q.details, func(d string) bool { return d != details }), nil
+	otherDetails := slices.ContainsFunc(q.details, func(d string) bool { return d != details })
+	return documentName != entry.SessionDocument && !otherDetails, nil
 }
 
 // invocationDetails returns the StatusDetails to report. For fleet-specific values, which SSM
@@ -74,7 +76,8 @@ func invocationDetails(status, details string) string {
 // pluginName returns SSM's name for a step. In SSM, the two built-in script documents use
 // schema 1.2, whose step names start with "aws:".
 func pluginName(documentName, step string) string {
-	if (documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript") && step != "" && !strings.HasPrefix(step, "aws:") {
+	isScript := documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript"
+	if isScript && step != "" && !strings.HasPrefix(step, "aws:") {
 		return "aws:" + step
 	}
 	return step
@@ -83,9 +86,15 @@ func pluginName(documentName, step string) string {
 func commandView(cmd ssm.Command) model.Command {
 	v := convert[model.Command](cmd)
 	to := convert[model.Command](notification.ParseDestinations(cmd.Destinations))
-	v.OutputS3BucketName, v.OutputS3KeyPrefix, v.OutputS3Region = to.OutputS3BucketName, to.OutputS3KeyPrefix, to.OutputS3Region
-	v.NotificationConfig, v.CloudWatchOutputConfig = to.NotificationConfig, to.CloudWatchOutputConfig
-	v.Parameters, v.InstanceIds, v.Targets = run.OwnParameters(&cmd), append([]string{}, cmd.InstanceIds...), []ssm.Target{}
+	v.OutputS3BucketName = to.OutputS3BucketName
+	v.OutputS3KeyPrefix = to.OutputS3KeyPrefix
+	v.OutputS3Region = to.OutputS3Region
+	v.NotificationConfig = to.NotificationConfig
+	v.CloudWatchOutputConfig = to.CloudWatchOutputConfig
+
+	v.Parameters = run.OwnParameters(&cmd)
+	v.InstanceIds = append([]string{}, cmd.InstanceIds...)
+	v.Targets = []ssm.Target{}
 	for _, t := range cmd.Targets {
 		if label, isTag := strings.CutPrefix(t.Key, tagPrefix); isTag {
 			t.Key = tagPrefix + tagKey(label)
@@ -102,13 +111,20 @@ func (c *call) listCommands(ctx context.Context, req *model.ListCommandsRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	all, next, err := fillPage(req.NextToken, c.pageSize(), func(token string, n int) (kept []model.Command, _ string, _ error) {
 		var found ssm.ListCommandsResult
-		if err := ops.ListCommands.Call(ctx, c.api, ssm.ListCommandsRequest{
-			CommandId: req.CommandId, InstanceId: req.InstanceId, Filters: q.filters, MaxResults: min(n, commandsAtOnce), NextToken: token,
-		}, &found); err != nil {
+		ask := ssm.ListCommandsRequest{
+			CommandId:  req.CommandId,
+			InstanceId: req.InstanceId,
+			Filters:    q.filters,
+			MaxResults: min(n, commandsAtOnce),
+			NextToken:  token,
+		}
+		if err := ops.ListCommands.Call(ctx, c.api, ask, &found); err != nil {
 			return nil, "", err
 		}
+
 		for _, cmd := range found.Commands {
 			if keep, err := q.keeps(cmd.DocumentName, cmd.StatusDetails); err != nil {
 				return nil, "", err
@@ -126,17 +142,26 @@ func (c *call) listCommandInvocations(ctx context.Context, req *model.ListComman
 	if err != nil {
 		return nil, err
 	}
+
 	all, next, err := fillPage(req.NextToken, c.pageSize(), func(token string, n int) (kept []model.CommandInvocation, _ string, _ error) {
 		var found ssm.ListCommandInvocationsResult
-		if err := ops.ListCommandInvocations.Call(ctx, c.api, ssm.ListCommandInvocationsRequest{
-			CommandId: req.CommandId, InstanceId: req.InstanceId, Filters: q.filters, Details: req.Details, MaxResults: n, NextToken: token,
-		}, &found); err != nil {
+		ask := ssm.ListCommandInvocationsRequest{
+			CommandId:  req.CommandId,
+			InstanceId: req.InstanceId,
+			Filters:    q.filters,
+			Details:    req.Details,
+			MaxResults: n,
+			NextToken:  token,
+		}
+		if err := ops.ListCommandInvocations.Call(ctx, c.api, ask, &found); err != nil {
 			return nil, "", err
 		}
+
 		for _, i := range found.CommandInvocations {
 			i.StatusDetails = invocationDetails(i.Status, i.StatusDetails)
 			for k, p := range i.CommandPlugins {
-				i.CommandPlugins[k].Name, i.CommandPlugins[k].StatusDetails = pluginName(i.DocumentName, p.Name), invocationDetails(p.Status, p.StatusDetails)
+				i.CommandPlugins[k].Name = pluginName(i.DocumentName, p.Name)
+				i.CommandPlugins[k].StatusDetails = invocationDetails(p.Status, p.StatusDetails)
 			}
 			if keep, err := q.keeps(i.DocumentName, i.StatusDetails); err != nil {
 				return nil, "", err
@@ -152,19 +177,26 @@ func (c *call) listCommandInvocations(ctx context.Context, req *model.ListComman
 func (c *call) getCommandInvocation(ctx context.Context, req *model.GetCommandInvocationRequest) (*model.GetCommandInvocationResult, error) {
 	var found ssm.GetCommandInvocationResult
 	get := func(step string) error {
-		return ops.GetCommandInvocation.Call(ctx, c.api, ssm.GetCommandInvocationRequest{CommandId: req.CommandId, InstanceId: req.InstanceId, PluginName: step}, &found)
+		ask := ssm.GetCommandInvocationRequest{CommandId: req.CommandId, InstanceId: req.InstanceId, PluginName: step}
+		return ops.GetCommandInvocation.Call(ctx, c.api, ask, &found)
 	}
+
 	step, prefixed := strings.CutPrefix(req.PluginName, "aws:")
 	err := get(step)
-	if prefixed && (err != nil || pluginName(found.DocumentName, found.PluginName) != req.PluginName) { // in a stored document, "aws:" may be part of the step's real name
+	matched := err == nil && pluginName(found.DocumentName, found.PluginName) == req.PluginName
+	if prefixed && !matched { // in a stored document, "aws:" may be part of the step's real name
 		err = get(req.PluginName)
 	}
 	if err != nil {
 		return nil, c.forwardedError(err)
 	}
-	if _, err := (&commandQuery{id: req.CommandId}).keeps(found.DocumentName, ""); err != nil {
+
+	// Reject the ID of a session, as the listings do.
+	q := &commandQuery{id: req.CommandId}
+	if _, err := q.keeps(found.DocumentName, ""); err != nil {
 		return nil, err
 	}
-	found.PluginName, found.StatusDetails = pluginName(found.DocumentName, found.PluginName), invocationDetails(found.Status, found.StatusDetails)
+	found.PluginName = pluginName(found.DocumentName, found.PluginName)
+	found.StatusDetails = invocationDetails(found.Status, found.StatusDetails)
 	return convert[*model.GetCommandInvocationResult](found), nil
 }

@@ -70,6 +70,7 @@ func documentOperations() []operation {
 			Name: "DeleteDocument", Serve: handle((*call).deleteDocument), Uses: "Name Force",
 			Note: "Deletes all versions, even if an association or window uses the document.",
 		},
+
 		{
 			Name: "GetDocument", Serve: handle((*call).getDocument), Uses: "Name DocumentVersion VersionName DocumentFormat",
 			Note: "Without `DocumentFormat`, the content is returned as it was stored. Attachments have no `Url`.",
@@ -83,11 +84,15 @@ func documentOperations() []operation {
 			Note: "All built-in documents have the owner `Amazon`, and no creation date. A `Command` document hides one of another type with the same name.",
 		},
 		{Name: "ListDocumentVersions", Serve: handle((*call).listDocumentVersions), Uses: "Name"},
+
 		{
 			Name: "DescribeDocumentPermission", Serve: handle((*call).describeDocumentPermission), Uses: "Name PermissionType",
 			Note: "No document is shared.",
 		},
-		{Name: "ModifyDocumentPermission", Serve: handle((*call).modifyDocumentPermission), Uses: "Name PermissionType AccountIdsToRemove SharedDocumentVersion"},
+		{
+			Name: "ModifyDocumentPermission", Serve: handle((*call).modifyDocumentPermission),
+			Uses: "Name PermissionType AccountIdsToRemove SharedDocumentVersion",
+		},
 	}
 }
 
@@ -130,20 +135,25 @@ func builtInDocumentVersions(name string) (all []fleet.DefinitionView, _ error) 
 // documentVersions returns all versions of a document, oldest first and each with the
 // annotations, and the number of the default one.
 func (c *call) documentVersions(ctx context.Context, k *kind, name string, contents bool) (all []fleet.DefinitionView, byDefault uint32, err error) {
-	if name = documentKind.withoutARN(name); strings.Contains(name, ":") { // the fleet would parse it as a version selector
+	name = documentKind.withoutARN(name)
+	if strings.Contains(name, ":") { // the fleet would parse it as a version selector
 		return nil, 0, documentKind.notFound(name)
 	}
 	if definition.BuiltIn(name) && k == documentKind {
 		all, err = builtInDocumentVersions(name)
 		return all, 1, err
 	}
-	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: k.typ, Names: []string{name}, Versions: true, Contents: contents})
+
+	req := fleet.DescribeDefinitionsRequest{Type: k.typ, Names: []string{name}, Versions: true, Contents: contents}
+	found, err := c.api.Definitions(ctx, req)
 	if err != nil {
 		return nil, 0, err
 	}
-	if all = found.Definitions; len(all) == 0 || all[0].Removed {
+	all = found.Definitions
+	if len(all) == 0 || all[0].Removed {
 		return nil, 0, documentKind.notFound(name)
 	}
+
 	for i := range all {
 		all[i].Annotations = all[len(all)-1].Annotations
 	}
@@ -171,12 +181,15 @@ func (c *call) selectDocumentOf(ctx context.Context, k *kind, name, selector, ve
 		if err != nil {
 			return nil, 0, err
 		}
+
 		if selector == "" && versionName == "" {
 			selector = fleet.SelectDefault
 		}
 		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
-			named := versionName == "" || versionName == documentInfo(&v).Name || k == packageKind && isPackageVersion(&v, versionName)
-			return named && (selector == "" || selectsDocumentVersion(selector, &v, byDefault))
+			if versionName != "" && !hasVersionName(k, &v, versionName) {
+				return false
+			}
+			return selector == "" || selectsDocumentVersion(selector, &v, byDefault)
 		})
 		if i < 0 {
 			return nil, 0, noDocumentVersion(name, strings.TrimSpace(selector+" "+versionName))
@@ -186,6 +199,8 @@ func (c *call) selectDocumentOf(ctx context.Context, k *kind, name, selector, ve
 		}
 		selector = documentNumber(all[i].Version)
 	}
+
+	// The name alone finds the default version, whose number is also returned.
 	reference := strings.TrimSuffix(name+":"+selector, ":")
 	found, err := findVersions(ctx, c.api, k, true, slices.Compact([]string{name, reference})...)
 	switch {
@@ -197,13 +212,28 @@ func (c *call) selectDocumentOf(ctx context.Context, k *kind, name, selector, ve
 	return found[reference], found[name].Version, nil
 }
 
+// hasVersionName reports whether v has an SSM version name. For a package, the version in its manifest also counts.
+func hasVersionName(k *kind, v *fleet.DefinitionView, versionName string) bool {
+	if versionName == documentInfo(v).Name {
+		return true
+	}
+	return k == packageKind && isPackageVersion(v, versionName)
+}
+
 func selectsDocumentVersion(selector string, v *fleet.DefinitionView, byDefault uint32) bool {
-	return selector == documentNumber(v.Version) || selector == fleet.SelectNewest && v.Version == v.Newest || selector == fleet.SelectDefault && v.Version == byDefault
+	switch selector {
+	case fleet.SelectNewest:
+		return v.Version == v.Newest
+	case fleet.SelectDefault:
+		return v.Version == byDefault
+	}
+	return selector == documentNumber(v.Version)
 }
 
 // documentPlatforms returns the platforms on which at least one step can run.
 func documentPlatforms(d *document.Document) []string {
-	return slices.DeleteFunc([]string{document.PlatformWindows, document.PlatformLinux, document.PlatformMacOS}, func(platform string) bool {
+	all := []string{document.PlatformWindows, document.PlatformLinux, document.PlatformMacOS}
+	return slices.DeleteFunc(all, func(platform string) bool {
 		return !slices.ContainsFunc(d.Steps, func(s document.Step) bool {
 			met, _ := s.Precondition.Met(platform)
 			return met && platforms.Supports(platform, s.Action)
@@ -226,19 +256,41 @@ type documentParameter struct {
 // describeDocumentVersion describes a version. If this release cannot read it, its status says so.
 func describeDocumentVersion(k *kind, v *fleet.DefinitionView, byDefault uint32) *documentDescription {
 	described := &documentDescription{DocumentDescription: model.DocumentDescription{
-		Name: v.Name, DisplayName: v.Annotations[documentDisplayName], TargetType: v.Annotations[documentTargetType], Tags: tagsOf(v),
-		Owner: documentOwner(v), Author: string(v.Operator), CreatedDate: timeOf(v.Modified), Status: documentActive,
-		DocumentType: documentTypes[k], DocumentFormat: documentFormat(v), Hash: v.SHA256, HashType: "Sha256", VersionName: documentInfo(v).Name,
-		DocumentVersion: documentNumber(v.Version), LatestVersion: documentNumber(v.Newest), DefaultVersion: documentNumber(byDefault),
+		Name:            v.Name,
+		DisplayName:     v.Annotations[documentDisplayName],
+		TargetType:      v.Annotations[documentTargetType],
+		Tags:            tagsOf(v),
+		Owner:           documentOwner(v),
+		Author:          string(v.Operator),
+		CreatedDate:     timeOf(v.Modified),
+		Status:          documentActive,
+		DocumentType:    documentTypes[k],
+		DocumentFormat:  documentFormat(v),
+		Hash:            v.SHA256,
+		HashType:        "Sha256",
+		VersionName:     documentInfo(v).Name,
+		DocumentVersion: documentNumber(v.Version),
+		LatestVersion:   documentNumber(v.Newest),
+		DefaultVersion:  documentNumber(byDefault),
 	}}
+
 	parameters, err := describeDocumentContent(&described.DocumentDescription, k, v.Bytes())
-	if err = cmp.Or(err, checkArchivesKept(k, v, byDefault)); err != nil {
-		described.Status, described.StatusInformation = "Failed", err.Error()
+	if err == nil {
+		err = checkArchivesKept(k, v, byDefault)
+	}
+	if err != nil {
+		described.Status = "Failed"
+		described.StatusInformation = err.Error()
 		return described
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		declared := parameters[name]
-		p := documentParameter{DocumentParameter: model.DocumentParameter{Name: name, Description: declared.Description, Type: string(document.String)}}
+		p := documentParameter{DocumentParameter: model.DocumentParameter{
+			Name:        name,
+			Description: declared.Description,
+			Type:        string(document.String),
+		}}
 		if declared.Type == document.StringList || declared.Type == document.MapList {
 			p.Type = string(document.StringList)
 		}
@@ -260,21 +312,25 @@ func describeDocumentContent(described *model.DocumentDescription, k *kind, cont
 		if err != nil {
 			return nil, err
 		}
-		described.Description, described.SchemaVersion = d.Description, document.SessionSchema
+		described.Description = d.Description
+		described.SchemaVersion = document.SessionSchema
 		return d.Parameters, nil
 	case runbookKind:
 		rb, err := runbook.Parse(content)
 		if err != nil {
 			return nil, err
 		}
-		described.Description, described.SchemaVersion = rb.Description, "0.3"
+		described.Description = rb.Description
+		described.SchemaVersion = "0.3"
 		return rb.Parameters, nil
 	}
 	d, err := document.Parse(content)
 	if err != nil {
 		return nil, err
 	}
-	described.Description, described.SchemaVersion, described.PlatformTypes = d.Description, d.SchemaVersion, documentPlatforms(d)
+	described.Description = d.Description
+	described.SchemaVersion = d.SchemaVersion
+	described.PlatformTypes = documentPlatforms(d)
 	return d.Parameters, nil
 }
 
@@ -290,12 +346,16 @@ func (c *call) getDocument(ctx context.Context, req *model.GetDocumentRequest) (
 	if err != nil {
 		return nil, err
 	}
-	result, content := convert[model.GetDocumentResult](described), v.Bytes()
+
+	result := convert[model.GetDocumentResult](described)
+	content := v.Bytes()
 	if result.DocumentType == documentTypes[packageKind] {
-		if content, result.AttachmentsContent, err = packageContent(content); err != nil {
+		content, result.AttachmentsContent, err = packageContent(content)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	switch req.DocumentFormat {
 	case "", result.DocumentFormat:
 		result.Content = string(content)

@@ -50,7 +50,8 @@ func filterDocuments(all []listedDocument, f model.DocumentKeyValuesFilter) ([]l
 	if strings.HasPrefix(f.Key, tagPrefix) {
 		return slices.DeleteFunc(all, func(v listedDocument) bool {
 			value, tagged := v.Annotations[f.Key]
-			return !tagged || len(f.Values) > 0 && !slices.Contains(f.Values, value)
+			wanted := len(f.Values) == 0 || slices.Contains(f.Values, value)
+			return !tagged || !wanted
 		}), nil
 	}
 	if f.Key == "Owner" {
@@ -68,11 +69,13 @@ func (c *call) listDocuments(ctx context.Context, req *model.ListDocumentsReques
 			return nil, err
 		}
 		for _, v := range stored {
-			if !taken[v.Name] {
-				all, taken[v.Name] = append(all, listedDocument{&v, k}), true
+			if !taken[v.Name] { // an earlier kind hides a later one with the same name
+				taken[v.Name] = true
+				all = append(all, listedDocument{&v, k})
 			}
 		}
 	}
+
 	for _, name := range document.BuiltinNames() {
 		v, err := bind.BuiltInDocument(name)
 		if err != nil {
@@ -80,6 +83,7 @@ func (c *call) listDocuments(ctx context.Context, req *model.ListDocumentsReques
 		}
 		all = append(all, listedDocument{v, documentKind})
 	}
+
 	for _, f := range req.DocumentFilterList {
 		req.Filters = append(req.Filters, model.DocumentKeyValuesFilter{Key: f.Key, Values: []string{f.Value}})
 	}
@@ -89,10 +93,12 @@ func (c *call) listDocuments(ctx context.Context, req *model.ListDocumentsReques
 			return nil, err
 		}
 	}
+
 	all, next, err := page(c, all, func(v *listedDocument) string { return v.Name })
-	return &model.ListDocumentsResult{NextToken: next, DocumentIdentifiers: operator.Map(all, func(v listedDocument) model.DocumentIdentifier {
+	identifiers := operator.Map(all, func(v listedDocument) model.DocumentIdentifier {
 		return convert[model.DocumentIdentifier](v.describe())
-	})}, err
+	})
+	return &model.ListDocumentsResult{NextToken: next, DocumentIdentifiers: identifiers}, err
 }
 
 func (c *call) listDocumentVersions(ctx context.Context, req *model.ListDocumentVersionsRequest) (*model.ListDocumentVersionsResult, error) {
@@ -104,10 +110,12 @@ func (c *call) listDocumentVersions(ctx context.Context, req *model.ListDocument
 	if err != nil {
 		return nil, err
 	}
+
 	all, next, err := page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", math.MaxUint32-v.Version) })
-	return &model.ListDocumentVersionsResult{NextToken: next, DocumentVersions: operator.Map(all, func(v fleet.DefinitionView) model.DocumentVersionInfo {
+	versions := operator.Map(all, func(v fleet.DefinitionView) model.DocumentVersionInfo {
 		info := convert[model.DocumentVersionInfo](describeDocumentVersion(k, &v, byDefault))
 		info.IsDefaultVersion = v.Version == byDefault
 		return info
-	})}, err
+	})
+	return &model.ListDocumentVersionsResult{NextToken: next, DocumentVersions: versions}, err
 }

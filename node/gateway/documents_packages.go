@@ -33,19 +33,25 @@ func (c *call) storedContent(ctx context.Context, k *kind, name, content, versio
 		}
 		return []byte(content), nil
 	}
+
 	source, err := c.packageSource(attachments)
 	if err != nil {
 		return nil, err
 	}
-	source.Name, source.Manifest = name, []byte(content)
-	uploaded, err := packages.Upload(ctx, c.api, source, stores.Transfer{Dial: c.server.cfg.Dial, Now: time.Now, Progress: func(string) {}})
+	source.Name = name
+	source.Manifest = []byte(content)
+	transfer := stores.Transfer{Dial: c.server.cfg.Dial, Now: time.Now, Progress: func(string) {}}
+	uploaded, err := packages.Upload(ctx, c.api, source, transfer)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, awsjson.Errorf(badDocumentContent, "%v", err)
 	} else if err != nil {
 		return nil, err
 	}
-	if c.warn(uploaded.Notes...); versionName != "" && versionName != uploaded.Version {
-		c.warn(fmt.Sprintf("package %s: to install the version named %s, specify the version in its manifest, %s", name, versionName, uploaded.Version))
+
+	c.warn(uploaded.Notes...)
+	if versionName != "" && versionName != uploaded.Version {
+		c.warn(fmt.Sprintf("package %s: to install the version named %s, specify the version in its manifest, %s",
+			name, versionName, uploaded.Version))
 	}
 	return uploaded.Content, nil
 }
@@ -66,9 +72,12 @@ func (c *call) packageSource(attachments []model.AttachmentsSource) (source pack
 			if len(parts) != 3 {
 				return source, awsjson.Invalidf("invalid AttachmentReference %.200q: expected DOCUMENT/VERSION/FILE", a.Values[0])
 			}
-			source.Reuse, files[cmp.Or(a.Name, parts[2])] = append(source.Reuse, parts[0]), nil
+			documentName, file := parts[0], parts[2]
+			source.Reuse = append(source.Reuse, documentName)
+			files[cmp.Or(a.Name, file)] = nil
 			continue
 		}
+
 		bucket, key, err := outbound.SplitS3Location(a.Values[0])
 		switch {
 		case err != nil:
@@ -81,6 +90,7 @@ func (c *call) packageSource(attachments []model.AttachmentsSource) (source pack
 			folder = &s3Object{bucket, key}
 		}
 	}
+
 	source.Open = func(ctx context.Context, file string) (io.ReadCloser, error) {
 		object, named := files[file]
 		if !named && folder != nil {
@@ -96,13 +106,17 @@ func (c *call) packageSource(attachments []model.AttachmentsSource) (source pack
 
 func (c *call) openAttachment(ctx context.Context, object s3Object) (io.ReadCloser, error) {
 	if c.server.cfg.Services.endpoints["S3"] == nil {
-		return nil, awsjson.Invalidf("fleet has no S3 endpoint").WithHint("name one with --service s3=URL, or store the package with: fleet package put")
+		return nil, awsjson.Invalidf("fleet has no S3 endpoint").
+			WithHint("name one with --service s3=URL, or store the package with: fleet package put")
 	}
+
 	r, w := io.Pipe()
 	go func() { // ends when r is closed
 		_, err := c.getObject(ctx, object.bucket, object.key, distributor.MaxArchive, w)
 		w.CloseWithError(err)
 	}()
+
+	// Wait for the first byte, so that a missing object fails here and not during a read.
 	buffered := bufio.NewReader(r)
 	_, err := buffered.Peek(1)
 	switch refusal, refused := errors.AsType[*outbound.S3Error](err); {
@@ -123,7 +137,8 @@ func describePackage(described *model.DocumentDescription, content []byte) error
 	if err != nil {
 		return err
 	}
-	described.SchemaVersion, described.Hash = p.Spec.SchemaVersion, fleet.Sum(p.Source).String()
+	described.SchemaVersion = p.Spec.SchemaVersion
+	described.Hash = fleet.Sum(p.Source).String()
 	for _, name := range p.Spec.FileNames() {
 		described.AttachmentsInformation = append(described.AttachmentsInformation, model.AttachmentInformation{Name: name})
 	}
@@ -137,7 +152,12 @@ func packageContent(content []byte) (manifest []byte, archives []model.Attachmen
 		return nil, nil, err
 	}
 	for _, name := range p.Spec.FileNames() {
-		archives = append(archives, model.AttachmentContent{Name: name, Size: p.Sizes[name], Hash: p.Spec.Files[name].Checksums.SHA256, HashType: "Sha256"})
+		archives = append(archives, model.AttachmentContent{
+			Name:     name,
+			Size:     p.Sizes[name],
+			Hash:     p.Spec.Files[name].Checksums.SHA256,
+			HashType: "Sha256",
+		})
 	}
 	return p.Source, archives, nil
 }
@@ -153,5 +173,7 @@ func checkArchivesKept(k *kind, v *fleet.DefinitionView, byDefault uint32) error
 	if k != packageKind || distributor.Kept(v.Version, v.Newest, v.Version == byDefault) {
 		return nil
 	}
-	return awsjson.Errorf(badDocumentVersion, "version %d of package %s has expired: the fleet keeps the archives of the last %d versions", v.Version, v.Name, distributor.MaxVersions)
+	return awsjson.Errorf(badDocumentVersion,
+		"version %d of package %s has expired: the fleet keeps the archives of the last %d versions",
+		v.Version, v.Name, distributor.MaxVersions)
 }

@@ -24,14 +24,21 @@ var (
 	packageKind = &kind{fleet.PackageType, documentKind.resource, documentKind.missing, nil}
 
 	documentKinds = []*kind{documentKind, runbookKind, sessionKind, packageKind}
-	documentTypes = map[*kind]string{documentKind: documentTypeCommand, runbookKind: documentTypeAutomation, sessionKind: "Session", packageKind: "Package"}
+	documentTypes = map[*kind]string{
+		documentKind: documentTypeCommand,
+		runbookKind:  documentTypeAutomation,
+		sessionKind:  "Session",
+		packageKind:  "Package",
+	}
 )
 
 func kindOfDocumentType(documentType string) (*kind, error) {
 	if i := slices.IndexFunc(documentKinds, func(k *kind) bool { return documentTypes[k] == documentType }); i >= 0 {
 		return documentKinds[i], nil
 	}
-	err := unsupported("the DocumentType %s: use one of %s", documentType, strings.Join(slices.Sorted(maps.Values(documentTypes)), ", "))
+
+	supported := strings.Join(slices.Sorted(maps.Values(documentTypes)), ", ")
+	err := unsupported("the DocumentType %s: use one of %s", documentType, supported)
 	if documentType == "ChangeCalendar" {
 		err = err.WithHint("import it as a change freeze, which GetCalendarState reads: fleet freeze put NAME --calendar FILE")
 	}
@@ -47,9 +54,11 @@ func lacksType(err error) bool {
 // If there is none, it returns a kind that the caller may read, so that a lookup
 // fails with "not found" instead of "access denied".
 func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists bool, _ error) {
-	if name = documentKind.withoutARN(name); definition.BuiltIn(name) {
+	name = documentKind.withoutARN(name)
+	if definition.BuiltIn(name) {
 		return documentKind, false, nil
 	}
+
 	var readable []*kind
 	for _, k := range documentKinds {
 		newest, err := definitions.Newest(ctx, c.api, k.typ, false, name)
@@ -65,6 +74,7 @@ func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists
 	if len(readable) > 0 && (readable[0] == documentKind || readable[0] == runbookKind) {
 		return readable[0], false, nil
 	}
+
 	// Almost anyone can read the other kinds. Unless the caller manages them, the name probably
 	// means a Command document, which may exist outside their roles.
 	may, err := stores.Permissions(ctx, c.api)
@@ -77,13 +87,15 @@ func (c *call) documentKindOf(ctx context.Context, name string) (_ *kind, exists
 // settleRunbook sets the attributes of a new version of a runbook: its pins, and the owner and
 // host of the old version.
 func (c *call) settleRunbook(ctx context.Context, old *fleet.DefinitionView, ch *change) (err error) {
-	if ch.Attributes, err = runbooks.Attributes(ctx, c.api, runbooks.Draft{Name: ch.Name, Content: ch.Content}, old); err != nil {
+	ch.Attributes, err = runbooks.Attributes(ctx, c.api, runbooks.Draft{Name: ch.Name, Content: ch.Content}, old)
+	if err != nil {
 		return recode(err, fleet.Invalid, badDocumentContent)
 	}
 	rb, err := runbook.Parse(ch.Content)
 	if err != nil {
 		return err
 	}
+
 	was := old.Attributes[fleet.OwnerAttribute]
 	if len(rb.Triggers) == 0 { // without triggers, no run uses the signer's permissions
 		old = new(fleet.DefinitionView)

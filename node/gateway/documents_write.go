@@ -33,15 +33,18 @@ func checkOwnDocument(name string) error {
 
 // checkDocument validates a new version, logs its warnings and returns what to store about it.
 func (c *call) checkDocument(k *kind, name, content, format, versionName string) (info documentVersionInfo, _ error) {
-	if format = cmp.Or(format, documentJSON); format != documentJSON && format != documentYAML {
+	format = cmp.Or(format, documentJSON)
+	if format != documentJSON && format != documentYAML {
 		return info, unsupportedDocumentFormat(format)
 	}
+
 	var notes []string
 	var err error
 	switch k {
 	case runbookKind:
 		_, notes, err = runbooks.Check(name, []byte(content))
-		err = recode(recode(err, fleet.Invalid, badDocumentContent), fleet.TooLarge, "MaxDocumentSizeExceeded")
+		err = recode(err, fleet.Invalid, badDocumentContent)
+		err = recode(err, fleet.TooLarge, "MaxDocumentSizeExceeded")
 	case packageKind:
 		_, err = distributor.ParseManifest([]byte(content))
 	case sessionKind:
@@ -54,9 +57,13 @@ func (c *call) checkDocument(k *kind, name, content, format, versionName string)
 			_, notes, err = definitions.CheckDocument(name, []byte(content))
 		}
 	}
-	if err = cmp.Or(checkOwnDocument(name), err); err != nil {
+	if nameErr := checkOwnDocument(name); nameErr != nil {
+		return info, nameErr
+	}
+	if err != nil {
 		return info, err
 	}
+
 	isJSON := document.IsJSON([]byte(content))
 	if format == documentJSON && !isJSON {
 		return info, awsjson.Errorf(badDocumentContent, "the content is not JSON: set DocumentFormat to YAML")
@@ -76,7 +83,8 @@ func (c *call) writtenDocument(ctx context.Context, k *kind, name string, versio
 
 func (c *call) setDocumentContent(ctx context.Context, k *kind, old *fleet.DefinitionView, ch *change, content []byte) error {
 	c.markWrite(ch)
-	if ch.Content = content; k == runbookKind {
+	ch.Content = content
+	if k == runbookKind {
 		return c.settleRunbook(ctx, old, ch)
 	}
 	return nil
@@ -93,11 +101,13 @@ func (c *call) unusedDocument(ctx context.Context, k *kind, name string) (*fleet
 	if err != nil {
 		return nil, err
 	}
+
 	old, known := newest[name]
 	if c.earlierWrite(&old) != 0 {
 		return &old, nil
 	}
-	if exists || known && !old.Removed {
+	stored := known && !old.Removed
+	if exists || stored {
 		return nil, awsjson.Errorf("DocumentAlreadyExists", "document %s already exists", name)
 	}
 	return &fleet.DefinitionView{Name: name, Version: old.Version, Removed: true}, nil
@@ -112,6 +122,7 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 	if err != nil {
 		return nil, err
 	}
+
 	if k == packageKind { // fail before the upload, which is too slow to hold the lock
 		if _, err := c.unusedDocument(ctx, k, req.Name); err != nil {
 			return nil, err
@@ -121,6 +132,7 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 	if err != nil {
 		return nil, err
 	}
+
 	defer c.server.objects.lock(req.Name)()
 	return retryOnConflict(ctx, func() (*documentResult, error) {
 		old, err := c.unusedDocument(ctx, k, req.Name)
@@ -130,6 +142,7 @@ func (c *call) createDocument(ctx context.Context, req *model.CreateDocumentRequ
 		if version := c.earlierWrite(old); version != 0 {
 			return c.writtenDocument(ctx, k, req.Name, version)
 		}
+
 		v, err := c.define(ctx, k, old, func(old *fleet.DefinitionView, ch *change) error {
 			if err := c.setDocumentContent(ctx, k, old, ch, content); err != nil {
 				return err
@@ -155,6 +168,7 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 		_, _, err := c.documentVersions(ctx, k, req.Name, false)
 		return nil, cmp.Or(checkOwnDocument(req.Name), err, error(errEditConflict))
 	}
+
 	info, err := c.checkDocument(k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
 	if err != nil {
 		return nil, err
@@ -163,6 +177,7 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 	if err != nil {
 		return nil, err
 	}
+
 	defer c.server.objects.lock(req.Name)()
 	return retryOnConflict(ctx, func() (*documentResult, error) {
 		all, byDefault, err := c.documentVersions(ctx, k, req.Name, false)
@@ -173,24 +188,35 @@ func (c *call) updateDocument(ctx context.Context, req *model.UpdateDocumentRequ
 		if version := c.earlierWrite(old); version != 0 {
 			return c.writtenDocument(ctx, k, req.Name, version)
 		}
-		displayName, targetType := old.Annotations[documentDisplayName], cmp.Or(req.TargetType, old.Annotations[documentTargetType])
+
+		targetType := cmp.Or(req.TargetType, old.Annotations[documentTargetType])
+		displayName := old.Annotations[documentDisplayName]
 		if c.has("DisplayName") {
 			displayName = req.DisplayName
 		}
+
 		was := documentInfo(old)
+		sameContent := old.SHA256 == fleet.Sum(content).String() && info.YAML == was.YAML
+		sameName := info.Name == "" || info.Name == was.Name
+		sameMetadata := displayName == old.Annotations[documentDisplayName] && targetType == old.Annotations[documentTargetType]
+		hasNewName := func(v fleet.DefinitionView) bool { return documentInfo(&v).Name == info.Name }
 		switch {
 		case !selectsDocumentVersion(cmp.Or(req.DocumentVersion, fleet.SelectNewest), old, byDefault):
-			return nil, awsjson.Errorf(badDocumentVersion, "only the latest version of document %s can be updated, which is %d", req.Name, old.Version)
-		case old.SHA256 == fleet.Sum(content).String() && info.YAML == was.YAML && cmp.Or(info.Name, was.Name) == was.Name &&
-			displayName == old.Annotations[documentDisplayName] && targetType == old.Annotations[documentTargetType]:
-			return nil, awsjson.Errorf("DuplicateDocumentContent", "version %d of document %s has the same content and metadata", old.Version, req.Name)
-		case info.Name != "" && slices.ContainsFunc(all, func(v fleet.DefinitionView) bool { return documentInfo(&v).Name == info.Name }):
-			return nil, awsjson.Errorf("DuplicateDocumentVersionName", "document %s already has a version named %s", req.Name, info.Name)
+			return nil, awsjson.Errorf(badDocumentVersion,
+				"only the latest version of document %s can be updated, which is %d", req.Name, old.Version)
+		case sameContent && sameName && sameMetadata:
+			return nil, awsjson.Errorf("DuplicateDocumentContent",
+				"version %d of document %s has the same content and metadata", old.Version, req.Name)
+		case info.Name != "" && slices.ContainsFunc(all, hasNewName):
+			return nil, awsjson.Errorf("DuplicateDocumentVersionName",
+				"document %s already has a version named %s", req.Name, info.Name)
 		}
+
 		v, err := c.define(ctx, k, old, func(old *fleet.DefinitionView, ch *change) error {
 			if err := c.setDocumentContent(ctx, k, old, ch, content); err != nil {
 				return err
 			}
+			// Pin the current default, or the new version would replace it.
 			if labelledVersion(all, fleet.DefaultLabel) == 0 {
 				ch.Labels = []fleet.LabelMove{{Label: fleet.DefaultLabel, To: byDefault}}
 			}
@@ -225,6 +251,7 @@ func (c *call) updateDocumentDefaultVersion(ctx context.Context, req *model.Upda
 	if err != nil {
 		return nil, err
 	}
+
 	return retryOnConflict(ctx, func() (*model.UpdateDocumentDefaultVersionResult, error) {
 		all, byDefault, err := c.documentVersions(ctx, k, req.Name, false)
 		if err != nil {
@@ -238,8 +265,10 @@ func (c *call) updateDocumentDefaultVersion(ctx context.Context, req *model.Upda
 		if err := checkArchivesKept(k, v, byDefault); err != nil {
 			return nil, err
 		}
+
 		_, err = c.define(ctx, k, &all[len(all)-1], func(newest *fleet.DefinitionView, ch *change) error {
 			move := fleet.LabelMove{Label: fleet.DefaultLabel, From: labelledVersion(all, fleet.DefaultLabel)}
+			// Without To, the label is removed, which makes the newest version the default.
 			if v.Version != newest.Version {
 				move.To = v.Version
 			}

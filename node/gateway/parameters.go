@@ -26,7 +26,10 @@ func parameterOperations() []operation {
 			Note: "A name alone selects the version that `fleet param label` has labeled `default`, if there is one. Decryption requires `GetSecrets`.",
 		},
 		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters), Uses: "Names WithDecryption"},
-		{Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath), Uses: "Path Recursive ParameterFilters WithDecryption"},
+		{
+			Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath),
+			Uses: "Path Recursive ParameterFilters WithDecryption",
+		},
 		{
 			Name: "GetParameterHistory", Serve: readParameters(getParameterHistory), Uses: "Name WithDecryption",
 			Note: "All versions show the current `KeyId`, `Tier`, `DataType` and `Policies`.",
@@ -61,10 +64,13 @@ func findVersions(ctx context.Context, api *client.Client, k *kind, contents boo
 	if len(references) == 0 { // a request without names would list all definitions
 		return versions, nil
 	}
+
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: k.typ, Names: references, Contents: contents})
 	if err != nil {
 		return nil, err
 	}
+
+	// The definitions are in the order of the request, without the missing ones.
 	missing := map[string]bool{}
 	for _, r := range found.Missing {
 		missing[r] = true
@@ -93,7 +99,8 @@ func (s parameterSource) Find(ctx context.Context, references []string) (map[str
 }
 
 func (s parameterSource) History(ctx context.Context, names []string) ([]paramstore.Version, error) {
-	found, err := s.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true, Contents: true})
+	req := fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true, Contents: true}
+	found, err := s.api.Definitions(ctx, req)
 	if err != nil {
 		return nil, err
 	}

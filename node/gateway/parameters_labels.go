@@ -30,6 +30,7 @@ func (c *call) relabelParameter(ctx context.Context, asked string, version *int6
 	if err != nil {
 		return err
 	}
+
 	_, err = retryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: names, Versions: true})
 		if err != nil {
@@ -39,6 +40,7 @@ func (c *call) relabelParameter(ctx context.Context, asked string, version *int6
 		if len(all) == 0 {
 			return nil, paramstore.NotFound(names[0])
 		}
+
 		newest := &all[len(all)-1]
 		number := valueOr(version, int64(newest.Version))
 		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return int64(v.Version) == number })
@@ -67,7 +69,8 @@ func (c *call) labelParameterVersion(ctx context.Context, req *model.LabelParame
 			labels = append(labels, label)
 		}
 	}
-	return result, c.relabelParameter(ctx, req.Name, req.ParameterVersion, func(all []fleet.DefinitionView, v *fleet.DefinitionView) (moves []fleet.LabelMove, _ error) {
+
+	plan := func(all []fleet.DefinitionView, v *fleet.DefinitionView) (moves []fleet.LabelMove, _ error) {
 		result.ParameterVersion = int64(v.Version)
 		for _, label := range labels {
 			if from := labelledVersion(all, label); from != v.Version {
@@ -78,20 +81,23 @@ func (c *call) labelParameterVersion(ctx context.Context, req *model.LabelParame
 			return nil, awsjson.Errorf("ParameterVersionLabelLimitExceeded", "a version can have at most %d labels", maxParameterLabels)
 		}
 		return moves, nil
-	})
+	}
+	return result, c.relabelParameter(ctx, req.Name, req.ParameterVersion, plan)
 }
 
 func (c *call) unlabelParameterVersion(ctx context.Context, req *model.UnlabelParameterVersionRequest) (*model.UnlabelParameterVersionResult, error) {
 	result := new(model.UnlabelParameterVersionResult)
-	return result, c.relabelParameter(ctx, req.Name, &req.ParameterVersion, func(_ []fleet.DefinitionView, v *fleet.DefinitionView) (moves []fleet.LabelMove, _ error) {
-		*result = model.UnlabelParameterVersionResult{}
+	plan := func(_ []fleet.DefinitionView, v *fleet.DefinitionView) (moves []fleet.LabelMove, _ error) {
+		*result = model.UnlabelParameterVersionResult{} // this runs again after a conflict
 		for _, label := range req.Labels {
 			if !slices.Contains(v.Labels, label) {
 				result.InvalidLabels = append(result.InvalidLabels, label)
 			} else if !slices.Contains(result.RemovedLabels, label) {
-				result.RemovedLabels, moves = append(result.RemovedLabels, label), append(moves, fleet.LabelMove{Label: label, From: v.Version})
+				result.RemovedLabels = append(result.RemovedLabels, label)
+				moves = append(moves, fleet.LabelMove{Label: label, From: v.Version})
 			}
 		}
 		return moves, nil
-	})
+	}
+	return result, c.relabelParameter(ctx, req.Name, &req.ParameterVersion, plan)
 }

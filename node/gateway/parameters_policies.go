@@ -5,7 +5,6 @@ package gateway
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -35,7 +34,12 @@ func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ e
 	if len(list) > maxParameterPolicies {
 		return nil, awsjson.Errorf("PoliciesLimitExceededException", "a parameter can have at most %d policies", maxParameterPolicies)
 	}
-	for _, policy := range slices.DeleteFunc(list, func(policy map[string]any) bool { return len(policy) == 0 }) {
+
+	for _, policy := range list {
+		if len(policy) == 0 {
+			continue
+		}
+
 		typ, _ := policy["Type"].(string)
 		attributes, _ := policy["Attributes"].(map[string]any)
 		switch period := policyPeriods[typ]; {
@@ -45,9 +49,13 @@ func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ e
 				return nil, awsjson.Errorf(badAttribute, "an Expiration policy requires a Timestamp such as 2030-07-07T00:00:00Z")
 			}
 		case period == "":
-			return nil, awsjson.Errorf("InvalidPolicyTypeException", "invalid policy type %.40q: expected Expiration, ExpirationNotification or NoChangeNotification", typ)
+			return nil, awsjson.Errorf("InvalidPolicyTypeException",
+				"invalid policy type %.40q: expected Expiration, ExpirationNotification or NoChangeNotification", typ)
 		default:
-			if _, err := strconv.ParseUint(strings.Trim(encode(attributes[period]), `"`), 10, 32); err != nil || attributes["Unit"] != "Days" && attributes["Unit"] != "Hours" {
+			number := strings.Trim(encode(attributes[period]), `"`) // either a JSON number or a string
+			_, err := strconv.ParseUint(number, 10, 32)
+			validUnit := attributes["Unit"] == "Days" || attributes["Unit"] == "Hours"
+			if err != nil || !validUnit {
 				return nil, awsjson.Errorf(badAttribute, "a policy of type %s requires a number in %s, and the Unit Days or Hours", typ, period)
 			}
 		}
@@ -93,9 +101,10 @@ func describeParameters(s paramstore.Store, ctx context.Context, req *ssm.Descri
 	if err != nil {
 		return nil, err
 	}
-	return &parameterPage[parameterMetadata]{operator.Map(found.Parameters, func(p ssm.ParameterMetadata) parameterMetadata {
+	parameters := operator.Map(found.Parameters, func(p ssm.ParameterMetadata) parameterMetadata {
 		return parameterMetadata{p, policies[p.Name]}
-	}), found.NextToken}, nil
+	})
+	return &parameterPage[parameterMetadata]{Parameters: parameters, NextToken: found.NextToken}, nil
 }
 
 func getParameterHistory(s paramstore.Store, ctx context.Context, req *ssm.GetParameterHistoryRequest) (*parameterPage[parameterHistory], error) {
@@ -104,7 +113,8 @@ func getParameterHistory(s paramstore.Store, ctx context.Context, req *ssm.GetPa
 	if err != nil {
 		return nil, err
 	}
-	return &parameterPage[parameterHistory]{operator.Map(found.Parameters, func(p ssm.ParameterHistory) parameterHistory {
+	versions := operator.Map(found.Parameters, func(p ssm.ParameterHistory) parameterHistory {
 		return parameterHistory{p, policies[p.Name]}
-	}), found.NextToken}, nil
+	})
+	return &parameterPage[parameterHistory]{Parameters: versions, NextToken: found.NextToken}, nil
 }

@@ -41,18 +41,26 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 	case req.DataType != "" && !slices.Contains(parameterDataTypes, req.DataType):
 		return nil, awsjson.Invalidf("invalid DataType %q: expected one of %s", req.DataType, strings.Join(parameterDataTypes, ", "))
 	}
+
 	var references []string
 	for _, name := range names {
 		references = append(references, name, name+":"+fleet.SelectNewest)
 	}
+
 	defer c.server.objects.lock(strings.TrimPrefix(names[0], "/"))() // "name" and "/name" share one lock
 	return retryOnConflict(ctx, func() (*model.PutParameterResult, error) {
 		found, err := findVersions(ctx, c.api, parameterKind, false, references...)
 		if err != nil {
 			return nil, err
 		}
-		name := names[max(0, slices.IndexFunc(names, func(name string) bool { return found[name] != nil }))]
-		inUse, old := found[name], cmp.Or(found[name+":"+fleet.SelectNewest], &fleet.DefinitionView{Name: name, Removed: true})
+
+		// Use the spelling that already exists, if any.
+		name := names[0]
+		if i := slices.IndexFunc(names, func(name string) bool { return found[name] != nil }); i >= 0 {
+			name = names[i]
+		}
+		inUse := found[name]
+		old := cmp.Or(found[name+":"+fleet.SelectNewest], &fleet.DefinitionView{Name: name, Removed: true})
 		switch version := c.earlierWrite(old); {
 		case version != 0:
 			return &model.PutParameterResult{Version: int64(version), Tier: paramstore.TierOf(old)}, nil
@@ -61,7 +69,10 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 		case inUse == nil && req.Type == "":
 			return nil, awsjson.Invalidf("Type is required for a new parameter")
 		}
-		v, err := c.define(ctx, parameterKind, old, func(_ *fleet.DefinitionView, ch *change) error { return c.newParameterVersion(ctx, req, old, ch) })
+
+		v, err := c.define(ctx, parameterKind, old, func(_ *fleet.DefinitionView, ch *change) error {
+			return c.newParameterVersion(ctx, req, old, ch)
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -72,20 +83,30 @@ func (c *call) putParameter(ctx context.Context, req *model.PutParameterRequest)
 
 // newParameterVersion describes the version after old. What the request omits is inherited.
 func (c *call) newParameterVersion(ctx context.Context, req *model.PutParameterRequest, old *fleet.DefinitionView, ch *change) error {
-	ch.Content, ch.Attributes = []byte(req.Value), map[string]string{}
-	maps.Copy(ch.Attributes, old.Attributes)
+	ch.Content = []byte(req.Value)
 	c.markWrite(ch)
-	for key, value := range map[string]string{
-		definition.ParameterType: req.Type, definition.ParameterDescription: req.Description, definition.ParameterPattern: req.AllowedPattern,
-	} {
+
+	ch.Attributes = map[string]string{}
+	maps.Copy(ch.Attributes, old.Attributes)
+	requested := map[string]string{
+		definition.ParameterType:        req.Type,
+		definition.ParameterDescription: req.Description,
+		definition.ParameterPattern:     req.AllowedPattern,
+	}
+	for key, value := range requested {
 		if c.has(key) { // each attribute has the same name as its request field
 			ch.Attributes[key] = value
 		}
 	}
 	maps.DeleteFunc(ch.Attributes, func(key, value string) bool {
-		return value == "" || key == definition.ParameterKey || key == definition.ParameterType && value == definition.TypeString
+		isDefaultType := key == definition.ParameterType && value == definition.TypeString
+		return value == "" || key == definition.ParameterKey || isDefaultType
 	})
-	if err := cmp.Or(checkParameterValue(ch), annotateParameter(req, ch)); err != nil {
+
+	if err := checkParameterValue(ch); err != nil {
+		return err
+	}
+	if err := annotateParameter(req, ch); err != nil {
 		return err
 	}
 	if err := ch.tag(nil, req.Tags); err != nil {
@@ -128,6 +149,7 @@ func annotateParameter(req *model.PutParameterRequest, ch *change) (err error) {
 			ch.annotate(key, value)
 		}
 	}
+
 	var policies []model.ParameterInlinePolicy
 	if req.Policies != "" {
 		if policies, err = parseParameterPolicies(req.Policies); err != nil {
@@ -135,12 +157,14 @@ func annotateParameter(req *model.PutParameterRequest, ch *change) (err error) {
 		}
 		ch.annotate(fleet.PoliciesAnnotation, policies)
 	}
+
 	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
 	if req.Tier != paramstore.TierIntelligent {
 		set(paramstore.TierAnnotation, req.Tier, paramstore.TierStandard)
 	} else if len(req.Value) > maxStandardParameter || len(policies) > 0 {
 		ch.annotate(paramstore.TierAnnotation, paramstore.TierAdvanced)
 	}
+
 	switch {
 	case definitions.IsSecret(ch.Attributes):
 		set(paramstore.KeyAnnotation, req.KeyId, paramstore.DefaultKey)
@@ -160,6 +184,7 @@ func (c *call) warnOfParameter(ctx context.Context, inUse, v *fleet.DefinitionVi
 	if inUse == nil {
 		return
 	}
+
 	var warnings []fleet.Warning
 	if slices.Contains(inUse.Labels, fleet.DefaultLabel) {
 		warnings = definitions.Warnings([]definitions.Pin{{Type: definition.Parameter, Name: v.Name, Version: inUse.Version}})
@@ -188,12 +213,16 @@ func (c *call) deleteParameters(ctx context.Context, req *model.DeleteParameters
 			spellings[asked] = names
 		}
 	}
+
 	return retryOnConflict(ctx, func() (*model.DeleteParametersResult, error) {
-		found, err := findVersions(ctx, c.api, parameterKind, false, slices.Concat(slices.Collect(maps.Values(spellings))...)...)
+		names := slices.Concat(slices.Collect(maps.Values(spellings))...)
+		found, err := findVersions(ctx, c.api, parameterKind, false, names...)
 		if err != nil {
 			return nil, err
 		}
-		result, removals := new(model.DeleteParametersResult), map[string]client.Change{}
+
+		result := new(model.DeleteParametersResult)
+		removals := map[string]client.Change{} // by name, because two spellings can mean one parameter
 		for _, asked := range slices.Compact(slices.Sorted(slices.Values(req.Names))) {
 			i := slices.IndexFunc(spellings[asked], func(name string) bool { return found[name] != nil })
 			if i < 0 {
@@ -204,7 +233,9 @@ func (c *call) deleteParameters(ctx context.Context, req *model.DeleteParameters
 			removals[v.Name] = client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}}
 			result.DeletedParameters = append(result.DeletedParameters, spellings[asked][0])
 		}
-		if _, err = c.api.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals))); fleet.KindOf(err) == fleet.Conflict {
+
+		_, err = c.api.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals)))
+		if fleet.KindOf(err) == fleet.Conflict {
 			err = fmt.Errorf("%w: %w", errEditConflict, err)
 		}
 		return result, err
