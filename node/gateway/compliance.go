@@ -31,7 +31,8 @@ func complianceOperations() []operation {
 			Note: "Counts hosts by their overall severity. Unknown results count as non-compliant.",
 		},
 		{
-			Name: "PutComplianceItems", Serve: handle((*call).putComplianceItems), Uses: "ResourceId ResourceType ComplianceType ExecutionSummary Items UploadType",
+			Name: "PutComplianceItems", Serve: handle((*call).putComplianceItems),
+			Uses: "ResourceId ResourceType ComplianceType ExecutionSummary Items UploadType",
 			Note: "Accepts only `Custom:` types, with the requirements and limits of `PutInventory`. `fleet query` shows the items in the table `custom_complianceitem`.",
 		},
 	}
@@ -56,8 +57,10 @@ func (c *call) putComplianceItems(ctx context.Context, req *model.PutComplianceI
 	case req.UploadType == "PARTIAL":
 		return nil, unsupported("the upload type PARTIAL: send all items of the compliance type")
 	}
+
 	items := []inventory.Item{{TypeName: complianceInventory, Content: customComplianceRows(req)}}
-	err := c.storeInventory(ctx, req.ResourceId, items, "ComplianceType="+req.ComplianceType, ssm.InvalidResourceId, "ComplianceTypeCountLimitExceededException")
+	where := "ComplianceType=" + req.ComplianceType
+	err := c.storeInventory(ctx, req.ResourceId, items, where, ssm.InvalidResourceId, "ComplianceTypeCountLimitExceededException")
 	return &model.PutComplianceItemsResult{}, err
 }
 
@@ -66,11 +69,14 @@ func (c *call) putComplianceItems(ctx context.Context, req *model.PutComplianceI
 // with the host's ID and a NUL.
 func compliancePage[T any](ctx context.Context, c *call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string) ([]T, string, error) {
 	var all []T
-	from, beyond := inventoryPosition(token), 0
+	from := inventoryPosition(token)
+	beyond := 0 // results of the hosts after from
 	err := c.eachCompliance(ctx, f, from, func(items []model.ComplianceItem) bool {
-		earlier := len(items) > 0 && items[0].ResourceId == string(from) // do not count this host's items, which may all have been on the previous page
+		// The previous page ended at this host, and may have had all its items, so do not count them.
+		earlier := len(items) > 0 && items[0].ResourceId == string(from)
 		picked := pick(items)
-		if all = append(all, picked...); !earlier {
+		all = append(all, picked...)
+		if !earlier {
 			beyond += len(picked)
 		}
 		return beyond <= c.pageSize()
@@ -89,21 +95,25 @@ func (c *call) listComplianceItems(ctx context.Context, req *model.ListComplianc
 	if err != nil {
 		return nil, err
 	}
+
 	if len(req.ResourceIds) > 1 {
 		return nil, awsjson.Errorf(ssm.InvalidResourceId, "specify only one resource ID")
 	}
 	for _, id := range req.ResourceIds {
-		if f.host, err = fleet.ParseNodeID(id); err != nil {
+		f.host, err = fleet.ParseNodeID(id)
+		if err != nil {
 			return nil, noSuchNode(ssm.InvalidResourceId, id)
 		}
 	}
+
 	result := new(model.ListComplianceItemsResult)
 	result.ComplianceItems, result.NextToken, err = compliancePage(ctx, c, f, req.NextToken,
 		func(items []model.ComplianceItem) []model.ComplianceItem {
 			return slices.DeleteFunc(items, func(item model.ComplianceItem) bool { return !f.match(&item) })
 		},
 		func(item *model.ComplianceItem) string {
-			return fmt.Sprintf("%s\x00%.100s\x00%.200s\x00%.16s", item.ResourceId, item.ComplianceType, item.Id, fleet.Sum([]byte(item.Title)).String())
+			titleDigest := fleet.Sum([]byte(item.Title)).String()
+			return fmt.Sprintf("%s\x00%.100s\x00%.200s\x00%.16s", item.ResourceId, item.ComplianceType, item.Id, titleDigest)
 		})
 	return result, err
 }
@@ -115,7 +125,10 @@ type complianceCounts struct {
 }
 
 func newComplianceCounts() *complianceCounts {
-	return &complianceCounts{model.CompliantSummary{SeveritySummary: new(model.SeveritySummary)}, model.NonCompliantSummary{SeveritySummary: new(model.SeveritySummary)}}
+	return &complianceCounts{
+		good: model.CompliantSummary{SeveritySummary: new(model.SeveritySummary)},
+		bad:  model.NonCompliantSummary{SeveritySummary: new(model.SeveritySummary)},
+	}
 }
 
 func (n *complianceCounts) add(status, severity string) {
@@ -124,6 +137,7 @@ func (n *complianceCounts) add(status, severity string) {
 		total, s = &n.good.CompliantCount, n.good.SeveritySummary
 	}
 	*total++
+
 	switch severity {
 	case "CRITICAL":
 		s.CriticalCount++
@@ -146,24 +160,34 @@ func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model
 	for _, item := range items {
 		byType[item.ComplianceType] = append(byType[item.ComplianceType], item)
 	}
+
+	// A lower rank is worse. Any non-compliant item is worse than every compliant one.
 	rank := func(item model.ComplianceItem) int {
 		if item.Status == patching.Compliant {
 			return len(definition.Severities) + slices.Index(definition.Severities, item.Severity)
 		}
 		return slices.Index(definition.Severities, item.Severity)
 	}
+
 	for _, items := range byType {
 		worst := slices.MinFunc(items, func(a, b model.ComplianceItem) int { return rank(a) - rank(b) })
 		if !f.match(&worst) {
 			continue
 		}
+
 		counts := newComplianceCounts()
 		for _, item := range items {
 			counts.add(item.Status, item.Severity)
 		}
 		all = append(all, model.ResourceComplianceSummaryItem{
-			ComplianceType: worst.ComplianceType, ResourceId: worst.ResourceId, ResourceType: worst.ResourceType, Status: worst.Status,
-			OverallSeverity: worst.Severity, ExecutionSummary: worst.ExecutionSummary, CompliantSummary: &counts.good, NonCompliantSummary: &counts.bad,
+			ComplianceType:      worst.ComplianceType,
+			ResourceId:          worst.ResourceId,
+			ResourceType:        worst.ResourceType,
+			Status:              worst.Status,
+			OverallSeverity:     worst.Severity,
+			ExecutionSummary:    worst.ExecutionSummary,
+			CompliantSummary:    &counts.good,
+			NonCompliantSummary: &counts.bad,
 		})
 	}
 	return all
@@ -185,6 +209,7 @@ func (c *call) listComplianceSummaries(ctx context.Context, req *model.ListCompl
 	if err != nil {
 		return nil, err
 	}
+
 	byType := map[string]*complianceCounts{}
 	err = c.eachCompliance(ctx, f, "", func(items []model.ComplianceItem) bool {
 		for _, s := range f.summaries(items) {
@@ -198,6 +223,7 @@ func (c *call) listComplianceSummaries(ctx context.Context, req *model.ListCompl
 	if err != nil {
 		return nil, err
 	}
+
 	types, token, err := page(c, slices.Collect(maps.Keys(byType)), func(typ *string) string { return *typ })
 	result := &model.ListComplianceSummariesResult{NextToken: token}
 	for _, typ := range types {

@@ -17,6 +17,14 @@ var (
 	complianceSummaryKeys = strings.Fields("OverallSeverity Severity")
 )
 
+// inventoryFilterTypes maps the type of a compliance filter to that of an inventory filter. Equality is the default.
+var inventoryFilterTypes = map[string]string{
+	"NOT_EQUAL":    "NotEqual",
+	"BEGIN_WITH":   "BeginWith",
+	"LESS_THAN":    "LessThan",
+	"GREATER_THAN": "GreaterThan",
+}
+
 // complianceFilters is the filters of a request, all of which must match.
 type complianceFilters struct {
 	host  fleet.NodeID // set if the request is for a single host
@@ -25,7 +33,9 @@ type complianceFilters struct {
 }
 
 func (c *call) complianceFilters(ctx context.Context, filters []model.ComplianceStringFilter, prefix string, keys []string) (_ *complianceFilters, err error) {
-	f, keys := new(complianceFilters), slices.Concat(complianceSharedKeys, keys)
+	f := new(complianceFilters)
+	keys = slices.Concat(complianceSharedKeys, keys)
+
 	var ofInventory []model.InventoryFilter
 	for _, filter := range filters {
 		filter.Key = strings.TrimPrefix(filter.Key, prefix)
@@ -34,11 +44,13 @@ func (c *call) complianceFilters(ctx context.Context, filters []model.Compliance
 		case len(filter.Values) == 0:
 			return nil, awsjson.Errorf(badFilter, "the filter %.200q has no values", filter.Key)
 		case strings.Contains(filter.Key, ":"):
-			typ := map[string]string{"NOT_EQUAL": "NotEqual", "BEGIN_WITH": "BeginWith", "LESS_THAN": "LessThan", "GREATER_THAN": "GreaterThan"}[filter.Type]
+			typ := inventoryFilterTypes[filter.Type]
 			ofInventory = append(ofInventory, model.InventoryFilter{Key: filter.Key, Type: typ, Values: filter.Values})
 			continue
 		case !slices.Contains(keys, filter.Key):
-			return nil, awsjson.Errorf(badFilter, "fleet does not support the filter key %.200q: expected an inventory attribute or one of %s", filter.Key, strings.Join(keys, ", "))
+			return nil, awsjson.Errorf(badFilter,
+				"fleet does not support the filter key %.200q: expected an inventory attribute or one of %s",
+				filter.Key, strings.Join(keys, ", "))
 		case !isTime && strings.HasSuffix(filter.Type, "_THAN"):
 			return nil, awsjson.Errorf(badFilter, "fleet supports %s only for times, not for %s", filter.Type, filter.Key)
 		case isTime && filter.Type != "BEGIN_WITH":
@@ -50,6 +62,7 @@ func (c *call) complianceFilters(ctx context.Context, filters []model.Compliance
 		}
 		f.own = append(f.own, filter)
 	}
+
 	var types inventoryTypes
 	if len(ofInventory) > 0 {
 		if types, err = survey(c, "types", func() (inventoryTypes, error) { return c.inventoryTypes(ctx, "", false) }); err != nil {
@@ -65,7 +78,7 @@ func (c *call) complianceFilters(ctx context.Context, filters []model.Compliance
 }
 
 func complianceMatches(filter model.ComplianceStringFilter, value string) bool {
-	return (filter.Type == "NOT_EQUAL") != slices.ContainsFunc(filter.Values, func(wanted string) bool {
+	found := slices.ContainsFunc(filter.Values, func(wanted string) bool {
 		switch filter.Type {
 		case "BEGIN_WITH":
 			return strings.HasPrefix(strings.ToLower(value), strings.ToLower(wanted))
@@ -76,6 +89,10 @@ func complianceMatches(filter model.ComplianceStringFilter, value string) bool {
 		}
 		return strings.EqualFold(value, wanted)
 	})
+	if filter.Type == "NOT_EQUAL" {
+		return !found
+	}
+	return found
 }
 
 // wants reports whether a compliance type can match, so that the others need not be evaluated.
@@ -85,11 +102,16 @@ func (f *complianceFilters) wants(typ string) bool {
 	})
 }
 
+// mayWantCustom reports whether a custom type, whose name has a colon, can match.
 func (f *complianceFilters) mayWantCustom() bool {
-	return !slices.ContainsFunc(f.own, func(filter model.ComplianceStringFilter) bool {
-		return filter.Key == "ComplianceType" && (filter.Type == "" || filter.Type == "EQUAL") &&
-			!slices.ContainsFunc(filter.Values, func(typ string) bool { return strings.Contains(typ, ":") })
-	})
+	for _, filter := range f.own {
+		isEquality := filter.Type == "" || filter.Type == "EQUAL"
+		namesCustom := slices.ContainsFunc(filter.Values, func(typ string) bool { return strings.Contains(typ, ":") })
+		if filter.Key == "ComplianceType" && isEquality && !namesCustom {
+			return false
+		}
+	}
+	return true
 }
 
 func (f *complianceFilters) match(item *model.ComplianceItem) bool {

@@ -40,17 +40,25 @@ type complianceByHost map[fleet.NodeID][]model.ComplianceItem
 
 // add completes an item with its host and verdict.
 func (all complianceByHost) add(item model.ComplianceItem, v compliance.Verdict) {
-	item.ResourceId, item.ResourceType, item.Status = string(v.ID), ssm.ResourceManagedInstance, v.Status
-	if item.Severity = strings.ToUpper(item.Severity); !slices.Contains(definition.Severities, item.Severity) {
+	item.ResourceId = string(v.ID)
+	item.ResourceType = ssm.ResourceManagedInstance
+	item.Status = v.Status
+	item.Severity = strings.ToUpper(item.Severity)
+	if !slices.Contains(definition.Severities, item.Severity) {
 		item.Severity = "UNSPECIFIED"
 	}
+
 	details := map[string]string{"DetailedText": v.Reason}
 	maps.Copy(details, item.Details)
 	if v.Status != patching.Compliant && v.Status != patching.NonCompliant {
-		item.Status, details["FleetStatus"], details["DetailedText"] = patching.NonCompliant, patching.Unknown, v.Reason
+		item.Status = patching.NonCompliant
+		details["FleetStatus"] = patching.Unknown
+		details["DetailedText"] = v.Reason
 	}
 	maps.DeleteFunc(details, func(_, value string) bool { return value == "" })
-	if item.Details = details; item.ExecutionSummary == nil {
+	item.Details = details
+
+	if item.ExecutionSummary == nil {
 		item.ExecutionSummary = complianceExecution(v.Captured, "", "")
 	}
 	all[v.ID] = append(all[v.ID], item)
@@ -70,25 +78,32 @@ func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fl
 	if err != nil || len(rest) == 0 {
 		return err
 	}
+
 	standings, err := survey(c, "standings", func() ([]*compliance.Standing, error) { return c.complianceStandings(ctx, f) })
 	if err != nil {
 		return err
 	}
 	var custom []inventory.Type
 	if f.mayWantCustom() {
-		if custom, err = survey(c, "custom", func() ([]inventory.Type, error) { return query.CustomTables(ctx, c.api, f.host) }); err != nil {
+		custom, err = survey(c, "custom", func() ([]inventory.Type, error) { return query.CustomTables(ctx, c.api, f.host) })
+		if err != nil {
 			return err
 		}
 	}
+
 	for size := c.pageSize() + 2; len(rest) > 0; size = complianceBatch { // the first batch usually fills a page
 		size = min(size, len(rest))
 		hosts, err := c.complianceHosts(ctx, f, rest[:size])
-		if rest = rest[size:]; err != nil {
+		if err != nil {
 			return err
-		} else if len(hosts) == 0 {
+		}
+		rest = rest[size:]
+		if len(hosts) == 0 {
 			continue
 		}
-		batch, all := patching.NewSet(hosts, c.api.Time()), complianceByHost{}
+
+		batch := patching.NewSet(hosts, c.api.Time())
+		all := complianceByHost{}
 		ids := slices.Sorted(maps.Keys(batch.Hosts))
 		all.addStandings(standings, batch)
 		if f.wants(compliancePatch) {
@@ -104,6 +119,7 @@ func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fl
 				return err
 			}
 		}
+
 		for _, id := range ids {
 			if !take(all[id]) {
 				return nil
@@ -119,6 +135,7 @@ func (c *call) complianceCandidates(ctx context.Context, f *complianceFilters, f
 		hosts, err := c.complianceHosts(ctx, f, []fleet.NodeID{f.host})
 		return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
 	}
+
 	ids, err := c.surveyHosts(ctx, f.hosts)
 	if err == nil && len(ids) == 0 {
 		err = compliance.RequireHosts(ctx, c.api)
@@ -132,8 +149,13 @@ func (c *call) complianceHosts(ctx context.Context, f *complianceFilters, ids []
 	sql := "SELECT node_id, node, labels->>" + query.Literal(definition.PatchGroup) + " AS patch_group FROM node WHERE " +
 		inventoryIDs(ids) + " AND " + f.hosts + " ORDER BY 1"
 	_, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
-		hosts = append(hosts, fleet.NodeView{InstanceId: fleet.NodeID(row["node_id"]), Name: row["node"], Labels: map[string]string{definition.PatchGroup: row["patch_group"]}})
+		hosts = append(hosts, fleet.NodeView{
+			InstanceId: fleet.NodeID(row["node_id"]),
+			Name:       row["node"],
+			Labels:     map[string]string{definition.PatchGroup: row["patch_group"]},
+		})
 	}, ids...)
+
 	switch {
 	case err != nil || len(hosts) > 0:
 	case f.host != "":
@@ -159,6 +181,7 @@ func (c *call) complianceStandings(ctx context.Context, f *complianceFilters) (a
 			}
 		}
 	}
+
 	if !f.wants(complianceAssociation) {
 		return all, nil
 	}
@@ -171,7 +194,9 @@ func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts
 	for _, s := range standings {
 		item := model.ComplianceItem{ComplianceType: complianceRule, Id: s.Rule, Title: s.Title, Severity: s.Severity}
 		if name := s.Association(); name != "" {
-			item.ComplianceType, item.Id, item.Details = complianceAssociation, associationKind.id(name), map[string]string{"DocumentName": s.Document}
+			item.ComplianceType = complianceAssociation
+			item.Id = associationKind.id(name)
+			item.Details = map[string]string{"DocumentName": s.Document}
 		}
 		for _, v := range s.Hosts {
 			if hosts.Hosts[v.ID] != nil {
@@ -187,8 +212,11 @@ func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts
 func (all complianceByHost) addPatches(h *patching.Host) {
 	v := compliance.PatchVerdict(h)
 	scan := model.ComplianceItem{
-		ComplianceType: compliancePatch, Id: compliance.PatchRule, Title: compliance.PatchTitle, Severity: compliance.PatchSeverity,
-		Details: map[string]string{"PatchGroup": h.PatchGroup},
+		ComplianceType: compliancePatch,
+		Id:             compliance.PatchRule,
+		Title:          compliance.PatchTitle,
+		Severity:       compliance.PatchSeverity,
+		Details:        map[string]string{"PatchGroup": h.PatchGroup},
 	}
 	if h.Report == nil {
 		all.add(scan, v)
@@ -198,28 +226,43 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 		scan.Details["PatchBaselineId"] = baselineKind.id(name)
 	}
 	scan.ExecutionSummary = complianceExecution(h.Report.Ended, h.Report.Command, "Command")
-	unknown, explained := v.Status == patching.Unknown || h.Verdict() == patching.Unknown, false
+
+	unknown := v.Status == patching.Unknown || h.Verdict() == patching.Unknown
+	explained := false // whether an item reflects the host's verdict
 	for _, p := range h.Report.Patches {
 		status := patching.NonCompliant
 		if p.State.Compliant() {
 			status = patching.Compliant
 		}
-		if p.State == patch.NotApplicable || unknown && status == patching.Compliant {
+		unproven := unknown && status == patching.Compliant
+		if p.State == patch.NotApplicable || unproven {
 			continue
 		}
+
 		item := scan
-		item.Id, item.Title, item.Severity = p.Name, cmp.Or(p.Replacement, p.Name)+":"+cmp.Or(p.Offered, p.Version), p.Level
-		item.Details = map[string]string{"PatchState": string(p.State), "Classification": p.Classification, "PatchSeverity": p.Severity, "CVEIds": patchCVEs(&p)}
-		if maps.Copy(item.Details, scan.Details); !p.InstalledTime.IsZero() {
+		item.Id = p.Name
+		item.Title = cmp.Or(p.Replacement, p.Name) + ":" + cmp.Or(p.Offered, p.Version)
+		item.Severity = p.Level
+		item.Details = map[string]string{
+			"PatchState":     string(p.State),
+			"Classification": p.Classification,
+			"PatchSeverity":  p.Severity,
+			"CVEIds":         patchCVEs(&p),
+		}
+		maps.Copy(item.Details, scan.Details)
+		if !p.InstalledTime.IsZero() {
 			item.Details["InstalledTime"] = p.InstalledTime.UTC().Format(time.RFC3339)
 		}
+
 		verdict := compliance.Verdict{ID: v.ID, Status: status, Reason: p.Reason}
 		if unknown {
-			verdict.Status, verdict.Reason = patching.Unknown, strings.TrimPrefix(p.Reason+"; "+v.Reason, "; ")
+			verdict.Status = patching.Unknown
+			verdict.Reason = strings.TrimPrefix(p.Reason+"; "+v.Reason, "; ")
 		}
 		all.add(item, verdict)
 		explained = explained || unknown || status == v.Status
 	}
+
 	if unknown {
 		v.Status = patching.Unknown
 	}
@@ -236,6 +279,7 @@ func (c *call) addCustomCompliance(ctx context.Context, table string, ids []flee
 	if err != nil {
 		return err
 	}
+
 	unknown := map[fleet.NodeID]string{}
 	for _, u := range answer.Unknown {
 		unknown[u.InstanceId] = query.UnknownCause(u)
@@ -259,7 +303,10 @@ func isCustomCompliance(typ string) bool {
 func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdict) {
 	at, _ := time.Parse(time.RFC3339, row["ExecutionTime"]) // left out if it is damaged
 	item := model.ComplianceItem{
-		ComplianceType: row["ComplianceType"], Id: row["Id"], Title: row["Title"], Severity: row["Severity"],
+		ComplianceType:   row["ComplianceType"],
+		Id:               row["Id"],
+		Title:            row["Title"],
+		Severity:         row["Severity"],
 		ExecutionSummary: complianceExecution(at, row["ExecutionId"], row["ExecutionType"]),
 	}
 	if json.Unmarshal([]byte(row["Details"]), &item.Details) != nil {
@@ -277,9 +324,15 @@ func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]str
 	return operator.Map(req.Items, func(item model.ComplianceItemEntry) map[string]string {
 		number++ // number the rows, or the inventory would merge identical items
 		row := map[string]string{
-			"ComplianceType": req.ComplianceType, "Item": encode(number), "Id": item.Id, "Title": item.Title, "Severity": item.Severity, "Status": item.Status,
-			"ExecutionId": req.ExecutionSummary.ExecutionId, "ExecutionType": req.ExecutionSummary.ExecutionType,
-			"ExecutionTime": complianceTime(req.ExecutionSummary.ExecutionTime),
+			"ComplianceType": req.ComplianceType,
+			"Item":           encode(number),
+			"Id":             item.Id,
+			"Title":          item.Title,
+			"Severity":       item.Severity,
+			"Status":         item.Status,
+			"ExecutionId":    req.ExecutionSummary.ExecutionId,
+			"ExecutionType":  req.ExecutionSummary.ExecutionType,
+			"ExecutionTime":  complianceTime(req.ExecutionSummary.ExecutionTime),
 		}
 		if len(item.Details) > 0 {
 			row["Details"] = encode(item.Details)

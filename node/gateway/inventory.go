@@ -68,10 +68,15 @@ func (c *call) getInventorySchema(ctx context.Context, req *model.GetInventorySc
 	} else { // hide the Fleet: types, because SSM's model rejects that prefix in requests
 		types = slices.DeleteFunc(types, func(t inventory.Type) bool { return strings.HasPrefix(t.Name, "Fleet:") })
 	}
+
 	result := new(model.GetInventorySchemaResult)
 	types, result.NextToken, err = page(c, types, func(t *inventory.Type) string { return t.Name })
 	for _, t := range types {
-		schema := model.InventoryItemSchema{TypeName: t.Name, Version: inventorySchemaVersion(t.Name), Attributes: []model.InventoryItemAttribute{}}
+		schema := model.InventoryItemSchema{
+			TypeName:   t.Name,
+			Version:    inventorySchemaVersion(t.Name),
+			Attributes: []model.InventoryItemAttribute{},
+		}
 		for _, a := range t.Attributes {
 			attribute := model.InventoryItemAttribute{Name: a.Name, DataType: "string"}
 			if a.Kind == inventory.Digits {
@@ -94,32 +99,41 @@ type hostInventory struct {
 // argument is an SQL query that selects the hosts, and rows is an SQL condition on the
 // entries.
 func (c *call) readInventory(ctx context.Context, t *inventory.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
+	const firstAttributeColumn = 4 // after node_id, kind and captured
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
 		fmt.Fprintf(&blanks, ", NULL AS c%d", i)
 		fmt.Fprintf(&columns, ", %s", inventoryField{t, a}.sql(""))
-		fmt.Fprintf(&order, ", %d", i+4)
+		fmt.Fprintf(&order, ", %d", firstAttributeColumn+i)
 	}
+
+	// Each host gets a row of the kind 'host', even if it has no entries. It sorts before them.
 	sql := fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
 SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
 UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
 		hosts, inventoryTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
+
 	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
 		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
-				TypeName: t.Name, SchemaVersion: inventorySchemaVersion(t.Name), CaptureTime: row["captured"], Content: []map[string]string{},
+				TypeName:      t.Name,
+				SchemaVersion: inventorySchemaVersion(t.Name),
+				CaptureTime:   row["captured"],
+				Content:       []map[string]string{},
 			}})
 		}
 		if row["kind"] == "host" {
 			return
 		}
-		entry, h := map[string]string{}, &all[len(all)-1]
+
+		entry := map[string]string{}
 		for i, a := range t.Attributes {
 			if value := row[fmt.Sprint("c", i)]; value != "" {
 				entry[a.Name] = value
 			}
 		}
-		h.Content = append(h.Content, entry)
+		host := &all[len(all)-1]
+		host.Content = append(host.Content, entry)
 	}, only...)
 	if err != nil {
 		return nil, err
@@ -141,12 +155,14 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(req.Aggregators) > 0 {
 		if len(req.ResultAttributes) > 0 {
 			return nil, awsjson.Errorf("InvalidResultAttributeException", "specify either ResultAttributes or Aggregators")
 		}
 		return c.aggregateInventory(ctx, selection, req.Aggregators)
 	}
+
 	name := inventoryInstance
 	if len(req.ResultAttributes) > 0 {
 		name = req.ResultAttributes[0].TypeName
@@ -159,6 +175,7 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	result := new(model.GetInventoryResult)
 	hosts, result.NextToken, err = page(c, hosts, func(h *hostInventory) string { return h.id })
 	for _, h := range hosts {
@@ -178,6 +195,7 @@ func (c *call) inventoryPage(ctx context.Context, t *inventory.Type, where strin
 	if after == "" { // one request is enough, and its warnings cover the whole fleet
 		return c.readInventory(ctx, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")
 	}
+
 	ids, err := c.surveyHosts(ctx, where)
 	if err != nil {
 		return nil, err
@@ -186,9 +204,11 @@ func (c *call) inventoryPage(ctx context.Context, t *inventory.Type, where strin
 	if listed {
 		first++
 	}
+
 	for batch := range slices.Chunk(ids[first:], size) {
 		found, err := c.readInventory(ctx, t, "SELECT node_id FROM node WHERE "+inventoryIDs(batch)+" AND "+where, "1", batch...)
-		if hosts = append(hosts, found...); err != nil || len(hosts) >= size {
+		hosts = append(hosts, found...)
+		if err != nil || len(hosts) >= size {
 			return hosts, err
 		}
 	}
@@ -224,6 +244,7 @@ func (c *call) listInventoryEntries(ctx context.Context, req *model.ListInventor
 	if err != nil {
 		return nil, err
 	}
+
 	result := &model.ListInventoryEntriesResult{InstanceId: req.InstanceId, TypeName: req.TypeName}
 	if strings.HasPrefix(req.TypeName, inventoryCustom) && !types.has(req.TypeName) {
 		_, err := c.node(ctx, req.InstanceId, true)
@@ -233,11 +254,13 @@ func (c *call) listInventoryEntries(ctx context.Context, req *model.ListInventor
 	if err != nil {
 		return nil, err
 	}
+
 	var conditions []string
 	for _, filter := range req.Filters {
 		a := inventoryAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
 		if a == nil {
-			return nil, awsjson.Errorf(badFilter, "%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
+			return nil, awsjson.Errorf(badFilter,
+				"%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
 		}
 		condition, err := inventoryField{t, *a}.condition("", filter)
 		if err != nil {
@@ -245,14 +268,18 @@ func (c *call) listInventoryEntries(ctx context.Context, req *model.ListInventor
 		}
 		conditions = append(conditions, condition)
 	}
-	hosts, err := c.readInventory(ctx, t, "SELECT node_id FROM node WHERE "+inventoryIDs([]fleet.NodeID{id}), inventoryAnd(conditions), id)
+
+	selectHost := "SELECT node_id FROM node WHERE " + inventoryIDs([]fleet.NodeID{id})
+	hosts, err := c.readInventory(ctx, t, selectHost, inventoryAnd(conditions), id)
 	if err == nil && len(hosts) == 0 {
 		_, err = c.node(ctx, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
 	}
 	if len(hosts) == 0 {
 		return nil, cmp.Or(err, noSuchNode(ssm.InvalidInstanceId, req.InstanceId))
 	}
-	result.SchemaVersion, result.CaptureTime = hosts[0].SchemaVersion, hosts[0].CaptureTime
+
+	result.SchemaVersion = hosts[0].SchemaVersion
+	result.CaptureTime = hosts[0].CaptureTime
 	result.Entries, result.NextToken, err = pageOfRepeats(c, hosts[0].Content, func(entry *map[string]string) string {
 		if len(t.Attributes) == 0 {
 			return ""

@@ -35,6 +35,7 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 			counts = append(counts, inventoryCount{groups: a.Groups})
 			continue
 		}
+
 		f, err := all.field(a.Expression, inventoryBadAggregator)
 		if err != nil {
 			return nil, err
@@ -42,6 +43,7 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 		if f.Name == "Count" || slices.ContainsFunc(outer, func(o inventoryField) bool { return o.Name == f.Name }) {
 			return nil, awsjson.Errorf(inventoryBadAggregator, "the result would have two attributes named %s", f.Name)
 		}
+
 		fields := append(slices.Clip(outer), f)
 		inner := []inventoryCount{{fields: fields}}
 		if len(a.Aggregators) > 0 {
@@ -49,8 +51,10 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 				return nil, err
 			}
 		}
-		if counts = append(counts, inner...); len(fields) > maxInventoryNesting || len(counts) > maxInventoryCounts {
-			return nil, awsjson.Errorf(inventoryBadAggregator, "the limits are %d levels and %d innermost aggregators", maxInventoryNesting, maxInventoryCounts)
+		counts = append(counts, inner...)
+		if len(fields) > maxInventoryNesting || len(counts) > maxInventoryCounts {
+			return nil, awsjson.Errorf(inventoryBadAggregator,
+				"the limits are %d levels and %d innermost aggregators", maxInventoryNesting, maxInventoryCounts)
 		}
 	}
 	return counts, nil
@@ -61,10 +65,13 @@ func (c *call) aggregateInventory(ctx context.Context, s *inventorySelection, ag
 	if err != nil {
 		return nil, err
 	}
+
 	result := new(model.GetInventoryResult)
-	if counts, result.NextToken, err = pageOfRepeats(c, counts, func(*inventoryCount) string { return "" }); err != nil {
+	counts, result.NextToken, err = pageOfRepeats(c, counts, func(*inventoryCount) string { return "" })
+	if err != nil {
 		return nil, err
 	}
+
 	for _, count := range counts {
 		var entity model.InventoryResultEntity
 		if count.groups != nil {
@@ -86,7 +93,8 @@ func (c *call) countInventory(ctx context.Context, sql string) ([][]string, erro
 		return nil, err
 	}
 	if answer.More {
-		return nil, awsjson.Errorf(inventoryBadAggregator, "the result has more than %d entries: add filters, or use fewer expressions", len(answer.Rows))
+		return nil, awsjson.Errorf(inventoryBadAggregator,
+			"the result has more than %d entries: add filters, or use fewer expressions", len(answer.Rows))
 	}
 	c.warnOfInventory(answer)
 	return query.Texts(answer), nil
@@ -100,18 +108,28 @@ func (c *call) countInventoryValues(ctx context.Context, s *inventorySelection, 
 	conditions := []string{id + " IN (SELECT node_id FROM node WHERE " + s.ofHosts() + ")"}
 	for _, f := range fields {
 		alias := s.types.alias(f.typ)
-		if columns = append(columns, f.sql(alias+".")); slices.Contains(tables, s.from(f.typ)) {
+		columns = append(columns, f.sql(alias+"."))
+
+		// Join each table once, so that the fields of one type come from the same row.
+		if slices.Contains(tables, s.from(f.typ)) {
 			continue
 		}
-		tables, conditions = append(tables, s.from(f.typ)), append(conditions, s.ofRows(f.typ))
+		tables = append(tables, s.from(f.typ))
+		conditions = append(conditions, s.ofRows(f.typ))
 		if f.typ != first {
 			conditions = append(conditions, alias+".node_id = "+id)
 		}
 	}
+
 	list := strings.Join(columns, ", ")
 	rows, err := c.countInventory(ctx, "SELECT count(DISTINCT "+id+"), "+list+" FROM "+strings.Join(tables, ", ")+
 		" WHERE "+inventoryAnd(conditions)+" GROUP BY "+list+" ORDER BY 1 DESC, "+list)
-	item := model.InventoryResultItem{TypeName: first.Name, SchemaVersion: inventorySchemaVersion(first.Name), Content: []map[string]string{}}
+
+	item := model.InventoryResultItem{
+		TypeName:      first.Name,
+		SchemaVersion: inventorySchemaVersion(first.Name),
+		Content:       []map[string]string{},
+	}
 	for _, row := range rows {
 		entry := map[string]string{"Count": row[0]}
 		for i, f := range fields {
@@ -132,14 +150,19 @@ func (c *call) countInventoryGroups(ctx context.Context, s *inventorySelection, 
 		if err != nil {
 			return nil, err
 		}
-		queries = append(queries, "SELECT "+query.Literal(g.Name)+", count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (SELECT "+
+		queries = append(queries, "SELECT "+query.Literal(g.Name)+
+			", count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (SELECT "+
 			members.ofHosts()+" AS member FROM chosen)")
 	}
-	rows, err := c.countInventory(ctx, "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE "+s.ofHosts()+") "+strings.Join(queries, " UNION ALL "))
+
+	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.ofHosts() + ") "
+	rows, err := c.countInventory(ctx, chosen+strings.Join(queries, " UNION ALL "))
 	data := map[string]model.InventoryResultItem{}
 	for _, row := range rows {
 		data[row[0]] = model.InventoryResultItem{
-			TypeName: row[0], SchemaVersion: inventoryVersion, Content: []map[string]string{{"notMatchingCount": row[1]}, {"matchingCount": row[2]}},
+			TypeName:      row[0],
+			SchemaVersion: inventoryVersion,
+			Content:       []map[string]string{{"notMatchingCount": row[1]}, {"matchingCount": row[2]}},
 		}
 	}
 	return data, err

@@ -56,9 +56,11 @@ func (all inventoryTypes) find(name string) (*inventory.Type, error) {
 	case i < 0 && strings.HasPrefix(name, inventoryCustom):
 		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %.100q", name)
 	case i < 0 && strings.HasPrefix(name, "AWS:Compliance"):
-		return nil, awsjson.Errorf(inventoryBadType, "fleet does not support the inventory type %.100q: use ListComplianceItems or ListResourceComplianceSummaries", name)
+		return nil, awsjson.Errorf(inventoryBadType,
+			"fleet does not support the inventory type %.100q: use ListComplianceItems or ListResourceComplianceSummaries", name)
 	case i < 0:
-		return nil, awsjson.Errorf(inventoryBadType, "fleet does not support the inventory type %.100q: list the types with GetInventorySchema", name)
+		return nil, awsjson.Errorf(inventoryBadType,
+			"fleet does not support the inventory type %.100q: list the types with GetInventorySchema", name)
 	}
 	return &all[i], nil
 }
@@ -84,6 +86,7 @@ func (all inventoryTypes) field(key, code string) (inventoryField, error) {
 			name = t.Name
 		}
 	}
+
 	before, _, dotted := strings.Cut(key, ".")
 	if !dotted {
 		return inventoryField{}, awsjson.Errorf(code, "invalid key %.200q: expected TYPE.ATTRIBUTE, such as AWS:Application.Name", key)
@@ -122,9 +125,17 @@ func (f inventoryField) condition(table string, filter model.InventoryFilter) (_
 	if filter.Type == "Exists" {
 		return column + " IS NOT NULL", nil
 	}
+
+	comparison := " = "
+	switch filter.Type {
+	case "LessThan":
+		comparison = " < "
+	case "GreaterThan":
+		comparison = " > "
+	}
+
 	var options []string
 	for _, value := range filter.Values {
-		comparison := cmp.Or(map[string]string{"LessThan": " < ", "GreaterThan": " > "}[filter.Type], " = ")
 		switch {
 		case filter.Type == "BeginWith":
 			pattern := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`).Replace(value) + "%"
@@ -144,8 +155,10 @@ func (f inventoryField) condition(table string, filter model.InventoryFilter) (_
 		}
 		options = append(options, column+comparison+query.Literal(value))
 	}
+
 	matches := "(" + strings.Join(options, " OR ") + ")"
 	if filter.Type == "NotEqual" {
+		// Unlike NOT, this also matches NULL.
 		return "(" + matches + " IS NOT TRUE)", nil
 	}
 	return matches, nil
@@ -174,7 +187,7 @@ func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventory
 
 func (s *inventorySelection) add(filter model.InventoryFilter) error {
 	if filter.Key == "TypeName" && filter.Type == "Exists" {
-		options := []string{"0"}
+		options := []string{"0"} // false, in case no type exists
 		for _, name := range filter.Values {
 			if strings.HasPrefix(name, inventoryCustom) && !s.types.has(name) {
 				continue
@@ -188,6 +201,7 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 		s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
 		return nil
 	}
+
 	f, err := s.types.field(filter.Key, badFilter)
 	if err != nil {
 		return err
@@ -216,5 +230,6 @@ func inventoryAnd(conditions []string) string { return cmp.Or(strings.Join(condi
 
 // inventoryIDs returns the condition that selects hosts.
 func inventoryIDs(ids []fleet.NodeID) string {
-	return "node_id IN (" + strings.Join(operator.Map(ids, func(id fleet.NodeID) string { return query.Literal(string(id)) }), ", ") + ")"
+	literals := operator.Map(ids, func(id fleet.NodeID) string { return query.Literal(string(id)) })
+	return "node_id IN (" + strings.Join(literals, ", ") + ")"
 }

@@ -42,17 +42,22 @@ func (c *call) changeInventory(ctx context.Context, requestID string, ids []stri
 	if err != nil {
 		return "", nil, err
 	}
-	notes, err := cmd.Bind(ctx, c.api, targets.Listed(operator.Map(ids, func(id string) fleet.NodeView { return fleet.NodeView{InstanceId: fleet.NodeID(id)} })))
+	hosts := operator.Map(ids, func(id string) fleet.NodeView { return fleet.NodeView{InstanceId: fleet.NodeID(id)} })
+	notes, err := cmd.Bind(ctx, c.api, targets.Listed(hosts))
 	if err != nil {
 		return "", nil, err
 	}
 	c.warn(notes...)
+
 	sent, err := cmd.Send(client.WithRequestID(ctx, requestID), c.api)
 	if err != nil { // these operations do not have the error codes of SendCommand
-		return "", nil, recode(recode(err, fleet.Invalid, awsjson.Validation), fleet.NotFound, awsjson.Validation)
+		err = recode(err, fleet.Invalid, awsjson.Validation)
+		return "", nil, recode(err, fleet.NotFound, awsjson.Validation)
 	}
+
 	var changed []fleet.NodeView
-	err = run.Wait(ctx, c.api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId)}, inventoryPatience, func(i *fleet.InvocationEvent) error {
+	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId)}
+	err = run.Wait(ctx, c.api, watch, inventoryPatience, func(i *fleet.InvocationEvent) error {
 		if i.Status == "Success" {
 			changed = append(changed, fleet.NodeView{InstanceId: i.InstanceId})
 		} else {
@@ -63,6 +68,8 @@ func (c *call) changeInventory(ctx context.Context, requestID string, ids []stri
 	if err != nil {
 		return "", nil, err
 	}
+
+	// Queries see the change only after the hosts have reported again.
 	collected, err := query.Collect(ctx, c.api, changed)
 	if err != nil {
 		return "", nil, err
@@ -89,10 +96,12 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 			return awsjson.Errorf(inventoryBadContent, "%v", err)
 		}
 	}
+
 	text := strings.ReplaceAll(encode(items), "{{", `{\u007b`) // equivalent JSON that cannot contain a parameter reference
 	if size := len(encode(text)); size > maxInventoryPut {
 		return awsjson.Errorf("TotalSizeLimitExceededException", "the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
 	}
+
 	n, err := c.node(ctx, id, false)
 	if err != nil {
 		return recode(err, fleet.NotFound, badHost)
@@ -100,13 +109,21 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 	if n.PingStatus != fleet.PingOnline {
 		return awsjson.Errorf(badHost, "%s is offline: fleet stores these items on the host itself", n.Name)
 	}
-	command, failed, err := c.changeInventory(ctx, c.requestID, []string{string(n.InstanceId)}, map[string][]string{"Items": {text}, "Where": {where}})
+
+	parameters := map[string][]string{"Items": {text}, "Where": {where}}
+	command, failed, err := c.changeInventory(ctx, c.requestID, []string{string(n.InstanceId)}, parameters)
 	if err != nil {
 		return err
 	}
 	if len(failed) > 0 {
-		code := map[int]string{inventory.ExitTooLarge: inventoryTooLarge, inventory.ExitTooManyTypes: tooMany}[failed[0].ResponseCode]
-		return awsjson.Errorf(cmp.Or(code, badHost), "cannot store the items on %s", inventoryFailure(command, failed[0]))
+		code := badHost
+		switch failed[0].ResponseCode {
+		case inventory.ExitTooLarge:
+			code = inventoryTooLarge
+		case inventory.ExitTooManyTypes:
+			code = tooMany
+		}
+		return awsjson.Errorf(code, "cannot store the items on %s", inventoryFailure(command, failed[0]))
 	}
 	return c.checkInventoryTables(ctx, n.InstanceId, items, tooMany)
 }
@@ -119,6 +136,7 @@ func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items 
 	if err != nil {
 		return err
 	}
+
 	for _, item := range items {
 		i := slices.IndexFunc(tables, func(t inventory.Type) bool { return t.Name == item.TypeName })
 		if i < 0 {
@@ -127,7 +145,8 @@ func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items 
 		for _, entry := range item.Content {
 			for name, value := range entry {
 				if value != "" && inventoryAttribute(&tables[i], name) == nil {
-					return awsjson.Errorf(inventoryBadContent, "the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
+					return awsjson.Errorf(inventoryBadContent,
+						"the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
 						item.TypeName, name, inventory.MaxAttributes)
 				}
 			}
@@ -157,7 +176,9 @@ func (c *call) putInventory(ctx context.Context, req *model.PutInventoryRequest)
 		}
 		items = append(items, inventory.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
 	}
-	return &model.PutInventoryResult{}, c.storeInventory(ctx, req.InstanceId, items, "", ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
+
+	err := c.storeInventory(ctx, req.InstanceId, items, "", ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
+	return &model.PutInventoryResult{}, err
 }
 
 func (c *call) deleteInventory(ctx context.Context, req *model.DeleteInventoryRequest) (*model.DeleteInventoryResult, error) {
@@ -167,12 +188,17 @@ func (c *call) deleteInventory(ctx context.Context, req *model.DeleteInventoryRe
 	if req.SchemaDeleteOption == "DisableSchema" {
 		return nil, awsjson.Errorf("InvalidOptionException", "fleet does not support DisableSchema: use DeleteSchema")
 	}
+
 	var ids []string
 	sql := "SELECT node_id FROM report WHERE type = " + query.Literal(req.TypeName) + " COLLATE BINARY ORDER BY 1"
 	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { ids = append(ids, row["node_id"]) })
-	if err != nil || len(ids) == 0 {
-		return nil, cmp.Or[error](err, awsjson.Errorf(inventoryBadType, "no host has the inventory type %s", req.TypeName))
+	if err != nil {
+		return nil, err
 	}
+	if len(ids) == 0 {
+		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %s", req.TypeName)
+	}
+
 	summary := model.InventoryDeletionSummaryItem{Version: inventoryVersion, Count: len(ids), RemainingCount: len(ids)}
 	result := &model.DeleteInventoryResult{TypeName: req.TypeName}
 	if !req.DryRun {
@@ -181,22 +207,36 @@ func (c *call) deleteInventory(ctx context.Context, req *model.DeleteInventoryRe
 			return !has
 		})
 		if len(offline) > 0 {
-			return nil, awsjson.Errorf(inventoryBadDelete, "nothing was deleted: %s with this type cannot be reached, such as %s", operator.Count(len(offline), "host"), offline[0].Name)
+			return nil, awsjson.Errorf(inventoryBadDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
+				operator.Count(len(offline), "host"), offline[0].Name)
 		}
-		command, failed, err := c.changeInventory(ctx, cmp.Or(req.ClientToken, c.requestID), ids, map[string][]string{"Remove": {req.TypeName}})
+
+		parameters := map[string][]string{"Remove": {req.TypeName}}
+		command, failed, err := c.changeInventory(ctx, cmp.Or(req.ClientToken, c.requestID), ids, parameters)
 		if err != nil {
 			return nil, err
 		}
 		if len(failed) > 0 {
-			return nil, awsjson.Errorf(inventoryBadDelete, "the type remains on %d of %d hosts, such as %s", len(failed), len(ids), inventoryFailure(command, failed[0]))
+			return nil, awsjson.Errorf(inventoryBadDelete, "the type remains on %d of %d hosts, such as %s",
+				len(failed), len(ids), inventoryFailure(command, failed[0]))
 		}
-		if left, err := query.Ask(ctx, c.api, fleet.QueryInventoryRequest{Query: sql}); err != nil || len(left.Rows) > 0 {
-			return nil, cmp.Or[error](err, awsjson.Errorf(inventoryBadDelete, "the type is still reported by %s (command %s)", operator.Count(len(left.Rows), "host"), command))
+
+		left, err := query.Ask(ctx, c.api, fleet.QueryInventoryRequest{Query: sql})
+		if err != nil {
+			return nil, err
 		}
-		result.DeletionId, summary.RemainingCount = command, 0
+		if len(left.Rows) > 0 {
+			return nil, awsjson.Errorf(inventoryBadDelete, "the type is still reported by %s (command %s)",
+				operator.Count(len(left.Rows), "host"), command)
+		}
+		result.DeletionId = command
+		summary.RemainingCount = 0
 	}
+
 	result.DeletionSummary = &model.InventoryDeletionSummary{
-		TotalCount: summary.Count, RemainingCount: summary.RemainingCount, SummaryItems: []model.InventoryDeletionSummaryItem{summary},
+		TotalCount:     summary.Count,
+		RemainingCount: summary.RemainingCount,
+		SummaryItems:   []model.InventoryDeletionSummaryItem{summary},
 	}
 	return result, nil
 }

@@ -28,10 +28,14 @@ func (c *call) inventoryTags(ctx context.Context) (t inventory.Type, err error) 
 	rename := func(label string) {
 		cases.WriteString(" WHEN " + query.Literal(label) + " THEN " + query.Literal(tagKey(label)))
 	}
-	if rename(definition.PatchGroup); c.mentions(t.Name) {
-		_, err = query.EachRow(ctx, c.api, "SELECT DISTINCT key FROM node, json_each(labels) WHERE key GLOB "+query.Literal(tagkey.EscapedPrefix+"*")+" ORDER BY 1", "",
-			func(row patch.Row) { rename(row["key"]) })
+
+	rename(definition.PatchGroup)
+	if c.mentions(t.Name) {
+		escaped := query.Literal(tagkey.EscapedPrefix + "*")
+		sql := "SELECT DISTINCT key FROM node, json_each(labels) WHERE key GLOB " + escaped + " ORDER BY 1"
+		_, err = query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { rename(row["key"]) })
 	}
+
 	t.Table = "(SELECT node_id, CASE key" + cases.String() + " ELSE key END AS Key, value AS Value FROM node, json_each(labels))"
 	return t, err
 }
@@ -43,6 +47,7 @@ func (c *call) withInstanceStatus(ctx context.Context, types []inventory.Type) (
 	if !c.mentions(name) {
 		return types, nil
 	}
+
 	nodes, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{})
 	if err != nil {
 		return nil, err
@@ -56,9 +61,11 @@ func (c *call) withInstanceStatus(ctx context.Context, types []inventory.Type) (
 	if len(byOnline[false]) < len(byOnline[true]) { // the length of a query is limited
 		online = "NOT " + inventoryIDs(byOnline[false])
 	}
+
 	types = slices.Clone(types)
 	t := &types[slices.IndexFunc(types, func(t inventory.Type) bool { return t.Name == inventoryInstance })]
 	t.Attributes = append(slices.Clip(t.Attributes), inventory.Attribute{Name: name})
-	t.Table = "(SELECT * FROM (SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node) LEFT JOIN " + t.Table + " USING (node_id))"
+	statuses := "SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node"
+	t.Table = "(SELECT * FROM (" + statuses + ") LEFT JOIN " + t.Table + " USING (node_id))"
 	return types, nil
 }

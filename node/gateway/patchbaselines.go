@@ -42,10 +42,15 @@ func (b *baseline) approvesNonSecurity() bool {
 // annotateNonSecurity stores the client's value of ApprovedPatchesEnableNonSecurity, if it
 // differs from the value that would be reported by default.
 func (c *call) annotateNonSecurity(ch *change, b *definition.Baseline, sent bool) {
-	if ch.annotate(baselineNonSecurityField, strconv.FormatBool(sent)); sent == (len(b.Approved) > 0) {
+	if sent == (len(b.Approved) > 0) {
 		ch.annotate(baselineNonSecurityField, "")
-	} else if !sent && b.OperatingSystem != definition.Windows { // in SSM, the field is only for Linux
-		c.warn("hosts install the ApprovedPatches of " + ch.Name + " whether or not they are security updates, although " + baselineNonSecurityField + " is false")
+		return
+	}
+
+	ch.annotate(baselineNonSecurityField, strconv.FormatBool(sent))
+	if !sent && b.OperatingSystem != definition.Windows { // in SSM, the field is only for Linux
+		c.warn("hosts install the ApprovedPatches of " + ch.Name +
+			" whether or not they are security updates, although " + baselineNonSecurityField + " is false")
 	}
 }
 
@@ -58,6 +63,7 @@ func (c *call) annotateInert(ch *change, sources []model.PatchSource, available 
 	if replace || available != "" {
 		ch.annotate(baselineAvailableField, available == "NON_COMPLIANT")
 	}
+
 	if len(sources) > 0 {
 		c.warn("the " + baselineSourcesField + " of " + ch.Name + " have no effect: hosts get patches from their configured repositories")
 	}
@@ -75,12 +81,24 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 		}
 		return g
 	}
+
 	d := &model.GetPatchBaselineResult{
-		BaselineId: b.id(), Name: b.ssmName(), Description: b.Description, OperatingSystem: b.OperatingSystem, PatchGroups: b.PatchGroups,
-		GlobalFilters: new(group(b.Global)), ApprovalRules: &model.PatchRuleGroup{PatchRules: []model.PatchRule{}},
-		ApprovedPatches: b.Approved, ApprovedPatchesComplianceLevel: cmp.Or(b.Level, unspecifiedPatchLevel), ApprovedPatchesEnableNonSecurity: new(b.approvesNonSecurity()),
-		RejectedPatches: b.Rejected, RejectedPatchesAction: "ALLOW_AS_DEPENDENCY", AvailableSecurityUpdatesComplianceStatus: "COMPLIANT",
-		Sources: annotation[[]model.PatchSource](&b.stored, baselineSourcesField),
+		BaselineId:      b.id(),
+		Name:            b.ssmName(),
+		Description:     b.Description,
+		OperatingSystem: b.OperatingSystem,
+		PatchGroups:     b.PatchGroups,
+		GlobalFilters:   new(group(b.Global)),
+		ApprovalRules:   &model.PatchRuleGroup{PatchRules: []model.PatchRule{}},
+
+		ApprovedPatches:                  b.Approved,
+		ApprovedPatchesComplianceLevel:   cmp.Or(b.Level, unspecifiedPatchLevel),
+		ApprovedPatchesEnableNonSecurity: new(b.approvesNonSecurity()),
+		RejectedPatches:                  b.Rejected,
+		RejectedPatchesAction:            "ALLOW_AS_DEPENDENCY",
+
+		AvailableSecurityUpdatesComplianceStatus: "COMPLIANT",
+		Sources:                                  annotation[[]model.PatchSource](&b.stored, baselineSourcesField),
 	}
 	if annotation[bool](&b.stored, baselineAvailableField) {
 		d.AvailableSecurityUpdatesComplianceStatus = "NON_COMPLIANT"
@@ -89,11 +107,16 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 		d.RejectedPatchesAction = "BLOCK"
 	}
 	if !b.predefined() {
-		d.CreatedDate, d.ModifiedDate = createdAt(&b.stored), timeOf(b.stored.Modified)
+		d.CreatedDate = createdAt(&b.stored)
+		d.ModifiedDate = timeOf(b.stored.Modified)
 	}
+
 	for _, r := range b.Rules {
 		rule := model.PatchRule{
-			PatchFilterGroup: group(r.Filters), ComplianceLevel: cmp.Or(r.Level, unspecifiedPatchLevel), EnableNonSecurity: new(r.NonSecurity), ApproveUntilDate: r.UntilDate(),
+			PatchFilterGroup:  group(r.Filters),
+			ComplianceLevel:   cmp.Or(r.Level, unspecifiedPatchLevel),
+			EnableNonSecurity: new(r.NonSecurity),
+			ApproveUntilDate:  r.UntilDate(),
 		}
 		if r.Until.IsZero() {
 			rule.ApproveAfterDays = new(r.AfterDays)
@@ -114,14 +137,17 @@ func (c *call) overlayBaseline(old definition.Baseline) (*definition.Baseline, e
 	if err != nil {
 		return nil, err
 	}
+
 	for _, flaw := range sent.Flaws() {
 		c.warn(flaw + "; hosts with this baseline will be unknown")
 	}
 	if sent.DelaysUnlikeSSM() {
-		c.warn("hosts apply ApproveAfterDays and ApproveUntilDate, which SSM ignores for " + sent.OperatingSystem + ": patches are not missing until then")
+		c.warn("hosts apply ApproveAfterDays and ApproveUntilDate, which SSM ignores for " + sent.OperatingSystem +
+			": patches are not missing until then")
 	}
+
 	next := old
-	for name, take := range map[string]func(){
+	setters := map[string]func(){
 		"Description":                    func() { next.Description = sent.Description },
 		"GlobalFilters":                  func() { next.Global = sent.Global },
 		"ApprovalRules":                  func() { next.Rules = sent.Rules },
@@ -129,9 +155,10 @@ func (c *call) overlayBaseline(old definition.Baseline) (*definition.Baseline, e
 		"ApprovedPatchesComplianceLevel": func() { next.Level = sent.Level },
 		"RejectedPatches":                func() { next.Rejected = sent.Rejected },
 		"RejectedPatchesAction":          func() { next.Block = sent.Block },
-	} {
+	}
+	for name, set := range setters {
 		if c.has(name) {
-			take()
+			set()
 		}
 	}
 	return &next, nil
@@ -143,10 +170,14 @@ func (c *call) createBaseline(ctx context.Context, req *model.CreatePatchBaselin
 	if err != nil {
 		return nil, err
 	}
+
+	// Escape names that fleet reserves but SSM accepts, such as amazon-linux. A name can also
+	// become reserved through the suffix that create adds.
 	name := req.Name
-	if definition.BuiltIn(name) || strings.HasPrefix(name, baselineCopyPrefix) || definition.BuiltIn(name+"-2") { // escape names that fleet reserves but SSM accepts, such as amazon-linux
+	if definition.BuiltIn(name) || strings.HasPrefix(name, baselineCopyPrefix) || definition.BuiltIn(name+"-2") {
 		name = "_" + name[:min(len(name), maxName-1)]
 	}
+
 	v, err := c.create(ctx, baselineKind, name, req.ClientToken, func(ch *change) error {
 		ch.Content = b.JSON()
 		ch.rename(req.Name)
@@ -165,11 +196,13 @@ func (c *call) updateBaseline(ctx context.Context, req *model.UpdatePatchBaselin
 	if replace && req.Name == "" {
 		return nil, awsjson.Invalidf("Replace requires Name")
 	}
+
 	var result model.UpdatePatchBaselineResult
 	return &result, c.withBaseline(ctx, req.BaselineId, func(_ baselineList, b *baseline) error {
 		if b.predefined() {
 			return awsjson.Invalidf("the predefined baseline %s cannot be changed", b.name)
 		}
+
 		kept := b.Baseline
 		if replace {
 			kept = definition.Baseline{OperatingSystem: b.OperatingSystem, PatchGroups: b.PatchGroups, Default: b.Default}
@@ -178,16 +211,19 @@ func (c *call) updateBaseline(ctx context.Context, req *model.UpdatePatchBaselin
 		if err != nil {
 			return err
 		}
+
 		v, err := c.defineBaseline(ctx, b, func(ch *change) {
 			b.rewrite(ch, *next)
 			ch.rename(cmp.Or(req.Name, b.ssmName()))
 			c.annotateNonSecurity(ch, next, valueOr(req.ApprovedPatchesEnableNonSecurity, !replace && b.approvesNonSecurity()))
 			c.annotateInert(ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
 		})
-		if err == nil {
-			result = convert[model.UpdatePatchBaselineResult]((&baseline{*next, b.name, *v}).describe())
+		if err != nil {
+			return err
 		}
-		return err
+		updated := &baseline{Baseline: *next, name: b.name, stored: *v}
+		result = convert[model.UpdatePatchBaselineResult](updated.describe())
+		return nil
 	})
 }
 
@@ -197,7 +233,8 @@ func (c *call) deleteBaseline(ctx context.Context, req *model.DeletePatchBaselin
 		case b.predefined():
 			return awsjson.Invalidf("the predefined baseline %s cannot be deleted", b.name)
 		case len(b.PatchGroups) > 0:
-			return awsjson.Errorf("ResourceInUseException", "the baseline %s is registered for the patch group %q", b.ssmName(), b.PatchGroups[0])
+			return awsjson.Errorf("ResourceInUseException",
+				"the baseline %s is registered for the patch group %q", b.ssmName(), b.PatchGroups[0])
 		case b.Default:
 			return awsjson.Errorf("ResourceInUseException", "the baseline %s is the default for %s", b.ssmName(), b.OperatingSystem)
 		}
@@ -224,7 +261,11 @@ func (c *call) getBaseline(ctx context.Context, req *model.GetPatchBaselineReque
 
 func (all baselineList) identity(b *baseline) model.PatchBaselineIdentity {
 	return model.PatchBaselineIdentity{
-		BaselineId: b.id(), BaselineName: b.ssmName(), BaselineDescription: b.Description, OperatingSystem: b.OperatingSystem, DefaultBaseline: all.isDefault(b),
+		BaselineId:          b.id(),
+		BaselineName:        b.ssmName(),
+		BaselineDescription: b.Description,
+		OperatingSystem:     b.OperatingSystem,
+		DefaultBaseline:     all.isDefault(b),
 	}
 }
 
@@ -242,10 +283,12 @@ func (c *call) describeBaselines(ctx context.Context, req *model.DescribePatchBa
 			return nil, awsjson.Invalidf("the filter OWNER has the values AWS, Self and All")
 		}
 	}
+
 	all, err := c.baselines(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	// SSM has no OperatingSystem for the baselines that fleet adds to the predefined ones.
 	found := slices.DeleteFunc(slices.Clone(all), func(b baseline) bool { return b.predefined() && !strings.HasPrefix(b.name, "AWS-") })
 	fields := filterFields[baseline]{
@@ -259,7 +302,6 @@ func (c *call) describeBaselines(ctx context.Context, req *model.DescribePatchBa
 		},
 	}
 	found, next, err := filteredPage(c, found, fields, req.Filters, awsjson.Validation, func(b *baseline) string { return b.name })
-	return &model.DescribePatchBaselinesResult{
-		BaselineIdentities: operator.Map(found, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) }), NextToken: next,
-	}, err
+	identities := operator.Map(found, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) })
+	return &model.DescribePatchBaselinesResult{BaselineIdentities: identities, NextToken: next}, err
 }

@@ -29,12 +29,17 @@ func (p *reportedPatch) key() string { return p.shown.Product + "\x00" + p.shown
 // condition. If hosts disagree about an update, the report of one that approves it is used.
 func (c *call) reportedPatches(ctx context.Context, scans string) (all []reportedPatch, _ error) {
 	const columns = "Product, Title, KBId, Level, Reason, Version, Classification, Severity, IDs, Repository, Replacement"
-	sql := "SELECT DISTINCT " + columns + " FROM patch JOIN (SELECT node_id, Product FROM patch_summary WHERE " + scans + ") USING (node_id) ORDER BY Level IS NULL, " + columns
+	sql := "SELECT DISTINCT " + columns + " FROM patch" +
+		" JOIN (SELECT node_id, Product FROM patch_summary WHERE " + scans + ") USING (node_id)" +
+		" ORDER BY Level IS NULL, " + columns
+
 	seen := map[string]bool{}
 	last, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
 		p := reportedPatch{Patch: row.Patch()}
-		if p.shown = catalogPatchOf(row["Product"], &p.Patch); p.Offered != "" && !seen[p.key()] {
-			all, seen[p.key()] = append(all, p), true
+		p.shown = catalogPatchOf(row["Product"], &p.Patch)
+		if p.Offered != "" && !seen[p.key()] {
+			seen[p.key()] = true
+			all = append(all, p)
 		}
 	})
 	if err == nil && len(last.Unknown) > 0 {
@@ -51,8 +56,17 @@ func catalogPatchOf(product string, p *patch.Patch) model.Patch {
 		}
 		return d
 	}
-	d := model.Patch{Product: product, Title: cmp.Or(p.Replacement, p.Name) + ":" + p.Offered, Classification: p.Classification, Severity: p.Severity, Repository: p.Repository}
+
+	d := model.Patch{
+		Product:        product,
+		Title:          cmp.Or(p.Replacement, p.Name) + ":" + p.Offered,
+		Classification: p.Classification,
+		Severity:       p.Severity,
+		Repository:     p.Repository,
+	}
 	d.Name, d.Arch, d.Version = p.Update()
+
+	// A version has the form [EPOCH:]VERSION[-RELEASE].
 	if epoch, rest, ok := strings.Cut(d.Version, ":"); ok {
 		_, _ = fmt.Sscan(epoch, &d.Epoch) // package managers report only numbers here
 		d.Epoch = patchNumber(d.Epoch)
@@ -61,6 +75,7 @@ func catalogPatchOf(product string, p *patch.Patch) model.Patch {
 	if i := strings.LastIndexByte(d.Version, '-'); i >= 0 {
 		d.Version, d.Release = d.Version[:i], d.Version[i+1:]
 	}
+
 	for _, id := range p.IDs {
 		if strings.HasPrefix(id, "CVE-") {
 			d.CVEIds = append(d.CVEIds, id)
@@ -76,6 +91,7 @@ func (c *call) describeAvailablePatches(ctx context.Context, req *model.Describe
 	if err != nil {
 		return nil, err
 	}
+
 	fields := filterFields[reportedPatch]{
 		"PRODUCT":        func(p *reportedPatch) []string { return []string{p.shown.Product} },
 		"CLASSIFICATION": func(p *reportedPatch) []string { return []string{p.shown.Classification} },
@@ -94,8 +110,10 @@ func (c *call) describeAvailablePatches(ctx context.Context, req *model.Describe
 	for key, values := range fields { // as in a baseline, * matches every patch
 		fields[key] = func(p *reportedPatch) []string { return slices.Concat(values(p), []string{"*"}) }
 	}
+
 	found, next, err := filteredPage(c, found, fields, req.Filters, awsjson.Validation, (*reportedPatch).key)
-	return &model.DescribeAvailablePatchesResult{Patches: operator.Map(found, func(p reportedPatch) model.Patch { return p.shown }), NextToken: next}, err
+	patches := operator.Map(found, func(p reportedPatch) model.Patch { return p.shown })
+	return &model.DescribeAvailablePatchesResult{Patches: patches, NextToken: next}, err
 }
 
 func (c *call) describeEffectivePatches(ctx context.Context, req *model.DescribeEffectivePatchesForPatchBaselineRequest) (*model.DescribeEffectivePatchesForPatchBaselineResult, error) {
@@ -110,22 +128,32 @@ func (c *call) describeEffectivePatches(ctx context.Context, req *model.Describe
 	if !definition.Patchable(b.OperatingSystem) {
 		return nil, awsjson.Errorf("UnsupportedOperatingSystem", "fleet cannot patch %s", b.OperatingSystem)
 	}
+
 	references := []string{fmt.Sprintf("%s:%d", b.stored.Name, b.stored.Version)}
 	if b.predefined() {
 		references = append(references, b.name, b.name+":1")
 	}
+	literals := strings.Join(operator.Map(references, query.Literal), ", ")
 	// An override list makes patches missing that the baseline does not approve.
-	found, err := c.reportedPatches(ctx, "coalesce(InstallOverrideList, '') = '' AND BaselineId IN ("+strings.Join(operator.Map(references, query.Literal), ", ")+")")
+	found, err := c.reportedPatches(ctx, "coalesce(InstallOverrideList, '') = '' AND BaselineId IN ("+literals+")")
 	if err != nil {
 		return nil, err
 	}
 	if len(found) == 0 {
 		c.warn("no scan with the current version of " + b.ssmName() + " has found an update")
 	}
-	found = slices.DeleteFunc(found, func(p reportedPatch) bool { status, _ := p.Approval(&b.Baseline); return status == "" })
+
+	found = slices.DeleteFunc(found, func(p reportedPatch) bool {
+		status, _ := p.Approval(&b.Baseline)
+		return status == ""
+	})
 	found, next, err := page(c, found, (*reportedPatch).key)
-	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: operator.Map(found, func(p reportedPatch) model.EffectivePatch {
+	effective := operator.Map(found, func(p reportedPatch) model.EffectivePatch {
 		status, from := p.Approval(&b.Baseline)
-		return model.EffectivePatch{Patch: &p.shown, PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: patchTime(from)}}
-	})}, err
+		return model.EffectivePatch{
+			Patch:       &p.shown,
+			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: patchTime(from)},
+		}
+	})
+	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: effective}, err
 }

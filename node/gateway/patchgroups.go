@@ -28,7 +28,9 @@ func (c *call) registerPatchGroup(ctx context.Context, req *model.RegisterPatchB
 	if strings.TrimSpace(group) != group {
 		return nil, unsupported("a PatchGroup that begins or ends with a space")
 	}
-	result, added := &model.RegisterPatchBaselineForPatchGroupResult{PatchGroup: group}, false
+
+	result := &model.RegisterPatchBaselineForPatchGroupResult{PatchGroup: group}
+	added := false
 	register := func(all baselineList, b *baseline) error {
 		result.BaselineId = b.id()
 		rival := all.first(func(other *baseline) bool {
@@ -40,8 +42,10 @@ func (c *call) registerPatchGroup(ctx context.Context, req *model.RegisterPatchB
 					return err
 				}
 			}
-			return awsjson.Errorf("AlreadyExistsException", "the patch group %q already has the %s baseline %s (%s)", group, b.OperatingSystem, rival.ssmName(), rival.id())
+			return awsjson.Errorf("AlreadyExistsException", "the patch group %q already has the %s baseline %s (%s)",
+				group, b.OperatingSystem, rival.ssmName(), rival.id())
 		}
+
 		if added || slices.Contains(b.PatchGroups, group) {
 			return nil
 		}
@@ -49,8 +53,10 @@ func (c *call) registerPatchGroup(ctx context.Context, req *model.RegisterPatchB
 		added = err == nil
 		return err
 	}
+
 	err := c.withBaseline(ctx, req.BaselineId, register)
 	if added {
+		// The second pass withdraws the claim if another client made one at the same time.
 		err = c.withBaseline(ctx, req.BaselineId, register)
 	}
 	return result, err
@@ -76,7 +82,11 @@ func (c *call) deregisterPatchGroup(ctx context.Context, req *model.DeregisterPa
 func (c *call) moveDefaultBaseline(ctx context.Context, all baselineList, chosen *baseline) (changed bool, err error) {
 	var changes []client.Change
 	for _, b := range all {
-		if isDefault := b.name == chosen.name; isDefault != b.Default && !b.fallback() && b.OperatingSystem == chosen.OperatingSystem {
+		if b.fallback() || b.OperatingSystem != chosen.OperatingSystem {
+			continue
+		}
+		isDefault := b.name == chosen.name
+		if isDefault != b.Default {
 			if err := c.prepareCopy(ctx, &b); err != nil {
 				return false, err
 			}
@@ -85,15 +95,20 @@ func (c *call) moveDefaultBaseline(ctx context.Context, all baselineList, chosen
 			changes = append(changes, ch.Change)
 		}
 	}
-	if _, err = c.api.Define(ctx, baselineKind.typ, changes); fleet.KindOf(err) == fleet.Conflict {
+
+	_, err = c.api.Define(ctx, baselineKind.typ, changes)
+	if fleet.KindOf(err) == fleet.Conflict {
 		err = fmt.Errorf("%w: %w", errEditConflict, err)
 	}
 	return len(changes) > 0, err
 }
 
 func (c *call) registerDefaultBaseline(ctx context.Context, req *model.RegisterDefaultPatchBaselineRequest) (*model.RegisterDefaultPatchBaselineResult, error) {
-	result, changed := new(model.RegisterDefaultPatchBaselineResult), false
+	result := new(model.RegisterDefaultPatchBaselineResult)
+
+	// Repeat until a pass changes nothing, in case another client set a default at the same time.
 	for range maxEditTries {
+		changed := false
 		err := c.withBaseline(ctx, req.BaselineId, func(all baselineList, b *baseline) (err error) {
 			result.BaselineId = b.id()
 			changed, err = c.moveDefaultBaseline(ctx, all, b)
@@ -127,7 +142,11 @@ func (c *call) getBaselineForGroup(ctx context.Context, req *model.GetPatchBasel
 	if err != nil {
 		return nil, err
 	}
-	return &model.GetPatchBaselineForPatchGroupResult{BaselineId: b.id(), OperatingSystem: b.OperatingSystem, PatchGroup: req.PatchGroup}, nil
+	return &model.GetPatchBaselineForPatchGroupResult{
+		BaselineId:      b.id(),
+		OperatingSystem: b.OperatingSystem,
+		PatchGroup:      req.PatchGroup,
+	}, nil
 }
 
 func (c *call) describePatchGroups(ctx context.Context, req *model.DescribePatchGroupsRequest) (*model.DescribePatchGroupsResult, error) {
@@ -136,6 +155,7 @@ func (c *call) describePatchGroups(ctx context.Context, req *model.DescribePatch
 	if err != nil {
 		return nil, err
 	}
+
 	var found []mapping
 	for _, b := range all {
 		identity := all.identity(&b)
@@ -143,11 +163,13 @@ func (c *call) describePatchGroups(ctx context.Context, req *model.DescribePatch
 			found = append(found, mapping{PatchGroup: group, BaselineIdentity: &identity})
 		}
 	}
+
 	fields := filterFields[mapping]{
 		"NAME_PREFIX":      func(m *mapping) []string { return patchNamePrefixes(m.PatchGroup) },
 		"OPERATING_SYSTEM": func(m *mapping) []string { return []string{m.BaselineIdentity.OperatingSystem} },
 	}
-	found, next, err := filteredPage(c, found, fields, req.Filters, awsjson.Validation, func(m *mapping) string { return m.PatchGroup + "\x00" + m.BaselineIdentity.BaselineId })
+	sortKey := func(m *mapping) string { return m.PatchGroup + "\x00" + m.BaselineIdentity.BaselineId }
+	found, next, err := filteredPage(c, found, fields, req.Filters, awsjson.Validation, sortKey)
 	return &model.DescribePatchGroupsResult{Mappings: found, NextToken: next}, err
 }
 
@@ -156,11 +178,14 @@ func (c *call) getPatchSnapshot(ctx context.Context, req *model.GetDeployablePat
 	if err != nil {
 		return nil, recode(err, fleet.NotFound, awsjson.Validation)
 	}
+
 	var host patch.Row
-	sql := "SELECT PlatformId, PlatformVersion, PlatformName, Product FROM instance LEFT JOIN patch_summary USING (node_id) WHERE node_id = " + query.Literal(req.InstanceId)
+	sql := "SELECT PlatformId, PlatformVersion, PlatformName, Product FROM instance LEFT JOIN patch_summary USING (node_id)" +
+		" WHERE node_id = " + query.Literal(req.InstanceId)
 	if _, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { host = row }, n.InstanceId); err != nil {
 		return nil, err
 	}
+
 	system, product := patch.Platform(host["PlatformId"], host["PlatformVersion"])
 	if system == "" {
 		system, product = host.Report().System(), host["Product"]
@@ -175,12 +200,16 @@ func (c *call) getPatchSnapshot(ctx context.Context, req *model.GetDeployablePat
 		return nil, awsjson.Errorf("UnsupportedOperatingSystem", "fleet has no baseline for %.100q", host["PlatformName"]).
 			WithHint("if it is derived from a supported system, scan the host first")
 	}
+
 	b, err := c.effectiveBaseline(ctx, system, n.Labels[definition.PatchGroup])
 	if err != nil {
 		return nil, err
 	}
 	token := c.server.links.add(c.key.ID, []byte(encode(b.describe())), time.Now())
 	return &model.GetDeployablePatchSnapshotForInstanceResult{
-		InstanceId: req.InstanceId, SnapshotId: req.SnapshotId, Product: product, SnapshotDownloadUrl: c.origin + linkPath + token,
+		InstanceId:          req.InstanceId,
+		SnapshotId:          req.SnapshotId,
+		Product:             product,
+		SnapshotDownloadUrl: c.origin + linkPath + token,
 	}, nil
 }

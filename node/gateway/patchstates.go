@@ -27,8 +27,13 @@ import (
 )
 
 var patchStateNames = map[patch.State]string{
-	patch.Installed: "INSTALLED", patch.InstalledOther: "INSTALLED_OTHER", patch.PendingReboot: "INSTALLED_PENDING_REBOOT",
-	patch.InstalledRejects: "INSTALLED_REJECTED", patch.Missing: "MISSING", patch.Failed: "FAILED", patch.NotApplicable: "NOT_APPLICABLE",
+	patch.Installed:        "INSTALLED",
+	patch.InstalledOther:   "INSTALLED_OTHER",
+	patch.PendingReboot:    "INSTALLED_PENDING_REBOOT",
+	patch.InstalledRejects: "INSTALLED_REJECTED",
+	patch.Missing:          "MISSING",
+	patch.Failed:           "FAILED",
+	patch.NotApplicable:    "NOT_APPLICABLE",
 }
 
 // patchCounts are the keys of an InstancePatchStateFilter.
@@ -58,15 +63,26 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 		}
 		return nil
 	}
+
 	s := model.InstancePatchState{
-		InstanceId: string(h.InstanceId), PatchGroup: h.PatchGroup, Operation: patch.Scan,
-		OperationStartTime: patchTime(r.Started), OperationEndTime: patchTime(r.Ended), RebootOption: r.RebootOption,
-		InstalledCount: count(patch.Installed), InstalledOtherCount: count(patch.InstalledOther),
-		InstalledPendingRebootCount: new(count(patch.PendingReboot)), InstalledRejectedCount: new(count(patch.InstalledRejects)),
-		MissingCount: count(patch.Missing), FailedCount: count(patch.Failed),
-		NotApplicableCount: count(patch.NotApplicable), UnreportedNotApplicableCount: new(0),
-		CriticalNonCompliantCount: reported("CriticalNonCompliantCount"), SecurityNonCompliantCount: reported("SecurityNonCompliantCount"),
-		OtherNonCompliantCount: reported("OtherNonCompliantCount"),
+		InstanceId:         string(h.InstanceId),
+		PatchGroup:         h.PatchGroup,
+		Operation:          patch.Scan,
+		OperationStartTime: patchTime(r.Started),
+		OperationEndTime:   patchTime(r.Ended),
+		RebootOption:       r.RebootOption,
+
+		InstalledCount:               count(patch.Installed),
+		InstalledOtherCount:          count(patch.InstalledOther),
+		InstalledPendingRebootCount:  new(count(patch.PendingReboot)),
+		InstalledRejectedCount:       new(count(patch.InstalledRejects)),
+		MissingCount:                 count(patch.Missing),
+		FailedCount:                  count(patch.Failed),
+		NotApplicableCount:           count(patch.NotApplicable),
+		UnreportedNotApplicableCount: new(0),
+		CriticalNonCompliantCount:    reported("CriticalNonCompliantCount"),
+		SecurityNonCompliantCount:    reported("SecurityNonCompliantCount"),
+		OtherNonCompliantCount:       reported("OtherNonCompliantCount"),
 	}
 	if r.Operation != patch.Scan {
 		s.Operation = patch.Install
@@ -77,7 +93,9 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 	if at, err := time.Parse(time.DateTime, h.Summary["LastNoRebootInstallOperationTime"]); err == nil {
 		s.LastNoRebootInstallOperationTime = patchTime(at)
 	}
-	if h.Verdict() != patching.Compliant && s.MissingCount+s.FailedCount+*s.InstalledPendingRebootCount+*s.InstalledRejectedCount == 0 {
+
+	problems := s.MissingCount + s.FailedCount + *s.InstalledPendingRebootCount + *s.InstalledRejectedCount
+	if h.Verdict() != patching.Compliant && problems == 0 {
 		s.OtherNonCompliantCount = new(1) // the host is non-compliant although no package is, and a count must show that
 		if r.Error != "" || h.Verdict() == patching.Unknown {
 			s.FailedCount = 1
@@ -94,11 +112,13 @@ func (c *call) patchStates(ctx context.Context, nodes []fleet.NodeView) (states 
 	if len(nodes) == 0 {
 		return nil, nil
 	}
+
 	set := patching.NewSet(nodes, c.api.Time())
 	set.Brief = true
 	if err := set.Load(ctx, c.api, patching.MaxAge{}); err != nil {
 		return nil, err
 	}
+
 	for _, n := range nodes {
 		if h := set.Hosts[n.InstanceId]; h.Report != nil {
 			states = append(states, patchStateOf(h))
@@ -119,6 +139,8 @@ func (c *call) patchHosts(ctx context.Context, ids []string) ([]fleet.NodeView, 
 	if kindOf(err) != fleet.NotFound {
 		return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), err
 	}
+
+	// One unknown ID fails the whole request, so bisect to find the others.
 	if len(ids) == 1 {
 		return nil, nil
 	}
@@ -146,7 +168,12 @@ func (c *call) describePatchStates(ctx context.Context, req *model.DescribeInsta
 // false. take receives the patch states and the number of hosts without one. token and the
 // result are DescribeNodes pagination tokens.
 func (c *call) eachPatchGroupPage(ctx context.Context, group, token string, size int, take func(states []model.InstancePatchState, unscanned int) bool) (string, error) {
-	ask := fleet.DescribeNodesRequest{Labels: []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}}, Brief: true, MaxResults: size, NextToken: token}
+	ask := fleet.DescribeNodesRequest{
+		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}},
+		Brief:      true,
+		MaxResults: size,
+		NextToken:  token,
+	}
 	for {
 		var found fleet.DescribeNodesResult
 		if err := ops.DescribeNodes.Call(ctx, c.api, ask, &found); err != nil {
@@ -156,9 +183,12 @@ func (c *call) eachPatchGroupPage(ctx context.Context, group, token string, size
 		if err != nil {
 			return "", err
 		}
-		if ask.NextToken = found.NextToken; !take(states, len(found.Nodes)-len(states)) || ask.NextToken == "" {
-			return ask.NextToken, nil
+
+		wantsMore := take(states, len(found.Nodes)-len(states))
+		if !wantsMore || found.NextToken == "" {
+			return found.NextToken, nil
 		}
+		ask.NextToken = found.NextToken
 	}
 }
 
@@ -166,15 +196,28 @@ func (c *call) eachPatchGroupPage(ctx context.Context, group, token string, size
 func patchStateFilter(f model.InstancePatchStateFilter) (func(model.InstancePatchState) bool, error) {
 	count := patchCounts[f.Key]
 	if count == nil {
-		return nil, awsjson.Errorf(badFilter, "invalid filter key %q: expected one of %s", f.Key, strings.Join(slices.Sorted(maps.Keys(patchCounts)), ", "))
+		supported := strings.Join(slices.Sorted(maps.Keys(patchCounts)), ", ")
+		return nil, awsjson.Errorf(badFilter, "invalid filter key %q: expected one of %s", f.Key, supported)
 	}
 	limit, err := strconv.Atoi(f.Values[0])
 	if err != nil || limit < 0 {
 		return nil, awsjson.Errorf(badFilter, "the value of the filter %s must be an integer of at least 0", f.Key)
 	}
+
 	return func(s model.InstancePatchState) bool {
 		n := count(&s)
-		return !map[string]bool{"Equal": n == limit, "NotEqual": n != limit, "LessThan": n < limit, "GreaterThan": n > limit}[f.Type]
+		matches := false
+		switch f.Type {
+		case "Equal":
+			matches = n == limit
+		case "NotEqual":
+			matches = n != limit
+		case "LessThan":
+			matches = n < limit
+		case "GreaterThan":
+			matches = n > limit
+		}
+		return !matches
 	}, nil
 }
 
@@ -185,28 +228,36 @@ func (c *call) describeGroupPatchStates(ctx context.Context, req *model.Describe
 			return nil, err
 		}
 	}
+
 	result := new(model.DescribeInstancePatchStatesForPatchGroupResult)
-	result.NextToken, err = c.eachPatchGroupPage(ctx, req.PatchGroup, req.NextToken, c.pageSize(), func(states []model.InstancePatchState, _ int) bool {
+	take := func(states []model.InstancePatchState, _ int) bool {
 		for _, excludes := range filters {
 			states = slices.DeleteFunc(states, excludes)
 		}
 		result.InstancePatchStates = states
-		return len(states) == 0
-	})
+		return len(states) == 0 // continue instead of returning an empty page
+	}
+	result.NextToken, err = c.eachPatchGroupPage(ctx, req.PatchGroup, req.NextToken, c.pageSize(), take)
 	return result, err
 }
 
 func (c *call) describePatchGroupState(ctx context.Context, req *model.DescribePatchGroupStateRequest) (*model.DescribePatchGroupStateResult, error) {
 	g := &model.DescribePatchGroupStateResult{
-		InstancesWithInstalledPendingRebootPatches: new(0), InstancesWithInstalledRejectedPatches: new(0), InstancesWithUnreportedNotApplicablePatches: new(0),
-		InstancesWithCriticalNonCompliantPatches: new(0), InstancesWithSecurityNonCompliantPatches: new(0), InstancesWithOtherNonCompliantPatches: new(0),
+		InstancesWithInstalledPendingRebootPatches:  new(0),
+		InstancesWithInstalledRejectedPatches:       new(0),
+		InstancesWithUnreportedNotApplicablePatches: new(0),
+		InstancesWithCriticalNonCompliantPatches:    new(0),
+		InstancesWithSecurityNonCompliantPatches:    new(0),
+		InstancesWithOtherNonCompliantPatches:       new(0),
 	}
 	count := func(hosts, patches *int) {
 		if valueOr(patches, 0) > 0 {
 			*hosts++
 		}
 	}
+
 	_, err := c.eachPatchGroupPage(ctx, req.PatchGroup, "", 0, func(states []model.InstancePatchState, unscanned int) bool {
+		// A host without a scan counts as failed, or it would look compliant.
 		g.Instances += unscanned
 		g.InstancesWithFailedPatches += unscanned
 		*g.InstancesWithOtherNonCompliantPatches += unscanned
@@ -229,18 +280,23 @@ func (c *call) describePatchGroupState(ctx context.Context, req *model.DescribeP
 }
 
 func patchCVEs(p *patch.Patch) string {
-	return strings.Join(slices.DeleteFunc(slices.Clone(p.IDs), func(id string) bool { return !strings.HasPrefix(id, "CVE-") }), ",")
+	cves := slices.DeleteFunc(slices.Clone(p.IDs), func(id string) bool { return !strings.HasPrefix(id, "CVE-") })
+	return strings.Join(cves, ",")
 }
 
 func patchDataOf(p patch.Patch) model.PatchComplianceData {
 	d := model.PatchComplianceData{
-		KBId: p.Name, Title: strings.TrimSuffix(p.Name+":"+cmp.Or(p.Offered, p.Version), ":"),
-		Classification: p.Classification, Severity: p.Severity, State: patchStateNames[p.State],
+		KBId:           p.Name,
+		Title:          strings.TrimSuffix(p.Name+":"+cmp.Or(p.Offered, p.Version), ":"),
+		Classification: p.Classification,
+		Severity:       p.Severity,
+		State:          patchStateNames[p.State],
 	}
 	if p.State == patch.Missing || p.State == patch.Failed {
 		d.CVEIds = patchCVEs(&p)
 	} else if p.Version != "" { // report the installed version, not an available but unapproved update
-		d.Title, d.InstalledTime = p.Name+":"+p.Version, patchTime(p.InstalledTime)
+		d.Title = p.Name + ":" + p.Version
+		d.InstalledTime = patchTime(p.InstalledTime)
 	}
 	return d
 }
@@ -258,12 +314,16 @@ func checkPatchStateValue(value string) error {
 
 func (c *call) describeInstancePatches(ctx context.Context, req *model.DescribeInstancePatchesRequest) (*model.DescribeInstancePatchesResult, error) {
 	for _, f := range req.Filters {
+		if f.Key != "State" {
+			continue
+		}
 		for _, value := range f.Values {
-			if err := checkPatchStateValue(value); f.Key == "State" && err != nil {
+			if err := checkPatchStateValue(value); err != nil {
 				return nil, err
 			}
 		}
 	}
+
 	n, err := c.node(ctx, req.InstanceId, true)
 	if err != nil {
 		return nil, err
@@ -272,6 +332,7 @@ func (c *call) describeInstancePatches(ctx context.Context, req *model.DescribeI
 	if err := set.Load(ctx, c.api, patching.MaxAge{}); err != nil {
 		return nil, err
 	}
+
 	h := set.Hosts[n.InstanceId]
 	if h.Verdict() == patching.Unknown {
 		doubt := "the patch state of " + req.InstanceId + " is unknown: " + h.Doubt()
@@ -280,12 +341,14 @@ func (c *call) describeInstancePatches(ctx context.Context, req *model.DescribeI
 		}
 		c.warn(doubt)
 	}
+
 	fields := filterFields[patch.Patch]{
 		"Classification": func(p *patch.Patch) []string { return []string{p.Classification} },
 		"KBId":           func(p *patch.Patch) []string { return []string{p.Name} },
 		"Severity":       func(p *patch.Patch) []string { return []string{p.Severity} },
 		"State":          func(p *patch.Patch) []string { return []string{string(p.State), patchStateNames[p.State]} },
 	}
-	found, next, err := filteredPage(c, h.Report.Patches, fields, req.Filters, badFilter, func(p *patch.Patch) string { return p.Name + "\x00" + string(p.State) + "\x00" + p.Version + p.Offered })
+	sortKey := func(p *patch.Patch) string { return p.Name + "\x00" + string(p.State) + "\x00" + p.Version + p.Offered }
+	found, next, err := filteredPage(c, h.Report.Patches, fields, req.Filters, badFilter, sortKey)
 	return &model.DescribeInstancePatchesResult{Patches: operator.Map(found, patchDataOf), NextToken: next}, err
 }

@@ -63,25 +63,31 @@ type baselineList []baseline
 
 func (c *call) baselines(ctx context.Context) (baselineList, error) {
 	stored, err := c.list(ctx, baselineKind, true)
-	if err == nil && len(stored) == 0 && c.api.Limited() { // without permission the list is just empty, so request any name to get the denial
+	if err == nil && len(stored) == 0 && c.api.Limited() {
+		// Without permission the list is just empty, so request any name to get the denial.
 		_, err = definitions.Newest(ctx, c.api, baselineKind.typ, false, "any")
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	all := baselineList(slices.Clone(predefinedBaselines()))
 	for _, v := range stored {
 		b, err := definition.ParseBaseline(v.Bytes())
 		if err != nil {
 			return nil, baselineKind.unreadable(&v, err)
 		}
+
+		// Compare with the predefined baselines, ignoring the fields in which a copy may differ.
 		ungrouped := *b
 		ungrouped.PatchGroups = nil
 		ungrouped.Default = b.Default && !definition.OptionalBaseline(strings.TrimPrefix(v.Name, baselineCopyPrefix))
-		if original := all.first(func(p *baseline) bool {
+		original := all.first(func(p *baseline) bool {
 			return p.predefined() && baselineCopyPrefix+p.name == v.Name && bytes.Equal(p.JSON(), ungrouped.JSON())
-		}); original != nil {
-			original.Baseline, original.stored = *b, v
+		})
+		if original != nil {
+			original.Baseline = *b
+			original.stored = v
 		} else {
 			all = append(all, baseline{*b, v.Name, v})
 		}
@@ -101,9 +107,10 @@ func (all baselineList) first(match func(*baseline) bool) *baseline {
 // find returns the baseline with an ID or ARN. Scans report the ID of a copy, so that works too.
 func (all baselineList) find(id string) (*baseline, error) {
 	plain := baselineKind.withoutARN(id)
-	if b := all.first(func(b *baseline) bool {
+	b := all.first(func(b *baseline) bool {
 		return b.id() == plain || definition.BaselineID(cmp.Or(b.stored.Name, b.name)) == plain
-	}); b != nil {
+	})
+	if b != nil {
 		return b, nil
 	}
 	return nil, baselineKind.notFound(id)
@@ -111,7 +118,11 @@ func (all baselineList) find(id string) (*baseline, error) {
 
 // isDefault reports whether hosts without a patch group use b.
 func (all baselineList) isDefault(b *baseline) bool {
-	return b.Default || b.fallback() && all.first(func(other *baseline) bool { return other.Default && other.OperatingSystem == b.OperatingSystem }) == nil
+	if b.Default {
+		return true
+	}
+	replacesFallback := func(other *baseline) bool { return other.Default && other.OperatingSystem == b.OperatingSystem }
+	return b.fallback() && all.first(replacesFallback) == nil
 }
 
 // effective returns the baseline that a patch command gives to a host of a system and group.
@@ -126,9 +137,11 @@ func (all baselineList) effective(system, group string) (*baseline, error) {
 	if _, err := definition.BindBaselines(stored, nil); err != nil { // two baselines claim the same hosts
 		return nil, err
 	}
-	b := cmp.Or(
-		all.first(func(b *baseline) bool { return b.OperatingSystem == system && slices.Contains(b.PatchGroups, group) }),
-		all.first(func(b *baseline) bool { return b.OperatingSystem == system && all.isDefault(b) }))
+
+	b := all.first(func(b *baseline) bool { return b.OperatingSystem == system && slices.Contains(b.PatchGroups, group) })
+	if b == nil {
+		b = all.first(func(b *baseline) bool { return b.OperatingSystem == system && all.isDefault(b) })
+	}
 	if b == nil {
 		return nil, unsupported("the OperatingSystem %s", system)
 	}
@@ -168,6 +181,7 @@ func (c *call) prepareCopy(ctx context.Context, b *baseline) error {
 	if b.stored.Name != "" {
 		return nil
 	}
+
 	name := baselineCopyPrefix + b.name
 	newest, err := definitions.Newest(ctx, c.api, baselineKind.typ, false, name)
 	if err != nil {
@@ -184,8 +198,11 @@ func (c *call) prepareCopy(ctx context.Context, b *baseline) error {
 // left with neither, ch deletes its stored copy.
 func (b *baseline) assign(ch *change, groups []string, isDefault bool) {
 	next := b.Baseline
-	next.PatchGroups, next.Default = groups, isDefault
-	if ch.Remove = b.predefined() && len(groups) == 0 && !isDefault; !ch.Remove {
+	next.PatchGroups = groups
+	next.Default = isDefault
+
+	ch.Remove = b.predefined() && len(groups) == 0 && !isDefault
+	if !ch.Remove {
 		b.rewrite(ch, next)
 	}
 }
