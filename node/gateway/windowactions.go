@@ -40,10 +40,14 @@ type windowAction struct {
 func (a windowAction) target() (name, selector string, follows bool) {
 	run := windowRunOf(a.Invocation)
 	name, selector = fleet.CutSelector(documentKind.withoutARN(a.TaskArn))
-	if selector = cmp.Or(selector, run.DocumentVersion); selector == fleet.SelectDefault || selector == fleet.SelectNewest && definition.BuiltIn(name) {
+	selector = cmp.Or(selector, run.DocumentVersion)
+	newestBuiltIn := selector == fleet.SelectNewest && definition.BuiltIn(name)
+	if selector == fleet.SelectDefault || newestBuiltIn {
 		selector = ""
 	}
-	return name, selector, (selector == "" || followsDocument(run.DocumentVersion)) && run.DocumentHash == ""
+
+	floating := selector == "" || followsDocument(run.DocumentVersion)
+	return name, selector, floating && run.DocumentHash == ""
 }
 
 // deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
@@ -112,26 +116,35 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 	if t.TargetParameter != "" && isHostPlaceholder(sent.Host) {
 		parameters[t.TargetParameter] = []string{sent.Host}
 	}
+
 	run := new(model.MaintenanceWindowRunCommandParameters)
 	action := windowAction{TaskArn: reference, Invocation: &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}}
 	name, selector := fleet.CutSelector(reference)
-	if isVersionNumber(selector) || t.FollowDocuments && (selector == "" || followsDocument(selector)) {
-		action.TaskArn, run.DocumentVersion = name, cmp.Or(selector, fleet.SelectDefault)
+	follows := t.FollowDocuments && (selector == "" || followsDocument(selector))
+	if isVersionNumber(selector) || follows {
+		action.TaskArn = name
+		run.DocumentVersion = cmp.Or(selector, fleet.SelectDefault)
 	}
 	if t.DeliverWithin != "" {
 		run.TimeoutSeconds = new(int(window.Delivery(t) / time.Second))
 	}
+
 	if sent.effect(t) == action.effect(t) {
 		action = sent
 	} else if run.DocumentVersion == "" && run.TimeoutSeconds == nil {
 		action.Invocation = nil
 	}
-	d.TaskArn, d.TaskInvocationParameters = action.TaskArn, convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
+
+	d.TaskArn = action.TaskArn
+	d.TaskInvocationParameters = convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
 	run = windowRunOf(d.TaskInvocationParameters)
-	run.Parameters = nil
-	if pin, pinned := t.Pinned[t.Document]; pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
-		run.DocumentHash, run.DocumentHashType = "", "" // the hash is stale, because the fleet CLI has since pinned different content
+	run.Parameters = nil // they come only from t, because sent can be forged
+	pin, pinned := t.Pinned[t.Document]
+	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
+		// The hash is stale, because the fleet CLI has since pinned different content.
+		run.DocumentHash, run.DocumentHashType = "", ""
 	}
+
 	switch {
 	case len(parameters) == 0:
 	case action.Legacy:
@@ -141,8 +154,10 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 		d.TaskInvocationParameters = cmp.Or(d.TaskInvocationParameters, new(model.MaintenanceWindowTaskInvocationParameters))
 		d.TaskInvocationParameters.RunCommand = run
 	}
+
 	if p := d.TaskInvocationParameters; p != nil && t.Runbook != "" {
-		p.Automation, p.RunCommand = convert[*model.MaintenanceWindowAutomationParameters](p.RunCommand), nil
+		p.Automation = convert[*model.MaintenanceWindowAutomationParameters](p.RunCommand)
+		p.RunCommand = nil
 	} else if p != nil {
 		p.Automation = nil
 	}
@@ -150,26 +165,36 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 
 // setWindowAction makes a task run what a description says, and pins its documents.
 func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to *ssmWindowTask) (none windowAction, err error) {
-	if old, err = asRunCommand(old); err == nil {
-		to, err = asRunCommand(to)
-	}
+	old, err = asRunCommand(old)
 	if err != nil {
 		return none, err
 	}
+	to, err = asRunCommand(to)
+	if err != nil {
+		return none, err
+	}
+
 	run, was := windowRunOf(to.TaskInvocationParameters), windowRunOf(old.TaskInvocationParameters)
 	if len(run.Parameters) > 0 && len(to.TaskParameters) > 0 {
 		return none, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
 	}
+
 	stored := *t
 	t.Parameters = map[string][]string{}
 	maps.Copy(t.Parameters, run.Parameters)
 	for name, p := range to.TaskParameters {
 		t.Parameters[name] = append([]string{}, p.Values...)
 	}
-	action := windowAction{to.TaskArn, convert[*model.MaintenanceWindowTaskInvocationParameters](to.TaskInvocationParameters), len(to.TaskParameters) > 0, ""}
+
+	action := windowAction{
+		TaskArn:    to.TaskArn,
+		Invocation: convert[*model.MaintenanceWindowTaskInvocationParameters](to.TaskInvocationParameters),
+		Legacy:     len(to.TaskParameters) > 0,
+	}
 	windowRunOf(action.Invocation).Parameters = nil
 	name, selector, follows := action.target()
-	if name == "" || strings.Contains(documentKind.withoutARN(to.TaskArn), ":") && run.DocumentVersion != "" {
+	twoVersions := strings.Contains(documentKind.withoutARN(to.TaskArn), ":") && run.DocumentVersion != ""
+	if name == "" || twoVersions {
 		return none, awsjson.Invalidf("TaskArn must name a document, with a version only if there is no DocumentVersion")
 	}
 	_, before := windowCommandOf(&stored)
@@ -190,11 +215,13 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 	if err != nil {
 		return none, err
 	}
+
 	if seconds := action.deliverySeconds(); seconds == 0 {
 		t.DeliverWithin = ""
 	} else if seconds != valueOr(was.TimeoutSeconds, 0) {
 		t.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
+
 	if err := bind.Pin(definitions.Store(ctx, c.api), t); err != nil {
 		return none, err
 	}
@@ -206,16 +233,26 @@ func (c *call) setWindowAction(ctx context.Context, t *fleet.WindowTask, old, to
 // must already be set. The script document is stored as t.Script only if t was a script task
 // before.
 func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
-	reference, wasScript := strings.TrimSuffix(name+":"+selector, ":"), t.Script != ""
+	reference := strings.TrimSuffix(name+":"+selector, ":")
+	wasScript := t.Script != ""
 	t.Script, t.Patch, t.Document = "", "", ""
-	switch commands, operation := t.Parameters["commands"], t.Parameters["Operation"]; {
-	case wasScript && reference == scriptDocument && len(commands) == 1 && strings.TrimSpace(commands[0]) != "":
-		t.Script, t.FollowDocuments = commands[0], false
+
+	commands := t.Parameters["commands"]
+	hasOneCommand := len(commands) == 1 && strings.TrimSpace(commands[0]) != ""
+	operation := t.Parameters["Operation"]
+	scansOrInstalls := len(operation) == 1 && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation[0])
+
+	switch {
+	case wasScript && reference == scriptDocument && hasOneCommand:
+		t.Script = commands[0]
+		t.FollowDocuments = false
 		delete(t.Parameters, "commands")
-	case name == definition.PatchDocument && len(operation) == 1 && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation[0]):
-		t.Patch, t.FollowDocuments = operation[0], false
+	case name == definition.PatchDocument && scansOrInstalls:
+		t.Patch = operation[0]
+		t.FollowDocuments = false
 		delete(t.Parameters, "Operation")
-		_, err := bind.BuiltInDocument(reference) // the version is validated but not stored, because later versions only add parameters
+		// The version is validated but not stored, because later versions only add parameters.
+		_, err := bind.BuiltInDocument(reference)
 		return err
 	default:
 		t.Document = reference

@@ -49,7 +49,8 @@ func asRunCommand(d *ssmWindowTask) (*ssmWindowTask, error) {
 	case d.TaskType == windowAutomation && isSet(convert[any](p.RunCommand), ""):
 		return nil, awsjson.Invalidf("an %s task cannot have TaskInvocationParameters.RunCommand", d.TaskType)
 	case d.TaskType == windowAutomation:
-		p.RunCommand, p.Automation = convert[*model.MaintenanceWindowRunCommandParameters](p.Automation), nil
+		p.RunCommand = convert[*model.MaintenanceWindowRunCommandParameters](p.Automation)
+		p.Automation = nil
 	}
 	return d, nil
 }
@@ -57,7 +58,8 @@ func asRunCommand(d *ssmWindowTask) (*ssmWindowTask, error) {
 // setWindowRunbook is the reverse of windowCommandOf for a runbook, for a task that has all its
 // parameters. It returns the placeholder that stood for the host.
 func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string, _ error) {
-	t.Runbook, t.TargetParameter = reference, ""
+	t.Runbook = reference
+	t.TargetParameter = ""
 	for _, name := range slices.Sorted(maps.Keys(t.Parameters)) {
 		values := t.Parameters[name]
 		if !slices.ContainsFunc(values, hostPlaceholder.MatchString) {
@@ -66,7 +68,9 @@ func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string
 		if placeholder != "" || len(values) > 1 || !isHostPlaceholder(values[0]) {
 			return "", unsupported("this use of {{RESOURCE_ID}} or {{TARGET_ID}} in the parameter %.100q: it must be the whole value of only one parameter", name)
 		}
-		t.TargetParameter, placeholder = name, values[0]
+
+		t.TargetParameter = name
+		placeholder = values[0]
 		delete(t.Parameters, name)
 	}
 	return placeholder, nil
@@ -89,10 +93,14 @@ func (c *call) checkTargetless(to *ssmWindowTask) error {
 
 // runbookInvocations returns an invocation for each run that a task's step has started.
 func (c *call) runbookInvocations(ctx context.Context, t *windowRunTask, step fleet.StepView) (all []windowInvocation, _ error) {
-	children, err := c.childRuns(ctx, t.run, slices.IndexFunc(t.run.Steps, func(s fleet.StepView) bool { return s.Task == step.Task && s.Canaries == step.Canaries }))
+	index := slices.IndexFunc(t.run.Steps, func(s fleet.StepView) bool {
+		return s.Task == step.Task && s.Canaries == step.Canaries
+	})
+	children, err := c.childRuns(ctx, t.run, index)
 	for _, child := range children {
 		d := t.invocation(child.ExecutionId, child.Status, child.Reason, runOf(&child).Target)
-		d.StartTime, d.EndTime = automationStart(&child), timeOf(child.Ended)
+		d.StartTime = automationStart(&child)
+		d.EndTime = timeOf(child.Ended)
 		all = append(all, d)
 	}
 	return all, err

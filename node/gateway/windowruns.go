@@ -34,10 +34,14 @@ func windowRunOperations() []operation {
 		},
 		{Name: "GetMaintenanceWindowExecutionTask", Serve: handle((*call).getWindowRunTask), Uses: "WindowExecutionId TaskId"},
 		{
-			Name: "DescribeMaintenanceWindowExecutionTaskInvocations", Serve: handle((*call).describeWindowInvocations), Uses: "WindowExecutionId TaskId Filters",
+			Name: "DescribeMaintenanceWindowExecutionTaskInvocations", Serve: handle((*call).describeWindowInvocations),
+			Uses: "WindowExecutionId TaskId Filters",
 			Note: "A task has one invocation for all its targets, and another if it has canaries. `ExecutionId` is the command ID. An `AUTOMATION` task has one for each automation execution.",
 		},
-		{Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: handle((*call).getWindowInvocation), Uses: "WindowExecutionId TaskId InvocationId"},
+		{
+			Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: handle((*call).getWindowInvocation),
+			Uses: "WindowExecutionId TaskId InvocationId",
+		},
 	}
 }
 
@@ -59,8 +63,12 @@ func windowStatusDetails(status fleet.ExecutionStatus, summary string) string {
 
 func describeWindowRun(r fleet.ExecutionView) model.MaintenanceWindowExecution {
 	d := model.MaintenanceWindowExecution{
-		WindowId: window.ID(r.Name), WindowExecutionId: r.ExecutionId, StartTime: timeOf(cmp.Or(r.Started, r.Due)), EndTime: timeOf(r.Ended),
-		Status: windowStatus(r.Status), StatusDetails: windowStatusDetails(r.Status, windows.Summary(&r)),
+		WindowId:          window.ID(r.Name),
+		WindowExecutionId: r.ExecutionId,
+		StartTime:         timeOf(cmp.Or(r.Started, r.Due)),
+		EndTime:           timeOf(r.Ended),
+		Status:            windowStatus(r.Status),
+		StatusDetails:     windowStatusDetails(r.Status, windows.Summary(&r)),
 	}
 	if r.StoppedBy != "" && !r.Status.Final() {
 		d.Status = "CANCELLING"
@@ -73,6 +81,7 @@ func (c *call) describeWindowRuns(ctx context.Context, req *model.DescribeMainte
 	if err != nil {
 		return nil, err
 	}
+
 	name, err := c.nameOf(ctx, windowKind, req.WindowId)
 	if err != nil && kindOf(err) != fleet.NotFound { // for a deleted window, name is empty and the runs of all windows are searched
 		return nil, err
@@ -81,11 +90,15 @@ func (c *call) describeWindowRuns(ctx context.Context, req *model.DescribeMainte
 	if err != nil {
 		return nil, err
 	}
+
 	all := slices.DeleteFunc(operator.Map(runs, describeWindowRun), func(d model.MaintenanceWindowExecution) bool {
 		start := d.StartTime.Nanos()
-		return d.WindowId != req.WindowId || !after.IsZero() && start < after.UnixNano() || !before.IsZero() && start >= before.UnixNano()
+		tooEarly := !after.IsZero() && start < after.UnixNano()
+		tooLate := !before.IsZero() && start >= before.UnixNano()
+		return d.WindowId != req.WindowId || tooEarly || tooLate
 	})
-	all, next, err := page(c, all, func(d *model.MaintenanceWindowExecution) string { return newestFirst(d.StartTime, d.WindowExecutionId) })
+	sortKey := func(d *model.MaintenanceWindowExecution) string { return newestFirst(d.StartTime, d.WindowExecutionId) }
+	all, next, err := page(c, all, sortKey)
 	return &model.DescribeMaintenanceWindowExecutionsResult{WindowExecutions: all, NextToken: next}, err
 }
 
@@ -134,36 +147,51 @@ func (c *call) windowRunTasks(ctx context.Context, id string) (*fleet.ExecutionV
 	if err != nil {
 		return nil, nil, err
 	}
-	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.WindowType, Names: []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))}, Contents: true})
+
+	found, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     fleet.WindowType,
+		Names:    []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))},
+		Contents: true,
+	})
 	if err != nil {
 		if kindOf(err) != fleet.Denied { // the operator who started a run can read it, but not always its window
 			return nil, nil, err
 		}
 		found = new(fleet.DescribeDefinitionsResult)
 	}
+
 	var all []windowRunTask
 	if len(found.Definitions) == 1 && found.Definitions[0].Version == r.Version && !found.Definitions[0].Removed {
 		w, err := parseStoredWindow(&found.Definitions[0])
 		if err != nil {
 			return nil, nil, err
 		}
-		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) windowRunTask { return windowRunTask{run: r, name: t.Name, task: &t} })
+		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) windowRunTask {
+			return windowRunTask{run: r, name: t.Name, task: &t}
+		})
 	}
+
 	for _, step := range r.Steps {
 		i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.name == step.Task })
 		if i < 0 {
-			i, all = len(all), append(all, windowRunTask{run: r, name: step.Task})
+			i = len(all)
+			all = append(all, windowRunTask{run: r, name: step.Task})
 		}
 		all[i].steps = append(all[i].steps, step)
 	}
+
+	// Once the run has ended, a task without steps will never start.
 	return r, slices.DeleteFunc(all, func(t windowRunTask) bool { return t.steps == nil && r.Status.Final() }), nil
 }
 
 func (c *call) findWindowRunTask(ctx context.Context, run, id string) (*windowRunTask, error) {
 	_, all, err := c.windowRunTasks(ctx, run)
+	if err != nil {
+		return nil, err
+	}
 	i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.id() == id })
 	if i < 0 {
-		return nil, cmp.Or(err, error(fleet.CodeErrorf(fleet.NotFound, windowKind.missing, "window execution %s has no task %s", run, id)))
+		return nil, fleet.CodeErrorf(fleet.NotFound, windowKind.missing, "window execution %s has no task %s", run, id)
 	}
 	return &all[i], nil
 }
@@ -180,16 +208,20 @@ func (c *call) getWindowRun(ctx context.Context, req *model.GetMaintenanceWindow
 
 func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResult {
 	d := &model.GetMaintenanceWindowExecutionTaskResult{WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), Type: t.taskType()}
-	status, summary := fleet.ExecutionPending, ""
+	status := fleet.ExecutionPending
+	summary := ""
 	for _, step := range t.steps {
+		laterRoundEnded := step.Round > 1 && step.Status.Final()
+		noWorse := step.Status == fleet.ExecutionSuccess || status == fleet.ExecutionFailed
 		switch {
 		case step.Canaries && step.Status == fleet.ExecutionSuccess:
 			status = fleet.ExecutionInProgress // another step follows
-		case step.Round > 1 && step.Status.Final() && (step.Status == fleet.ExecutionSuccess || status == fleet.ExecutionFailed):
+		case laterRoundEnded && noWorse:
 			// The worse status of an earlier round stays.
 		default:
 			status = step.Status
 		}
+
 		if step.Round > 1 {
 			summary += fmt.Sprintf("; round %d: ", step.Round)
 		} else if summary != "" {
@@ -198,11 +230,15 @@ func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResul
 		summary += windows.StepSummary(&step)
 		d.StartTime = cmp.Or(d.StartTime, timeOf(step.Started))
 	}
-	d.Status, d.StatusDetails = windowStatus(status), windowStatusDetails(status, summary)
+	d.Status = windowStatus(status)
+	d.StatusDetails = windowStatusDetails(status, summary)
+
 	if t.task != nil {
 		reference, parameters := windowCommandOf(t.task)
 		d.TaskArn, _ = fleet.CutSelector(reference)
-		d.Priority, d.MaxConcurrency, d.MaxErrors = t.task.Priority, t.task.MaxConcurrency, t.task.MaxErrors
+		d.Priority = t.task.Priority
+		d.MaxConcurrency = t.task.MaxConcurrency
+		d.MaxErrors = t.task.MaxErrors
 		d.TaskParameters = []windowParameters{legacyWindowParameters(parameters)}
 	}
 	return d
@@ -222,14 +258,18 @@ func (c *call) describeWindowRunTasks(ctx context.Context, req *model.DescribeMa
 	if err != nil {
 		return nil, err
 	}
+
 	var all []identity
 	order := map[string]string{}
 	for i, t := range tasks {
-		all, order[t.id()] = append(all, convert[identity](t.describe())), fmt.Sprintf("%03d", i)
+		order[t.id()] = fmt.Sprintf("%03d", i)
+		all = append(all, convert[identity](t.describe()))
 		all[i].TaskType = t.taskType()
 	}
+
 	filters := filterFields[identity]{"STATUS": func(t *identity) []string { return []string{t.Status} }}
-	all, next, err := filteredPage(c, all, filters, req.Filters, awsjson.Validation, func(t *identity) string { return order[t.TaskExecutionId] })
+	sortKey := func(t *identity) string { return order[t.TaskExecutionId] }
+	all, next, err := filteredPage(c, all, filters, req.Filters, awsjson.Validation, sortKey)
 	return &model.DescribeMaintenanceWindowExecutionTasksResult{WindowExecutionTaskIdentities: all, NextToken: next}, err
 }
 
@@ -255,8 +295,13 @@ func (c *call) windowInvocations(ctx context.Context, t *windowRunTask) (all []w
 // invocation describes a command, or the run of a runbook for a host.
 func (t *windowRunTask) invocation(id string, status fleet.ExecutionStatus, summary, host string) windowInvocation {
 	d := windowInvocation{
-		WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), InvocationId: id, ExecutionId: id, TaskType: t.taskType(),
-		Status: windowStatus(status), StatusDetails: windowStatusDetails(status, summary),
+		WindowExecutionId: t.run.ExecutionId,
+		TaskExecutionId:   t.id(),
+		InvocationId:      id,
+		ExecutionId:       id,
+		TaskType:          t.taskType(),
+		Status:            windowStatus(status),
+		StatusDetails:     windowStatusDetails(status, summary),
 	}
 	if t.task != nil {
 		reference, parameters := windowCommandOf(t.task)
@@ -281,6 +326,7 @@ func (c *call) describeWindowInvocations(ctx context.Context, req *model.Describ
 	if err != nil {
 		return nil, err
 	}
+
 	filters := filterFields[windowInvocation]{"STATUS": func(i *windowInvocation) []string { return []string{i.Status} }}
 	all, next, err := filteredPage(c, all, filters, req.Filters, awsjson.Validation, func(i *windowInvocation) string {
 		return fmt.Sprintf("%019d%s", i.StartTime.Nanos(), i.InvocationId)

@@ -45,7 +45,9 @@ func (c *call) createWindow(ctx context.Context, req *model.CreateMaintenanceWin
 		w := new(fleet.Window)
 		setWindowFields(w, convert[model.UpdateMaintenanceWindowResult](req))
 		ch.annotate(windowRegisteredOnly, !req.AllowUnassociatedTargets)
-		return cmp.Or(ch.tag(nil, req.Tags), c.storeWindow(ctx, ch, new(fleet.DefinitionView), w))
+		tagErr := ch.tag(nil, req.Tags)
+		storeErr := c.storeWindow(ctx, ch, new(fleet.DefinitionView), w)
+		return cmp.Or(tagErr, storeErr)
 	})
 	if fleet.KindOf(err) == fleet.TooLarge {
 		return nil, recode(err, fleet.TooLarge, limitExceeded)
@@ -58,13 +60,21 @@ func (c *call) createWindow(ctx context.Context, req *model.CreateMaintenanceWin
 
 // windowHours returns the duration and cutoff of a valid window in SSM's unit.
 func windowHours(w *fleet.Window) (duration, cutoff int) {
-	d, _ := time.ParseDuration(w.Duration) // an empty one is 0
-	return int((d + time.Hour - 1) / time.Hour), int((d - window.StartWithin(w)) / time.Hour)
+	d, _ := time.ParseDuration(w.Duration)          // an empty one is 0
+	duration = int((d + time.Hour - 1) / time.Hour) // rounded up
+	cutoff = int((d - window.StartWithin(w)) / time.Hour)
+	return duration, cutoff
 }
 
 func setWindowFields(w *fleet.Window, to model.UpdateMaintenanceWindowResult) {
-	w.Description, w.StartDate, w.EndDate = to.Description, to.StartDate, to.EndDate
-	w.Schedule, w.ScheduleTimezone, w.ScheduleOffset = to.Schedule, to.ScheduleTimezone, valueOr(to.ScheduleOffset, 0)
+	w.Description = to.Description
+	w.StartDate = to.StartDate
+	w.EndDate = to.EndDate
+	w.Schedule = to.Schedule
+	w.ScheduleTimezone = to.ScheduleTimezone
+	w.ScheduleOffset = valueOr(to.ScheduleOffset, 0)
+
+	// Clients see whole hours. If they send the same number back, keep the exact value.
 	duration, cutoff := windowHours(w)
 	if to.Duration != duration {
 		w.Duration = strconv.Itoa(to.Duration) + "h"
@@ -76,15 +86,23 @@ func setWindowFields(w *fleet.Window, to model.UpdateMaintenanceWindowResult) {
 
 func (w *storedWindow) describe(state *fleet.WindowView) *model.GetMaintenanceWindowResult {
 	d := &model.GetMaintenanceWindowResult{
-		WindowId: w.id(), Name: ssmName(w.stored), Description: w.Description, Enabled: !state.Paused,
-		Schedule: w.Schedule, ScheduleTimezone: w.ScheduleTimezone, StartDate: w.StartDate, EndDate: w.EndDate,
+		WindowId:                 w.id(),
+		Name:                     ssmName(w.stored),
+		Description:              w.Description,
+		Enabled:                  !state.Paused,
+		Schedule:                 w.Schedule,
+		ScheduleTimezone:         w.ScheduleTimezone,
+		StartDate:                w.StartDate,
+		EndDate:                  w.EndDate,
 		AllowUnassociatedTargets: !annotation[bool](w.stored, windowRegisteredOnly),
-		CreatedDate:              createdAt(w.stored), ModifiedDate: timeOf(w.stored.Modified),
+		CreatedDate:              createdAt(w.stored),
+		ModifiedDate:             timeOf(w.stored.Modified),
 	}
 	d.Duration, d.Cutoff = windowHours(w.Window)
 	if w.ScheduleOffset != 0 {
 		d.ScheduleOffset = new(w.ScheduleOffset)
 	}
+
 	if zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone)); err == nil && d.Enabled && state.Next.Nanos() != 0 {
 		d.NextExecutionTime = windowTime(time.Unix(0, state.Next.Nanos()).In(zone))
 	}
@@ -114,21 +132,31 @@ func (c *call) getWindow(ctx context.Context, req *model.GetMaintenanceWindowReq
 func (c *call) updateWindow(ctx context.Context, req *model.UpdateMaintenanceWindowRequest) (*model.UpdateMaintenanceWindowResult, error) {
 	to := new(model.UpdateMaintenanceWindowResult)
 	return to, c.editWindow(ctx, req.WindowId, func(w *storedWindow, ch *change) error {
-		paused, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.WindowType, Names: []string{w.stored.Name + ":" + fleet.PausedLabel}})
+		paused, err := c.api.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+			Type:  fleet.WindowType,
+			Names: []string{w.stored.Name + ":" + fleet.PausedLabel},
+		})
 		if err != nil {
 			return err
 		}
+
+		// This move pauses an enabled window, and resumes a paused one.
 		label := fleet.LabelMove{Label: fleet.PausedLabel, To: w.stored.Version}
 		if len(paused.Definitions) == 1 { // the "paused" label may be on any version, not only the newest
 			label.From, label.To = paused.Definitions[0].Version, 0
 		}
+
 		old := w.describe(&fleet.WindowView{Paused: label.From != 0})
-		if *to, err = updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, "Name Schedule Duration Cutoff AllowUnassociatedTargets"); err != nil {
+		const required = "Name Schedule Duration Cutoff AllowUnassociatedTargets"
+		*to, err = updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, required)
+		if err != nil {
 			return err
 		}
-		if to.Enabled = valueOr(req.Enabled, old.Enabled); to.Enabled != old.Enabled {
+		to.Enabled = valueOr(req.Enabled, old.Enabled)
+		if to.Enabled != old.Enabled {
 			ch.Labels = []fleet.LabelMove{label}
 		}
+
 		setWindowFields(w.Window, *to)
 		ch.rename(to.Name)
 		ch.annotate(windowRegisteredOnly, !to.AllowUnassociatedTargets)
@@ -139,7 +167,8 @@ func (c *call) updateWindow(ctx context.Context, req *model.UpdateMaintenanceWin
 func (c *call) deleteWindow(ctx context.Context, req *model.DeleteMaintenanceWindowRequest) (*model.DeleteMaintenanceWindowResult, error) {
 	err := c.remove(ctx, windowKind, req.WindowId)
 	if kindOf(err) == fleet.NotFound { // SSM has no error for it
-		if err = nil; c.api.Limited() {
+		err = nil
+		if c.api.Limited() {
 			err = fleet.Errorf(fleet.Denied, "window %s does not exist, or is outside your roles", req.WindowId)
 		}
 	}
@@ -165,12 +194,14 @@ func (c *call) describeWindows(ctx context.Context, req *model.DescribeMaintenan
 	if err != nil {
 		return nil, err
 	}
+
 	var all []model.MaintenanceWindowIdentity
 	for _, w := range stored {
 		if i := slices.IndexFunc(states, func(s fleet.WindowView) bool { return s.Name == w.stored.Name }); i >= 0 {
 			all = append(all, convert[model.MaintenanceWindowIdentity](w.describe(&states[i])))
 		}
 	}
-	all, next, err := filteredPage(c, all, windowFilters, req.Filters, awsjson.Validation, func(w *model.MaintenanceWindowIdentity) string { return w.Name + " " + w.WindowId })
+	sortKey := func(w *model.MaintenanceWindowIdentity) string { return w.Name + " " + w.WindowId }
+	all, next, err := filteredPage(c, all, windowFilters, req.Filters, awsjson.Validation, sortKey)
 	return &model.DescribeMaintenanceWindowsResult{WindowIdentities: all, NextToken: next}, err
 }

@@ -23,7 +23,8 @@ const windowUpcomingRuns = 50
 func windowScheduleOperations() []operation {
 	return []operation{
 		{
-			Name: "DescribeMaintenanceWindowSchedule", Serve: handle((*call).describeWindowSchedule), Uses: "WindowId Targets ResourceType Filters",
+			Name: "DescribeMaintenanceWindowSchedule", Serve: handle((*call).describeWindowSchedule),
+			Uses: "WindowId Targets ResourceType Filters",
 			Note: "Covers the next 50 times of each window, from now or from `ScheduledAfter`. Times in a change freeze are left out.",
 		},
 		{
@@ -35,8 +36,9 @@ func windowScheduleOperations() []operation {
 
 // windowTimeRange reads the filters named prefix+"After" and prefix+"Before". An absent one is zero.
 func windowTimeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, before time.Time, err error) {
+	bounds := map[string]*time.Time{prefix + "After": &after, prefix + "Before": &before}
 	for _, f := range filters {
-		bound := map[string]*time.Time{prefix + "After": &after, prefix + "Before": &before}[f.Key]
+		bound := bounds[f.Key]
 		switch {
 		case bound == nil:
 			return after, before, unsupported("the filter key %.200q: expected %sAfter or %sBefore", f.Key, prefix, prefix)
@@ -72,7 +74,8 @@ func (c *call) windowsForTargets(ctx context.Context, all []*storedWindow, sent 
 			d, _ := w.describeTarget(t)
 			return encode(d.Targets) == encode(sent)
 		})
-		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})} // the extra empty task covers targets that no real task uses
+		// The extra empty task covers targets that no real task uses.
+		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})}
 		return !registered && len(windows.Matching(hosts, &everything)) == 0
 	}), windowError(err)
 }
@@ -85,9 +88,11 @@ func (c *call) describeWindowsForTarget(ctx context.Context, req *model.Describe
 	if err != nil {
 		return nil, err
 	}
-	all, next, err := page(c, operator.Map(found, func(w *storedWindow) model.MaintenanceWindowIdentityForTarget {
+
+	all := operator.Map(found, func(w *storedWindow) model.MaintenanceWindowIdentityForTarget {
 		return model.MaintenanceWindowIdentityForTarget{WindowId: w.id(), Name: ssmName(w.stored)}
-	}), func(w *model.MaintenanceWindowIdentityForTarget) string { return w.Name + " " + w.WindowId })
+	})
+	all, next, err := page(c, all, func(w *model.MaintenanceWindowIdentityForTarget) string { return w.Name + " " + w.WindowId })
 	return &model.DescribeMaintenanceWindowsForTargetResult{WindowIdentities: all, NextToken: next}, err
 }
 
@@ -117,6 +122,7 @@ func (c *call) describeWindowSchedule(ctx context.Context, req *model.DescribeMa
 	if err != nil {
 		return nil, err
 	}
+
 	if now := time.Now(); after.Before(now) {
 		after = now
 	}
@@ -126,11 +132,14 @@ func (c *call) describeWindowSchedule(ctx context.Context, req *model.DescribeMa
 		return nil, err
 	}
 	runs = slices.DeleteFunc(runs, func(o windows.Occurrence) bool {
-		return o.Paused || o.Frozen != "" || !before.IsZero() && !o.Start.Before(before)
+		tooLate := !before.IsZero() && !o.Start.Before(before)
+		return o.Paused || o.Frozen != "" || tooLate
 	})
+
 	runs, next, err := page(c, runs, func(o *windows.Occurrence) string { return o.Start.UTC().Format(time.RFC3339) + o.Window })
-	return &model.DescribeMaintenanceWindowScheduleResult{NextToken: next, ScheduledWindowExecutions: operator.Map(runs, func(o windows.Occurrence) model.ScheduledWindowExecution {
+	scheduled := operator.Map(runs, func(o windows.Occurrence) model.ScheduledWindowExecution {
 		w := found[slices.Index(names, o.Window)]
 		return model.ScheduledWindowExecution{WindowId: w.id(), Name: ssmName(w.stored), ExecutionTime: windowTime(o.Start)}
-	})}, err
+	})
+	return &model.DescribeMaintenanceWindowScheduleResult{NextToken: next, ScheduledWindowExecutions: scheduled}, err
 }

@@ -68,20 +68,17 @@ func (c *call) editWindow(ctx context.Context, id string, f func(*storedWindow, 
 		if err != nil {
 			return err
 		}
+
 		before := encode(w.Window)
 		if err := f(w, ch); err != nil {
 			return err
 		}
 		for key := range old.Annotations {
-			target, isTarget := strings.CutPrefix(key, windowTargetPrefix)
-			task, isTask := strings.CutPrefix(key, windowTaskPrefix)
-			if !isTask {
-				task, isTask = strings.CutPrefix(key, notification.DestinationsKey(""))
-			}
-			if isTarget && w.targetIndex(window.TargetID(old.Name, target)) < 0 || isTask && w.taskIndex(window.TaskID(old.Name, task)) < 0 {
+			if w.isOrphanedAnnotation(key) {
 				ch.annotate(key, "")
 			}
 		}
+
 		if encode(w.Window) == before {
 			return nil
 		}
@@ -90,11 +87,25 @@ func (c *call) editWindow(ctx context.Context, id string, f func(*storedWindow, 
 	return windowError(err)
 }
 
+// isOrphanedAnnotation reports whether an annotation belongs to a target or task that w no longer has.
+func (w *storedWindow) isOrphanedAnnotation(key string) bool {
+	if target, isTarget := strings.CutPrefix(key, windowTargetPrefix); isTarget {
+		return w.targetIndex(window.TargetID(w.stored.Name, target)) < 0
+	}
+
+	task, isTask := strings.CutPrefix(key, windowTaskPrefix)
+	if !isTask {
+		task, isTask = strings.CutPrefix(key, notification.DestinationsKey(""))
+	}
+	return isTask && w.taskIndex(window.TaskID(w.stored.Name, task)) < 0
+}
+
 // storeWindow encodes w into ch. old is zero for a new window.
 func (c *call) storeWindow(ctx context.Context, ch *change, old *fleet.DefinitionView, w *fleet.Window) (err error) {
 	if err := window.Check(w); err != nil {
 		return err
 	}
+
 	now := time.Now()
 	ch.Attributes = windows.Attributes(old, w, "", now)
 	if err := c.settleOwner(ctx, old, ch); err != nil {
@@ -131,6 +142,7 @@ func updatedWindowFields[T any](c *call, old any, required string) (none T, _ er
 			}
 		}
 	}
+
 	for name, value := range c.fields {
 		if value != nil {
 			fields[name] = json.RawMessage(encode(value))

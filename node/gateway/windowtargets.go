@@ -102,10 +102,16 @@ func (w *storedWindow) fixTaskTargets() {
 }
 
 func (w *storedWindow) describeTarget(t fleet.WindowTarget) (model.MaintenanceWindowTarget, windowTargetNote) {
-	note := valueOr(annotation[*windowTargetNote](w.stored, windowTargetPrefix+t.Name), windowTargetNote{windowPart: windowPart{Name: t.Name}})
+	bare := windowTargetNote{windowPart: windowPart{Name: t.Name}} // for a target that the gateway did not write
+	note := valueOr(annotation[*windowTargetNote](w.stored, windowTargetPrefix+t.Name), bare)
 	return model.MaintenanceWindowTarget{
-		WindowId: w.id(), WindowTargetId: window.TargetID(w.stored.Name, t.Name), Name: note.Name, Description: note.Description,
-		OwnerInformation: note.OwnerInformation, ResourceType: cmp.Or(note.ResourceType, windowInstances), Targets: note.Targets.or(targetsOf(t)),
+		WindowId:         w.id(),
+		WindowTargetId:   window.TargetID(w.stored.Name, t.Name),
+		Name:             note.Name,
+		Description:      note.Description,
+		OwnerInformation: note.OwnerInformation,
+		ResourceType:     cmp.Or(note.ResourceType, windowInstances),
+		Targets:          note.Targets.or(targetsOf(t)),
 	}, note
 }
 
@@ -120,8 +126,10 @@ func (c *call) resolveWindowTarget(ctx context.Context, sent []ssm.Target) (flee
 		c.warn(notes...)
 		return t, err
 	}
+
 	_, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: t.Nodes, Brief: true}) // it rejects unknown IDs
-	t.Nodes, t.InstanceIds = nil, operator.Map(t.Nodes, func(id string) fleet.NodeID { return fleet.NodeID(id) })
+	t.InstanceIds = operator.Map(t.Nodes, func(id string) fleet.NodeID { return fleet.NodeID(id) })
+	t.Nodes = nil
 	return t, err
 }
 
@@ -129,7 +137,12 @@ func (c *call) resolveWindowTarget(ctx context.Context, sent []ssm.Target) (flee
 func annotateWindowTarget(ch *change, t fleet.WindowTarget, to model.MaintenanceWindowTarget, part windowPart) {
 	part.Name, part.Description = to.Name, to.Description
 	key := windowTargetPrefix + t.Name
-	ch.Annotations[key] = ch.encodeAnnotation(key, windowTargetNote{part, to.OwnerInformation, to.ResourceType, spellTargets(to.Targets, targetsOf(t))})
+	ch.Annotations[key] = ch.encodeAnnotation(key, windowTargetNote{
+		windowPart:       part,
+		OwnerInformation: to.OwnerInformation,
+		ResourceType:     to.ResourceType,
+		Targets:          spellTargets(to.Targets, targetsOf(t)),
+	})
 }
 
 func (c *call) registerWindowTarget(ctx context.Context, req *model.RegisterTargetWithMaintenanceWindowRequest) (*model.RegisterTargetWithMaintenanceWindowResult, error) {
@@ -137,17 +150,21 @@ func (c *call) registerWindowTarget(ctx context.Context, req *model.RegisterTarg
 	if err != nil {
 		return nil, windowError(err)
 	}
-	result, from := new(model.RegisterTargetWithMaintenanceWindowResult), c.originOf(req.ClientToken)
+
+	result := new(model.RegisterTargetWithMaintenanceWindowResult)
+	from := c.originOf(req.ClientToken)
 	return result, c.editWindow(ctx, req.WindowId, func(w *storedWindow, ch *change) (err error) {
-		switch t.Name, err = w.registered(windowTargetPrefix, w.targetNames(), from, window.MaxTargets); {
+		t.Name, err = w.registered(windowTargetPrefix, w.targetNames(), from, window.MaxTargets)
+		switch {
 		case err != nil:
 			return err
-		case t.Name == "":
+		case t.Name == "": // not a retry
 			w.fixTaskTargets()
 			t.Name = w.freeTargetName(req.Name)
 			w.Targets = append(w.Targets, t)
 			annotateWindowTarget(ch, t, convert[model.MaintenanceWindowTarget](req), windowPart{origin: from})
 		case !slices.ContainsFunc(w.Targets, func(old fleet.WindowTarget) bool { return encode(old) == encode(t) }):
+			// The stored target differs from what this retry would register.
 			return errTokenMismatch
 		}
 		result.WindowTargetId = window.TargetID(w.stored.Name, t.Name)
@@ -167,6 +184,7 @@ func (c *call) updateWindowTarget(ctx context.Context, req *model.UpdateMaintena
 		if err != nil {
 			return err
 		}
+
 		if encode(to.Targets) != encode(old.Targets) || usesResourceGroup(req.Targets) {
 			t, err := c.resolveWindowTarget(ctx, to.Targets)
 			if err != nil {
@@ -175,6 +193,7 @@ func (c *call) updateWindowTarget(ctx context.Context, req *model.UpdateMaintena
 			t.Name = w.Targets[i].Name
 			w.Targets[i] = t
 		}
+
 		to.ResourceType = old.ResourceType
 		annotateWindowTarget(ch, w.Targets[i], to, note.windowPart)
 		*result = convert[model.UpdateMaintenanceWindowTargetResult](to)
@@ -189,6 +208,7 @@ func (c *call) deregisterWindowTarget(ctx context.Context, req *model.Deregister
 		if i < 0 {
 			return w.lacks("target", req.WindowTargetId)
 		}
+
 		w.fixTaskTargets()
 		for _, task := range w.Tasks {
 			for j, t := range task.Targets {
@@ -217,7 +237,12 @@ func (c *call) describeWindowTargets(ctx context.Context, req *model.DescribeMai
 	if err != nil {
 		return nil, err
 	}
-	all := operator.Map(w.Targets, func(t fleet.WindowTarget) model.MaintenanceWindowTarget { d, _ := w.describeTarget(t); return d })
-	all, next, err := filteredPage(c, all, windowTargetFilters, req.Filters, awsjson.Validation, func(t *model.MaintenanceWindowTarget) string { return t.Name + " " + t.WindowTargetId })
+
+	all := operator.Map(w.Targets, func(t fleet.WindowTarget) model.MaintenanceWindowTarget {
+		d, _ := w.describeTarget(t)
+		return d
+	})
+	sortKey := func(t *model.MaintenanceWindowTarget) string { return t.Name + " " + t.WindowTargetId }
+	all, next, err := filteredPage(c, all, windowTargetFilters, req.Filters, awsjson.Validation, sortKey)
 	return &model.DescribeMaintenanceWindowTargetsResult{Targets: all, NextToken: next}, err
 }

@@ -82,6 +82,7 @@ func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
 			union = append(union, targetsOf(t))
 		}
 	}
+
 	if ids != nil {
 		all = []ssm.Target{{Key: windowTargetsKey, Values: ids}}
 	}
@@ -107,6 +108,7 @@ func (c *call) resolveTaskTargets(ctx context.Context, w *storedWindow, sent []s
 		t, err := c.resolveWindowTarget(ctx, own)
 		return []fleet.WindowTarget{t}, err
 	}
+
 	for _, t := range sent {
 		for _, id := range t.Values {
 			i := w.targetIndex(id)
@@ -123,12 +125,21 @@ func (c *call) resolveTaskTargets(ctx context.Context, w *storedWindow, sent []s
 }
 
 func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, windowTaskNote) {
-	note := valueOr(annotation[*windowTaskNote](w.stored, windowTaskPrefix+t.Name), windowTaskNote{windowPart: windowPart{Name: t.Name}})
+	bare := windowTaskNote{windowPart: windowPart{Name: t.Name}} // for a task that the gateway did not write
+	note := valueOr(annotation[*windowTaskNote](w.stored, windowTaskPrefix+t.Name), bare)
 	d := &ssmWindowTask{
-		WindowId: w.id(), WindowTaskId: window.TaskID(w.stored.Name, t.Name), Name: note.Name, Description: note.Description, TaskType: windowTaskType(t),
-		ServiceRoleArn: note.ServiceRoleArn, Priority: t.Priority, MaxConcurrency: t.MaxConcurrency, MaxErrors: t.MaxErrors, CutoffBehavior: t.CutoffBehavior,
+		WindowId:       w.id(),
+		WindowTaskId:   window.TaskID(w.stored.Name, t.Name),
+		Name:           note.Name,
+		Description:    note.Description,
+		TaskType:       windowTaskType(t),
+		ServiceRoleArn: note.ServiceRoleArn,
+		Priority:       t.Priority,
+		MaxConcurrency: t.MaxConcurrency,
+		MaxErrors:      t.MaxErrors,
+		CutoffBehavior: t.CutoffBehavior,
+		LoggingInfo:    note.LoggingInfo,
 	}
-	d.LoggingInfo = note.LoggingInfo
 
 	// Any editor can forge the note, and an update that needs targets would adopt those in it.
 	if !isTargetless(t) {
@@ -141,30 +152,53 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, window
 // setWindowTask updates t, currently described by old, to match the new description. Settings
 // that SSM cannot express are preserved.
 func (c *call) setWindowTask(ctx context.Context, w *storedWindow, ch *change, t *fleet.WindowTask, old, to *ssmWindowTask, note windowTaskNote) (err error) {
+	// Determine this first, because the new action can change whether the task has targets.
 	getsTargets := old.WindowTaskId == "" || isTargetless(t)
 	if c.has("TaskArn") || c.has("TaskParameters") || c.has("TaskInvocationParameters") {
-		if note.Action, err = c.setWindowAction(ctx, t, old, to); err != nil {
+		note.Action, err = c.setWindowAction(ctx, t, old, to)
+		if err != nil {
 			return err
 		}
 	}
+
+	targetsChanged := encode(to.Targets) != encode(old.Targets)
+	namesGroup := c.has("Targets") && usesResourceGroup(to.Targets) // the saved target may have changed
 	if isTargetless(t) {
-		t.Targets, err = nil, c.checkTargetless(to)
-	} else if getsTargets || encode(to.Targets) != encode(old.Targets) || c.has("Targets") && usesResourceGroup(to.Targets) {
+		t.Targets = nil
+		err = c.checkTargetless(to)
+	} else if getsTargets || targetsChanged || namesGroup {
 		t.Targets, err = c.resolveTaskTargets(ctx, w, to.Targets)
 	}
 	if err != nil {
 		return err
 	}
+
 	// SSM requires MaxConcurrency and MaxErrors, but a task created with the fleet CLI may lack
 	// them. Require them only if the task is gaining targets or had them set before.
-	if !isTargetless(t) && (to.MaxConcurrency == "" && (getsTargets || old.MaxConcurrency != "") || to.MaxErrors == "" && (getsTargets || old.MaxErrors != "")) {
+	lacksConcurrency := to.MaxConcurrency == "" && (getsTargets || old.MaxConcurrency != "")
+	lacksErrors := to.MaxErrors == "" && (getsTargets || old.MaxErrors != "")
+	if !isTargetless(t) && (lacksConcurrency || lacksErrors) {
 		return awsjson.Invalidf("a task with targets requires MaxConcurrency and MaxErrors")
 	}
-	t.Priority, t.MaxConcurrency, t.MaxErrors, t.CutoffBehavior = to.Priority, to.MaxConcurrency, to.MaxErrors, to.CutoffBehavior
-	note.Name, note.Description, note.ServiceRoleArn, note.Targets = to.Name, to.Description, to.ServiceRoleArn, spellTargets(to.Targets, w.taskTargets(t))
+
+	t.Priority = to.Priority
+	t.MaxConcurrency = to.MaxConcurrency
+	t.MaxErrors = to.MaxErrors
+	t.CutoffBehavior = to.CutoffBehavior
+
+	note.Name = to.Name
+	note.Description = to.Description
+	note.ServiceRoleArn = to.ServiceRoleArn
+	note.Targets = spellTargets(to.Targets, w.taskTargets(t))
 	note.LoggingInfo = to.LoggingInfo
 	key := windowTaskPrefix + t.Name
 	ch.Annotations[key] = ch.encodeAnnotation(key, note)
+	return c.annotateTaskDestinations(ctx, ch, t, to)
+}
+
+// annotateTaskDestinations stores where a task's output and notifications go. A bucket in the
+// task's options takes precedence over LoggingInfo.
+func (c *call) annotateTaskDestinations(ctx context.Context, ch *change, t *fleet.WindowTask, to *ssmWindowTask) error {
 	run := *windowRunOf(to.TaskInvocationParameters)
 	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
 		c.warn("LoggingInfo has no effect on a task that runs a runbook")
@@ -180,18 +214,23 @@ func (c *call) registerWindowTask(ctx context.Context, req *model.RegisterTaskWi
 	if req.TaskType != windowRunCommand && req.TaskType != windowAutomation {
 		return nil, unsupported("the task type %s: use %s or %s", req.TaskType, windowRunCommand, windowAutomation)
 	}
-	result, from := new(model.RegisterTaskWithMaintenanceWindowResult), c.originOf(req.ClientToken)
+
+	result := new(model.RegisterTaskWithMaintenanceWindowResult)
+	from := c.originOf(req.ClientToken)
 	return result, c.editWindow(ctx, req.WindowId, func(w *storedWindow, ch *change) error {
 		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
 		name, err := w.registered(windowTaskPrefix, names, from, window.MaxTasks)
-		if name == "" && err == nil {
+		if name == "" && err == nil { // not a retry
 			base, _ := fleet.CutSelector(documentKind.withoutARN(req.TaskArn))
 			if window.CheckName(base) != nil {
 				base = "task"
 			}
 			name = freeName(cmp.Or(req.Name, base), names)
 			w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
-			err = c.setWindowTask(ctx, w, ch, &w.Tasks[len(names)], new(ssmWindowTask), convert[*ssmWindowTask](req), windowTaskNote{windowPart: windowPart{origin: from}})
+
+			task := &w.Tasks[len(names)]
+			note := windowTaskNote{windowPart: windowPart{origin: from}}
+			err = c.setWindowTask(ctx, w, ch, task, new(ssmWindowTask), convert[*ssmWindowTask](req), note)
 		}
 		result.WindowTaskId = window.TaskID(w.stored.Name, name)
 		return err
@@ -205,6 +244,7 @@ func (c *call) updateWindowTask(ctx context.Context, req *model.UpdateMaintenanc
 		if i < 0 {
 			return w.lacks("task", req.WindowTaskId)
 		}
+
 		old, note := w.describeTask(&w.Tasks[i])
 		required := "TaskArn Targets"
 		if old.TaskType == windowAutomation {
@@ -215,13 +255,16 @@ func (c *call) updateWindowTask(ctx context.Context, req *model.UpdateMaintenanc
 			return err
 		}
 		to.TaskType = old.TaskType
+
 		// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
 		// one of the two, clear the old parameters in the other.
-		if parameters := windowParametersOf(to.TaskInvocationParameters); len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
+		parameters := windowParametersOf(to.TaskInvocationParameters)
+		if len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
 			*parameters = nil
 		} else if len(*parameters) > 0 && req.TaskParameters == nil {
 			to.TaskParameters = nil
 		}
+
 		err = c.setWindowTask(ctx, w, ch, &w.Tasks[i], old, to, note)
 		*result = convert[model.UpdateMaintenanceWindowTaskResult](to)
 		return err
@@ -265,6 +308,7 @@ func (c *call) describeWindowTasks(ctx context.Context, req *model.DescribeMaint
 	if err != nil {
 		return nil, err
 	}
+
 	all := operator.Map(w.Tasks, func(t fleet.WindowTask) model.MaintenanceWindowTask {
 		d, _ := w.describeTask(&t)
 		listed := convert[model.MaintenanceWindowTask](d)
