@@ -66,6 +66,7 @@ func resolveSession(stored map[string]*fleet.DefinitionView, name string, given 
 	if stored[name] != nil {
 		content = stored[name].Bytes()
 	}
+
 	d, err := document.ParseSession(content)
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: %w", name, err)
@@ -83,10 +84,12 @@ func (c *call) planSession(ctx context.Context, req *model.StartSessionRequest) 
 	if err != nil && !lacksType(err) {
 		return nil, err
 	}
-	if stored[name] == nil && standardSessions[name] == "" || strings.Contains(name, ":") { // the fleet parses a colon as a version selector
+	exists := stored[name] != nil || standardSessions[name] != ""
+	if !exists || strings.Contains(name, ":") { // the fleet parses a colon as a version selector
 		return nil, awsjson.Errorf(sessionKind.missing, "session document %s does not exist", name).
 			WithHint("create it, or use one of %s", strings.Join(sessionDocumentNames(), ", "))
 	}
+
 	sessionType, settings, err := resolveSession(stored, name, req.Parameters)
 	if err != nil {
 		return nil, err
@@ -98,14 +101,18 @@ func (c *call) planSession(ctx context.Context, req *model.StartSessionRequest) 
 		}
 		settings.Inputs = preferences.Inputs
 	}
+
 	plan := &sessionPlan{
 		Handshake:     datachannel.Handshake{SessionType: sessionType, Properties: settings.Port},
-		SessionInputs: valueOr(settings.Inputs, document.SessionInputs{}), document: name,
+		SessionInputs: valueOr(settings.Inputs, document.SessionInputs{}),
+		document:      name,
 	}
 	if sessionType == document.SessionPort {
-		plan.address, plan.RunAs = net.JoinHostPort(cmp.Or(settings.Port["host"], "localhost"), settings.Port["portNumber"]), false
+		plan.address = net.JoinHostPort(cmp.Or(settings.Port["host"], "localhost"), settings.Port["portNumber"])
+		plan.RunAs = false
 		return plan, nil
 	}
+
 	platform, err := c.sessionPlatform(ctx, req.Target)
 	if err != nil {
 		return nil, err
@@ -132,8 +139,13 @@ func (p *sessionPlan) chooseProgram(commands map[string]document.SessionCommand,
 	if !found && p.SessionType != document.SessionShell {
 		return awsjson.Invalidf("session document %s has no commands for %s", p.document, platform)
 	}
+
 	isWindows := strings.EqualFold(platform, document.PlatformWindows)
-	p.command, p.RunAs = command.Script, p.RunAs && !command.Elevated && !isWindows // as in SSM
+	p.command = command.Script
+	if command.Elevated || isWindows { // as in SSM
+		p.RunAs = false
+	}
+
 	switch {
 	case found:
 	case isWindows && p.WindowsProfile != "":

@@ -60,11 +60,20 @@ func parseSessionQuery(req *model.DescribeSessionsRequest) (*sessionQuery, error
 
 // matches reports whether a session matches. Owner also matches the person behind a lease or access key.
 func (q *sessionQuery) matches(s *model.Session, person string) bool {
+	active := s.EndDate == 0
 	began := time.Unix(0, s.StartDate.Nanos())
-	excludes := func(f model.SessionFilter) bool {
-		return !slices.Contains(sessionFields[f.Key](s), f.Value) && !(f.Key == "Owner" && person != "" && sessionOperator(f.Value) == person)
+	tooLate := !q.until.IsZero() && !began.Before(q.until)
+	if active != q.active || began.Before(q.since) || tooLate {
+		return false
 	}
-	return q.active == (s.EndDate == 0) && !began.Before(q.since) && (q.until.IsZero() || began.Before(q.until)) && !slices.ContainsFunc(q.equal, excludes)
+
+	for _, f := range q.equal {
+		namesPerson := f.Key == "Owner" && person != "" && sessionOperator(f.Value) == person
+		if !namesPerson && !slices.Contains(sessionFields[f.Key](s), f.Value) {
+			return false
+		}
+	}
+	return true
 }
 
 // A sessionCursor is the position of a session in the list. Its text is a NextToken.
@@ -92,18 +101,22 @@ func (c *call) describeSessions(ctx context.Context, req *model.DescribeSessions
 	if err != nil {
 		return nil, err
 	}
+
 	var after sessionCursor
 	if req.NextToken != "" {
 		if _, err := fmt.Sscanf(req.NextToken, sessionCursorFormat, &after.began, &after.id); err != nil {
 			return nil, awsjson.Errorf("InvalidNextToken", "NextToken is not from an earlier response to this request")
 		}
 	}
-	response, size := new(model.DescribeSessionsResponse), c.pageSize()
+
+	response := new(model.DescribeSessionsResponse)
+	size := c.pageSize()
 	for limit := size + 10; limit <= maxSessionScan; limit *= 2 {
 		views, more, err := c.sessionCandidates(ctx, q, after, limit)
 		if err != nil {
 			return nil, err
 		}
+
 		slices.SortFunc(views, func(a, b sessions.View) int { return sessionCursorOf(a).compare(sessionCursorOf(b)) })
 		for _, v := range views {
 			if after.id != "" && sessionCursorOf(v).compare(after) <= 0 {
@@ -122,6 +135,8 @@ func (c *call) describeSessions(ctx context.Context, req *model.DescribeSessions
 			return response, nil
 		}
 	}
+
+	// The scan limit was reached, so the client continues from a short page.
 	response.NextToken = after.String()
 	return response, nil
 }
@@ -140,6 +155,7 @@ func (c *call) sessionCandidates(ctx context.Context, q *sessionQuery, after ses
 	if q.since.Unix() > 0 {
 		filter.Since = q.since.Add(-time.Second).UTC().Format(time.RFC3339)
 	}
+
 	for _, f := range q.equal {
 		switch f.Key {
 		case "SessionId":
@@ -157,6 +173,7 @@ func (c *call) sessionCandidates(ctx context.Context, q *sessionQuery, after ses
 			filter.Operator = sessionOperator(f.Value)
 		}
 	}
+
 	summaries, commands, err := filter.Query(time.Now())
 	if err != nil {
 		return nil, false, err
@@ -174,11 +191,19 @@ func (c *call) sessionCandidates(ctx context.Context, q *sessionQuery, after ses
 
 func (c *call) sessionOf(v sessions.View) model.Session {
 	s := model.Session{
-		SessionId: v.CommandId, Target: v.InstanceId, StartDate: timeOf(v.Began), EndDate: timeOf(v.Ended), Status: sessionStatus(v),
-		Owner: operatorARN(fleet.OperatorName(v.Operator)), Reason: v.Reason, Details: v.Why, AccessType: "Standard",
+		SessionId:  v.CommandId,
+		Target:     v.InstanceId,
+		StartDate:  timeOf(v.Began),
+		EndDate:    timeOf(v.Ended),
+		Status:     sessionStatus(v),
+		Owner:      operatorARN(fleet.OperatorName(v.Operator)),
+		Reason:     v.Reason,
+		Details:    v.Why,
+		AccessType: "Standard",
 	}
 	if live := c.server.sessions.find(v.CommandId); live != nil && v.Ended == 0 {
-		if s.DocumentName = live.plan.document; v.Status != sessionCancelling {
+		s.DocumentName = live.plan.document
+		if v.Status != sessionCancelling {
 			s.Status = string(live.channel.State())
 		}
 	}

@@ -63,9 +63,11 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	table := c.server.sessions
 	if !table.places.Acquire(c.key.ID) {
-		return nil, fleet.Errorf(fleet.Throttled, "too many open sessions: the limits are %d per access key and %d per gateway", maxSessionsPerKey, maxSessions)
+		return nil, fleet.Errorf(fleet.Throttled,
+			"too many open sessions: the limits are %d per access key and %d per gateway", maxSessionsPerKey, maxSessions)
 	}
 	remote, err := c.sessionOnHost(ctx, req, plan)
 	if err != nil {
@@ -76,7 +78,11 @@ func (c *call) startSession(ctx context.Context, req *model.StartSessionRequest)
 	// From here on, the session outlives the request.
 	ctx, abort := context.WithCancelCause(c.server.lifetime)
 	s := &liveSession{
-		id: string(remote.ID), keyID: c.key.ID, plan: plan, log: c.server.cfg.Log, channel: datachannel.New(ctx, abort, sessionConnectTimeout),
+		id:      string(remote.ID),
+		keyID:   c.key.ID,
+		plan:    plan,
+		log:     c.server.cfg.Log,
+		channel: datachannel.New(ctx, abort, sessionConnectTimeout),
 	}
 	token := s.newToken()
 	table.add(s)
@@ -113,28 +119,43 @@ func (c *call) sessionOnHost(ctx context.Context, req *model.StartSessionRequest
 	if err != nil {
 		return nil, awsjson.Errorf(targetNotConnected, "there is no managed node with the ID %.100q", host)
 	}
+
 	if user == "" && plan.RunAs {
 		user = plan.User
 	}
 	var accounts []string // those that are permitted instead of root
 	if user == "" {
-		if accounts, _ = sessions.Accounts(ctx, c.api, string(id)); len(accounts) == 1 { // if this fails, Open reports why
+		accounts, _ = sessions.Accounts(ctx, c.api, string(id)) // if this fails, Open reports why
+		if len(accounts) == 1 {
 			user = accounts[0]
 		}
 	}
 	if user == "" && plan.RunAs {
-		return nil, awsjson.Invalidf("runAsEnabled is set without runAsDefaultUser").WithHint("choose an account, as in --target USER@%s", id)
+		return nil, awsjson.Invalidf("runAsEnabled is set without runAsDefaultUser").
+			WithHint("choose an account, as in --target USER@%s", id)
 	}
-	remote, err := sessions.Open(ctx, c.api, string(id), sessions.Options{User: user, Reason: req.Reason, Idle: plan.Idle, MaxDuration: plan.MaxDuration, Dial: c.server.cfg.Dial})
+
+	remote, err := sessions.Open(ctx, c.api, string(id), sessions.Options{
+		User:        user,
+		Reason:      req.Reason,
+		Idle:        plan.Idle,
+		MaxDuration: plan.MaxDuration,
+		Dial:        c.server.cfg.Dial,
+	})
 	switch kind := kindOf(err); {
 	case err == nil:
 		return remote, nil
 	case kind == fleet.Denied && len(accounts) > 1:
-		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may not StartSession as root on %s, but may use the accounts %s", c.api.Operator(), id, strings.Join(accounts, ", ")).
+		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+			"%s may not StartSession as root on %s, but may use the accounts %s", c.api.Operator(), id, strings.Join(accounts, ", ")).
 			WithHint("choose one, as in --target %s@%s", accounts[0], id)
-	case kind == fleet.NotFound,
-		kind == fleet.Unavailable && ops.GetCallerIdentity.CallStale(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil) == nil: // the host is unreachable, not the fleet
+	case kind == fleet.NotFound:
 		return nil, awsjson.Errorf(targetNotConnected, "%v", err)
+	case kind == fleet.Unavailable:
+		// If the fleet responds, it is the host that is unreachable.
+		if ops.GetCallerIdentity.CallStale(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil) == nil {
+			return nil, awsjson.Errorf(targetNotConnected, "%v", err)
+		}
 	}
 	return nil, recode(err, fleet.Invalid, awsjson.Validation)
 }
@@ -156,10 +177,12 @@ func (c *call) resumeSession(ctx context.Context, req *model.ResumeSessionReques
 	if err != nil {
 		return nil, err
 	}
+
 	response := &model.ResumeSessionResponse{SessionId: req.SessionId}
 	switch s := c.server.sessions.find(req.SessionId); {
 	case s != nil && s.keyID == c.key.ID:
-		if response.TokenValue = s.newToken(); response.TokenValue != "" {
+		response.TokenValue = s.newToken()
+		if response.TokenValue != "" {
 			response.StreamUrl = c.sessionURL(s.id)
 		}
 	case v == nil || v.Ended == 0:
@@ -172,6 +195,7 @@ func (c *call) terminateSession(ctx context.Context, req *model.TerminateSession
 	if _, err := fleet.ParseCommandID(req.SessionId); err != nil { // the library would also accept a prefix, or "last"
 		return nil, awsjson.Invalidf("%q is not a session ID", req.SessionId)
 	}
+
 	_, _, err := c.sessionReader().Kill(ctx, req.SessionId)
 	if kindOf(err) == fleet.NotFound {
 		return nil, awsjson.Invalidf("session %s does not exist", req.SessionId)
@@ -179,6 +203,7 @@ func (c *call) terminateSession(ctx context.Context, req *model.TerminateSession
 	if err != nil {
 		return nil, err
 	}
+
 	if s := c.server.sessions.find(req.SessionId); s != nil {
 		s.revoke() // let the host close the connection; if the gateway closed it first, detached processes would survive
 	}

@@ -37,17 +37,20 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 		<-ctx.Done()
 		remote.Close() // interrupts everything that waits for the host
 	})
+
 	host, err := remote.Client(ctx, abort)
 	if err == nil {
 		tasks.Go(func() {
 			_ = host.Wait() // returns an error even after a normal close
 			if s.channel.State() != datachannel.Connecting && !s.plan.Multiplexed() {
-				sleep.For(ctx, sessionConnectTimeout) // allow time to deliver the remaining output, which says why the host closed the session
+				// Allow time to deliver the remaining output, which says why the host closed the session.
+				sleep.For(ctx, sessionConnectTimeout)
 			}
 			abort(errSessionClosed)
 		})
 		err = s.channel.Open(s.plan.Handshake)
 	}
+
 	switch {
 	case err != nil:
 	case s.plan.Multiplexed():
@@ -71,7 +74,13 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 // runProgram runs the shell or command. The plugin always exits with 0, so a command's failure
 // is returned as an error, which the plugin prints.
 func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseFunc, host *ssh.Client, tasks *sync.WaitGroup) error {
-	program := sessions.Program{Command: s.plan.command, Terminal: s.plan.SessionType != sessionTypeNonInteractive, Columns: 80, Rows: 24, Plain: true}
+	program := sessions.Program{
+		Command:  s.plan.command,
+		Terminal: s.plan.SessionType != sessionTypeNonInteractive,
+		Columns:  80,
+		Rows:     24,
+		Plain:    true,
+	}
 	if program.Terminal {
 		select {
 		case size := <-s.channel.Sizes():
@@ -79,10 +88,12 @@ func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseF
 		case <-time.After(sessionSizeTimeout):
 		}
 	}
+
 	shell, err := program.Start(host, s.channel)
 	if err != nil {
 		return err
 	}
+
 	// Errors in these tasks mean that the program or the client is gone, which Wait reports.
 	tasks.Go(func() {
 		if program.Terminal {
@@ -100,6 +111,7 @@ func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseF
 			}
 		}
 	})
+
 	code, err := shell.Wait()
 	if code != 0 && program.Command != "" {
 		return fmt.Errorf("the command exited with status %d", code)
@@ -124,6 +136,7 @@ func (s *liveSession) forward(ctx context.Context, host *ssh.Client, stream io.R
 		return fmt.Errorf("cannot connect to %s: %w", s.plan.address, sessions.Explain(err))
 	}
 	defer conn.Close()
+
 	// Copy errors are ignored, because either side may close at any time. The plugin does not
 	// support half-close.
 	tasks.Go(func() {
@@ -137,7 +150,8 @@ func (s *liveSession) forward(ctx context.Context, host *ssh.Client, stream io.R
 // forwardAll forwards each connection that the plugin accepts.
 func (s *liveSession) forwardAll(ctx context.Context, host *ssh.Client, tasks *sync.WaitGroup) error {
 	config := smux.DefaultConfig()
-	config.KeepAliveDisabled, config.MaxFrameSize = true, datachannel.MaxPayload-smuxHeaderSize
+	config.KeepAliveDisabled = true
+	config.MaxFrameSize = datachannel.MaxPayload - smuxHeaderSize
 	mux, err := smux.Server(struct {
 		io.ReadCloser
 		io.Writer
@@ -146,6 +160,7 @@ func (s *liveSession) forwardAll(ctx context.Context, host *ssh.Client, tasks *s
 		return err
 	}
 	context.AfterFunc(ctx, func() { _ = mux.Close() }) // unblocks AcceptStream below
+
 	slots := make(chan struct{}, maxSessionForwards)
 	for {
 		stream, err := mux.AcceptStream()
@@ -155,9 +170,12 @@ func (s *liveSession) forwardAll(ctx context.Context, host *ssh.Client, tasks *s
 		select {
 		case slots <- struct{}{}:
 		default:
-			_, _ = s.channel.ReportConnectError(), stream.Close() // they fail only once the session is over
+			// These fail only once the session is over.
+			_ = s.channel.ReportConnectError()
+			_ = stream.Close()
 			continue
 		}
+
 		tasks.Go(func() {
 			defer func() { <-slots }()
 			defer stream.Close()

@@ -69,7 +69,8 @@ func (s *liveSession) newToken() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.revoked {
-		s.token, s.expires = rand.Text()+rand.Text(), time.Now().Add(sessionConnectTimeout)
+		s.token = rand.Text() + rand.Text()
+		s.expires = time.Now().Add(sessionConnectTimeout)
 	}
 	return s.token
 }
@@ -89,5 +90,6 @@ func (s *liveSession) redeem(token string) bool {
 func (s *liveSession) revoke() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.token, s.revoked = "", true
+	s.token = ""
+	s.revoked = true
 }

@@ -98,7 +98,14 @@ type Channel struct {
 // terminates the session, violates the protocol, or has no connection for timeout. The caller
 // must call Finish.
 func New(ctx context.Context, abort context.CancelCauseFunc, timeout time.Duration) *Channel {
-	c := &Channel{ctx: ctx, abort: abort, timeout: timeout, sizes: make(chan Size, 1), state: Connecting, early: map[int64]message{}}
+	c := &Channel{
+		ctx:     ctx,
+		abort:   abort,
+		timeout: timeout,
+		sizes:   make(chan Size, 1),
+		state:   Connecting,
+		early:   map[int64]message{},
+	}
 	c.changed.L = &c.mu
 	c.deadline = time.AfterFunc(timeout, func() { abort(fmt.Errorf("no client was connected for %s", c.timeout)) })
 	return c
@@ -119,11 +126,15 @@ func (c *Channel) await(ctx context.Context, condition func() bool) error {
 	if ctx.Err() == nil && condition() {
 		return nil
 	}
-	defer context.AfterFunc(ctx, func() {
+
+	// A sync.Cond cannot wait for a context, so wake it when ctx ends.
+	stop := context.AfterFunc(ctx, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.changed.Broadcast()
-	})()
+	})
+	defer stop()
+
 	for ctx.Err() == nil {
 		if condition() {
 			return nil
@@ -151,11 +162,13 @@ func (c *Channel) Open(h Handshake) error {
 	if err := c.await(c.ctx, func() bool { return c.socket != nil }); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(c.ctx, c.timeout, errors.New("the client did not complete the handshake"))
 	defer cancel()
 	c.queue(payloadHandshakeRequest, mustJSON(map[string]any{
-		"AgentVersion": agentVersion, "RequestedClientActions": []any{map[string]any{"ActionType": "SessionType", "ActionParameters": h}},
+		"AgentVersion":           agentVersion,
+		"RequestedClientActions": []any{map[string]any{"ActionType": "SessionType", "ActionParameters": h}},
 	}))
 	if err := c.await(ctx, func() bool { return c.accepted }); err != nil {
 		return err
@@ -164,6 +177,9 @@ func (c *Channel) Open(h Handshake) error {
 	if err := c.await(ctx, c.drained); err != nil {
 		return err
 	}
+
+	// Repeat an empty message until the plugin stops discarding output. During port forwarding
+	// setup, that message would make it hang.
 	if !h.Multiplexed() {
 		c.queue(payloadData, nil)
 	}
@@ -171,7 +187,7 @@ func (c *Channel) Open(h Handshake) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		c.sent = 0
+		c.sent = 0 // makes transmit send it again
 		c.changed.Broadcast()
 		attempt, cancel := context.WithTimeout(ctx, probeInterval)
 		_ = c.await(attempt, c.drained) // the loop checks both outcomes
@@ -223,7 +239,11 @@ func (c *Channel) Finish(sessionID, reason string) {
 	_ = c.await(c.ctx, c.drained) // the channel ends either way
 	m := newMessage(typeClosed, 0, nil)
 	m.payload = mustJSON(map[string]any{
-		"MessageType": typeClosed, "MessageId": m.id.String(), "SchemaVersion": 1, "SessionId": sessionID, "Output": reason,
+		"MessageType":   typeClosed,
+		"MessageId":     m.id.String(),
+		"SchemaVersion": 1,
+		"SessionId":     sessionID,
+		"Output":        reason,
 	})
 	c.farewell = &m
 	c.changed.Broadcast()
@@ -235,6 +255,7 @@ func (c *Channel) Finish(sessionID, reason string) {
 	c.deadline.Stop()
 	socket := c.socket
 	c.mu.Unlock()
+
 	c.abort(nil)
 	if socket != nil {
 		_ = socket.CloseNow() // the session is over

@@ -42,7 +42,8 @@ const (
 )
 
 const (
-	headerSize = 120
+	headerSize   = 120
+	headerLength = headerSize - 4 // the value of header.Length
 
 	// MaxPayload is the most output that one message carries. The plugin sends at most 1 KiB.
 	MaxPayload = 32 << 10
@@ -92,13 +93,20 @@ func newMessage(typ string, payloadType uint32, payload []byte) message {
 }
 
 func (m message) acknowledgement() message {
-	return newMessage(typeAcknowledge, 0, mustJSON(acknowledgement{m.typ, m.id.String(), m.sequence, true}))
+	ack := acknowledgement{Type: m.typ, ID: m.id.String(), Sequence: m.sequence, Sequential: true}
+	return newMessage(typeAcknowledge, 0, mustJSON(ack))
 }
 
 func (m message) marshal() []byte {
 	h := header{
-		Length: headerSize - 4, SchemaVersion: 1, Created: time.Now().UnixMilli(), Sequence: m.sequence, ID: m.id,
-		Digest: sha256.Sum256(m.payload), PayloadType: m.payloadType, PayloadLength: uint32(len(m.payload)),
+		Length:        headerLength,
+		SchemaVersion: 1,
+		Created:       time.Now().UnixMilli(),
+		Sequence:      m.sequence,
+		ID:            m.id,
+		Digest:        sha256.Sum256(m.payload),
+		PayloadType:   m.payloadType,
+		PayloadLength: uint32(len(m.payload)),
 	}
 	copy(h.Type[:], m.typ+string(bytes.Repeat([]byte(" "), len(h.Type))))
 	switch {
@@ -107,16 +115,19 @@ func (m message) marshal() []byte {
 	case m.sequence == 0:
 		h.Flags = firstMessage
 	}
-	b, _ := binary.Append(make([]byte, 0, headerSize+len(m.payload)), binary.BigEndian, &h) // it fails only for types without a fixed size
+
+	b := make([]byte, 0, headerSize+len(m.payload))
+	b, _ = binary.Append(b, binary.BigEndian, &h) // it fails only for types without a fixed size
 	return append(b, m.payload...)
 }
 
 // parseMessage parses untrusted input. The payload refers to b.
 func parseMessage(b []byte) (message, error) {
 	var h header
-	if _, err := binary.Decode(b, binary.BigEndian, &h); err != nil || h.Length != headerSize-4 {
+	if _, err := binary.Decode(b, binary.BigEndian, &h); err != nil || h.Length != headerLength {
 		return message{}, errors.New("invalid message header")
 	}
+
 	payload := b[headerSize:]
 	switch {
 	case int64(h.PayloadLength) != int64(len(payload)):
@@ -126,7 +137,14 @@ func parseMessage(b []byte) (message, error) {
 	case h.Sequence < 0:
 		return message{}, errors.New("negative sequence number")
 	}
-	return message{string(bytes.Trim(h.Type[:], " \x00")), h.Sequence, h.ID, h.PayloadType, payload}, nil
+
+	return message{
+		typ:         string(bytes.Trim(h.Type[:], " \x00")),
+		sequence:    h.Sequence,
+		id:          h.ID,
+		payloadType: h.PayloadType,
+		payload:     payload,
+	}, nil
 }
 
 // mustJSON encodes a value that consists of text, numbers, lists and structures.

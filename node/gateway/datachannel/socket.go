@@ -42,6 +42,7 @@ func (c *Channel) Serve(w http.ResponseWriter, r *http.Request, redeem func(toke
 		kind, first, err = socket.Read(ctx)
 	}
 	cancel()
+
 	var hello struct{ TokenValue string }
 	if err != nil || json.Unmarshal(first, &hello) != nil || !redeem(hello.TokenValue) {
 		_ = socket.Close(websocket.StatusPolicyViolation, "invalid or expired token") // the client may have left
@@ -79,14 +80,18 @@ func (c *Channel) attach(socket *websocket.Conn) bool {
 		c.abort(errors.New("the client keeps reconnecting without acknowledging output"))
 	default:
 		c.deadline.Stop()
-		c.socket, c.state, c.sent = socket, Connected, 0
+		c.socket = socket
+		c.state = Connected
+		c.sent = 0
 		if !c.drained() {
+			// The plugin does not acknowledge duplicates, so follow them with a new message.
 			c.queue(payloadData, nil)
 		}
 		c.changed.Broadcast()
 	}
 	attached := c.socket == socket
 	c.mu.Unlock()
+
 	if attached && old != nil {
 		_ = old.CloseNow() // it is probably broken already
 	}
@@ -112,7 +117,8 @@ func (c *Channel) detach(socket *websocket.Conn) {
 	if c.socket != socket {
 		return
 	}
-	c.socket, c.state = nil, Disconnected
+	c.socket = nil
+	c.state = Disconnected
 	if c.farewell == nil {
 		c.deadline.Reset(c.timeout)
 	}
@@ -130,12 +136,16 @@ func (c *Channel) transmit(ctx context.Context, socket *websocket.Conn) {
 			c.mu.Unlock()
 			return
 		}
+
 		batch := append(c.replies, c.unacknowledged[c.sent:]...)
-		c.replies, c.sent = nil, len(c.unacknowledged)
-		if last = c.farewell != nil; last {
+		c.replies = nil
+		c.sent = len(c.unacknowledged)
+		last = c.farewell != nil
+		if last {
 			batch = append(batch, *c.farewell)
 		}
 		c.mu.Unlock()
+
 		for _, m := range batch {
 			if socket.Write(ctx, websocket.MessageBinary, m.marshal()) != nil {
 				c.detach(socket)
@@ -151,6 +161,7 @@ func (c *Channel) receive(b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.changed.Broadcast()
@@ -162,8 +173,10 @@ func (c *Channel) receive(b []byte) error {
 		if json.Unmarshal(m.payload, &ack) != nil {
 			return errors.New("invalid acknowledgement")
 		}
+		// An acknowledgement also confirms all earlier messages. For an unknown one, n is 0.
 		n := slices.IndexFunc(c.unacknowledged, func(m message) bool { return m.sequence == ack.Sequence }) + 1
-		c.unacknowledged, c.sent = slices.Delete(c.unacknowledged, 0, n), max(c.sent-n, 0)
+		c.unacknowledged = slices.Delete(c.unacknowledged, 0, n)
+		c.sent = max(c.sent-n, 0)
 		return nil
 	}
 	return fmt.Errorf("unexpected message type %q", m.typ)
@@ -177,6 +190,7 @@ func (c *Channel) receiveInput(m message) error {
 	if m.payloadType == payloadHandshakeResponse && c.accepted {
 		return nil // do not acknowledge the duplicate: a message during port forwarding setup makes the plugin hang
 	}
+
 	if _, duplicate := c.early[m.sequence]; !duplicate && m.sequence >= c.nextInput {
 		if m.sequence > c.nextInput && c.earlyBytes >= maxEarly {
 			return nil // the client retransmits it
@@ -187,6 +201,7 @@ func (c *Channel) receiveInput(m message) error {
 	if len(c.replies) < maxReplies { // if the queue is full, the client's retransmission is acknowledged instead
 		c.replies = append(c.replies, m.acknowledgement())
 	}
+
 	for {
 		next, found := c.early[c.nextInput]
 		if !found {
@@ -230,6 +245,7 @@ func (c *Channel) deliver(m message) error {
 		if json.Unmarshal(m.payload, &size) != nil {
 			return errors.New("invalid terminal size")
 		}
+		// Discard an unread size, so that the send cannot block.
 		select {
 		case <-c.sizes:
 		default:
@@ -237,8 +253,9 @@ func (c *Channel) deliver(m message) error {
 		c.sizes <- size
 	case payloadHandshakeResponse:
 		var response struct{ ProcessedClientActions []struct{ ActionStatus int } }
-		if json.Unmarshal(m.payload, &response) != nil || len(response.ProcessedClientActions) != 1 ||
-			response.ProcessedClientActions[0].ActionStatus != actionSucceeded {
+		err := json.Unmarshal(m.payload, &response)
+		actions := response.ProcessedClientActions
+		if err != nil || len(actions) != 1 || actions[0].ActionStatus != actionSucceeded {
 			return errors.New("the client does not support this type of session: upgrade session-manager-plugin")
 		}
 		c.accepted = true
