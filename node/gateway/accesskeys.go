@@ -85,6 +85,7 @@ func (d KeyDir) Prepare() error {
 		}
 		return private.Restrict(string(d))
 	}
+
 	f, err := os.Open(string(d))
 	if err != nil {
 		return err
@@ -93,10 +94,12 @@ func (d KeyDir) Prepare() error {
 	if _, err := f.ReadDir(1); err != nil && err != io.EOF {
 		return err
 	}
+
 	why, err := private.Exposed(f)
 	if why != "" {
+		repair := strings.Replace(private.RepairCommand(string(d)), "chmod 600", "chmod 700", 1)
 		return fleet.Errorf(fleet.Conflict, "the folder %s is for secrets, but %s", d, why).
-			WithHint("use a folder of its own, and run: %s", strings.Replace(private.RepairCommand(string(d)), "chmod 600", "chmod 700", 1))
+			WithHint("use a folder of its own, and run: %s", repair)
 	}
 	return err
 }
@@ -124,7 +127,8 @@ func (d KeyDir) readSecret(id string) (*secretFile, error) {
 	}
 	file, err := parseSecretFile(b)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s: %w", d.secretPath(id), err).WithHint("remove the key with fleet gateway key rm, and create it again")
+		return nil, fleet.Errorf(fleet.Corrupt, "%s: %w", d.secretPath(id), err).
+			WithHint("remove the key with fleet gateway key rm, and create it again")
 	}
 	return file, nil
 }
@@ -162,6 +166,8 @@ func (d KeyDir) Create(ctx context.Context, api *client.Client, req fleet.Create
 	if err := d.Prepare(); err != nil {
 		return nil, err
 	}
+
+	// Load every lease, not only this key's, to reject a folder that belongs to another fleet.
 	names, err := d.Names()
 	if err != nil {
 		return nil, err
@@ -176,6 +182,7 @@ func (d KeyDir) Create(ctx context.Context, api *client.Client, req fleet.Create
 			oldID = accessKeyID(lease)
 		}
 	}
+
 	made, err := access.CreateLeaseFile(ctx, api, req, d.leasePath(req.Name))
 	if err != nil {
 		return nil, err
@@ -190,6 +197,7 @@ func (d KeyDir) Create(ctx context.Context, api *client.Client, req fleet.Create
 			return nil, err
 		}
 	}
+
 	file, err := d.readSecret(key.AccessKeyId)
 	if errors.Is(err, fs.ErrNotExist) {
 		key.SecretAccessKey = newAccessSecret()
@@ -202,8 +210,11 @@ func (d KeyDir) Create(ctx context.Context, api *client.Client, req fleet.Create
 	if err := private.Replace(d.secretPath(key.AccessKeyId), []byte(encode(file)+"\n"), 0o600); err != nil {
 		return nil, err
 	}
+
 	// The gateway runs as the folder's owner.
-	return key, errors.Join(private.GiveToDirOwner(d.leasePath(req.Name)), private.GiveToDirOwner(d.secretPath(key.AccessKeyId)))
+	leaseErr := private.GiveToDirOwner(d.leasePath(req.Name))
+	secretErr := private.GiveToDirOwner(d.secretPath(key.AccessKeyId))
+	return key, errors.Join(leaseErr, secretErr)
 }
 
 // List returns the access keys without their secrets, sorted by name.
@@ -212,6 +223,7 @@ func (d KeyDir) List(ctx context.Context, api *client.Client) ([]AccessKey, erro
 	if err != nil {
 		return nil, err
 	}
+
 	keys := []AccessKey{}
 	for _, name := range names {
 		lease, err := d.loadLease(api, name)
@@ -222,9 +234,11 @@ func (d KeyDir) List(ctx context.Context, api *client.Client) ([]AccessKey, erro
 		if err != nil {
 			return nil, err
 		}
+
 		key := AccessKey{Name: name, AccessKeyId: accessKeyID(lease), Status: keyLeaseUnknown}
 		if i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Key == lease.Key.Public().Text() }); i >= 0 {
-			key.Lease, key.Status = &leases[i], leases[i].Status
+			key.Lease = &leases[i]
+			key.Status = leases[i].Status
 		}
 		switch file, err := d.readSecret(key.AccessKeyId); {
 		case errors.Is(err, fs.ErrNotExist):
@@ -248,6 +262,7 @@ func (d KeyDir) Disable(name string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := removeIfPresent(d.secretPath(accessKeyID(lease))); err != nil {
 		return err
 	}
@@ -260,11 +275,13 @@ func (d KeyDir) Revoke(ctx context.Context, api *client.Client, name string) err
 	if err != nil {
 		return err
 	}
+
 	public := lease.Key.Public() // identify the lease by key too, in case its name has been reused
 	err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(lease.Operator), PublicKey: public[:]}, nil)
 	if err != nil && fleet.KindOf(err) != fleet.NotFound { // the fleet deletes ended leases
 		return err
 	}
+
 	trust := filepath.Join(string(d), "."+name+leaseFileSuffix+".trust")
 	return errors.Join(removeIfPresent(trust), removeIfPresent(d.leasePath(name)))
 }

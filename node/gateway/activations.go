@@ -31,13 +31,20 @@ func (c *call) createActivation(ctx context.Context, req *model.CreateActivation
 	if err != nil {
 		return nil, err
 	}
+
 	o := access.ActivationOptions{
-		Limit: valueOr(req.RegistrationLimit, 1), Expires: &req.ExpirationDate, Name: req.DefaultInstanceName, Description: req.Description,
-		IamRole: req.IamRole, Labels: labels, LiteralTags: slices.ContainsFunc(req.Tags, func(t ssm.Tag) bool { return t.Key == definition.PatchGroup }),
+		Limit:       valueOr(req.RegistrationLimit, 1),
+		Expires:     &req.ExpirationDate,
+		Name:        req.DefaultInstanceName,
+		Description: req.Description,
+		IamRole:     req.IamRole,
+		Labels:      labels,
+		LiteralTags: slices.ContainsFunc(req.Tags, func(t ssm.Tag) bool { return t.Key == definition.PatchGroup }),
 	}
 	if c.has("ExpirationDate") && req.ExpirationDate == 0 { // the voters would treat 0 as unset and apply the default expiry
 		return nil, awsjson.Errorf("InvalidParameters", "ExpirationDate is in the past")
 	}
+
 	made, err := access.CreateActivation(c.once(ctx), c.api, o)
 	if err != nil {
 		return nil, c.forwardedError(err)
@@ -50,6 +57,7 @@ func (c *call) describeActivations(ctx context.Context, req *model.DescribeActiv
 	if err := ops.DescribeActivations.Call(ctx, c.api, convert[ssm.DescribeActivationsRequest](req), &found); err != nil {
 		return nil, c.forwardedError(err)
 	}
+
 	for i, a := range found.ActivationList {
 		toTag := tagKey
 		if a.LiteralTags {

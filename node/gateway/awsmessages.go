@@ -59,16 +59,27 @@ func awsMessageOf(code string, err error) string {
 	values := map[string]any{}
 	if e, ok := errors.AsType[callError](err); ok {
 		maps.Copy(values, e.call.fields)
-		values["operation"], values["caller"] = e.call.op.Name, operatorARN(e.call.api.Operator())
+		values["operation"] = e.call.op.Name
+		values["caller"] = operatorARN(e.call.api.Operator())
 	}
+
 	m := awsMessages[code]
-	applies := (m.operation == "" || m.operation == values["operation"]) && (!m.missing || kindOf(err) == fleet.NotFound)
+	if m.operation != "" && m.operation != values["operation"] {
+		return ""
+	}
+	if m.missing && kindOf(err) != fleet.NotFound {
+		return ""
+	}
+
+	complete := true
 	text := messageField.ReplaceAllStringFunc(m.text, func(field string) string {
 		value := values[strings.Trim(field, "{}")]
-		applies = applies && value != nil
+		if value == nil {
+			complete = false
+		}
 		return fmt.Sprint(value)
 	})
-	if !applies {
+	if !complete {
 		return ""
 	}
 	return text

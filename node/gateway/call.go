@@ -57,7 +57,8 @@ func (c *call) once(ctx context.Context) context.Context {
 // warn reports what the CLI would print as warnings. If the request stores a version, "fleet status" shows them too.
 func (c *call) warn(notes ...string) {
 	for _, note := range notes {
-		if note = c.report(note); !slices.Contains(c.warnings, note) && len(c.warnings) < maxWarnings {
+		note = c.report(note)
+		if !slices.Contains(c.warnings, note) && len(c.warnings) < maxWarnings {
 			c.warnings = append(c.warnings, note)
 		}
 	}
@@ -67,7 +68,10 @@ func (c *call) warn(notes ...string) {
 func (c *call) report(note string) string {
 	note = operator.Escape(note)
 	c.server.cfg.Log.Printf("%s: %s", c.op.Name, note)
-	if note = strings.ToValidUTF8(note[:min(len(note), maxWarningBytes)], ""); len(c.header[warningHeader]) < maxWarnings {
+
+	// Truncation can split a character.
+	note = strings.ToValidUTF8(note[:min(len(note), maxWarningBytes)], "")
+	if len(c.header[warningHeader]) < maxWarnings {
 		c.header.Add(warningHeader, note)
 	}
 	return note
@@ -117,7 +121,8 @@ type filterFields[T any] map[string]func(*T) []string
 func (f filterFields[T]) keep(all []T, key string, values []string, code string) ([]T, error) {
 	field := f[key]
 	if field == nil {
-		return nil, awsjson.Errorf(code, "fleet does not support the filter key %.200q: expected one of %s", key, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
+		supported := strings.Join(slices.Sorted(maps.Keys(f)), ", ")
+		return nil, awsjson.Errorf(code, "fleet does not support the filter key %.200q: expected one of %s", key, supported)
 	}
 	return slices.DeleteFunc(all, func(item T) bool {
 		return !slices.ContainsFunc(field(&item), func(v string) bool { return slices.Contains(values, v) })

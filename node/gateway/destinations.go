@@ -20,16 +20,19 @@ func (c *call) destinationsOf(ctx context.Context, fields any, recurs bool) (str
 	if encode(d) == "{}" {
 		return "", nil
 	}
+
 	found, err := c.api.Notifications(ctx, "")
 	if err != nil && kindOf(err) != fleet.Denied {
 		return "", err
 	}
-	notifications, doubt := map[string]*fleet.Notification{}, ""
+	notifications := map[string]*fleet.Notification{}
 	for _, v := range found {
 		if v.Problem == "" {
 			notifications[v.Name] = &v.Notification
 		}
 	}
+
+	doubt := ""
 	if err != nil || c.api.Limited() {
 		doubt = ", judging by the notifications that you can read"
 	}

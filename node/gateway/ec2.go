@@ -35,17 +35,22 @@ func (c *call) serveEC2(ctx context.Context, region string, form url.Values) (re
 	if dryRun || form.Get("DryRun") == "false" {
 		form.Del("DryRun")
 	}
+
 	switch c.op.Name {
 	case "DescribeInstances":
 		response, err = c.describeInstances(ctx, region, form)
 	case "DescribeRegions":
-		if form.Del("AllRegions"); len(form) > 0 {
+		form.Del("AllRegions")
+		if len(form) > 0 {
 			return nil, unsupported("filters or names in DescribeRegions")
 		}
-		response, err = regionsResponse{Name: region, OptIn: "opt-in-not-required"}, c.key.check(ctx)
+		response = regionsResponse{Name: region, OptIn: "opt-in-not-required"}
+		err = c.key.check(ctx)
 	default:
-		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the EC2 operation %.64q, only DescribeInstances and DescribeRegions", c.op.Name)
+		return nil, awsjson.Errorf("InvalidAction",
+			"fleet does not support the EC2 operation %.64q, only DescribeInstances and DescribeRegions", c.op.Name)
 	}
+
 	if err == nil && dryRun {
 		err = awsjson.Errorf(dryRunPassed, "Request would have succeeded, but DryRun flag is set.")
 	}
@@ -61,6 +66,7 @@ func (c *call) describeInstances(ctx context.Context, region string, form url.Va
 	if err != nil {
 		return nil, err
 	}
+
 	nodes, err := c.instances(ctx, req.InstanceIds)
 	if err != nil {
 		return nil, err
@@ -71,21 +77,30 @@ func (c *call) describeInstances(ctx context.Context, region string, form url.Va
 	} else if err != nil {
 		c.warn("cannot read the platforms: " + err.Error())
 	}
+
 	var all []ec2.Reservation
 	for _, n := range nodes {
 		p := platforms[string(n.InstanceId)]
-		if r, matches := q.Describe(ec2.Host{
-			ID: n.InstanceId, Name: n.Name, Address: n.Address, Labels: n.Labels, Enrolled: n.Enrolled.Nanos(),
-			Platform: p.typ, Architecture: p.architecture, Online: func() bool { return n.PingStatus == fleet.PingOnline },
-		}, region); matches {
+		host := ec2.Host{
+			ID:           n.InstanceId,
+			Name:         n.Name,
+			Address:      n.Address,
+			Labels:       n.Labels,
+			Enrolled:     n.Enrolled.Nanos(),
+			Platform:     p.typ,
+			Architecture: p.architecture,
+			Online:       func() bool { return n.PingStatus == fleet.PingOnline },
+		}
+		if r, matches := q.Describe(host, region); matches {
 			all = append(all, r)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b ec2.Reservation) int { return cmp.Compare(a.ReservationId, b.ReservationId) })
-	response := new(instancesResponse)
-	response.Reservations, response.NextToken, err = awsjson.Page(all, func(r *ec2.Reservation) string { return r.ReservationId },
-		encode([]any{req.InstanceIds, req.Filters}), req.NextToken, req.MaxResults, math.MaxInt)
-	return response, err
+	sortKey := func(r *ec2.Reservation) string { return r.ReservationId }
+	listing := encode([]any{req.InstanceIds, req.Filters})
+	reservations, next, err := awsjson.Page(all, sortKey, listing, req.NextToken, req.MaxResults, math.MaxInt)
+	return &instancesResponse{Reservations: reservations, NextToken: next}, err
 }
 
 // instances returns the hosts with these IDs, or all that the caller may read if there are none.
@@ -93,6 +108,7 @@ func (c *call) instances(ctx context.Context, ids []string) ([]fleet.NodeView, e
 	if i := slices.IndexFunc(ids, func(id string) bool { return !instanceID.MatchString(id) }); i >= 0 {
 		return nil, awsjson.Errorf("InvalidInstanceID.Malformed", "Invalid id: %.100q", ids[i])
 	}
+
 	nodes, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: ids})
 	if kindOf(err) == fleet.NotFound { // find out which is missing
 		nodes, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{})
@@ -100,6 +116,7 @@ func (c *call) instances(ctx context.Context, ids []string) ([]fleet.NodeView, e
 	if err != nil || len(ids) == 0 {
 		return nodes, err
 	}
+
 	known := targets.NamesByID(nodes)
 	for _, id := range ids {
 		if _, found := known[fleet.NodeID(id)]; !found {

@@ -46,14 +46,17 @@ func describeError(err error) (code, message string) {
 	if codeOf(err) == fleet.CodeNonceReused { // see call.once
 		return awsjson.Validation, "an earlier attempt at this request succeeded: it was not repeated, and its response cannot be reproduced"
 	}
-	message, hint := err.Error(), fleet.HintOf(err)
+
+	hint := fleet.HintOf(err)
 	if usage, ok := errors.AsType[*operator.UsageError](err); ok {
 		hint = usage.Hint
 	}
 	if kindOf(err) == fleet.Unauthenticated && hint != sso.LoginHint { // the fleet's other hints are for users of its CLI
 		hint = "this access key stands for a lease or operator that is no longer valid; ask a fleet administrator for a new one"
 	}
+
 	code = awsCode(err)
+	message = err.Error()
 	if known := awsMessageOf(code, err); known != "" {
 		message = known + " (fleet: " + message + ")"
 	}

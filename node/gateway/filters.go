@@ -43,12 +43,16 @@ func pageOfRepeats[T any](c *call, all []T, key func(*T) string) (items []T, nex
 		key  string
 		item *T
 	}
-	list, seen := make([]keyed, len(all)), map[string]int{}
+
+	// Number the repeats of a key, because page requires unique keys.
+	list := make([]keyed, len(all))
+	seen := map[string]int{}
 	for i := range all {
 		k := key(&all[i])
 		list[i] = keyed{fmt.Sprintf("%s\x00%06d", k, seen[k]), &all[i]}
 		seen[k]++
 	}
+
 	list, nextToken, err = page(c, list, func(k *keyed) string { return k.key })
 	for _, k := range list {
 		items = append(items, *k.item)

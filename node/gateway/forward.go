@@ -21,16 +21,24 @@ func fillPage[T any](token string, size int, fetch func(token string, n int) ([]
 		if err != nil {
 			return nil, "", err
 		}
-		if all, token = append(all, items...), next; next == "" || len(all) >= size || len(all) > 0 && round >= maxFillRounds {
+		all = append(all, items...)
+
+		triedEnough := len(all) > 0 && round >= maxFillRounds
+		if next == "" || len(all) >= size || triedEnough {
 			return all, next, nil
 		}
+		token = next
 	}
 }
 
 // forwardedError replaces an error code that the operation does not have in SSM.
 func (c *call) forwardedError(err error) error {
-	if code := codeOf(err); code != "" && code != fleet.CodeNonceReused && !slices.Contains(model.SSM().Operations[c.op.Name].Errors, code) {
-		return recode(err, kindOf(err), awsjson.Validation)
+	code := codeOf(err)
+	if code == "" || code == fleet.CodeNonceReused {
+		return err
 	}
-	return err
+	if slices.Contains(model.SSM().Operations[c.op.Name].Errors, code) {
+		return err
+	}
+	return recode(err, kindOf(err), awsjson.Validation)
 }

@@ -130,16 +130,21 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	s := &Server{cfg: cfg, lifetime: lifetime, sessions: newSessionTable()}
 	defer s.background.Wait()
 	defer end()
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", s.serveAPI)
 	mux.HandleFunc("GET "+healthPath, s.serveHealth)
 	mux.HandleFunc("GET "+dataChannelPath+"{id}", s.serveDataChannel)
 	mux.HandleFunc("GET "+linkPath+"{token}", s.serveLink)
 	server := &http.Server{
-		Handler: mux, BaseContext: func(net.Listener) context.Context { return lifetime },
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 32 << 10,
+		Handler:           mux,
+		BaseContext:       func(net.Listener) context.Context { return lifetime },
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    32 << 10,
 	}
 	l = inbound.Protect(server, l, cfg.TLS, cfg.Log)
+
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(l) }()
 	select {
@@ -147,6 +152,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 		return errors.Join(err, server.Close())
 	case <-ctx.Done():
 	}
+
 	grace, cancel := context.WithTimeout(lifetime, shutdownGrace)
 	defer cancel()
 	if server.Shutdown(grace) != nil {

@@ -44,7 +44,8 @@ func (r *KeyRing) Ready(ctx context.Context) error {
 	if time.Since(r.probed) >= probeEvery {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), probeEvery)
 		defer cancel()
-		r.unready, r.probed = r.probe(ctx), time.Now()
+		r.unready = r.probe(ctx)
+		r.probed = time.Now()
 	}
 	return r.unready
 }
@@ -56,6 +57,7 @@ func (r *KeyRing) probe(ctx context.Context) error {
 	for _, f := range files {
 		ids = append(ids, strings.TrimSuffix(f.Name(), secretFileSuffix))
 	}
+
 	err = cmp.Or(err, errors.New("the gateway has no access key"))
 	for _, id := range ids {
 		if key, _ := r.Find(id); key != nil { // Find logs a key that cannot be read
@@ -86,16 +88,20 @@ func (r *KeyRing) load(id string) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if key := r.loaded[id]; key != nil && key.Secret == file.Secret && key.Owner == file.Owner {
 		return key, nil
 	}
+
 	path := r.Dir.leasePath(file.Name)
 	lease, err := identity.LoadCredential(path)
 	if err != nil || accessKeyID(lease) != id {
 		return nil, err
 	}
+
+	// Forget the keys that have been removed.
 	for other := range r.loaded {
 		if _, err := os.Stat(r.Dir.secretPath(other)); err != nil {
 			delete(r.loaded, other) // no need to close the key: its idle connections time out
@@ -104,8 +110,9 @@ func (r *KeyRing) load(id string) (*Key, error) {
 	if r.loaded == nil {
 		r.loaded = map[string]*Key{}
 	}
-	r.loaded[id] = &Key{ID: id, Secret: file.Secret, Owner: file.Owner, Connect: func(ctx context.Context) (*client.Client, error) {
+	connect := func(ctx context.Context) (*client.Client, error) {
 		return credentials.Open(ctx, lease, path, r.Options, func(note string) { r.failures.Print(r.Log, note) })
-	}}
+	}
+	r.loaded[id] = &Key{ID: id, Secret: file.Secret, Owner: file.Owner, Connect: connect}
 	return r.loaded[id], nil
 }

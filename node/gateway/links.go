@@ -39,7 +39,8 @@ func (t *linkTable) add(keyID string, body []byte, now time.Time) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	token := rand.Text()
-	t.oldest, t.bytes = append(t.oldest, link{fleet.Sum([]byte(token)), keyID, now.Add(linkLifetime), body}), t.bytes+len(body)
+	t.oldest = append(t.oldest, link{token: fleet.Sum([]byte(token)), keyID: keyID, expires: now.Add(linkLifetime), body: body})
+	t.bytes += len(body)
 
 	for len(t.oldest) > 0 && now.After(t.oldest[0].expires) {
 		t.drop(0)

@@ -39,9 +39,13 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 	if _, err := key.client(ctx); err != nil {
 		return 0, err
 	}
-	key.ID, key.Secret = accessKeyPrefix+rand.Text()[:accessKeyLength], newAccessSecret()
-	if own := cfg.Services; own.keyID != "" { // other local users may have this key too
-		key.ID, key.Secret, cfg.path = own.keyID, own.secret, "/"+rand.Text()
+
+	key.ID = accessKeyPrefix + rand.Text()[:accessKeyLength]
+	key.Secret = newAccessSecret()
+	if own := cfg.Services; own.keyID != "" {
+		key.ID, key.Secret = own.keyID, own.secret
+		// Other local users may have this key too, so the API also gets a secret path.
+		cfg.path = "/" + rand.Text()
 	}
 	cfg.Key = func(id string) (*Key, error) {
 		if id != key.ID {
@@ -49,6 +53,7 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 		}
 		return key, nil
 	}
+
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		return 0, err
@@ -59,9 +64,11 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 		return 0, err
 	}
 	defer guard.close()
+
 	endpoint := l.Addr().String() + cfg.path
 	env := slices.Concat(clientEnvironment(cmd.Env, endpoint, key), cfg.Services.environment(cmd.Env), guard.environment())
-	if dir, err := writeBotocoreData(endpoint, cfg.Services); err == nil { // on failure, an old botocore tries to reach AWS, which the guard blocks
+	// If this fails, an old botocore tries to reach AWS, which the guard blocks.
+	if dir, err := writeBotocoreData(endpoint, cfg.Services); err == nil {
 		defer rmtree.All(dir)
 		env = append(env, "AWS_DATA_PATH="+dir)
 	}
@@ -71,7 +78,8 @@ func RunCommand(ctx context.Context, cmd Command, key *Key, cfg Config) (exitCod
 	go func() { served <- Serve(serving, l, cfg) }()
 
 	child := exec.CommandContext(serving, cmd.Args[0], cmd.Args[1:]...)
-	child.Stdin, child.Stdout, child.Stderr, child.Env = cmd.Stdin, cmd.Stdout, cmd.Stderr, env
+	child.Stdin, child.Stdout, child.Stderr = cmd.Stdin, cmd.Stdout, cmd.Stderr
+	child.Env = env
 	exitCode, err = runForeground(ctx, child)
 	stop()
 	return exitCode, errors.Join(err, <-served)
@@ -86,6 +94,7 @@ func runForeground(ctx context.Context, child *exec.Cmd) (exitCode int, _ error)
 		signal.Notify(signals, syscall.SIGHUP)
 	}
 	defer signal.Stop(signals)
+
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
@@ -99,6 +108,7 @@ func runForeground(ctx context.Context, child *exec.Cmd) (exitCode int, _ error)
 		}
 		return exitCode, fmt.Errorf("cannot run %q: %w", child.Args[0], err)
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- child.Wait() }()
 	for {

@@ -22,27 +22,40 @@ var harmlessSettings = []string{"AWS_CLI_", "AWS_DEFAULT_OUTPUT=", "AWS_PAGER=",
 // several values of a variable counts.
 func clientEnvironment(env []string, gateway string, key *Key) []string {
 	region := cmp.Or(firstVariable(env, "AWS_REGION", "AWS_DEFAULT_REGION"), defaultClientRegion)
-	kept := slices.DeleteFunc(slices.Clone(env), func(variable string) bool {
-		variable = strings.ToUpper(variable) // Windows ignores case
-		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "AWS_") {
-			return !slices.ContainsFunc(harmlessSettings, func(prefix string) bool { return strings.HasPrefix(variable, prefix) })
-		}
-		return strings.HasPrefix(name, "TF_AWS_") && strings.HasSuffix(name, "_ENDPOINT") ||
-			slices.Contains([]string{"AMAZON_ACCESS_KEY_ID", "AMAZON_SECRET_ACCESS_KEY", "AMAZON_SESSION_TOKEN", "EC2_URL"}, name)
-	})
+	kept := slices.DeleteFunc(slices.Clone(env), isAWSSetup)
 	return append(kept,
-		"AWS_ENDPOINT_URL=http://"+gateway, "AWS_ACCESS_KEY_ID="+key.ID, "AWS_SECRET_ACCESS_KEY="+key.Secret,
-		"AWS_REGION="+region, "AWS_DEFAULT_REGION="+region, "AWS_STS_REGIONAL_ENDPOINTS=regional", "AWS_S3_US_EAST_1_REGIONAL_ENDPOINT=regional",
+		"AWS_ENDPOINT_URL=http://"+gateway,
+		"AWS_ACCESS_KEY_ID="+key.ID,
+		"AWS_SECRET_ACCESS_KEY="+key.Secret,
+		"AWS_REGION="+region,
+		"AWS_DEFAULT_REGION="+region,
+		"AWS_STS_REGIONAL_ENDPOINTS=regional",
+		"AWS_S3_US_EAST_1_REGIONAL_ENDPOINT=regional",
 		"AWS_EC2_METADATA_DISABLED=true",
-		"AWS_CONFIG_FILE="+os.DevNull, "AWS_SHARED_CREDENTIALS_FILE="+os.DevNull, "BOTO_CONFIG="+os.DevNull)
+		"AWS_CONFIG_FILE="+os.DevNull,
+		"AWS_SHARED_CREDENTIALS_FILE="+os.DevNull,
+		"BOTO_CONFIG="+os.DevNull,
+	)
+}
+
+// isAWSSetup reports whether NAME=VALUE could give a client another endpoint or other credentials.
+func isAWSSetup(variable string) bool {
+	variable = strings.ToUpper(variable) // Windows ignores case
+	name, _, _ := strings.Cut(variable, "=")
+	switch {
+	case strings.HasPrefix(name, "AWS_"):
+		return !slices.ContainsFunc(harmlessSettings, func(prefix string) bool { return strings.HasPrefix(variable, prefix) })
+	case strings.HasPrefix(name, "TF_AWS_"):
+		return strings.HasSuffix(name, "_ENDPOINT")
+	}
+	return slices.Contains([]string{"AMAZON_ACCESS_KEY_ID", "AMAZON_SECRET_ACCESS_KEY", "AMAZON_SESSION_TOKEN", "EC2_URL"}, name)
 }
 
 // firstVariable returns the value of the first of the names that is not empty in env.
 func firstVariable(env []string, names ...string) string {
 	for _, name := range names {
 		for _, variable := range env {
-			if value, _ := strings.CutPrefix(variable, name+"="); value != variable && value != "" {
+			if value, found := strings.CutPrefix(variable, name+"="); found && value != "" {
 				return value
 			}
 		}
@@ -63,7 +76,8 @@ func writeBotocoreData(gateway string, services Services) (dir string, err error
 	if dir, err = os.MkdirTemp("", "fleet-aws-"); err != nil {
 		return "", err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "endpoints.json"), fmt.Appendf(nil, botocoreEndpoints, encode(services.botocoreServices()), gateway), 0o600); err != nil {
+	endpoints := fmt.Appendf(nil, botocoreEndpoints, encode(services.botocoreServices()), gateway)
+	if err := os.WriteFile(filepath.Join(dir, "endpoints.json"), endpoints, 0o600); err != nil {
 		return "", errors.Join(err, rmtree.All(dir))
 	}
 	return dir, nil

@@ -76,9 +76,16 @@ func startGuard(env []string, services Services, warnings *log.Logger) (*awsGuar
 		return nil, err
 	}
 	g := newGuard(env, warnings)
-	g.address.Host, g.services = l.Addr().String(), services
+	g.address.Host = l.Addr().String()
+	g.services = services
+
 	ctx, cancel := context.WithCancel(context.Background())
-	server := &http.Server{Handler: g, ErrorLog: warnings, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
+	server := &http.Server{
+		Handler:           g,
+		ErrorLog:          warnings,
+		ReadHeaderTimeout: 10 * time.Second,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listeners.Limit(l, maxGuardConnections)) }) // if it fails, so do the command's connections
 	g.close = func() {
@@ -90,28 +97,48 @@ func startGuard(env []string, services Services, warnings *log.Logger) (*awsGuar
 }
 
 func newGuard(env []string, warnings *log.Logger) *awsGuard {
+	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
+	noProxy := strings.FieldsFunc(firstVariable(env, "no_proxy", "NO_PROXY"), isSeparator)
 	user := httpproxy.Config{
 		HTTPProxy:  firstVariable(env, "http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"),
 		HTTPSProxy: firstVariable(env, "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"),
-		NoProxy:    strings.Join(strings.FieldsFunc(firstVariable(env, "no_proxy", "NO_PROXY"), func(r rune) bool { return r == ',' || unicode.IsSpace(r) }), ","),
+		NoProxy:    strings.Join(noProxy, ","),
 	}
-	g := &awsGuard{address: url.URL{Scheme: "http", User: url.UserPassword("fleet", rand.Text())}, noProxy: user.NoProxy, upstream: user.ProxyFunc(), log: warnings}
+
+	g := &awsGuard{
+		address:  url.URL{Scheme: "http", User: url.UserPassword("fleet", rand.Text())},
+		noProxy:  user.NoProxy,
+		upstream: user.ProxyFunc(),
+		log:      warnings,
+	}
 	g.forward = &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.RawQuery = r.In.URL.RawQuery },
 		Transport: &http.Transport{
-			Proxy:       func(r *http.Request) (*url.URL, error) { return g.upstream(r.URL) },
-			DialContext: (&net.Dialer{Timeout: guardDialTimeout}).DialContext, DisableCompression: true, DisableKeepAlives: true,
+			Proxy:              func(r *http.Request) (*url.URL, error) { return g.upstream(r.URL) },
+			DialContext:        (&net.Dialer{Timeout: guardDialTimeout}).DialContext,
+			DisableCompression: true,
+			DisableKeepAlives:  true,
 		},
-		FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0), ErrorHandler: reportUnreachable, // the command sees each failure
+		FlushInterval: -1,
+		ErrorLog:      log.New(io.Discard, "", 0), // the command sees each failure
+		ErrorHandler:  reportUnreachable,
 	}
 	return g
 }
 
 // environment returns the variables that send a command's connections through the guard.
 func (g *awsGuard) environment() []string {
-	direct := append(slices.DeleteFunc(strings.Split(g.noProxy, ","), mayCoverAWS), "127.0.0.1", "localhost")
+	// An entry that covers AWS would let a client bypass the guard.
+	direct := slices.DeleteFunc(strings.Split(g.noProxy, ","), mayCoverAWS)
+	direct = append(direct, "127.0.0.1", "localhost")
+	variables := map[string]string{
+		"http_proxy":  g.address.String(),
+		"https_proxy": g.address.String(),
+		"no_proxy":    strings.Join(direct, ","),
+	}
+
 	var env []string
-	for name, value := range map[string]string{"http_proxy": g.address.String(), "https_proxy": g.address.String(), "no_proxy": strings.Join(direct, ",")} {
+	for name, value := range variables {
 		env = append(env, name+"="+value, strings.ToUpper(name)+"="+value)
 	}
 	return env
@@ -123,8 +150,11 @@ func proxyAuthorization(user *url.Userinfo) string {
 }
 
 func (g *awsGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	given := r.Header.Get("Proxy-Authorization")
+	authorized := subtle.ConstantTimeCompare([]byte(given), []byte(proxyAuthorization(g.address.User))) == 1
+
 	switch {
-	case subtle.ConstantTimeCompare([]byte(r.Header.Get("Proxy-Authorization")), []byte(proxyAuthorization(g.address.User))) != 1:
+	case !authorized:
 		w.Header().Set("Proxy-Authenticate", `Basic realm="fleet aws"`)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "the proxy of fleet aws requires the password in HTTPS_PROXY", http.StatusProxyAuthRequired)
@@ -154,9 +184,11 @@ func (g *awsGuard) serveS3Control(w http.ResponseWriter, r *http.Request) {
 		g.forward.ServeHTTP(w, r)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/xml")
 	w.WriteHeader(http.StatusMethodNotAllowed)
-	_ = xml.NewEncoder(w).Encode(xmlError{Code: "MethodNotAllowed", Message: "name an endpoint with: fleet aws --service s3control=URL"}) // it fails only if the client has left
+	response := xmlError{Code: "MethodNotAllowed", Message: "name an endpoint with: fleet aws --service s3control=URL"}
+	_ = xml.NewEncoder(w).Encode(response) // it fails only if the client has left
 }
 
 func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
@@ -176,17 +208,21 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 		reportUnreachable(w, r, err)
 		return
 	}
+
 	// Either side sees a failure to copy as a closed connection.
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	defer near.Close()
 	defer far.Close()
 	defer context.AfterFunc(r.Context(), func() { _ = far.Close() })()
+
 	if !answers {
 		_, _ = io.WriteString(near, "HTTP/1.1 200 OK\r\n\r\n")
 	}
 	copying.Go(func() {
-		_, _ = io.Copy(far, io.MultiReader(io.LimitReader(buffered, int64(buffered.Reader.Buffered())), near))
+		// The server may have read past the end of the CONNECT request.
+		readAhead := io.LimitReader(buffered, int64(buffered.Reader.Buffered()))
+		_, _ = io.Copy(far, io.MultiReader(readAhead, near))
 		if half, ok := far.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
 			_ = far.Close()
 		}
@@ -199,6 +235,7 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 func (g *awsGuard) dial(r *http.Request) (conn net.Conn, answers bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.Context(), guardDialTimeout)
 	defer cancel()
+
 	via, err := g.upstream(&url.URL{Scheme: "https", Host: r.URL.Host})
 	switch {
 	case err != nil:
@@ -219,8 +256,14 @@ func (g *awsGuard) dial(r *http.Request) (conn net.Conn, answers bool, _ error) 
 	if err != nil {
 		return nil, false, err
 	}
-	request := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: r.URL.Host}, Host: r.URL.Host, Header: r.Header.Clone()}
-	request.Header.Del("Proxy-Authorization")
+
+	request := &http.Request{
+		Method: http.MethodConnect,
+		URL:    &url.URL{Opaque: r.URL.Host},
+		Host:   r.URL.Host,
+		Header: r.Header.Clone(),
+	}
+	request.Header.Del("Proxy-Authorization") // it has the guard's own password
 	if via.User != nil {
 		request.Header.Set("Proxy-Authorization", proxyAuthorization(via.User))
 	}

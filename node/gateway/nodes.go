@@ -21,7 +21,8 @@ const (
 func nodeOperations() []operation {
 	return []operation{
 		{
-			Name: "DescribeInstanceInformation", Serve: handle((*call).describeInstanceInformation), Uses: "Filters InstanceInformationFilterList",
+			Name: "DescribeInstanceInformation", Serve: handle((*call).describeInstanceInformation),
+			Uses: "Filters InstanceInformationFilterList",
 			Note: "The platform is absent until a host has reported its inventory. `AssociationStatus` is a filter only, and `IsLatestVersion` is absent.",
 		},
 		{Name: "GetConnectionStatus", Serve: handle((*call).getConnectionStatus), Uses: "Target"},
@@ -37,14 +38,17 @@ func (c *call) describeInstanceInformation(ctx context.Context, req *model.Descr
 	if err != nil {
 		return nil, err
 	}
+
 	var found ssm.DescribeInstanceInformationResult
 	size := valueOr(req.MaxResults, defaultNodesPage)
 	if q.narrowed {
-		found.InstanceInformationList, found.NextToken, err = fillPage(req.NextToken, size, func(token string, n int) ([]ssm.InstanceInformation, string, error) {
+		fetch := func(token string, n int) ([]ssm.InstanceInformation, string, error) {
 			return c.describeCandidates(ctx, q, token, n)
-		})
+		}
+		found.InstanceInformationList, found.NextToken, err = fillPage(req.NextToken, size, fetch)
 	} else {
-		err = ops.DescribeInstanceInformation.Call(ctx, c.api, ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: req.NextToken}, &found)
+		ask := ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: req.NextToken}
+		err = ops.DescribeInstanceInformation.Call(ctx, c.api, ask, &found)
 	}
 	if err != nil {
 		return nil, c.forwardedError(err)
@@ -53,7 +57,9 @@ func (c *call) describeInstanceInformation(ctx context.Context, req *model.Descr
 	if len(found.InstanceInformationList) == 0 {
 		return result, nil
 	}
-	platforms, err := c.nodePlatforms(ctx, operator.Map(found.InstanceInformationList, func(i ssm.InstanceInformation) string { return i.InstanceId }))
+
+	ids := operator.Map(found.InstanceInformationList, func(i ssm.InstanceInformation) string { return i.InstanceId })
+	platforms, err := c.nodePlatforms(ctx, ids)
 	if kindOf(err) == fleet.Denied {
 		c.warn("cannot read the platforms: " + err.Error())
 	} else if err != nil {
@@ -62,7 +68,11 @@ func (c *call) describeInstanceInformation(ctx context.Context, req *model.Descr
 	for i := range result.InstanceInformationList {
 		n := &result.InstanceInformationList[i]
 		p := platforms[n.InstanceId]
-		n.PlatformType, n.PlatformName, n.PlatformVersion, n.SourceId, n.SourceType = p.typ, p.name, p.version, n.InstanceId, nodeSourceType
+		n.PlatformType = p.typ
+		n.PlatformName = p.name
+		n.PlatformVersion = p.version
+		n.SourceId = n.InstanceId
+		n.SourceType = nodeSourceType
 	}
 	return result, nil
 }
@@ -74,9 +84,11 @@ func (c *call) describeCandidates(ctx context.Context, q *nodeQuery, token strin
 	if err != nil || len(ids) == 0 {
 		return nil, "", err
 	}
+
 	var found ssm.DescribeInstanceInformationResult
 	err = ops.DescribeInstanceInformation.Call(ctx, c.api, ssm.DescribeInstanceInformationRequest{
-		Filters: append([]ssm.InstanceInformationStringFilter{{Key: idsKey, Values: ids}}, q.filters...), MaxResults: max(n, minNodesPage),
+		Filters:    append([]ssm.InstanceInformationStringFilter{{Key: idsKey, Values: ids}}, q.filters...),
+		MaxResults: max(n, minNodesPage),
 	}, &found)
 	return found.InstanceInformationList, next, err
 }
@@ -87,16 +99,23 @@ type nodePlatform struct{ typ, name, version, architecture string }
 // nodePlatforms returns the platforms of the hosts with these IDs, or of all if there are none.
 func (c *call) nodePlatforms(ctx context.Context, ids []string) (map[string]nodePlatform, error) {
 	var found fleet.QueryInventoryResult
-	if err := ops.QueryInventory.Call(ctx, c.api, fleet.QueryInventoryRequest{
-		Query: "SELECT node_id, PlatformType, PlatformName, PlatformVersion, Architecture FROM instance", MaxRows: maxNodeRows,
-		Only: operator.Map(ids, func(id string) fleet.NodeID { return fleet.NodeID(id) }),
-	}, &found); err != nil {
+	ask := fleet.QueryInventoryRequest{
+		Query:   "SELECT node_id, PlatformType, PlatformName, PlatformVersion, Architecture FROM instance",
+		MaxRows: maxNodeRows,
+		Only:    operator.Map(ids, func(id string) fleet.NodeID { return fleet.NodeID(id) }),
+	}
+	if err := ops.QueryInventory.Call(ctx, c.api, ask, &found); err != nil {
 		return nil, err
 	}
+
 	platforms := map[string]nodePlatform{}
 	for _, row := range found.Rows {
-		if text := operator.Map(row, func(cell any) string { s, _ := cell.(string); return s }); len(text) == 5 {
-			platforms[text[0]] = nodePlatform{text[1], text[2], text[3], text[4]}
+		text := operator.Map(row, func(cell any) string {
+			s, _ := cell.(string) // NULL becomes ""
+			return s
+		})
+		if len(text) == 5 {
+			platforms[text[0]] = nodePlatform{typ: text[1], name: text[2], version: text[3], architecture: text[4]}
 		}
 	}
 	return platforms, nil

@@ -35,12 +35,15 @@ type nodeQuery struct {
 func (q *nodeQuery) narrow(byID map[string]string, values []string) {
 	var kept []string
 	for id, value := range byID {
-		if _, found := slices.BinarySearch(q.candidates, id); (found || !q.narrowed) && slices.Contains(values, value) {
+		_, found := slices.BinarySearch(q.candidates, id)
+		isCandidate := found || !q.narrowed
+		if isCandidate && slices.Contains(values, value) {
 			kept = append(kept, id)
 		}
 	}
 	slices.Sort(kept)
-	q.narrowed, q.candidates = true, kept
+	q.candidates = kept
+	q.narrowed = true
 }
 
 func (c *call) nodeQueryOf(ctx context.Context, req *model.DescribeInstanceInformationRequest) (*nodeQuery, error) {
@@ -51,7 +54,9 @@ func (c *call) nodeQueryOf(ctx context.Context, req *model.DescribeInstanceInfor
 	for _, f := range req.InstanceInformationFilterList {
 		all = append(all, ssm.InstanceInformationStringFilter{Key: f.Key, Values: f.ValueSet})
 	}
-	q, own := new(nodeQuery), map[string][][]string{}
+
+	q := new(nodeQuery)
+	own := map[string][][]string{} // by key, the values of each filter that the gateway applies
 	var only []string
 	for _, f := range all {
 		if err := translateNodeFilter(&f); err != nil {
@@ -61,10 +66,12 @@ func (c *call) nodeQueryOf(ctx context.Context, req *model.DescribeInstanceInfor
 			own[f.Key] = append(own[f.Key], f.Values)
 			continue
 		}
-		if q.filters = append(q.filters, f); f.Key == idsKey {
+		q.filters = append(q.filters, f)
+		if f.Key == idsKey {
 			only = f.Values
 		}
 	}
+
 	for key, filters := range own {
 		byID, err := c.nodeValues(ctx, key, only)
 		if err != nil {
@@ -82,15 +89,18 @@ func translateNodeFilter(f *ssm.InstanceInformationStringFilter) error {
 	if f.Key == "PlatformType" { // SSM documents both the singular and the plural key
 		f.Key = "PlatformTypes"
 	}
+
 	allowed, enumerated := nodeFilterValues[f.Key]
 	for _, v := range f.Values {
 		if enumerated && !slices.Contains(allowed, v) {
-			return awsjson.Errorf(ssm.InvalidInstanceInformationFilterValue, "invalid %s %.100q: expected one of %s", f.Key, v, strings.Join(allowed, ", "))
+			return awsjson.Errorf(ssm.InvalidInstanceInformationFilterValue,
+				"invalid %s %.100q: expected one of %s", f.Key, v, strings.Join(allowed, ", "))
 		}
 		if f.Key == idsKey && !instanceID.MatchString(v) {
 			return awsjson.Errorf(ssm.InvalidInstanceId, "%.100q is not an instance ID", v)
 		}
 	}
+
 	switch tag, isTag := strings.CutPrefix(f.Key, tagPrefix); {
 	case isTag:
 		f.Key = tagPrefix + labelKey(tag)
@@ -99,7 +109,8 @@ func translateNodeFilter(f *ssm.InstanceInformationStringFilter) error {
 	case f.Key == "SourceIds":
 		f.Key = idsKey
 	case f.Key == "SourceTypes":
-		f.Key, f.Values = "ResourceType", operator.Map(f.Values, func(v string) string { return strings.TrimPrefix(v, "AWS::SSM::") })
+		f.Key = "ResourceType"
+		f.Values = operator.Map(f.Values, func(v string) string { return strings.TrimPrefix(v, "AWS::SSM::") })
 	case !enumerated && !slices.Contains([]string{idsKey, "ActivationIds", "AgentVersion", "IamRole"}, f.Key):
 		return awsjson.Errorf(ssm.InvalidFilterKey, "unknown filter key %.200q", f.Key)
 	}
@@ -117,10 +128,13 @@ func (c *call) nodeValues(ctx context.Context, key string, only []string) (map[s
 		}
 		return byID, err
 	}
+
+	bestToWorst := nodeFilterValues[key]
 	hosts, err := associations.OfHost(ctx, c.api, "")
 	for _, h := range hosts {
 		status := associationHostStatus(h.Status)
-		if id, order := string(h.InstanceId), nodeFilterValues[key]; slices.Index(order, status) > slices.Index(order, byID[id]) {
+		id := string(h.InstanceId)
+		if slices.Index(bestToWorst, status) > slices.Index(bestToWorst, byID[id]) {
 			byID[id] = status
 		}
 	}

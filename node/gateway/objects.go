@@ -139,12 +139,16 @@ func listParsed[T any](ctx context.Context, c *call, k *kind, parse func(*fleet.
 
 // nameOf returns the name of the definition with an ID or ARN. It may have been removed since.
 func (c *call) nameOf(ctx context.Context, k *kind, id string) (string, error) {
-	if id = k.withoutARN(id); k.id == nil {
+	id = k.withoutARN(id)
+	if k.id == nil {
 		return id, nil
 	}
-	if name := c.server.objects.name(id); name != "" && k.id(name) == id && !c.api.Limited() { // callers limited by roles bypass the cache, because a permission error would reveal the name
+
+	// Callers limited by roles bypass the cache, because a permission error would reveal the name.
+	if name := c.server.objects.name(id); name != "" && k.id(name) == id && !c.api.Limited() {
 		return name, nil
 	}
+
 	all, err := c.list(ctx, k, false)
 	i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return k.id(v.Name) == id })
 	if i < 0 {
@@ -160,6 +164,7 @@ func (c *call) find(ctx context.Context, k *kind, id string) (*fleet.DefinitionV
 	if err != nil {
 		return nil, err
 	}
+
 	names := []string{name}
 	if k == parameterKind {
 		if name != id { // id was an ARN, which omits the name's leading slash
@@ -169,6 +174,7 @@ func (c *call) find(ctx context.Context, k *kind, id string) (*fleet.DefinitionV
 			names = append(names, other)
 		}
 	}
+
 	newest, err := definitions.Newest(ctx, c.api, k.typ, true, names...)
 	for _, name := range names {
 		if v, found := newest[name]; found && !v.Removed {
@@ -193,8 +199,10 @@ func (ch *change) annotate(key string, value any) {
 			text = ""
 		}
 	}
+
 	ch.DropAnnotations = slices.DeleteFunc(ch.DropAnnotations, func(dropped string) bool { return dropped == key })
-	if ch.Annotations[key] = text; text == "" {
+	ch.Annotations[key] = text
+	if text == "" {
 		delete(ch.Annotations, key)
 		ch.DropAnnotations = append(ch.DropAnnotations, key)
 	}
@@ -288,12 +296,16 @@ func (c *call) create(ctx context.Context, k *kind, name, token string, f func(c
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return v.Annotations[tokenAnnotation] == from.Token }); i >= 0 {
-			if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.api.Operator() { // check the operator too, because any editor can forge these annotations
+
+		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return v.Annotations[tokenAnnotation] == from.Token })
+		if i >= 0 {
+			// Check the operator too, because any editor can forge these annotations.
+			if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.api.Operator() {
 				return nil, errTokenMismatch
 			}
 			return c.find(ctx, k, k.id(all[i].Name))
 		}
+
 		free := freeName(name, definitions.Names(all))
 		newest, err := definitions.Newest(ctx, c.api, k.typ, false, free)
 		if err != nil {
@@ -303,7 +315,10 @@ func (c *call) create(ctx context.Context, k *kind, name, token string, f func(c
 		if known && !old.Removed {
 			return nil, errEditConflict
 		}
-		return c.define(ctx, k, &fleet.DefinitionView{Name: free, Version: old.Version, Removed: true}, func(_ *fleet.DefinitionView, ch *change) error {
+
+		// Version numbers continue after a deletion.
+		placeholder := &fleet.DefinitionView{Name: free, Version: old.Version, Removed: true}
+		return c.define(ctx, k, placeholder, func(_ *fleet.DefinitionView, ch *change) error {
 			ch.rename(name)
 			ch.annotate(tokenAnnotation, from.Token)
 			ch.annotate(requestAnnotation, from.Request)
@@ -330,7 +345,8 @@ func freeName(name string, taken []string) string {
 // version, or a placeholder with Removed set if there is none. Only changed annotations are
 // sent.
 func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f func(*fleet.DefinitionView, *change) error) (*fleet.DefinitionView, error) {
-	ch := &change{Change: client.Change{DefineItem: fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}}}
+	item := fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}
+	ch := &change{Change: client.Change{DefineItem: item}}
 	if err := f(old, ch); err != nil {
 		return nil, err
 	}
@@ -340,21 +356,37 @@ func (c *call) define(ctx context.Context, k *kind, old *fleet.DefinitionView, f
 	if ch.Content != nil && k != parameterKind && len(c.warnings) > 0 {
 		ch.annotate(fleet.WarningsAnnotation, fleet.StoredWarnings{Version: old.Version + 1, Texts: c.warnings})
 	}
-	maps.DeleteFunc(ch.Annotations, func(key, value string) bool { was, has := old.Annotations[key]; return has && was == value })
-	ch.DropAnnotations = slices.DeleteFunc(ch.DropAnnotations, func(key string) bool { _, has := old.Annotations[key]; return !has })
-	if ch.Content == nil && !ch.Remove && len(ch.Labels)+len(ch.Annotations)+len(ch.DropAnnotations) == 0 {
+
+	ch.omitUnchangedAnnotations(old)
+	changesMetadata := len(ch.Labels) > 0 || len(ch.Annotations) > 0 || len(ch.DropAnnotations) > 0
+	if ch.Content == nil && !ch.Remove && !changesMetadata {
 		return old, nil
 	}
+
 	_, err := c.api.Define(ctx, k.typ, []client.Change{ch.Change})
-	if kind := fleet.KindOf(err); (kind == fleet.Conflict || kind == fleet.Invalid) && len(old.Annotations) == 0 && ch.dropOptional() { // voters below feature level 5 have no annotations
+	rejected := fleet.KindOf(err) == fleet.Conflict || fleet.KindOf(err) == fleet.Invalid
+	// Voters below feature level 5 have no annotations.
+	if rejected && len(old.Annotations) == 0 && ch.dropOptional() {
 		_, err = c.api.Define(ctx, k.typ, []client.Change{ch.Change})
 	}
 	if fleet.KindOf(err) == fleet.Conflict {
 		return nil, fmt.Errorf("%w: %w", errEditConflict, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 	return ch.appliedTo(*old, c.api), nil
+}
+
+func (ch *change) omitUnchangedAnnotations(old *fleet.DefinitionView) {
+	maps.DeleteFunc(ch.Annotations, func(key, value string) bool {
+		was, has := old.Annotations[key]
+		return has && was == value
+	})
+	ch.DropAnnotations = slices.DeleteFunc(ch.DropAnnotations, func(key string) bool {
+		_, has := old.Annotations[key]
+		return !has
+	})
 }
 
 // appliedTo returns the newest version after a change, without reading it back.
@@ -363,15 +395,22 @@ func (ch *change) appliedTo(v fleet.DefinitionView, api *client.Client) *fleet.D
 	maps.Copy(annotations, v.Annotations)
 	maps.Copy(annotations, ch.Annotations)
 	maps.DeleteFunc(annotations, func(key, _ string) bool { return slices.Contains(ch.DropAnnotations, key) })
+
 	if ch.Content != nil {
 		v = fleet.DefinitionView{
-			Name: v.Name, Version: v.Version + 1, Newest: v.Version + 1, SHA256: fleet.Sum(ch.Content).String(), Attributes: ch.Attributes,
-			Operator: api.Operator(), Modified: fleet.InstantOf(api.Time().UnixNano()),
+			Name:       v.Name,
+			Version:    v.Version + 1,
+			Newest:     v.Version + 1,
+			SHA256:     fleet.Sum(ch.Content).String(),
+			Attributes: ch.Attributes,
+			Operator:   api.Operator(),
+			Modified:   fleet.InstantOf(api.Time().UnixNano()),
 		}
 		v.SetBytes(ch.Content)
 	}
 	for _, l := range ch.Labels {
-		if v.Labels = slices.DeleteFunc(slices.Clone(v.Labels), func(label string) bool { return label == l.Label }); l.To == v.Version {
+		v.Labels = slices.DeleteFunc(slices.Clone(v.Labels), func(label string) bool { return label == l.Label })
+		if l.To == v.Version {
 			v.Labels = append(v.Labels, l.Label)
 		}
 	}
@@ -386,7 +425,11 @@ var errEditConflict = fleet.CodeErrorf(fleet.Throttled, awsjson.Throttling, "too
 func retryOnConflict[T any](ctx context.Context, try func() (T, error)) (T, error) {
 	for n := 1; ; n++ {
 		done, err := try()
-		if !errors.Is(err, errEditConflict) || n == maxEditTries || !sleep.For(ctx, rand.N(time.Duration(n)*20*time.Millisecond)) {
+		if !errors.Is(err, errEditConflict) || n == maxEditTries {
+			return done, err
+		}
+		backoff := rand.N(time.Duration(n) * 20 * time.Millisecond)
+		if !sleep.For(ctx, backoff) {
 			return done, err
 		}
 	}

@@ -78,6 +78,7 @@ func handle[Req, Resp any](f func(*call, context.Context, *Req) (*Resp, error)) 
 		if err != nil {
 			return nil, callError{err, c}
 		}
+
 		for _, field := range reflect.ValueOf(resp).Elem().Fields() {
 			if field.Kind() == reflect.Slice && field.IsNil() { // scripts expect an empty list, not a missing one
 				field.Set(reflect.MakeSlice(field.Type(), 0, 0))
@@ -98,7 +99,8 @@ func (op *operation) reads() bool {
 // rejected returns the fields that must be absent or empty.
 func (op *operation) rejected() []string {
 	accepted := strings.Fields(op.Uses + " " + op.Inert + " MaxResults NextToken")
-	all := slices.DeleteFunc(slices.Sorted(maps.Keys(op.input().Members)), func(name string) bool { return slices.Contains(accepted, name) })
+	all := slices.Sorted(maps.Keys(op.input().Members))
+	all = slices.DeleteFunc(all, func(name string) bool { return slices.Contains(accepted, name) })
 	return append(all, strings.Fields(op.Rejects)...)
 }
 

@@ -23,7 +23,8 @@ func (c *call) settleOwner(ctx context.Context, old *fleet.DefinitionView, ch *c
 	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.key.Owner); owner != "" {
 		ch.Attributes[fleet.OwnerAttribute] = owner
 	}
-	was, owner := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator), definitions.SettleOwner(c.api, ch.Attributes)
+	was := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator)
+	owner := definitions.SettleOwner(c.api, ch.Attributes)
 	if was == "" || old.Removed || was == owner {
 		return nil
 	}
@@ -45,10 +46,13 @@ func (c *call) warnOfPins(old, pins map[string]fleet.DocumentPin, follows bool) 
 		c.warn("its documents are no longer pinned, so anyone who can edit them can run anything as its owner")
 	}
 	for _, reference := range slices.Sorted(maps.Keys(pins)) {
-		if was, pinned := old[reference]; !pinned && !strings.Contains(reference, ":") {
-			c.warn(fmt.Sprintf("document %s is pinned to version %d; to follow its updates, set DocumentVersion to $DEFAULT", reference, pins[reference].Version))
-		} else if pinned && was != pins[reference] {
-			c.warn(fmt.Sprintf("document %s is now pinned to version %d instead of %d", reference, pins[reference].Version, was.Version))
+		pin := pins[reference]
+		was, pinned := old[reference]
+		if !pinned && !strings.Contains(reference, ":") {
+			c.warn(fmt.Sprintf("document %s is pinned to version %d; to follow its updates, set DocumentVersion to $DEFAULT",
+				reference, pin.Version))
+		} else if pinned && was != pin {
+			c.warn(fmt.Sprintf("document %s is now pinned to version %d instead of %d", reference, pin.Version, was.Version))
 		}
 	}
 }
@@ -62,13 +66,17 @@ var parameterReference = regexp.MustCompile(`\{\{\s*ssm(-secure)?:`)
 
 // checkParameterReferences rejects new references that would reach hosts as literal text.
 func checkParameterReferences(documentName string, parameters, old map[string][]string) error {
-	if strings.HasPrefix(documentName, "Fleet-") && documentName != scriptDocument { // these built-in documents resolve references themselves
+	// These built-in documents resolve references themselves.
+	if strings.HasPrefix(documentName, "Fleet-") && documentName != scriptDocument {
 		return nil
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		isSource := strings.EqualFold(name, "sourceInfo") // exempt, because references to download credentials are resolved
-		if values := parameters[name]; !isSource && !slices.Equal(values, old[name]) && slices.ContainsFunc(values, parameterReference.MatchString) {
-			return unsupported("{{ssm:...}} in the value of the parameter %.100q", name).WithHint("put the reference into the document instead")
+		changed := !slices.Equal(parameters[name], old[name])
+		if !isSource && changed && slices.ContainsFunc(parameters[name], parameterReference.MatchString) {
+			return unsupported("{{ssm:...}} in the value of the parameter %.100q", name).
+				WithHint("put the reference into the document instead")
 		}
 	}
 	return nil

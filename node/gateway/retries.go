@@ -58,6 +58,7 @@ func (r *retries) do(ctx context.Context, keyID, request, invocation string, che
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	switch {
 	case a.result != nil:
 		if err := check(ctx); err != nil {
@@ -67,9 +68,13 @@ func (r *retries) do(ctx context.Context, keyID, request, invocation string, che
 		return nil, awsjson.Invalidf("an earlier attempt at this request may have succeeded, and it is too late to repeat it safely").
 			WithHint("check its effect, then send a new request")
 	default:
-		if a.result, err = run(a.id); err != nil {
+		a.result, err = run(a.id)
+		if err != nil {
+			a.result = nil
 			code, _ := describeError(err)
-			a.result, a.uncertain = nil, a.uncertain || awsjson.Status(code) >= http.StatusInternalServerError
+			if awsjson.Status(code) >= http.StatusInternalServerError {
+				a.uncertain = true
+			}
 		}
 	}
 
@@ -82,12 +87,14 @@ func (r *retries) do(ctx context.Context, keyID, request, invocation string, che
 	answered := invocation == "" && ctx.Err() == nil && (err == nil || !a.uncertain)
 
 	switch {
-	case r.byKey[a.key] != a:
+	case r.byKey[a.key] != a: // removed or replaced in the meantime
 	case answered || failedCertainly:
 		delete(r.byKey, a.key)
-		r.oldest, r.bytes = slices.DeleteFunc(r.oldest, func(b *attempt) bool { return b == a }), r.bytes-a.size
+		r.oldest = slices.DeleteFunc(r.oldest, func(b *attempt) bool { return b == a })
+		r.bytes -= a.size
 	default:
-		r.bytes, a.size = r.bytes+len(a.result)-a.size, len(a.result)
+		r.bytes += len(a.result) - a.size
+		a.size = len(a.result)
 	}
 	return a.result, err
 }
@@ -97,18 +104,16 @@ func (r *retries) claim(ctx context.Context, keyID, id string, identified bool) 
 	key := fleet.Sum([]byte(id + keyID))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(r.oldest) > 0 && (len(r.oldest) >= maxAttempts || r.bytes > maxAttemptsBytes || time.Since(r.oldest[0].began) > keepAttempts) {
-		a := r.oldest[0]
-		if r.byKey[a.key] == a {
-			delete(r.byKey, a.key)
+
+	r.evict()
+	if a := r.byKey[key]; a != nil {
+		abandoned := a.client.Err() != nil && time.Since(a.began) < repeatWithin
+		if identified || abandoned {
+			a.client = ctx
+			return a
 		}
-		r.oldest[0] = nil
-		r.oldest, r.bytes = r.oldest[1:], r.bytes-a.size
 	}
-	if a := r.byKey[key]; a != nil && (identified || a.client.Err() != nil && time.Since(a.began) < repeatWithin) {
-		a.client = ctx
-		return a
-	}
+
 	a := &attempt{key: key, id: id, began: time.Now(), client: ctx, turn: make(chan struct{}, 1)}
 	if !identified {
 		a.id = rand.Text()
@@ -116,8 +121,27 @@ func (r *retries) claim(ctx context.Context, keyID, id string, identified bool) 
 	if r.byKey == nil {
 		r.byKey = map[fleet.Digest]*attempt{}
 	}
-	r.byKey[key], r.oldest = a, append(r.oldest, a)
+	r.byKey[key] = a
+	r.oldest = append(r.oldest, a)
 	return a
+}
+
+// evict removes the oldest attempts until the rest are within the limits. The caller holds r.mu.
+func (r *retries) evict() {
+	for len(r.oldest) > 0 {
+		a := r.oldest[0]
+		full := len(r.oldest) >= maxAttempts || r.bytes > maxAttemptsBytes
+		if !full && time.Since(a.began) <= keepAttempts {
+			return
+		}
+
+		if r.byKey[a.key] == a {
+			delete(r.byKey, a.key)
+		}
+		r.oldest[0] = nil // or the slice's array would keep the result in memory
+		r.oldest = r.oldest[1:]
+		r.bytes -= a.size
+	}
 }
 
 // writeAnnotation identifies the request that stored a definition's version. It lets a gateway

@@ -31,11 +31,13 @@ func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.remote {
 		r = r.WithContext(clientaddr.With(r.Context(), inbound.Source(r).String()))
 	}
+
 	target := r.Header.Get("X-Amz-Target")
 	if target == "" {
 		s.serveSTS(w, r)
 		return
 	}
+
 	op := operationsByName()[strings.TrimPrefix(target, awsjson.TargetPrefix)]
 	key, body, err := s.authenticate(w, r, "ssm")
 	if err == nil && (op == nil || !strings.HasPrefix(target, awsjson.TargetPrefix)) {
@@ -83,6 +85,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 		return nil, nil, awsjson.Errorf(awsjson.UnknownOperation, "fleet does not support this request for the service %.40q", signature.Service).
 			WithHint("send other services to an endpoint of yours with: fleet aws --service %.40s=URL", signature.Service)
 	}
+
 	key, err := s.cfg.Key(signature.KeyID)
 	if err != nil {
 		return nil, nil, err
@@ -90,6 +93,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 	if key == nil {
 		return nil, nil, awsjson.Errorf(unknownKey, "the access key ID is not one of this gateway's: check that no profile or setting replaces it")
 	}
+
 	deadline := http.NewResponseController(w)
 	_ = deadline.SetReadDeadline(time.Now().Add(bodyTimeout)) // it fails only on a closed connection, as the read does
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
@@ -100,6 +104,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 		return nil, nil, awsjson.Errorf("RequestTimeoutException", "cannot read the request: %v", err)
 	}
 	_ = deadline.SetReadDeadline(time.Time{}) // otherwise it would cancel the request's context
+
 	if err := signature.Verify(r, body, key.Secret); err != nil {
 		return nil, nil, err
 	}
@@ -114,11 +119,14 @@ func (s *Server) serveOperation(header http.Header, r *http.Request, key *Key, o
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
 		c.origin = "https://" + r.Host
 	}
-	if c.fields, err = op.validate(body); err != nil {
+	c.fields, err = op.validate(body)
+	if err != nil {
 		return nil, err
 	}
+
 	run := func(ctx context.Context) (_ []byte, err error) {
-		if c.api, err = key.client(ctx); err != nil {
+		c.api, err = key.client(ctx)
+		if err != nil {
 			return nil, err
 		}
 		return op.Serve(ctx, c, body)
@@ -126,6 +134,7 @@ func (s *Server) serveOperation(header http.Header, r *http.Request, key *Key, o
 	if op.reads() {
 		return run(r.Context())
 	}
+
 	invocation := cmp.Or(r.Header.Get("Amz-Sdk-Invocation-Id"), r.Header.Get("Aws-Sdk-Invocation-Id")) // the second is PHP's
 	// A change goes on if the client leaves, so that its retry finds the result.
 	return s.retries.do(r.Context(), key.ID, op.Name+string(body), invocation, key.check, func(id string) ([]byte, error) {

@@ -31,10 +31,20 @@ type Services struct {
 // serviceNames has the names of the AWS CLI, of signatures and of host names for each service whose
 // variable is not simply one of those in capitals. The last name is that in host names.
 var serviceNames = map[string][]string{
-	"API_GATEWAY": {"apigateway"}, "AUTO_SCALING": {"autoscaling"}, "CLOUDWATCH": {"monitoring"}, "CLOUDWATCH_LOGS": {"logs"},
-	"CONFIG_SERVICE": {"configservice", "config"}, "EFS": {"elasticfilesystem"}, "ELASTIC_LOAD_BALANCING_V2": {"elbv2", "elasticloadbalancing"},
-	"EVENTBRIDGE": {"events"}, "RESOURCE_GROUPS_TAGGING_API": {"resourcegroupstaggingapi", "tagging"}, "ROUTE_53": {"route53"},
-	"S3": {"s3api", "s3"}, "S3_CONTROL": {"s3control", "s3-control"}, "SECRETS_MANAGER": {"secretsmanager"}, "SFN": {"stepfunctions", "states"},
+	"API_GATEWAY":                 {"apigateway"},
+	"AUTO_SCALING":                {"autoscaling"},
+	"CLOUDWATCH":                  {"monitoring"},
+	"CLOUDWATCH_LOGS":             {"logs"},
+	"CONFIG_SERVICE":              {"configservice", "config"},
+	"EFS":                         {"elasticfilesystem"},
+	"ELASTIC_LOAD_BALANCING_V2":   {"elbv2", "elasticloadbalancing"},
+	"EVENTBRIDGE":                 {"events"},
+	"RESOURCE_GROUPS_TAGGING_API": {"resourcegroupstaggingapi", "tagging"},
+	"ROUTE_53":                    {"route53"},
+	"S3":                          {"s3api", "s3"},
+	"S3_CONTROL":                  {"s3control", "s3-control"},
+	"SECRETS_MANAGER":             {"secretsmanager"},
+	"SFN":                         {"stepfunctions", "states"},
 }
 
 var serviceName = lazyregexp.New(`^[a-z][a-z0-9_-]{1,63}$`)
@@ -48,17 +58,26 @@ func serviceVariable(name string) string {
 	return strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
 
+func isServiceEndpoint(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasExtras := u.User != nil || u.RawQuery != "" || u.Fragment != ""
+	return isHTTP && u.Hostname() != "" && !hasExtras
+}
+
 // ParseServices reads values of the form NAME[,NAME...]=URL. With ownKeys, it also takes the access key in env.
 // Its errors do not quote a URL, which may have a password.
 func ParseServices(values, env []string, ownKeys bool) (Services, error) {
-	s := Services{endpoints: map[string]*url.URL{}, region: cmp.Or(firstVariable(env, "AWS_REGION", "AWS_DEFAULT_REGION"), defaultClientRegion)}
+	s := Services{
+		endpoints: map[string]*url.URL{},
+		region:    cmp.Or(firstVariable(env, "AWS_REGION", "AWS_DEFAULT_REGION"), defaultClientRegion),
+	}
 	for _, value := range values {
 		names, address, _ := strings.Cut(value, "=")
 		endpoint, err := url.Parse(strings.TrimRight(strings.TrimSpace(address), "/"))
-		if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Hostname() == "" ||
-			endpoint.User != nil || endpoint.RawQuery+endpoint.Fragment != "" {
+		if err != nil || !isServiceEndpoint(endpoint) {
 			return s, errors.New("--service requires NAME=URL, with an http:// or https:// URL that has no user or query")
 		}
+
 		for name := range strings.SplitSeq(strings.ToLower(names), ",") {
 			name = strings.TrimSpace(name)
 			switch old := s.endpoints[serviceVariable(name)]; {
@@ -72,10 +91,13 @@ func ParseServices(values, env []string, ownKeys bool) (Services, error) {
 			s.endpoints[serviceVariable(name)] = endpoint
 		}
 	}
+
 	if !ownKeys {
 		return s, nil
 	}
-	s.keyID, s.secret, s.token = firstVariable(env, "AWS_ACCESS_KEY_ID"), firstVariable(env, "AWS_SECRET_ACCESS_KEY"), firstVariable(env, "AWS_SESSION_TOKEN")
+	s.keyID = firstVariable(env, "AWS_ACCESS_KEY_ID")
+	s.secret = firstVariable(env, "AWS_SECRET_ACCESS_KEY")
+	s.token = firstVariable(env, "AWS_SESSION_TOKEN")
 	if len(values) == 0 || s.keyID == "" || s.secret == "" {
 		return s, errors.New("--service-keys requires --service, and the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
@@ -100,7 +122,9 @@ func (s Services) environment(inherited []string) (env []string) {
 func (s Services) covers(host string) bool {
 	host = strings.ToLower(host)
 	for variable, endpoint := range s.endpoints {
-		if own := strings.ToLower(endpoint.Hostname()); host == own || variable == "S3" && strings.HasSuffix(host, "."+own) {
+		own := strings.ToLower(endpoint.Hostname())
+		isBucket := variable == "S3" && strings.HasSuffix(host, "."+own)
+		if host == own || isBucket {
 			return true
 		}
 	}
@@ -116,7 +140,11 @@ func (s Services) botocoreServices() map[string]any {
 			name = names[len(names)-1]
 		}
 		all[name] = map[string]any{
-			"endpoints": map[string]any{}, "defaults": map[string]any{"hostname": endpoint.Host + endpoint.EscapedPath(), "protocols": []string{endpoint.Scheme}},
+			"endpoints": map[string]any{},
+			"defaults": map[string]any{
+				"hostname":  endpoint.Host + endpoint.EscapedPath(),
+				"protocols": []string{endpoint.Scheme},
+			},
 		}
 	}
 	return all
@@ -127,10 +155,17 @@ func (c *call) getObject(ctx context.Context, bucket, key string, limit int64, w
 	services := c.server.cfg.Services
 	endpoint := services.endpoints["S3"]
 	if endpoint == nil {
-		return 0, awsjson.Invalidf("cannot read s3://%.100s/%.200s, because fleet has no S3 endpoint", bucket, key).WithHint("name one with: fleet aws --service s3=URL")
+		return 0, awsjson.Invalidf("cannot read s3://%.100s/%.200s, because fleet has no S3 endpoint", bucket, key).
+			WithHint("name one with: fleet aws --service s3=URL")
 	}
+
 	s3, err := outbound.NewS3(outbound.S3Config{
-		Location: "s3://" + bucket, Endpoint: endpoint.String(), Region: services.region, AccessKey: c.key.ID, SecretKey: c.key.Secret, SessionToken: services.token,
+		Location:     "s3://" + bucket,
+		Endpoint:     endpoint.String(),
+		Region:       services.region,
+		AccessKey:    c.key.ID,
+		SecretKey:    c.key.Secret,
+		SessionToken: services.token,
 	}, &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()})
 	if err != nil {
 		return 0, awsjson.Invalidf("%v", err)

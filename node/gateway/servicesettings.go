@@ -39,14 +39,18 @@ func serviceSettingOperations() []operation {
 
 // serviceSetting returns the setting with an ID or ARN.
 func (c *call) serviceSetting(ctx context.Context, asked string) (*model.ServiceSetting, error) {
-	if err := ops.GetCallerIdentity.Call(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil); err != nil { // checks that the credential is still valid
+	// Check that the credential is still valid.
+	if err := ops.GetCallerIdentity.Call(ctx, c.api, fleet.GetCallerIdentityRequest{}, nil); err != nil {
 		return nil, err
 	}
+
 	s := &model.ServiceSetting{SettingId: asked, ARN: ssm.ARN("servicesetting" + asked), Status: "Default"}
 	if _, id, found := strings.Cut(asked, ":servicesetting"); found && strings.HasPrefix(asked, "arn:") {
-		s.SettingId, s.ARN = id, asked // Terraform compares the ARN with the one that it sent
+		s.SettingId = id
+		s.ARN = asked // Terraform compares the ARN with the one that it sent
 	}
-	if s.SettingValue = serviceSettings[s.SettingId]; s.SettingValue == "" {
+	s.SettingValue = serviceSettings[s.SettingId]
+	if s.SettingValue == "" {
 		return nil, awsjson.Errorf("ServiceSettingNotFound", "there is no service setting %.200q", asked)
 	}
 	return s, nil

@@ -20,13 +20,20 @@ var queryErrors = map[string]map[string]struct {
 	code   string
 }{
 	"sts": {
-		sigv4.Missing: {403, "MissingAuthenticationToken"}, sigv4.Incomplete: {403, "IncompleteSignature"}, sigv4.Invalid: {403, "SignatureDoesNotMatch"},
-		unknownKey: {403, "InvalidClientTokenId"}, awsjson.AccessDenied: {403, "AccessDenied"},
+		sigv4.Missing:        {403, "MissingAuthenticationToken"},
+		sigv4.Incomplete:     {403, "IncompleteSignature"},
+		sigv4.Invalid:        {403, "SignatureDoesNotMatch"},
+		unknownKey:           {403, "InvalidClientTokenId"},
+		awsjson.AccessDenied: {403, "AccessDenied"},
 	},
 	"ec2": {
-		sigv4.Invalid: {401, "AuthFailure"}, unknownKey: {401, "AuthFailure"}, awsjson.AccessDenied: {403, "UnauthorizedOperation"},
-		awsjson.Validation: {400, "InvalidParameterValue"}, "InvalidNextToken": {400, "InvalidPaginationToken"},
-		awsjson.Throttling: {503, "RequestLimitExceeded"}, dryRunPassed: {412, dryRunPassed},
+		sigv4.Invalid:        {401, "AuthFailure"},
+		unknownKey:           {401, "AuthFailure"},
+		awsjson.AccessDenied: {403, "UnauthorizedOperation"},
+		awsjson.Validation:   {400, "InvalidParameterValue"},
+		"InvalidNextToken":   {400, "InvalidPaginationToken"},
+		awsjson.Throttling:   {503, "RequestLimitExceeded"},
+		dryRunPassed:         {412, dryRunPassed},
 	},
 }
 
@@ -61,6 +68,7 @@ func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
 	if signature, err := sigv4.Parse(r, time.Now()); err == nil && signature.Service == "ec2" { // authenticate reports an error
 		service, region = signature.Service, signature.Region
 	}
+
 	response, err := s.serveQuery(w, r, service, region)
 	status := http.StatusOK
 	if err != nil {
@@ -75,6 +83,7 @@ func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
 		}
 		response = xmlError{Code: code, Message: message, EC2Code: code, EC2Message: message, S3Code: code, S3Message: message}
 	}
+
 	w.Header().Set("Content-Type", "text/xml")
 	w.WriteHeader(status)
 	_ = xml.NewEncoder(w).Encode(response) // it fails only if the client has left
@@ -90,8 +99,10 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, reg
 	if err != nil {
 		return nil, awsjson.Errorf("MalformedQueryString", "cannot parse the request: %v", err)
 	}
+
 	c := &call{server: s, key: key, header: w.Header(), op: &operation{Name: form.Get("Action")}}
-	if c.api, err = key.client(r.Context()); err != nil {
+	c.api, err = key.client(r.Context())
+	if err != nil {
 		return nil, err
 	}
 	form.Del("Action")
@@ -99,9 +110,16 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, reg
 	if service == "ec2" {
 		return c.serveEC2(r.Context(), region, form)
 	}
+
 	if c.op.Name != "GetCallerIdentity" {
 		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the STS operation %.64q, only GetCallerIdentity", c.op.Name)
 	}
 	name := c.api.Operator()
-	return callerIdentity{ARN: operatorARN(name), UserID: string(name), Account: ssm.Account, RequestID: w.Header().Get(requestIDHeader)}, key.check(r.Context())
+	response := callerIdentity{
+		ARN:       operatorARN(name),
+		UserID:    string(name),
+		Account:   ssm.Account,
+		RequestID: w.Header().Get(requestIDHeader),
+	}
+	return response, key.check(r.Context())
 }

@@ -31,7 +31,8 @@ func (t *surveyTable) take(page string) *surveys {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.kept[page]
-	if delete(t.kept, page); s == nil {
+	delete(t.kept, page)
+	if s == nil {
 		s = &surveys{time.Now(), map[string]any{}}
 	}
 	return s
@@ -41,10 +42,12 @@ func (t *surveyTable) take(page string) *surveys {
 func (t *surveyTable) keep(page string, s *surveys) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	delete(t.kept, page)
 	left := surveyLife - time.Since(s.began)
-	if delete(t.kept, page); left <= 0 || len(t.kept) >= maxKeptSurveys {
+	if left <= 0 || len(t.kept) >= maxKeptSurveys {
 		return
 	}
+
 	if t.kept == nil {
 		t.kept = map[string]*surveys{}
 	}

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -22,7 +21,11 @@ const (
 )
 
 var taggedKinds = map[string]*kind{
-	"Parameter": parameterKind, "Document": documentKind, "PatchBaseline": baselineKind, "MaintenanceWindow": windowKind, "Association": associationKind,
+	"Parameter":         parameterKind,
+	"Document":          documentKind,
+	"PatchBaseline":     baselineKind,
+	"MaintenanceWindow": windowKind,
+	"Association":       associationKind,
 }
 
 func tagOperations() []operation {
@@ -47,7 +50,10 @@ func labelsOf(tags []ssm.Tag) (map[string]string, error) {
 		if _, twice := labels[key]; twice {
 			return nil, awsjson.Invalidf("more than one tag sets the label %q", key)
 		}
-		if err := cmp.Or(tagkey.CheckSettable(t.Key), fleet.CheckLabel(key, t.Value)); err != nil {
+		if err := tagkey.CheckSettable(t.Key); err != nil {
+			return nil, err
+		}
+		if err := fleet.CheckLabel(key, t.Value); err != nil {
 			return nil, err
 		}
 		labels[key] = t.Value
@@ -79,10 +85,12 @@ func (ch *change) tag(old, tags []ssm.Tag) error {
 	if len(keys) > maxTags {
 		return awsjson.Errorf("TooManyTagsError", "%d tags exceed the limit of %d", len(keys), maxTags)
 	}
+
 	for _, t := range tags {
 		if strings.HasPrefix(strings.ToLower(t.Key), "aws:") {
 			return awsjson.Invalidf("the tag key %q has the reserved prefix aws:", t.Key)
 		}
+		// annotate would remove a tag whose value is empty.
 		ch.Annotations[tagPrefix+t.Key] = t.Value
 	}
 	return nil
@@ -109,6 +117,7 @@ func (c *call) changeTags(ctx context.Context, resourceType, id string, set []ss
 		}
 		return recode(err, fleet.NotFound, ssm.InvalidResourceId)
 	}
+
 	k, err := c.taggedKind(ctx, resourceType, id)
 	if err != nil {
 		return err
@@ -142,6 +151,7 @@ func (c *call) listTags(ctx context.Context, req *model.ListTagsForResourceReque
 		}
 		return result, nil
 	}
+
 	k, err := c.taggedKind(ctx, req.ResourceType, req.ResourceId)
 	if err != nil {
 		return nil, err

@@ -29,7 +29,8 @@ var (
 func (c *call) node(ctx context.Context, id string, brief bool) (*fleet.NodeView, error) {
 	id = nodeKind.withoutARN(id)
 	n, err := targets.One(ctx, c.api, id, brief)
-	if err == nil && string(n.InstanceId) != id || kindOf(err) == fleet.NotFound || kindOf(err) == fleet.Invalid { // a name is not an ID
+	matchedByName := err == nil && string(n.InstanceId) != id // a name is not an ID
+	if matchedByName || kindOf(err) == fleet.NotFound || kindOf(err) == fleet.Invalid {
 		return nil, noSuchNode(ssm.InvalidInstanceId, id)
 	}
 	return n, err
@@ -44,6 +45,7 @@ func selectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
 	wrong := func(format string, args ...any) (targets.Selector, error) {
 		return sel, awsjson.Invalidf(format, args...)
 	}
+
 	for _, t := range all {
 		if strings.EqualFold(t.Key, idsKey) {
 			t.Key = idsKey
@@ -80,9 +82,11 @@ func selectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
 			sel.Sets = t.Values
 		}
 	}
+
 	if !sel.All && len(sel.Sets)+len(sel.Labels) == 0 {
 		return wrong("the targets select no hosts: specify instance IDs, tags or a resource group")
 	}
+	// All targets must match, so labels narrow "*".
 	sel.All = sel.All && len(sel.Labels) == 0
 	return sel, nil
 }
@@ -102,17 +106,21 @@ func targetsOf(t fleet.WindowTarget) (all []ssm.Target) {
 		}
 	}
 	text := func(id fleet.NodeID) string { return string(id) }
+
 	if t.All {
 		add(idsKey, "*")
 	}
 	add(idsKey, operator.Map(t.InstanceIds, text)...)
 	add("fleet:not:"+idsKey, operator.Map(t.ExcludeIds, text)...)
+
 	for i, l := range slices.Concat(t.Labels, t.Without) {
 		prefix := ""
 		if i >= len(t.Labels) {
 			prefix = "fleet:not:"
 		}
-		if add(prefix+tagPrefix+tagKey(l.Key), l.Values...); len(l.Values) == 0 {
+		if len(l.Values) > 0 {
+			add(prefix+tagPrefix+tagKey(l.Key), l.Values...)
+		} else {
 			add(prefix+"tag-key", tagKey(l.Key))
 		}
 	}
@@ -142,7 +150,10 @@ func spellTargets(sent, plain []ssm.Target) targetSpelling {
 // needed because anyone who can edit the object can forge s. A resource group cannot be
 // checked this way, so an update that names one always resolves it again.
 func (s targetSpelling) or(plain []ssm.Target) []ssm.Target {
-	if s.For == shortDigest(plain) && (usesResourceGroup(s.Sent) || canonicalTargets(s.Sent) == canonicalTargets(plain)) {
+	if s.For != shortDigest(plain) {
+		return plain
+	}
+	if usesResourceGroup(s.Sent) || canonicalTargets(s.Sent) == canonicalTargets(plain) {
 		return s.Sent
 	}
 	return plain

@@ -26,7 +26,8 @@ func (s *Shape) Validate(value any) error {
 	case v.malformed != nil:
 		return v.malformed
 	case len(v.violations) > 0:
-		return awsjson.Invalidf("%s detected: %s", operator.Count(len(v.violations), "validation error"), strings.Join(v.violations, "; "))
+		count := operator.Count(len(v.violations), "validation error")
+		return awsjson.Invalidf("%s detected: %s", count, strings.Join(v.violations, "; "))
 	}
 	return nil
 }
@@ -37,13 +38,15 @@ type validator struct {
 }
 
 func (v *validator) violate(path, format string, args ...any) {
-	v.violations = append(v.violations, fmt.Sprintf("Value at '%s' failed to satisfy constraint: Member must %s", path, fmt.Sprintf(format, args...)))
+	rule := fmt.Sprintf(format, args...)
+	v.violations = append(v.violations, fmt.Sprintf("Value at '%s' failed to satisfy constraint: Member must %s", path, rule))
 }
 
 func (v *validator) check(s *Shape, value any, path string) {
 	if v.malformed != nil || len(v.violations) >= maxViolations {
 		return
 	}
+
 	var typed bool
 	switch value := value.(type) {
 	case nil:
@@ -52,27 +55,44 @@ func (v *validator) check(s *Shape, value any, path string) {
 	case bool:
 		typed = s.Type == "boolean"
 	case float64:
-		whole := value == math.Trunc(value)
-		typed = s.Type == "timestamp" && math.Abs(value) < lastTimestamp || whole && (s.Type == "integer" && math.Abs(value) <= math.MaxInt32 || s.Type == "long")
+		typed = s.holdsNumber(value)
 		v.checkRange(s, value, path, "value")
 	case string:
-		if typed = s.Type == "string" || s.Type == "blob"; typed {
+		typed = s.Type == "string" || s.Type == "blob"
+		if typed {
 			v.checkText(s, value, path)
 		}
 	case []any:
-		if typed = s.Type == "list"; typed && v.checkRange(s, float64(len(value)), path, "length") {
+		typed = s.Type == "list"
+		if typed && v.checkRange(s, float64(len(value)), path, "length") {
 			for i, item := range value {
 				v.check(SSM().Shapes[s.Item], item, fmt.Sprintf("%s.%d.member", path, i+1))
 			}
 		}
 	case map[string]any:
-		if typed = s.Type == "structure" || s.Type == "map"; typed && v.checkRange(s, float64(len(value)), path, "length") {
+		typed = s.Type == "structure" || s.Type == "map"
+		if typed && v.checkRange(s, float64(len(value)), path, "length") {
 			v.checkObject(s, value, path)
 		}
 	}
+
 	if !typed {
 		v.malformed = awsjson.Errorf("SerializationException", "the value at '%s' is not a valid %s", path, s.Type)
 	}
+}
+
+// holdsNumber reports whether a JSON number is a value of the shape's type.
+func (s *Shape) holdsNumber(n float64) bool {
+	whole := n == math.Trunc(n)
+	switch s.Type {
+	case "timestamp":
+		return math.Abs(n) < lastTimestamp
+	case "integer":
+		return whole && math.Abs(n) <= math.MaxInt32
+	case "long":
+		return whole
+	}
+	return false
 }
 
 func (v *validator) checkRange(s *Shape, n float64, path, what string) bool {
@@ -106,6 +126,7 @@ func (v *validator) checkObject(s *Shape, object map[string]any, path string) {
 			v.violate(below(name), "not be null")
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		switch member := s.Member(name); {
 		case s.Type == "map":
