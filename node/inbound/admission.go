@@ -43,7 +43,11 @@ type admissionConn struct {
 }
 
 func newAdmission(l net.Listener) *admission {
-	return &admission{Listener: l, rate: quota.New[netip.Prefix](sourceRate, maxSources), places: quota.NewSlots[string](maxConnections, maxKeyConnections)}
+	return &admission{
+		Listener: l,
+		rate:     quota.New[netip.Prefix](sourceRate, maxSources),
+		places:   quota.NewSlots[string](maxConnections, maxKeyConnections),
+	}
 }
 
 func sourceOf(conn net.Conn) netip.Prefix {
@@ -71,6 +75,7 @@ func (a *admission) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		conn := &admissionConn{Conn: raw, of: a, source: sourceOf(raw)}
 		if !conn.source.Addr().IsLoopback() && a.rate.Take(conn.source, time.Now()) > 0 {
 			_ = raw.Close() // the client may try again
@@ -87,13 +92,16 @@ func (a *admission) Accept() (net.Conn, error) {
 func (a *admission) add(conn *admissionConn) *admissionConn {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.anonymous = append(a.anonymous, conn); len(a.anonymous) <= maxAnonymous {
+	a.anonymous = append(a.anonymous, conn)
+	if len(a.anonymous) <= maxAnonymous {
 		return nil
 	}
+
 	counts := map[netip.Prefix]int{}
 	for _, c := range a.anonymous {
 		counts[c.source]++
 	}
+	// MaxFunc returns the first of equal elements, which is the oldest.
 	evicted := slices.MaxFunc(a.anonymous, func(x, y *admissionConn) int { return counts[x.source] - counts[y.source] })
 	a.forget(evicted)
 	return evicted

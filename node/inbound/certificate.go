@@ -57,6 +57,7 @@ func (f *certificateFiles) reload() (err error) {
 	if f.current != nil && bytes.Equal(content[0], f.content[0]) && bytes.Equal(content[1], f.content[1]) {
 		return nil
 	}
+
 	pair, err := tls.X509KeyPair(content[0], content[1])
 	if err != nil {
 		return fmt.Errorf("%s and %s are not a certificate and its unencrypted key in PEM: %w", f.paths[0], f.paths[1], err)
@@ -64,6 +65,7 @@ func (f *certificateFiles) reload() (err error) {
 	if pair.Leaf != nil && time.Now().After(pair.Leaf.NotAfter) {
 		f.log.Printf("the certificate %s expired at %s", f.paths[0], pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
-	f.content, f.current = content, &pair
+	f.content = content
+	f.current = &pair
 	return nil
 }

@@ -13,8 +13,11 @@ import (
 // Protect prepares a server that has its handler, and returns the listener to serve. Each
 // connection is closed after one request, unless the handler calls Admit. A nil config is plain HTTP.
 func Protect(server *http.Server, l net.Listener, config *tls.Config, warnings *log.Logger) net.Listener {
-	server.Handler, server.ConnContext = closeAnonymous(server.Handler), withAdmission
+	server.Handler = closeAnonymous(server.Handler)
+	server.ConnContext = withAdmission
 	server.ErrorLog = log.New(&serverLog{to: warnings}, "", 0)
+
+	// Admission is below TLS, so that it also limits handshakes.
 	l = newAdmission(l)
 	if config != nil {
 		l = tls.NewListener(l, config)
