@@ -17,7 +17,10 @@ var bootSupport = lazyregexp.New(`^(grub|shim|initramfs-tools|dracut|linux-(base
 
 // bootCritical reports whether a host may fail to boot without a package.
 func bootCritical(name string) bool {
-	return (bootPackage.MatchString(name) || bootSupport.MatchString(name)) && !toolPackage.MatchString(name)
+	if toolPackage.MatchString(name) {
+		return false
+	}
+	return bootPackage.MatchString(name) || bootSupport.MatchString(name)
 }
 
 func checkBootable(packages []pkg) error {
@@ -39,6 +42,7 @@ func (p *Part) CheckBootable(ctx context.Context) error {
 	if err != nil {
 		return nil //nolint:nilerr // a host without a supported package database can still be rebooted
 	}
+
 	if s, err := Load(p.dir()); err == nil {
 		s.markUnfinished(packages)
 	}
@@ -50,9 +54,9 @@ func (w *worker) unbootable() error {
 	if len(w.saved.Unfinished) > 0 { // it may be a kernel without its initramfs
 		return errors.New("the scripts of a package have not run")
 	}
-	if open := w.saved.Open; open != nil {
+	if open := w.saved.Open; open != nil && w.wu == nil {
 		for _, p := range open.Tried {
-			if t := p.target(); w.wu == nil && bootCritical(t.name) && !has(w.found.packages, t) {
+			if t := p.target(); bootCritical(t.name) && !has(w.found.packages, t) {
 				return fmt.Errorf("the boot package %s failed to install", t.name)
 			}
 		}
@@ -75,9 +79,10 @@ var inhibitor = lazyregexp.New(`"([a-z:-]+)" "((?:[^"\\]|\\.)*)" "(?:[^"\\]|\\.)
 
 func parseInhibitors(out string) (holders []string) {
 	for _, m := range inhibitor.FindAllStringSubmatch(out, -1) {
-		if slices.Contains(strings.Split(m[1], ":"), "shutdown") && m[3] == "block" {
-			program, _, _ := strings.Cut(m[2], " ") // by default it is a command line, which can hold secrets
-			holders = append(holders, fmt.Sprintf("%.40s (PID %s)", program, m[4]))
+		what, who, mode, pid := m[1], m[2], m[3], m[4]
+		if mode == "block" && slices.Contains(strings.Split(what, ":"), "shutdown") {
+			program, _, _ := strings.Cut(who, " ") // by default it is a command line, which can hold secrets
+			holders = append(holders, fmt.Sprintf("%.40s (PID %s)", program, pid))
 		}
 	}
 	return holders

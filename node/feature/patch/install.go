@@ -16,15 +16,14 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if err := checkDiskSpace(); err != nil {
 		return nil, err
 	}
-	if len(w.o.Undo) == 0 { // an undo is meant for a host that is not healthy, or has a package that cannot be configured
-		if err := w.checkHealth(ctx, beforeScript, 3*healthRetry); err != nil {
-			_, unknown := w.prepare(ctx) // the status must show what stays missing
-			return nil, errors.Join(err, unknown)
-		}
-		if len(w.o.Only) == 0 || w.scan(ctx) != nil || !w.matchesNothing() {
-			w.repairDatabase(ctx)
+
+	// An undo is meant for a host that is not healthy, or has a package that cannot be configured.
+	if len(w.o.Undo) == 0 {
+		if err := w.checkAndRepair(ctx); err != nil {
+			return nil, err
 		}
 	}
+
 	patches, err := w.prepare(ctx)
 	if err != nil {
 		return nil, err
@@ -32,57 +31,118 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if w.wu != nil && w.wu.offline() {
 		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", errScanOnly, w.wu.source.Catalogue)
 	}
-	var fetchErr error // why patches that need each other are being tried separately
-	patches = w.feasible(ctx, patches, func(subset []Patch) error {
-		req, _, err := w.resolve(ctx, subset)
-		if err != nil && !locked(err) {
-			return cmp.Or(fetchErr, err)
-		}
-		if err == nil {
-			err = w.m.fetch(ctx, req)
-			fetchErr = cmp.Or(err, fetchErr)
-		}
-		return err
-	})
+
+	patches = w.fetchPatches(ctx, patches)
 	if len(patches) == 0 && !w.reboots() {
 		w.applyFailures()
 		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
+
+	// An earlier run that is still open has left the host drained. Inherit its after script, unless
+	// this order has its own.
 	afterFrom := ""
-	if old := w.saved.Open; old != nil && len(w.o.After) == 0 { // the host is still drained
+	if old := w.saved.Open; old != nil && len(w.o.After) == 0 {
 		if err := w.checkAfter(old); err != nil {
 			return nil, fmt.Errorf("nothing was installed: an earlier --after script failed: %w", err)
 		}
 		w.o.After = old.Order.After
 		afterFrom = old.afterCommand()
 	}
-	open := &Run{Order: w.o, Began: now(), Tried: patches, Failures: w.failures, Plan: w.r.Plan, Unmatched: w.r.Unmatched, Drained: len(w.o.Before)+len(w.o.After) > 0}
-	open.AfterFrom = afterFrom
-	if open.Watch, err = w.awaitPermit(ctx, open.Drained); err != nil {
+
+	drains := len(w.o.Before) > 0 || len(w.o.After) > 0
+	open := &Run{
+		Order:     w.o,
+		Began:     now(),
+		Tried:     patches,
+		Failures:  w.failures,
+		Plan:      w.r.Plan,
+		Unmatched: w.r.Unmatched,
+		Drained:   drains,
+		AfterFrom: afterFrom,
+	}
+	open.Watch, err = w.awaitPermit(ctx, drains)
+	if err != nil {
 		return nil, fmt.Errorf("nothing was installed: %w", err)
 	}
-	if open.Services, err = w.runningServices(ctx); err != nil {
+	open.Services, err = w.runningServices(ctx)
+	if err != nil {
 		return nil, err
 	}
+
 	w.saved.Open = open
 	return open, w.saved.save(w.o.Dir)
+}
+
+// checkAndRepair runs the health check that precedes an installation, and then finishes any
+// interrupted transaction.
+func (w *worker) checkAndRepair(ctx context.Context) error {
+	if err := w.checkHealth(ctx, beforeScript, 3*healthRetry); err != nil {
+		_, scanErr := w.prepare(ctx) // the status must show what stays missing
+		return errors.Join(err, scanErr)
+	}
+
+	// An order for patches that this host does not have must not change it, not even by a repair.
+	if len(w.o.Only) > 0 {
+		if err := w.scan(ctx); err == nil && w.matchesNothing() {
+			return nil
+		}
+	}
+	w.repairDatabase(ctx)
+	return nil
+}
+
+// fetchPatches downloads as many of the patches as it can, and returns those.
+func (w *worker) fetchPatches(ctx context.Context, patches []Patch) []Patch {
+	var fetchErr error
+	return w.feasible(ctx, patches, func(subset []Patch) error {
+		req, _, err := w.resolve(ctx, subset)
+		if err != nil {
+			// After a failed download, patches that need each other are tried separately and do not
+			// resolve. Report the download as the cause.
+			if fetchErr != nil && !locked(err) {
+				return fetchErr
+			}
+			return err
+		}
+
+		err = w.m.fetch(ctx, req)
+		if err != nil {
+			fetchErr = err
+		}
+		return err
+	})
 }
 
 // reboots reports whether a reboot is needed, allowed and planned. A run started by an older
 // release has no plan, and skips that last check.
 func (w *worker) reboots() bool {
-	return len(w.r.Reboot) > 0 && w.o.Reboot && w.o.Restarts && w.unbootable() == nil && (w.r.Plan == nil || len(w.r.Plan.Reboot) > 0)
+	if len(w.r.Reboot) == 0 || !w.o.mayReboot() {
+		return false
+	}
+	if w.unbootable() != nil {
+		return false
+	}
+	return w.r.Plan == nil || len(w.r.Plan.Reboot) > 0
 }
 
+// install runs or resumes an installation. restart asks for a reboot, after which it is called again.
 func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	open := w.saved.Open
 	if !w.resumed {
-		if open, err = w.begin(ctx); open == nil || err != nil {
+		open, err = w.begin(ctx)
+		if open == nil || err != nil {
 			return false, err
 		}
 	}
-	w.r.Plan, w.r.Unmatched, open.Failures = open.Plan, open.Unmatched, w.failures
-	w.touched, w.r.Canary = true, open.Watch > 0
+
+	w.touched = true
+	w.r.Plan = open.Plan
+	w.r.Unmatched = open.Unmatched
+	w.r.Canary = open.Watch > 0
+	open.Failures = w.failures // one map, so that later failures are saved with the run
+
+	// The host may be out of service from here on, so failures go through finish. A run that has
+	// asked for its reboot has already made its changes.
 	if !open.Restarts {
 		if err := w.change(ctx, open); err != nil {
 			return false, w.finish(ctx, err)
@@ -94,28 +154,44 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	if w.wu != nil {
 		w.verifyUpdates(open)
 	}
+
 	if !open.Restarts && len(w.r.Reboot) > 0 {
 		if w.reboots() {
 			open.Restarts = true
 			return true, w.saved.save(w.o.Dir)
 		}
+
 		if err := w.unbootable(); err != nil {
 			w.note("not rebooted, because %v", err)
-		} else if w.o.Reboot && w.o.Restarts {
+		} else if w.o.mayReboot() {
 			w.note("not rebooted, because the plan had no reboot; install again to reboot")
 		}
 		w.saved.LastNoReboot = now()
 	}
+
+	return false, w.verifyAndFinish(ctx, open)
+}
+
+// verifyAndFinish watches the services, returns the host to service, and runs the health check.
+func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 	w.applyFailures()
 	watch := time.Duration(max(w.o.Watch, open.Watch)) * time.Second
-	w.r.Stopped, err = w.awaitServices(ctx, open.Services, watch)
-	if err := w.finish(ctx, errors.Join(err, w.rebootProblem(open), w.undoProblem())); err != nil || w.r.Problem() != "" {
-		return false, err
+	stopped, watchErr := w.awaitServices(ctx, open.Services, watch)
+	w.r.Stopped = stopped
+
+	cause := errors.Join(watchErr, w.rebootProblem(open), w.undoProblem())
+	if err := w.finish(ctx, cause); err != nil {
+		return err
 	}
-	if err = w.checkHealth(ctx, afterScript, serviceStart+watch); err != nil && len(w.o.Undo) > 0 {
-		err = fmt.Errorf("the earlier versions are installed, but %w", err)
+	if w.r.Problem() != "" {
+		return nil // the report already shows a failure
 	}
-	return false, err
+
+	err := w.checkHealth(ctx, afterScript, serviceStart+watch)
+	if err != nil && len(w.o.Undo) > 0 {
+		return fmt.Errorf("the earlier versions are installed, but %w", err)
+	}
+	return err
 }
 
 // rebootProblem returns an error if the requested reboot did not happen, or booted the old kernel.
@@ -136,6 +212,8 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 			return fmt.Errorf("nothing was installed: the --before script failed: %w", err)
 		}
 	}
+
+	// Save the package list first, so that the changes can be recorded even after a crash.
 	if open.Before == nil {
 		packages, err := w.m.installed(ctx)
 		if err != nil {
@@ -147,6 +225,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 	if err := w.saved.save(w.o.Dir); err != nil {
 		return err
 	}
+
 	patches := open.Tried
 	if w.resumed {
 		w.repairDatabase(ctx)
@@ -155,6 +234,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		}
 		patches = remaining(patches, w.found.packages)
 	}
+
 	w.installAll(ctx, patches)
 	w.record(context.WithoutCancel(ctx), open)
 	return errors.Join(context.Cause(ctx), w.saved.save(w.o.Dir))
@@ -166,6 +246,7 @@ func (w *worker) repairDatabase(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	w.interrupted(ctx)
 	if err := w.track(func() error { return w.m.repairDatabase(ctx, w.repairs) }); err != nil {
@@ -173,6 +254,7 @@ func (w *worker) repairDatabase(ctx context.Context) {
 	}
 }
 
+// repairs rejects the steps of a repair that the open run did not plan. Without one, it rejects all.
 func (w *worker) repairs(steps []Step) error {
 	if w.saved.Open == nil {
 		return new(Plan).allows(steps)
@@ -189,11 +271,13 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		w.installUpdates(ctx, patches)
 		return
 	}
+
 	// Resolve before every attempt: the previous lock holder may have changed the packages.
 	resolved := false
 	err := retryWhileLocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
-		if resolved = err == nil; !resolved {
+		resolved = err == nil
+		if err != nil {
 			return err
 		}
 		return w.track(func() error { return w.transact(ctx, req) })
@@ -201,16 +285,21 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	var repairErr error
 	if err != nil && !locked(err) {
 		repairErr = w.track(func() error { return w.m.repairDatabase(context.WithoutCancel(ctx), w.repairs) })
 	}
+
+	// The package database decides what was installed, not the exit code.
 	packages, listErr := w.m.installed(ctx)
+	unresolvable := err != nil && !resolved && !locked(err)
 	for _, p := range patches {
 		switch {
 		case has(packages, p.target()):
 			delete(w.failures, p.Name)
-		case err != nil && !resolved && !locked(err) && w.failures[p.Name] != "": // it needs the others, so the cause is why they failed together
+		case unresolvable && w.failures[p.Name] != "":
+		// It needs the other patches, so keep the reason why they failed together.
 		case err != nil:
 			w.failures[p.Name] = packageError(p.Name, err, repairErr)
 		case listErr != nil:
@@ -219,14 +308,22 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 			w.failures[p.Name] = "the package manager reported success but did not install it"
 		}
 	}
-	switch rest := remaining(patches, packages); {
-	case err == nil || listErr != nil || locked(err) || len(patches) == 1:
-	case len(rest) < len(patches):
-		w.installAll(ctx, rest)
-	default:
-		w.installAll(ctx, rest[:len(rest)/2])
-		w.installAll(ctx, rest[len(rest)/2:])
+
+	if err == nil || len(patches) == 1 {
+		return
 	}
+	if listErr != nil || locked(err) {
+		return // a smaller transaction would not help
+	}
+
+	// Retry while that makes progress. Otherwise bisect, to isolate the patches that fail.
+	rest := remaining(patches, packages)
+	if len(rest) < len(patches) {
+		w.installAll(ctx, rest)
+		return
+	}
+	w.installAll(ctx, rest[:len(rest)/2])
+	w.installAll(ctx, rest[len(rest)/2:])
 }
 
 // has reports whether a version is completely installed.
@@ -247,12 +344,15 @@ func (w *worker) applyFailures() {
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
 		why := w.failures[p.Name]
-		if why == "" || p.State != Missing && p.State != Failed {
+		outstanding := p.State == Missing || p.State == Failed
+		if why == "" || !outstanding {
 			continue
 		}
+
 		w.r.Counts[p.State]--
 		w.r.Counts[Failed]++
-		p.State, p.Reason = Failed, why
+		p.State = Failed
+		p.Reason = why
 	}
 }
 
@@ -267,27 +367,36 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		}
 		cancel()
 	}
+
 	ctx, cancel := w.cleanupContext(ctx)
 	defer cancel()
+
 	open := w.saved.Open
 	w.record(ctx, open)
 	w.recordReboot(open)
 	w.r.Drained = ""
+
+	// If only the after script is being repeated, the run's result is already stored.
 	if !open.Failed {
-		if open.Problem = w.r.Problem(); cause != nil {
+		open.Problem = w.r.Problem()
+		if cause != nil {
 			open.Problem = cause.Error()
 		}
 		w.saved.keepHealth(&open.Order)
 		if open.Problem != "" {
-			w.saved.Trouble, w.saved.Unchecked = open.Problem, union(w.saved.Unchecked, open.Services)
+			w.saved.Trouble = open.Problem
+			w.saved.Unchecked = union(w.saved.Unchecked, open.Services)
 		}
 	}
+
 	w.afterErr = w.checkAfter(open)
 	if w.afterErr == nil {
 		w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...)
 	}
 	if w.afterErr != nil {
-		w.r.Drained, open.Failed = "the --after script failed: "+w.afterErr.Error(), true
+		// The run stays open, so that the script is tried again.
+		open.Failed = true
+		w.r.Drained = "the --after script failed: " + w.afterErr.Error()
 		if open.Problem != "" {
 			w.r.Drained = open.Problem + "; " + w.r.Drained
 		}
@@ -311,6 +420,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
 		w.note("%v", err)
 	}
+
 	open := w.saved.Open
 	if !open.Failed {
 		if _, err := w.awaitServices(ctx, open.Services, 0); err != nil { // they may be starting; settleServices checks them
@@ -318,15 +428,20 @@ func (w *worker) finishOpen(ctx context.Context) error {
 		}
 		return w.finish(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
 	}
+
 	// A corrected after script replaces the one that failed, but only if the before script is the
 	// same. Otherwise it would not undo this drain.
 	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
 		open.Order.After = w.o.After
 		open.AfterFrom = w.o.Command
 	}
+
 	// The "after" script may keep the host drained if it is told that the installation failed, so
 	// clear the problem once the host is repaired.
-	if down, err := w.servicesLeftDown(ctx); err == nil && len(down) == 0 && w.found != nil && w.r.Counts[Failed] == 0 {
+	down, err := w.servicesLeftDown(ctx)
+	servicesUp := err == nil && len(down) == 0
+	packagesIntact := w.found != nil && w.r.Counts[Failed] == 0
+	if servicesUp && packagesIntact {
 		open.Problem = ""
 	}
 	return w.finish(ctx, nil)

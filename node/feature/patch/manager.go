@@ -2,7 +2,6 @@ package patch
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 )
@@ -53,8 +52,14 @@ func (t target) is(other target) bool { return t.samePackage(other) && t.version
 
 // samePackage allows for packages that change to or from being architecture-independent.
 func (t target) samePackage(other target) bool {
-	independent := []string{"all", "noarch"}
-	return t.name == other.name && (t.arch == other.arch || slices.Contains(independent, t.arch) || slices.Contains(independent, other.arch))
+	if t.name != other.name {
+		return false
+	}
+	return t.arch == other.arch || t.archIndependent() || other.archIndependent()
+}
+
+func (t target) archIndependent() bool {
+	return t.arch == "all" || t.arch == "noarch"
 }
 
 // splitID splits "name.arch".

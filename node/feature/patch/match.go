@@ -13,6 +13,7 @@ func (f *found) values(p *pkg, u *update, x *fix, key string) []string {
 	if x != nil && x.properties != nil {
 		return x.properties[key]
 	}
+
 	switch key {
 	case "PRODUCT":
 		return []string{f.product}
@@ -51,20 +52,33 @@ func named(list []string, p target, ids []string) bool {
 	if len(list) == 0 {
 		return false
 	}
+
 	version := p.version
 	epoch, plain, ok := strings.Cut(version, ":")
 	if !ok {
 		epoch, plain = "0", version
 	}
 	upstream, _, _ := strings.Cut(plain, "-")
-	forms := append([]string{
-		p.name, p.id(), p.name + "-" + upstream, p.name + "-" + plain, p.name + "-" + plain + "." + p.arch,
-		p.name + "-" + epoch + ":" + plain, p.name + "-" + epoch + ":" + plain + "." + p.arch, epoch + ":" + p.name + "-" + plain + "." + p.arch,
-		p.name + "=" + version, p.name + "=" + plain, p.name + ":" + p.arch, p.id() + ":" + version,
-	}, ids...)
+
+	forms := []string{
+		p.name,
+		p.id(),
+		p.name + "-" + upstream,
+		p.name + "-" + plain,
+		p.name + "-" + plain + "." + p.arch,
+		p.name + "-" + epoch + ":" + plain,
+		p.name + "-" + epoch + ":" + plain + "." + p.arch,
+		epoch + ":" + p.name + "-" + plain + "." + p.arch,
+		p.name + "=" + version,
+		p.name + "=" + plain,
+		p.name + ":" + p.arch,
+		p.id() + ":" + version,
+	}
+	forms = append(forms, ids...)
 	return slices.ContainsFunc(list, func(pattern string) bool { return definition.Fits(pattern, forms) })
 }
 
+// matches reports whether an update and its fix pass all of the filters.
 func (f *found) matches(filters []definition.Filter, p *pkg, u *update, x *fix) bool {
 	for _, filter := range filters {
 		values := f.values(p, u, x, filter.Key)
@@ -83,15 +97,27 @@ func withKeys(filters []definition.Filter, keys ...string) []definition.Filter {
 // unmatched returns the patterns that match no installed package, update or advisory.
 // Installed packages match, so that repeating a command is not an error.
 func (f *found) unmatched(patterns []string) []string {
-	return slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
-		list := []string{pattern}
-		if slices.ContainsFunc(f.standalone, func(o *offer) bool { return named(list, o.target, o.sum.ids) }) {
+	return slices.DeleteFunc(slices.Clone(patterns), f.hasMatch)
+}
+
+func (f *found) hasMatch(pattern string) bool {
+	list := []string{pattern}
+	for _, o := range f.standalone {
+		if named(list, o.target, o.sum.ids) {
 			return true
 		}
-		return slices.ContainsFunc(f.packages, func(p pkg) bool {
-			return named(list, p.target, nil) ||
-				slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(list, u.target, nil) }) ||
-				slices.ContainsFunc(f.fixes[p.id()], func(x fix) bool { return definition.Fits(pattern, x.ids) })
-		})
-	})
+	}
+
+	for _, p := range f.packages {
+		if named(list, p.target, nil) {
+			return true
+		}
+		if slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(list, u.target, nil) }) {
+			return true
+		}
+		if slices.ContainsFunc(f.fixes[p.id()], func(x fix) bool { return definition.Fits(pattern, x.ids) }) {
+			return true
+		}
+	}
+	return false
 }

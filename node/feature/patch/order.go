@@ -64,6 +64,9 @@ const (
 
 const maxWatch = 600 // seconds, as in the document
 
+// mayReboot reports whether both the command and the agent allow a reboot.
+func (o *Order) mayReboot() bool { return o.Reboot && o.Restarts }
+
 // Carry makes an entry of Order.Baselines; see definition.Carry.
 func Carry(name string, hosts []fleet.NodeID, content []byte) string {
 	return definition.Carry(name, hosts, content)
@@ -77,15 +80,17 @@ func (o *Order) baseline(system string) (name string, b *definition.Baseline, er
 		if len(parts) != 3 {
 			return "", nil, fleet.Errorf(fleet.Invalid, "the command contains a malformed baseline")
 		}
-		if parts[1] != "*" && !slices.Contains(strings.Fields(parts[1]), string(o.Self)) {
+		name, hosts, content := parts[0], parts[1], parts[2]
+		if hosts != "*" && !slices.Contains(strings.Fields(hosts), string(o.Self)) {
 			continue
 		}
-		b, err := definition.ParseBaseline([]byte(parts[2]))
+
+		b, err := definition.ParseBaseline([]byte(content))
 		if err != nil {
 			return "", nil, err
 		}
 		if b.OperatingSystem == system {
-			return parts[0], b, nil
+			return name, b, nil
 		}
 	}
 	return definition.DefaultBaseline(system)
@@ -97,22 +102,36 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		v, _ := s.Inputs[name].(string) //nolint:errcheck // absent is ""
 		return strings.TrimSpace(v)
 	}
+	var listErr error // reported only if nothing else is wrong
 	list := func(name string) []string {
 		v, ok := document.Strings(s.Inputs[name])
 		if !ok && s.Inputs[name] != nil {
-			err = fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
+			listErr = fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
 		}
 		return v
 	}
 	patterns := func(name string) []string {
 		return strings.FieldsFunc(text(name), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
 	}
+
 	o = Order{
-		Operation: text("operation"), Reboot: text("rebootOption") != "NoReboot", Baselines: list("baselines"), FirstSeen: list("firstSeen"),
-		Only: patterns("installOverrideList"), Removable: patterns("allowRemove"), Preview: text("preview") == "true",
-		Before: list("before"), After: list("after"), JSON: text("format") == "json", Like: list("like"),
-		Health: list("health"), Undo: list("undo"), Hold: list("hold"), Release: patterns("release"),
+		Operation: text("operation"),
+		Reboot:    text("rebootOption") != "NoReboot",
+		Baselines: list("baselines"),
+		FirstSeen: list("firstSeen"),
+		Only:      patterns("installOverrideList"),
+		Removable: patterns("allowRemove"),
+		Preview:   text("preview") == "true",
+		Before:    list("before"),
+		After:     list("after"),
+		JSON:      text("format") == "json",
+		Like:      list("like"),
+		Health:    list("health"),
+		Undo:      list("undo"),
+		Hold:      list("hold"),
+		Release:   patterns("release"),
 	}
+
 	for _, line := range o.Hold {
 		if _, err := parseTarget(line); err != nil {
 			return o, fleet.Errorf(fleet.Invalid, "Hold: %w", err)
@@ -121,6 +140,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	if len(o.Undo) > 0 && len(o.Like)+len(o.Only) > 0 {
 		return o, fleet.Errorf(fleet.Invalid, "Undo cannot be used with Like or InstallOverrideList")
 	}
+
 	for _, entry := range list("via") {
 		peer := pkgshare.Peer(entry)
 		if _, err := fleet.ParseNodeID(string(peer.ID())); err != nil {
@@ -128,15 +148,16 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		}
 		o.Via = append(o.Via, peer)
 	}
-	if name := text("snapshot"); len(o.Via) > 0 && name != "" {
+	if len(o.Via) > 0 && text("snapshot") != "" {
 		return o, fleet.Errorf(fleet.Invalid, "Via cannot be used with Snapshot")
 	}
 	if len(o.Like) > 0 && len(o.Only) > 0 {
 		return o, fleet.Errorf(fleet.Invalid, "Like cannot be used with InstallOverrideList")
 	}
-	if text := text("baselineOverride"); text != "" {
-		o.Baselines = []string{Carry("BaselineOverride", nil, []byte(text))}
+	if override := text("baselineOverride"); override != "" {
+		o.Baselines = []string{Carry("BaselineOverride", nil, []byte(override))}
 	}
+
 	if o.Operation != Scan && o.Operation != Install {
 		return o, fleet.Errorf(fleet.Invalid, "operation must be %s or %s", Scan, Install)
 	}
@@ -151,12 +172,14 @@ func parseOrder(s *document.Step) (o Order, err error) {
 			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList must be a comma-separated list of patch names; URLs are not supported")
 		}
 	}
-	var parseErr error
-	if o.Watch, parseErr = strconv.Atoi(cmp.Or(text("watchServices"), "10")); parseErr != nil {
+
+	o.Watch, err = strconv.Atoi(cmp.Or(text("watchServices"), "10"))
+	if err != nil {
 		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
 	}
-	if o.Timeout, parseErr = s.Timeout(); parseErr != nil {
-		return o, parseErr
+	o.Timeout, err = s.Timeout()
+	if err != nil {
+		return o, err
 	}
-	return o, err
+	return o, listErr
 }

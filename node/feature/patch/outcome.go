@@ -39,9 +39,12 @@ func andMore(n int) string {
 // remark is what a successful installation has left undone.
 func (r *Report) remark(undo bool) fleet.PatchRemark {
 	remark := fleet.PatchRemark{Canary: r.Canary, Rebooted: r.Rebooted, Unmatched: r.Unmatched}
+
 	var left []string
-	if missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.selected }); len(missing) > 0 && !undo {
-		left = append(left, fmt.Sprintf("%s is missing (%s)%s", missing[0].Name, cmp.Or(missing[0].Reason, "not installed"), andMore(len(missing)-1)))
+	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.selected })
+	if len(missing) > 0 && !undo {
+		why := cmp.Or(missing[0].Reason, "not installed")
+		left = append(left, fmt.Sprintf("%s is missing (%s)%s", missing[0].Name, why, andMore(len(missing)-1)))
 	}
 	if r.Plan != nil && len(r.Plan.Kept) > 0 {
 		left = append(left, r.Plan.Kept[0].Name+" was not undone"+andMore(len(r.Plan.Kept)-1))
@@ -52,6 +55,7 @@ func (r *Report) remark(undo bool) fleet.PatchRemark {
 	if len(r.Restart) > 0 {
 		left = append(left, abbreviate(r.Restart)+" must be restarted")
 	}
+
 	remark.Left = strings.Join(left, ", ")
 	return remark
 }

@@ -153,6 +153,8 @@ func (r *Report) Doubt() string {
 	case r.Stale != "":
 		return fleet.ReasonStale + r.Stale
 	}
+
+	// An older agent reports stale package lists only in a note.
 	for _, note := range r.Notes {
 		if r.Legacy() && strings.Contains(note, definition.StaleListsNote) {
 			return note
@@ -178,28 +180,43 @@ func (r *Report) Compliant() bool {
 			return false
 		}
 	}
-	return r.Error == "" && r.Doubt() == "" && len(r.Reboot)+len(r.Restart) == 0
+	runsOldCode := len(r.Reboot) > 0 || len(r.Restart) > 0
+	return r.Error == "" && r.Doubt() == "" && !runsOldCode
 }
 
 // sort puts the patches that need attention first.
 func (r *Report) sort() {
+	states := []State{Failed, Missing, InstalledRejects, PendingReboot, InstalledOther, Installed, NotApplicable}
 	rank := func(p *Patch) int {
-		n := slices.Index([]State{Failed, Missing, InstalledRejects, PendingReboot, InstalledOther, Installed, NotApplicable}, p.State) * 4
 		switch {
 		case p.Critical():
+			return 0
 		case p.Security():
-			n++
-		default:
-			n += 2
+			return 1
 		}
-		return n
+		return 2
 	}
-	slices.SortFunc(r.Patches, func(a, b Patch) int { return cmp.Or(cmp.Compare(rank(&a), rank(&b)), strings.Compare(a.Name, b.Name)) })
+
+	slices.SortFunc(r.Patches, func(a, b Patch) int {
+		return cmp.Or(
+			cmp.Compare(slices.Index(states, a.State), slices.Index(states, b.State)),
+			cmp.Compare(rank(&a), rank(&b)),
+			strings.Compare(a.Name, b.Name),
+		)
+	})
 }
 
 // Write writes the report in human-readable form.
 func (r *Report) Write(w io.Writer) {
-	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) } // writing a step's output never fails
+	line := func(format string, args ...any) {
+		_, _ = fmt.Fprintf(w, format+"\n", args...) // writing a step's output never fails
+	}
+	list := func(label string, texts []string) {
+		for _, text := range texts {
+			line("%s: %s", label, text)
+		}
+	}
+
 	if r.Error != "" {
 		line("error: %s", r.Error)
 	}
@@ -210,29 +227,27 @@ func (r *Report) Write(w io.Writer) {
 	if r.Snapshot != nil {
 		line("source: %s", r.Snapshot.Describe(r.Ended))
 	}
+
 	for _, p := range r.Patches {
-		if p.State != InstalledOther && p.State != NotApplicable || p.Offered != "" {
+		relevant := p.State != InstalledOther && p.State != NotApplicable
+		if relevant || p.Offered != "" {
 			line("  %s", p.String())
 		}
 	}
-	for _, l := range []struct {
-		what string
-		all  []string
-	}{
-		{"comes with them", r.With}, {"needs a reboot", r.Reboot}, {"does not run any more", r.Stopped}, {"to be merged", r.Merge}, {"note", r.Notes},
-		{"needs a restart", r.Restart}, {"matches nothing", r.Unmatched},
-	} {
-		for _, text := range l.all {
-			line("%s: %s", l.what, text)
-		}
-	}
+
+	list("comes with them", r.With)
+	list("needs a reboot", r.Reboot)
+	list("does not run any more", r.Stopped)
+	list("to be merged", r.Merge)
+	list("note", r.Notes)
+	list("needs a restart", r.Restart)
+	list("matches nothing", r.Unmatched)
+
 	if r.Plan != nil && r.Operation == Scan {
 		for _, s := range r.Plan.Steps {
 			line("plan: %s", s)
 		}
-		for _, why := range r.Plan.Reboot {
-			line("plan: reboot: %s", why)
-		}
+		list("plan: reboot", r.Plan.Reboot)
 	}
 	for _, c := range r.Changes {
 		if c.State != Failed {
@@ -267,12 +282,14 @@ func (r *Report) Summary() string {
 	if r.Doubt() != "" {
 		parts = append(parts, "unknown")
 	}
+
 	critical := 0
 	for _, p := range r.Of(Missing, Failed) {
 		if p.Critical() {
 			critical++
 		}
 	}
+
 	for _, s := range []State{Missing, Failed, InstalledRejects, PendingReboot} {
 		if n := r.Counts[s]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, s))

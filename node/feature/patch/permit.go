@@ -22,18 +22,23 @@ const (
 	questionFile = "patch.question"
 	answerFile   = "patch.answer"
 
-	permitPoll  = 200 * time.Millisecond
-	permitRetry = 2 * time.Second
+	permitPoll        = 200 * time.Millisecond
+	permitRetry       = 2 * time.Second
+	permitCallTimeout = 10 * time.Second
 )
 
 // permitter returns the function with which the worker asks for the leader's permission, by
 // exchanging files with the agent in dir.
 func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) {
 	return func(ctx context.Context, req rpc.PatchBeginRequest) (resp rpc.PatchBeginResponse, _ error) {
+		// The agent forwards the question only while there is no answer.
 		answer := filepath.Join(dir, answerFile)
-		if err := errors.Join(rmtree.All(answer), private.Replace(filepath.Join(dir, questionFile), wire.MustMarshal(&req), 0o600)); err != nil {
+		removeErr := rmtree.All(answer)
+		writeErr := private.Replace(filepath.Join(dir, questionFile), wire.MustMarshal(&req), 0o600)
+		if err := errors.Join(removeErr, writeErr); err != nil {
 			return resp, err
 		}
+
 		for sleep.For(ctx, permitPoll) {
 			if b := readSmall(answer); len(b) > 0 {
 				return resp, wire.Unmarshal(b, &resp)
@@ -49,14 +54,19 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 	if w.permitted == nil {
 		return 0, nil
 	}
+
 	req := rpc.PatchBeginRequest{Command: fleet.CommandID(w.o.Command), Drains: drains}
 	for _, s := range w.r.Plan.Steps {
 		if s.To != "" {
 			req.Packages = append(req.Packages, s.target().line())
 		}
 	}
-	for began, lastWait := time.Now(), ""; ; req.Waited = int64(time.Since(began)) {
-		switch resp, err := w.permitted(ctx, req); {
+
+	began := time.Now()
+	lastWait := ""
+	for {
+		resp, err := w.permitted(ctx, req)
+		switch {
 		case err != nil:
 			return 0, err
 		case resp.Stop != "":
@@ -69,22 +79,29 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			lastWait = resp.Wait
 			fmt.Fprintln(w.log, "waiting for", lastWait)
 		}
+
 		if !sleep.For(ctx, permitRetry) {
 			return 0, context.Cause(ctx)
 		}
+		req.Waited = int64(time.Since(began))
 	}
 }
 
 // relayPermits runs in the agent until ctx is done. It forwards the worker's requests in dir
 // to the leader, and writes back the responses.
 func (p *Part) relayPermits(ctx context.Context, dir string) {
-	question, answer := filepath.Join(dir, questionFile), filepath.Join(dir, answerFile)
+	question := filepath.Join(dir, questionFile)
+	answer := filepath.Join(dir, answerFile)
 	for sleep.For(ctx, permitPoll) {
-		var req rpc.PatchBeginRequest
-		if len(readSmall(answer)) > 0 || wire.Unmarshal(readSmall(question), &req) != nil {
-			continue
+		if len(readSmall(answer)) > 0 {
+			continue // the worker removes it to ask again
 		}
-		resp, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchBegin, p.host.RPC(), p.host.Voters(), 10*time.Second, &req)
+		var req rpc.PatchBeginRequest
+		if err := wire.Unmarshal(readSmall(question), &req); err != nil {
+			continue // the worker has not asked yet
+		}
+
+		resp, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchBegin, p.host.RPC(), p.host.Voters(), permitCallTimeout, &req)
 		switch {
 		case err == nil:
 		case fleet.KindOf(err) == fleet.Denied:
@@ -96,6 +113,7 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		default:
 			resp = &rpc.PatchBeginResponse{Wait: "the leader: " + err.Error()}
 		}
+
 		if err := private.Replace(answer, wire.MustMarshal(resp), 0o600); err != nil {
 			p.host.Log("patch").Warn("failed to pass the leader's response to the patch worker", "err", err)
 			sleep.For(ctx, permitRetry)

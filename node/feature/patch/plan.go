@@ -72,8 +72,12 @@ func (s Step) String() string {
 
 // allows rejects steps that are outside the plan. A nil plan allows all.
 func (p *Plan) allows(steps []Step) error {
+	if p == nil {
+		return nil
+	}
 	for _, s := range steps {
-		if p != nil && !slices.ContainsFunc(p.Steps, func(t Step) bool { return t.Action == s.Action && t.target().is(s.target()) }) {
+		planned := slices.ContainsFunc(p.Steps, func(t Step) bool { return t.Action == s.Action && t.target().is(s.target()) })
+		if !planned {
 			return fmt.Errorf("it would %s, which is not in the plan", s)
 		}
 	}
@@ -83,25 +87,24 @@ func (p *Plan) allows(steps []Step) error {
 // prepare refreshes the sources, scans and plans. It is all that a scan does and the first
 // thing that an installation does. It returns the patches in the plan.
 func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
+	// A failed refresh does not stop the scan, which reports it as a reason for an unknown result.
 	w.saved.Refresh = ""
 	if err := w.refresh(ctx); err != nil {
 		w.saved.Refresh = err.Error()
 	}
+
 	clear(w.failures) // left from a scan with the previous package lists
-	if err := cmp.Or(w.scan(ctx), w.unlike); err != nil {
+	if err := w.scan(ctx); err != nil {
 		return nil, err
 	}
-	w.r.Unmatched = w.found.unmatched(w.o.Only)
-	for _, name := range w.r.Unmatched {
-		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
-			w.r.Unmatched = slices.DeleteFunc(w.r.Unmatched, func(other string) bool { return other == name && w.unfixable[strings.ToUpper(name)] != "" })
-			return nil, err
-		}
+	if w.unlike != nil {
+		return nil, w.unlike
 	}
-	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) { // it also affects other packages, which can be fixed
-		w.note("%s", w.unfixable[id])
+	if err := w.checkOverrideList(); err != nil {
+		return nil, err
 	}
 	w.recordRepairs()
+
 	choose := w.planPatches
 	if len(w.o.Undo) > 0 {
 		choose = w.planUndo
@@ -119,10 +122,12 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 		}
 	}
 	w.r.Plan = plan
+
 	// A pending reboot alone justifies rebooting, unless the command found nothing to install
 	// because of an unknown result, an unmatched name or an undo.
-	missed := len(patches) == 0 && (w.r.Unknown != "" || len(w.r.Unmatched)+len(w.o.Undo) > 0)
-	if w.o.Reboot && w.o.Restarts && !missed {
+	specialCase := w.r.Unknown != "" || len(w.r.Unmatched) > 0 || len(w.o.Undo) > 0
+	missed := len(patches) == 0 && specialCase
+	if w.o.mayReboot() && !missed {
 		expected, err := w.expectReboot(ctx, plan.Steps)
 		if err != nil {
 			return nil, err
@@ -132,17 +137,41 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	return patches, context.Cause(ctx)
 }
 
+// checkOverrideList reports the patterns of Order.Only that match nothing. It returns an error if
+// one is an advisory or CVE that may affect the host nevertheless.
+func (w *worker) checkOverrideList() error {
+	w.r.Unmatched = w.found.unmatched(w.o.Only)
+	for _, name := range w.r.Unmatched {
+		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
+			if w.unfixable[strings.ToUpper(name)] != "" { // it does match a package, which has no fix
+				w.r.Unmatched = slices.DeleteFunc(w.r.Unmatched, func(other string) bool { return other == name })
+			}
+			return err
+		}
+	}
+
+	// These CVEs also affect other packages, which can be fixed.
+	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) {
+		w.note("%s", w.unfixable[id])
+	}
+	return nil
+}
+
 // planPatches plans the wanted patches.
 func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
 	plan := &Plan{Steps: []Step{}}
-	patches := w.feasible(ctx, slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted }), w.planner(ctx, plan))
+	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted })
+	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
-		if w.o.Fixes != nil && p.selected && !p.wanted && len(p.IDs) > 0 { // the host would keep a CVE that the order names
+		withheld := p.selected && !p.wanted
+		if withheld && w.o.Fixes != nil && len(p.IDs) > 0 { // the host would keep a CVE that the order names
 			w.failures[p.Name] = p.Reason
 		}
 		if w.failures[p.Name] != "" {
-			p.Reason, plan.Fails = w.failures[p.Name], append(plan.Fails, p.Name)
+			p.Reason = w.failures[p.Name]
+			plan.Fails = append(plan.Fails, p.Name)
 		}
 	}
 	return plan, patches
@@ -170,7 +199,9 @@ func absent(err error, t target) string {
 	if e, ok := errors.AsType[absentError](err); ok && e.is(t) {
 		return err.Error()
 	}
-	if failedWith(err, fmt.Sprintf("Version '%s' for '%s' was not found", t.version, t.name), fmt.Sprintf("Version '%s' for '%s' was not found", t.version, aptName(t))) {
+
+	const aptNotFound = "Version '%s' for '%s' was not found"
+	if failedWith(err, fmt.Sprintf(aptNotFound, t.version, t.name), fmt.Sprintf(aptNotFound, t.version, aptName(t))) {
 		return notOffered(t).Error()
 	}
 	return ""
@@ -194,16 +225,22 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 			return
 		}
 		err := try(slices.Concat(accepted, some))
-		rest := slices.DeleteFunc(slices.Clone(some), func(p Patch) bool {
-			why := absent(err, p.target())
-			if why != "" {
-				w.failures[p.Name] = why
-			}
-			return why != ""
-		})
-		switch {
-		case err == nil:
+		if err == nil {
 			accepted = append(accepted, some...)
+			return
+		}
+
+		// If the error names an unavailable version, there is no need to bisect to find it.
+		var rest []Patch
+		for _, p := range some {
+			if why := absent(err, p.target()); why != "" {
+				w.failures[p.Name] = why
+			} else {
+				rest = append(rest, p)
+			}
+		}
+
+		switch {
 		case len(rest) < len(some):
 			add(rest)
 		case len(some) == 1 || locked(err):
@@ -215,6 +252,7 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 			add(some[len(some)/2:])
 		}
 	}
+
 	add(patches)
 	return accepted
 }
@@ -227,47 +265,76 @@ const maxExclusions = 20
 // not permitted, it is asked again without it: there may be an alternative, or the
 // dependency may be a weak one.
 func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, steps []Step, err error) {
-	for i := range patches {
-		req.install = append(req.install, patches[i].target())
-	}
-	for _, p := range w.r.Patches {
-		if p.wanted || p.Reason == Unlisted {
-			req.prefer = append(req.prefer, p.target())
-		}
-	}
-	if w.like != nil {
-		req.prefer = w.like.absent(w.found.packages)
-	}
-	if req.downgrade = len(w.o.Undo) > 0; req.downgrade {
-		req.prefer = nil
-	}
+	req = w.requestFor(patches)
+
+	// The reason for the first exclusion explains a failure better than the errors that follow from it.
 	var refusal error
 	for range maxExclusions {
-		if steps, err = w.m.resolve(ctx, req); err != nil {
+		steps, err = w.m.resolve(ctx, req)
+		if err != nil {
 			if !req.remove && !locked(err) {
 				req.remove = true // retry with removals allowed, to find out which package conflicts
 				continue
 			}
 			return req, nil, cmp.Or(refusal, err)
 		}
+
 		excluded := len(req.exclude)
 		for i := range steps {
 			s := &steps[i]
 			asked := s.To != "" && slices.ContainsFunc(req.install, s.target().is)
-			why := cmp.Or(w.permit(s, asked), w.like.permits(s), w.r.Plan.allows(steps[i:i+1]))
-			if err = cmp.Or(err, why); why != nil && s.To != "" && !asked {
+			why := w.checkStep(s, asked)
+			if why == nil {
+				continue
+			}
+
+			err = cmp.Or(err, why)
+			if s.To != "" && !asked { // only a dependency can be excluded
 				req.exclude = append(req.exclude, s.target())
 				refusal = cmp.Or(refusal, why)
 			}
 		}
+
 		if err == nil {
 			return req, steps, w.complete(ctx, req, steps)
 		}
 		if len(req.exclude) == excluded {
-			break
+			break // the same request would get the same solution
 		}
 	}
 	return req, nil, cmp.Or(refusal, err)
+}
+
+// requestFor returns the initial request for installing patches.
+func (w *worker) requestFor(patches []Patch) (req request) {
+	for i := range patches {
+		req.install = append(req.install, patches[i].target())
+	}
+
+	switch {
+	case len(w.o.Undo) > 0:
+		req.downgrade = true
+	case w.like != nil:
+		req.prefer = w.like.absent(w.found.packages)
+	default:
+		for _, p := range w.r.Patches {
+			if p.wanted || p.Reason == Unlisted {
+				req.prefer = append(req.prefer, p.target())
+			}
+		}
+	}
+	return req
+}
+
+// checkStep checks one step against the baseline, the order, the reference hosts and the plan.
+func (w *worker) checkStep(s *Step, asked bool) error {
+	if err := w.permit(s, asked); err != nil {
+		return err
+	}
+	if err := w.like.permits(s); err != nil {
+		return err
+	}
+	return w.r.Plan.allows([]Step{*s})
 }
 
 // complete checks that the package manager has not skipped a requested version.
@@ -278,6 +345,7 @@ func (w *worker) complete(ctx context.Context, req request, steps []Step) error 
 	if len(skipped) == 0 {
 		return nil
 	}
+
 	packages, err := w.m.installed(ctx)
 	for _, t := range skipped {
 		if !slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) }) {
@@ -295,41 +363,90 @@ func (w *worker) permit(s *Step, asked bool) error {
 	if asked {
 		return nil
 	}
-	t, f := s.target(), w.found
-	var ids []string
-	for _, x := range f.fixes[s.Name] {
-		if s.To != "" && x.name == t.name && f.compare(x.version, s.To) <= 0 && (s.From == "" || f.compare(x.version, s.From) > 0) {
-			ids = append(ids, x.ids...)
-		}
-	}
-	listed := named(w.baseline.Rejected, t, ids)
-	if s.Action == Remove { // only rejecting the whole package, not one version, protects it from removal
-		listed = named(w.baseline.Rejected, target{name: t.name, arch: t.arch}, nil) && !named(w.o.Removable, t, nil) && !named(w.o.Only, t, nil)
-	}
-	switch {
-	case listed && w.baseline.Block:
+
+	t := s.target()
+	listed := w.rejects(s)
+	if listed && w.baseline.Block {
 		return fmt.Errorf("it would %s, which is rejected", s)
-	case slices.ContainsFunc(f.packages, func(p pkg) bool { return p.held && p.samePackage(t) }):
+	}
+	if isHeld(w.found.packages, t) {
 		return fmt.Errorf("it would %s, which is %s", s, heldReason)
+	}
+
+	switch {
 	case s.Action == Downgrade && slices.ContainsFunc(w.earlierVersions(), t.is):
 		s.Reason = "dependency"
 	case s.Action == Downgrade:
 		return fmt.Errorf("it would %s, and patching never downgrades", s)
-	case s.To != "" && w.saved.onHold(t, f.compare):
+	case s.To != "" && w.saved.onHold(t, w.found.compare):
 		return fmt.Errorf("it would %s, which was %s", s, UndoneReason)
-	case s.Action == Remove && slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name }) && !bootCritical(t.name):
-		s.Reason = "the run added it"
-	case s.Action == Remove && s.Reason == "" && !named(w.o.Removable, t, nil):
-		if slices.ContainsFunc(f.updates[t.id()], func(u update) bool { return u.hold == heldReason || u.hold == pinnedReason }) {
-			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s", s, t.name)
-		}
-		return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.name)
 	case s.Action == Remove:
-		s.Reason = cmp.Or(s.Reason, "conflict")
+		return w.permitRemoval(s)
 	case listed:
 		s.Reason = "dependency (rejected, but not blocked)"
 	default:
 		s.Reason = "dependency"
 	}
 	return nil
+}
+
+// permitRemoval is the part of permit for a step that removes a package.
+func (w *worker) permitRemoval(s *Step) error {
+	t := s.target()
+	addedByUndoneRun := slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name })
+	switch {
+	case addedByUndoneRun && !bootCritical(t.name):
+		s.Reason = "the run added it"
+		return nil
+	case s.Reason != "":
+		return nil // part of any upgrade; see Step.Reason
+	case named(w.o.Removable, t, nil):
+		s.Reason = "conflict"
+		return nil
+	}
+
+	for _, u := range w.found.updates[t.id()] {
+		if u.hold == heldReason || u.hold == pinnedReason {
+			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s",
+				s, t.name)
+		}
+	}
+	return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.name)
+}
+
+// rejects reports whether the baseline's list of rejected patches covers a step.
+func (w *worker) rejects(s *Step) bool {
+	t := s.target()
+	if s.Action != Remove {
+		return named(w.baseline.Rejected, t, w.found.fixedBy(s))
+	}
+
+	if named(w.o.Removable, t, nil) || named(w.o.Only, t, nil) {
+		return false
+	}
+	// Only rejecting the whole package, not one version, protects it from removal.
+	return named(w.baseline.Rejected, target{name: t.name, arch: t.arch}, nil)
+}
+
+// fixedBy returns the advisories and CVEs that a step fixes.
+func (f *found) fixedBy(s *Step) (ids []string) {
+	if s.To == "" {
+		return nil
+	}
+	for _, x := range f.fixes[s.Name] {
+		if x.name != s.target().name {
+			continue
+		}
+		fixedBefore := s.From != "" && f.compare(x.version, s.From) <= 0
+		fixedAfter := f.compare(x.version, s.To) <= 0
+		if fixedAfter && !fixedBefore {
+			ids = append(ids, x.ids...)
+		}
+	}
+	return ids
+}
+
+// isHeld reports whether the host forbids any change to the package of t.
+func isHeld(packages []pkg, t target) bool {
+	return slices.ContainsFunc(packages, func(p pkg) bool { return p.held && p.samePackage(t) })
 }

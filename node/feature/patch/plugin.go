@@ -46,91 +46,140 @@ func (p plugin) Unfinished(command fleet.CommandID) bool {
 
 // Run executes the order in a separate process.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
-	fail := func(err error) runcmd.Outcome {
-		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
-	}
-	if !supported {
-		return fail(fleet.Errorf(fleet.Invalid, "patching is not supported on %s", runtime.GOOS))
-	}
-	if !t.Account.Own {
-		return fail(fleet.Errorf(fleet.Invalid, "patching requires root: run the command without specifying another user"))
-	}
-	o, err := parseOrder(t.Step)
+	o, err := p.orderOf(t)
 	if err != nil {
-		return fail(err)
+		return failedOutcome(err)
 	}
-	o.Command, o.Self, o.Dir, o.Restarts = string(t.Command), p.host.ID(), p.dir(), p.restarts
-	o.NoReboot = t.NoReboot
-	o.Root = p.root
-	if other := p.installing(); other != "" && other != t.Command { // the runner cannot detect patch steps in downloaded documents
-		return fail(fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other))
-	}
-	if name, _ := t.Step.Inputs["snapshot"].(string); len(o.Via) == 0 && (runtime.GOOS != "windows" || name != "") {
+
+	// Without a name, a Linux host may still have a default snapshot.
+	snapshotName, _ := t.Step.Inputs["snapshot"].(string)
+	mayUseSnapshot := runtime.GOOS != "windows" || snapshotName != ""
+	if len(o.Via) == 0 && mayUseSnapshot {
 		var stop func() error
-		if o.Snapshot, stop, err = p.UseSnapshot(ctx, t, name); err != nil {
-			return fail(err)
+		o.Snapshot, stop, err = p.UseSnapshot(ctx, t, snapshotName)
+		if err != nil {
+			return failedOutcome(err)
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
-	if o.Fixes, err = p.askFixes(ctx, t, o.Only); err != nil {
-		return fail(err)
-	}
-	if o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command); err != nil {
-		return fail(err)
-	}
-	b, err := json.Marshal(o)
+
+	// The worker has no connection to the voters, so their answers go into the order.
+	o.Fixes, err = p.askFixes(ctx, t, o.Only)
 	if err != nil {
-		return fail(err)
+		return failedOutcome(err)
 	}
-	if err := errors.Join(os.MkdirAll(p.dir(), 0o700), t.Dir.WriteFile(orderFile, b, 0o600)); err != nil {
-		return fail(err)
+	o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command)
+	if err != nil {
+		return failedOutcome(err)
 	}
+	if err := p.writeOrder(t, &o); err != nil {
+		return failedOutcome(err)
+	}
+
 	program, err := ownBinary()
 	if err != nil {
-		return fail(err)
+		return failedOutcome(err)
 	}
 	if len(o.Via) > 0 && runtime.GOOS != "windows" { // on Windows, the worker rejects Via
 		stop, err := p.share.Listen(filepath.Join(t.DirPath, socketFile), t.Ticket)
 		if err != nil {
-			return fail(err)
+			return failedOutcome(err)
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
+
 	var relay sync.WaitGroup
 	defer relay.Wait()
 	relaying, stop := context.WithCancel(ctx)
 	defer stop()
 	relay.Go(func() { p.relayPermits(relaying, t.DirPath) })
+
+	return p.runWorker(ctx, t, program, &o)
+}
+
+func failedOutcome(err error) runcmd.Outcome {
+	return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
+}
+
+// orderOf returns the order of a task, or why this host cannot run it.
+func (p plugin) orderOf(t *runcmd.Task) (Order, error) {
+	if !supported {
+		return Order{}, fleet.Errorf(fleet.Invalid, "patching is not supported on %s", runtime.GOOS)
+	}
+	if !t.Account.Own {
+		return Order{}, fleet.Errorf(fleet.Invalid, "patching requires root: run the command without specifying another user")
+	}
+
+	o, err := parseOrder(t.Step)
+	if err != nil {
+		return Order{}, err
+	}
+	o.Command = string(t.Command)
+	o.Self = p.host.ID()
+	o.Dir = p.dir()
+	o.Restarts = p.restarts
+	o.NoReboot = t.NoReboot
+	o.Root = p.root
+
+	// The runner cannot detect patch steps in downloaded documents, so check for a conflict here.
+	if other := p.installing(); other != "" && other != t.Command {
+		return Order{}, fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other)
+	}
+	return o, nil
+}
+
+// writeOrder creates the order file and the state directory for the worker.
+func (p plugin) writeOrder(t *runcmd.Task, o *Order) error {
+	b, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(p.dir(), 0o700), t.Dir.WriteFile(orderFile, b, 0o600))
+}
+
+// runWorker starts the worker process and waits for its outcome.
+func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o *Order) runcmd.Outcome {
 	// After a power failure, the worker is restarted and resumes from state.json. Give up if it is
 	// killed repeatedly.
+	var err error
 	var exit process.Exit
 	for range maxWorkerLosses {
 		exit, err = t.Start(ctx, process.Spec{
-			Args: []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)}, Dir: t.DirPath, Env: t.Env,
-			Stdout: t.Stdout, Stderr: t.Stderr, Timeout: o.Timeout, StopsItself: true,
+			Args:        []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)},
+			Dir:         t.DirPath,
+			Env:         t.Env,
+			Stdout:      t.Stdout,
+			Stderr:      t.Stderr,
+			Timeout:     o.Timeout,
+			StopsItself: true,
 		})
 		if !errors.Is(err, process.ErrLost) || ctx.Err() != nil {
 			break
 		}
 	}
+
+	// On Windows, a timeout or cancel kills the worker before it can store a result.
 	if runtime.GOOS == "windows" && (exit.TimedOut || exit.Cancelled) {
-		if err := markKilled(&o); err != nil {
+		if err := markKilled(o); err != nil {
 			fmt.Fprintln(t.Stderr, "cannot store the result:", err)
 		}
 	}
 	p.changed()
+
 	reason, _ := t.Dir.ReadFile(reasonFile) //nolint:errcheck // absent if the worker gave no reason
 	switch {
 	case errors.Is(err, process.ErrLost):
 		return runcmd.Outcome{State: fleet.Interrupted, Code: -1, Reason: err.Error()}
 	case err != nil && ctx.Err() == nil:
-		return fail(err)
+		return failedOutcome(err)
 	case err != nil || exit.Cancelled:
 		return runcmd.StoppedOutcome(ctx, int32(exit.Code))
 	case exit.TimedOut:
-		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: fmt.Sprintf("timed out after %s", o.Timeout)}
+		why := fmt.Sprintf("timed out after %s", o.Timeout)
+		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: int32(exit.Code), Reason: why}
 	case exit.Code != 0:
-		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))}
+		why := cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))
+		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: why}
 	}
 	return runcmd.Outcome{State: fleet.Success, Reason: string(reason)}
 }

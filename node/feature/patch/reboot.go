@@ -25,24 +25,15 @@ const oldKernelRuns = " runs"
 // rebootReasons returns why the host must reboot to run the installed code, and which services
 // and programs need only a restart.
 func rebootReasons(root string, f *found) (why, restart []string) {
-	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
-	newest := running
-	flavour, version := pkgversion.Kernel(running)
-	for _, m := range matchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
-		name := filepath.Base(filepath.Dir(m))
-		if kind, v := pkgversion.Kernel(name); kind == flavour && f.compare(v, version) > 0 {
-			newest, version = name, v
-		}
+	// The kernel comes first, because rebootProblem looks for it there.
+	if reason := kernelRebootReason(root, f); reason != "" {
+		why = append(why, reason)
 	}
-	switch {
-	case newest != running:
-		why = append(why, fmt.Sprintf("kernel %s is installed, %s%s", newest, running, oldKernelRuns))
-	case slices.ContainsFunc(f.packages, func(p pkg) bool { return p.name == "linux-image-"+running && p.installed.After(bootTime(root)) }):
-		why = append(why, fmt.Sprintf("kernel %s was replaced since it was started", running))
-	}
+
 	for _, flag := range []string{rebootRequired, "/run/reboot-needed"} { // the second is zypper's
 		if _, err := os.Stat(filepath.Join(root, flag)); err == nil {
-			why = append(why, "requested by "+cmp.Or(abbreviate(strings.Fields(readLine(filepath.Join(root, flag+".pkgs")))), flag))
+			requesters := strings.Fields(readLine(filepath.Join(root, flag+".pkgs")))
+			why = append(why, "requested by "+cmp.Or(abbreviate(requesters), flag))
 		}
 	}
 	for _, p := range f.packages {
@@ -50,6 +41,7 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 			why = append(why, "new microcode is installed")
 		}
 	}
+
 	var programs []string
 	for _, c := range inventory.RunningCode(root) {
 		switch {
@@ -63,8 +55,34 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 	if len(programs) > 0 {
 		why = append(why, "libraries were replaced that are in use by "+abbreviate(programs))
 	}
+
 	slices.Sort(restart)
 	return why, slices.Compact(restart)
+}
+
+// kernelRebootReason returns why the running kernel is out of date, or "".
+func kernelRebootReason(root string, f *found) string {
+	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
+	runningFlavor, newestVersion := pkgversion.Kernel(running)
+	newest := running
+	for _, path := range matchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
+		name := filepath.Base(filepath.Dir(path))
+		flavor, version := pkgversion.Kernel(name)
+		if flavor == runningFlavor && f.compare(version, newestVersion) > 0 {
+			newest, newestVersion = name, version
+		}
+	}
+	if newest != running {
+		return fmt.Sprintf("kernel %s is installed, %s%s", newest, running, oldKernelRuns)
+	}
+
+	// A deb can replace the kernel without changing its release name.
+	for _, p := range f.packages {
+		if p.name == "linux-image-"+running && p.installed.After(bootTime(root)) {
+			return fmt.Sprintf("kernel %s was replaced since it was started", running)
+		}
+	}
+	return ""
 }
 
 var (
@@ -77,14 +95,16 @@ func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, 
 	if w.wu != nil {
 		return w.wu.expectReboot(steps), nil
 	}
+
 	var replaced []target
-	var boot, programs []string
+	var boot []string
 	for _, s := range steps {
 		t := s.target()
 		if s.To != "" && bootPackage.MatchString(t.name) && !toolPackage.MatchString(t.name) {
 			boot = append(boot, t.name)
 		}
-		if i := slices.IndexFunc(w.found.packages, func(p pkg) bool { return p.is(target{t.name, t.arch, s.From}) }); i >= 0 {
+		old := target{t.name, t.arch, s.From}
+		if i := slices.IndexFunc(w.found.packages, func(p pkg) bool { return p.is(old) }); i >= 0 {
 			replaced = append(replaced, w.found.packages[i].target)
 		}
 	}
@@ -94,25 +114,33 @@ func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, 
 	if len(replaced) == 0 {
 		return why, nil
 	}
+
 	files, err := w.m.files(ctx, replaced)
 	if slices.Contains(files, rebootRequired) {
 		why = append(why, "a package's installation script may request it")
 	}
+
+	if programs := w.programsUsing(files); len(programs) > 0 {
+		why = append(why, "replaces libraries that are in use by "+abbreviate(programs))
+	}
+	return why, err
+}
+
+// programsUsing returns the running programs that have loaded a system library among files.
+func (w *worker) programsUsing(files []string) (programs []string) {
 	libraries := map[string]bool{}
 	for _, path := range files {
 		if systemLibrary(path) {
 			libraries[strings.TrimPrefix(path, "/usr")] = true // /lib may be a link to /usr/lib
 		}
 	}
+
 	for _, c := range inventory.RunningCode(w.path("/")) {
 		if libraries[strings.TrimPrefix(c.Path, "/usr")] {
 			programs = append(programs, c.Program)
 		}
 	}
-	if len(programs) > 0 {
-		why = append(why, "replaces libraries that are in use by "+abbreviate(programs))
-	}
-	return why, err
+	return programs
 }
 
 func systemLibrary(path string) bool {

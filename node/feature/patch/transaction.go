@@ -41,12 +41,16 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 	if len(tx.specs) == 0 {
 		return nil, nil
 	}
+
 	tx.removes = tx.AllowRemovals || tx.apt != nil // apt identifies conflicting packages only by proposing to remove them
-	if steps, err = tx.simulate(ctx); failedWith(err, "Problem: conflicting requests") {
+	steps, err = tx.simulate(ctx)
+	if failedWith(err, "Problem: conflicting requests") {
 		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	if err := tx.allows(steps); err != nil {
 		return nil, err
 	}
@@ -55,21 +59,36 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 			return nil, err
 		}
 	}
-	// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
-	// which a later query would not find.
 	for _, n := range tx.named {
-		planned := slices.ContainsFunc(steps, func(s Step) bool {
-			return tx.satisfies(n, s.target()) && (s.Action == Remove) == (tx.action == Remove)
-		})
-		switch {
-		case planned:
-		case tx.action == Remove && len(tx.matching(n, tx.installed)) > 0, tx.action == Upgrade && tx.apt == nil:
-			return nil, fmt.Errorf("the package manager would not %s %s: it may be held or excluded on this host", tx.action, n)
-		case tx.action == Add && !slices.ContainsFunc(tx.installed, func(p pkg) bool { return tx.satisfies(n, p.target) }):
-			return nil, fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, tx.providers(ctx, n, steps))
+		if err := tx.checkPlanned(ctx, n, steps); err != nil {
+			return nil, err
 		}
 	}
 	return steps, nil
+}
+
+// checkPlanned returns an error if a named package needs a change that is not among the steps.
+// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
+// which a later query would not find.
+func (tx *transaction) checkPlanned(ctx context.Context, n Named, steps []Step) error {
+	for _, s := range steps {
+		sameDirection := (s.Action == Remove) == (tx.action == Remove)
+		if sameDirection && tx.satisfies(n, s.target()) {
+			return nil
+		}
+	}
+
+	skippedRemoval := tx.action == Remove && len(tx.matching(n, tx.installed)) > 0
+	skippedUpgrade := tx.action == Upgrade && tx.apt == nil
+	if skippedRemoval || skippedUpgrade {
+		return fmt.Errorf("the package manager would not %s %s: it may be held or excluded on this host", tx.action, n)
+	}
+
+	if tx.action == Add && !slices.ContainsFunc(tx.installed, func(p pkg) bool { return tx.satisfies(n, p.target) }) {
+		hint := tx.providers(ctx, n, steps)
+		return fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, hint)
+	}
+	return nil
 }
 
 // providers returns a hint that names the packages to which an rpm manager resolved a name.
@@ -94,26 +113,37 @@ func (tx *transaction) allows(steps []Step) error {
 	if err != nil {
 		return err
 	}
+
 	var others []string
 	for _, s := range steps {
 		t := s.target()
-		named := slices.ContainsFunc(tx.Packages, func(n Named) bool { return tx.names(n, t) })
 		switch {
-		case slices.ContainsFunc(tx.installed, func(p pkg) bool { return p.held && p.samePackage(t) }):
+		case isHeld(tx.installed, t):
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
 		case s.Action == Upgrade && saved.Undone[s.Name] == s.To:
 			return fmt.Errorf("cannot %s: that was %s", s, UndoneReason)
 		case s.Action != Remove:
+			continue
 		case t.name == ownPackage:
 			return errOwnPackage
-		case named && tx.action == Remove:
-		case named && s.Reason != "" && !slices.ContainsFunc(steps, func(o Step) bool { return o.To != "" && o.target().name == t.name }):
-			return fmt.Errorf("%s would be %s; name that package instead", t.name, s.Reason)
-		case s.Reason != "":
-		default:
+		}
+
+		named := slices.ContainsFunc(tx.Packages, func(n Named) bool { return tx.names(n, t) })
+		if named && tx.action == Remove {
+			continue
+		}
+		if s.Reason == "" {
 			others = append(others, t.name)
+			continue
+		}
+
+		// The removal is part of an upgrade. That is acceptable unless a named package disappears.
+		stays := slices.ContainsFunc(steps, func(other Step) bool { return other.To != "" && other.target().name == t.name })
+		if named && !stays {
+			return fmt.Errorf("%s would be %s; name that package instead", t.name, s.Reason)
 		}
 	}
+
 	if len(others) > 0 && !tx.AllowRemovals {
 		return fmt.Errorf("this would also remove %s; set AllowRemovals to permit that", strings.Join(others, ", "))
 	}
@@ -149,36 +179,46 @@ func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]s
 	if err != nil {
 		return nil, err
 	}
+
 	name, _, _ := strings.Cut(n.Name, ":")
 	answers := parsePolicy(out)
 	i := slices.IndexFunc(answers, func(p policy) bool { return p.name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("no source has a package %s", n.Name)
 	}
+
 	version := n.Version
 	switch {
 	case version != "":
 	case tx.State == Present && len(have) > 0: // it only needs a repair
 		return nil, nil
 	case answers[i].candidate == "(none)":
-		out, _ := tx.read(ctx, "apt-cache", "showpkg", "--", n.Name) //nolint:errcheck // only for the hint
-		_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
-		var providers []string
-		for line := range strings.Lines(list) {
-			provider, _, _ := strings.Cut(line, " ")
-			providers = append(providers, provider)
-		}
-		if slices.Sort(providers); len(providers) > 0 {
-			return nil, fmt.Errorf("%s is a virtual package; name its provider: %s", n.Name, abbreviate(slices.Compact(providers)))
-		}
-		return nil, fmt.Errorf("no source has an installable version of %s", n.Name)
+		return nil, tx.noCandidate(ctx, n.Name)
 	default:
 		version = answers[i].candidate
 	}
+
 	if len(have) > 0 && have[0].version == version {
 		return nil, nil
 	}
 	return []string{n.Name + "=" + version}, nil
+}
+
+// noCandidate explains why apt knows a package name but cannot install it.
+func (tx *transaction) noCandidate(ctx context.Context, name string) error {
+	out, _ := tx.read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
+	_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
+	var providers []string
+	for line := range strings.Lines(list) {
+		provider, _, _ := strings.Cut(line, " ")
+		providers = append(providers, provider)
+	}
+	if len(providers) == 0 {
+		return fmt.Errorf("no source has an installable version of %s", name)
+	}
+
+	slices.Sort(providers)
+	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, abbreviate(slices.Compact(providers)))
 }
 
 func (e *ensurer) frontend() frontend {
@@ -190,32 +230,102 @@ func (e *ensurer) frontend() frontend {
 
 // command is the command line. Unused dependencies stay installed.
 func (tx *transaction) command(m mode) []string {
-	when := func(condition bool, args ...string) []string {
-		if condition {
-			return args
-		}
-		return nil
-	}
-	remove := tx.action == Remove
-	rpmOptions := slices.Concat(when(m == dryRun, "--assumeno"), when(m != dryRun, "-y"), when(remove, "--disablerepo=*"),
-		[]string{"--setopt=clean_requirements_on_remove=0"})
 	switch f := tx.frontend().(type) {
 	case *dnf:
-		return f.command(slices.Concat(rpmOptions, when(f.five, "--setopt=cacheonly=metadata"), when(!f.five, "--setopt=debuglevel=2", "--setopt=strict=1"),
-			[]string{"--best", tx.action}, when(tx.removes && !remove, "--allowerasing"), when(m == downloadOnly, "--downloadonly"), tx.specs)...)
+		return f.command(tx.dnfArgs(f, m)...)
 	case *yum:
-		return f.command(slices.Concat(rpmOptions, when(m == downloadOnly, "--downloadonly"),
-			[]string{"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", tx.action}, tx.specs)...)
-	case *zypper: // without the global options
-		return slices.Concat(when(remove, "--disable-repositories", "remove", "--no-clean-deps"),
-			when(tx.action == Add, "install", "--oldpackage"), when(tx.action == Upgrade, "update"),
-			when(tx.removes || remove, "--force-resolution"), when(!tx.removes && !remove, "--no-force-resolution"),
-			when(m == dryRun, "--dry-run"), when(m == dryRun && !remove, "--download", "as-needed"), when(m == downloadOnly, "--download-only"),
-			[]string{"--"}, tx.specs)
+		return f.command(tx.yumArgs(m)...)
+	case *zypper:
+		return tx.zypperArgs(m) // the caller adds the global options
 	}
-	return slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"},
-		when(m == dryRun, "-s", "--allow-change-held-packages"), when(m == downloadOnly, "-d"), when(!tx.removes, "--no-remove"),
-		when(remove, "remove"), when(!remove, "install"), []string{"--"}, tx.specs)
+	return tx.aptCommand(m)
+}
+
+// rpmOptions returns the options that dnf and yum share.
+func (tx *transaction) rpmOptions(m mode) []string {
+	args := []string{"-y"}
+	if m == dryRun {
+		args = []string{"--assumeno"}
+	}
+	if tx.action == Remove {
+		args = append(args, "--disablerepo=*")
+	}
+	return append(args, "--setopt=clean_requirements_on_remove=0")
+}
+
+func (tx *transaction) dnfArgs(d *dnf, m mode) []string {
+	args := tx.rpmOptions(m)
+	if d.five {
+		args = append(args, "--setopt=cacheonly=metadata")
+	} else {
+		args = append(args, "--setopt=debuglevel=2", "--setopt=strict=1")
+	}
+
+	args = append(args, "--best", tx.action)
+	if tx.removes && tx.action != Remove {
+		args = append(args, "--allowerasing")
+	}
+	if m == downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	return append(args, tx.specs...)
+}
+
+func (tx *transaction) yumArgs(m mode) []string {
+	args := tx.rpmOptions(m)
+	if m == downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	args = append(args, "--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", tx.action)
+	return append(args, tx.specs...)
+}
+
+func (tx *transaction) zypperArgs(m mode) (args []string) {
+	switch tx.action {
+	case Remove:
+		args = []string{"--disable-repositories", "remove", "--no-clean-deps"}
+	case Add:
+		args = []string{"install", "--oldpackage"}
+	case Upgrade:
+		args = []string{"update"}
+	}
+
+	if tx.removes || tx.action == Remove {
+		args = append(args, "--force-resolution")
+	} else {
+		args = append(args, "--no-force-resolution")
+	}
+
+	if m == dryRun {
+		args = append(args, "--dry-run")
+		if tx.action != Remove {
+			args = append(args, "--download", "as-needed")
+		}
+	}
+	if m == downloadOnly {
+		args = append(args, "--download-only")
+	}
+	return slices.Concat(args, []string{"--"}, tx.specs)
+}
+
+func (tx *transaction) aptCommand(m mode) []string {
+	args := slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"})
+	if m == dryRun {
+		// Held packages must appear in the steps, so that allows can name them.
+		args = append(args, "-s", "--allow-change-held-packages")
+	}
+	if m == downloadOnly {
+		args = append(args, "-d")
+	}
+	if !tx.removes {
+		args = append(args, "--no-remove")
+	}
+
+	verb := "install"
+	if tx.action == Remove {
+		verb = "remove"
+	}
+	return slices.Concat(args, []string{verb, "--"}, tx.specs)
 }
 
 func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
@@ -233,8 +343,11 @@ func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
 		}
 		return tableSteps(rows, tx.installed)
 	}
+
 	out, stderr, err := tx.readBoth(ctx, tx.command(dryRun)...)
-	declined := exitedWith(err, 1) && (strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command"))
+	// With --assumeno, dnf and yum print the transaction and then fail.
+	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
+	declined := aborted && exitedWith(err, 1)
 	switch {
 	case err != nil && unmet(out, err) != "":
 		return nil, fmt.Errorf("unmet dependencies: %s", unmet(out, err))
@@ -243,6 +356,7 @@ func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
 	case tx.apt == nil:
 		return parseTransaction(out, tx.installed)
 	}
+
 	native, err := tx.apt.config(ctx, "APT::Architecture")
 	if err != nil {
 		return nil, err
@@ -253,19 +367,33 @@ func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
 // repairs reports whether dpkg has to finish installing a named package that the plan
 // does not replace.
 func (tx *transaction) repairs(plan []Step) bool {
-	return tx.action == Add && slices.ContainsFunc(tx.installed, func(p pkg) bool {
-		return p.broken != "" && slices.ContainsFunc(tx.named, func(n Named) bool { return tx.satisfies(n, p.target) }) &&
-			!slices.ContainsFunc(plan, func(s Step) bool { return s.target().samePackage(p.target) })
-	})
+	if tx.action != Add {
+		return false
+	}
+	for _, p := range tx.installed {
+		if p.broken == "" {
+			continue
+		}
+		named := slices.ContainsFunc(tx.named, func(n Named) bool { return tx.satisfies(n, p.target) })
+		replaced := slices.ContainsFunc(plan, func(s Step) bool { return s.target().samePackage(p.target) })
+		if named && !replaced {
+			return true
+		}
+	}
+	return false
 }
 
 // commit downloads the packages and runs the transaction. Only the download can be stopped:
 // a killed package manager can leave a host that does not boot.
 func (tx *transaction) commit(ctx context.Context, plan []Step) error {
-	tx.removes = tx.removes && slices.ContainsFunc(plan, func(s Step) bool { return s.Action == Remove })
+	if !slices.ContainsFunc(plan, func(s Step) bool { return s.Action == Remove }) {
+		tx.removes = false
+	}
+
 	m := tx.m
 	if tx.via != nil {
-		if m = tx.via; len(plan) > 0 {
+		m = tx.via
+		if len(plan) > 0 {
 			if err := tx.via.obtain(ctx, plan, false); err != nil {
 				return err
 			}
@@ -276,6 +404,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 			return err
 		}
 	}
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -297,6 +426,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 	if zypp {
 		args = z.command(args...)
 	}
+
 	output, err := tx.capture(func() error {
 		err := tx.once(ctx, args...)
 		if failedWith(err, "dpkg was interrupted") {
@@ -305,6 +435,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 		}
 		return err
 	})
+
 	if zypp {
 		err = zypperError(err)
 	}

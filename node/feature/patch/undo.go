@@ -22,7 +22,8 @@ const UndoneReason = "undone; see fleet patch release"
 func (w *worker) releaseHolds() {
 	for _, id := range slices.Sorted(maps.Keys(w.saved.Undone)) {
 		name, arch := splitID(id)
-		if t := (target{name, arch, w.saved.Undone[id]}); named(w.o.Release, t, nil) {
+		t := target{name, arch, w.saved.Undone[id]}
+		if named(w.o.Release, t, nil) {
 			delete(w.saved.Undone, id)
 			w.r.Released = append(w.r.Released, t.line())
 		}
@@ -52,6 +53,7 @@ func (w *worker) markHolds(f *found) {
 			w.hold(t)
 		}
 	}
+
 	for _, updates := range f.updates {
 		for i := range updates {
 			if w.saved.onHold(updates[i].target, f.compare) {
@@ -63,7 +65,9 @@ func (w *worker) markHolds(f *found) {
 
 // undone lists the changes of the commands in Order.Undo.
 func (w *worker) undone() []Change {
-	return slices.DeleteFunc(slices.Clone(w.saved.Changes), func(c Change) bool { return !slices.Contains(w.o.Undo, c.Command) || c.Action == Repair })
+	return slices.DeleteFunc(slices.Clone(w.saved.Changes), func(c Change) bool {
+		return !slices.Contains(w.o.Undo, c.Command) || c.Action == Repair
+	})
 }
 
 // earlierVersions lists the versions that an undo may install.
@@ -82,18 +86,23 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 	keep := func(name, from, to, why string) {
 		plan.Kept = append(plan.Kept, Step{Action: Keep, Name: name, From: from, To: to, Reason: "cannot undo: " + why})
 	}
-	if len(w.saved.Changes) >= maxChanges && (len(w.undone()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)) {
+	if w.mayHaveForgottenChanges() {
 		keep("older changes", "", "", fmt.Sprintf("the host remembers only its last %d", maxChanges))
 	}
+
 	var wanted []Patch
 	for _, c := range w.undone() {
-		old, added := Step{Name: c.Name, To: c.From}.target(), Step{Name: c.Name, To: c.To}.target()
+		old := Step{Name: c.Name, To: c.From}.target()
+		added := Step{Name: c.Name, To: c.To}.target()
 		if c.To != "" {
 			w.hold(added)
 			w.r.Held = append(w.r.Held, added.line())
 		}
-		switch present := slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.is(added) }); {
+
+		present := slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.is(added) })
+		switch {
 		case has(w.found.packages, old), c.From == "" && !present:
+			// The package is already as it was before the run.
 		case c.To == "":
 			keep(c.Name, "", c.From, "the run removed it; install it again by hand")
 		case c.From == "" && bootCritical(added.name):
@@ -106,54 +115,101 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 			wanted = append(wanted, Patch{Name: c.Name, Version: c.To, Offered: c.From})
 		}
 	}
+
 	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
 	if taken := w.takenOver(ctx, plan); len(taken) > 0 {
 		maps.Copy(w.failures, taken)
 		plan.Steps = []Step{}
-		patches = w.feasible(ctx, slices.DeleteFunc(patches, func(p Patch) bool { return taken[p.Name] != "" }), w.planner(ctx, plan))
+		patches = slices.DeleteFunc(patches, func(p Patch) bool { return taken[p.Name] != "" })
+		patches = w.feasible(ctx, patches, w.planner(ctx, plan))
 	}
+
+	// A downgrade that cannot be planned is reported as kept, not as a failed patch.
 	for _, p := range wanted {
 		if why := w.failures[p.Name]; why != "" {
 			keep(p.Name, p.Version, p.Offered, why)
 			delete(w.failures, p.Name)
 		}
 	}
-	plan.Added = slices.DeleteFunc(plan.Added, func(a Step) bool {
-		return slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == a.Name })
-	})
+	plan.Added = slices.DeleteFunc(plan.Added, func(added Step) bool { return plan.changes(added.Name) })
 	return plan, patches
 }
 
+// mayHaveForgottenChanges reports whether the full history may have dropped changes of the
+// commands to undo: it has none of theirs, or begins with one.
+func (w *worker) mayHaveForgottenChanges() bool {
+	if len(w.saved.Changes) < maxChanges {
+		return false
+	}
+	return len(w.undone()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
+}
+
+// changes reports whether the plan has a step for the package with the given ID.
+func (p *Plan) changes(id string) bool {
+	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Name == id })
+}
+
+// debRelation matches the name, operator and version of a relation such as "libc6:any (<< 2.36)".
 var debRelation = lazyregexp.New(`([a-z0-9.+-]+)(?::\S+)?(?: \(([<=>]+) ([^)]+)\))?`)
 
 // takenOver explains, by package, the downgrades that dpkg would report as done without restoring
 // all files, because an added package that stays has taken them over.
 func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 	taken := map[string]string{}
+	if !definition.UsesApt(w.baseline.OperatingSystem) {
+		return taken
+	}
+
 	for _, added := range plan.Added {
-		if !definition.UsesApt(w.baseline.OperatingSystem) || slices.ContainsFunc(plan.Steps, func(s Step) bool { return s.Name == added.Name }) {
+		if plan.changes(added.Name) {
 			continue
 		}
+
 		replaces, err := w.read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.target()))
 		for _, s := range plan.Steps {
-			if err != nil && s.Action == Downgrade {
-				taken[s.Name] = fmt.Sprintf("cannot check whether %s has taken over its files: %v", added.Name, err)
+			if s.Action != Downgrade {
+				continue
 			}
-		}
-		for _, m := range debRelation.FindAllStringSubmatch(replaces, -1) {
-			for _, s := range plan.Steps {
-				if s.Action == Downgrade && s.target().name == m[1] && (m[2] == "" || strings.Contains(m[2], []string{"<", "=", ">"}[1+cmp.Compare(w.found.compare(s.To, m[3]), 0)])) {
-					taken[s.Name] = fmt.Sprintf("%s, which the run added, has taken over some of its files; downgrade and remove them by hand", added.Name)
-				}
+			if w.found.inRelations(replaces, s.target()) {
+				taken[s.Name] = added.Name + ", which the run added, has taken over some of its files; downgrade and remove them by hand"
+			} else if err != nil {
+				taken[s.Name] = fmt.Sprintf("cannot check whether %s has taken over its files: %v", added.Name, err)
 			}
 		}
 	}
 	return taken
 }
 
+// inRelations reports whether t satisfies one of the relations in a deb's control field.
+func (f *found) inRelations(field string, t target) bool {
+	for _, m := range debRelation.FindAllStringSubmatch(field, -1) {
+		name, operator, version := m[1], m[2], m[3]
+		if name != t.name {
+			continue
+		}
+		if operator == "" {
+			return true
+		}
+
+		sign := "="
+		if order := f.compare(t.version, version); order < 0 {
+			sign = "<"
+		} else if order > 0 {
+			sign = ">"
+		}
+		if strings.Contains(operator, sign) {
+			return true
+		}
+	}
+	return false
+}
+
 // undoProblem names the first planned downgrade that did not happen.
 func (w *worker) undoProblem() error {
-	for _, s := range cmp.Or(w.r.Plan, new(Plan)).Steps {
+	if w.r.Plan == nil {
+		return nil
+	}
+	for _, s := range w.r.Plan.Steps {
 		if s.Action == Downgrade && !has(w.found.packages, s.target()) {
 			why := cmp.Or(w.failures[s.Name], "not completed")
 			for _, added := range w.r.Plan.Added {
@@ -172,8 +228,15 @@ func (t *tools) cachedFile(v target) string {
 	if v.arch == "" {
 		return ""
 	}
+
 	rpm := "/*/packages/" + rpmLabels([]target{v})[0] + ".rpm"
-	for _, pattern := range []string{"/var/cache/apt/archives/" + debFile(v), dnfCache + rpm, "/var/cache/dnf" + rpm, "/var/cache/libdnf5" + rpm} {
+	patterns := []string{
+		"/var/cache/apt/archives/" + debFile(v),
+		dnfCache + rpm,
+		"/var/cache/dnf" + rpm,
+		"/var/cache/libdnf5" + rpm,
+	}
+	for _, pattern := range patterns {
 		if paths := matchingFiles(t.path(pattern)); len(paths) > 0 {
 			return paths[0]
 		}

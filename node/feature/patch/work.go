@@ -24,8 +24,11 @@ import (
 	"fleet/node/system/disk"
 )
 
-// exitRestart asks the agent to reboot the host and then run the step again.
-const exitRestart, exitRestartWindows = 194, 3010
+// These exit codes ask the agent to reboot the host and then run the step again.
+const (
+	exitRestart        = 194
+	exitRestartWindows = 3010
+)
 
 const (
 	scriptTime  = 10 * time.Minute // timeout for each before or after script
@@ -70,6 +73,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	if err := json.Unmarshal(b, &o); err != nil {
 		return 1, fmt.Errorf("order: %w", err)
 	}
+
 	log := stdout
 	switch {
 	case o.Operation == Scan:
@@ -77,12 +81,21 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	case o.JSON:
 		log = stderr
 	}
-	t := &tools{log: log, root: o.Root, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile)), windows: thisWindows()}
-	if o.Timeout != 0 { // an older agent does not relay permit requests
-		t.permitted = permitter(filepath.Dir(path))
+	dir := filepath.Dir(path)
+	t := &tools{
+		log:     log,
+		root:    o.Root,
+		peers:   pkgshare.Dial(filepath.Join(dir, socketFile)),
+		windows: thisWindows(),
 	}
+	if o.Timeout != 0 { // an older agent does not relay permit requests
+		t.permitted = permitter(dir)
+	}
+
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer context.AfterFunc(ctx, func() { stop(errStopped) })()
+	unregister := context.AfterFunc(ctx, func() { stop(errStopped) })
+	defer unregister()
+
 	r, restart := work(working, t, o)
 	if restart && t.windows != nil {
 		return exitRestartWindows, nil
@@ -90,6 +103,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	if restart {
 		return exitRestart, nil
 	}
+
 	if o.JSON {
 		if err := json.NewEncoder(stdout).Encode(r); err != nil {
 			return 1, err
@@ -97,13 +111,19 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	} else {
 		r.Write(stdout)
 	}
-	code, why := 0, r.Problem()
+	return writeReason(dir, &o, r)
+}
+
+// writeReason leaves the one-line result in dir for the agent, and returns the worker's exit code.
+func writeReason(dir string, o *Order, r *Report) (code int, err error) {
+	why := r.Problem()
 	if why != "" {
 		code = 1
 	} else if o.Operation == Install {
 		why = r.remark(len(o.Undo) > 0).String()
 	}
-	reason := filepath.Join(filepath.Dir(path), reasonFile)
+
+	reason := filepath.Join(dir, reasonFile)
 	if why == "" || o.Operation == Finish {
 		return code, rmtree.All(reason) // an earlier step may have left one
 	}
@@ -113,11 +133,20 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 // work runs an order and stores its report, all under the host's patch lock. restart
 // asks for a reboot, after which the same order continues.
 func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
-	r = &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Counts: map[State]int{}, Only: o.Only, RebootOption: "NoReboot"}
+	r = &Report{
+		Format:       scanFormat,
+		Operation:    o.Operation,
+		Command:      o.Command,
+		Started:      now(),
+		Counts:       map[State]int{},
+		Only:         o.Only,
+		RebootOption: "NoReboot",
+	}
 	if o.Reboot {
 		r.RebootOption = "RebootIfNeeded"
 	}
 	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
+
 	wait := lockTime
 	if o.Operation == Finish {
 		wait = 0 // do not wait: the lock holder may exit to reboot, and the "after" script must follow the reboot
@@ -125,18 +154,21 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	release, err := awaitLock(ctx, o.Dir, o.Command, wait)
 	if err == nil {
 		defer release()
-		if restart, err = w.run(ctx); restart {
+		restart, err = w.run(ctx)
+		if restart {
 			return r, true
 		}
 	}
+
 	if err != nil {
 		r.Error = err.Error()
 	}
 	r.Ended = now()
 	r.sort()
 	if w.saved == nil {
-		return r, false
+		return r, false // the lock or the state was unavailable, so nothing can be stored
 	}
+
 	w.settleServices(ctx)
 	if !o.Preview {
 		w.settleTrouble(ctx) // a source that fails does not take the host out of service
@@ -145,16 +177,12 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
 	if !o.Preview {
-		if w.saved.Last = r; w.found != nil {
-			w.saved.Packages, w.saved.Due = digest(w.found.packages), w.due
-			if t.windows != nil {
-				w.saved.Packages = t.windows.build
-			}
-		}
-		if err := w.saved.save(o.Dir); err != nil {
+		if err := w.saveReport(); err != nil {
 			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
 		}
 	}
+
+	// The changes are added after saving, because the state already has them.
 	for _, c := range w.saved.Changes {
 		if c.Command == o.Command {
 			r.Changes = append(r.Changes, c)
@@ -163,12 +191,33 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	return r, false
 }
 
+// saveReport stores the report, with what is needed to detect later that it is stale.
+func (w *worker) saveReport() error {
+	w.saved.Last = w.r
+	if w.found != nil {
+		w.saved.Due = w.due
+		w.saved.Packages = digest(w.found.packages)
+		if w.windows != nil {
+			w.saved.Packages = w.windows.build
+		}
+	}
+	return w.saved.save(w.o.Dir)
+}
+
 // needsEvidence reports whether the order fails if compliance cannot be determined. An order
 // for named patches fails only if the sources could not be read, since it does not depend on
 // the baseline. An undo never fails for this reason.
 func (w *worker) needsEvidence() bool {
-	return len(w.o.Undo)+len(w.o.Release) == 0 &&
-		(len(w.o.Only)+len(w.o.Like)+len(w.o.Hold) == 0 || w.saved.Refresh != "" || w.wu != nil && w.wu.last.Incomplete != nil)
+	if len(w.o.Undo) > 0 || len(w.o.Release) > 0 {
+		return false
+	}
+	namesPatches := len(w.o.Only) > 0 || len(w.o.Like) > 0 || len(w.o.Hold) > 0
+	if !namesPatches {
+		return true
+	}
+
+	searchIncomplete := w.wu != nil && w.wu.last.Incomplete != nil
+	return w.saved.Refresh != "" || searchIncomplete
 }
 
 // compare orders the versions of this host's packages.
@@ -181,7 +230,10 @@ func (w *worker) compare() func(a, b string) int {
 
 func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 
-const lockFile, holderFile = "lock", "holder" // holderFile names the last command that held the lock
+const (
+	lockFile   = "lock"
+	holderFile = "holder" // names the last command that held the lock
+)
 
 func holdsLock(dir, command string) bool {
 	return string(readSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
@@ -195,8 +247,10 @@ func lockHeld(dir string) bool {
 	return !free && err == nil
 }
 
+// awaitLock takes the host's patch lock for a command, waiting up to wait for it.
 func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (release func(), err error) {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		release, ok, err := lock(filepath.Join(dir, lockFile))
 		if ok {
 			_ = os.WriteFile(filepath.Join(dir, holderFile), []byte(command), 0o600) // a full disk is reported later
@@ -217,8 +271,10 @@ func (w *worker) note(format string, args ...any) {
 	}
 }
 
+// run executes the order. The caller holds the patch lock.
 func (w *worker) run(ctx context.Context) (restart bool, err error) {
-	if w.saved, err = Load(w.o.Dir); err != nil {
+	w.saved, err = Load(w.o.Dir)
+	if err != nil {
 		return false, err
 	}
 	system, err := w.openManager()
@@ -228,16 +284,22 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if w.wu != nil {
 		defer w.wu.com.Close()
 	}
+
+	// A Finish order comes from the agent, so it uses the baseline and sources of the open run.
 	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
-		w.o.Baselines, w.o.Via, w.o.Snapshot = open.Order.Baselines, open.Order.Via, open.Order.Snapshot
+		w.o.Baselines = open.Order.Baselines
+		w.o.Via = open.Order.Via
+		w.o.Snapshot = open.Order.Snapshot
 	}
 	cleanup, err := w.usePeers()
 	if err != nil {
 		return false, err
 	}
 	defer cleanup()
+
 	w.unlike = w.loadReference(ctx)
-	if w.name, w.baseline, err = w.o.baseline(system); err != nil {
+	w.name, w.baseline, err = w.o.baseline(system)
+	if err != nil {
 		return false, err
 	}
 	w.r.Baseline = w.name
@@ -245,6 +307,8 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, errors.New("undo is not supported on Windows")
 	}
 	w.releaseHolds()
+
+	// An open run is either this command's own, or must be cleaned up before anything else starts.
 	if open := w.saved.Open; open != nil && !w.o.Preview {
 		if open.Order.Command == w.o.Command && w.o.Operation == Install {
 			w.resumed = true
@@ -253,6 +317,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 			w.r.Notes = append(w.r.Notes, err.Error())
 		}
 	}
+
 	if w.o.Operation == Install {
 		return w.install(ctx)
 	}
@@ -271,10 +336,13 @@ func (w *worker) openManager() (system string, err error) {
 		system, w.product = host.system()
 		return system, err
 	}
-	if w.wu, err = openWindowsUpdate(w.windows, &w.o); err != nil {
+
+	w.wu, err = openWindowsUpdate(w.windows, &w.o)
+	if err != nil {
 		return "", err
 	}
-	w.m, w.product = w.wu, w.windows.product
+	w.m = w.wu
+	w.product = w.windows.product
 	w.o.Reboot = w.o.Reboot && !w.wu.offline() // nothing is installed, so no reboot is planned
 	return definition.Windows, nil
 }
@@ -300,7 +368,8 @@ func checkDiskSpace() error {
 	}
 	s, err := disk.Free("/var")
 	if err == nil && s.Free < minFreeSpace {
-		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed", s.Free>>20, minFreeSpace>>20)
+		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed",
+			s.Free>>20, minFreeSpace>>20)
 	}
 	return err
 }
@@ -310,25 +379,35 @@ func (w *worker) scan(ctx context.Context) error {
 	if w.wu != nil {
 		return w.scanWindows(ctx)
 	}
-	var doubts []string
+
 	if s := w.snapshot; s != nil && s.Problem == "" {
 		w.r.Snapshot = &s.SnapshotUsed
 		for _, repository := range s.Skip {
 			w.note("the snapshot leaves out %s, so any updates from there are not assessed", repository)
 		}
 	}
+
+	var doubts []string
 	if w.saved.Refresh != "" && w.snapshot != nil {
 		doubts = append(doubts, "cannot read the snapshot: "+w.saved.Refresh)
 	} else if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
+
 	f, err := w.m.inspect(ctx)
 	if err != nil {
-		w.r.Unknown = append(doubts, err.Error())[0]
+		w.r.Unknown = err.Error()
+		if len(doubts) > 0 {
+			w.r.Unknown = doubts[0] // the failed refresh is the likely cause
+		}
 		return errors.New(w.r.Unknown)
 	}
 	w.compareWithReference(f)
-	f.product, w.r.Product, w.found = w.product, w.product, f
+	f.product = w.product
+	w.r.Product = w.product
+	w.found = f
+
+	// Add what the package manager does not know, from the saved state and the order.
 	w.saved.markUnfinished(f.packages)
 	w.markHolds(f)
 	w.saved.Seen.learn(w.o.FirstSeen)
@@ -337,6 +416,7 @@ func (w *worker) scan(ctx context.Context) error {
 		return err
 	}
 	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
 		doubts = f.doubts(w.baseline, w.note)
 	}
@@ -349,6 +429,7 @@ func (w *worker) scan(ctx context.Context) error {
 		doubts = append(doubts, why)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")
+
 	w.r.Reboot, w.r.Restart = rebootReasons(w.path("/"), f)
 	w.markPending()
 	w.r.Merge = toMerge(w.path("/etc"))
@@ -370,13 +451,21 @@ func (w *worker) markPending() {
 	if len(w.r.Reboot) == 0 {
 		return
 	}
+
 	boot := bootTime(w.path("/"))
 	for _, c := range slices.Backward(w.saved.Changes) {
-		if c.State != Installed || c.Action == Remove || c.At.Before(boot) || slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
+		installedSinceBoot := c.State == Installed && c.Action != Remove && !c.At.Before(boot)
+		if !installedSinceBoot {
 			continue
 		}
+		if slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
+			continue
+		}
+
 		w.r.Patches = append(w.r.Patches, Patch{Name: c.Name, Version: c.To, State: PendingReboot, InstalledTime: c.At})
 		w.r.Counts[PendingReboot]++
+
+		// The report does not list this package, so it is unknown which of the two counts has it.
 		if w.r.Counts[Installed] > 0 {
 			w.r.Counts[Installed]--
 		} else {
@@ -387,8 +476,9 @@ func (w *worker) markPending() {
 
 // toMerge returns the new configuration files that packages installed next to locally modified ones.
 func toMerge(dir string) (files []string) {
+	extensions := []string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}
 	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
-		if err == nil && !d.IsDir() && slices.Contains([]string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}, filepath.Ext(path)) {
+		if err == nil && !d.IsDir() && slices.Contains(extensions, filepath.Ext(path)) {
 			files = append(files, path)
 		}
 		return nil
