@@ -17,8 +17,13 @@ import (
 // packages, and fails at once on a lock. It lets solver 3.0 propose to remove manually installed
 // packages, as the classic solver does: the caller decides which removals are allowed.
 var aptInstall = []string{
-	"apt-get", "-y", "-q", "-o", "APT::Get::Mark-Auto=true", "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::Timeout=0",
-	"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold", "-o", "Dpkg::Use-Pty=0",
+	"apt-get", "-y", "-q",
+	"-o", "APT::Get::Mark-Auto=true",
+	"-o", "APT::Get::AutomaticRemove=false",
+	"-o", "DPkg::Lock::Timeout=0",
+	"-o", "Dpkg::Options::=--force-confdef",
+	"-o", "Dpkg::Options::=--force-confold",
+	"-o", "Dpkg::Use-Pty=0",
 	"-o", "APT::Solver::RemoveManual=true",
 }
 
@@ -28,14 +33,17 @@ func aptName(t target) string { return strings.TrimSuffix(t.name+":"+t.arch, ":a
 // preferred versions become pins in a temporary preferences file, ahead of the host's own
 // pins.
 func (a *apt) get(ctx context.Context, req request, run func(context.Context, ...string) error, options ...string) error {
+	const pin = "Package: %s\nPin: version %s\nPin-Priority: %d\n\n"
+	const never = -1
+	const preferred = 999 // the highest priority that causes no downgrade
 	var pins []byte
-	for i, t := range slices.Concat(req.exclude, req.prefer) {
-		priority := 999
-		if i < len(req.exclude) {
-			priority = -1
-		}
-		pins = fmt.Appendf(pins, "Package: %s\nPin: version %s\nPin-Priority: %d\n\n", aptName(t), t.version, priority)
+	for _, t := range req.exclude {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.version, never)
 	}
+	for _, t := range req.prefer {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.version, preferred)
+	}
+
 	own, err := a.config(ctx, "Dir::Etc::preferences/f")
 	if err != nil {
 		return err
@@ -49,6 +57,7 @@ func (a *apt) get(ctx context.Context, req request, run func(context.Context, ..
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
+
 	args := slices.Concat(aptInstall, options, []string{"-o", "Dir::Etc::preferences=" + file.Name()})
 	if !req.remove {
 		args = append(args, "--no-remove")
@@ -71,16 +80,17 @@ func (a *apt) resolve(ctx context.Context, req request) ([]Step, error) { return
 
 func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]Step, error) {
 	var out string
-	err := a.get(ctx, req, func(ctx context.Context, args ...string) (err error) {
+	read := func(ctx context.Context, args ...string) (err error) {
 		out, err = a.read(ctx, args...)
 		return err
-	}, append(options, "-s")...)
-	if err != nil {
+	}
+	if err := a.get(ctx, req, read, append(options, "-s")...); err != nil {
 		if why := unmet(out, err); why != "" {
 			err = errors.New(why)
 		}
 		return nil, err
 	}
+
 	packages, err := a.installed(ctx)
 	if err != nil {
 		return nil, err
@@ -102,20 +112,27 @@ func parseSimulation(out, native string, packages []pkg) (steps []Step, err erro
 		if m == nil {
 			continue
 		}
-		name, arch, from, to := m[1], m[5], m[3], m[4]
-		if strings.HasPrefix(line, "Inst") == (to == "") {
+		name, qualifier, from, to, arch := m[1], m[2], m[3], m[4], m[5]
+		installs := strings.HasPrefix(line, "Inst")
+		if installs != (to != "") {
 			return nil, fmt.Errorf("apt-get: unexpected output %.100q", line)
 		}
-		if to == "" {
-			if arch = cmp.Or(m[2], native); slices.ContainsFunc(packages, func(p pkg) bool { return p.name == name && p.arch == "all" }) {
+		if from == to {
+			continue // a reinstallation changes no version
+		}
+
+		// A removal names the architecture only if it is a foreign one.
+		if !installs {
+			arch = cmp.Or(qualifier, native)
+			if slices.ContainsFunc(packages, func(p pkg) bool { return p.name == name && p.arch == "all" }) {
 				arch = "all"
 			}
 		}
-		if from != to { // a reinstallation changes no version
-			// apt removes some packages temporarily; the last line about each counts.
-			steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Name == name+"."+arch })
-			steps = append(steps, newStep(name+"."+arch, from, to, pkgversion.Deb))
-		}
+
+		// apt removes some packages temporarily; the last line about each counts.
+		id := name + "." + arch
+		steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Name == id })
+		steps = append(steps, newStep(id, from, to, pkgversion.Deb))
 	}
 	return steps, nil
 }
@@ -130,12 +147,13 @@ func unmet(out string, err error) string {
 	if !ok || failedWith(err, unsatisfiable) {
 		return ""
 	}
+
 	var all []string
 	for line := range strings.Lines(text) {
 		if line[0] != ' ' {
 			break
 		}
-		all = append(all, strings.Join(strings.Fields(line), " "))
+		all = append(all, oneSpace(line))
 	}
 	return strings.Join(all, "; ")
 }
@@ -152,14 +170,15 @@ func (a *apt) install(ctx context.Context, req request) error {
 }
 
 func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) error {
-	audit := func() bool {
+	consistent := func() bool {
 		out, err := a.read(ctx, "dpkg", "--audit")
 		return err == nil && strings.TrimSpace(out) == ""
 	}
 	journal, _ := os.ReadDir(a.path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
-	if len(journal) == 0 && audit() {
+	if len(journal) == 0 && consistent() {
 		return nil
 	}
+
 	repair := func(req request, option string) error {
 		steps, err := a.simulate(ctx, req, option)
 		if err == nil {
@@ -170,8 +189,10 @@ func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) erro
 		}
 		return a.get(ctx, req, a.do, option)
 	}
-	err := a.configure(ctx)
-	packages, wrong := a.installed(ctx)
+
+	// Try the least invasive repairs first. Their errors matter only if the last one fails too.
+	configureErr := a.configure(ctx)
+	packages, reinstallErr := a.installed(ctx)
 	var again request
 	for _, p := range packages {
 		if p.broken == cutOff {
@@ -179,14 +200,15 @@ func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) erro
 		}
 	}
 	if len(again.install) > 0 {
-		wrong = repair(again, "--reinstall")
+		reinstallErr = repair(again, "--reinstall")
 	}
-	if audit() {
+	if consistent() {
 		return nil
 	}
+
 	// This replaces a version that the mirrors no longer have.
-	if last := repair(request{}, "-f"); last != nil {
-		return errors.Join(err, wrong, last)
+	if err := repair(request{}, "-f"); err != nil {
+		return errors.Join(configureErr, reinstallErr, err)
 	}
 	return nil
 }

@@ -29,6 +29,7 @@ var (
 	policyListLine    = lazyregexp.New(`^ {6,}(-?\d{1,9}) (.+)`)
 )
 
+// parsePolicy reads the output of "apt-cache policy". A line without indentation starts a package.
 func parsePolicy(out string) (all []policy) {
 	for line := range strings.Lines(out) {
 		line = strings.TrimSuffix(line, "\n")
@@ -39,16 +40,19 @@ func parsePolicy(out string) (all []policy) {
 		if len(all) == 0 {
 			continue
 		}
+
 		p := &all[len(all)-1]
 		if candidate, ok := strings.CutPrefix(line, "  Candidate: "); ok {
 			p.candidate = candidate
 		} else if m := policyVersionLine.FindStringSubmatch(line); m != nil {
 			priority, _ := strconv.Atoi(m[2]) //nolint:errcheck // the pattern admits only numbers
-			p.versions = append(p.versions, policyVersion{version: m[1], priority: priority, phased: strings.Contains(line, "(phased")})
+			phased := strings.Contains(line, "(phased")
+			p.versions = append(p.versions, policyVersion{version: m[1], priority: priority, phased: phased})
 		} else if m := policyListLine.FindStringSubmatch(line); m != nil && len(p.versions) > 0 {
 			v := &p.versions[len(p.versions)-1]
 			priority, _ := strconv.Atoi(m[1]) //nolint:errcheck // the pattern admits only numbers
-			v.general, v.lists = max(v.general, priority), append(v.lists, oneSpace(m[2]))
+			v.general = max(v.general, priority)
+			v.lists = append(v.lists, oneSpace(m[2]))
 		}
 	}
 	return all
@@ -73,11 +77,14 @@ func (v policyVersion) dropped() bool {
 // origin or release.
 func (p *policy) excludesUpdates(f *found, installed *pkg) (excluded bool) {
 	for _, v := range p.versions {
-		if !v.dropped() && !v.phased && f.compare(v.version, installed.version) > 0 {
-			if v.priority >= aptDefault {
-				return false
-			}
-			excluded = excluded || v.priority < v.general
+		if v.dropped() || v.phased || f.compare(v.version, installed.version) <= 0 {
+			continue
+		}
+		if v.priority >= aptDefault {
+			return false
+		}
+		if v.priority < v.general {
+			excluded = true
 		}
 	}
 	return excluded
@@ -92,39 +99,86 @@ func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
 	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {
 		candidate = p.versions[i]
 	}
-	newSecurityFix := func(upTo string) bool {
-		return slices.ContainsFunc(p.versions, func(v policyVersion) bool {
-			return f.compare(v.version, installed.version) > 0 && f.compare(v.version, upTo) <= 0 &&
-				slices.ContainsFunc(v.lists, func(name string) bool { return lists[name] != nil && lists[name].security })
-		})
-	}
+
 	for _, v := range p.versions {
 		u := update{target: target{installed.name, installed.arch, v.version}}
-		if candidate.version == "" || f.compare(v.version, candidate.version) > 0 || v.priority < min(candidate.priority, aptDefault) ||
-			v.dropped() && p.excludesUpdates(f, installed) {
+		pinned := p.pinnedOut(f, installed, v, candidate)
+		if pinned {
 			u.hold = pinnedReason
 		}
+
 		var secure *aptList
 		for _, name := range v.lists {
-			if l := lists[name]; l != nil {
-				u.sources, l.packages[id] = append(u.sources, &l.source), true
-				if l.security && (!l.foreign || u.hold == "") {
-					secure = cmp.Or(secure, l)
-				}
+			list := lists[name]
+			if list == nil {
+				continue
+			}
+			u.sources = append(u.sources, &list.source)
+			list.packages[id] = true
+
+			// The security suite of another release counts only if apt would install from it.
+			applies := !list.foreign || !pinned
+			if list.security && applies {
+				secure = cmp.Or(secure, list)
 			}
 		}
 		if secure != nil {
-			f.fixes[id] = append(f.fixes[id], fix{name: installed.name, version: v.version, classification: security, origin: secure.origin})
+			x := fix{name: installed.name, version: v.version, classification: security, origin: secure.origin}
+			f.fixes[id] = append(f.fixes[id], x)
 		}
-		if v.deferred && u.hold == "" && f.compare(v.version, installed.version) > 0 && !newSecurityFix(v.version) {
-			f.onRequest, f.deferred = append(f.onRequest, u), append(f.deferred, id)
-		} else if f.compare(v.version, installed.version) > 0 && (u.hold == "" || secure != nil || !v.phased && v.general >= max(candidate.general, aptDefault)) {
+
+		if f.compare(v.version, installed.version) <= 0 {
+			continue
+		}
+		inRegularList := !v.phased && v.general >= max(candidate.general, aptDefault)
+		switch {
+		case v.deferred && !pinned && !p.hasSecurityFix(f, installed.version, v.version, lists):
+			f.onRequest = append(f.onRequest, u)
+			f.deferred = append(f.deferred, id)
+		case !pinned || secure != nil || inRegularList:
 			f.updates[id] = append(f.updates[id], u)
-		} else if f.compare(v.version, installed.version) > 0 {
-			if (v.priority >= v.general || v.phased && v.priority > 0) && candidate.priority <= min(candidate.general, aptTargetRelease) {
+		default:
+			if v.requestable(candidate) {
 				u.hold = ""
 			}
 			f.onRequest = append(f.onRequest, u)
 		}
 	}
+}
+
+// pinnedOut reports whether the host's priorities keep apt from taking a version.
+func (p *policy) pinnedOut(f *found, installed *pkg, v, candidate policyVersion) bool {
+	if candidate.version == "" || f.compare(v.version, candidate.version) > 0 {
+		return true
+	}
+	if v.priority < min(candidate.priority, aptDefault) {
+		return true
+	}
+	return v.dropped() && p.excludesUpdates(f, installed)
+}
+
+// requestable reports whether installing v instead of the candidate overrides no pin.
+func (v policyVersion) requestable(candidate policyVersion) bool {
+	if candidate.priority > min(candidate.general, aptTargetRelease) {
+		return false // a pin selects the candidate
+	}
+	if v.phased && v.priority > 0 {
+		return true // phasing can lower the priority without a pin
+	}
+	return v.priority >= v.general
+}
+
+// hasSecurityFix reports whether a security list has a version in the range (after, upTo].
+func (p *policy) hasSecurityFix(f *found, after, upTo string, lists map[string]*aptList) bool {
+	for _, v := range p.versions {
+		if f.compare(v.version, after) <= 0 || f.compare(v.version, upTo) > 0 {
+			continue
+		}
+		for _, name := range v.lists {
+			if list := lists[name]; list != nil && list.security {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -35,7 +35,11 @@ const aptOld = "/old/Packages"
 var aptReleaseFiles = []string{"InRelease", "Release", "Release.gpg"}
 
 func newAptSharer(a *apt, dir string) *aptSharer {
-	options := []string{"-o", "Dir::State::lists=" + dir + "/lists", "-o", "Dir::Cache=" + dir, "-o", "Dir::Cache::archives=" + dir + "/archives"}
+	options := []string{
+		"-o", "Dir::State::lists=" + dir + "/lists",
+		"-o", "Dir::Cache=" + dir,
+		"-o", "Dir::Cache::archives=" + dir + "/archives",
+	}
 	a.options = map[string][]string{"apt-get": options, "apt-cache": options}
 	return &aptSharer{a, dir}
 }
@@ -58,19 +62,22 @@ type aptTarget map[string]string
 
 // prefix is the path of the target's Release files, without their names.
 func (t aptTarget) prefix() string {
-	return strings.TrimSuffix(t["Filename"], strings.NewReplacer("_", "%5f", "/", "_").Replace(t["MetaKey"]))
+	name := strings.NewReplacer("_", "%5f", "/", "_").Replace(t["MetaKey"])
+	return strings.TrimSuffix(t["Filename"], name)
 }
 
 // targets lists the package lists of the sources. It configures apt to download nothing
 // else, to store them uncompressed, to insist on signatures and to run no update hooks.
 func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) {
-	if err := errors.Join(os.MkdirAll(s.dir+"/lists/partial", 0o755), os.MkdirAll(s.dir+"/archives/partial", 0o755)); err != nil {
+	err = errors.Join(os.MkdirAll(s.dir+"/lists/partial", 0o755), os.MkdirAll(s.dir+"/archives/partial", 0o755))
+	if err != nil {
 		return nil, err
 	}
 	out, err := s.read(ctx, "apt-get", "indextargets", "--no-release-info")
 	if err != nil {
 		return nil, err
 	}
+
 	config := `#clear APT::Update;
 Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; AllowInsecureRepositories false; AllowWeakRepositories false; };
 `
@@ -98,11 +105,14 @@ func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	if _, err := s.targets(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.update(ctx); failedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
+	err := s.update(ctx)
+	if failedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
 		return nil, fmt.Errorf("to accept this change, remove %s: %w", sharedIndexes, errors.Unwrap(err))
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	paths := map[string]string{}
 	for _, path := range matchingFiles(s.dir + "/lists/*_*") {
 		paths[filepath.Base(path)] = path
@@ -127,30 +137,46 @@ var (
 // localSources points the entries of a sources file into a directory, and disables the
 // options that would accept an unsigned index.
 func localSources(text, dir string) string {
-	return aptInsecure.ReplaceAllString(aptScheme.ReplaceAllString(text, "${1}copy:"+dir+"/"), "ignored-$0")
+	text = aptScheme.ReplaceAllString(text, "${1}copy:"+dir+"/")
+	return aptInsecure.ReplaceAllString(text, "ignored-$0")
 }
 
 // withoutSkipped returns the entries of a sources file, except those that the snapshot leaves out.
 func (s *aptSharer) withoutSkipped(file string) string {
+	skipped := func(entry string) bool {
+		entry = commentLine.ReplaceAllString(entry+"\n", "")
+		for word := range strings.FieldsSeq(entry) {
+			uri := strings.Replace(withoutUser(word), "file:///", "file:/", 1)
+			if s.snapshot.skips("", uri) {
+				return true
+			}
+		}
+		return false
+	}
+
 	separator := entrySeparator(file)
-	return strings.Join(slices.DeleteFunc(strings.Split(string(readSmall(file)), separator), func(entry string) bool {
-		return slices.ContainsFunc(strings.Fields(commentLine.ReplaceAllString(entry+"\n", "")), func(word string) bool {
-			return s.snapshot.skips("", strings.Replace(withoutUser(word), "file:///", "file:/", 1))
-		})
-	}), separator)
+	entries := strings.Split(string(readSmall(file)), separator)
+	return strings.Join(slices.DeleteFunc(entries, skipped), separator)
 }
 
 // verifier returns an apt whose sources are local copies of those of some targets.
 func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	t := *s.tools
 	v := newAptSharer(&apt{tools: &t}, s.dir+"/verify")
-	v.addOptions("-o", "Dir::Etc::sourcelist=/dev/null", "-o", "Dir::Etc::sourceparts="+v.dir+"/sources", "-o", "Acquire::By-Hash=no",
-		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
+	v.addOptions(
+		"-o", "Dir::Etc::sourcelist=/dev/null",
+		"-o", "Dir::Etc::sourceparts="+v.dir+"/sources",
+		"-o", "Acquire::By-Hash=no",
+		"-o", "Dir::Cache::pkgcache=",
+		"-o", "Dir::Cache::srcpkgcache=",
+	)
+
 	err := errors.Join(rmtree.All(v.dir), os.MkdirAll(v.dir+"/sources", 0o755))
 	for _, target := range targets {
 		file, _, _ := strings.Cut(target["Sourcesentry"], ":")
 		name := v.dir + "/sources/" + fleet.Sum([]byte(file)).String() + filepath.Ext(file)
-		err = errors.Join(err, os.WriteFile(name, []byte(localSources(s.withoutSkipped(file), v.dir+"/mirror")), 0o600))
+		sources := localSources(s.withoutSkipped(file), v.dir+"/mirror")
+		err = errors.Join(err, os.WriteFile(name, []byte(sources), 0o600))
 	}
 	return v, err
 }
@@ -172,24 +198,30 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 	if err != nil {
 		return err
 	}
+
 	paths := map[string]string{}
 	for _, t := range own {
-		i := slices.IndexFunc(copies, func(c aptTarget) bool {
-			return strings.HasSuffix(c["Filename"], "_verify_mirror_"+strings.TrimPrefix(filepath.Base(t["Filename"]), "_"))
-		})
+		// apt names a list after its URL, so the copy's name ends with the original's.
+		suffix := "_verify_mirror_" + strings.TrimPrefix(filepath.Base(t["Filename"]), "_")
+		i := slices.IndexFunc(copies, func(c aptTarget) bool { return strings.HasSuffix(c["Filename"], suffix) })
 		if i < 0 {
 			return fmt.Errorf("the source at %s cannot be read from a peer", t["Sourcesentry"])
 		}
-		if found, err := placeList(get, t, copies[i], paths); err != nil {
+
+		found, err := placeList(get, t, copies[i], paths)
+		if err != nil {
 			return err
-		} else if !found && !old {
+		}
+		if !found && !old {
 			return s.notOnPeer("at " + t["Sourcesentry"])
 		}
 	}
+
 	if old {
 		v.addOptions("-o", "Acquire::Check-Valid-Until=false")
 	} else if s.snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
-		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", 20*365*24*60*60))
+		const twentyYears = 20 * 365 * 24 * 60 * 60
+		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
 	}
 	if err = v.update(ctx); err != nil {
 		err = fmt.Errorf("its indexes failed verification: %s", strings.ReplaceAll(err.Error(), "copy:"+v.dir+"/mirror/", ""))
@@ -201,7 +233,7 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 	}
 
 	for name, path := range paths {
-		if _, absent := os.Stat(path); absent == nil {
+		if _, statErr := os.Stat(path); statErr == nil {
 			err = errors.Join(err, keep(name, path))
 		}
 	}
@@ -215,14 +247,17 @@ func placeList(get indexGetter, own, local aptTarget, paths map[string]string) (
 	if err != nil {
 		return false, err
 	}
+
 	for _, release := range aptReleaseFiles {
 		name := filepath.Base(own.prefix() + release)
 		ok, err := get(name, strings.TrimSuffix(list, local["MetaKey"])+release)
 		if err != nil {
 			return false, err
 		}
-		found, paths[name] = found || ok, local.prefix()+release
+		found = found || ok
+		paths[name] = local.prefix() + release
 	}
+
 	name := filepath.Base(own["Filename"])
 	paths[name] = local["Filename"]
 	_, err = get(name, list) // leave it to apt to decide whether a missing list is an error
@@ -232,12 +267,13 @@ func placeList(get indexGetter, own, local aptTarget, paths map[string]string) (
 func (s *aptSharer) importCurrent(ctx context.Context, get indexGetter) (map[string]time.Time, error) {
 	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
 	dates := map[string]time.Time{}
-	return dates, s.verify(ctx, get, false, func(name, path string) error {
+	err := s.verify(ctx, get, false, func(name, path string) error {
 		if suite, ok := strings.CutSuffix(name, "Release"); ok {
 			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(readSmall(path)))
 		}
 		return link(path, s.dir+"/lists/"+name)
 	})
+	return dates, err
 }
 
 // releaseFields returns the fields in the signed part of a Release file. Anyone can add more as
@@ -273,19 +309,24 @@ func (s *aptSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 		}
 		return readPackages(path, wanted, func(_ location, stanza string) { list = append(list, stanza+"\n"...) })
 	})
-	err = errors.Join(err, os.MkdirAll(filepath.Dir(s.dir+aptOld), 0o755), os.WriteFile(s.dir+aptOld, list, 0o644))
-	s.view()
-	return err
+
+	// Keep the versions from the accepted lists, even if apt rejected others.
+	mkdirErr := os.MkdirAll(filepath.Dir(s.dir+aptOld), 0o755)
+	writeErr := os.WriteFile(s.dir+aptOld, list, 0o644)
+	s.view() // adds the file to apt's options
+	return errors.Join(err, mkdirErr, writeErr)
 }
 
 // locate returns paths in apt's archive. apt compares only the size of what it finds there,
 // so nothing may be stored at them before its digest is checked.
 func (s *aptSharer) locate(_ context.Context, wanted map[target]bool) (all []location, err error) {
-	for _, path := range append(matchingFiles(s.dir+"/lists/*_Packages"), matchingFiles(s.dir+aptOld)...) {
-		err = cmp.Or(err, readPackages(path, wanted, func(l location, _ string) {
+	lists := slices.Concat(matchingFiles(s.dir+"/lists/*_Packages"), matchingFiles(s.dir+aptOld))
+	for _, path := range lists {
+		readErr := readPackages(path, wanted, func(l location, _ string) {
 			l.path = s.dir + "/archives/" + l.path
 			all = append(all, l)
-		}))
+		})
+		err = cmp.Or(err, readErr)
 	}
 	return all, err
 }
@@ -306,23 +347,31 @@ func readPackages(path string, wanted map[target]bool, each func(l location, sta
 
 // parsePackages finds versions in a Packages file. The paths are apt's names for the files.
 func parsePackages(r io.Reader, wanted map[target]bool, each func(l location, stanza string)) error {
+	// The extra blank line ends the last stanza.
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, maxElement)
+
 	var stanza []byte
 	for lines.Scan() {
 		if len(lines.Bytes()) > 0 {
-			if stanza = append(append(stanza, lines.Bytes()...), '\n'); len(stanza) > maxElement {
+			stanza = append(stanza, lines.Bytes()...)
+			stanza = append(stanza, '\n')
+			if len(stanza) > maxElement {
 				return bufio.ErrTooLong
 			}
 			continue
 		}
+
 		v := fields(string(stanza))
-		if t := (target{v["Package"], v["Architecture"], v["Version"]}); wanted[t] {
-			size, err := strconv.ParseInt(v["Size"], 10, 64)
-			if _, invalid := parseTarget(t.line()); err != nil || invalid != nil {
+		t := target{v["Package"], v["Architecture"], v["Version"]}
+		if wanted[t] {
+			size, sizeErr := strconv.ParseInt(v["Size"], 10, 64)
+			_, nameErr := parseTarget(t.line()) // it becomes a file name
+			if sizeErr != nil || nameErr != nil {
 				return unparsed("a package list", string(stanza))
 			}
-			each(location{t, pkgshare.File{SHA256: v["SHA256"], Size: size}, debFile(t)}, string(stanza))
+			file := pkgshare.File{SHA256: v["SHA256"], Size: size}
+			each(location{target: t, file: file, path: debFile(t)}, string(stanza))
 		}
 		stanza = stanza[:0]
 	}

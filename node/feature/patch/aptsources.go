@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/mail"
@@ -27,7 +26,8 @@ type aptList struct {
 // config reads one setting of apt.
 func (a *apt) config(ctx context.Context, key string) (string, error) {
 	out, err := a.read(ctx, "apt-config", "shell", "V", key)
-	return strings.Trim(strings.TrimPrefix(strings.TrimSpace(out), "V="), "'"), err
+	quoted := strings.TrimPrefix(strings.TrimSpace(out), "V=")
+	return strings.Trim(quoted, "'"), err
 }
 
 // addSources adds the host's package lists to f, once their packages are known.
@@ -36,20 +36,27 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
+
 	// If the distribution's security suite is configured, updates from other suites can be
 	// classified as non-security. Assume that the largest list is the distribution's.
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
-	secure, checked := slices.ContainsFunc(all, distribution.securedBy), map[string]bool{}
+	secure := slices.ContainsFunc(all, distribution.securedBy)
+
+	// A snapshot has an age limit of its own, so its Release files are judged as of its creation.
 	at := time.Now()
 	if a.snapshot != nil {
 		at = a.snapshot.Created
 	}
+
+	expires := check != "false"
+	checked := map[string]bool{} // the lists of a suite share one Release file
 	for _, l := range all {
 		l.classifies = secure
 		f.sources = append(f.sources, &l.source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
-			l.checkAge(f, at, check != "false", l.security || !secure)
+			hasFixes := l.security || !secure
+			l.checkAge(f, at, expires, hasFixes)
 		}
 	}
 	return nil
@@ -59,14 +66,20 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 // third-party vendor. Mirrors rename suites and origins, so any one of the heuristics is
 // enough.
 func (l *aptList) securedBy(other *aptList) bool {
+	if !other.security || other.foreign {
+		return false
+	}
+
 	shared := 0
 	for id := range other.packages {
 		if l.packages[id] {
 			shared++
 		}
 	}
-	return other.security && !other.foreign &&
-		(l.origin != "" && l.origin == other.origin || other.suite == l.suite+"-security" || 2*shared > len(other.packages))
+
+	sameOrigin := l.origin != "" && l.origin == other.origin
+	mostlyShared := 2*shared > len(other.packages)
+	return sameOrigin || mostlyShared || other.suite == l.suite+"-security"
 }
 
 // oldSource is the age at which a source of security fixes is reported as outdated.
@@ -75,7 +88,12 @@ const oldSource = 30 * 24 * time.Hour
 // checkAge reports an expired Release. apt checks that only when the file has changed,
 // which on an abandoned mirror it never does.
 func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
-	release := releaseFields(cmp.Or(string(readSmall(l.prefix+"InRelease")), string(readSmall(l.prefix+"Release"))))
+	content := readSmall(l.prefix + "InRelease")
+	if len(content) == 0 {
+		content = readSmall(l.prefix + "Release")
+	}
+	release := releaseFields(string(content))
+
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
 		text := fmt.Sprintf("the Release file of %s expired on %s", l.names[0], until.UTC().Format(time.DateOnly))
 		if expires && !l.snapshot() {
@@ -83,8 +101,13 @@ func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
 		} else {
 			f.notes = append(f.notes, text+"; the host is configured to accept that")
 		}
-	} else if date, err := mail.ParseDate(release["Date"]); err == nil && hasFixes && at.Sub(date) > oldSource {
-		f.notes = append(f.notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.names[0], date.UTC().Format(time.DateOnly)))
+		return
+	}
+
+	date, err := mail.ParseDate(release["Date"])
+	if err == nil && hasFixes && at.Sub(date) > oldSource {
+		day := date.UTC().Format(time.DateOnly)
+		f.notes = append(f.notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.names[0], day))
 	}
 }
 
@@ -93,8 +116,11 @@ var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|
 // snapshot reports whether the list's entry overrides the expiry of its Release.
 func (l *aptList) snapshot() bool {
 	file, _, _ := strings.Cut(l.entry, ":")
-	_, location, _ := strings.Cut(l.names[len(l.names)-1], ":")
-	return slices.ContainsFunc(strings.Split(string(readSmall(file)), entrySeparator(file)), func(entry string) bool {
+	uri := l.names[len(l.names)-1]
+	_, location, _ := strings.Cut(uri, ":")
+
+	entries := strings.Split(string(readSmall(file)), entrySeparator(file))
+	return slices.ContainsFunc(entries, func(entry string) bool {
 		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
 	})
 }
@@ -125,18 +151,31 @@ func parseLists(out, codename string) (all []*aptList) {
 		if len(words) < 2 {
 			continue
 		}
-		l := &aptList{description: strings.Join(words, " "), entry: v["Sourcesentry"], suite: v["Release"], packages: map[string]bool{}}
-		l.origin, l.names = v["Origin"], []string{words[1], v["Release"], words[0]}
+		uri, component := words[0], words[1]
+
+		l := &aptList{
+			source:      source{origin: v["Origin"], names: []string{component, v["Release"], uri}},
+			description: strings.Join(words, " "),
+			entry:       v["Sourcesentry"],
+			suite:       v["Release"],
+			packages:    map[string]bool{},
+		}
 		if v["Component"] == "" { // a flat repository is just "./"
-			l.names = slices.Insert(l.names, 0, words[0])
+			l.names = slices.Insert(l.names, 0, uri)
 		}
 		if i := strings.LastIndex(v["Filename"], strings.ReplaceAll(v["MetaKey"], "/", "_")); i >= 0 {
 			l.prefix = v["Filename"][:i]
 		}
+
 		for _, key := range []string{"Suite", "Codename", "Label"} {
-			l.security = l.security || strings.HasSuffix(strings.ToLower(v[key]), "-security")
+			if strings.HasSuffix(strings.ToLower(v[key]), "-security") {
+				l.security = true
+			}
 		}
-		l.foreign = (l.origin == "Debian" || l.origin == "Ubuntu") && codename != "" && v["Codename"] != "" && !strings.HasPrefix(v["Codename"], codename)
+
+		official := l.origin == "Debian" || l.origin == "Ubuntu"
+		codenamesKnown := codename != "" && v["Codename"] != ""
+		l.foreign = official && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
 		all = append(all, l)
 	}
 	return all

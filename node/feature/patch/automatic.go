@@ -28,12 +28,17 @@ func (e *ensurer) automatic(ctx context.Context, packages []pkg) (found []target
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("cannot read which packages were installed automatically: %w", err)
 	}
+
 	for _, n := range e.Packages {
 		for _, p := range e.matching(n, packages) {
 			// apt records "all" as the native architecture, and zypper records none.
-			same := func(t target) bool { return t.name == p.name && (t.arch == p.arch || t.arch == "" || p.arch == "all") }
+			same := func(t target) bool {
+				sameArch := t.arch == p.arch || t.arch == "" || p.arch == "all"
+				return t.name == p.name && sameArch
+			}
 			if slices.ContainsFunc(marked, same) && !slices.ContainsFunc(found, p.samePackage) {
-				found, texts = append(found, p.target), append(texts, "mark "+p.id()+" as manually installed")
+				found = append(found, p.target)
+				texts = append(texts, "mark "+p.id()+" as manually installed")
 			}
 		}
 	}
@@ -43,7 +48,7 @@ func (e *ensurer) automatic(ctx context.Context, packages []pkg) (found []target
 func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err error) {
 	var text []byte
 	switch f := e.frontend().(type) {
-	case nil:
+	case nil: // apt
 		text, err = os.ReadFile(e.path("/var/lib/apt/extended_states"))
 		for stanza := range strings.SplitSeq(string(text), "\n\n") {
 			if f := fields(stanza); f["Auto-Installed"] == "1" {
@@ -58,8 +63,13 @@ func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err erro
 	case *dnf:
 		text, err = e.dnfReasons(ctx, f)
 		for line := range strings.Lines(string(text)) {
-			if w := strings.Fields(line); len(w) > 2 && slices.Contains([]string{"dependency", "weak-dependency", "weak", "clean"}, strings.ToLower(w[2])) {
-				marked = append(marked, target{name: w[0], arch: w[1]})
+			words := strings.Fields(line) // name, architecture and reason
+			if len(words) < 3 {
+				continue
+			}
+			switch strings.ToLower(words[2]) {
+			case "dependency", "weak-dependency", "weak", "clean":
+				marked = append(marked, target{name: words[0], arch: words[1]})
 			}
 		}
 	}
@@ -68,24 +78,40 @@ func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err erro
 
 // dnfReasons lists why each package is installed. The list is cached until dnf's records change.
 func (e *ensurer) dnfReasons(ctx context.Context, d *dnf) ([]byte, error) {
-	stamp := func() (all string) { // a query also touches the files
-		for _, name := range []string{"/var/lib/dnf/history.sqlite", "/var/lib/dnf/history.sqlite-wal", "/usr/lib/sysimage/libdnf5/packages.toml"} {
-			if info, err := os.Stat(e.path(name)); err == nil && info.Size() > 0 {
-				all += fmt.Sprintf("%d:%d,", info.Size(), info.ModTime().UnixNano())
-			}
-		}
-		return all + "\n"
-	}
 	cache := d.cacheDir() + "/reasons"
 	text, _ := os.ReadFile(cache) // absent at first
-	if list, ok := bytes.CutPrefix(text, []byte(stamp())); ok && text[0] != '\n' {
-		return list, nil
+	if stamp := e.dnfRecordsStamp(); stamp != "" {
+		if list, ok := bytes.CutPrefix(text, []byte(stamp+"\n")); ok {
+			return list, nil
+		}
 	}
-	list, err := d.query(ctx, "--disablerepo=*", d.noExcludes(), "repoquery", "--installed", "--queryformat=%{name} %{arch} %{reason}\n")
-	if err == nil && os.MkdirAll(d.cacheDir(), 0o755) == nil {
-		_ = private.Replace(cache, []byte(stamp()+list), 0o600) // the next run asks dnf again
+
+	list, err := d.query(ctx, "--disablerepo=*", d.noExcludes(),
+		"repoquery", "--installed", "--queryformat=%{name} %{arch} %{reason}\n")
+	if err != nil {
+		return []byte(list), err
 	}
-	return []byte(list), err
+
+	// Take a new stamp, because the query also touches the files.
+	if err := os.MkdirAll(d.cacheDir(), 0o755); err == nil {
+		_ = private.Replace(cache, []byte(e.dnfRecordsStamp()+"\n"+list), 0o600) // the next run asks dnf again
+	}
+	return []byte(list), nil
+}
+
+// dnfRecordsStamp identifies the state of dnf's records. It is empty if none are found.
+func (e *ensurer) dnfRecordsStamp() (stamp string) {
+	records := []string{
+		"/var/lib/dnf/history.sqlite",
+		"/var/lib/dnf/history.sqlite-wal",
+		"/usr/lib/sysimage/libdnf5/packages.toml",
+	}
+	for _, name := range records {
+		if info, err := os.Stat(e.path(name)); err == nil && info.Size() > 0 {
+			stamp += fmt.Sprintf("%d:%d,", info.Size(), info.ModTime().UnixNano())
+		}
+	}
+	return stamp
 }
 
 func (d *dnf) noExcludes() string {
@@ -105,11 +131,13 @@ func (e *ensurer) markManual(ctx context.Context) ([]string, error) {
 	if len(found) == 0 || e.Check {
 		return texts, err
 	}
+
 	for i, t := range found {
 		if err := e.mark(ctx, t); err != nil {
 			return texts[:i], err
 		}
 	}
+
 	_, left, err := e.automatic(ctx, packages)
 	if len(left) > 0 {
 		return nil, fmt.Errorf("the package manager reported success but did not %s", abbreviate(left))

@@ -47,18 +47,19 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the order: %w", err)
 	}
-	x := &Export{ExportOptions: order.ExportOptions, root: p.root, Progress: func(text string) { fmt.Fprintln(t.Stderr, text) }}
-	if x.Request, err = ParseRequest(order.Request); err != nil {
+	request, err := ParseRequest(order.Request)
+	if err != nil {
 		return err
 	}
-	held := x.Request.Held()
-	x.Has = func(f filestore.File) bool { return held[f] != "" || p.files.Has(f) }
-	x.Save = func(f filestore.File, path string) error {
-		file, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		return errors.Join(p.files.Save(f, file), file.Close())
+
+	held := request.Held()
+	x := &Export{
+		ExportOptions: order.ExportOptions,
+		Request:       request,
+		Progress:      func(text string) { fmt.Fprintln(t.Stderr, text) },
+		Has:           func(f filestore.File) bool { return held[f] != "" || p.files.Has(f) },
+		Save:          p.storeFile,
+		root:          p.root,
 	}
 	files, err := x.Run(ctx)
 	if unfamiliar, ok := errors.AsType[*UnfamiliarError](err); ok {
@@ -66,12 +67,25 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	}
 	if hint := fleet.HintOf(err); hint != "" {
 		return fmt.Errorf("%w; %s", err, hint)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	m := filestore.NewManifest(files)
-	if digest, err = p.files.Keep(m); err != nil {
+
+	manifest := filestore.NewManifest(files)
+	kept, err := p.files.Keep(manifest)
+	if err != nil {
 		return err
 	}
-	return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{Manifest: digest.String(), Size: m.Size(), Notes: x.Notes, OriginsChecked: true})
+	created := SnapshotCreated{Manifest: kept.String(), Size: manifest.Size(), Notes: x.Notes, OriginsChecked: true}
+	return json.NewEncoder(t.Stdout).Encode(created)
+}
+
+// storeFile copies the file at path into this host's store.
+func (p *Part) storeFile(f filestore.File, path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(p.files.Save(f, file), file.Close())
 }

@@ -24,29 +24,39 @@ import (
 	"fleet/node/spec/definition"
 )
 
+// A question to the voters is repeated for long enough to outlast a leader election.
+const (
+	voterAttempts = 10
+	voterRetry    = 2 * time.Second
+)
+
 // askFixes returns nil unless the order names advisories on a host with apt.
 func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (resp *rpc.FixesResponse, _ error) {
 	r := readRelease("/etc/os-release")
 	release := osv.ReleaseOf(r["ID"], r["VERSION_ID"])
-	req := &rpc.FixesRequest{Release: string(release), Patterns: slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })}
-	if len(req.Patterns) == 0 || release.Manager() != "dpkg" {
+	advisories := slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })
+	if len(advisories) == 0 || release.Manager() != "dpkg" {
 		return nil, nil
 	}
+
 	file := fmt.Sprintf("fixes-%d.json", t.Number) // after a reboot, the step continues with the same ones
 	if b, err := t.Dir.ReadFile(file); err == nil && json.Unmarshal(b, &resp) == nil {
 		return resp, nil
 	}
+
+	req := &rpc.FixesRequest{Release: string(release), Patterns: advisories}
 	for attempt := 1; resp == nil; attempt++ {
 		answer, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 		switch {
 		case err == nil:
 			resp = answer
 		case fleet.UnknownMethod.In(err):
-			return nil, nil
-		case attempt == 10 || !sleep.For(ctx, 2*time.Second): // outlasts a leader election
+			return nil, nil // the voters run an older release
+		case attempt == voterAttempts || !sleep.For(ctx, voterRetry):
 			resp = &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}
 		}
 	}
+
 	b, err := json.Marshal(resp)
 	if err != nil {
 		return nil, err
@@ -68,28 +78,45 @@ func (w *worker) addCVEFixes(f *found) error {
 	if w.o.Fixes.Problem != "" {
 		w.note("%s", w.o.Fixes.Problem)
 	}
+
 	installed, err := inventory.Debs(w.path("/"))
-	bySource, kernels := map[string][]inventory.Application{}, map[string]string{} // kernels has the newest version
+	bySource := map[string][]inventory.Application{}
+	kernels := map[string]string{} // the newest installed version, by source package
 	for _, a := range installed {
 		source, version := a.Package().Upstream()
-		if osv.IsImage(a.Name) && (kernels[source] == "" || f.compare(version, kernels[source]) > 0) {
-			kernels[source] = version
+		if osv.IsImage(a.Name) {
+			if newest := kernels[source]; newest == "" || f.compare(version, newest) > 0 {
+				kernels[source] = version
+			}
 		}
-		if !osv.IsDebKernel(source) || kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-") {
+
+		// A fixed kernel is a package with a new name, which only upgrading a metapackage installs.
+		metapackage := kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-")
+		if metapackage || !osv.IsDebKernel(source) {
 			bySource[source] = append(bySource[source], a)
 		}
 	}
+
 	w.unfixable = map[string]string{}
 	for _, x := range w.o.Fixes.Fixes {
-		switch packages := bySource[x.Source]; {
-		case x.Fixed == "" && (len(packages) > 0 || kernels[x.Source] != ""):
+		packages := bySource[x.Source]
+		kernel := kernels[x.Source]
+		present := len(packages) > 0 || kernel != ""
+		bareKernel := len(packages) == 0 && kernel != ""
+		switch {
+		case present && x.Fixed == "":
 			w.unfixable[x.ID] = fmt.Sprintf("%s has no fix for %s yet", x.Source, x.ID)
-		case len(packages) == 0 && kernels[x.Source] != "" && f.compare(kernels[x.Source], x.Fixed) < 0:
-			w.unfixable[x.ID] = fmt.Sprintf("%s needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic", x.ID)
+		case bareKernel && f.compare(kernel, x.Fixed) < 0:
+			w.unfixable[x.ID] = x.ID + " needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"
 		default:
 			for _, a := range packages {
 				id := target{name: a.Name, arch: a.Architecture}.id()
-				f.fixes[id] = append(f.fixes[id], fix{name: a.Name, version: f.binaryVersion(&a, x.Fixed), classification: security, ids: []string{x.ID}})
+				f.fixes[id] = append(f.fixes[id], fix{
+					name:           a.Name,
+					version:        f.binaryVersion(&a, x.Fixed),
+					classification: security,
+					ids:            []string{x.ID},
+				})
 			}
 		}
 	}
@@ -98,20 +125,26 @@ func (w *worker) addCVEFixes(f *found) error {
 
 // binaryVersion returns the first version of a package that is built from the fixed source.
 func (f *found) binaryVersion(a *inventory.Application, fixed string) string {
-	plain := func(version string) string { return version[strings.IndexByte(version, ':')+1:] }
 	_, source := a.Package().Upstream()
 	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
-	switch m := ubuntuKernel.FindStringSubmatch(fixed); {
-	case m != nil && kernelMetapackage.MatchString(a.Name) && !strings.Contains(version, "-"): // 5.15.0.91.88 has the kernel 5.15.0-91.101
-		return m[1] + "." + m[2]
+
+	// Ubuntu's metapackage 5.15.0.91.88 has the kernel 5.15.0-91.101.
+	if kernelMetapackage.MatchString(a.Name) && !strings.Contains(version, "-") {
+		if m := ubuntuKernel.FindStringSubmatch(fixed); m != nil {
+			return m[1] + "." + m[2]
+		}
+	}
+
+	switch {
 	case f.compare(source, fixed) >= 0:
 		return a.FullVersion
 	case version == source:
 		return fixed
-	case strings.Contains(version, plain(source)):
-		return strings.Replace(version, plain(source), plain(fixed), 1)
+	case strings.Contains(version, withoutEpoch(source)):
+		return strings.Replace(version, withoutEpoch(source), withoutEpoch(fixed), 1)
 	}
-	return a.FullVersion + "A" // the versions are unrelated, so any update counts; "A" sorts before "ubuntu1" and "+deb12u1"
+	// The versions are unrelated, so any update counts. "A" sorts before "ubuntu1" and "+deb12u1".
+	return a.FullVersion + "A"
 }
 
 // checkAdvisory fails if a CVE or advisory that matches no package may affect the host nevertheless.
@@ -121,13 +154,16 @@ func (w *worker) checkAdvisory(name string) error {
 			return errors.New(w.unfixable[id])
 		}
 	}
-	switch fixes := w.o.Fixes; {
-	case fixes != nil && slices.ContainsFunc(fixes.Fixes, func(x rpc.Fix) bool { return definition.Fits(name, []string{x.ID}) }):
-		return nil
-	case fixes != nil:
-		return fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package; %s", name, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))
-	case definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.sources, classifies):
-		return fmt.Errorf("%s matches nothing: this host's sources have no CVE or advisory IDs, so name the package", name)
+
+	const noIDs = "matches nothing: this host's sources have no CVE or advisory IDs, so name the package"
+	if fixes := w.o.Fixes; fixes != nil {
+		if slices.ContainsFunc(fixes.Fixes, func(x rpc.Fix) bool { return definition.Fits(name, []string{x.ID}) }) {
+			return nil // the voters know it, and this host has no affected package
+		}
+		return fmt.Errorf("%s %s; %s", name, noIDs, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))
+	}
+	if definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.sources, classifies) {
+		return fmt.Errorf("%s %s", name, noIDs)
 	}
 	return nil
 }

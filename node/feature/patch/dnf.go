@@ -34,13 +34,20 @@ const (
 
 	// dnfFormat starts each package with "|", because its obsoletes take several lines.
 	dnfFormat = "|%{name} %{arch} %{epoch}:%{version}-%{release} %{repoid}\n%{obsoletes}\n"
+
+	dnfDefaultPriority = 99
+	dnfExitUpdates     = 100 // exit code of check-update if there are updates
 )
 
 func (d *dnf) cacheDir() string { return d.path(cmp.Or(d.cache, dnfCache)) }
 
 // ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
 func (d *dnf) ownRelease() string {
-	if pin := cmp.Or(readLine(d.path("/etc/dnf/vars/releasever")), readLine(d.path("/etc/yum/vars/releasever"))); pin != "" && pin != "latest" {
+	pin := readLine(d.path("/etc/dnf/vars/releasever"))
+	if pin == "" {
+		pin = readLine(d.path("/etc/yum/vars/releasever"))
+	}
+	if pin != "" && pin != "latest" {
 		return "releasever is pinned to " + pin
 	}
 	return readLine(d.cacheDir() + noLatest)
@@ -54,13 +61,16 @@ func (d *dnf) command(args ...string) []string {
 	if d.amazon && d.ownRelease() == "" {
 		base = append(base, "--releasever=latest")
 	}
-	return slices.Concat(base, []string{"--setopt=cachedir=" + d.cacheDir(), "--setopt=zchunk=False", "--setopt=*.skip_if_unavailable=False"}, args)
+	base = append(base, "--setopt=cachedir="+d.cacheDir(), "--setopt=zchunk=False", "--setopt=*.skip_if_unavailable=False")
+	return slices.Concat(base, args)
 }
 
+// query runs dnf without downloading anything.
 func (d *dnf) query(ctx context.Context, args ...string) (string, error) {
 	return d.read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
 }
 
+// repoquery lists builds. excludes is whether the host's excludes apply.
 func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]build, error) {
 	args = append([]string{"repoquery", "--queryformat=" + dnfFormat}, args...)
 	switch {
@@ -70,6 +80,7 @@ func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]b
 	default:
 		args = slices.Insert(args, 0, "--disableexcludes=all", "--disableplugin=versionlock")
 	}
+
 	out, err := d.query(ctx, args...)
 	if err != nil {
 		return nil, err
@@ -87,34 +98,46 @@ func (d *dnf) listRepos(ctx context.Context) error {
 		return nil
 	}
 	out, err := d.query(ctx, "repolist")
-	if err == nil {
-		d.ids, err = parseRepolist(out)
+	if err != nil {
+		return err
 	}
+	d.ids, err = parseRepolist(out)
 	return err
 }
 
 func (d *dnf) refresh(ctx context.Context) error {
 	download := func() error { return d.do(ctx, d.command("-y", "--refresh", "makecache")...) }
 	d.ids = nil
-	if err := errors.Join(rmtree.All(d.cacheDir()+noLatest), d.listRepos(ctx)); err != nil || len(d.ids) == 0 {
+	removeErr := rmtree.All(d.cacheDir() + noLatest)
+	if err := errors.Join(removeErr, d.listRepos(ctx)); err != nil {
 		return err
 	}
-	err := download()
+	if len(d.ids) == 0 {
+		return nil
+	}
+
 	// Fall back to the installed release only if the mirror definitely has no release "latest".
 	// Doing so during an outage would hide the updates of later releases.
-	if d.amazon && d.ownRelease() == "" && failedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)") {
-		if err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600); err == nil {
+	err := download()
+	notFound := failedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
+	if notFound && d.amazon && d.ownRelease() == "" {
+		err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600)
+		if err == nil {
 			err = download()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	moved := false // if a repository has several cache directories, delete all: dnf does not show which is current
+
+	// If a repository has several cache directories, delete all: dnf does not show which is current.
+	moved := false
 	for _, id := range d.ids {
 		if paths := d.cached(id); len(paths) > 1 {
+			moved = true
 			for _, path := range paths {
-				moved, err = true, errors.Join(err, rmtree.All(filepath.Dir(filepath.Dir(path))))
+				dir := filepath.Dir(filepath.Dir(path))
+				err = errors.Join(err, rmtree.All(dir))
 			}
 		}
 	}
@@ -132,6 +155,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	if why := d.ownRelease(); d.amazon && why != "" {
 		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
 	}
+
 	config := readSections(d.path("/etc/yum.repos.d/*.repo"))
 	for _, id := range d.ids {
 		paths := d.cached(id)
@@ -140,10 +164,11 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 		}
 		priority, err := strconv.Atoi(config[[2]string{id, "priority"}])
 		if err != nil {
-			priority = 99
+			priority = dnfDefaultPriority
 		}
-		c.repos[id] = &rpmRepo{source{names: []string{id}}, paths[0], priority}
+		c.repos[id] = &rpmRepo{source: source{names: []string{id}}, repomd: paths[0], priority: priority}
 	}
+
 	c.builds, err = d.repoquery(ctx, false)
 	return c, err
 }
@@ -157,36 +182,54 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string,
 		return nil, err
 	}
 	included := buildSet(builds)
+
+	newest, err := d.proposedUpdates(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	return func(_ *pkg, b *build) string {
+		if !included(b) {
+			return heldReason
+		}
+		if c.outranked(b, included) && !slices.Contains(newest[b.name], b.target) {
+			return pinnedReason
+		}
+
+		// Unless a version lock applies, dnf proposes this version or a later one.
+		reaches := func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }
+		if d.foreign || slices.ContainsFunc(newest[b.name], reaches) {
+			return ""
+		}
+		return heldReason
+	}, nil
+}
+
+// proposedUpdates returns the versions that dnf itself would upgrade to, by name.
+func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]target, error) {
+	if d.foreign {
+		return nil, nil // its database is empty
+	}
 	queries := [][]string{{"check-update"}}
 	if d.five {
 		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
 	}
-	if d.foreign { // its database is empty
-		queries = nil
-	}
+
 	newest := map[string][]target{}
 	for _, args := range queries {
 		out, err := d.query(ctx, args...)
-		if err != nil && !exitedWith(err, 100) {
+		if err != nil && !exitedWith(err, dnfExitUpdates) {
 			return nil, err
 		}
-		if builds, err = parseListing(out); err != nil {
+		builds, err := parseListing(out)
+		if err != nil {
 			return nil, err
 		}
 		for _, b := range builds {
 			newest[b.name] = append(newest[b.name], b.target)
 		}
 	}
-	return func(_ *pkg, b *build) string {
-		switch {
-		case !included(b):
-		case c.outranked(b, included) && !slices.Contains(newest[b.name], b.target):
-			return pinnedReason
-		case d.foreign, slices.ContainsFunc(newest[b.name], func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }):
-			return ""
-		}
-		return heldReason
-	}, nil
+	return newest, nil
 }
 
 // buildSet returns a test for membership in builds.
@@ -201,22 +244,31 @@ func buildSet(builds []build) func(*build) bool {
 // upgrade returns the dnf command line for req. "dnf upgrade" also installs kernels and
 // obsoleting packages and, unlike "dnf install", preserves each package's install reason.
 func (d *dnf) upgrade(req request, options ...string) []string {
-	args := slices.Concat(options, nevras("--exclude=", req.exclude), []string{"--best", "--setopt=clean_requirements_on_remove=False"})
+	args := slices.Concat(options, nevras("--exclude=", req.exclude))
+	args = append(args, "--best", "--setopt=clean_requirements_on_remove=False")
 	if d.five {
 		args = append(args, "--setopt=cacheonly=metadata")
 	} else {
 		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
 	}
-	verb, specs := "upgrade", nevras("", req.install)
+
+	verb := "upgrade"
+	specs := nevras("", req.install)
 	if req.downgrade {
+		verb = "downgrade"
+
 		// Apply the host's gpgcheck setting to cached files too, because dnf caches a package before
 		// it checks the signature.
-		verb, args = "downgrade", append(args, "--setopt=localpkg_gpgcheck="+cmp.Or(readSections(d.path("/etc/dnf/dnf.conf"))[[2]string{"main", "gpgcheck"}], "1"))
+		config := readSections(d.path("/etc/dnf/dnf.conf"))
+		gpgcheck := cmp.Or(config[[2]string{"main", "gpgcheck"}], "1")
+		args = append(args, "--setopt=localpkg_gpgcheck="+gpgcheck)
 		for i, t := range req.install {
 			specs[i] = cmp.Or(d.cachedFile(t), specs[i])
 		}
 	}
-	if args = append(args, verb); req.remove {
+
+	args = append(args, verb)
+	if req.remove {
 		args = append(args, "--allowerasing")
 	}
 	return d.command(append(args, specs...)...)
@@ -227,7 +279,8 @@ func (d *dnf) simulate(ctx context.Context, req request, installed []pkg) ([]Ste
 	if req.downgrade && failedWith(err, "No packages marked for downgrade") {
 		return nil, nil
 	}
-	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {
+	declined := exitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
+	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, installed)
@@ -245,19 +298,25 @@ func (d *dnf) apply(ctx context.Context, req request, downloadOnly bool) error {
 // left beside the new ones.
 func (d *dnf) leftBehind(ctx context.Context, installed []pkg) (old []target, _ error) {
 	for _, p := range installed {
-		if slices.ContainsFunc(installed, func(q pkg) bool {
-			return q.name == p.name && q.arch == p.arch && pkgversion.RPM(q.version, p.version) > 0 && !q.installed.Before(p.installed)
-		}) {
+		supersedes := func(q pkg) bool {
+			if q.name != p.name || q.arch != p.arch {
+				return false
+			}
+			return pkgversion.RPM(q.version, p.version) > 0 && !q.installed.Before(p.installed)
+		}
+		if slices.ContainsFunc(installed, supersedes) {
 			old = append(old, p.target)
 		}
 	}
 	if len(old) == 0 {
 		return nil, nil
 	}
+
 	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
-	return slices.DeleteFunc(old, func(t target) bool {
+	old = slices.DeleteFunc(old, func(t target) bool {
 		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t })
-	}), err
+	})
+	return old, err
 }
 
 // markDuplicates marks the packages whose upgrade has left the old version installed.
@@ -266,7 +325,8 @@ func (d *dnf) markDuplicates(ctx context.Context, installed []pkg) error {
 	for _, t := range old {
 		for i, p := range installed {
 			if p.samePackage(t) {
-				installed[i].broken = "its earlier version is still installed; if an installation cannot remove it, run: rpm -e --nopreun " + rpmLabels([]target{t})[0]
+				installed[i].broken = "its earlier version is still installed; " +
+					"if an installation cannot remove it, run: rpm -e --nopreun " + rpmLabel(t)
 			}
 		}
 	}
@@ -280,8 +340,10 @@ func (d *dnf) repair(ctx context.Context, installed []pkg) error {
 	if err != nil || len(old) == 0 {
 		return err
 	}
-	if err := d.do(ctx, append([]string{"rpm", "-e", "--"}, rpmLabels(old)...)...); err != nil {
-		return fmt.Errorf("cannot remove the duplicates %s: %w", abbreviate(rpmLabels(old)), err)
+
+	labels := rpmLabels(old)
+	if err := d.do(ctx, append([]string{"rpm", "-e", "--"}, labels...)...); err != nil {
+		return fmt.Errorf("cannot remove the duplicates %s: %w", abbreviate(labels), err)
 	}
 	return nil
 }

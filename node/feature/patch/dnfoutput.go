@@ -22,9 +22,11 @@ func parseRepolist(out string) (ids []string, err error) {
 	if !ok && strings.TrimSpace(out) != "" {
 		return nil, unparsed("the repository list", out)
 	}
-	for _, line := range strings.Split(table, "\n")[1:] {
-		if w := strings.Fields(line); len(w) > 0 && w[0] != "repolist:" {
-			id, _, _ := strings.Cut(strings.TrimLeft(w[0], "!*"), "/")
+
+	_, rows, _ := strings.Cut(table, "\n") // skip the rest of the header
+	for line := range strings.Lines(rows) {
+		if words := strings.Fields(line); len(words) > 0 && words[0] != "repolist:" {
+			id, _, _ := strings.Cut(strings.TrimLeft(words[0], "!*"), "/")
 			ids = append(ids, id)
 		}
 	}
@@ -34,17 +36,27 @@ func parseRepolist(out string) (ids []string, err error) {
 // parseRepoquery reads dnfFormat.
 func parseRepoquery(out string) (all []build, err error) {
 	for line := range strings.Lines(out) {
-		rest, first := strings.CutPrefix(line, "|")
-		switch w := strings.Fields(rest); {
-		case first && len(w) == 4 && rpmVersion.MatchString(w[2]):
-			all = append(all, build{target: rpmTarget(w[0], w[1], w[2]), repo: w[3]})
-		case !first && len(w) == 0:
-		case !first && len(all) > 0 && (len(w) == 1 || len(w) == 3 && strings.Trim(w[1], "<=>") == ""):
-			b := &all[len(all)-1]
-			b.obsoletes = append(b.obsoletes, strings.Join(w, " "))
-		default:
+		rest, startsPackage := strings.CutPrefix(line, "|")
+		words := strings.Fields(rest)
+		if startsPackage {
+			if len(words) != 4 || !rpmVersion.MatchString(words[2]) {
+				return nil, unparsed("the output of repoquery", line)
+			}
+			all = append(all, build{target: rpmTarget(words[0], words[1], words[2]), repo: words[3]})
+			continue
+		}
+		if len(words) == 0 {
+			continue
+		}
+
+		// Any other line is what the package above obsoletes: "name" or "name <= version".
+		versioned := len(words) == 3 && strings.Trim(words[1], "<=>") == ""
+		isRelation := len(words) == 1 || versioned
+		if !isRelation || len(all) == 0 {
 			return nil, unparsed("the output of repoquery", line)
 		}
+		b := &all[len(all)-1]
+		b.obsoletes = append(b.obsoletes, strings.Join(words, " "))
 	}
 	return all, nil
 }
@@ -60,22 +72,27 @@ func parseListing(out string) (all []build, err error) {
 			continue
 		}
 		row += line
-		w := strings.Fields(row)
-		if len(w) < 3 {
-			continue
+		words := strings.Fields(row)
+		if len(words) < 3 {
+			continue // the row continues on the next line
 		}
-		name, arch := splitID(w[0])
+
+		name, arch := splitID(words[0])
+		version, repo := words[1], words[2]
+		malformed := len(words) > 3 || arch == "" || !rpmVersion.MatchString(version)
+		indented := row[0] == ' '
 		switch {
-		case len(w) > 3 || arch == "" || !rpmVersion.MatchString(w[1]) || row[0] == ' ' && len(all) == 0:
+		case malformed, indented && len(all) == 0:
 			return nil, unparsed("the package list", row)
-		case row[0] == ' ':
+		case indented:
 			b := &all[len(all)-1]
-			b.obsoletes = append(b.obsoletes, name+" = "+w[1])
+			b.obsoletes = append(b.obsoletes, name+" = "+version)
 		default:
-			all = append(all, build{target: rpmTarget(name, arch, w[1]), repo: w[2]})
+			all = append(all, build{target: rpmTarget(name, arch, version), repo: repo})
 		}
 		row = ""
 	}
+
 	if row != "" {
 		return nil, unparsed("the package list", row)
 	}
@@ -87,8 +104,15 @@ var (
 	emptyTable   = lazyregexp.New(`(?m)^(Nothing to do\.|No packages marked for update)$`)
 	summaryLine  = lazyregexp.New(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
 	tableActions = map[string]string{
-		"Install": Add, "Installing": Add, "Upgrade": Upgrade, "Upgrading": Upgrade, "Updating": Upgrade,
-		"Remove": Remove, "Removing": Remove, "Downgrade": Downgrade, "Downgrading": Downgrade,
+		"Install":     Add,
+		"Installing":  Add,
+		"Upgrade":     Upgrade,
+		"Upgrading":   Upgrade,
+		"Updating":    Upgrade,
+		"Remove":      Remove,
+		"Removing":    Remove,
+		"Downgrade":   Downgrade,
+		"Downgrading": Downgrade,
 	}
 )
 
@@ -105,21 +129,26 @@ func parseTransaction(out string, installed []pkg) ([]Step, error) {
 	header := tableHeader.FindStringIndex(table)
 	if !ok && emptyTable.MatchString(out) {
 		return nil, nil
-	} else if !ok || header == nil {
+	}
+	if !ok || header == nil {
 		return nil, unparsed("the transaction", out)
 	}
 	rows, err := parseTable(table[header[1]:])
 	if err != nil {
 		return nil, err
 	}
-	listed, counted := map[string]int{}, map[string]int{}
+
+	// A row that the parser missed would be a change outside the plan.
+	listed := map[string]int{}
 	for _, r := range rows {
 		listed[r.action]++
 	}
+	counted := map[string]int{}
 	for _, m := range summaryLine.FindAllStringSubmatch(summary, -1) {
-		for _, number := range m[2:] {
-			if n, err := strconv.Atoi(number); err == nil && tableActions[m[1]] != "" {
-				counted[tableActions[m[1]]] += n
+		action := tableActions[m[1]]
+		for _, number := range m[2:] { // yum counts dependencies separately
+			if n, err := strconv.Atoi(number); err == nil && action != "" {
+				counted[action] += n
 			}
 		}
 	}
@@ -129,81 +158,119 @@ func parseTransaction(out string, installed []pkg) ([]Step, error) {
 	return tableSteps(rows, installed)
 }
 
-func parseTable(table string) (rows []tableRow, err error) {
-	var lines [][]string // a heading is one word; wrapped rows are joined
+// tableLines splits a transaction table into the words of its lines, and joins wrapped rows.
+// A heading is one word. A row starts with "" or "replacing".
+func tableLines(table string) (lines [][]string) {
 	for line := range strings.Lines(table) {
-		switch w := strings.Fields(line); {
-		case len(w) == 0:
+		words := strings.Fields(line)
+		if len(words) == 0 {
+			continue
+		}
+
+		nested := strings.HasPrefix(line, "  ") // rows are indented by one space
+		switch {
 		case line[0] != ' ':
-			lines = append(lines, []string{strings.TrimSuffix(w[0], ":")})
-		case line[1] == ' ' && w[0] == "replacing":
-			lines = append(lines, w)
-		case line[1] == ' ' && len(lines) > 0:
-			lines[len(lines)-1] = append(lines[len(lines)-1], w...)
+			lines = append(lines, []string{strings.TrimSuffix(words[0], ":")})
+		case nested && words[0] == "replacing":
+			lines = append(lines, words)
+		case nested && len(lines) > 0:
+			lines[len(lines)-1] = append(lines[len(lines)-1], words...)
 		default:
-			lines = append(lines, append([]string{""}, w...))
+			lines = append(lines, append([]string{""}, words...))
 		}
 	}
+	return lines
+}
+
+func parseTable(table string) (rows []tableRow, err error) {
 	heading := ""
-	for _, w := range lines {
-		if len(w) == 3 && w[0] == "replacing" { // only dnf5 has a column for the architecture
-			name, arch := splitID(w[1])
-			w = []string{w[0], name, arch, w[2]}
+	for _, words := range tableLines(table) {
+		if len(words) == 1 {
+			heading = words[0]
+			continue
 		}
+		switch heading {
+		case "Enabling", "Skipping", "Skipped", "(add":
+			continue // no package changes
+		}
+
+		kind := words[0]
+		if kind == "replacing" && len(words) == 3 { // only dnf5 has a column for the architecture
+			name, arch := splitID(words[1])
+			words = []string{kind, name, arch, words[2]}
+		}
+
+		// The name, architecture and version may be followed by the repository, the size and its unit.
+		hasColumns := len(words) >= 4 && len(words) <= 7 && rpmVersion.MatchString(words[3])
+		valid := hasColumns && tableActions[heading] != ""
 		switch {
-		case len(w) == 1:
-			heading = w[0]
-		case slices.Contains([]string{"Enabling", "Skipping", "Skipped", "(add"}, heading): // no package changes
-		case tableActions[heading] == "" || len(w) < 4 || len(w) > 7 || !rpmVersion.MatchString(w[3]) || w[0] != "" && (w[0] != "replacing" || len(rows) == 0):
-			return nil, unparsed("the transaction", heading+":"+strings.Join(w, " "))
-		case w[0] == "":
-			rows = append(rows, tableRow{target: rpmTarget(w[1], w[2], w[3]), action: tableActions[heading]})
-		default:
+		case valid && kind == "":
+			rows = append(rows, tableRow{target: rpmTarget(words[1], words[2], words[3]), action: tableActions[heading]})
+		case valid && kind == "replacing" && len(rows) > 0:
 			r := &rows[len(rows)-1]
-			r.replaces = append(r.replaces, rpmTarget(w[1], w[2], w[3]))
+			r.replaces = append(r.replaces, rpmTarget(words[1], words[2], words[3]))
+		default:
+			return nil, unparsed("the transaction", heading+":"+strings.Join(words, " "))
 		}
 	}
 	return rows, nil
 }
 
+// replaceInstalled adds the installed versions of the row's package to r.replaces, and returns the newest.
+func (r *tableRow) replaceInstalled(installed []pkg) (newest target) {
+	for _, p := range installed {
+		if !p.samePackage(r.target) {
+			continue
+		}
+		r.replaces = append(r.replaces, p.target)
+		if newest.name == "" || pkgversion.RPM(p.version, newest.version) > 0 {
+			newest = p.target
+		}
+	}
+	return newest
+}
+
 // tableSteps adds the old versions, and a step for every package that is replaced.
 func tableSteps(rows []tableRow, installed []pkg) (steps []Step, err error) {
-	gone := map[target]bool{}
+	gone := map[target]bool{} // the old versions that already have a step
 	for i := range rows {
 		r := &rows[i]
 		var from target
-		for _, p := range installed {
-			if p.samePackage(r.target) && (r.action == Upgrade || r.action == Downgrade) {
-				if r.replaces = append(r.replaces, p.target); from.name == "" || pkgversion.RPM(p.version, from.version) > 0 {
-					from = p.target
-				}
+		if r.action == Upgrade || r.action == Downgrade {
+			from = r.replaceInstalled(installed)
+			if from.name == "" {
+				return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.id())
 			}
+			gone[from] = true
 		}
-		if from.name == "" && (r.action == Upgrade || r.action == Downgrade) {
-			return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.id())
-		}
-		if gone[from] = true; r.action != Remove {
+		if r.action != Remove {
 			steps = append(steps, newStep(r.id(), from.version, r.version, pkgversion.RPM))
 		}
 	}
+
 	remove := func(t target, reason string) {
 		if !gone[t] {
-			gone[t], steps = true, append(steps, Step{Action: Remove, Name: t.id(), From: t.version, Reason: reason})
+			gone[t] = true
+			steps = append(steps, Step{Action: Remove, Name: t.id(), From: t.version, Reason: reason})
 		}
 	}
+
+	// Replacements come first, because a removal without a reason needs the operator's consent.
 	for _, r := range rows {
 		for _, t := range r.replaces {
 			remove(t, "replaced by "+r.name)
 		}
 	}
 	for _, r := range rows {
-		switch {
-		case r.action != Remove:
-		case slices.ContainsFunc(rows, func(n tableRow) bool {
-			return n.action == Add && n.samePackage(r.target) && pkgversion.RPM(n.version, r.version) > 0
-		}):
+		if r.action != Remove {
+			continue
+		}
+		addsNewer := slices.ContainsFunc(rows, func(other tableRow) bool {
+			return other.action == Add && other.samePackage(r.target) && pkgversion.RPM(other.version, r.version) > 0
+		})
+		if addsNewer {
 			remove(r.target, "old version beyond installonly_limit")
-		default:
+		} else {
 			remove(r.target, "")
 		}
 	}

@@ -35,11 +35,14 @@ func (s *dnfSharer) view() manager {
 	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
 	var options []string
 	for key := range config {
-		repo := RPMRepository{Settings: section(config, key[0], rpmURLKeys)}
-		if option := "--setopt=" + key[0] + ".enabled=0"; s.snapshot.skips(key[0], withoutUser(repo.url())) && !slices.Contains(options, option) {
+		id := key[0]
+		repo := RPMRepository{Settings: section(config, id, rpmURLKeys)}
+		option := "--setopt=" + id + ".enabled=0"
+		if s.snapshot.skips(id, withoutUser(repo.url())) && !slices.Contains(options, option) {
 			options = append(options, option)
 		}
 	}
+
 	for _, dir := range matchingFiles(s.dir + "/repos/*") {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
@@ -51,13 +54,16 @@ func (s *dnfSharer) view() manager {
 			options = append(options, "--setopt="+id+"."+setting)
 		}
 	}
-	s.options, s.ids = map[string][]string{"dnf": options, "dnf5": options}, nil
+
+	s.options = map[string][]string{"dnf": options, "dnf5": options}
+	s.ids = nil // the options change which repositories are enabled
 	return s.manager
 }
 
 // inheritedSettings returns the settings that an earlier copy takes from its repository.
 func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
-	values := section(s.allSections(), id, []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"})
+	keys := []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}
+	values := section(s.allSections(), id, keys)
 
 	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
 	// current index only if it has checked it.
@@ -95,13 +101,19 @@ var urlUser = lazyregexp.New(`://[^\s/]*@`)
 // another repository on another platform.
 func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 	packages, err := s.manager.installed(ctx)
-	if err := cmp.Or(err, s.listRepos(ctx)); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	config, names := readSections(s.path("/etc/yum.repos.d/*.repo")), map[string]string{}
+	if err := s.listRepos(ctx); err != nil {
+		return nil, err
+	}
+
+	platform := PlatformOf(s.product, packageLines(packages))
+	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
+	names := map[string]string{}
 	for _, id := range s.ids {
 		url := cmp.Or(config[[2]string{id, "baseurl"}], config[[2]string{id, "metalink"}], config[[2]string{id, "mirrorlist"}])
-		names[id] = fmt.Sprintf("%s %s %s ", PlatformOf(s.product, packageLines(packages)), id, withoutUser(url))
+		names[id] = fmt.Sprintf("%s %s %s ", platform, id, withoutUser(url))
 	}
 	return names, nil
 }
@@ -110,6 +122,7 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	if err := s.refresh(ctx); err != nil {
 		return nil, err
 	}
+
 	names, err := s.names(ctx)
 	paths := map[string]string{}
 	for id, name := range names {
@@ -168,9 +181,11 @@ func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error
 	return d.Skip()
 }
 
+// below returns the file's path, and rejects a location that could lead out of dir.
 func (l rpmLocation) below(dir string) (string, error) {
 	if l.Base != "" {
-		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q", l.Href, withoutUser(l.Base))
+		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
+			l.Href, withoutUser(l.Base))
 	}
 	if !filepath.IsLocal(l.Href) || strings.ContainsAny(l.Href, ":%") {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
@@ -180,12 +195,14 @@ func (l rpmLocation) below(dir string) (string, error) {
 
 // placeRepo copies the metadata of a repository into dir, and returns its date.
 func placeRepo(ctx context.Context, get indexGetter, name, dir string) (date time.Time, found bool, err error) {
-	if found, err = get(name+"repomd.xml", dir+repomdPath); err != nil || !found {
+	found, err = get(name+"repomd.xml", dir+repomdPath)
+	if err != nil || !found {
 		return date, false, err
 	}
 	if _, err := get(name+"repomd.xml.asc", dir+repomdPath+".asc"); err != nil {
 		return date, false, err
 	}
+
 	type data struct {
 		Location  rpmLocation `xml:"location"`
 		Timestamp float64     `xml:"timestamp"`
@@ -194,26 +211,32 @@ func placeRepo(ctx context.Context, get indexGetter, name, dir string) (date tim
 	err = readElements(ctx, dir+repomdPath, "data", func(d *data) error {
 		newest = max(newest, d.Timestamp)
 		path, err := d.Location.below(dir)
-		if err == nil {
-			_, err = get(name+filepath.Base(path), path) // leave it to dnf to decide whether a missing file is an error
+		if err != nil {
+			return err
 		}
+		_, err = get(name+filepath.Base(path), path) // leave it to dnf to decide whether a missing file is an error
 		return err
 	})
 	return time.Unix(int64(newest), 0), true, err
 }
 
 func (s *dnfSharer) importCurrent(ctx context.Context, get indexGetter) (map[string]time.Time, error) {
-	s.view()
+	s.view() // reset dnf's options, to drop the repositories of the previous import
 	names, err := s.names(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	dates := map[string]time.Time{}
 	for id, name := range names {
-		var found bool
-		if dates[name], found, err = placeRepo(ctx, get, name, s.dir+"/repos/"+id); err != nil || !found {
-			return nil, cmp.Or(err, s.notOnPeer(id))
+		date, found, err := placeRepo(ctx, get, name, s.dir+"/repos/"+id)
+		if err != nil {
+			return nil, err
 		}
+		if !found {
+			return nil, s.notOnPeer(id)
+		}
+		dates[name] = date
 	}
 	return dates, s.verify(ctx)
 }
@@ -230,9 +253,11 @@ func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 	if err != nil {
 		return err
 	}
+
 	var failures []error
 	for id, name := range names {
-		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, len(matchingFiles(s.dir+"/repos/*")))
+		number := len(matchingFiles(s.dir + "/repos/*"))
+		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, number)
 		var versions []location
 		_, found, err := placeRepo(ctx, get, name, dir)
 		if found && err == nil {
@@ -241,6 +266,8 @@ func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 		if len(versions) > 0 && err == nil {
 			err = s.verify(ctx)
 		}
+
+		// Every directory is a repository of the view, so remove a copy that is useless or rejected.
 		if len(versions) == 0 || err != nil {
 			failures = append(failures, err, rmtree.All(dir))
 			s.view()
@@ -281,6 +308,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 	if len(wanted) == 0 {
 		return nil, nil
 	}
+
 	err = readMetadata(ctx, repomd, "primary", "package", func(e *entry) error {
 		t := target{e.Name, e.Arch, joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
 		if !wanted[t] {
@@ -290,10 +318,14 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 		if err != nil {
 			return err
 		}
-		if len(all) > 4*len(wanted) || slices.ContainsFunc(all, func(l location) bool { return l.path == path && l.target != t }) {
+
+		const maxEntries = 4 // for each wanted version, on average
+		pathTaken := slices.ContainsFunc(all, func(l location) bool { return l.path == path && l.target != t })
+		if pathTaken || len(all) > maxEntries*len(wanted) {
 			return fmt.Errorf("the metadata has conflicting entries for %s", t.line())
 		}
-		all = append(all, location{t, pkgshare.File{SHA256: e.Checksum, Size: e.Size.Package}, path})
+		file := pkgshare.File{SHA256: e.Checksum, Size: e.Size.Package}
+		all = append(all, location{target: t, file: file, path: path})
 		return nil
 	})
 	return all, err
@@ -306,7 +338,8 @@ func (s *dnfSharer) check(ctx context.Context, l location) error {
 	if err != nil {
 		return err
 	}
-	if packages, _, err := parseRPM(out); err != nil || len(packages) != 1 || packages[0].target != l.target {
+	packages, _, err := parseRPM(out)
+	if err != nil || len(packages) != 1 || packages[0].target != l.target {
 		return errors.New("the data was altered: the file contains another package")
 	}
 	return nil

@@ -53,13 +53,16 @@ var namedPackage = lazyregexp.New(`^([A-Za-z0-9_][A-Za-z0-9_.+-]{0,199}(?::[a-z0
 
 // ParseNames reads texts that list NAME or NAME=VERSION, separated by commas or spaces.
 func ParseNames(state string, texts []string) (all []Named, err error) {
-	for _, word := range strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " ")) {
+	list := strings.ReplaceAll(strings.Join(texts, " "), ",", " ")
+	for _, word := range strings.Fields(list) {
 		m := namedPackage.FindStringSubmatch(word)
 		if m == nil {
 			return nil, fmt.Errorf("invalid package %.80q: expected NAME or NAME=VERSION, without wildcards", word)
 		}
-		n := Named{m[1], m[2]}
-		switch i := slices.IndexFunc(all, func(other Named) bool { return other.Name == n.Name }); {
+
+		n := Named{Name: m[1], Version: m[2]}
+		i := slices.IndexFunc(all, func(other Named) bool { return other.Name == n.Name })
+		switch {
 		case n.Version != "" && state != Present:
 			return nil, fmt.Errorf("%s: a version requires the state present", n)
 		case n.Name == ownPackage && state == Absent:
@@ -70,6 +73,7 @@ func ParseNames(state string, texts []string) (all []Named, err error) {
 			return nil, fmt.Errorf("%s conflicts with %s", n, all[i])
 		}
 	}
+
 	if len(all) == 0 {
 		return nil, errors.New("specify at least one package")
 	}
@@ -100,11 +104,12 @@ func newEnsurer(t *tools, d Desired) (*ensurer, error) {
 	if err != nil {
 		return nil, errors.New("no supported package manager on this system: expected apt, dnf, yum or zypper")
 	}
+
 	e := &ensurer{tools: t, Desired: d, m: m}
 	e.apt, _ = m.(*apt)
 	e.Packages = slices.Clone(d.Packages)
-	for i, n := range e.Packages {
-		if e.apt != nil { // Debian's names are lower-case
+	if e.apt != nil { // Debian's names are lower-case
+		for i, n := range e.Packages {
 			e.Packages[i].Name = strings.ToLower(n.Name)
 		}
 	}
@@ -126,6 +131,7 @@ func differences(ctx context.Context, t *tools, d Desired) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_, texts := e.unmet(packages)
 	_, marks, err := e.automatic(ctx, packages)
 	return append(texts, marks...), err
@@ -140,6 +146,7 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 		}
 		return packages, err
 	}
+
 	args := []string{"rpm", "-q", "--qf", rpmFormat, "--"}
 	for _, n := range e.Packages {
 		args = append(args, n.Name)
@@ -148,9 +155,12 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 	if strings.Contains("\n"+stderr, "\nerror:") {
 		return nil, fmt.Errorf("cannot read the rpm database: %s", errorSummary(stderr))
 	}
-	if err != nil && (ctx.Err() != nil || !rpmNotInstalled.MatchString(out)) {
+	// rpm also fails if one of the packages is not installed.
+	notInstalled := ctx.Err() == nil && rpmNotInstalled.MatchString(out)
+	if err != nil && !notInstalled {
 		return nil, err
 	}
+
 	packages, _, err := parseRPM(rpmNotInstalled.ReplaceAllString(out, ""))
 	return packages, err
 }
@@ -162,8 +172,18 @@ func (e *ensurer) names(n Named, t target) bool {
 	if e.apt == nil {
 		return n.Name == t.name || n.Name == t.id()
 	}
-	native := e.native == "" || t.arch == e.native || t.arch == "all"
-	return n.Name == t.name && (native || e.State == Absent) || n.Name == t.name+":"+t.arch || t.arch == "all" && n.Name == t.name+":"+e.native
+
+	switch n.Name {
+	case t.name:
+		// A bare name means the native architecture, but a removal covers all of them.
+		native := e.native == "" || t.arch == e.native || t.arch == "all"
+		return native || e.State == Absent
+	case t.name + ":" + t.arch:
+		return true
+	case t.name + ":" + e.native:
+		return t.arch == "all"
+	}
+	return false
 }
 
 // satisfies also compares the version. An rpm's epoch and release are optional.
@@ -176,9 +196,17 @@ func (e *ensurer) satisfies(n Named, t target) bool {
 	case e.apt != nil:
 		return pkgversion.Deb(n.Version, t.version) == 0
 	case !strings.Contains(n.Version, ":"):
-		t.version = t.version[strings.IndexByte(t.version, ':')+1:]
+		t.version = withoutEpoch(t.version)
 	}
+	// With the dashes, 1.2 matches 1.2-3 but not 1.20-3.
 	return strings.HasPrefix(t.version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
+}
+
+func withoutEpoch(version string) string {
+	if _, rest, ok := strings.Cut(version, ":"); ok {
+		return rest
+	}
+	return version
 }
 
 func (e *ensurer) matching(n Named, packages []pkg) (all []pkg) {
@@ -208,7 +236,8 @@ func (e *ensurer) unmet(packages []pkg) (unmet []Named, texts []string) {
 		default:
 			text = strings.TrimSpace("install " + n.Name + " " + n.Version)
 		}
-		unmet, texts = append(unmet, n), append(texts, text)
+		unmet = append(unmet, n)
+		texts = append(texts, text)
 	}
 	return unmet, texts
 }
@@ -231,8 +260,11 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 	if err := json.Unmarshal(b, &d); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	var result Ensured
-	if result.Changes, err = ensure(ctx, &tools{log: stderr, peers: pkgshare.Dial(filepath.Join(filepath.Dir(path), socketFile))}, d); err != nil {
+
+	socket := filepath.Join(filepath.Dir(path), socketFile)
+	changes, err := ensure(ctx, &tools{log: stderr, peers: pkgshare.Dial(socket)}, d)
+	result := Ensured{Changes: changes}
+	if err != nil {
 		result.Error = err.Error()
 	}
 	return json.NewEncoder(stdout).Encode(result)
@@ -244,6 +276,7 @@ func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err err
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -252,13 +285,16 @@ func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err err
 		return nil, err
 	}
 	defer release()
-	if changes, err = e.converge(ctx); err != nil || ctx.Err() != nil {
+
+	changes, err = e.converge(ctx)
+	if err != nil || ctx.Err() != nil {
 		return changes, err
 	}
 	marks, err := e.markManual(ctx)
 	return append(changes, marks...), err
 }
 
+// converge runs the transactions that the desired state needs. It uses the network only if it has to.
 func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 	packages, err := e.query(ctx)
 	if err != nil {
@@ -268,47 +304,64 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 	if len(unmet) == 0 && e.State != Latest {
 		return nil, nil
 	}
-	if e.Snapshot != nil && e.State == Latest && e.Snapshot.expired(now()) != "" {
-		return nil, errors.New(e.Snapshot.expired(now()))
+	if e.Snapshot != nil && e.State == Latest {
+		if why := e.Snapshot.expired(now()); why != "" {
+			return nil, errors.New(why)
+		}
 	}
 	if e.State == Absent {
 		return e.change(ctx, Remove, unmet)
 	}
+
+	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
 	w := &worker{tools: e.tools, m: e.m, o: Order{Snapshot: e.Snapshot}, r: new(Report)}
 	cleanup, err := w.usePeers()
 	if err != nil {
 		return nil, err
 	}
 	defer cleanup()
-	if e.via, _ = w.m.(*viaPeers); e.via != nil {
-		if err := w.refresh(ctx); err != nil {
-			return nil, fmt.Errorf("cannot read the snapshot: %w", err)
-		}
-		e.tools, e.m = e.via.sharer.toolbox(), e.via.manager
+
+	e.via, _ = w.m.(*viaPeers)
+	refreshErr := w.refresh(ctx)
+	switch {
+	case e.via != nil && refreshErr != nil:
+		return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
+	case e.via != nil:
+		e.tools = e.via.sharer.toolbox()
+		e.m = e.via.manager
 		e.apt, _ = e.m.(*apt)
 		fmt.Fprintln(e.log, "source:", e.Snapshot.Describe(now()))
-	} else if stale := w.refresh(ctx); stale != nil { // one failing source need not prevent an installation from another
-		if stale = fmt.Errorf("cannot refresh the package sources: %w", stale); e.State == Latest {
-			return nil, stale
+	case refreshErr != nil:
+		refreshErr = fmt.Errorf("cannot refresh the package sources: %w", refreshErr)
+		if e.State == Latest {
+			return nil, refreshErr
 		}
-		fmt.Fprintln(e.log, "warning:", stale)
-		defer func() {
-			if err != nil {
-				err = fmt.Errorf("%w; %w", err, stale)
-			}
-		}()
+		// One failing source need not prevent an installation from another.
+		fmt.Fprintln(e.log, "warning:", refreshErr)
 	}
-	if changes, err = e.change(ctx, Add, unmet); err != nil || e.State != Latest {
+
+	changes, err = e.change(ctx, Add, unmet)
+	if err != nil && refreshErr != nil {
+		return changes, fmt.Errorf("%w; %w", err, refreshErr)
+	}
+	if err != nil || e.State != Latest {
 		return changes, err
 	}
+
+	upgrades, err := e.upgrade(ctx, packages)
+	return append(changes, upgrades...), err
+}
+
+// upgrade upgrades those of the named packages that are among packages.
+func (e *ensurer) upgrade(ctx context.Context, packages []pkg) (changes []string, err error) {
 	installed := slices.DeleteFunc(slices.Clone(e.Packages), func(n Named) bool { return len(e.matching(n, packages)) == 0 })
 	if e.apt == nil && len(installed) > 0 {
-		if installed, err = e.outdated(ctx, installed); err != nil {
-			return changes, err
+		installed, err = e.outdated(ctx, installed)
+		if err != nil {
+			return nil, err
 		}
 	}
-	upgrades, err := e.change(ctx, Upgrade, installed)
-	return append(changes, upgrades...), err
+	return e.change(ctx, Upgrade, installed)
 }
 
 // outdated returns the named rpm packages that have an update. It fails if the update is held,
@@ -321,6 +374,7 @@ func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named
 	if len(f.problems) > 0 {
 		return nil, errors.New(strings.Join(f.problems, "; "))
 	}
+
 	for _, n := range names {
 		holds := map[string]bool{}
 		for _, p := range e.matching(n, f.packages) {
@@ -328,7 +382,7 @@ func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named
 				holds[u.hold] = true
 			}
 		}
-		if holds[""] {
+		if holds[""] { // at least one update is installable
 			outdated = append(outdated, n)
 		} else if holds[heldReason] {
 			return nil, fmt.Errorf("cannot upgrade %s: the package is held, locked or excluded on this host", n)
@@ -342,66 +396,80 @@ func (e *ensurer) change(ctx context.Context, action string, names []Named) (cha
 	if len(names) == 0 {
 		return nil, nil
 	}
+
 	var before []pkg
 	var plan []Step
 	started := false
 	// Plan before every attempt: the previous lock holder may have changed the packages.
 	err = retryWhileLocked(ctx, func() (err error) {
-		if before, err = e.m.installed(ctx); err != nil {
+		before, err = e.m.installed(ctx)
+		if err != nil {
 			return err
 		}
 		tx := &transaction{ensurer: e, action: action, named: names, installed: before}
-		if plan, err = tx.plan(ctx); err != nil || e.Check || len(plan) == 0 && !tx.repairs(plan) {
+		plan, err = tx.plan(ctx)
+		if err != nil || e.Check {
 			return err
+		}
+		if len(plan) == 0 && !tx.repairs(plan) {
+			return nil
 		}
 		started = true
 		return tx.commit(ctx, plan)
 	})
 	if !started {
-		for _, s := range plan {
-			if e.Check && err == nil {
+		if e.Check && err == nil {
+			for _, s := range plan {
 				changes = append(changes, s.String())
 			}
 		}
 		return changes, err
 	}
+
+	// A failed or canceled transaction may have changed packages too.
 	after, unread := e.m.installed(context.WithoutCancel(ctx))
 	if unread != nil {
 		return nil, errors.Join(err, unread)
 	}
-	changes = e.changes(before, after)
-	if unmet, texts := e.unmet(after); err == nil && len(unmet) > 0 {
-		err = fmt.Errorf("the package manager reported success but did not %s", abbreviate(texts))
+	if err == nil {
+		err = e.verify(plan, after)
+	}
+	return e.changes(before, after), err
+}
+
+// verify checks the installed packages against the desired state and the plan.
+func (e *ensurer) verify(plan []Step, installed []pkg) error {
+	if unmet, texts := e.unmet(installed); len(unmet) > 0 {
+		return fmt.Errorf("the package manager reported success but did not %s", abbreviate(texts))
 	}
 	for _, s := range plan {
-		if err == nil && has(after, s.target()) != (s.To != "") {
-			err = fmt.Errorf("the package manager reported success but did not %s", s)
+		shouldHave := s.To != ""
+		if has(installed, s.target()) != shouldHave {
+			return fmt.Errorf("the package manager reported success but did not %s", s)
 		}
 	}
-	return changes, err
+	return nil
 }
 
 // changes describes the difference between two states of the package database.
 func (e *ensurer) changes(before, after []pkg) (texts []string) {
-	gone := slices.DeleteFunc(slices.Clone(before), func(p pkg) bool {
-		return slices.ContainsFunc(after, func(q pkg) bool { return q.target == p.target })
-	})
-	for _, p := range after {
-		if i := slices.IndexFunc(before, func(q pkg) bool { return q.target == p.target }); i >= 0 {
-			if before[i].broken != "" && p.broken == "" {
-				texts = append(texts, fmt.Sprintf("configure %s %s", p.id(), p.version))
-			}
-			continue
+	var gone, added []target
+	for _, p := range before {
+		if !slices.ContainsFunc(after, func(q pkg) bool { return q.target == p.target }) {
+			gone = append(gone, p.target)
 		}
-		from := ""
-		if i := slices.IndexFunc(gone, func(q pkg) bool { return q.samePackage(p.target) }); i >= 0 {
-			from = gone[i].version
-			gone = slices.Delete(gone, i, i+1)
-		}
-		texts = append(texts, newStep(p.id(), from, p.version, e.compare).String())
 	}
-	for _, p := range gone {
-		texts = append(texts, newStep(p.id(), p.version, "", e.compare).String())
+	for _, p := range after {
+		i := slices.IndexFunc(before, func(q pkg) bool { return q.target == p.target })
+		if i < 0 {
+			added = append(added, p.target)
+		} else if before[i].broken != "" && p.broken == "" {
+			texts = append(texts, fmt.Sprintf("configure %s %s", p.id(), p.version))
+		}
+	}
+
+	for _, s := range stepsBetween(gone, added, e.compare) {
+		texts = append(texts, s.String())
 	}
 	slices.Sort(texts)
 	return texts

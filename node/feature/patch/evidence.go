@@ -15,6 +15,7 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 	for _, text := range f.notes {
 		note("%s", text)
 	}
+
 	doubts := slices.Clone(f.problems)
 	if flaws := b.Flaws(); len(flaws) > 0 {
 		return append(doubts, "part of the baseline can never match; correct it and scan again: "+strings.Join(flaws, "; "))
@@ -30,9 +31,14 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 	// (classed) and those that do not (plain).
 	var classed, plain [][]definition.Filter
 	for i, r := range b.Rules {
-		filters := slices.DeleteFunc(slices.Concat(b.Global, r.Filters), func(f definition.Filter) bool { return slices.Contains(f.Values, "*") })
-		switch anyClass := r.NonSecurity || len(withKeys(r.Filters, "CLASSIFICATION")) > 0; {
+		// A filter that accepts any value needs no data.
+		filters := slices.DeleteFunc(slices.Concat(b.Global, r.Filters), func(filter definition.Filter) bool {
+			return slices.Contains(filter.Values, "*")
+		})
+		anyClass := r.NonSecurity || len(withKeys(r.Filters, "CLASSIFICATION")) > 0
+		switch {
 		case !f.matches(withKeys(filters, "PRODUCT"), nil, nil, nil):
+			// The rule is for another release.
 		case !f.matches(withKeys(filters, "REPOSITORY"), nil, &update{sources: f.sources}, nil):
 			note("rule %d of the baseline matches no repository of this host: %s", i+1, sourceNames(f.sources))
 		case anyClass && len(withKeys(filters, advisoryKeys...)) == 0:
@@ -42,8 +48,11 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 		}
 	}
 	if len(b.Rules) > 0 && len(classed)+len(plain) == 0 {
-		return append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s with Repository %s; add one", f.product, sourceNames(f.sources)))
+		return append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s with Repository %s; add one",
+			f.product, sourceNames(f.sources)))
 	}
+
+	// Approving an advisory by name needs the same data as a classed rule without filters.
 	if slices.ContainsFunc(b.Approved, definition.NamesAdvisory) {
 		classed = append(classed, nil)
 	}
@@ -57,62 +66,100 @@ var advisoryKeys = []string{"CLASSIFICATION", "SEVERITY", "ADVISORY_ID", "CVE_ID
 
 func classifies(s *source) bool { return s.classifies }
 
-// unclassified finds the updates whose approval depends on data that their source lacks.
-func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definition.Filter, note func(string, ...any)) (doubts []string) {
-	blind := !slices.ContainsFunc(f.sources, classifies)
-	var sources, thirdParty []*source
-	var unrated []string
-	pending := 0
+// evidenceGaps describes the updates whose approval depends on data that their source lacks.
+type evidenceGaps struct {
+	blind      bool      // no source of the host classifies its updates
+	packages   int       // how many packages have an update in sources
+	sources    []*source // they offer updates without classifying them
+	thirdParty []*source // likewise, for packages of other vendors
+	unrated    []string  // security advisories without a severity
+}
+
+// unclassified returns the doubts that arise from missing advisory data.
+func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definition.Filter, note func(string, ...any)) []string {
+	gaps := f.findGaps(b, classed, plain)
+	if len(gaps.thirdParty) > 0 {
+		note("updates of third-party packages are not assessed, because these repositories have no advisories: %s",
+			sourceNames(gaps.thirdParty))
+	}
+
+	var doubts []string
+	if len(gaps.unrated) > 0 {
+		const text = "the baseline filters by Severity, but %s has none; add None to the filter, or approve or reject the advisory"
+		doubts = append(doubts, fmt.Sprintf(text, abbreviate(gaps.unrated)))
+	}
+
+	// Even without pending updates, a host may lack its security source altogether. Only a rule
+	// that approves whole repositories implies that security fixes arrive there.
+	sources := gaps.sources
+	if gaps.packages == 0 {
+		approvesRepositories := slices.ContainsFunc(plain, func(filters []definition.Filter) bool {
+			return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0
+		})
+		if !gaps.blind || approvesRepositories {
+			return doubts
+		}
+		sources = f.sources
+	}
+
+	const text = "no source identifies security updates in %[1]s (pending updates: %[2]d); " +
+		"mirror the security suite or advisories (an empty suite does not count), or approve all updates there: " +
+		"keep the security rules and add the baseline rule {Repository: %[1]s, EnableNonSecurity: true}"
+	return append(doubts, fmt.Sprintf(text, sourceNames(sources), gaps.packages))
+}
+
+func (f *found) findGaps(b *definition.Baseline, classed, plain [][]definition.Filter) evidenceGaps {
+	gaps := evidenceGaps{blind: !slices.ContainsFunc(f.sources, classifies)}
+	undated := func(string) time.Time { return time.Time{} }
+
 	for _, p := range f.newest() {
-		before := len(sources)
-		for _, o := range f.offers(p, func(string) time.Time { return time.Time{} }) {
-			matches := func(rules [][]definition.Filter, x fix, ignore ...string) bool {
-				return slices.ContainsFunc(rules, func(filters []definition.Filter) bool {
-					return f.matches(slices.DeleteFunc(slices.Clone(filters), func(f definition.Filter) bool { return slices.Contains(ignore, f.Key) }), p, &o.update, &x)
-				})
-			}
+		var sources []*source
+		for _, o := range f.offers(p, undated) {
 			if o.named(b.Rejected, p) {
 				continue
 			}
-			if o.chosen(b.Approved, p) || matches(plain, fix{}) || slices.ContainsFunc(o.grounds, func(x fix) bool { return x.classification == security && matches(classed, x) }) {
+			approvedFix := func(x fix) bool { return x.classification == security && f.matchesAny(classed, p, o, x) }
+			if o.chosen(b.Approved, p) || f.matchesAny(plain, p, o, fix{}) || slices.ContainsFunc(o.grounds, approvedFix) {
 				break // this offer is or will be approved, and supersedes the older ones
 			}
+
 			for _, x := range o.grounds {
-				if x.classification == security && severityRank(x.severity) == 0 && len(x.ids) > 0 && matches(classed, x, "SEVERITY") {
-					unrated = append(unrated, x.ids[0])
+				unrated := x.classification == security && severityRank(x.severity) == 0 && len(x.ids) > 0
+				if unrated && f.matchesAny(classed, p, o, x, "SEVERITY") {
+					gaps.unrated = append(gaps.unrated, x.ids[0])
 				}
 			}
+
 			switch {
-			case slices.ContainsFunc(o.sources, classifies) || !matches(classed, fix{}, advisoryKeys...):
-			case p.thirdParty && !blind:
-				thirdParty = append(thirdParty, o.sources...)
+			case slices.ContainsFunc(o.sources, classifies):
+			// The source would have marked a security update.
+			case !f.matchesAny(classed, p, o, fix{}, advisoryKeys...):
+			// No advisory could get this update approved.
+			case p.thirdParty && !gaps.blind:
+				gaps.thirdParty = append(gaps.thirdParty, o.sources...)
 			default:
 				sources = append(sources, o.sources...)
 			}
 		}
-		if len(sources) > before {
-			pending++
+
+		if len(sources) > 0 {
+			gaps.packages++
+			gaps.sources = append(gaps.sources, sources...)
 		}
 	}
-	if len(thirdParty) > 0 {
-		note("updates of third-party packages are not assessed, because these repositories have no advisories: %s", sourceNames(thirdParty))
+	return gaps
+}
+
+// matchesAny reports whether an offer passes the filters of some rule, except those with an ignored key.
+func (f *found) matchesAny(rules [][]definition.Filter, p *pkg, o *offer, x fix, ignore ...string) bool {
+	ignored := func(filter definition.Filter) bool { return slices.Contains(ignore, filter.Key) }
+	for _, filters := range rules {
+		filters = slices.DeleteFunc(slices.Clone(filters), ignored)
+		if f.matches(filters, p, &o.update, &x) {
+			return true
+		}
 	}
-	if len(unrated) > 0 {
-		doubts = append(doubts, fmt.Sprintf("the baseline filters by Severity, but %s has none; add None to the filter, or approve or reject the advisory", abbreviate(unrated)))
-	}
-	// Even without pending updates, a host may lack its security source altogether. Only a rule
-	// that approves whole repositories implies that security fixes arrive there.
-	whole := slices.ContainsFunc(plain, func(filters []definition.Filter) bool {
-		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0
-	})
-	if pending == 0 && (!blind || whole) {
-		return doubts
-	}
-	if pending == 0 {
-		sources = f.sources
-	}
-	return append(doubts, fmt.Sprintf("no source identifies security updates in %[1]s (pending updates: %[2]d); mirror the security suite or advisories (an empty suite does not count), "+
-		"or approve all updates there: keep the security rules and add the baseline rule {Repository: %[1]s, EnableNonSecurity: true}", sourceNames(sources), pending))
+	return false
 }
 
 // sourceNames is a YAML list for a Repository filter.
@@ -127,9 +174,10 @@ func sourceNames(sources []*source) string {
 
 // abbreviate lists up to five distinct names.
 func abbreviate(names []string) string {
+	const shown = 5
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if len(names) > 5 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:5], ", "), len(names)-5)
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 	}
 	return strings.Join(names, ", ")
 }

@@ -15,16 +15,20 @@ func (w *worker) loadReference(ctx context.Context) error {
 	if len(w.o.Like) == 0 {
 		return nil
 	}
+
 	w.like = new(reference)
 	packages, err := w.m.installed(ctx)
 	if err != nil {
 		return err
 	}
+
 	like, err := parseReference(w.o.Like, PlatformOf(w.product, packageLines(packages)))
-	if err == nil {
-		w.like, w.r.Like = like, like.hosts
+	if err != nil {
+		return err
 	}
-	return err
+	w.like = like
+	w.r.Like = like.hosts
+	return nil
 }
 
 // absent lists the reference's versions that are not installed.
@@ -42,43 +46,60 @@ func (r *reference) absent(packages []pkg) (all []target) {
 // selects reports whether an offer makes a package the same as on the reference hosts.
 func (r *reference) selects(p *pkg, v verdict) bool {
 	want, ok := r.of(v.target)
+	if !ok || want.version != v.version {
+		return false
+	}
+
+	// A replacement is selected only if the reference hosts no longer have the original.
 	_, kept := r.of(p.target)
-	return ok && want.version == v.version && (v.name == p.name || !kept)
+	return v.name == p.name || !kept
 }
 
 // compareWithReference makes a version that cannot be installed a failure, and notes the
 // packages that stay different.
 func (w *worker) compareWithReference(f *found) {
-	if f.like = w.like; w.like == nil || len(w.like.versions) == 0 {
+	f.like = w.like
+	if w.like == nil || len(w.like.versions) == 0 {
 		return
 	}
+
+	// A version that the reference hosts have counts as requested.
 	for _, u := range f.onRequest {
 		if want, ok := w.like.of(u.target); ok && u.is(want) {
 			f.updates[u.id()] = append(f.updates[u.id()], u)
 		}
 	}
+
 	var newer, unknown, gone []string
 	for _, p := range f.newest() {
-		switch want, ok := w.like.of(p.target); {
-		case !ok:
-			if len(f.updates[p.id()]) > 0 {
-				unknown = append(unknown, p.id())
+		id := p.id()
+		want, ok := w.like.of(p.target)
+		if !ok {
+			if len(f.updates[id]) > 0 {
+				unknown = append(unknown, id)
 			}
-		case f.compare(want.version, p.version) < 0:
-			newer = append(newer, p.id())
-		case f.compare(want.version, p.version) > 0 && !slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return u.is(want) }):
-			f.updates[p.id()] = append(f.updates[p.id()], update{target: want, hold: unavailable})
+			continue
+		}
+
+		offered := slices.ContainsFunc(f.updates[id], func(u update) bool { return u.is(want) })
+		switch order := f.compare(want.version, p.version); {
+		case order < 0:
+			newer = append(newer, id)
+		case order > 0 && !offered:
+			f.updates[id] = append(f.updates[id], update{target: want, hold: unavailable})
 			if !p.held {
-				gone = append(gone, p.id())
-				w.failures[p.id()] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.version, w.like.hosts)
+				gone = append(gone, id)
+				w.failures[id] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.version, w.like.hosts)
 			}
 		}
 	}
+
 	if w.found != nil { // only the first scan makes notes
 		return
 	}
 	if len(gone) > 0 {
-		w.note("the installation fails for versions that are no longer offered; patch %s again, with --via so that a peer keeps them: %s", w.like.hosts, abbreviate(gone))
+		w.note("the installation fails for versions that are no longer offered; patch %s again, with --via so that a peer keeps them: %s",
+			w.like.hosts, abbreviate(gone))
 	}
 	if len(newer) > 0 {
 		w.note("newer than on %s, and not downgraded: %s", w.like.hosts, abbreviate(newer))
@@ -94,6 +115,7 @@ func (r *reference) permits(s *Step) error {
 	if r == nil || s.To == "" {
 		return nil
 	}
+
 	want, ok := r.of(s.target())
 	if !ok {
 		s.Reason += " (not on " + r.hosts + ")"

@@ -17,7 +17,10 @@ type offer struct {
 
 // named reports whether a baseline's list names the offer, or the package that it obsoletes.
 func (o *offer) named(list []string, p *pkg) bool {
-	return named(list, o.target, o.sum.ids) || o.name != p.name && named(list, target{name: p.name, arch: p.arch}, nil)
+	if named(list, o.target, o.sum.ids) {
+		return true
+	}
+	return o.name != p.name && named(list, target{name: p.name, arch: p.arch}, nil)
 }
 
 // chosen is like named, but for approval lists. An advisory selects only the offers that have
@@ -35,13 +38,22 @@ func (f *found) has(u *update, x *fix) bool {
 	if u.name != x.name {
 		return false
 	}
-	order := f.compare(u.version, x.version)
-	return order == 0 || order > 0 && (x.origin == "" || slices.ContainsFunc(u.sources, func(s *source) bool { return s.origin == x.origin }))
+
+	switch order := f.compare(u.version, x.version); {
+	case order < 0:
+		return false
+	case order == 0, x.origin == "":
+		return true
+	}
+	// A later version from another publisher may lack the fix.
+	return slices.ContainsFunc(u.sources, func(s *source) bool { return s.origin == x.origin })
 }
 
 // missingFixes are the fixes that an installed package lacks, the newest first.
 func (f *found) missingFixes(p *pkg) []fix {
-	fixes := slices.DeleteFunc(slices.Clone(f.fixes[p.id()]), func(x fix) bool { return x.name == p.name && f.compare(x.version, p.version) <= 0 })
+	fixes := slices.DeleteFunc(slices.Clone(f.fixes[p.id()]), func(x fix) bool {
+		return x.name == p.name && f.compare(x.version, p.version) <= 0
+	})
 	slices.SortStableFunc(fixes, func(a, b fix) int { return f.compare(b.version, a.version) })
 	return fixes
 }
@@ -61,46 +73,65 @@ func (f *found) offers(p *pkg, firstSeen func(version string) time.Time) (all []
 			all = append(all, &offer{update: u})
 		}
 	}
+
 	fixes := f.missingFixes(p)
 	for _, x := range fixes {
 		if x.name == p.name && !slices.ContainsFunc(all, func(o *offer) bool { return f.has(&o.update, &x) }) {
 			all = append(all, &offer{update: update{target: target{p.name, p.arch, x.version}, hold: unavailable}})
 		}
 	}
-	other := func(o *offer) string { return strings.TrimPrefix(o.name+" ", p.name+" ") } // empty for p's own versions
+
+	// The key is empty for p's own versions, which therefore come last.
+	nameKey := func(o *offer) string {
+		if o.name == p.name {
+			return ""
+		}
+		return o.name
+	}
 	slices.SortStableFunc(all, func(a, b *offer) int {
-		return cmp.Or(strings.Compare(other(b), other(a)), f.compare(b.version, a.version))
+		return cmp.Or(strings.Compare(nameKey(b), nameKey(a)), f.compare(b.version, a.version))
 	})
 
-	carriers := make([]*offer, len(fixes))
+	f.attachFixes(all, fixes, firstSeen)
+	return all
+}
+
+// attachFixes fills in the fixes and grounds of a package's offers. Both lists are newest first.
+func (f *found) attachFixes(all []*offer, fixes []fix, firstSeen func(version string) time.Time) {
+	carriers := make([]*offer, len(fixes)) // the oldest offer that contains each fix
 	for _, o := range slices.Backward(all) {
 		date := firstSeen(o.version)
 		if i := slices.IndexFunc(fixes, func(x fix) bool { return x.name == o.name && x.version == o.version }); i >= 0 {
 			date = cmp.Or(fixes[i].released, date)
 		} else if o.hold != unavailable {
+			// A version without a fix of its own can be approved as a plain update.
 			o.grounds = []fix{{classification: f.plain, released: date}}
 		}
 		o.sum = fix{classification: f.plain, released: date}
+
 		for i, x := range slices.Backward(fixes) {
 			if !f.has(&o.update, &x) {
 				continue
 			}
 			o.sum.add(&x)
+
 			switch first := carriers[i]; {
 			case first == nil:
-				carriers[i], o.secures = o, o.secures || x.classification == security
+				carriers[i] = o
+				if x.classification == security {
+					o.secures = true
+				}
 				if x.released.IsZero() {
 					x.released = firstSeen(x.version)
 				}
 			case slices.ContainsFunc(o.sources, func(s *source) bool { return slices.Contains(first.sources, s) }):
 				x.released = date
 			default:
-				continue
+				continue // another repository: the offer has the fix, but is not approved for it
 			}
 			o.grounds = append(o.grounds, x)
 		}
 	}
-	return all
 }
 
 // add merges another fix into a sum.
@@ -120,5 +151,15 @@ func (sum *fix) add(x *fix) {
 
 // severityRank orders severities; 0 is unrated. Amazon says Medium for Moderate.
 func severityRank(severity string) int {
-	return 1 + slices.Index([]string{"low", "moderate", "important", "critical"}, strings.Replace(strings.ToLower(severity), "medium", "moderate", 1))
+	switch strings.ToLower(severity) {
+	case "low":
+		return 1
+	case "moderate", "medium":
+		return 2
+	case "important":
+		return 3
+	case "critical":
+		return 4
+	}
+	return 0
 }

@@ -65,8 +65,11 @@ func (p *Part) dir() string { return p.host.File(DirName) }
 // Plugins returns the plugins for the patch actions.
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{
-		Action: plugin{p}, definition.PatchActionV2: plugin{p}, definition.PatchActionV3: plugin{p},
-		document.ActionDescribePackages: runcmd.RootAction(p.describeStep), document.ActionCreateSnapshot: runcmd.RootAction(p.createSnapshot),
+		Action:                          plugin{p},
+		definition.PatchActionV2:        plugin{p},
+		definition.PatchActionV3:        plugin{p},
+		document.ActionDescribePackages: runcmd.RootAction(p.describeStep),
+		document.ActionCreateSnapshot:   runcmd.RootAction(p.createSnapshot),
 	}
 }
 
@@ -78,12 +81,16 @@ func (p *Part) Answer(s *rpc.Server) {
 
 // installing returns the command whose installation is open and will continue, or "".
 func (p *Part) installing() fleet.CommandID {
-	if s, err := Load(p.dir()); err == nil && s.Open != nil {
-		if _, pending := p.host.Pending(fleet.CommandID(s.Open.Order.Command)); pending {
-			return fleet.CommandID(s.Open.Order.Command)
-		}
+	s, err := Load(p.dir())
+	if err != nil || s.Open == nil {
+		return ""
 	}
-	return ""
+
+	command := fleet.CommandID(s.Open.Order.Command)
+	if _, pending := p.host.Pending(command); !pending {
+		return ""
+	}
+	return command
 }
 
 // ownTime is how long Windows Update may continue after its command was stopped.
@@ -95,25 +102,34 @@ func (p *Part) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+
 	log := p.host.Log("patch")
-	pause, closed := time.Minute, time.Time{} // closed is the mtime of a state file with nothing to finish
+	pause := time.Minute
 	if runtime.GOOS == "windows" {
 		pause = ownTime
 	}
+
+	var closed time.Time // the mtime of a state file with nothing to finish
 	for sleep.For(ctx, pause) {
 		info, err := os.Stat(statePath(p.dir()))
-		if err != nil || info.ModTime().Equal(closed) || time.Since(info.ModTime()) < pause || lockHeld(p.dir()) || p.installing() != "" {
+		if err != nil || info.ModTime().Equal(closed) {
 			continue
 		}
+		recent := time.Since(info.ModTime()) < pause
+		if recent || lockHeld(p.dir()) || p.installing() != "" {
+			continue // its command may still finish it
+		}
+
 		s, err := Load(p.dir())
 		if err != nil {
 			log.Warn("failed to read the patch state", "err", err)
 			continue
 		}
-		if s.Open == nil || s.Open.Failed {
+		if s.Open == nil || s.Open.Failed { // only a command repeats a failed after script
 			closed = info.ModTime()
 			continue
 		}
+
 		log.Warn("finishing an interrupted patch installation", "command", s.Open.Order.Command)
 		if err := p.finish(ctx); err != nil {
 			log.Warn("failed to finish an interrupted patch installation", "err", err)
@@ -126,22 +142,29 @@ func (p *Part) Run(ctx context.Context) error {
 func (p *Part) finish(ctx context.Context) error {
 	path := filepath.Join(p.dir(), "finish.json")
 	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root})
-	if err == nil {
-		err = os.WriteFile(path, b, 0o600)
-	}
 	if err != nil {
 		return err
 	}
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		return err
+	}
+
 	program, err := ownBinary()
 	if err != nil {
 		return err
 	}
 	spec := process.Spec{
-		Args: []string{program, WorkCommand, path}, Stdout: io.Discard, Stderr: io.Discard, Timeout: ownTime + scriptTime, StopsItself: true,
+		Args:        []string{program, WorkCommand, path},
+		Stdout:      io.Discard,
+		Stderr:      io.Discard,
+		Timeout:     ownTime + scriptTime,
+		StopsItself: true,
 	}
 	if runtime.GOOS == "windows" { // allow longer: an update search runs first, and the timeout kills the worker
-		spec.Env, spec.Timeout = os.Environ(), time.Hour
+		spec.Env = os.Environ()
+		spec.Timeout = time.Hour
 	}
+
 	_, err = process.Run(ctx, spec)
 	p.changed()
 	return err

@@ -54,13 +54,17 @@ type location struct {
 	path string
 }
 
+// sharerOf returns the sharer for the host's package manager, working in dir.
 func sharerOf(host *tools, dir string) (sharer, error) {
 	t := *host // it gets options of its own
+
+	// Look up host.log for each write, because a transaction replaces it to watch the output.
 	t.log = writerFunc(func(b []byte) (int, error) { return host.log.Write(b) })
 	m, release, err := managerOf(&t)
 	if err != nil {
 		return nil, err
 	}
+
 	switch m := m.(type) {
 	case *apt:
 		return newAptSharer(m, t.path(dir)), nil
@@ -68,7 +72,7 @@ func sharerOf(host *tools, dir string) (sharer, error) {
 		if d, ok := m.frontend.(*dnf); ok {
 			_, product := release.system()
 			d.cache = dir + "/cache"
-			return &dnfSharer{d, m, t.path(dir), product}, nil
+			return &dnfSharer{dnf: d, manager: m, dir: t.path(dir), product: product}, nil
 		}
 	}
 	return nil, errors.New("--via, snapshots and bundles support only apt and dnf")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 )
@@ -50,54 +51,81 @@ func (w *worker) record(ctx context.Context, open *Run) {
 		return
 	}
 	w.saved.markUnfinished(packages)
-	after, at := packageLines(packages), now()
-	gone, added := without(open.Before, after), without(after, open.Before)
-	open.Before = nil
+
+	after := packageLines(packages)
+	gone := without(open.Before, after)
+	added := without(after, open.Before)
+	open.Before = nil // so that the changes are recorded only once
 	if w.wu != nil {
 		gone = nil // sources stop listing superseded updates, but that is not a removal
 	}
-	add := func(s Step, done bool) {
-		c := Change{At: at, Command: open.Order.Command, Action: s.Action, Name: s.Name, From: s.From, To: s.To, Reason: s.Reason, State: Installed}
-		if i := slices.IndexFunc(open.Tried, func(p Patch) bool { return p.target().is(s.target()) }); i >= 0 {
-			c.IDs = open.Tried[i].IDs
-		}
-		if !done {
-			c.State, c.Reason = Failed, cmp.Or(w.saved.Unfinished[s.target().line()].Reason, open.Failures[s.Name], "not completed")
-		}
-		w.saved.Changes = append(w.saved.Changes, c)
-	}
-	unplanned := ""
+
+	at := now()
 	if open.Plan != nil {
-		unplanned = "not in the plan"
 		for _, s := range open.Plan.Steps {
 			t := s.target()
-			done := has(packages, t) != (s.Action == Remove)
-			if changed := slices.ContainsFunc(added, t.is) || slices.ContainsFunc(gone, t.is); changed {
-				added, gone = slices.DeleteFunc(added, t.is), slices.DeleteFunc(gone, target{t.name, t.arch, s.From}.is)
+			shouldHave := s.Action != Remove
+			done := has(packages, t) == shouldHave
+			changed := slices.ContainsFunc(added, t.is) || slices.ContainsFunc(gone, t.is)
+			if changed {
+				old := target{t.name, t.arch, s.From}
+				added = slices.DeleteFunc(added, t.is)
+				gone = slices.DeleteFunc(gone, old.is)
 			} else if done {
 				continue // the step was applied before this run, or is already recorded
 			}
-			add(s, done)
+			w.recordStep(open, s, at, done)
 		}
 	}
-	other := func(t target, from, to string) {
-		s := newStep(t.id(), from, to, w.compare())
-		if s.Reason = unplanned; unplanned != "" {
+
+	// The plan does not explain the remaining differences. A run of an older release has no plan.
+	for _, s := range stepsBetween(gone, added, w.compare()) {
+		if open.Plan != nil {
+			s.Reason = "not in the plan"
 			w.note("changed during the installation, but not in the plan: %s", s)
 		}
-		add(s, true)
+		w.recordStep(open, s, at, true)
 	}
+}
+
+// recordStep adds one step of a run to the host's history.
+func (w *worker) recordStep(open *Run, s Step, at time.Time, done bool) {
+	c := Change{
+		At:      at,
+		Command: open.Order.Command,
+		Action:  s.Action,
+		Name:    s.Name,
+		From:    s.From,
+		To:      s.To,
+		Reason:  s.Reason,
+		State:   Installed,
+	}
+	if i := slices.IndexFunc(open.Tried, func(p Patch) bool { return p.target().is(s.target()) }); i >= 0 {
+		c.IDs = open.Tried[i].IDs
+	}
+	if !done {
+		c.State = Failed
+		c.Reason = cmp.Or(w.saved.Unfinished[s.target().line()].Reason, open.Failures[s.Name], "not completed")
+	}
+	w.saved.Changes = append(w.saved.Changes, c)
+}
+
+// stepsBetween turns removed and added versions into steps. Two versions of one package become
+// an upgrade or a downgrade.
+func stepsBetween(gone, added []target, compare func(a, b string) int) (steps []Step) {
+	gone = slices.Clone(gone)
 	for _, t := range added {
 		from := ""
 		if i := slices.IndexFunc(gone, t.samePackage); i >= 0 {
 			from = gone[i].version
 			gone = slices.Delete(gone, i, i+1)
 		}
-		other(t, from, t.version)
+		steps = append(steps, newStep(t.id(), from, t.version, compare))
 	}
 	for _, t := range gone {
-		other(t, t.version, "")
+		steps = append(steps, newStep(t.id(), t.version, "", compare))
 	}
+	return steps
 }
 
 // recordReboot completes the changes of a run that is ending. Until then they are not
@@ -105,9 +133,13 @@ func (w *worker) record(ctx context.Context, open *Run) {
 func (w *worker) recordReboot(open *Run) {
 	rebooted := open.Restarts && !w.booted().Before(open.Began)
 	w.r.Rebooted = rebooted && open.Order.Command == w.o.Command
+
 	for i := range w.saved.Changes {
-		switch c := &w.saved.Changes[i]; {
-		case !c.incomplete():
+		c := &w.saved.Changes[i]
+		if !c.incomplete() {
+			continue
+		}
+		switch {
 		case rebooted:
 			c.Reboot = "rebooted"
 		case len(w.r.Reboot) > 0:
@@ -124,14 +156,29 @@ func (c *Change) incomplete() bool { return c.Action != "" && c.Reboot == "" }
 // recordRepairs adds a change for each package that failed in an earlier command and has been
 // completed since.
 func (w *worker) recordRepairs() {
-	newest := map[string]bool{}
+	seen := map[string]bool{}
 	for _, c := range slices.Backward(w.saved.Changes) {
-		if t := (Step{Name: c.Name, To: c.To}).target(); !newest[c.Name] && c.State == Failed && c.Command != w.o.Command && has(w.found.packages, t) {
-			w.saved.Changes = append(w.saved.Changes, Change{
-				At: now(), Command: w.o.Command, Action: Repair, Name: c.Name, From: c.From, To: c.To, State: Installed, IDs: c.IDs,
-				Reason: "it had failed in command " + c.Command, Reboot: "no",
-			})
+		if seen[c.Name] {
+			continue // only the newest change of a package counts
 		}
-		newest[c.Name] = true
+		seen[c.Name] = true
+
+		failedEarlier := c.State == Failed && c.Command != w.o.Command
+		version := Step{Name: c.Name, To: c.To}.target()
+		if !failedEarlier || !has(w.found.packages, version) {
+			continue
+		}
+		w.saved.Changes = append(w.saved.Changes, Change{
+			At:      now(),
+			Command: w.o.Command,
+			Action:  Repair,
+			Name:    c.Name,
+			From:    c.From,
+			To:      c.To,
+			State:   Installed,
+			IDs:     c.IDs,
+			Reason:  "it had failed in command " + c.Command,
+			Reboot:  "no",
+		})
 	}
 }

@@ -37,15 +37,21 @@ func parseTarget(line string) (target, error) {
 // PlatformOf names the release and main architecture of a host with these packages
 // ("name.arch version"). It omits a minor release that patching itself changes.
 func PlatformOf(product string, packages []string) string {
-	if system := (&Report{Product: product}).System(); !definition.UsesApt(system) && system != "SUSE" {
+	report := Report{Product: product}
+	if system := report.System(); !definition.UsesApt(system) && system != "SUSE" {
 		product, _, _ = strings.Cut(product, ".")
 	}
-	native, count := noarch, map[string]int{}
+
+	// Sort the packages, so that the client and the host break a tie in the same way.
+	native := noarch
+	count := map[string]int{}
 	for _, t := range without(slices.Sorted(slices.Values(packages)), nil) {
-		if t.arch != noarch && t.arch != "all" {
-			if count[t.arch]++; count[t.arch] > count[native] {
-				native = t.arch
-			}
+		if t.archIndependent() {
+			continue
+		}
+		count[t.arch]++
+		if count[t.arch] > count[native] {
+			native = t.arch
 		}
 	}
 	return product + "/" + native
@@ -60,7 +66,9 @@ func CarryVersions(platform, hosts string, packages []string) (string, error) {
 	if err := errors.Join(err, z.Close()); err != nil {
 		return "", err
 	}
-	return strings.Join([]string{referenceVersion, platform, hosts, base64.StdEncoding.EncodeToString(b.Bytes())}, "\n"), nil
+
+	encoded := base64.StdEncoding.EncodeToString(b.Bytes())
+	return strings.Join([]string{referenceVersion, platform, hosts, encoded}, "\n"), nil
 }
 
 // reference is one entry of Like.
@@ -77,17 +85,20 @@ func parseReference(entries []string, platform string) (*reference, error) {
 		if len(parts) != 4 || parts[0] != referenceVersion {
 			return nil, errors.New("the parameter Like has an unknown format or version")
 		}
-		if parts[1] != platform {
-			others = append(others, parts[1])
+		entryPlatform, hosts, encoded := parts[1], parts[2], parts[3]
+		if entryPlatform != platform {
+			others = append(others, entryPlatform)
 			continue
 		}
-		versions, err := parseVersions(parts[3])
+
+		versions, err := parseVersions(encoded)
 		if err != nil {
 			return nil, fmt.Errorf("invalid parameter Like: %w", err)
 		}
-		return &reference{parts[2], versions}, nil
+		return &reference{hosts: hosts, versions: versions}, nil
 	}
-	return nil, fmt.Errorf("this host runs %s, but the reference hosts run %s; add a matching host to --like", platform, abbreviate(others))
+	return nil, fmt.Errorf("this host runs %s, but the reference hosts run %s; add a matching host to --like",
+		platform, abbreviate(others))
 }
 
 func parseVersions(text string) (map[string][]target, error) {
@@ -99,6 +110,7 @@ func parseVersions(text string) (map[string][]target, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	versions := map[string][]target{}
 	for line := range strings.SplitSeq(string(b), "\n") {
 		t, err := parseTarget(line)

@@ -30,6 +30,8 @@ const listSeparator = "; "
 
 // AskFirstSeen is a query about the packages that await their approval date on some host. For
 // each version, it returns when any host was first offered it or installed it.
+//
+// A Title is "name.arch", and the nested rtrim calls cut off the architecture. A KBId is "Title:version".
 const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + approvedFromPrefix + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
@@ -60,14 +62,34 @@ func (row Row) list(column, separator string) []string {
 // Report reads a row of patch_summary.
 func (row Row) Report() *Report {
 	r := &Report{
-		Operation: row["OperationType"], Command: row["ExecutionId"], Product: row["Product"], Baseline: row["BaselineId"],
-		Started: row.time("OperationStartTime"), Ended: row.time("OperationEndTime"), Counts: map[State]int{},
-		Reboot: row.list("NeedsReboot", listSeparator), Restart: row.list("NeedsRestart", listSeparator), Merge: row.list("ToMerge", listSeparator), Stopped: row.list("Stopped", listSeparator),
-		Notes:   row.list("Notes", "\n"), // not split at listSeparator, which a note may contain
-		Drained: row["Drained"], Error: row["Problem"], Format: row.number("ScanFormat"), Unknown: row["Unknown"], Stale: row["Stale"],
-		Pending: row.number("PendingCount"), RebootOption: row["RebootOption"], Only: row.list("InstallOverrideList", ","),
-		Security: Withheld{row.number("SecurityWaitingCount"), row.number("SecurityRejectedCount"), row.number("SecurityPinnedCount"), row.number("SecurityUnapprovedCount")},
+		Operation:    row["OperationType"],
+		Command:      row["ExecutionId"],
+		Product:      row["Product"],
+		Baseline:     row["BaselineId"],
+		Started:      row.time("OperationStartTime"),
+		Ended:        row.time("OperationEndTime"),
+		Counts:       map[State]int{},
+		Reboot:       row.list("NeedsReboot", listSeparator),
+		Restart:      row.list("NeedsRestart", listSeparator),
+		Merge:        row.list("ToMerge", listSeparator),
+		Stopped:      row.list("Stopped", listSeparator),
+		Notes:        row.list("Notes", "\n"), // not split at listSeparator, which a note may contain
+		Drained:      row["Drained"],
+		Error:        row["Problem"],
+		Format:       row.number("ScanFormat"),
+		Unknown:      row["Unknown"],
+		Stale:        row["Stale"],
+		Pending:      row.number("PendingCount"),
+		RebootOption: row["RebootOption"],
+		Only:         row.list("InstallOverrideList", ","),
+		Security: Withheld{
+			Waiting:    row.number("SecurityWaitingCount"),
+			Rejected:   row.number("SecurityRejectedCount"),
+			Pinned:     row.number("SecurityPinnedCount"),
+			Unapproved: row.number("SecurityUnapprovedCount"),
+		},
 	}
+
 	if row["Snapshot"] != "" {
 		r.Snapshot = &SnapshotUsed{Name: row["Snapshot"], Created: row.time("SnapshotTime")}
 	}
@@ -80,10 +102,21 @@ func (row Row) Report() *Report {
 // Patch reads a row of patch.
 func (row Row) Patch() Patch {
 	p := Patch{
-		Name: row["Title"], Version: row["Version"], State: State(row["State"]), Classification: row["Classification"], Severity: row["Severity"],
-		Level: row["Level"], Reason: row["Reason"], IDs: row.list("IDs", ","), Since: row.time("Since"), InstalledTime: row.time("InstalledTime"),
-		Repository: row["Repository"], Replacement: row["Replacement"],
+		Name:           row["Title"],
+		Version:        row["Version"],
+		State:          State(row["State"]),
+		Classification: row["Classification"],
+		Severity:       row["Severity"],
+		Level:          row["Level"],
+		Reason:         row["Reason"],
+		IDs:            row.list("IDs", ","),
+		Since:          row.time("Since"),
+		InstalledTime:  row.time("InstalledTime"),
+		Repository:     row["Repository"],
+		Replacement:    row["Replacement"],
 	}
+
+	// KBId has the offered version, or the installed one if there is no update.
 	if version := strings.TrimPrefix(row["KBId"], p.Name+":"); version != p.Version || p.Replacement != "" {
 		p.Offered = version
 	}
@@ -104,6 +137,7 @@ func (p summary) Collect(ctx context.Context) (inventory.Content, error) {
 	if err != nil || s == nil {
 		return inventory.Rows([]inventory.PatchSummary{}), err
 	}
+
 	p.watch.windows = thisWindows()
 	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.path("/")), time.Now())
 	return inventory.Rows([]inventory.PatchSummary{s.summary()}), nil
@@ -113,21 +147,58 @@ func (s *Saved) summary() inventory.PatchSummary {
 	r := s.Last
 	count := func(state State) inventory.Number { return inventory.N(r.Counts[state]) }
 	row := inventory.PatchSummary{
-		BaselineId: r.Baseline, OperationType: r.Operation, OperationStartTime: r.Started, OperationEndTime: r.Ended, ExecutionId: r.Command,
-		InstalledCount: count(Installed), InstalledOtherCount: count(InstalledOther), InstalledPendingRebootCount: count(PendingReboot),
-		InstalledRejectedCount: count(InstalledRejects), NotApplicableCount: count(NotApplicable), MissingCount: count(Missing), FailedCount: count(Failed),
-		LastNoRebootInstallOperationTime: s.LastNoReboot, RebootOption: r.RebootOption, InstallOverrideList: strings.Join(r.Only, ","),
-		Unknown: r.Unknown, Stale: r.Stale, NeedsRestart: strings.Join(r.Restart, listSeparator),
+		Product:             r.Product,
+		BaselineId:          r.Baseline,
+		OperationType:       r.Operation,
+		OperationStartTime:  r.Started,
+		OperationEndTime:    r.Ended,
+		ExecutionId:         r.Command,
+		RebootOption:        r.RebootOption,
+		InstallOverrideList: strings.Join(r.Only, ","),
+
+		LastNoRebootInstallOperationTime: s.LastNoReboot,
+
+		InstalledCount:              count(Installed),
+		InstalledOtherCount:         count(InstalledOther),
+		InstalledPendingRebootCount: count(PendingReboot),
+		InstalledRejectedCount:      count(InstalledRejects),
+		NotApplicableCount:          count(NotApplicable),
+		MissingCount:                count(Missing),
+		FailedCount:                 count(Failed),
+
+		// Older clients and voters know only Problem, and must not call the host compliant.
+		Problem: cmp.Or(r.Error, r.Doubt()),
+		Unknown: r.Unknown,
+		Stale:   r.Stale,
+		Drained: r.Drained,
+
+		NeedsReboot:  strings.Join(r.Reboot, listSeparator),
+		NeedsRestart: strings.Join(r.Restart, listSeparator),
+		Stopped:      strings.Join(r.Stopped, listSeparator),
+		ToMerge:      strings.Join(r.Merge, listSeparator),
+		Notes:        strings.Join(r.Notes, listSeparator),
 	}
+
+	// An older report lacks these counts, which must not appear as zero.
 	if !r.Legacy() {
-		row.ScanFormat, row.PendingCount = inventory.N(r.Format), inventory.N(r.Pending)
-		row.SecurityWaitingCount, row.SecurityRejectedCount = inventory.N(r.Security.Waiting), inventory.N(r.Security.Rejected)
-		row.SecurityPinnedCount, row.SecurityUnapprovedCount = inventory.N(r.Security.Pinned), inventory.N(r.Security.Unapproved)
+		row.ScanFormat = inventory.N(r.Format)
+		row.PendingCount = inventory.N(r.Pending)
+		row.SecurityWaitingCount = inventory.N(r.Security.Waiting)
+		row.SecurityRejectedCount = inventory.N(r.Security.Rejected)
+		row.SecurityPinnedCount = inventory.N(r.Security.Pinned)
+		row.SecurityUnapprovedCount = inventory.N(r.Security.Unapproved)
 	}
 	if r.Snapshot != nil {
-		row.Snapshot, row.SnapshotTime = r.Snapshot.Name, r.Snapshot.Created
+		row.Snapshot = r.Snapshot.Name
+		row.SnapshotTime = r.Snapshot.Created
 	}
-	critical, secure, other := 0, 0, 0
+	r.countNonCompliant(&row)
+	return row
+}
+
+// countNonCompliant fills in the row's NonCompliant columns. A patch can count as both critical and security.
+func (r *Report) countNonCompliant(row *inventory.PatchSummary) {
+	var critical, secure, other int
 	for _, p := range r.Patches {
 		if p.State.Compliant() {
 			continue
@@ -142,11 +213,10 @@ func (s *Saved) summary() inventory.PatchSummary {
 			other++
 		}
 	}
-	row.CriticalNonCompliantCount, row.SecurityNonCompliantCount, row.OtherNonCompliantCount = inventory.N(critical), inventory.N(secure), inventory.N(other)
-	// Older clients and voters know only Problem, and must not call the host compliant.
-	row.Product, row.Problem, row.Drained, row.Notes = r.Product, cmp.Or(r.Error, r.Doubt()), r.Drained, strings.Join(r.Notes, listSeparator)
-	row.NeedsReboot, row.Stopped, row.ToMerge = strings.Join(r.Reboot, listSeparator), strings.Join(r.Stopped, listSeparator), strings.Join(r.Merge, listSeparator)
-	return row
+
+	row.CriticalNonCompliantCount = inventory.N(critical)
+	row.SecurityNonCompliantCount = inventory.N(secure)
+	row.OtherNonCompliantCount = inventory.N(other)
 }
 
 func (p compliance) Collect(context.Context) (inventory.Content, error) {
@@ -154,12 +224,23 @@ func (p compliance) Collect(context.Context) (inventory.Content, error) {
 	if err != nil || s == nil {
 		return inventory.Rows([]inventory.Patch{}), err
 	}
+
 	rows := []inventory.Patch{}
 	for _, one := range s.Last.Patches {
 		rows = append(rows, inventory.Patch{
-			Title: one.Name, KBId: one.Name + ":" + cmp.Or(one.Offered, one.Version), Classification: one.Classification, Severity: one.Severity,
-			State: string(one.State), InstalledTime: one.InstalledTime, Version: one.Version, Since: one.Since, Reason: one.Reason,
-			Level: one.Level, IDs: strings.Join(one.IDs, ","), Repository: one.Repository, Replacement: one.Replacement,
+			Title:          one.Name,
+			KBId:           one.Name + ":" + cmp.Or(one.Offered, one.Version),
+			Classification: one.Classification,
+			Severity:       one.Severity,
+			State:          string(one.State),
+			InstalledTime:  one.InstalledTime,
+			Version:        one.Version,
+			Since:          one.Since,
+			Reason:         one.Reason,
+			Level:          one.Level,
+			IDs:            strings.Join(one.IDs, ","),
+			Repository:     one.Repository,
+			Replacement:    one.Replacement,
 		})
 	}
 	return inventory.Rows(rows), nil
@@ -170,18 +251,30 @@ func (p changes) Collect(context.Context) (inventory.Content, error) {
 	if err != nil {
 		return inventory.Content{}, err
 	}
+
 	rows := []inventory.PatchChange{}
 	for _, c := range s.Changes {
-		if !c.incomplete() {
-			if c.Action == "" {
-				c.Reason = cmp.Or(c.Reason, "recorded by an older release, which omitted dependencies and removals")
-			}
-			name, arch := splitID(c.Name)
-			rows = append(rows, inventory.PatchChange{
-				Time: c.At, Name: name, Architecture: arch, Action: cmp.Or(c.Action, Upgrade), OldVersion: c.From, NewVersion: c.To,
-				Result: c.Result(), Reason: c.Reason, Reboot: c.Reboot, ExecutionId: c.Command, IDs: strings.Join(c.IDs, ","),
-			})
+		if c.incomplete() {
+			continue
 		}
+		if c.Action == "" {
+			c.Reason = cmp.Or(c.Reason, "recorded by an older release, which omitted dependencies and removals")
+		}
+
+		name, arch := splitID(c.Name)
+		rows = append(rows, inventory.PatchChange{
+			Time:         c.At,
+			Name:         name,
+			Architecture: arch,
+			Action:       cmp.Or(c.Action, Upgrade),
+			OldVersion:   c.From,
+			NewVersion:   c.To,
+			Result:       c.Result(),
+			Reason:       c.Reason,
+			Reboot:       c.Reboot,
+			ExecutionId:  c.Command,
+			IDs:          strings.Join(c.IDs, ","),
+		})
 	}
 	return inventory.Rows(rows), nil
 }

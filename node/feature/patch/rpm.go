@@ -38,17 +38,24 @@ type rpm struct {
 	described string // replaces the database, in an export
 }
 
+// rpmManager selects the frontend of a host, which may have several. It returns nil if there is none.
 func rpmManager(t *tools, r release) manager {
+	system, _ := r.system()
+	dnfPath := t.find("dnf")
+	program, _ := filepath.EvalSymlinks(dnfPath) //nolint:errcheck // then it is not a link to dnf5
+	prefersDnf5 := dnfPath == "" || filepath.Base(program) == "dnf5"
+	major, _, _ := strings.Cut(r["VERSION_ID"], ".")
+	prefersYum := dnfPath == "" || system == "AMAZON_LINUX_2" || major == "7"
+
 	m := &rpm{tools: t, resolved: map[string]request{}}
-	program, _ := filepath.EvalSymlinks(t.find("dnf")) //nolint:errcheck // then it is not a link to dnf5
-	switch system, _ := r.system(); {
+	switch {
 	case system == "SUSE" && t.find("zypper") != "":
 		m.frontend = &zypper{tools: t}
-	case t.find("dnf5") != "" && (t.find("dnf") == "" || filepath.Base(program) == "dnf5"):
+	case prefersDnf5 && t.find("dnf5") != "":
 		m.frontend = &dnf{tools: t, five: true}
-	case t.find("yum") != "" && (t.find("dnf") == "" || system == "AMAZON_LINUX_2" || strings.HasPrefix(r["VERSION_ID"]+".", "7.")):
+	case prefersYum && t.find("yum") != "":
 		m.frontend = &yum{t}
-	case t.find("dnf") != "":
+	case dnfPath != "":
 		m.frontend = &dnf{tools: t, amazon: system == "AMAZON_LINUX_2023"}
 	default:
 		return nil
@@ -73,11 +80,13 @@ func nevras(prefix string, targets []target) (specs []string) {
 	return specs
 }
 
-// rpmLabels formats installed versions as arguments for rpm. It omits the epoch, which older
+// rpmLabel formats an installed version as an argument for rpm. It omits the epoch, which older
 // rpm releases do not accept.
+func rpmLabel(t target) string { return t.name + "-" + withoutEpoch(t.version) + "." + t.arch }
+
 func rpmLabels(targets []target) (labels []string) {
 	for _, t := range targets {
-		labels = append(labels, t.name+"-"+t.version[strings.IndexByte(t.version, ':')+1:]+"."+t.arch)
+		labels = append(labels, rpmLabel(t))
 	}
 	return labels
 }
@@ -102,6 +111,7 @@ func (m *rpm) database(ctx context.Context) ([]pkg, map[target]string, error) {
 	if m.foreign {
 		return parseRPM(m.described)
 	}
+
 	out, stderr, err := m.readBoth(ctx, "rpm", "-qa", "--qf", rpmFormat)
 	if strings.Contains("\n"+stderr, "\nerror:") { // rpm skips what it cannot read and exits with 0
 		err = fmt.Errorf("cannot read the rpm database; repair it with rpm --rebuilddb: %s", errorSummary(stderr))
@@ -115,18 +125,21 @@ func (m *rpm) database(ctx context.Context) ([]pkg, map[target]string, error) {
 func parseRPM(out string) (all []pkg, vendors map[target]string, err error) {
 	vendors = map[target]string{}
 	for line := range strings.Lines(out) {
-		c := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 5)
-		if len(c) != 5 {
+		columns := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 5) // see rpmFormat
+		if len(columns) != 5 {
 			return nil, nil, unparsed("rpm's package list", line)
 		}
-		if c[0] == "gpg-pubkey" {
-			continue
+		name, arch, version, installTime, vendor := columns[0], columns[1], columns[2], columns[3], columns[4]
+		if name == "gpg-pubkey" {
+			continue // rpm lists imported keys as packages
 		}
-		p := pkg{target: rpmTarget(c[0], c[1], c[2])}
-		if seconds, err := strconv.ParseUint(c[3], 10, 32); err == nil {
+
+		p := pkg{target: rpmTarget(name, arch, version)}
+		if seconds, err := strconv.ParseUint(installTime, 10, 32); err == nil {
 			p.installed = time.Unix(int64(seconds), 0).UTC()
 		}
-		all, vendors[p.target] = append(all, p), strings.TrimPrefix(c[4], "(none)")
+		all = append(all, p)
+		vendors[p.target] = strings.TrimPrefix(vendor, "(none)")
 	}
 	return all, vendors, nil
 }
@@ -137,28 +150,35 @@ func (m *rpm) markThirdParty(ctx context.Context, packages []pkg, vendors map[ta
 	if m.foreign {
 		return nil
 	}
-	out, err := m.read(ctx, "rpm", "-q", "--qf", `vendor %|VENDOR?{%{VENDOR}}|\n`, "--whatprovides", "system-release", "distribution-release", "glibc")
+	out, err := m.read(ctx, "rpm", "-q", "--qf", `vendor %|VENDOR?{%{VENDOR}}|\n`,
+		"--whatprovides", "system-release", "distribution-release", "glibc")
 	if err != nil && !exitedWith(err, 1, 2, 3) { // the exit code is the number of names that no package provides
 		return err
 	}
+
 	aliases := strings.NewReplacer("opensuse", "suse", "cloudlinux", "almalinux")
 	brand := func(vendor string) string {
-		return aliases.Replace(strings.ToLower(vendor[:strings.IndexFunc(vendor+" ", func(r rune) bool { return !unicode.IsLetter(r) })]))
+		end := strings.IndexFunc(vendor+" ", func(r rune) bool { return !unicode.IsLetter(r) })
+		return aliases.Replace(strings.ToLower(vendor[:end]))
 	}
+
 	var own []string
 	for line := range strings.Lines(out) {
 		if vendor, ok := strings.CutPrefix(line, "vendor "); ok {
 			own = append(own, brand(vendor))
 		}
 	}
-	for i := range packages {
-		packages[i].thirdParty = len(own) > 0 && !slices.Contains(own, "") && !slices.Contains(own, brand(vendors[packages[i].target]))
+
+	known := len(own) > 0 && !slices.Contains(own, "")
+	for i, p := range packages {
+		packages[i].thirdParty = known && !slices.Contains(own, brand(vendors[p.target]))
 	}
 	return nil
 }
 
 func (m *rpm) files(ctx context.Context, packages []target) ([]string, error) {
-	out, err := m.read(ctx, append([]string{"rpm", "-q", "--qf", `[%{FILENAMES}\n]`, "--"}, rpmLabels(packages)...)...)
+	args := append([]string{"rpm", "-q", "--qf", `[%{FILENAMES}\n]`, "--"}, rpmLabels(packages)...)
+	out, err := m.read(ctx, args...)
 	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' }), err
 }
 
@@ -167,26 +187,35 @@ func (m *rpm) resolve(ctx context.Context, req request) ([]Step, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// fetch and install get the caller's request again, and look up the adjusted one by this key.
 	key := fmt.Sprint(req)
 	req.install = slices.DeleteFunc(slices.Clone(req.install), func(t target) bool { return has(packages, t) })
-	if m.resolved = map[string]request{key: req}; len(req.install) == 0 {
+	m.resolved = map[string]request{key: req}
+	if len(req.install) == 0 {
 		return nil, nil
 	}
 	steps, err := m.simulate(ctx, req, packages)
 	if err != nil {
 		return nil, err
 	}
+
 	// Solvers take the newest version of a dependency. Ask for the preferred one instead.
 	asked := len(req.install)
 	for _, t := range req.prefer {
-		if !slices.ContainsFunc(req.install[:asked], t.samePackage) && !slices.Contains(req.exclude, t) &&
-			slices.ContainsFunc(steps, func(s Step) bool { return s.To != "" && s.To != t.version && s.target().samePackage(t) }) {
+		if slices.ContainsFunc(req.install[:asked], t.samePackage) || slices.Contains(req.exclude, t) {
+			continue
+		}
+		otherVersion := func(s Step) bool { return s.To != "" && s.To != t.version && s.target().samePackage(t) }
+		if slices.ContainsFunc(steps, otherVersion) {
 			req.install = append(req.install, t)
 		}
 	}
 	if len(req.install) > asked {
+		// A preference is only a hint, so keep the first solution if this fails.
 		if preferred, err := m.simulate(ctx, req, packages); err == nil {
-			steps, m.resolved[key] = preferred, req
+			steps = preferred
+			m.resolved[key] = req
 		}
 	}
 	return steps, nil

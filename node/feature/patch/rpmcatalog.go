@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -48,6 +47,7 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 	if err := m.markThirdParty(ctx, packages, vendors); err != nil {
 		return nil, err
 	}
+
 	c, err := m.catalog(ctx)
 	if err != nil {
 		return nil, err
@@ -61,11 +61,20 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 	if err := c.index(packages); err != nil {
 		return nil, err
 	}
-	f := &found{compare: pkgversion.RPM, packages: packages, problems: c.problems, notes: c.notes, updates: map[string][]update{}, fixes: map[string][]fix{}}
+
+	f := &found{
+		compare:  pkgversion.RPM,
+		packages: packages,
+		problems: c.problems,
+		notes:    c.notes,
+		updates:  map[string][]update{},
+		fixes:    map[string][]fix{},
+	}
 	installed := map[string][]*pkg{}
 	for _, p := range f.newest() {
 		installed[p.name] = append(installed[p.name], p)
 	}
+
 	errata, err := c.readErrata(ctx, installed)
 	if err != nil {
 		return nil, err
@@ -75,24 +84,39 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 			f.sources = append(f.sources, &r.source)
 		}
 	}
-	var hold func(*pkg, *build) string
-	for i := range c.builds {
-		b := &c.builds[i]
-		for _, p := range c.replaced(b, installed) {
-			if hold == nil { // an up-to-date host needs no more queries
-				if hold, err = m.holds(ctx, c); err != nil {
-					return nil, err
-				}
-			}
-			if !errata.retracted[b.target] {
-				f.updates[p.id()] = mergeUpdate(f.updates[p.id()], update{b.target, []*source{&c.repos[b.repo].source}, hold(p, b)})
-			}
-		}
+
+	// Updates come before fixes, because they decide which fixes apply.
+	if err := m.addUpdates(ctx, f, c, installed, errata.retracted); err != nil {
+		return nil, err
 	}
 	errata.assign(f, c, installed, readSections(m.path("/etc/dnf/modules.d/*.module")))
 	return f, nil
 }
 
+// addUpdates fills f.updates with the builds that replace an installed package.
+func (m *rpm) addUpdates(ctx context.Context, f *found, c *catalog, installed map[string][]*pkg, retracted map[target]bool) error {
+	var hold func(*pkg, *build) string
+	for i := range c.builds {
+		b := &c.builds[i]
+		for _, p := range c.replaced(b, installed) {
+			if hold == nil { // an up-to-date host needs no more queries
+				var err error
+				hold, err = m.holds(ctx, c)
+				if err != nil {
+					return err
+				}
+			}
+
+			if !retracted[b.target] {
+				u := update{target: b.target, sources: []*source{&c.repos[b.repo].source}, hold: hold(p, b)}
+				f.updates[p.id()] = mergeUpdate(f.updates[p.id()], u)
+			}
+		}
+	}
+	return nil
+}
+
+// index drops source packages, and sets byName and native.
 func (c *catalog) index(packages []pkg) error {
 	c.builds = slices.DeleteFunc(c.builds, func(b build) bool { return b.arch == "src" || b.arch == "nosrc" })
 	c.byName = map[string][]*build{}
@@ -103,9 +127,11 @@ func (c *catalog) index(packages []pkg) error {
 		}
 		c.byName[b.name] = append(c.byName[b.name], b)
 	}
+
 	count := map[string]int{}
 	for _, p := range packages {
-		if count[p.arch]++; p.arch != noarch && count[p.arch] > count[c.native] {
+		count[p.arch]++
+		if p.arch != noarch && count[p.arch] > count[c.native] {
 			c.native = p.arch
 		}
 	}
@@ -115,11 +141,14 @@ func (c *catalog) index(packages []pkg) error {
 // mergeUpdate adds u, listing each version once. A version is not held if any of its
 // repositories permits it.
 func mergeUpdate(all []update, u update) []update {
-	switch i := slices.IndexFunc(all, func(v update) bool { return v.target == u.target }); {
+	i := slices.IndexFunc(all, func(v update) bool { return v.target == u.target })
+	switch {
 	case i < 0:
 		return append(all, u)
 	case u.hold == "" && all[i].hold != "":
-		all[i].hold, all[i].sources = "", append(u.sources, all[i].sources...)
+		// The report names the first source, which should be one that permits the update.
+		all[i].hold = ""
+		all[i].sources = append(u.sources, all[i].sources...)
 	case !slices.Contains(all[i].sources, u.sources[0]):
 		all[i].sources = append(all[i].sources, u.sources...)
 	}
@@ -128,7 +157,11 @@ func mergeUpdate(all []update, u update) []update {
 
 // succeeds reports whether a package of one architecture can be upgraded to another.
 func (c *catalog) succeeds(from, to string) bool {
-	return from == to || to == noarch || from == noarch && to == cmp.Or(c.native, to)
+	if from == to || to == noarch {
+		return true
+	}
+	native := c.native == "" || to == c.native
+	return from == noarch && native
 }
 
 // replaced lists the installed packages that a build upgrades or obsoletes.
@@ -136,17 +169,23 @@ func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
 	for _, p := range installed[b.name] {
 		if c.succeeds(p.arch, b.arch) {
 			if pkgversion.RPM(b.version, p.version) <= 0 {
-				return nil
+				return nil // this build, or a later one, is installed
 			}
 			all = append(all, p)
 		}
 	}
+
 	for _, relation := range b.obsoletes {
 		name, _, _ := strings.Cut(relation, " ")
 		for _, p := range installed[name] {
+			if name == b.name || !satisfies(p.target, relation) {
+				continue
+			}
+
+			// The native build stands in if the successor has none for p's architecture.
 			sameArch := func(other *build) bool { return other.arch == p.arch }
-			if name != b.name && satisfies(p.target, relation) &&
-				(c.succeeds(p.arch, b.arch) || b.arch == c.native && !slices.ContainsFunc(c.byName[b.name], sameArch)) {
+			standsIn := b.arch == c.native && !slices.ContainsFunc(c.byName[b.name], sameArch)
+			if standsIn || c.succeeds(p.arch, b.arch) {
 				all = append(all, p)
 			}
 		}
@@ -157,14 +196,27 @@ func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
 // satisfies evaluates "name" or "name <= version". A version without a release stands for
 // all its releases.
 func satisfies(t target, relation string) bool {
-	w := strings.Fields(relation)
-	if len(w) != 3 || w[0] != t.name {
+	words := strings.Fields(relation)
+	if len(words) != 3 || words[0] != t.name {
 		return relation == t.name
 	}
-	if !strings.Contains(w[2], "-") {
+
+	operator, version := words[1], words[2]
+	if !strings.Contains(version, "-") {
 		t.version, _, _ = strings.Cut(t.version, "-")
 	}
-	return strings.IndexByte(w[1], "<=>"[1+cmp.Compare(pkgversion.RPM(t.version, w[2]), 0)]) >= 0
+	return operatorAccepts(operator, pkgversion.RPM(t.version, version))
+}
+
+// operatorAccepts reports whether the result of a comparison satisfies an operator such as "<=".
+func operatorAccepts(operator string, order int) bool {
+	switch {
+	case order < 0:
+		return strings.Contains(operator, "<")
+	case order > 0:
+		return strings.Contains(operator, ">")
+	}
+	return strings.Contains(operator, "=")
 }
 
 // outranked reports whether a higher-priority repository has a build of the same package. It

@@ -34,11 +34,13 @@ func readMetadata[T any](ctx context.Context, repomd, kind, element string, each
 			Href string `xml:"href,attr"`
 		} `xml:"location"`
 	}
+
 	return readElements(ctx, repomd, "data", func(d *data) error {
 		if d.Type != kind {
 			return nil
 		}
-		return readElements(ctx, filepath.Join(filepath.Dir(repomd), filepath.Base(d.Location.Href)), element, each)
+		path := filepath.Join(filepath.Dir(repomd), filepath.Base(d.Location.Href))
+		return readElements(ctx, path, element, each)
 	})
 }
 
@@ -48,6 +50,7 @@ func readElements[T any](ctx context.Context, path, element string, each func(*T
 		return err
 	}
 	defer file.Close() //nolint:errcheck // only read
+
 	r, err := decompress(bufio.NewReader(file))
 	if err == nil {
 		defer r.Close() //nolint:errcheck // only read
@@ -59,6 +62,7 @@ func readElements[T any](ctx context.Context, path, element string, each func(*T
 	return nil
 }
 
+// decompress detects the compression format by its magic number.
 func decompress(r *bufio.Reader) (io.ReadCloser, error) {
 	magic, err := r.Peek(4)
 	switch {
@@ -87,17 +91,25 @@ func decompress(r *bufio.Reader) (io.ReadCloser, error) {
 func decodeElements[T any](ctx context.Context, r io.Reader, element string, each func(*T) error) error {
 	limit := &io.LimitedReader{R: bounded.Reader(r, maxMetadata), N: maxElement}
 	d := xml.NewDecoder(limit)
-	for root := false; ctx.Err() == nil; {
+	sawRoot := false // a file without any element is an error
+	for ctx.Err() == nil {
 		token, err := d.Token()
-		if root && errors.Is(err, io.EOF) {
+		if sawRoot && errors.Is(err, io.EOF) {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
+
 		start, ok := token.(xml.StartElement)
-		if root = root || ok; !ok || start.Name.Local != element {
+		if !ok {
 			continue
 		}
+		sawRoot = true
+		if start.Name.Local != element {
+			continue
+		}
+
 		var v T
 		if err := d.DecodeElement(&v, &start); err != nil {
 			return err

@@ -3,7 +3,6 @@ package patch
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -25,22 +24,27 @@ type unfinished struct {
 // markUnfinished marks the packages listed in s.Unfinished as broken, and drops the entries
 // for packages that have since been reinstalled, upgraded or removed.
 func (s *Saved) markUnfinished(packages []pkg) {
-	maps.DeleteFunc(s.Unfinished, func(line string, u unfinished) bool {
+	for line, u := range s.Unfinished {
 		i := slices.IndexFunc(packages, func(p pkg) bool { return p.line() == line && p.installed.Equal(u.Installed) })
-		if i >= 0 {
-			packages[i].broken = u.Reason + "; reinstall the package"
+		if i < 0 {
+			delete(s.Unfinished, line)
+			continue
 		}
-		return i < 0
-	})
+		packages[i].broken = u.Reason + "; reinstall the package"
+	}
 }
 
 // distrust records in Saved.Unfinished each package that the open run installed and for which
 // match returns true.
 func (w *worker) distrust(ctx context.Context, reason string, match func(target) bool) {
 	open := w.saved.Open
-	if open == nil || open.Before == nil || w.wu != nil || definition.UsesApt(w.baseline.OperatingSystem) {
+	if open == nil || open.Before == nil {
 		return
 	}
+	if w.wu != nil || definition.UsesApt(w.baseline.OperatingSystem) {
+		return // only rpm needs this
+	}
+
 	packages, err := w.m.installed(ctx)
 	if err != nil {
 		w.note("%s, and the packages cannot be listed: %v", reason, err)
@@ -49,8 +53,9 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(target)
 		w.saved.Unfinished = map[string]unfinished{}
 	}
 	for _, p := range packages {
-		if _, old := slices.BinarySearch(open.Before, p.line()); !old && match(p.target) {
-			w.saved.Unfinished[p.line()] = unfinished{p.installed, reason}
+		_, old := slices.BinarySearch(open.Before, p.line())
+		if !old && match(p.target) {
+			w.saved.Unfinished[p.line()] = unfinished{Installed: p.installed, Reason: reason}
 		}
 	}
 }
@@ -75,8 +80,11 @@ var (
 func failedScriptlets(output string) (labels []string) {
 	var all []string
 	for _, m := range failedScriptlet.FindAllStringSubmatch(output, -1) {
-		all = append(all, epochInLabel.ReplaceAllString(strings.TrimRight(m[1]+m[2], ".)"), "-"))
+		label := strings.TrimRight(m[1]+m[2], ".)")
+		all = append(all, epochInLabel.ReplaceAllString(label, "-"))
 	}
+
+	// After sorting, a truncated label comes directly before a longer form of it.
 	all = union(all, nil)
 	for i, label := range all {
 		if i == len(all)-1 || !strings.HasPrefix(all[i+1], label) {
@@ -92,13 +100,15 @@ func (w *worker) transact(ctx context.Context, req request) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	output, err := w.capture(func() error { return w.m.install(ctx, req) })
 	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
 		w.interrupted(ctx)
 	}
 	for _, label := range failedScriptlets(output) {
-		w.distrust(ctx, "its installation script failed", func(t target) bool { return strings.HasPrefix(rpmLabels([]target{t})[0], label) })
+		hasLabel := func(t target) bool { return strings.HasPrefix(rpmLabel(t), label) }
+		w.distrust(ctx, "its installation script failed", hasLabel)
 	}
 	return err
 }
@@ -116,6 +126,7 @@ func (t *tools) capture(f func() error) (string, error) {
 		}
 		return log.Write(b)
 	})
+
 	err := f()
 	t.log = log
 	return string(output), err

@@ -29,21 +29,24 @@ func (w *worker) script(ctx context.Context, name string, lines []string, env ..
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, scriptTime, fmt.Errorf("timed out after %s", scriptTime))
 	defer cancel()
-	shell, text := *w.tools, strings.Join(lines, "\n")+"\n"
+
+	text := strings.Join(lines, "\n") + "\n"
+	shell := *w.tools // a copy, so that env does not reach other programs
 	shell.env = slices.Concat(shell.env, env)
 	if w.windows != nil {
 		return shell.runPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text)
 	}
+
 	path := filepath.Join(w.o.Dir, name+".sh")
 	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
 		return err
 	}
 	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
-	args := []string{"/bin/sh", path}
+
 	if strings.HasPrefix(text, "#!") {
-		args = args[1:]
+		return shell.once(ctx, path)
 	}
-	return shell.once(ctx, args...)
+	return shell.once(ctx, "/bin/sh", path)
 }
 
 // resultVariables tell the after script how the installation went.
@@ -52,13 +55,15 @@ func resultVariables(problem string) []string {
 	if problem != "" {
 		result = "Failed"
 	}
-	return []string{"FLEET_PATCH_RESULT=" + result, fmt.Sprintf("FLEET_PATCH_REASON=%.1000s", strings.ReplaceAll(problem, "\x00", ""))}
+	reason := strings.ReplaceAll(problem, "\x00", "") // the environment cannot hold a NUL
+	return []string{"FLEET_PATCH_RESULT=" + result, fmt.Sprintf("FLEET_PATCH_REASON=%.1000s", reason)}
 }
 
 // checkHealth retries the health script until it passes or timeout elapses. The host saves a
 // script that failed, so that a later scan can detect recovery.
 func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Duration) error {
-	for deadline := time.Now().Add(timeout); ; {
+	deadline := time.Now().Add(timeout)
+	for {
 		err := w.script(ctx, healthScript, w.o.Health, "FLEET_PATCH_PHASE="+when)
 		if err == nil {
 			w.saved.Health = nil

@@ -26,6 +26,7 @@ func (t *tools) runningServices(ctx context.Context) ([]string, error) {
 	if failedWith(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
+	// A user's service manager comes and goes with their sessions.
 	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, "user@") }), err
 }
 
@@ -40,21 +41,25 @@ func (t *tools) awaitServices(ctx context.Context, names []string, stableFor tim
 	if len(names) == 0 {
 		return nil, nil
 	}
+
 	deadline := time.Now().Add(serviceStart + stableFor)
 	var healthySince time.Time // since when all services have been running
 	before := map[string]string{}
 	for {
 		var restarts map[string]string
-		if stopped, restarts, err = t.stoppedServices(ctx, names); err != nil {
+		stopped, restarts, err = t.stoppedServices(ctx, names)
+		if err != nil {
 			return nil, err
 		}
+
+		// A service in a crash loop can be running at every poll, so compare its restart count.
 		for name, n := range restarts {
 			if old, ok := before[name]; ok && old != n {
-				healthySince = time.Time{}
 				stopped = append(stopped, name+" (keeps restarting)")
 			}
 		}
 		before = restarts
+
 		now := time.Now()
 		switch {
 		case len(stopped) > 0:
@@ -62,8 +67,11 @@ func (t *tools) awaitServices(ctx context.Context, names []string, stableFor tim
 		case healthySince.IsZero():
 			healthySince = now
 		}
-		failed := len(stopped) > 0 && !slices.ContainsFunc(stopped, func(s string) bool { return !strings.HasSuffix(s, "(failed)") })
-		if !healthySince.IsZero() && now.Sub(healthySince) >= stableFor || failed || now.After(deadline) {
+
+		stable := !healthySince.IsZero() && now.Sub(healthySince) >= stableFor
+		mayRecover := slices.ContainsFunc(stopped, func(s string) bool { return !strings.HasSuffix(s, "(failed)") })
+		allFailed := len(stopped) > 0 && !mayRecover
+		if stable || allFailed || now.After(deadline) {
 			slices.Sort(stopped)
 			return stopped, nil
 		}
@@ -85,6 +93,7 @@ func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var sockets []string
 	for _, u := range units {
 		if u["ActiveState"] == "inactive" {
@@ -92,9 +101,11 @@ func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []
 		}
 	}
 	triggers, err := t.showUnits(ctx, sockets)
+
 	restarts = map[string]string{}
 	for name, u := range units {
-		if restarts[name] = u["NRestarts"]; serviceDown(u, triggers) {
+		restarts[name] = u["NRestarts"]
+		if serviceDown(u, triggers) {
 			stopped = append(stopped, fmt.Sprintf("%s (%s)", name, u["SubState"]))
 		}
 	}
@@ -103,20 +114,36 @@ func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []
 
 // serviceDown reports whether a service that was running before should be running, and is not.
 func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
-	const exited = "1" // ExecMainCode; it is 0 before the first start, and 2 after a signal
-	switch enabled := u["UnitFileState"] == "enabled"; {
-	case u["ActiveState"] == "active": // an init script stays active without its daemon
+	if u["ActiveState"] == "active" {
+		// An init script stays active without its daemon.
 		return u["SubState"] == "exited" && u["Type"] == "forking"
-	case u["ActiveState"] != "inactive":
-		return true
-	case u["BusName"] != "" || u["Transient"] == "yes" || u["LoadState"] == "not-found":
-		return false
-	case strings.Contains(u["BindsTo"], ".service") && (enabled || u["ExecMainCode"] != "0"): // another service took it down
-		return true
-	case enabled && (u["Restart"] == "always" || u["ExecMainCode"] != exited): // it did not simply exit when idle
+	}
+	if u["ActiveState"] != "inactive" {
 		return true
 	}
-	return !slices.ContainsFunc(strings.Fields(u["TriggeredBy"]), func(name string) bool { return triggers[name]["ActiveState"] == "active" })
+
+	// D-Bus starts its services on demand, and a transient or removed unit does not come back.
+	if u["BusName"] != "" || u["Transient"] == "yes" || u["LoadState"] == "not-found" {
+		return false
+	}
+
+	// ExecMainCode is 0 before the first start, 1 after an exit, and 2 after a signal.
+	hasRun := u["ExecMainCode"] != "0"
+	exitedWhenIdle := u["ExecMainCode"] == "1" && u["Restart"] != "always"
+	enabled := u["UnitFileState"] == "enabled"
+	if strings.Contains(u["BindsTo"], ".service") && (enabled || hasRun) {
+		return true // another service took it down
+	}
+	if enabled && !exitedWhenIdle {
+		return true
+	}
+
+	for _, name := range strings.Fields(u["TriggeredBy"]) {
+		if triggers[name]["ActiveState"] == "active" {
+			return false // its socket or timer starts it when needed
+		}
+	}
+	return true
 }
 
 func serviceNames(stopped []string) (names []string) {
@@ -135,8 +162,13 @@ func (t *tools) stillFailing(ctx context.Context, stopped []string) []string {
 	if err != nil || unread != nil {
 		return stopped // nothing better is known
 	}
+
 	return slices.DeleteFunc(still, func(s string) bool {
 		name, dead := strings.CutSuffix(s, " (dead)")
-		return dead && (!slices.Contains(stopped, s) || units[name]["UnitFileState"] != "enabled")
+		if !dead {
+			return false
+		}
+		stoppedSince := !slices.Contains(stopped, s) // the report has it in another state
+		return stoppedSince || units[name]["UnitFileState"] != "enabled"
 	})
 }

@@ -42,7 +42,11 @@ type SnapshotUsed struct {
 // Describe returns the snapshot's name and age.
 func (s *SnapshotUsed) Describe(now time.Time) string {
 	days := max(0, int(now.Sub(s.Created).Hours()/24))
-	return fmt.Sprintf("snapshot %s of %s, %s old", s.Name, s.Created.UTC().Format(time.DateOnly), map[bool]string{true: "1 day", false: fmt.Sprint(days, " days")}[days == 1])
+	age := fmt.Sprintf("%d days", days)
+	if days == 1 {
+		age = "1 day"
+	}
+	return fmt.Sprintf("snapshot %s of %s, %s old", s.Name, s.Created.UTC().Format(time.DateOnly), age)
 }
 
 // expired returns why the snapshot no longer establishes compliance, or "".
@@ -69,15 +73,21 @@ func (s *Snapshot) skips(id, url string) bool { return s != nil && snapshot.Skip
 // can read it.
 func (p *Part) UseSnapshot(ctx context.Context, t *runcmd.Task, name string) (s *Snapshot, stop func() error, err error) {
 	file := fmt.Sprintf("snapshot-%d.json", t.Number) // after a reboot, the step continues with the same one
-	if b, err := t.Dir.ReadFile(file); err != nil || json.Unmarshal(b, &s) != nil {
+	stored, err := t.Dir.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(stored, &s)
+	}
+	if err != nil {
 		s = p.chooseSnapshot(ctx, t.Command, name)
-		if b, err = json.Marshal(s); err == nil {
-			err = t.Dir.WriteFile(file, b, 0o600)
-		}
+		b, err := json.Marshal(s)
 		if err != nil {
 			return nil, nil, err
 		}
+		if err := t.Dir.WriteFile(file, b, 0o600); err != nil {
+			return nil, nil, err
+		}
 	}
+
 	if s == nil || s.Problem != "" {
 		return s, func() error { return nil }, nil
 	}
@@ -95,38 +105,61 @@ func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name
 	if name == snapshot.None {
 		return nil
 	}
+
 	selects := func(r *rpc.SnapshotResponse) bool { return r.Problem != "" || len(r.Sets) > 0 }
-	marker := filepath.Join(p.dir(), hasSnapshotFile)
-	_, unmarked := os.Stat(marker)
-	for attempt, expected := 1, name != "" || unmarked == nil; ; attempt++ {
-		resp, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, &rpc.SnapshotRequest{Command: command, Name: name})
-		if err == nil && name == "" && selects(resp) {
-			err = errors.Join(os.MkdirAll(p.dir(), 0o700), os.WriteFile(marker, nil, 0o600))
-		} else if err == nil && name == "" {
-			err = rmtree.All(marker)
+	_, err := os.Stat(filepath.Join(p.dir(), hasSnapshotFile))
+	hadDefault := err == nil
+	expected := name != "" || hadDefault
+
+	req := &rpc.SnapshotRequest{Command: command, Name: name}
+	for attempt := 1; ; attempt++ {
+		resp, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
+		if err == nil && name == "" {
+			err = p.markDefaultSnapshot(selects(resp))
 		}
-		switch expected = expected || resp != nil && selects(resp) || slices.ContainsFunc(others, selects); {
-		case err == nil:
+		if err == nil {
 			return snapshotOf(resp)
-		case !expected && (attempt > 1 || len(others) > 0 || fleet.UnknownMethod.In(err)):
+		}
+
+		// Even without agreement, one answer that names a snapshot rules out the repositories.
+		agreed := resp != nil && selects(resp)
+		if agreed || slices.ContainsFunc(others, selects) {
+			expected = true
+		}
+		askedEnough := attempt > 1 || len(others) > 0 || fleet.UnknownMethod.In(err)
+		if !expected && askedEnough {
 			return nil
-		case attempt == 10 || !sleep.For(ctx, 2*time.Second): // outlasts a leader election
+		}
+
+		if attempt == voterAttempts || !sleep.For(ctx, voterRetry) {
 			return &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + err.Error()}
 		}
 	}
 }
 
+// markDefaultSnapshot creates or removes hasSnapshotFile.
+func (p *Part) markDefaultSnapshot(exists bool) error {
+	marker := filepath.Join(p.dir(), hasSnapshotFile)
+	if !exists {
+		return rmtree.All(marker)
+	}
+	return errors.Join(os.MkdirAll(p.dir(), 0o700), os.WriteFile(marker, nil, 0o600))
+}
+
 func snapshotOf(resp *rpc.SnapshotResponse) *Snapshot {
 	if resp.Problem != "" {
 		return &Snapshot{Problem: resp.Problem}
-	} else if len(resp.Sets) == 0 {
+	}
+	if len(resp.Sets) == 0 {
 		return nil
 	}
+
 	s, err := snapshot.Parse(resp.Content)
 	if err != nil {
 		return &Snapshot{Problem: "cannot read the snapshot's definition; upgrade this agent: " + err.Error()}
 	}
-	return &Snapshot{SnapshotUsed: SnapshotUsed{resp.Sets[0].Name, s.Time(), s.Expires()}, Skip: s.Skip, Sets: resp.Sets}
+	used := SnapshotUsed{Name: resp.Sets[0].Name, Created: s.Time(), Expires: s.Expires()}
+	return &Snapshot{SnapshotUsed: used, Skip: s.Skip, Sets: resp.Sets}
 }
 
 // snapshotServer answers a worker from the first of sets. The others supply earlier versions.
@@ -149,13 +182,18 @@ type loadedSet struct {
 // find returns the first set that matches, or nil. It skips other sets that cannot be read.
 func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) (*loadedSet, error) {
 	for i, set := range s.sets {
-		if i == len(s.loaded) {
-			l := &loadedSet{s.files.From(set.Stores, set.Former), map[string]pkgshare.File{}, map[string]bool{}, map[string]filestore.Entry{}}
+		if i == len(s.loaded) { // manifests are loaded on first use
+			l := &loadedSet{
+				from:     s.files.From(set.Stores, set.Former),
+				index:    map[string]pkgshare.File{},
+				packages: map[string]bool{},
+				entries:  map[string]filestore.Entry{},
+			}
 			m, err := l.from.Manifest(ctx, set.Manifest)
-			if err != nil && (i == 0 || ctx.Err() != nil) {
-				return nil, err
-			} else if err == nil {
+			if err == nil {
 				l.add(m.Files)
+			} else if i == 0 || ctx.Err() != nil {
+				return nil, err
 			}
 			s.loaded = append(s.loaded, l)
 		}
@@ -173,6 +211,7 @@ func (l *loadedSet) add(entries []filestore.Entry) {
 			content = *e.Plain
 		}
 		l.entries[content.SHA256] = e
+
 		if key, ok := strings.CutPrefix(e.Name, IndexPrefix); ok {
 			l.index[key] = content
 		} else if line, ok := strings.CutPrefix(e.Name, PackagePrefix); ok {
@@ -184,9 +223,11 @@ func (l *loadedSet) add(entries []filestore.Entry) {
 func (s *snapshotServer) serve(ctx context.Context, _ pkgshare.Peer, req pkgshare.Request, w io.Writer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	wantsIndex := req.Digest.IsZero()
 	digest := req.Digest.String()
 	l, err := s.find(ctx, func(l *loadedSet) bool {
-		if req.Digest.IsZero() {
+		if wantsIndex {
 			return req.Package == "" || l.packages[req.Package]
 		}
 		return l.entries[digest].Name != ""
@@ -194,15 +235,17 @@ func (s *snapshotServer) serve(ctx context.Context, _ pkgshare.Peer, req pkgshar
 	switch {
 	case err != nil:
 		return err
-	case req.Digest.IsZero() && l == nil:
+	case wantsIndex && l == nil:
 		return pkgshare.WriteIndex(w, nil)
-	case req.Digest.IsZero():
+	case wantsIndex:
 		return pkgshare.WriteIndex(w, l.index)
 	case l == nil:
 		return fleet.Errorf(fleet.NotFound, "the snapshot does not have the file that the index lists")
 	}
+
+	// A store can fail halfway, so send nothing before the download is complete.
 	e := l.entries[digest]
-	if err := l.from.Download(ctx, e.File, s.temporary); err != nil { // a store can fail halfway, so send nothing before the end
+	if err := l.from.Download(ctx, e.File, s.temporary); err != nil {
 		return err
 	}
 	f, err := os.Open(s.temporary)
@@ -225,19 +268,30 @@ func (v *viaPeers) resolve(ctx context.Context, req request) ([]Step, error) {
 	return steps, v.checkCarried(ctx, steps, req.downgrade)
 }
 
+// checkCarried returns an absentError if a step needs a package that the snapshot lacks.
 func (v *viaPeers) checkCarried(ctx context.Context, steps []Step, downgrade bool) error {
+	if v.w.snapshot == nil {
+		return nil
+	}
+
 	for _, s := range steps {
 		t := s.target()
-		if v.w.snapshot == nil || s.To == "" || v.carried[t] || downgrade && v.w.cachedFile(t) != "" {
+		if s.To == "" || v.carried[t] {
 			continue
 		}
+		if downgrade && v.w.cachedFile(t) != "" {
+			continue
+		}
+
 		index, err := v.index(ctx, v.peers[0], t.line())
 		if err != nil {
 			return fmt.Errorf("via %s: %w", v.peers[0], err)
 		}
-		if v.carried[t] = len(index.Files) > 0; !v.carried[t] {
-			return absentError{t, fmt.Errorf("%s does not have %s; include this host or --add the package in the next bundle or snapshot", v.peers[0], t.line())}
+		if len(index.Files) == 0 {
+			const remedy = "include this host or --add the package in the next bundle or snapshot"
+			return absentError{t, fmt.Errorf("%s does not have %s; %s", v.peers[0], t.line(), remedy)}
 		}
+		v.carried[t] = true
 	}
 	return nil
 }

@@ -22,18 +22,21 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 	if !s.Due.IsZero() && now.After(s.Due) {
 		approved = fleet.ReasonNewlyApproved + s.Due.Format(time.DateOnly) + remedy
 	}
+
+	ranOldCode := len(s.Last.Reboot) > 0 || len(s.Last.Restart) > 0
 	switch {
 	case s.Last.Product == "" || s.Last.Legacy():
 		return ""
 	case s.Last.Snapshot.expired(now) != "":
 		return s.Last.Snapshot.expired(now)
-	case len(s.Last.Reboot)+len(s.Last.Restart) > 0 && p.booted().After(s.Last.Ended):
+	case ranOldCode && p.booted().After(s.Last.Ended):
 		return "the host has rebooted since the scan" + remedy
 	case p.windows != nil && p.windows.build != s.Packages:
 		return "the Windows build has changed since the scan" + remedy
 	case p.windows != nil: // on Windows, listing the installed updates would require a full scan
 		return approved
 	}
+
 	if stamp != p.stamp || stamp == "" {
 		m, _, err := managerOf(p.tools)
 		var packages []pkg
@@ -43,7 +46,8 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 		if err != nil {
 			return "cannot list the installed packages: " + err.Error()
 		}
-		p.stamp, p.digest = stamp, digest(packages)
+		p.stamp = stamp
+		p.digest = digest(packages)
 	}
 	if p.digest != s.Packages {
 		return "packages have changed since the scan" + remedy

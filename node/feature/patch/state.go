@@ -96,6 +96,7 @@ func Load(dir string) (*Saved, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the patch state: %w", err)
 	}
+
 	if s.Seen == nil {
 		s.Seen = times{}
 	}
@@ -104,9 +105,11 @@ func Load(dir string) (*Saved, error) {
 
 // save writes the state atomically and durably.
 func (s *Saved) save(dir string) error {
+	// Drop the oldest changes, but none of the latest command.
 	for len(s.Changes) > maxChanges && s.Changes[0].Command != s.Changes[len(s.Changes)-1].Command {
 		s.Changes = s.Changes[1:]
 	}
+
 	b, err := json.Marshal(s)
 	if err != nil {
 		return err

@@ -30,8 +30,9 @@ const progressFile = "progress"
 // packageProgress matches a package manager's progress lines. rpm's verbs, such as
 // "Installing", match only with a counter or a colon, because the scripts of Debian packages
 // print the same words.
-var packageProgress = lazyregexp.New(`(?m)^\s*(?:(?:\( *\d+/\d+\)|\[ *\d+/\d+\]) (\w+:? +\S+)|(?:>>> )?((?:Preparing to unpack|Unpacking|Setting up|` +
-	`Processing triggers for|Removing|Running[^:\n]*scriptlet:|(?:Installing|Upgrading|Updating|Downgrading|Cleanup|Erasing) *:) +\S+))`)
+var packageProgress = lazyregexp.New(`(?m)^\s*(?:(?:\( *\d+/\d+\)|\[ *\d+/\d+\]) (\w+:? +\S+)|` +
+	`(?:>>> )?((?:Preparing to unpack|Unpacking|Setting up|Processing triggers for|Removing|` +
+	`Running[^:\n]*scriptlet:|(?:Installing|Upgrading|Updating|Downgrading|Cleanup|Erasing) *:) +\S+))`)
 
 // lastStep returns what a package manager last did to a package, or "".
 func lastStep(output string) string {
@@ -45,8 +46,11 @@ func lastStep(output string) string {
 
 // track runs a transaction and keeps progressFile up to date.
 func (w *worker) track(f func() error) error {
+	path := filepath.Join(w.o.Dir, progressFile)
+	tail := &process.Buffer{Limit: maxError, Tail: true}
+	step := "the start of the transaction"
+
 	var mu sync.Mutex // stdout and stderr arrive concurrently
-	path, log, tail, step := filepath.Join(w.o.Dir, progressFile), w.log, &process.Buffer{Limit: maxError, Tail: true}, "the start of the transaction"
 	update := func(b []byte) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -55,6 +59,8 @@ func (w *worker) track(f func() error) error {
 		_ = os.WriteFile(path, []byte(step), 0o600) // a full disk must not stop the transaction
 	}
 	update(nil)
+
+	log := w.log
 	w.log = writerFunc(func(b []byte) (int, error) {
 		update(b)
 		return log.Write(b)
@@ -69,33 +75,45 @@ func (w *worker) track(f func() error) error {
 // stalled returns where a transaction has stopped, or "".
 func stalled(dir string, limit time.Duration) string {
 	path := filepath.Join(dir, progressFile)
-	if info, err := os.Stat(path); err != nil || time.Since(info.ModTime()) < limit || !lockHeld(dir) {
+	info, err := os.Stat(path)
+	if err != nil || time.Since(info.ModTime()) < limit {
 		return ""
+	}
+	if !lockHeld(dir) {
+		return "" // a crash left the file
 	}
 	return readLine(path)
 }
 
+// answerState tells the leader whether this host is fit for service.
 func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
 	s, err := Load(p.dir())
 	if err != nil {
 		return nil, err
 	}
-	resp, limit := &rpc.PatchStateResponse{Trouble: s.Trouble}, stallTime
+
+	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
 	if s.Last != nil && s.Trouble != "" {
 		stopped, _, err := new(tools).stoppedServices(ctx, serviceNames(s.Last.Stopped))
 		resp.ServiceDown = err != nil || len(stopped) > 0
 	}
+
+	limit := stallTime
 	switch open := s.Open; {
 	case open != nil && open.Failed:
-		resp.Drained, resp.Trouble = true, "the --after script failed"
+		resp.Drained = true
+		resp.Trouble = "the --after script failed"
 	case open != nil:
-		resp.Drained, resp.Trouble, limit = open.Drained, "its installation has not finished", min(limit, cmp.Or(open.Order.Timeout, limit))
-	case s.Last != nil && s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, servicesDown) && s.Last.Counts[Failed] == 0:
-		if !resp.ServiceDown {
-			resp.Trouble = ""
+		resp.Drained = open.Drained
+		resp.Trouble = "its installation has not finished"
+		if open.Order.Timeout != 0 {
+			limit = min(limit, open.Order.Timeout)
 		}
+	case s.onlyServicesDown() && !resp.ServiceDown:
+		resp.Trouble = "" // they have recovered, so do not wait for the next scan
 	}
+
 	if runtime.GOOS != "windows" { // Windows Update is silent for hours
 		resp.Stalled = stalled(p.dir(), limit)
 	}
@@ -103,15 +121,29 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	return resp, nil
 }
 
+// onlyServicesDown reports whether the stopped services of the last report are the host's only trouble.
+func (s *Saved) onlyServicesDown() bool {
+	if s.Last == nil || s.Last.Counts[Failed] != 0 {
+		return false
+	}
+	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, servicesDown)
+}
+
+// union returns the distinct elements of a and b, sorted.
 func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
 // servicesLeftDown returns the services that are down since an installation that has ended.
 func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
-	reported := cmp.Or(w.saved.Last, new(Report)).Stopped
+	var reported []string
+	if w.saved.Last != nil {
+		reported = w.saved.Last.Stopped
+	}
+
 	known := serviceNames(slices.Concat(reported, w.r.Stopped))
-	down, _, err := w.stoppedServices(ctx, slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) }))
+	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
+	down, _, err := w.stoppedServices(ctx, unchecked)
 	return union(down, w.stillFailing(ctx, reported)), err
 }
 
@@ -120,8 +152,10 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 func (w *worker) settleServices(ctx context.Context) {
 	last, cancel := w.cleanupContext(ctx)
 	defer cancel()
+
 	down, err := w.servicesLeftDown(last)
-	if w.r.Stopped = union(w.r.Stopped, down); err != nil {
+	w.r.Stopped = union(w.r.Stopped, down)
+	if err != nil {
 		w.r.Error = cmp.Or(w.r.Error, "cannot check the services: "+err.Error())
 	}
 	if w.r.Error == "" && ctx.Err() == nil {
@@ -132,26 +166,37 @@ func (w *worker) settleServices(ctx context.Context) {
 // settleTrouble records whether patching has left the host unfit for service. Only an
 // installation sets that state. A later scan or installation clears it if the host is healthy.
 func (w *worker) settleTrouble(ctx context.Context) {
-	s, r := w.saved, w.r
+	s := w.saved
 	if w.o.Operation == Scan && s.Health != nil {
-		if why := w.o.Withdrawn[s.HealthFrom]; why != "" {
-			// The remedy comes first, because "fleet status" shows only the start.
-			s.Trouble = "run fleet patch install again, because the last health check cannot be repeated: " + why
-			r.Error = cmp.Or(r.Error, s.Trouble)
-		} else if err := w.script(ctx, healthScript, s.Health); err != nil {
-			s.Trouble = "the health check of the last installation still fails: " + err.Error()
-			r.Error = cmp.Or(r.Error, s.Trouble)
+		if trouble := w.repeatHealthCheck(ctx); trouble != "" {
+			s.Trouble = trouble
+			w.r.Error = cmp.Or(w.r.Error, trouble)
 		} else {
 			s.Health = nil
 		}
 	}
+
+	checksPending := s.Health != nil || s.Open != nil || s.Unchecked != nil
 	switch {
 	case w.touched:
-		s.Trouble = r.Problem()
-	case s.Trouble == "" || w.found == nil || s.Health != nil || s.Open != nil || s.Unchecked != nil:
-	case len(r.Stopped) > 0:
-		s.Trouble = servicesDown + strings.Join(r.Stopped, ", ")
+		s.Trouble = w.r.Problem()
+	case s.Trouble == "" || w.found == nil || checksPending:
+	// There is nothing to clear, or no evidence of recovery.
+	case len(w.r.Stopped) > 0:
+		s.Trouble = servicesDown + strings.Join(w.r.Stopped, ", ")
 	case !slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.broken != "" }):
 		s.Trouble = ""
 	}
+}
+
+// repeatHealthCheck runs the saved health script. It returns why that did not pass, or "".
+func (w *worker) repeatHealthCheck(ctx context.Context) string {
+	if why := w.o.Withdrawn[w.saved.HealthFrom]; why != "" {
+		// The remedy comes first, because "fleet status" shows only the start.
+		return "run fleet patch install again, because the last health check cannot be repeated: " + why
+	}
+	if err := w.script(ctx, healthScript, w.saved.Health); err != nil {
+		return "the health check of the last installation still fails: " + err.Error()
+	}
+	return ""
 }

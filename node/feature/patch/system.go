@@ -12,21 +12,32 @@ import (
 // managerOf finds the package manager of this host.
 func managerOf(t *tools) (manager, release, error) {
 	r := readRelease(t.path("/etc/os-release"))
-	switch system, _ := r.system(); {
-	case system == "" || !definition.Patchable(system):
-	case definition.UsesApt(system):
-		if t.find("apt-get") != "" {
-			if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
-				return &apt{t, r["UBUNTU_CODENAME"]}, r, nil
-			}
-			return &apt{t, r["VERSION_CODENAME"]}, r, nil
-		}
-	default:
-		if m := rpmManager(t, r); m != nil {
-			return m, r, nil
+	system, _ := r.system()
+
+	var m manager
+	if system != "" && definition.Patchable(system) {
+		if definition.UsesApt(system) {
+			m = aptManager(t, r)
+		} else {
+			m = rpmManager(t, r)
 		}
 	}
-	return nil, r, fleet.Errorf(fleet.Invalid, "patching is not supported on %s: it requires apt, dnf, yum or zypper", cmp.Or(r["PRETTY_NAME"], "this system"))
+	if m == nil {
+		name := cmp.Or(r["PRETTY_NAME"], "this system")
+		return nil, r, fleet.Errorf(fleet.Invalid, "patching is not supported on %s: it requires apt, dnf, yum or zypper", name)
+	}
+	return m, r, nil
+}
+
+// aptManager returns nil if apt is not installed.
+func aptManager(t *tools, r release) manager {
+	if t.find("apt-get") == "" {
+		return nil
+	}
+	if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
+		return &apt{tools: t, codename: r["UBUNTU_CODENAME"]}
+	}
+	return &apt{tools: t, codename: r["VERSION_CODENAME"]}
 }
 
 // release holds the fields of os-release.
@@ -36,11 +47,20 @@ func readRelease(path string) release {
 	return sysfile.OSRelease(string(readSmall(path))) // a missing file is reported later as an unsupported system
 }
 
+// systems maps the IDs of os-release to SSM's names.
 var systems = map[string]struct{ system, product string }{
-	"debian": {"DEBIAN", "Debian"}, "ubuntu": {"UBUNTU", "Ubuntu"}, "raspbian": {"RASPBIAN", "Raspbian"},
-	"rhel": {"REDHAT_ENTERPRISE_LINUX", "RedhatEnterpriseLinux"}, "rocky": {"ROCKY_LINUX", "RockyLinux"},
-	"almalinux": {"ALMA_LINUX", "AlmaLinux"}, "centos": {"CENTOS", "CentOS"}, "ol": {"ORACLE_LINUX", "OracleLinux"},
-	"amzn": {"AMAZON_LINUX_2023", "AmazonLinux"}, "suse": {"SUSE", "Suse"}, "sles": {"SUSE", "Suse"}, "fedora": {"FEDORA", "Fedora"},
+	"debian":    {"DEBIAN", "Debian"},
+	"ubuntu":    {"UBUNTU", "Ubuntu"},
+	"raspbian":  {"RASPBIAN", "Raspbian"},
+	"rhel":      {"REDHAT_ENTERPRISE_LINUX", "RedhatEnterpriseLinux"},
+	"rocky":     {"ROCKY_LINUX", "RockyLinux"},
+	"almalinux": {"ALMA_LINUX", "AlmaLinux"},
+	"centos":    {"CENTOS", "CentOS"},
+	"ol":        {"ORACLE_LINUX", "OracleLinux"},
+	"amzn":      {"AMAZON_LINUX_2023", "AmazonLinux"},
+	"suse":      {"SUSE", "Suse"},
+	"sles":      {"SUSE", "Suse"},
+	"fedora":    {"FEDORA", "Fedora"},
 }
 
 // system returns the SSM operating system and product for the release's ID or, failing that,

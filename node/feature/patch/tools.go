@@ -30,11 +30,13 @@ type tools struct {
 	foreign  bool      // root imitates another host, and the programs are this machine's
 	snapshot *Snapshot // replaces the repositories; may be nil
 
-	options   map[string][]string // first arguments, by program
-	workdir   string
-	peers     pkgshare.Fetch
-	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) // asks the leader for permission to install; may be nil
-	windows   *windowsHost                                                                 // nil on other systems
+	options map[string][]string // first arguments, by program
+	workdir string
+	peers   pkgshare.Fetch
+	windows *windowsHost // nil on other systems
+
+	// permitted asks the leader for permission to install. It may be nil.
+	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error)
 }
 
 // path locates a file of the host.
@@ -45,6 +47,7 @@ func (t *tools) toolbox() *tools { return t }
 // programs is the search path for system programs.
 var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 
+// find returns the path of a system program, or "".
 func (t *tools) find(name string) string {
 	if runtime.GOOS == "windows" { // any user can create \usr\bin there
 		return ""
@@ -64,13 +67,23 @@ func (t *tools) find(name string) string {
 // batchEnv disables prompts, colors and translations. It also keeps needrestart from
 // restarting services, which would include the agent that runs this command.
 var batchEnv = []string{
-	"PATH=" + strings.Join(programs, ":"), "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb", "DEBIAN_FRONTEND=noninteractive", "DEBCONF_NONINTERACTIVE_SEEN=true",
-	"UCF_FORCE_CONFFOLD=1", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "NEEDRESTART_MODE=l", "NEEDRESTART_SUSPEND=1",
+	"PATH=" + strings.Join(programs, ":"),
+	"HOME=/root",
+	"LC_ALL=C.UTF-8",
+	"TERM=dumb",
+	"DEBIAN_FRONTEND=noninteractive",
+	"DEBCONF_NONINTERACTIVE_SEEN=true",
+	"UCF_FORCE_CONFFOLD=1",
+	"APT_LISTCHANGES_FRONTEND=none",
+	"APT_LISTBUGS_FRONTEND=none",
+	"NEEDRESTART_MODE=l",
+	"NEEDRESTART_SUSPEND=1",
 }
 
 const (
-	maxRead  = 64 << 20 // bytes of a program's output that are read
-	maxError = 4 << 10  // bytes from the end of stderr that go into an error
+	maxRead    = 64 << 20 // bytes of a program's output that are read
+	maxError   = 4 << 10  // bytes from the end of stderr that go into an error
+	maxSummary = 600      // bytes of an errorSummary
 )
 
 // toolError is a program that failed.
@@ -127,7 +140,8 @@ func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...string) (stdout, stderr string, _ error) {
 	program := args[0]
 	if !filepath.IsAbs(program) {
-		if program = t.find(args[0]); program == "" {
+		program = t.find(args[0])
+		if program == "" {
 			return "", "", fleet.Errorf(fleet.NotFound, "%s is not installed on this host", args[0])
 		}
 	}
@@ -135,11 +149,19 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	if t.windows != nil {
 		env = os.Environ()
 	}
-	out, errs, exit, err := process.Output(ctx, process.Spec{
-		Args: slices.Concat([]string{program}, t.options[args[0]], args[1:]), Env: slices.Concat(env, t.env), Mark: os.Getenv(process.MarkVariable),
-		Stdout: log, Stderr: log, Grace: time.Minute, Dir: t.workdir,
+
+	spec := process.Spec{
+		Args:        slices.Concat([]string{program}, t.options[args[0]], args[1:]),
+		Env:         slices.Concat(env, t.env),
+		Mark:        os.Getenv(process.MarkVariable),
+		Stdout:      log,
+		Stderr:      log,
+		Grace:       time.Minute,
+		Dir:         t.workdir,
 		KeepReading: true, // a package's script can start a daemon without redirecting its output
-	}, process.Capture{Stdout: limit, Stderr: 16 * maxError, StderrTail: true})
+	}
+	out, errs, exit, err := process.Output(ctx, spec, process.Capture{Stdout: limit, Stderr: 16 * maxError, StderrTail: true})
+
 	what := filepath.Base(program)
 	switch {
 	case err != nil:
@@ -147,7 +169,8 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	case exit.Cancelled:
 		err = fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	case exit.Code != 0:
-		err = &toolError{what, errorSummary(errs.String()[max(0, len(errs.Bytes)-maxError):]), exit.Code}
+		tail := errs.String()[max(0, len(errs.Bytes)-maxError):]
+		err = &toolError{what: what, message: errorSummary(tail), code: exit.Code}
 	case limit > 0 && out.Truncated:
 		err = fmt.Errorf("%s: output exceeds the size limit", what)
 	case exit.Output != nil:
@@ -157,35 +180,45 @@ func (t *tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 }
 
 // dnfProgress matches the lines with which dnf5 reports progress on stderr.
-var dnfProgress = lazyregexp.New(`% \|.*\| +\S+s$|^-+$|^(Updating and loading repositories|Repositories loaded|Total size of inbound|After this operation|Running transaction|>>> (Running|Finished) )`)
+var dnfProgress = lazyregexp.New(`% \|.*\| +\S+s$|^-+$|` +
+	`^(Updating and loading repositories|Repositories loaded|Total size of inbound|After this operation|` +
+	`Running transaction|>>> (Running|Finished) )`)
 
 // errorSummary extracts the error lines from a program's stderr, or all lines if none is
 // marked as an error.
 func errorSummary(text string) string {
 	var errs, all []string
-	why := false // dpkg prints the cause of a package error on the next line
+	isCause := false // dpkg prints the cause of a package error on the next line
 	for line := range strings.Lines(text) {
-		if last := len(errs) - 1; line[0] == ' ' && last >= 0 && strings.HasPrefix(errs[last], unsatisfiable) {
+		// The explanation of apt's solver continues on indented lines.
+		last := len(errs) - 1
+		inExplanation := last >= 0 && strings.HasPrefix(errs[last], unsatisfiable)
+		if inExplanation && line[0] == ' ' {
 			errs[last] += " " + oneSpace(line)
 			continue
 		}
+
 		line = strings.TrimSpace(line)
-		rest, is := strings.CutPrefix(line, "E: ")
-		switch {
-		case line == "", line == "Error:", dnfProgress.MatchString(line): // dnf's heading
+		const dnfHeading = "Error:"
+		if line == "" || line == dnfHeading || dnfProgress.MatchString(line) {
 			continue
-		case why || is && !strings.HasPrefix(rest, "Sub-process"):
-			errs = append(errs, rest)
 		}
-		why = strings.HasPrefix(line, "dpkg: error processing ")
 		all = append(all, line)
+
+		message, marked := strings.CutPrefix(line, "E: ")
+		aptError := marked && !strings.HasPrefix(message, "Sub-process") // that one has only an exit code
+		if isCause || aptError {
+			errs = append(errs, message)
+		}
+		isCause = strings.HasPrefix(line, "dpkg: error processing ")
 	}
+
 	if len(errs) == 0 {
 		errs = all
 	}
 	text = strings.Join(slices.Compact(errs), "; ")
-	if len(text) > 600 {
-		text = strings.ToValidUTF8(text[:600], "") + "..."
+	if len(text) > maxSummary {
+		text = strings.ToValidUTF8(text[:maxSummary], "") + "..."
 	}
 	return text
 }

@@ -187,17 +187,7 @@ func (f *found) inRelations(field string, t target) bool {
 		if name != t.name {
 			continue
 		}
-		if operator == "" {
-			return true
-		}
-
-		sign := "="
-		if order := f.compare(t.version, version); order < 0 {
-			sign = "<"
-		} else if order > 0 {
-			sign = ">"
-		}
-		if strings.Contains(operator, sign) {
+		if operator == "" || operatorAccepts(operator, f.compare(t.version, version)) {
 			return true
 		}
 	}
@@ -229,7 +219,7 @@ func (t *tools) cachedFile(v target) string {
 		return ""
 	}
 
-	rpm := "/*/packages/" + rpmLabels([]target{v})[0] + ".rpm"
+	rpm := "/*/packages/" + rpmLabel(v) + ".rpm"
 	patterns := []string{
 		"/var/cache/apt/archives/" + debFile(v),
 		dnfCache + rpm,

@@ -62,19 +62,27 @@ func (d advisoryDate) time() time.Time {
 
 // fix is what the advisory says about each of its packages.
 func (a *advisory) fix() *fix {
-	word := func(s string) string {
-		if s = strings.ToLower(strings.TrimSpace(s)); s == "" || s == "none" {
+	capitalize := func(s string) string {
+		s = strings.ToLower(strings.TrimSpace(s))
+		if s == "" || s == "none" {
 			return ""
 		}
 		return strings.ToUpper(s[:1]) + s[1:]
 	}
-	x := &fix{classification: word(a.Type), severity: word(a.Severity), ids: []string{strings.TrimSpace(a.ID)}, released: a.Issued.time()}
+
+	x := &fix{
+		classification: capitalize(a.Type),
+		severity:       capitalize(a.Severity),
+		ids:            []string{strings.TrimSpace(a.ID)},
+		released:       a.Issued.time(),
+	}
 	if severityRank(x.severity) == 0 {
 		x.severity = "" // Unspecified, Unknown, N/A
 	}
 	if updated := a.Updated.time(); updated.After(x.released) {
 		x.released = updated
 	}
+
 	for _, r := range a.References {
 		if strings.EqualFold(r.Type, "cve") && r.ID != "" {
 			x.ids = append(x.ids, r.ID)
@@ -104,8 +112,11 @@ func (c *catalog) readErrata(ctx context.Context, installed map[string][]*pkg) (
 	e := &errata{retracted: map[target]bool{}, contexts: map[moduleStream]bool{}}
 	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
 		err := readMetadata(ctx, c.repos[id].repomd, "updateinfo", "update", func(a *advisory) error {
-			c.repos[id].classifies = c.repos[id].classifies || len(a.Collections) > 0
-			if e.add(a, c, installed); len(e.all) > maxErrata {
+			if len(a.Collections) > 0 {
+				c.repos[id].classifies = true
+			}
+			e.add(a, c, installed)
+			if len(e.all) > maxErrata {
 				return errors.New("too many advisories")
 			}
 			return nil
@@ -117,21 +128,28 @@ func (c *catalog) readErrata(ctx context.Context, installed map[string][]*pkg) (
 	return e, nil
 }
 
+// add keeps the binary packages of an advisory whose names are installed or offered.
 func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
 	x := a.fix()
 	for _, list := range a.Collections {
 		module := list.Module
 		for _, p := range list.Packages {
 			t := target{p.Name, cmp.Or(p.Arch, noarch), joinEVR(p.Epoch, p.Version, p.Release)}
-			switch {
-			case t.arch == "src" || t.arch == "nosrc" || len(installed[t.name])+len(c.byName[t.name]) == 0:
-			case a.Status == "retracted":
+			isSource := t.arch == "src" || t.arch == "nosrc"
+			knownName := len(installed[t.name]) > 0 || len(c.byName[t.name]) > 0
+			if isSource || !knownName {
+				continue
+			}
+			if a.Status == "retracted" {
 				e.retracted[t] = true
-			default:
-				_, visible := c.vendors[t]
-				visible = visible || slices.ContainsFunc(c.byName[t.name], func(b *build) bool { return b.target == t })
-				e.all = append(e.all, erratum{t, x, &module, visible})
-				e.contexts[module] = e.contexts[module] || visible
+				continue
+			}
+
+			_, isInstalled := c.vendors[t]
+			visible := isInstalled || slices.ContainsFunc(c.byName[t.name], func(b *build) bool { return b.target == t })
+			e.all = append(e.all, erratum{target: t, fix: x, module: &module, visible: visible})
+			if visible {
+				e.contexts[module] = true
 			}
 		}
 	}
@@ -140,23 +158,37 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
 // assign fills f.fixes. modules is the content of dnf's module state files.
 func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modules map[[2]string]string) {
 	for _, r := range e.all {
-		name := r.module.Name
-		if name != "" && !r.visible && (modules[[2]string{name, "state"}] != "enabled" || modules[[2]string{name, "stream"}] != r.module.Stream) {
+		if r.module.Name != "" && !r.visible && !r.module.enabled(modules) {
 			continue
 		}
+
 		x := *r.fix
-		x.name, x.version = r.name, r.version
-		ownID := true
+		x.name = r.name
+		x.version = r.version
+		isInstalled := false
 		for _, p := range installed[r.name] {
-			ownID = ownID && p.arch != r.arch
+			if p.arch == r.arch {
+				isInstalled = true
+			}
 			if c.succeeds(p.arch, r.arch) && e.applies(&r, p, f) {
 				f.fixes[p.id()] = append(f.fixes[p.id()], x)
 			}
 		}
-		if ownID {
+		if !isInstalled { // it may become a dependency or a replacement; see found.fixes
 			f.fixes[r.id()] = append(f.fixes[r.id()], x)
 		}
 	}
+
+	f.addReplacementFixes(installed)
+}
+
+// enabled reports whether dnf's module state files select this stream.
+func (m *moduleStream) enabled(modules map[[2]string]string) bool {
+	return modules[[2]string{m.Name, "state"}] == "enabled" && modules[[2]string{m.Name, "stream"}] == m.Stream
+}
+
+// addReplacementFixes gives each package the missing fixes of the packages that obsolete it.
+func (f *found) addReplacementFixes(installed map[string][]*pkg) {
 	for _, p := range f.newest() {
 		done := map[string]bool{}
 		for _, u := range f.updates[p.id()] {
@@ -164,8 +196,10 @@ func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modul
 				continue
 			}
 			done[u.id()] = true
+
 			for _, x := range f.fixes[u.id()] {
-				if x.name == u.name && !slices.ContainsFunc(installed[u.name], func(q *pkg) bool { return f.compare(q.version, x.version) >= 0 }) {
+				hasFix := func(q *pkg) bool { return f.compare(q.version, x.version) >= 0 }
+				if x.name == u.name && !slices.ContainsFunc(installed[u.name], hasFix) {
 					f.fixes[p.id()] = append(f.fixes[p.id()], x)
 				}
 			}
@@ -180,9 +214,16 @@ func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modul
 // advisories. When in doubt, the fix counts only if the installed version or an available
 // update contains it.
 func (e *errata) applies(r *erratum, p *pkg, f *found) bool {
-	if r.module.Name != "" && e.contexts[*r.module] || r.module.Name == "" && !strings.Contains(r.version+p.version, ".module") {
+	ownContext := r.module.Name != "" && e.contexts[*r.module]
+	nonModular := r.module.Name == "" && !strings.Contains(r.version+p.version, ".module")
+	if ownContext || nonModular {
 		return true
 	}
-	return f.compare(r.version, p.version) <= 0 ||
-		slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return u.name == r.name && f.compare(u.version, r.version) >= 0 })
+
+	if f.compare(r.version, p.version) <= 0 {
+		return true
+	}
+	return slices.ContainsFunc(f.updates[p.id()], func(u update) bool {
+		return u.name == r.name && f.compare(u.version, r.version) >= 0
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,21 +41,36 @@ const (
 // usePeers replaces the worker's manager if the order names peers or a snapshot.
 func (w *worker) usePeers() (cleanup func(), err error) {
 	peers := w.o.Via
-	if w.snapshot = w.o.Snapshot; w.snapshot != nil {
+	w.snapshot = w.o.Snapshot
+	if w.snapshot != nil {
 		peers = []pkgshare.Peer{snapshotPeer(w.snapshot)}
 	}
 	if len(peers) == 0 {
 		return func() {}, nil
 	}
+
 	s, err := sharerOf(w.tools, peerView)
 	if err != nil {
 		return nil, err
 	}
-	v := &viaPeers{s.view(), s, w, peers, map[pkgshare.Peer]error{}, map[string]bool{}, map[target][]string{}, map[target]error{}, map[target]bool{}}
+	v := &viaPeers{
+		manager: s.view(),
+		sharer:  s,
+		w:       w,
+		peers:   peers,
+		down:    map[pkgshare.Peer]error{},
+		used:    map[string]bool{},
+		stored:  map[target][]string{},
+		failed:  map[target]error{},
+		carried: map[target]bool{},
+	}
 	w.m = v
+
 	return func() {
-		for _, path := range slices.Concat(slices.Collect(maps.Values(v.stored))...) {
-			_ = os.Remove(path) //nolint:errcheck // the next refresh removes the whole view
+		for _, paths := range v.stored {
+			for _, path := range paths {
+				_ = os.Remove(path) //nolint:errcheck // the next refresh removes the whole view
+			}
 		}
 	}, nil
 }
@@ -75,13 +89,15 @@ func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
 			}
 			return nil
 		}
+
 		if errors.Is(err, pkgshare.ErrUnreachable) || errors.Is(err, pkgshare.ErrAltered) {
-			v.down[peer] = err
+			v.down[peer] = err // do not ask it again
 		}
 		if !errors.Is(err, errNoOldIndex) {
 			failures = append(failures, fmt.Sprintf("via %s: %v", peer, err))
 		}
 	}
+
 	if len(failures) == 0 {
 		return errNoOldIndex
 	}
@@ -91,30 +107,17 @@ func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 func (v *viaPeers) refresh(ctx context.Context) error {
-	reset := func() error { return rmtree.All(v.w.path(peerView)) }
 	if s := v.w.snapshot; s != nil && s.Problem != "" {
-		return errors.Join(errors.New(s.Problem), reset())
+		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
-	err := v.anyPeer(func(peer pkgshare.Peer) error {
-		index, err := v.index(ctx, peer, "")
-		if err := errors.Join(err, reset()); err != nil {
-			return err
-		}
-		dates, err := v.sharer.importCurrent(ctx, v.getter(ctx, peer, index))
-		if err == nil && v.w.snapshot == nil { // an operator has chosen the snapshot, however old
-			err = v.checkDates(dates)
-		}
-		if err != nil {
-			return errors.Join(err, reset())
-		}
-		if v.w.snapshot == nil {
-			v.w.r.Via = peer.String()
-		}
-		return nil
-	})
-	if err == nil && (v.w.like != nil || len(v.w.o.Undo) > 0) {
+
+	err := v.anyPeer(func(peer pkgshare.Peer) error { return v.importFrom(ctx, peer) })
+	needsOldVersions := v.w.like != nil || len(v.w.o.Undo) > 0
+	if err == nil && needsOldVersions {
 		err = v.addOldVersions(ctx)
 	}
+
+	// Remove outdated index files. If no peer listed any, keep them all for the next attempt.
 	for _, path := range matchingFiles(v.w.path(peerIndexes + "/*")) {
 		if len(v.used) > 0 && !v.used[filepath.Base(path)] {
 			err = errors.Join(err, os.Remove(path))
@@ -123,20 +126,47 @@ func (v *viaPeers) refresh(ctx context.Context) error {
 	return err
 }
 
+func (v *viaPeers) removeView() error { return rmtree.All(v.w.path(peerView)) }
+
+// importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
+// a scan cannot use outdated or rejected indexes.
+func (v *viaPeers) importFrom(ctx context.Context, peer pkgshare.Peer) error {
+	index, err := v.index(ctx, peer, "")
+	if err := errors.Join(err, v.removeView()); err != nil {
+		return err
+	}
+	dates, err := v.sharer.importCurrent(ctx, v.getter(ctx, peer, index))
+	if err != nil {
+		return errors.Join(err, v.removeView())
+	}
+
+	if v.w.snapshot != nil {
+		return nil // an operator has chosen the snapshot, however old
+	}
+	if err := v.checkDates(dates); err != nil {
+		return errors.Join(err, v.removeView())
+	}
+	v.w.r.Via = peer.String()
+	return nil
+}
+
 // checkDates rejects an index that is older than one that this host has verified before.
 func (v *viaPeers) checkDates(dates map[string]time.Time) error {
-	path, newest := filepath.Join(v.w.o.Dir, publishedFile), map[string]time.Time{}
+	path := filepath.Join(v.w.o.Dir, publishedFile)
+	newest := map[string]time.Time{}
 	if b := readSmall(path); len(b) > 0 {
 		if err := json.Unmarshal(b, &newest); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 	}
+
 	for name, date := range dates {
 		if date.Before(newest[name]) {
 			return fmt.Errorf("it sent an index of %s, but this host has seen one of %s; if the repository was rolled back, remove %s",
 				date.UTC().Format(time.RFC3339), newest[name].UTC().Format(time.RFC3339), path)
 		}
 	}
+
 	b, err := json.Marshal(dates)
 	if err != nil {
 		return err
@@ -150,13 +180,16 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	absent, missing, imported := v.w.earlierVersions(), map[target]bool{}, map[string]bool{}
+
+	absent := v.w.earlierVersions()
 	if v.w.like != nil {
 		absent = v.w.like.absent(packages)
 	}
+	missing := map[target]bool{}
 	for _, t := range absent {
 		missing[t] = true
 	}
+
 	dropFound := func() error {
 		found, err := v.sharer.locate(ctx, missing)
 		for _, l := range found {
@@ -167,6 +200,9 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	if err := dropFound(); err != nil {
 		return err
 	}
+
+	// One old index can supply several versions, so look for all of them after each import.
+	imported := map[string]bool{}
 	for _, t := range absent {
 		if !missing[t] || len(imported) >= maxOldIndexes {
 			continue
@@ -181,7 +217,8 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 				return errNoOldIndex
 			}
 			imported[id] = true
-			return errors.Join(v.sharer.importOld(ctx, v.getter(ctx, peer, index), missing), dropFound())
+			importErr := v.sharer.importOld(ctx, v.getter(ctx, peer, index), missing)
+			return errors.Join(importErr, dropFound())
 		})
 		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) { // the patches that need it fail
 			v.w.note("cannot use an earlier index %v", err)
@@ -190,6 +227,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// index asks a peer for the index files that list a version, or for its current ones if pkg is empty.
 func (v *viaPeers) index(ctx context.Context, peer pkgshare.Peer, pkg string) (*pkgshare.Index, error) {
 	r, err := v.w.peers(ctx, peer, pkgshare.Request{Package: pkg})
 	if err != nil {
@@ -205,6 +243,7 @@ func (v *viaPeers) getter(ctx context.Context, peer pkgshare.Peer, index *pkgsha
 		if !ok {
 			return false, nil
 		}
+
 		kept := v.w.path(peerIndexes + "/" + file.SHA256)
 		v.used[file.SHA256] = true
 		if err := v.receive(ctx, peer, "", file, kept); err != nil {
@@ -226,6 +265,7 @@ func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, 
 	if have, err := pkgshare.Identify(path); err == nil && have == file {
 		return nil
 	}
+
 	digest, err := fleet.ParseDigest(file.SHA256)
 	if err != nil {
 		return errors.New("the repository publishes no SHA-256 for it")
@@ -233,6 +273,7 @@ func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, 
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
+
 	r, err := v.w.peers(ctx, peer, pkgshare.Request{Package: pkg, Digest: digest})
 	if err != nil {
 		return err
@@ -243,12 +284,13 @@ func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, 
 // fetch puts the packages of a request where the package manager finds them.
 func (v *viaPeers) fetch(ctx context.Context, req request) error {
 	steps, err := v.resolve(ctx, req)
-	if err == nil {
-		err = v.obtain(ctx, steps, req.downgrade)
-	}
 	if err != nil {
 		return err
 	}
+	if err := v.obtain(ctx, steps, req.downgrade); err != nil {
+		return err
+	}
+
 	if err := v.manager.fetch(ctx, req); err != nil { // dnf checks the signatures here
 		return fmt.Errorf("via %s: %w", cmp.Or(v.w.r.Via, v.peers[0].String()), err)
 	}
@@ -259,12 +301,17 @@ func (v *viaPeers) fetch(ctx context.Context, req request) error {
 func (v *viaPeers) repairDatabase(ctx context.Context, allow func([]Step) error) error {
 	return v.manager.repairDatabase(ctx, func(steps []Step) error {
 		packages, err := v.installed(ctx)
-		if err := cmp.Or(err, allow(steps)); err != nil {
+		if err != nil {
 			return err
 		}
+		if err := allow(steps); err != nil {
+			return err
+		}
+
 		for _, p := range packages {
 			if p.broken == cutOff { // reinstalling is not a step
-				_ = v.obtain(ctx, []Step{{Name: p.id(), To: p.version}}, false) //nolint:errcheck // the repair may use another version
+				reinstall := []Step{{Name: p.id(), To: p.version}}
+				_ = v.obtain(ctx, reinstall, false) //nolint:errcheck // the repair may use another version
 			}
 		}
 		return v.obtain(ctx, steps, false)
@@ -275,17 +322,23 @@ func (v *viaPeers) repairDatabase(ctx context.Context, allow func([]Step) error)
 func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) error {
 	wanted := map[target]bool{}
 	for _, s := range steps {
-		if err := v.failed[s.target()]; err != nil {
+		t := s.target()
+		if err := v.failed[t]; err != nil {
 			return err
 		}
-		if s.To != "" && v.stored[s.target()] == nil && (!downgrade || v.w.cachedFile(s.target()) == "") {
-			wanted[s.target()] = true
+		if s.To == "" || v.stored[t] != nil {
+			continue
 		}
+		if downgrade && v.w.cachedFile(t) != "" {
+			continue
+		}
+		wanted[t] = true
 	}
 	locations, err := v.sharer.locate(ctx, wanted)
 	if err != nil {
 		return err
 	}
+
 	failures := map[target]error{}
 	for _, l := range locations { // several repositories can have a version
 		failures[l.target] = v.anyPeer(func(peer pkgshare.Peer) error {
@@ -305,9 +358,11 @@ func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) err
 			v.stored[l.target] = append(v.stored[l.target], l.path)
 		}
 	}
+
 	for _, s := range steps {
 		if t := s.target(); wanted[t] && v.stored[t] == nil {
-			err = absentError{t, fmt.Errorf("cannot get %s %w", t.line(), cmp.Or(failures[t], errors.New("from the peer's indexes")))}
+			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
+			err = absentError{t, fmt.Errorf("cannot get %s %w", t.line(), cause)}
 			v.failed[t] = err
 			fmt.Fprintln(v.w.log, err)
 		}

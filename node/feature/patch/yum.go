@@ -18,8 +18,13 @@ const yumCache = "/var/cache/fleet/yum"
 
 func (*yum) command(args ...string) []string {
 	return append([]string{
-		"yum", "--color=never", "--setopt=exit_on_lock=1", "--setopt=cachedir=" + yumCache, "--setopt=*.skip_if_unavailable=0",
-		"--setopt=*.metadata_expire=-1", "--setopt=*.mdpolicy=group:small",
+		"yum",
+		"--color=never",
+		"--setopt=exit_on_lock=1",
+		"--setopt=cachedir=" + yumCache,
+		"--setopt=*.skip_if_unavailable=0",
+		"--setopt=*.metadata_expire=-1",
+		"--setopt=*.mdpolicy=group:small",
 	}, args...)
 }
 
@@ -27,17 +32,21 @@ func (*yum) command(args ...string) []string {
 // them and exits with 0. Without the old indexes yum cannot clean up outdated metadata files,
 // so refresh deletes those afterwards.
 func (y *yum) refresh(ctx context.Context) error {
-	for _, path := range slices.Concat(matchingFiles(y.path(yumCache+"/*/repomd.xml")), matchingFiles(y.path(yumCache+"/*/cachecookie")),
-		matchingFiles(y.path(yumCache+"/*/mirrorlist.txt"))) {
-		if err := os.Remove(path); err != nil {
-			return err
+	for _, name := range []string{"repomd.xml", "cachecookie", "mirrorlist.txt"} {
+		for _, path := range matchingFiles(y.path(yumCache + "/*/" + name)) {
+			if err := os.Remove(path); err != nil {
+				return err
+			}
 		}
 	}
+
 	if err := y.do(ctx, y.command("-y", "makecache", "fast")...); err != nil {
 		return err
 	}
+
 	for _, path := range matchingFiles(y.path(yumCache + "/*/*.[bgx]z*")) {
-		if !bytes.Contains(readSmall(filepath.Join(filepath.Dir(path), "repomd.xml")), []byte(filepath.Base(path))) {
+		index := readSmall(filepath.Join(filepath.Dir(path), "repomd.xml"))
+		if !bytes.Contains(index, []byte(filepath.Base(path))) {
 			if err := os.Remove(path); err != nil {
 				return err
 			}
@@ -51,6 +60,7 @@ func (y *yum) catalog(ctx context.Context) (*catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &catalog{repos: map[string]*rpmRepo{}}
 	ids, err := parseRepolist(out)
 	if err != nil || len(ids) == 0 {
@@ -59,6 +69,7 @@ func (y *yum) catalog(ctx context.Context) (*catalog, error) {
 	for _, id := range ids {
 		c.repos[id] = &rpmRepo{source: source{names: []string{id}}, repomd: y.path(yumCache + "/" + id + "/repomd.xml")}
 	}
+
 	for _, what := range []string{"available", "obsoletes"} {
 		builds, err := y.list(ctx, what, "--disableexcludes=all", "--disableplugin=versionlock,priorities,protectbase")
 		if err != nil {
@@ -96,14 +107,18 @@ func (y *yum) update(req request, options ...string) []string {
 	if req.downgrade {
 		verb = "downgrade"
 	}
-	return y.command(slices.Concat(options, nevras("--exclude=", req.exclude), []string{
-		"--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", "--setopt=clean_requirements_on_remove=0", verb,
-	}, nevras("", req.install))...)
+
+	args := slices.Concat(options, nevras("--exclude=", req.exclude))
+	args = append(args, "--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0")
+	args = append(args, "--setopt=clean_requirements_on_remove=0", verb)
+	args = append(args, nevras("", req.install)...)
+	return y.command(args...)
 }
 
 func (y *yum) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
 	out, err := y.read(ctx, y.update(req, "--assumeno")...)
-	if err != nil && (!exitedWith(err, 1) || !strings.Contains(out, "Exiting on user command")) {
+	declined := exitedWith(err, 1) && strings.Contains(out, "Exiting on user command") // by --assumeno
+	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, installed)

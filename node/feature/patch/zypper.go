@@ -39,12 +39,14 @@ func zypperError(err error) error {
 
 // query runs zypper with XML output, which also contains its error messages.
 func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
+	command := z.command(append([]string{"--xmlout"}, args...)...)
 	err = retryWhileLocked(ctx, func() error {
-		out, err := z.read(ctx, z.command(append([]string{"--xmlout"}, args...)...)...)
+		out, err := z.read(ctx, command...)
+		err = zypperError(err)
+
 		o = &zypperOutput{}
 		malformed := xml.Unmarshal([]byte(out), o)
-		var failure *toolError
-		if err = zypperError(err); errors.As(err, &failure) {
+		if failure, ok := errors.AsType[*toolError](err); ok {
 			failure.message = cmp.Or(errorSummary(o.errors()), failure.message)
 		} else if err == nil && malformed != nil {
 			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
@@ -64,30 +66,42 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 	if err != nil && !exitedWith(err, 6) { // no repositories
 		return nil, err
 	}
-	c, read := &catalog{repos: map[string]*rpmRepo{}}, map[string]zypperPackages{}
+
+	c := &catalog{repos: map[string]*rpmRepo{}}
+	read := map[string]zypperPackages{}
 	for _, r := range o.Repos {
 		if !r.Enabled {
 			continue
 		}
 		dir := z.path("/var/cache/zypp/raw/" + strings.ReplaceAll(r.Alias, "/", "_"))
-		path := append(matchingFiles(dir+"/*/repodata/repomd.xml"), dir+"/repodata/repomd.xml")[0] // media have a folder per product
-		index, packages := readLine(path), z.primary[r.Alias]
+		path := dir + "/repodata/repomd.xml"
+		if products := matchingFiles(dir + "/*/repodata/repomd.xml"); len(products) > 0 {
+			path = products[0] // media have a folder per product
+		}
+		index := readLine(path)
 		if index == "" {
-			c.problems = append(c.problems, fmt.Sprintf("repository %s has no rpm-md metadata in /var/cache/zypp; index it with createrepo_c or disable it", r.Alias))
+			const text = "repository %s has no rpm-md metadata in /var/cache/zypp; index it with createrepo_c or disable it"
+			c.problems = append(c.problems, fmt.Sprintf(text, r.Alias))
 			continue
 		}
+
+		packages := z.primary[r.Alias]
 		if packages.repomd != index {
 			packages = zypperPackages{repomd: index}
-			if err := readMetadata(ctx, path, "primary", "package", func(p *primaryPackage) error {
+			err := readMetadata(ctx, path, "primary", "package", func(p *primaryPackage) error {
 				packages.builds = append(packages.builds, p.build(r.Alias))
 				return nil
-			}); err != nil {
+			})
+			if err != nil {
 				return nil, fmt.Errorf("cannot read the packages of repository %s: %w", r.Alias, err)
 			}
 		}
-		read[r.Alias], c.builds = packages, append(c.builds, packages.builds...)
-		c.repos[r.Alias] = &rpmRepo{source{names: []string{r.Alias, r.Name}}, path, r.Priority}
+
+		read[r.Alias] = packages
+		c.builds = append(c.builds, packages.builds...)
+		c.repos[r.Alias] = &rpmRepo{source: source{names: []string{r.Alias, r.Name}}, repomd: path, priority: r.Priority}
 	}
+
 	z.primary = read
 	return c, nil
 }
@@ -95,7 +109,9 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 // holds applies locks, priorities and vendor stickiness. zypper itself ignores the last two
 // when it is asked for an exact version.
 func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
-	out, err := z.read(ctx, z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")...) // the XML omits locks
+	// Read the table, because the XML output omits locks.
+	search := z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")
+	out, err := z.read(ctx, search...)
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +119,7 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) stri
 	if err != nil {
 		return nil, err
 	}
+
 	o, err := z.query(ctx, "list-updates")
 	if err != nil {
 		return nil, err
@@ -111,15 +128,24 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) stri
 	for _, u := range o.Updates {
 		proposed[u.target()] = true
 	}
+
 	return func(p *pkg, b *build) string {
-		accepted := func(b *build) bool { // if zypper proposes an update from a vendor, the host permits that vendor
-			return sameVendor(c.vendors[p.target], b.vendor) ||
-				slices.ContainsFunc(c.byName[b.name], func(other *build) bool { return proposed[other.target] && other.vendor == b.vendor })
+		accepted := func(b *build) bool {
+			if sameVendor(c.vendors[p.target], b.vendor) {
+				return true
+			}
+			// If zypper proposes an update from a vendor, the host permits that vendor.
+			return slices.ContainsFunc(c.byName[b.name], func(other *build) bool {
+				return proposed[other.target] && other.vendor == b.vendor
+			})
 		}
+
 		switch {
 		case locks[p.target] || locks[b.target]:
 			return heldReason
-		case !accepted(b) || !proposed[b.target] && c.outranked(b, accepted):
+		case !accepted(b):
+			return pinnedReason
+		case !proposed[b.target] && c.outranked(b, accepted):
 			return pinnedReason
 		}
 		return ""
@@ -129,20 +155,23 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) stri
 // sameVendor is libzypp's built-in rule.
 func sameVendor(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
-	return a == b || strings.HasPrefix(a, "suse") && strings.HasPrefix(b, "suse")
+	bothSUSE := strings.HasPrefix(a, "suse") && strings.HasPrefix(b, "suse")
+	return a == b || bothSUSE
 }
 
 func (*zypper) installArgs(req request, options ...string) []string {
-	args := append([]string{"install", "--no-force-resolution", "--name"}, options...)
+	resolution := "--no-force-resolution"
 	if req.remove {
-		args[1] = "--force-resolution"
+		resolution = "--force-resolution"
 	}
+	args := append([]string{"install", resolution, "--name"}, options...)
 	if len(req.exclude) > 0 { // zypper can exclude a package only by a permanent lock
 		args = append(args, "--no-recommends")
 	}
 	if req.downgrade {
 		args = append(args, "--oldpackage")
 	}
+
 	args = append(args, "--")
 	for _, t := range req.install {
 		args = append(args, t.id()+"="+t.version)
@@ -160,6 +189,7 @@ func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	added := map[target]*tableRow{}
 	var removed []target
 	for i, r := range rows {
@@ -172,11 +202,17 @@ func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]
 			added[r.target] = &rows[i]
 		}
 	}
-	for _, packages := range z.primary { // zypper does not say why it removes a package
+
+	// zypper does not report why it removes a package, so look for a new one that obsoletes it.
+	for _, packages := range z.primary {
 		for _, b := range packages.builds {
+			row := added[b.target]
+			if row == nil {
+				continue
+			}
 			for _, t := range removed {
-				if slices.ContainsFunc(b.obsoletes, func(relation string) bool { return added[b.target] != nil && satisfies(t, relation) }) {
-					added[b.target].replaces = append(added[b.target].replaces, t)
+				if slices.ContainsFunc(b.obsoletes, func(relation string) bool { return satisfies(t, relation) }) {
+					row.replaces = append(row.replaces, t)
 				}
 			}
 		}
@@ -189,10 +225,12 @@ func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) erro
 	if downloadOnly {
 		return zypperError(z.once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
 	}
-	path := z.path("/var/lib/zypp/AutoInstalled")
+
+	path := z.path(zyppAutomatic)
 	before := strings.Split(readLine(path), "\n")
 	err := zypperError(z.once(ctx, z.command(z.installArgs(req)...)...))
 	after := strings.Split(readLine(path), "\n")
+
 	kept := len(after)
 	for _, t := range req.install {
 		if slices.Contains(before, t.name) && !slices.Contains(after, t.name) {
@@ -202,10 +240,13 @@ func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) erro
 	if len(after) == kept {
 		return err
 	}
-	if failed := os.WriteFile(path+".fleet", []byte(strings.Join(after, "\n")+"\n"), 0o644); failed != nil {
-		return errors.Join(err, failed)
+
+	temporary := path + ".fleet"
+	content := strings.Join(after, "\n") + "\n"
+	if writeErr := os.WriteFile(temporary, []byte(content), 0o644); writeErr != nil {
+		return errors.Join(err, writeErr)
 	}
-	return errors.Join(err, os.Rename(path+".fleet", path))
+	return errors.Join(err, os.Rename(temporary, path))
 }
 
 // repair is a no-op: zypper runs one rpm transaction per package, so it has no journal to replay.

@@ -55,24 +55,30 @@ func (o *zypperOutput) errors() string {
 	return strings.Join(lines, "\n")
 }
 
+// transaction returns the packages of the install summary, and checks them against its count.
 func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 	if o.Summary == nil {
 		return nil, errors.New("zypper printed no transaction")
 	}
+
 	seen := map[target]bool{} // changes of architecture or vendor are listed a second time
 	actions := map[string]string{"to-install": Add, "to-upgrade": Upgrade, "to-downgrade": Downgrade, "to-remove": Remove}
 	for _, group := range o.Summary.Groups {
 		action := actions[strings.TrimSuffix(group.XMLName.Local, "-change-arch")]
 		for _, s := range group.Solvables {
-			switch kind := s.Type + s.Kind; {
-			case kind != "" && !strings.HasPrefix(kind, "package") || seen[s.target()]:
-			case action == "" || !rpmVersion.MatchString(s.Edition):
-				return nil, unparsed("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
-			default:
-				seen[s.target()], rows = true, append(rows, tableRow{target: s.target(), action: action})
+			kind := s.Type + s.Kind
+			isPackage := kind == "" || strings.HasPrefix(kind, "package")
+			if !isPackage || seen[s.target()] {
+				continue
 			}
+			if action == "" || !rpmVersion.MatchString(s.Edition) {
+				return nil, unparsed("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
+			}
+			seen[s.target()] = true
+			rows = append(rows, tableRow{target: s.target(), action: action})
 		}
 	}
+
 	if n := o.Summary.Count; n != nil && *n > len(rows) {
 		return nil, fmt.Errorf("zypper would change %d packages, but lists %d", *n, len(rows))
 	}
@@ -85,14 +91,16 @@ func parseZypperLocks(out string) (map[target]bool, error) {
 	if !ok {
 		return nil, unparsed("zypper's package list", out)
 	}
+
 	locks := map[target]bool{}
 	for line := range strings.Lines(strings.TrimRight(table, "\n")) {
-		c := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
-		if len(c) < 6 || !rpmVersion.MatchString(c[3]) {
+		columns := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
+		if len(columns) < 6 || !rpmVersion.MatchString(columns[3]) {
 			return nil, unparsed("zypper's package list", line)
 		}
-		if strings.Contains(c[0], "l") {
-			locks[rpmTarget(c[1], c[4], c[3])] = true
+		status, name, version, arch := columns[0], columns[1], columns[3], columns[4]
+		if strings.Contains(status, "l") {
+			locks[rpmTarget(name, arch, version)] = true
 		}
 	}
 	return locks, nil
@@ -118,7 +126,8 @@ type primaryEntry struct {
 var primaryOperators = map[string]string{"LT": " < ", "LE": " <= ", "EQ": " = ", "GE": " >= ", "GT": " > "}
 
 func (p *primaryPackage) build(repo string) build {
-	b := build{target: target{p.Name, p.Arch, joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)}, repo: repo, vendor: p.Vendor}
+	version := joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)
+	b := build{target: target{p.Name, p.Arch, version}, repo: repo, vendor: p.Vendor}
 	for _, e := range p.Obsoletes {
 		b.obsoletes = append(b.obsoletes, e.Name+primaryOperators[e.Flags]+joinEVR(e.Epoch, e.Version, e.Release))
 	}
