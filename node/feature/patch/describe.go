@@ -26,6 +26,7 @@ func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return err
 	}
+
 	text := base64.NewEncoder(base64.StdEncoding, t.Stdout)
 	z := gzip.NewWriter(text)
 	return errors.Join(json.NewEncoder(z).Encode(d), z.Close(), text.Close())
@@ -49,7 +50,9 @@ func describe(ctx context.Context, t *tools) (*Description, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Description{Sources: Sources{Release: pick(readRelease(t.path("/etc/os-release")), releaseKeys)}}
+
+	osRelease := readRelease(t.path("/etc/os-release"))
+	d := &Description{Sources: Sources{Release: pick(osRelease, releaseKeys)}}
 	if err := s.describe(ctx, d); err != nil {
 		return nil, err
 	}
@@ -59,6 +62,7 @@ func describe(ctx context.Context, t *tools) (*Description, error) {
 	return d, d.check()
 }
 
+// pick returns the values of some keys, except empty ones.
 func pick(values map[string]string, keys []string) map[string]string {
 	some := map[string]string{}
 	for _, key := range keys {
@@ -73,13 +77,18 @@ var armoredKey = lazyregexp.New(`(?s)-----BEGIN PGP PUBLIC KEY BLOCK-----.*?----
 
 // addKeys adds the public keys in a file, and nothing else that it may contain.
 func (s *Sources) addKeys(content []byte) {
+	// A key in a field of a .sources file is indented, and has a dot for an empty line.
+	unindent := strings.NewReplacer("\n .\n", "\n\n", "\n ", "\n")
 	var keys [][]byte
 	for _, block := range armoredKey.FindAllString(string(content), -1) {
-		keys = append(keys, []byte(strings.NewReplacer("\n .\n", "\n\n", "\n ", "\n").Replace(block)+"\n")) // it can be a field of a .sources file
+		keys = append(keys, []byte(unindent.Replace(block)+"\n"))
 	}
-	if len(content) > 0 && slices.Contains([]byte{0x98, 0x99, 0x9a, 0xc6}, content[0]) { // the tags of a public key packet
+
+	publicKeyTags := []byte{0x98, 0x99, 0x9a, 0xc6} // the first byte of a binary keyring
+	if len(content) > 0 && slices.Contains(publicKeyTags, content[0]) {
 		keys = [][]byte{content}
 	}
+
 	for _, key := range keys {
 		if !slices.ContainsFunc(s.Keys, func(known []byte) bool { return bytes.Equal(known, key) }) {
 			s.Keys = append(s.Keys, key)
@@ -94,14 +103,17 @@ var statusFields = []string{
 	"Replaces", "Provides", "Depends", "Pre-Depends", "Recommends", "Breaks", "Conflicts",
 }
 
+// reduceStatus returns the statusFields of each installed package in dpkg's status file.
 func reduceStatus(status string) (stanzas []string) {
 	for stanza := range strings.SplitSeq(status, "\n\n") {
-		values, text := fields(stanza), ""
-		state := strings.Fields(values["Status"])
+		values := fields(stanza)
+		state := strings.Fields(values["Status"]) // desired action, error flag and status
 		if len(state) != 3 || state[2] == "config-files" || state[2] == "not-installed" {
 			continue
 		}
+
 		values["Status"] = state[0] + " ok installed"
+		text := ""
 		for _, key := range statusFields {
 			if values[key] != "" {
 				text += key + ": " + values[key] + "\n"
@@ -126,55 +138,104 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 	if err != nil {
 		return err
 	}
+
+	var configErr error
 	config := func(key string) string {
-		value, failure := s.config(ctx, key)
-		err = cmp.Or(err, failure)
+		value, err := s.config(ctx, key)
+		configErr = cmp.Or(configErr, err)
 		return value
 	}
-	d.Settings, d.Architectures = map[string]string{}, []string{config("APT::Architecture")}
+	// configFiles lists the file of a setting, and the files in its parts directory.
+	configFiles := func(key string) []string {
+		return append([]string{config(key + "/f")}, matchingFiles(config(key+"parts/d")+"*")...)
+	}
+
+	d.Architectures = []string{config("APT::Architecture")}
+	d.Settings = map[string]string{}
 	for _, key := range aptSettings {
-		d.Settings[key] = config(key)
-	}
-	d.Settings = pick(d.Settings, aptSettings)
-	keys := append([]string{config("Dir::Etc::trusted/f")}, matchingFiles(config("Dir::Etc::trustedparts/d")+"*")...)
-	for stanza := range strings.SplitSeq(out, "\n\n") {
-		t := fields(stanza)
-		if t["Filename"] == "" {
-			continue
-		}
-		l := AptList{Name: filepath.Base(t["Filename"]), URL: withoutUser(t["Repo-URI"]), Suite: t["Release"], Component: t["Component"], Architecture: t["Architecture"]}
-		if l.Component == "" { // a flat repository
-			l.Suite, l.Architecture = cmp.Or(l.Suite, "/"), ""
-		}
-		if list, ok := strings.CutPrefix(l.URL, "mirror+file:"); ok {
-			l.Mirror = withoutUser(append(strings.Fields(commentLine.ReplaceAllString(string(readSmall(filepath.Clean(list))), "")), "")[0])
-		}
-		d.Lists = append(d.Lists, l)
-		file, _, _ := strings.Cut(t["Sourcesentry"], ":")
-		keys = append(keys, file)
-		for _, m := range keyPath.FindAllStringSubmatch(strings.Join(signedBy.FindAllString(string(readSmall(file)), -1), " "), -1) {
-			keys = append(keys, m[1])
-		}
-		if ownExpiry.MatchString(string(readSmall(file))) {
-			d.Settings[aptValidity] = "false"
+		if value := config(key); value != "" {
+			d.Settings[key] = value
 		}
 	}
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+
+	sourceKeys := d.addAptLists(out)
+	for _, path := range union(configFiles("Dir::Etc::trusted"), sourceKeys) {
 		d.addKeys(readSmall(path))
 	}
-	for _, path := range append([]string{config("Dir::Etc::preferences/f")}, matchingFiles(config("Dir::Etc::preferencesparts/d")+"*")...) {
-		if text := strings.TrimSpace(commentLine.ReplaceAllString(string(readSmall(path)), "")); text != "" && slices.Contains([]string{"", ".pref"}, filepath.Ext(path)) {
+
+	for _, path := range configFiles("Dir::Etc::preferences") {
+		if extension := filepath.Ext(path); extension != "" && extension != ".pref" {
+			continue // apt ignores it
+		}
+		if text := strings.TrimSpace(readWithoutComments(path)); text != "" {
 			d.Preferences += text + "\n\n"
 		}
 	}
-	status, unread := bounded.ReadFile(config("Dir::State::status/f"), maxRead)
+
+	status, statusErr := bounded.ReadFile(config("Dir::State::status/f"), maxRead)
 	d.Packages = reduceStatus(string(status))
 	for _, stanza := range d.Packages {
 		if arch := fields(stanza)["Architecture"]; arch != "all" && !slices.Contains(d.Architectures, arch) {
 			d.Architectures = append(d.Architectures, arch)
 		}
 	}
-	return cmp.Or(err, unread)
+	return cmp.Or(configErr, statusErr)
+}
+
+// addAptLists adds the lists in the output of "apt-get indextargets", and returns the files that
+// may contain their keys.
+func (s *Sources) addAptLists(out string) (keyFiles []string) {
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		t := aptTarget(fields(stanza))
+		if t["Filename"] == "" {
+			continue
+		}
+		s.Lists = append(s.Lists, t.list())
+
+		// Signed-By can name files, or hold the key itself.
+		file, _, _ := strings.Cut(t["Sourcesentry"], ":")
+		entries := string(readSmall(file))
+		keyFiles = append(keyFiles, file)
+		signedByLines := strings.Join(signedBy.FindAllString(entries, -1), " ")
+		for _, m := range keyPath.FindAllStringSubmatch(signedByLines, -1) {
+			keyFiles = append(keyFiles, m[1])
+		}
+
+		if ownExpiry.MatchString(entries) {
+			s.Settings[aptValidity] = "false"
+		}
+	}
+	return keyFiles
+}
+
+// list describes the target for a request.
+func (t aptTarget) list() AptList {
+	l := AptList{
+		Name:         filepath.Base(t["Filename"]),
+		URL:          withoutUser(t["Repo-URI"]),
+		Suite:        t["Release"],
+		Component:    t["Component"],
+		Architecture: t["Architecture"],
+	}
+	if l.Component == "" { // a flat repository
+		l.Suite = cmp.Or(l.Suite, "/")
+		l.Architecture = ""
+	}
+	if path, ok := strings.CutPrefix(l.URL, "mirror+file:"); ok {
+		if mirrors := readMirrorList(path); len(mirrors) > 0 {
+			l.Mirror = mirrors[0]
+		}
+	}
+	return l
+}
+
+// readMirrorList returns the words of apt's list of mirrors, without credentials. An unreadable file has none.
+func readMirrorList(path string) []string {
+	return strings.Fields(withoutUser(readWithoutComments(filepath.Clean(path))))
+}
+
+func readWithoutComments(path string) string {
+	return commentLine.ReplaceAllString(string(readSmall(path)), "")
 }
 
 var (
@@ -191,44 +252,61 @@ func (s *dnfSharer) describe(ctx context.Context, d *Description) error {
 	if err != nil {
 		return err
 	}
+
 	for _, p := range packages {
 		d.Packages = append(d.Packages, fmt.Sprintf("%s\t%s\t%s\t\t\n", p.name, p.arch, p.version))
 	}
 	slices.Sort(d.Packages)
+
 	arch, err := s.read(ctx, "rpm", "--eval", "%_target_cpu")
 	if err != nil {
 		return err
 	}
-	provides, _ := s.read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)") //nolint:errcheck // few releases have it
-	major, _, _ := strings.Cut(d.Release["VERSION_ID"], ".")
+	d.Architectures = []string{strings.TrimSpace(arch)}
+
+	//nolint:errcheck // few releases have it
+	provides, _ := s.read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
+	releasever, _, _ := strings.Cut(d.Release["VERSION_ID"], ".")
 	if m := ownReleasever.FindStringSubmatch(provides); m != nil {
-		major = m[1]
+		releasever = m[1]
 	}
-	d.Architectures, d.Variables, d.Modules = []string{strings.TrimSpace(arch)}, map[string]string{"releasever": major}, map[string]string{}
+	d.Variables = map[string]string{"releasever": releasever}
+
 	d.Settings = section(readSections(s.path("/etc/dnf/dnf.conf")), "main", dnfSettings)
-	config, used := readSections(s.path("/etc/yum.repos.d/*.repo")), "$releasever"
+	s.describeRepositories(d, names)
+
+	d.Modules = map[string]string{}
+	for _, path := range matchingFiles(s.path("/etc/dnf/modules.d/*.module")) {
+		d.Modules[filepath.Base(path)] = string(readSmall(path))
+	}
+	return nil
+}
+
+// describeRepositories adds the enabled repositories, their keys, and the variables that they use.
+func (s *dnfSharer) describeRepositories(d *Description, names map[string]string) {
+	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
+	used := "$releasever"
 	for _, id := range slices.Sorted(slices.Values(s.ids)) {
 		settings := section(config, id, repoSettings)
 		for key, value := range settings {
 			settings[key] = withoutUser(value)
 			used += " " + settings[key] // a variable before the @ is a credential
 		}
+
 		for _, url := range strings.FieldsFunc(settings["gpgkey"], func(r rune) bool { return r == ' ' || r == ',' }) {
-			for _, path := range matchingFiles(dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")) {
+			pattern := dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")
+			for _, path := range matchingFiles(pattern) {
 				d.addKeys(readSmall(path))
 			}
 		}
-		d.Repositories = append(d.Repositories, RPMRepository{id, names[id], settings})
+		d.Repositories = append(d.Repositories, RPMRepository{ID: id, Name: names[id], Settings: settings})
 	}
+
 	for _, m := range dnfVariable.FindAllStringSubmatch(used, -1) {
-		if value := cmp.Or(readLine(s.path("/etc/dnf/vars/"+m[1])), readLine(s.path("/etc/yum/vars/"+m[1]))); value != "" {
+		if value := s.variable(m[1]); value != "" {
 			d.Variables[m[1]] = value
 		}
 	}
-	for _, path := range matchingFiles(s.path("/etc/dnf/modules.d/*.module")) {
-		d.Modules[filepath.Base(path)] = string(readSmall(path))
-	}
-	return nil
 }
 
 // section returns some values of a section that readSections has read.

@@ -41,13 +41,17 @@ const (
 
 func (d *dnf) cacheDir() string { return d.path(cmp.Or(d.cache, dnfCache)) }
 
+// variable returns the value that the host has configured for a dnf variable, or "".
+func (d *dnf) variable(name string) string {
+	if value := readLine(d.path("/etc/dnf/vars/" + name)); value != "" {
+		return value
+	}
+	return readLine(d.path("/etc/yum/vars/" + name))
+}
+
 // ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
 func (d *dnf) ownRelease() string {
-	pin := readLine(d.path("/etc/dnf/vars/releasever"))
-	if pin == "" {
-		pin = readLine(d.path("/etc/yum/vars/releasever"))
-	}
-	if pin != "" && pin != "latest" {
+	if pin := d.variable("releasever"); pin != "" && pin != "latest" {
 		return "releasever is pinned to " + pin
 	}
 	return readLine(d.cacheDir() + noLatest)

@@ -62,8 +62,7 @@ func (s *dnfSharer) view() manager {
 
 // inheritedSettings returns the settings that an earlier copy takes from its repository.
 func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
-	keys := []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}
-	values := section(s.allSections(), id, keys)
+	values := section(s.allSections(), id, repoOptions)
 
 	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
 	// current index only if it has checked it.

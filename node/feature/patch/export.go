@@ -72,7 +72,9 @@ type imitation interface {
 
 // Run returns the files of the snapshot.
 func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
-	x.entries, x.indexes, x.added = map[filestore.File][]filestore.Entry{}, map[string]filestore.File{}, map[Named]error{}
+	x.entries = map[filestore.File][]filestore.Entry{}
+	x.indexes = map[string]filestore.File{}
+	x.added = map[Named]error{}
 	if err := x.readOptions(); err != nil {
 		return nil, err
 	}
@@ -82,16 +84,20 @@ func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
 		return nil, err
 	}
 
-	if x.dir, err = os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "fleet-export-"); err != nil {
+	x.dir, err = os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "fleet-export-")
+	if err != nil {
 		return nil, err
 	}
 	defer rmtree.All(x.dir) //nolint:errcheck // it is temporary
 	if err := x.updateAptLists(ctx); err != nil {
 		return nil, err
 	}
+
+	// Choose for all systems first, so that a bad request fails before any package is downloaded.
 	chosen := make([]*choice, len(x.Request.Systems))
 	for i, s := range x.Request.Systems {
-		if chosen[i], err = x.chooseFor(ctx, s, filepath.Join(x.dir, fmt.Sprint(i))); err != nil {
+		chosen[i], err = x.chooseFor(ctx, s, filepath.Join(x.dir, fmt.Sprint(i)))
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Product(), err)
 		}
 	}
@@ -100,12 +106,16 @@ func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
 			return nil, fleet.Errorf(fleet.NotFound, "cannot add %s for any host: %v", n, err)
 		}
 	}
+
 	for _, c := range chosen {
 		if err := x.fetch(ctx, c.imitation, c.product, c.wanted, c.optional); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.product, err)
 		}
 	}
-	return slices.Concat(slices.Collect(maps.Values(x.entries))...), nil
+	for _, entries := range x.entries {
+		files = append(files, entries...)
+	}
+	return files, nil
 }
 
 // readOptions rejects options that would have no effect.
@@ -117,12 +127,15 @@ func (x *Export) readOptions() error {
 			ids = append(ids, repo.ID)
 		}
 	}
+
 	for _, entry := range slices.Concat(x.Skip, slices.Collect(maps.Keys(x.Mirrors))) {
-		if !slices.Contains(ids, entry) && !slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) }) {
+		matchesURL := slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) })
+		if !matchesURL && !slices.Contains(ids, entry) {
 			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", withoutUser(entry)).
-				WithHint("they have: %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(slices.Concat(urls, ids)))), ", "))
+				WithHint("they have: %s", strings.Join(union(urls, ids), ", "))
 		}
 	}
+
 	if len(x.Add) == 0 {
 		return nil
 	}
@@ -140,7 +153,8 @@ func (x *Export) mirrored(id, url string) (string, bool) {
 	}
 	for _, from := range slices.Backward(slices.Sorted(maps.Keys(x.Mirrors))) { // longer prefixes first
 		if snapshot.HasURLPrefix(url, from) {
-			return strings.TrimRight(x.Mirrors[from], "/") + url[len(strings.TrimRight(from, "/")):], true
+			rest := url[len(strings.TrimRight(from, "/")):]
+			return strings.TrimRight(x.Mirrors[from], "/") + rest, true
 		}
 	}
 	return url, false
@@ -161,19 +175,28 @@ func unreachable(err error) error {
 		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
 }
 
+// networkVariables are passed on to the package manager of an export.
+var networkVariables = []string{
+	"http_proxy", "https_proxy", "ftp_proxy", "no_proxy",
+	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE",
+}
+
 // imitate returns tools whose root has the release of a system, and some more files.
 func imitate(s *Sources, root string, files map[string]string) (*tools, error) {
 	t := &tools{log: io.Discard, root: root, foreign: true}
-	for _, name := range []string{"http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE"} {
+	for _, name := range networkVariables {
 		if value, ok := os.LookupEnv(name); ok {
 			t.env = append(t.env, name+"="+value)
 		}
 	}
+
 	for _, key := range releaseKeys {
 		files["/etc/os-release"] += fmt.Sprintf("%s=%q\n", key, s.Release[key])
 	}
 	for name, content := range files {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(t.path(name)), 0o755), os.WriteFile(t.path(name), []byte(content), 0o600)); err != nil {
+		path := t.path(name)
+		mkdirErr := os.MkdirAll(filepath.Dir(path), 0o755)
+		if err := errors.Join(mkdirErr, os.WriteFile(path, []byte(content), 0o600)); err != nil {
 			return nil, err
 		}
 	}
@@ -187,6 +210,7 @@ type choice struct {
 	wanted, optional map[target]bool
 }
 
+// chooseFor scans each kind of host of a system, in an imitation below root.
 func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *choice, err error) {
 	var im imitation
 	if len(s.Lists) > 0 {
@@ -201,7 +225,9 @@ func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *
 	if err != nil {
 		return nil, err
 	}
-	wanted, optional := map[target]bool{}, map[target]bool{}
+
+	wanted := map[target]bool{}
+	optional := map[target]bool{} // the installed versions that an undo would restore
 	for i, bitmap := range s.Hosts {
 		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
 		m, err := im.become(s.packagesOf(bitmap))
@@ -212,6 +238,7 @@ func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *
 		if err != nil {
 			return nil, err
 		}
+
 		f.product = s.Product()
 		if err := x.choose(ctx, im, f, baselines, wanted); err != nil {
 			return nil, err
@@ -222,7 +249,7 @@ func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *
 			}
 		}
 	}
-	return &choice{im, s.Product(), wanted, optional}, nil
+	return &choice{imitation: im, product: s.Product(), wanted: wanted, optional: optional}, nil
 }
 
 // baselines returns those that the hosts of a system may use.
@@ -233,6 +260,7 @@ func (x *Export) baselines(s *Sources) (all []*definition.Baseline, _ error) {
 		content, _ := definition.PredefinedBaseline(name)
 		contents = append(contents, content)
 	}
+
 	for _, content := range contents {
 		b, err := definition.ParseBaseline(content)
 		if err != nil {
@@ -253,23 +281,27 @@ const lookAhead = 100
 func (f *found) choices(baselines []*definition.Baseline, today time.Time) (all [][]target) {
 	add := func(b *definition.Baseline, only []string, seen times, day int) {
 		var r Report
-		var versions []target
 		f.decide(&r, b, only, seen, today.AddDate(0, 0, day))
+
+		var versions []target
 		for _, p := range r.Patches {
 			if p.wanted {
 				versions = append(versions, p.target())
 			}
 		}
-		if len(versions) > 0 && !slices.ContainsFunc(all, func(other []target) bool { return slices.Equal(other, versions) }) {
+		known := slices.ContainsFunc(all, func(other []target) bool { return slices.Equal(other, versions) })
+		if len(versions) > 0 && !known {
 			all = append(all, versions)
 		}
 	}
+
 	add(new(definition.Baseline), []string{"*"}, times{}, 0)
 	for _, b := range baselines {
-		delay, seen := 0, times{}
+		delay := 0
 		for _, r := range b.Rules {
 			delay = max(delay, r.AfterDays)
 		}
+		seen := times{} // shared by all days, so that versions without a date age too
 		for day := range min(delay, lookAhead) + 1 {
 			add(b, nil, seen, day)
 		}
@@ -288,6 +320,8 @@ func (x *Export) choose(ctx context.Context, im imitation, f *found, baselines [
 		}
 		return err
 	}
+
+	// Bisect after a failure, so that one conflict does not hide the dependencies of the rest.
 	var resolve func(versions []target)
 	resolve = func(versions []target) {
 		switch err := try(versions); {
@@ -299,17 +333,22 @@ func (x *Export) choose(ctx context.Context, im imitation, f *found, baselines [
 			resolve(versions[len(versions)/2:])
 		}
 	}
+
 	resolved := map[target]bool{}
 	for _, versions := range f.choices(baselines, now()) {
 		if slices.ContainsFunc(versions, func(t target) bool { return !resolved[t] }) {
 			resolve(versions)
 		}
 		for _, t := range versions {
-			wanted[t], resolved[t] = true, true
+			wanted[t] = true
+			resolved[t] = true
 		}
 	}
+
+	// An added package is an error only if no host can install it.
 	for n, failure := range x.added {
-		if err := try(nil, n); err == nil || failure != nil {
+		installableElsewhere := failure == nil
+		if err := try(nil, n); err == nil || !installableElsewhere {
 			x.added[n] = err
 		} else {
 			x.note("%s: some hosts cannot install %s: %v", f.product, n, err)

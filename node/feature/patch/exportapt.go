@@ -37,54 +37,98 @@ func (x *Export) aptLists(s *Sources) []AptList {
 	return slices.DeleteFunc(slices.Clone(s.Lists), func(l AptList) bool { return snapshot.Skips(x.Skip, "", l.URL) })
 }
 
-func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error) {
+// aptSourcesList returns the sources.list of an imitation.
+func (x *Export) aptSourcesList(s *Sources) (string, error) {
 	var entries []string
 	lists := x.aptLists(s)
 	for _, l := range lists {
-		if l.Architecture == "all" && slices.ContainsFunc(lists, func(o AptList) bool {
-			return o.Architecture != "all" && o.URL == l.URL && o.Suite == l.Suite && o.Component == l.Component
-		}) {
+		implies := func(other AptList) bool {
+			sameSource := other.URL == l.URL && other.Suite == l.Suite && other.Component == l.Component
+			return sameSource && other.Architecture != "all"
+		}
+		if l.Architecture == "all" && slices.ContainsFunc(lists, implies) {
 			continue // apt adds it if the repository has it, and fails if it is named but absent
 		}
-		if !downloadable.MatchString(x.aptURL(l)) {
-			return nil, unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", x.aptURL(l)))
+
+		url := x.aptURL(l)
+		if !downloadable.MatchString(url) {
+			return "", unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
 		}
 		option := "[arch=" + l.Architecture + " target=Packages]"
 		if l.Architecture == "" {
 			option = "[target=Packages]"
 		}
-		entries = append(entries, fmt.Sprintln("deb", option, x.aptURL(l), l.Suite, l.Component))
+		entries = append(entries, fmt.Sprintln("deb", option, url, l.Suite, l.Component))
 	}
+
+	slices.Sort(entries)
+	return strings.Join(slices.Compact(entries), ""), nil
+}
+
+// aptImitationPaths has the settings below Dir that point into the root of an imitation.
+var aptImitationPaths = map[string]string{
+	"Etc::sourcelist":        "/sources.list",
+	"Etc::sourceparts":       "/empty",
+	"Etc::preferences":       "/preferences",
+	"Etc::preferencesparts":  "/empty",
+	"Etc::trusted":           "/absent.gpg",
+	"Etc::trustedparts":      "/keys",
+	"State::status":          dpkgStatus,
+	"State::extended_states": "/extended_states",
+	"Cache":                  "/cache",
+	"Cache::archives":        "/cache",
+	"Cache::pkgcache":        "/cache/pkgcache.bin",
+	"Cache::srcpkgcache":     "/cache/srcpkgcache.bin",
+	"Log":                    "/cache",
+}
+
+// aptConfig returns the apt.conf of an imitation.
+func (x *Export) aptConfig(s *Sources, root string) string {
 	// With delayed retries, apt 2.6 can hang if one of two ports of a server refuses connections.
-	config := fmt.Sprintf(`#clear APT::Architectures; #clear APT::Update; #clear APT::Default-Release;
+	config := fmt.Sprintf(`#clear APT::Architectures;
+#clear APT::Update;
+#clear APT::Default-Release;
 APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
 Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };
 Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
 APT::Sandbox::User "root"; Debug::NoLocking "true";
 `, s.Architectures[0], strings.Join(s.Architectures, `"; "`))
-	config = strings.ReplaceAll(config, " #clear", "\n#clear")
-	for key, path := range map[string]string{
-		"Etc::sourcelist": "/sources.list", "Etc::sourceparts": "/empty", "Etc::preferences": "/preferences", "Etc::preferencesparts": "/empty",
-		"Etc::trusted": "/absent.gpg", "Etc::trustedparts": "/keys", "State::status": dpkgStatus, "State::extended_states": "/extended_states",
-		"Cache": "/cache", "Cache::archives": "/cache", "Cache::pkgcache": "/cache/pkgcache.bin", "Cache::srcpkgcache": "/cache/srcpkgcache.bin", "Log": "/cache",
-	} {
+
+	for key, path := range aptImitationPaths {
 		config += fmt.Sprintf("Dir::%s %q;\n", key, root+path)
 	}
 	config += fmt.Sprintf("Dir::State::lists %q;\n", x.dir+"/lists")
+
+	// The hosts' settings come last, and so override the defaults above.
 	for key, value := range pick(s.Settings, aptSettings) {
 		config += fmt.Sprintf("%s %q;\n", key, value)
 	}
+	return config
+}
+
+func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error) {
+	sources, err := x.aptSourcesList(s)
+	if err != nil {
+		return nil, err
+	}
 	files := map[string]string{
-		"/apt.conf": config, "/preferences": s.Preferences, dpkgStatus: "", "/empty/.keep": "", "/keys/.keep": "", "/cache/partial/.keep": "",
-		"/sources.list": strings.Join(slices.Compact(slices.Sorted(slices.Values(entries))), ""),
+		"/apt.conf":            x.aptConfig(s, root),
+		"/sources.list":        sources,
+		"/preferences":         s.Preferences,
+		dpkgStatus:             "",
+		"/empty/.keep":         "",
+		"/keys/.keep":          "",
+		"/cache/partial/.keep": "",
 	}
 	for i, key := range s.Keys {
+		// apt determines a key's format by its extension.
 		extension := ".gpg"
 		if armoredKey.MatchString(string(key)) {
 			extension = ".asc"
 		}
 		files[fmt.Sprint("/keys/", i, extension)] = string(key)
 	}
+
 	t, err := imitate(s, root, files)
 	if err != nil {
 		return nil, err
@@ -94,31 +138,41 @@ APT::Sandbox::User "root"; Debug::NoLocking "true";
 	if !ok {
 		return nil, errors.New("this machine needs apt to download for " + s.Product())
 	}
+
 	options := []string{"-c", root + "/apt.conf"}
-	t.options = map[string][]string{"apt-get": options, "apt-cache": options, "apt-config": options, "dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)}}
-	return &aptImitation{&aptSharer{a, x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
+	t.options = map[string][]string{
+		"apt-get":    options,
+		"apt-cache":  options,
+		"apt-config": options,
+		"dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)},
+	}
+	return &aptImitation{&aptSharer{apt: a, dir: x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
 }
 
 // updateAptLists downloads the lists of all systems at once, so that they agree on each.
 func (x *Export) updateAptLists(ctx context.Context) error {
 	all := Sources{Settings: map[string]string{}}
 	for _, s := range x.Request.Systems {
-		if len(s.Lists) > 0 {
-			all.Release, all.Lists, all.Architectures = s.Release, append(all.Lists, s.Lists...), append(all.Architectures, s.Architectures...)
-			all.Settings[aptValidity] = cmp.Or(all.Settings[aptValidity], s.Settings[aptValidity])
-			for _, key := range s.Keys {
-				all.addKeys(key)
-			}
+		if len(s.Lists) == 0 {
+			continue
+		}
+		all.Release = s.Release
+		all.Lists = append(all.Lists, s.Lists...)
+		all.Architectures = union(all.Architectures, s.Architectures)
+		all.Settings[aptValidity] = cmp.Or(all.Settings[aptValidity], s.Settings[aptValidity])
+		for _, key := range s.Keys {
+			all.addKeys(key)
 		}
 	}
 	if len(all.Lists) == 0 {
 		return nil
 	}
-	all.Architectures = slices.Compact(slices.Sorted(slices.Values(all.Architectures)))
+
 	im, err := x.newAptImitation(&all, x.dir+"/apt")
 	if err != nil {
 		return err
 	}
+
 	x.Progress("downloading apt's indexes")
 	if err := im.refresh(ctx); err != nil {
 		for _, l := range all.Lists {
@@ -135,8 +189,10 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 func (x *Export) noteExpired() error {
 	paths, err := filepath.Glob(x.dir + "/lists/*Release")
 	for _, path := range paths {
-		if until, err := mail.ParseDate(fields(string(readSmall(path)))["Valid-Until"]); err == nil && now().After(until) {
-			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", strings.ReplaceAll(filepath.Base(path), "_", "/"), until.UTC().Format(time.DateOnly))
+		release := fields(string(readSmall(path)))
+		if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && now().After(until) {
+			name := strings.ReplaceAll(filepath.Base(path), "_", "/")
+			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", name, until.UTC().Format(time.DateOnly))
 		}
 	}
 	return err
@@ -152,29 +208,50 @@ func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imita
 	if err != nil {
 		return nil, err
 	}
+
 	x.Progress(s.Product() + ": compressing the indexes")
-	stanzas := strings.Split(out, "\n\n")
+	var targets []aptTarget
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		targets = append(targets, fields(stanza))
+	}
 	for _, l := range x.aptLists(s) {
-		i := slices.IndexFunc(stanzas, func(stanza string) bool {
-			t := fields(stanza)
-			return strings.Trim(withoutUser(t["Repo-URI"]), "/") == strings.Trim(withoutUser(x.aptURL(l)), "/") && t["Component"] == l.Component &&
-				strings.Trim(t["Release"], "/") == strings.Trim(l.Suite, "/") && (l.Component == "" || t["Architecture"] == l.Architecture)
-		})
+		url := x.aptURL(l)
+		i := slices.IndexFunc(targets, func(t aptTarget) bool { return t.isList(l, url) })
 		if i < 0 {
-			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", x.aptURL(l), l.Suite))
+			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
 		}
-		local := aptTarget(fields(stanzas[i]))
+
+		local := targets[i]
+		onHost := aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}
 		paths := map[string]string{l.Name: local["Filename"]}
 		for _, release := range aptReleaseFiles {
-			paths[aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}.prefix()+release] = local.prefix() + release
+			paths[onHost.prefix()+release] = local.prefix() + release
 		}
+
 		for name, path := range paths {
-			if _, absent := os.Stat(path); absent == nil {
-				err = cmp.Or(err, x.addIndex(name, path, name == l.Name))
+			if _, statErr := os.Stat(path); statErr != nil {
+				continue // apt stores either InRelease, or Release and its signature
 			}
+			compress := name == l.Name
+			addErr := x.addIndex(name, path, compress)
+			err = cmp.Or(err, addErr)
 		}
 	}
 	return im, err
+}
+
+// isList reports whether t is the download of a host's list from url.
+func (t aptTarget) isList(l AptList, url string) bool {
+	samePath := func(a, b string) bool { return strings.Trim(a, "/") == strings.Trim(b, "/") }
+	if !samePath(withoutUser(t["Repo-URI"]), withoutUser(url)) {
+		return false
+	}
+	if !samePath(t["Release"], l.Suite) || t["Component"] != l.Component {
+		return false
+	}
+
+	flat := l.Component == "" // such a repository has one list for all architectures
+	return flat || t["Architecture"] == l.Architecture
 }
 
 func (im *aptImitation) become(packages []string) (manager, error) {
@@ -195,6 +272,7 @@ func (im *aptImitation) closure(ctx context.Context, _ []pkg, versions []target,
 	if len(names) == 0 {
 		return im.resolve(ctx, request{install: versions, remove: true})
 	}
+
 	e := &ensurer{tools: im.tools, m: im.apt, apt: im.apt}
 	tx := &transaction{ensurer: e, action: Add, removes: true}
 	for _, n := range names {
@@ -211,7 +289,8 @@ func (im *aptImitation) closure(ctx context.Context, _ []pkg, versions []target,
 func (im *aptImitation) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
 	out, err := im.read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
 	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {
-		err = cmp.Or(err, readPackages(strings.TrimSpace(path), wanted, func(l location, _ string) { all = append(all, l) }))
+		readErr := readPackages(strings.TrimSpace(path), wanted, func(l location, _ string) { all = append(all, l) })
+		err = cmp.Or(err, readErr)
 	}
 	return all, err
 }
@@ -220,10 +299,12 @@ func (im *aptImitation) download(ctx context.Context, versions []target, dir str
 	if _, err := im.become(nil); err != nil { // an installed build of a version would hide the repository's
 		return err
 	}
+
 	args := []string{"apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--"}
 	for _, t := range versions {
 		args = append(args, aptName(t)+"="+t.version)
 	}
+
 	t := *im.tools
 	t.workdir = dir
 	return t.do(ctx, args...)

@@ -24,13 +24,22 @@ type dnfImitation struct {
 	manager *rpm
 }
 
-// accessSettings are taken from this machine's configuration. They never leave it.
-var accessSettings = []string{"proxy", "proxy_username", "proxy_password", "sslcacert", "sslclientcert", "sslclientkey", "username", "password"}
+// These settings are taken from this machine's configuration. They never leave it.
+var (
+	// proxySettings come from the main section, and apply to all repositories.
+	proxySettings = []string{"proxy", "proxy_username", "proxy_password", "sslcacert"}
 
+	// accessSettings come from the section of one repository.
+	accessSettings = slices.Concat(proxySettings, []string{"sslclientcert", "sslclientkey", "username", "password"})
+)
+
+// iniSection formats the values that are not empty.
 func iniSection(name string, values map[string]string) string {
 	text := "[" + name + "]\n"
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		text += key + "=" + values[key] + "\n"
+		if values[key] != "" {
+			text += key + "=" + values[key] + "\n"
+		}
 	}
 	return text
 }
@@ -57,7 +66,9 @@ func (x *Export) rpmRepositories(s *Sources) (all []RPMRepository) {
 func (x *Export) repoFile(s *Sources, keys []string) (text string) {
 	for _, repo := range x.rpmRepositories(s) {
 		// The host's own key files are in keys.
-		remoteKeys := slices.DeleteFunc(splitURLs(repo.Settings["gpgkey"]), func(url string) bool { return strings.HasPrefix(url, "file:") })
+		remoteKeys := slices.DeleteFunc(splitURLs(repo.Settings["gpgkey"]), func(url string) bool {
+			return strings.HasPrefix(url, "file:")
+		})
 
 		settings := map[string]string{}
 		maps.Copy(settings, repo.Settings)
@@ -73,7 +84,7 @@ func (x *Export) repoFile(s *Sources, keys []string) (text string) {
 		for _, key := range append([]string{"gpgkey"}, rpmURLKeys...) {
 			settings[key] = expandVariables(settings[key], s.Variables)
 		}
-		text += iniSection(repo.ID, pick(settings, slices.Collect(maps.Keys(settings))))
+		text += iniSection(repo.ID, settings)
 	}
 	return text
 }
@@ -92,55 +103,91 @@ func (x *Export) withoutForeignKeys(id string, urls []string, s *Sources) (kept 
 	return kept
 }
 
-// imitateDnf also downloads and saves the system's metadata.
-func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imitation, error) {
+// dnfFiles returns the configuration files of an imitation, by their paths below root.
+func (x *Export) dnfFiles(s *Sources, root string) map[string]string {
 	main := pick(s.Settings, dnfSettings)
-	maps.Copy(main, section(readSections("/etc/dnf/dnf.conf"), "main", accessSettings[:4]))
+	maps.Copy(main, section(readSections("/etc/dnf/dnf.conf"), "main", proxySettings))
 	main["module_platform_id"] = cmp.Or(main["module_platform_id"], s.Release["PLATFORM_ID"])
-	main["reposdir"], main["varsdir"], main["optional_metadata_types"] = root+"/etc/yum.repos.d", root+"/etc/dnf/vars", "comps,filelists,presto,updateinfo"
-	files, keys := map[string]string{"/etc/dnf/dnf.conf": iniSection("main", pick(main, slices.Collect(maps.Keys(main))))}, []string(nil)
+	main["reposdir"] = root + "/etc/yum.repos.d"
+	main["varsdir"] = root + "/etc/dnf/vars"
+	main["optional_metadata_types"] = "comps,filelists,presto,updateinfo"
+	files := map[string]string{"/etc/dnf/dnf.conf": iniSection("main", main)}
+
+	var keyURLs []string
 	for i, key := range s.Keys {
-		files[fmt.Sprint("/keys/", i)], keys = string(key), append(keys, fmt.Sprint("file://", root, "/keys/", i))
+		path := fmt.Sprint("/keys/", i)
+		files[path] = string(key)
+		keyURLs = append(keyURLs, "file://"+root+path)
 	}
+	files["/etc/yum.repos.d/fleet.repo"] = x.repoFile(s, keyURLs)
+
 	for name, value := range s.Variables {
-		if name != "releasever" {
+		if name != "releasever" { // that one is a command-line option
 			files["/etc/dnf/vars/"+name] = value + "\n"
 		}
 	}
 	for name, content := range s.Modules {
 		files["/etc/dnf/modules.d/"+name] = content
 	}
-	files["/etc/yum.repos.d/fleet.repo"] = x.repoFile(s, keys)
-	t, err := imitate(s, root, files)
-	if err == nil { // dnf 4 puts the root before some paths that already have it
-		err = errors.Join(os.MkdirAll(filepath.Dir(root+root), 0o755), os.Symlink(root, root+root))
-	}
+	return files
+}
+
+func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (*dnfImitation, error) {
+	t, err := imitate(s, root, x.dnfFiles(s, root))
 	if err != nil {
 		return nil, err
 	}
+
+	// dnf 4 puts the root before some paths that already have it.
+	doubled := root + root
+	if err := errors.Join(os.MkdirAll(filepath.Dir(doubled), 0o755), os.Symlink(root, doubled)); err != nil {
+		return nil, err
+	}
+
 	m, _, _ := managerOf(t) //nolint:errcheck // then it is nil
 	im := new(dnfImitation)
-	if im.manager, _ = m.(*rpm); im.manager != nil {
-		im.dnf, _ = im.manager.frontend.(*dnf)
+	if manager, ok := m.(*rpm); ok {
+		im.manager = manager
+		im.dnf, _ = manager.frontend.(*dnf)
 	}
 	if im.dnf == nil {
 		return nil, errors.New("this machine needs dnf to download for it")
 	}
-	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + s.Variables["releasever"]}
-	if arch, err := t.read(ctx, "rpm", "--eval", "%_target_cpu"); err != nil {
+
+	releasever := s.Variables["releasever"]
+	if releasever != s.Release["VERSION_ID"] {
+		im.amazon = false // the hosts name a release, so do not replace it with "latest"
+	}
+
+	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + releasever}
+	arch, err := t.read(ctx, "rpm", "--eval", "%_target_cpu")
+	if err != nil {
 		return nil, err
-	} else if strings.TrimSpace(arch) != s.Architectures[0] {
+	}
+	if strings.TrimSpace(arch) != s.Architectures[0] {
 		options = append(options, "--forcearch="+s.Architectures[0])
 	}
-	t.options, im.amazon = map[string][]string{"dnf": options, "dnf5": options}, im.amazon && s.Variables["releasever"] == s.Release["VERSION_ID"]
+	t.options = map[string][]string{"dnf": options, "dnf5": options}
+	return im, nil
+}
+
+// imitateDnf also downloads and saves the system's metadata.
+func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imitation, error) {
+	im, err := x.newDnfImitation(ctx, s, root)
+	if err != nil {
+		return nil, err
+	}
+
 	x.Progress(s.Product() + ": downloading dnf's indexes")
 	if err := im.refresh(ctx); err != nil {
 		return nil, unreachable(err)
 	}
+
 	for _, repo := range s.Repositories {
 		for _, repomd := range im.cached(repo.ID) {
 			for _, path := range matchingFiles(filepath.Dir(repomd) + "/*") {
-				err = cmp.Or(err, x.addIndex(repo.Name+filepath.Base(path), path, false))
+				addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
+				err = cmp.Or(err, addErr)
 			}
 		}
 	}
@@ -157,17 +204,20 @@ func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions [
 	if err != nil {
 		return nil, err
 	}
-	asked, newest := nevras("", versions), map[string]string{}
+
+	asked := nevras("", versions)
 	for _, n := range names {
 		if !slices.ContainsFunc(builds, func(b build) bool { return new(ensurer).satisfies(n, b.target) }) {
 			return nil, fmt.Errorf("no repository has a package %s", n)
 		}
 		asked = append(asked, strings.Replace(n.String(), "=", "-", 1))
 	}
+
 	available := map[string]bool{}
 	for _, b := range builds {
 		available[b.id()] = true
 	}
+	newest := map[string]string{} // the installed version, by ID
 	var others []string
 	for _, p := range installed {
 		if pkgversion.RPM(p.version, newest[p.id()]) > 0 {
@@ -177,32 +227,47 @@ func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions [
 			others = append(others, p.id())
 		}
 	}
+
 	// The host's other packages steer the choice between providers. They may conflict with older
 	// versions, so the versions are also resolved alone.
 	steps, err := im.install(ctx, slices.Concat(asked, others), "--skip-broken")
-	if err != nil || len(names) > 0 && !installsAll(steps, names) || slices.ContainsFunc(versions, func(t target) bool {
-		return !slices.ContainsFunc(steps, func(s Step) bool { return s.target().is(t) })
-	}) {
+	if err != nil || !installsAll(steps, versions, names) {
 		steps, err = im.install(ctx, asked)
 	}
-	return slices.DeleteFunc(steps, func(s Step) bool {
+
+	// The root is empty, so the steps include what the host already has.
+	steps = slices.DeleteFunc(steps, func(s Step) bool {
 		return newest[s.Name] != "" && pkgversion.RPM(s.To, newest[s.Name]) <= 0
-	}), err
-}
-
-func installsAll(steps []Step, names []Named) bool {
-	return !slices.ContainsFunc(names, func(n Named) bool {
-		return !slices.ContainsFunc(steps, func(s Step) bool { return new(ensurer).satisfies(n, s.target()) })
 	})
+	return steps, err
 }
 
+// installsAll reports whether there is a step for each of the versions and named packages.
+func installsAll(steps []Step, versions []target, names []Named) bool {
+	for _, t := range versions {
+		if !slices.ContainsFunc(steps, func(s Step) bool { return s.target().is(t) }) {
+			return false
+		}
+	}
+	for _, n := range names {
+		if !slices.ContainsFunc(steps, func(s Step) bool { return new(ensurer).satisfies(n, s.target()) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// install returns the steps of a "dnf install", without running them.
 func (im *dnfImitation) install(ctx context.Context, specs []string, options ...string) ([]Step, error) {
 	args := []string{"-C", "--assumeno", "--setopt=best=False"}
 	if !im.five {
 		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
 	}
-	out, stderr, err := im.readBoth(ctx, im.command(slices.Concat(args, []string{"install"}, options, specs)...)...)
-	if err != nil && (!exitedWith(err, 1) || !strings.Contains(stderr, "Operation aborted")) {
+	args = slices.Concat(args, []string{"install"}, options, specs)
+
+	out, stderr, err := im.readBoth(ctx, im.command(args...)...)
+	declined := exitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
+	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, nil)
@@ -213,7 +278,8 @@ func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all
 		for _, repomd := range im.cached(id) {
 			some, err := locateRPMs(ctx, im.root, repomd, wanted)
 			if err != nil {
-				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
+				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, "+
+					"and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
 			}
 			all = append(all, some...)
 		}
@@ -225,9 +291,8 @@ func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all
 var failedDownload = lazyregexp.New(`(?m)^\[(MIRROR|FAILED)\] .*\S`)
 
 func (im *dnfImitation) download(ctx context.Context, versions []target, dir string) error {
-	output, err := im.capture(func() error {
-		return im.do(ctx, im.command(append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)...)...)
-	})
+	args := append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)
+	output, err := im.capture(func() error { return im.do(ctx, im.command(args...)...) })
 	if cause := failedDownload.FindString(output); err != nil && cause != "" {
 		return errors.New(cause)
 	}

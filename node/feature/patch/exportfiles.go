@@ -18,17 +18,29 @@ import (
 )
 
 // A download of this many files or bytes is saved before the next one starts.
-const batchFiles, batchBytes = 25, 64 << 20
+const (
+	batchFiles = 25
+	batchBytes = 64 << 20
+)
+
+// downloads tracks the packages of one system during an export.
+type downloads struct {
+	listed map[filestore.File]target // the files that the indexes list
+	absent map[target]int64          // the sizes of the versions to download
+	done   map[target]bool           // the versions that are in the snapshot
+}
 
 // fetch saves the wanted versions, and the optional ones that the indexes list. It also adds the
 // room's packages that they still list, for hosts that the request does not describe.
 func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[target]bool) error {
-	held, all := map[filestore.File]bool{}, maps.Clone(optional)
+	all := maps.Clone(optional)
 	maps.Copy(all, wanted)
+	held := map[filestore.File]bool{}
 	for _, h := range x.Request.Have {
 		for _, e := range h.Files {
 			if t, err := parseTarget(strings.TrimPrefix(e.Name, PackagePrefix)); err == nil {
-				held[e.File], all[t] = true, true
+				held[e.File] = true
+				all[t] = true
 			}
 		}
 	}
@@ -36,60 +48,101 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 	if err != nil {
 		return err
 	}
-	absent, total, done := map[target]int64{}, int64(0), map[target]bool{}
-	listed := map[filestore.File]target{}
-	for _, l := range locations { // several repositories can have a version
+
+	d := &downloads{listed: map[filestore.File]target{}, absent: map[target]int64{}, done: map[target]bool{}}
+	for _, l := range locations {
+		d.listed[l.file] = l.target
 		needed := wanted[l.target] || optional[l.target]
-		if listed[l.file] = l.target; !needed && held[l.file] || needed && (x.entries[l.file] != nil || x.Has(l.file)) {
+		available := held[l.file]
+		if needed {
+			available = x.entries[l.file] != nil || x.Has(l.file)
+		}
+
+		if available {
 			x.record(filestore.Entry{Name: PackagePrefix + l.line(), File: l.file})
-			done[l.target] = true
+			d.done[l.target] = true
 		} else if needed {
-			absent[l.target] = l.file.Size
+			d.absent[l.target] = l.file.Size
 		}
 	}
-	maps.DeleteFunc(absent, func(t target, _ int64) bool { return done[t] })
-	for _, size := range absent {
-		total += size
+
+	// Several repositories can have a version, and one of their files is enough.
+	maps.DeleteFunc(d.absent, func(t target, _ int64) bool { return d.done[t] })
+	if err := x.downloadAll(ctx, im, product, d); err != nil {
+		return err
 	}
-	versions := slices.SortedFunc(maps.Keys(absent), func(a, b target) int { return strings.Compare(a.line(), b.line()) })
-	for first, received := 0, int64(0); first < len(versions); {
-		x.Progress(fmt.Sprintf("%s: downloaded %d of %d packages, %d of %d MiB", product, first, len(versions), received>>20, total>>20))
-		end, before := first, received
-		for ; end < len(versions) && end-first < batchFiles && received-before < batchBytes; end++ {
-			received += absent[versions[end]]
-		}
-		if err := x.download(ctx, im, versions[first:end], listed, done); err != nil {
-			return err
-		}
-		first = end
-	}
+
 	for t := range wanted {
-		if !done[t] {
+		if !d.done[t] {
 			return fmt.Errorf("cannot get %s with the SHA-256 that its index lists", t.line())
 		}
 	}
-	if n := len(slices.DeleteFunc(slices.Collect(maps.Keys(optional)), func(t target) bool { return done[t] })); n > 0 {
-		x.note("%s: the repositories no longer have %d of the installed versions; an undo needs them from an earlier snapshot", product, n)
+	dropped := 0
+	for t := range optional {
+		if !d.done[t] {
+			dropped++
+		}
+	}
+	if dropped > 0 {
+		x.note("%s: the repositories no longer have %d of the installed versions; an undo needs them from an earlier snapshot",
+			product, dropped)
 	}
 	return nil
 }
 
-func (x *Export) download(ctx context.Context, im imitation, versions []target, listed map[filestore.File]target, done map[target]bool) error {
+// downloadAll downloads the absent versions in batches.
+func (x *Export) downloadAll(ctx context.Context, im imitation, product string, d *downloads) error {
+	var total, received int64
+	for _, size := range d.absent {
+		total += size
+	}
+
+	versions := slices.SortedFunc(maps.Keys(d.absent), func(a, b target) int { return strings.Compare(a.line(), b.line()) })
+	for count := 0; count < len(versions); {
+		x.Progress(fmt.Sprintf("%s: downloaded %d of %d packages, %d of %d MiB",
+			product, count, len(versions), received>>20, total>>20))
+
+		batch, size := d.nextBatch(versions[count:])
+		if err := x.download(ctx, im, batch, d); err != nil {
+			return err
+		}
+		count += len(batch)
+		received += size
+	}
+	return nil
+}
+
+// nextBatch returns the first of versions, until they reach batchFiles or batchBytes.
+func (d *downloads) nextBatch(versions []target) (batch []target, size int64) {
+	for _, t := range versions {
+		batch = append(batch, t)
+		size += d.absent[t]
+		if len(batch) >= batchFiles || size >= batchBytes {
+			break
+		}
+	}
+	return batch, size
+}
+
+// download gets one batch. It identifies the files by their digests, and ignores any that no index lists.
+func (x *Export) download(ctx context.Context, im imitation, versions []target, d *downloads) error {
 	dir := filepath.Join(x.dir, "download")
 	if err := errors.Join(rmtree.All(dir), os.Mkdir(dir, 0o755)); err != nil {
 		return err
 	}
+
 	failure := im.download(ctx, versions, dir)
 	for _, path := range matchingFiles(dir + "/*") { // keep what is complete, also after an error
 		file, err := pkgshare.Identify(path)
-		if t, ok := listed[file]; err == nil && ok {
+		if t, ok := d.listed[file]; err == nil && ok {
 			if err := x.Save(file, path); err != nil {
 				return err
 			}
 			x.record(filestore.Entry{Name: PackagePrefix + t.line(), File: file})
-			done[t] = true
+			d.done[t] = true
 		}
 	}
+
 	if failure != nil {
 		return fmt.Errorf("cannot download packages: %s", withoutUser(failure.Error()))
 	}
@@ -115,24 +168,33 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 		return nil
 	}
 	x.indexes[name] = plain
+
 	e := filestore.Entry{Name: IndexPrefix + pkgshare.Key(name), File: plain}
+
+	// Reuse a compressed copy that the room already has.
 	for _, held := range x.Request.Have {
-		if i := slices.IndexFunc(held.Files, func(h filestore.Entry) bool { return h.Plain != nil && *h.Plain == plain }); i >= 0 && x.Has(held.Files[i].File) {
+		i := slices.IndexFunc(held.Files, func(h filestore.Entry) bool { return h.Plain != nil && *h.Plain == plain })
+		if i >= 0 && x.Has(held.Files[i].File) {
 			x.record(filestore.Entry{Name: e.Name, File: held.Files[i].File, Plain: &plain})
 			return nil
 		}
 	}
+
 	if compress {
 		packed := filepath.Join(x.dir, "compressed")
 		if err := filestore.Compress(path, packed); err != nil {
 			return err
 		}
-		if e.File, err = pkgshare.Identify(packed); err != nil {
+		e.File, err = pkgshare.Identify(packed)
+		if err != nil {
 			return err
 		}
-		e.Plain, path = &plain, packed
+		e.Plain = &plain
+		path = packed
 	}
-	if x.record(e); x.Has(e.File) {
+
+	x.record(e)
+	if x.Has(e.File) {
 		return nil
 	}
 	return x.Save(e.File, path)

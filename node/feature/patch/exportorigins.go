@@ -7,7 +7,6 @@ import (
 	"context"
 	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -40,8 +39,7 @@ func readOwnRepositories(ctx context.Context, root string) *ownRepositories {
 	for _, url := range slices.Compact(slices.Sorted(strings.FieldsSeq(urls))) {
 		own.apt = append(own.apt, withoutUser(url))
 		if list, ok := strings.CutPrefix(url, "mirror+file:"); ok {
-			mirrors, _ := os.ReadFile(filepath.Clean(list)) // then no mirror is familiar
-			own.apt = append(own.apt, strings.Fields(withoutUser(commentLine.ReplaceAllString(string(mirrors), "")))...)
+			own.apt = append(own.apt, readMirrorList(list)...)
 		}
 	}
 	return own
@@ -102,7 +100,8 @@ func (o *ownRepositories) mayUseCredentials(repo RPMRepository, variables map[st
 	}
 
 	// dnf sends the credentials to every mirror in a list, so the host must not choose the list.
-	return maps.Equal(locations, pick(section(o.dnf, repo.ID, rpmURLKeys), slices.Collect(maps.Keys(locations))))
+	own := section(o.dnf, repo.ID, slices.Collect(maps.Keys(locations)))
+	return maps.Equal(locations, own)
 }
 
 // mayFetchKey reports whether a key's URL may be in a repository that has this machine's credentials.
@@ -141,9 +140,10 @@ func (x *Export) unfamiliar() (urls []string) {
 	for _, s := range x.Request.Systems {
 		for _, list := range x.aptLists(&s.Sources) {
 			url := x.aptURL(list)
+			configuredHere := slices.ContainsFunc(x.own.apt, func(own string) bool { return sameURL(own, url) })
 			if parentDirectory.MatchString(list.Suite + list.Component) { // apt appends them to the URL
 				urls = append(urls, url+list.Suite+"/"+list.Component)
-			} else if !isAllowed(url) && !slices.ContainsFunc(x.own.apt, func(own string) bool { return sameURL(own, url) }) {
+			} else if !isAllowed(url) && !configuredHere {
 				urls = append(urls, url)
 			}
 		}
@@ -153,10 +153,11 @@ func (x *Export) unfamiliar() (urls []string) {
 				if x.own.hasRPMRepository(location, s.Variables) {
 					continue
 				}
-				expanded := splitURLs(expandVariables(location, s.Variables))
-				urls = append(urls, slices.DeleteFunc(expanded, func(url string) bool {
-					return isAllowed(url) && harmlessVariables(s.Variables)
-				})...)
+				for _, url := range splitURLs(expandVariables(location, s.Variables)) {
+					if !isAllowed(url) || !harmlessVariables(s.Variables) {
+						urls = append(urls, url)
+					}
+				}
 			}
 		}
 	}

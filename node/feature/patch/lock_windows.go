@@ -13,8 +13,10 @@ func lock(path string) (release func(), ok bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
+
 	h := windows.Handle(f.Fd())
-	if err := windows.LockFileEx(h, windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, new(windows.Overlapped)); err != nil {
+	const flags = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
+	if err := windows.LockFileEx(h, flags, 0, 1, 0, new(windows.Overlapped)); err != nil {
 		_ = f.Close() // nothing was written
 		if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
 			return nil, false, nil

@@ -92,7 +92,8 @@ var (
 	aptSettings  = []string{"APT::Default-Release", "APT::Install-Recommends", "APT::Install-Suggests", aptValidity}
 	dnfSettings  = []string{"exclude", "excludepkgs", "install_weak_deps", "repo_gpgcheck", "module_platform_id"}
 	rpmURLKeys   = []string{"baseurl", "metalink", "mirrorlist"}
-	repoSettings = append([]string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}, rpmURLKeys...)
+	repoSettings = slices.Concat(repoOptions, rpmURLKeys)
+	repoOptions  = []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}
 )
 
 const aptValidity = "Acquire::Check-Valid-Until"
@@ -106,9 +107,12 @@ func NewRequest(now time.Time) *Request {
 func (r *Request) Add(d *Description) {
 	i := slices.IndexFunc(r.Systems, func(s *HostSystem) bool { return reflect.DeepEqual(s.Sources, d.Sources) })
 	if i < 0 {
-		i, r.Systems = len(r.Systems), append(r.Systems, &HostSystem{Sources: d.Sources})
+		i = len(r.Systems)
+		r.Systems = append(r.Systems, &HostSystem{Sources: d.Sources})
 	}
-	s, numbers := r.Systems[i], map[string]int{}
+	s := r.Systems[i]
+
+	numbers := map[string]int{}
 	for n, text := range s.Packages {
 		numbers[text] = n
 	}
@@ -116,11 +120,16 @@ func (r *Request) Add(d *Description) {
 	for _, text := range d.Packages {
 		n, known := numbers[text]
 		if !known {
-			n, s.Packages = len(s.Packages), append(s.Packages, text)
+			n = len(s.Packages)
+			s.Packages = append(s.Packages, text)
 		}
-		bitmap = append(bitmap, make([]byte, max(0, n/8+1-len(bitmap)))...)
+		for len(bitmap) <= n/8 {
+			bitmap = append(bitmap, 0)
+		}
 		bitmap[n/8] |= 1 << (n % 8)
 	}
+
+	// Hosts with the same packages need the same downloads.
 	if !slices.ContainsFunc(s.Hosts, func(other []byte) bool { return bytes.Equal(other, bitmap) }) {
 		s.Hosts = append(s.Hosts, bitmap)
 	}
@@ -187,19 +196,26 @@ func ParseRequest(b []byte) (*Request, error) {
 	}
 	switch {
 	case err != nil || !strings.HasPrefix(r.Format, "fleet bundle request "):
-		return nil, fleet.Errorf(fleet.Invalid, "it is not a complete bundle request").WithHint("create one with: fleet bundle request --all > FILE")
+		return nil, fleet.Errorf(fleet.Invalid, "it is not a complete bundle request").
+			WithHint("create one with: fleet bundle request --all > FILE")
 	case r.Format != requestFormat:
-		return nil, fleet.Errorf(fleet.Invalid, "it has the unknown format %.40q", r.Format).WithHint("use the room's release of fleet, or a later one")
+		return nil, fleet.Errorf(fleet.Invalid, "it has the unknown format %.40q", r.Format).
+			WithHint("use the room's release of fleet, or a later one")
 	case len(r.Systems) == 0 || slices.Contains(r.Systems, nil):
 		return nil, fleet.Errorf(fleet.Invalid, "it describes no host")
 	}
+
 	for _, s := range r.Systems {
-		err = cmp.Or(err, s.check())
+		if err := s.check(); err != nil {
+			return r, err
+		}
 	}
 	for _, held := range r.Have {
-		err = cmp.Or(err, filestore.CheckEntries(held.Files))
+		if err := filestore.CheckEntries(held.Files); err != nil {
+			return r, err
+		}
 	}
-	return r, err
+	return r, nil
 }
 
 var (
@@ -220,19 +236,23 @@ func (s *Sources) check() (err error) {
 			expect(slices.Contains(keys, key) && plainLine.MatchString(value), "setting", key+"="+value)
 		}
 	}
+
 	expect(s.Product() != "" && len(s.Architectures) > 0, "system", fmt.Sprint(s.Release))
 	settings(s.Release, releaseKeys)
 	settings(s.Settings, slices.Concat(aptSettings, dnfSettings))
 	settings(s.Variables, slices.Collect(maps.Keys(s.Variables)))
+
+	// These become file names, section names or command-line options.
 	names := slices.Concat(s.Architectures, slices.Collect(maps.Keys(s.Variables)), slices.Collect(maps.Keys(s.Modules)))
 	for _, repo := range s.Repositories {
 		settings(repo.Settings, repoSettings)
-		expect(repo.ID != "main", "repository", repo.ID)
+		expect(repo.ID != "main", "repository", repo.ID) // that section has dnf's global settings
 		names = append(names, repo.ID)
 	}
 	for _, name := range names {
 		expect(plainWord.MatchString(name), "name", name)
 	}
+
 	for _, l := range s.Lists {
 		text := l.Name + l.URL + l.Mirror + l.Suite + l.Component + l.Architecture
 		expect(sourceWord.MatchString(text) && l.Suite != "", "source", l.URL+" "+l.Suite)

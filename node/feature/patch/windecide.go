@@ -41,14 +41,25 @@ func newWindowsScan(f *found, wu *windowsUpdate, b *definition.Baseline, now tim
 	byID := map[string]*assessed{}
 	for _, u := range wu.last.Updates {
 		a := &assessed{Update: u, verdict: s.judge(u)}
-		byID[u.ID], s.all, f.standalone = a, append(s.all, a), append(f.standalone, a.offer)
+		byID[u.ID] = a
+		s.all = append(s.all, a)
+		f.standalone = append(f.standalone, a.offer)
 	}
+
+	// Follow each chain of superseded updates. The chains can have cycles.
 	for _, a := range s.all {
 		seen := map[string]bool{a.ID: true}
-		for ids := slices.Clone(a.Supersedes); len(ids) > 0; ids = ids[1:] {
-			if old := byID[ids[0]]; old != nil && !seen[old.ID] {
-				seen[old.ID], old.successors, ids = true, append(old.successors, a), append(ids, old.Supersedes...)
+		queue := slices.Clone(a.Supersedes)
+		for len(queue) > 0 {
+			old := byID[queue[0]]
+			queue = queue[1:]
+			if old == nil || seen[old.ID] {
+				continue
 			}
+
+			seen[old.ID] = true
+			old.successors = append(old.successors, a)
+			queue = append(queue, old.Supersedes...)
 		}
 	}
 	return s
@@ -60,7 +71,8 @@ func withWindowsDefaults(b definition.Baseline) *definition.Baseline {
 	b.Rules = slices.Clone(b.Rules)
 	for i := range b.Rules {
 		r := &b.Rules[i]
-		r.NonSecurity, r.Filters = true, slices.Concat(b.Global, r.Filters)
+		r.NonSecurity = true
+		r.Filters = slices.Concat(b.Global, r.Filters)
 		if len(withKeys(r.Filters, "PATCH_SET")) == 0 {
 			r.Filters = append(r.Filters, definition.Filter{Key: "PATCH_SET", Values: []string{"OS"}})
 		}
@@ -75,24 +87,42 @@ func (s *windowsScan) describe(u *wua.Update) fix {
 	for _, kb := range u.KBs {
 		ids = append(ids, "KB"+kb)
 	}
-	set, products, families := "APPLICATION", slices.Clone(u.Products), slices.Clone(u.Families)
+
+	set := "APPLICATION"
+	families := slices.Clone(u.Families)
+	products := slices.Clone(u.Products)
 	for _, name := range u.Products {
 		products = append(products, strings.ReplaceAll(name, " ", ""))
 	}
 	if !u.Application { // Microsoft's name for WindowsServer2022 is "Microsoft Server operating system-21H2"
-		set, products, families = "OS", append(products, s.product), append(families, "Windows")
+		set = "OS"
+		products = append(products, s.product)
+		families = append(families, "Windows")
 	}
-	return fix{classification: u.Classification, severity: u.Severity, ids: ids, released: u.Published, properties: map[string][]string{
-		"PATCH_SET": {set}, "PRODUCT": products, "PRODUCT_FAMILY": families, "PATCH_ID": ids,
-		"CLASSIFICATION": {u.Classification}, "MSRC_SEVERITY": {cmp.Or(u.Severity, "Unspecified")},
-	}}
+
+	return fix{
+		classification: u.Classification,
+		severity:       u.Severity,
+		ids:            ids,
+		released:       u.Published,
+		properties: map[string][]string{
+			"PATCH_SET":      {set},
+			"PRODUCT":        products,
+			"PRODUCT_FAMILY": families,
+			"PATCH_ID":       ids,
+			"CLASSIFICATION": {u.Classification},
+			"MSRC_SEVERITY":  {cmp.Or(u.Severity, "Unspecified")},
+		},
+	}
 }
 
 func (s *windowsScan) judge(u *wua.Update) verdict {
 	x := s.describe(u)
 	o := &offer{
 		update:  update{target: updateTarget(u), sources: []*source{{names: []string{s.wu.sourceName()}}}},
-		grounds: []fix{x}, sum: x, secures: u.Classification == securityUpdates,
+		grounds: []fix{x},
+		sum:     x,
+		secures: u.Classification == securityUpdates,
 	}
 	switch {
 	case u.Hidden:
@@ -105,17 +135,25 @@ func (s *windowsScan) judge(u *wua.Update) verdict {
 
 // decide is found.decide for Windows.
 func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
-	r.Patches, r.Counts, r.Pending, r.Security = nil, map[State]int{}, 0, Withheld{}
+	r.Patches = nil
+	r.Counts = map[State]int{}
+	r.Pending = 0
+	r.Security = Withheld{}
+
 	for _, a := range s.all {
 		a.setState(only, s.baseline.Block)
 	}
+
+	// An update inherits the compliance level of those that it displaces from the report.
 	for _, a := range s.all {
 		for _, next := range a.successors {
 			if next.replaces(a) {
-				a.redundant, next.patch.Level = true, higherLevel(next.patch.Level, a.level)
+				a.redundant = true
+				next.patch.Level = higherLevel(next.patch.Level, a.level)
 			}
 		}
 	}
+
 	for _, a := range s.all {
 		if a.redundant {
 			continue
@@ -125,29 +163,41 @@ func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
 			r.Security.count([]verdict{a.verdict})
 			due = earlier(due, a.due)
 		}
-		if r.Counts[a.patch.State]++; a.patch.Offered != "" || !a.patch.State.Compliant() {
+		r.Counts[a.patch.State]++
+		if a.patch.Offered != "" || !a.patch.State.Compliant() {
 			r.Patches = append(r.Patches, a.patch)
 		}
 	}
+
 	for _, name := range s.unmatched(s.baseline.Approved) {
 		r.Counts[NotApplicable]++
-		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: s.wu.sourceName() + " does not offer it to this host"})
+		reason := s.wu.sourceName() + " does not offer it to this host"
+		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: reason})
 	}
 	return due
 }
 
 func (a *assessed) setState(only []string, block bool) {
+	a.patch = Patch{
+		Name:           a.name,
+		Version:        a.version,
+		State:          InstalledOther,
+		Classification: a.Classification,
+		Severity:       a.Severity,
+		Level:          a.level,
+	}
+
 	p := &a.patch
-	*p = Patch{Name: a.name, Version: a.version, State: InstalledOther, Classification: a.Classification, Severity: a.Severity, Level: a.level}
 	switch {
 	case !present(a.Update):
 		p.Version = ""
 		p.choose(&pkg{target: a.target}, []verdict{a.verdict}, only, nil)
 	case a.reason == rejected && block:
-		p.State, p.Reason = InstalledRejects, "rejected, and installed"
+		p.State = InstalledRejects
+		p.Reason = "rejected, and installed"
 	case a.PendingReboot:
 		p.State = PendingReboot
-	case a.level != "":
+	case a.approved():
 		p.State = Installed
 	}
 	p.IDs = slices.Concat([]string{a.ID}, a.Bulletins, a.CVEs)

@@ -22,15 +22,18 @@ func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []st
 	if flaws := s.baseline.Flaws(); len(flaws) > 0 {
 		return append(doubts, "part of the baseline can never match; correct it and scan again: "+strings.Join(flaws, "; "))
 	}
+
 	var licensed []string
 	for _, a := range s.all {
-		if a.patch.wanted && a.NeedsEULA && !a.redundant && !s.wu.offline() {
+		installs := a.patch.wanted && !a.redundant && !s.wu.offline()
+		if installs && a.NeedsEULA {
 			licensed = append(licensed, a.name)
 		}
 	}
 	if len(licensed) > 0 {
 		note("installing accepts the licence terms of %s", abbreviate(licensed))
 	}
+
 	return slices.Concat(doubts, s.sourceDoubts(note), s.ruleDoubts(note), s.metadataDoubts())
 }
 
@@ -44,7 +47,9 @@ func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
 			newest = a.Published
 		}
 	}
-	name, remedy := s.wu.sourceName(), "check that this release of Windows is still supported"
+
+	name := s.wu.sourceName()
+	remedy := "check that this release of Windows is still supported"
 	switch {
 	case s.wu.offline():
 		remedy = "replace " + s.wu.source.Catalogue + ", and " + remedy
@@ -53,8 +58,10 @@ func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
 	case newest.IsZero() && len(s.all) > 0:
 		return nil // Microsoft's own service withholds nothing, but need not list what is installed
 	}
+
 	age := fmt.Sprintf("the newest security update for %s in %s is from %s", s.product, name, newest.Format(time.DateOnly))
-	switch old := s.now.Sub(newest) > maxSecurityAge; {
+	old := s.now.Sub(newest) > maxSecurityAge
+	switch {
 	case newest.IsZero():
 		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.product, remedy)}
 	case old && s.wu.offline():
@@ -73,17 +80,22 @@ func (s *windowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 			return s.matches(withKeys(r.Filters, keys...), nil, nil, new(s.describe(u)))
 		}
 		covers := func(u *wua.Update) bool { return fits(u, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY") }
-		if !covers(&wua.Update{}) && !slices.ContainsFunc(s.wu.last.Updates, covers) {
+		coversOS := covers(&wua.Update{}) // describe gives it this host's product
+		if !coversOS && !slices.ContainsFunc(s.wu.last.Updates, covers) {
 			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.wu.sourceName())
 			continue
 		}
 		applies = true
-		if s.wu.offline() && slices.ContainsFunc(definition.WindowsClassifications, func(class string) bool {
+
+		approvesNonSecurity := func(class string) bool {
 			return class != securityUpdates && fits(&wua.Update{Classification: class}, "CLASSIFICATION", "MSRC_SEVERITY")
-		}) {
-			doubts = append(doubts, fmt.Sprintf("rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS", i+1, catalogueFile, securityUpdates))
+		}
+		if s.wu.offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
+			const text = "rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS"
+			doubts = append(doubts, fmt.Sprintf(text, i+1, catalogueFile, securityUpdates))
 		}
 	}
+
 	if !applies {
 		doubts = append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s; add one", s.product))
 	}
@@ -94,19 +106,31 @@ func (s *windowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 func (s *windowsScan) metadataDoubts() []string {
 	var unrated []string
 	for _, a := range s.all {
-		if present(a.Update) || a.redundant || a.reason != unapproved || !a.secures && a.Classification != "" {
+		if present(a.Update) || a.redundant || a.reason != unapproved {
 			continue
 		}
-		if slices.ContainsFunc([]string{"Critical", "Important", "Moderate", "Low"}, func(severity string) bool {
-			rated := *a.Update
-			rated.Classification, rated.Severity = securityUpdates, cmp.Or(a.Severity, severity)
-			return s.judge(&rated).reason != unapproved
-		}) {
+		mayBeSecurity := a.secures || a.Classification == ""
+		if mayBeSecurity && s.approvedIfRated(a.Update) {
 			unrated = append(unrated, a.name)
 		}
 	}
+
 	if len(unrated) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s has no MSRC severity or no classification; add Unspecified to the severity filter, or approve or reject the update", abbreviate(unrated))}
+	const remedy = "add Unspecified to the severity filter, or approve or reject the update"
+	return []string{fmt.Sprintf("%s has no MSRC severity or no classification; %s", abbreviate(unrated), remedy)}
+}
+
+// approvedIfRated reports whether a rule would match u as a security update with some severity.
+func (s *windowsScan) approvedIfRated(u *wua.Update) bool {
+	for _, severity := range []string{"Critical", "Important", "Moderate", "Low"} {
+		rated := *u
+		rated.Classification = securityUpdates
+		rated.Severity = cmp.Or(u.Severity, severity)
+		if s.judge(&rated).reason != unapproved {
+			return true
+		}
+	}
+	return false
 }

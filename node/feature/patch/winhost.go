@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -23,12 +22,17 @@ type windowsHost struct {
 	connect    func() (com.Apartment, error)
 }
 
+// serverReleases names the releases of Windows Server by their build numbers.
+var serverReleases = map[uint32]string{14393: "2016", 17763: "2019", 20348: "2022", 26100: "2025"}
+
+const firstWindows11Build = 22000
+
 // windowsProduct is SSM's name for a release. The registry calls Windows 11 "Windows 10".
 func windowsProduct(build uint32, server bool) string {
 	switch {
 	case server:
-		return "WindowsServer" + map[uint32]string{14393: "2016", 17763: "2019", 20348: "2022", 26100: "2025"}[build]
-	case build >= 22000:
+		return "WindowsServer" + serverReleases[build]
+	case build >= firstWindows11Build:
 		return "Windows11"
 	}
 	return "Windows10"
@@ -52,6 +56,8 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 		return err
 	}
 	defer os.Remove(path)
+
+	// The path goes through the environment, so that it needs no quoting.
 	shell := *t
 	shell.env = append(slices.Clip(t.env), "FLEET_SCRIPT="+path)
 	return shell.once(ctx, t.windows.powerShell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
@@ -66,11 +72,14 @@ func markKilled(o *Order) error {
 		return err // the lock holder stores a newer result
 	}
 	defer release()
+
 	s, err := Load(o.Dir)
 	if err != nil || o.Preview {
 		return err
 	}
-	s.Last = cmp.Or(s.Last, &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Ended: now()})
+	if s.Last == nil {
+		s.Last = &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Ended: now()}
+	}
 	s.Last.Unknown = "command " + o.Command + " timed out or was cancelled; run it again, with a longer --timeout if needed"
 	return s.save(o.Dir)
 }

@@ -44,6 +44,7 @@ func openWindowsUpdate(h *windowsHost, o *Order) (*windowsUpdate, error) {
 	case len(o.Via) > 0:
 		return nil, fleet.Errorf(fleet.Invalid, "--via is not supported on Windows; use a WSUS server or an offline catalogue")
 	}
+
 	m := &windowsUpdate{source: wua.Source{WSUS: h.wsus}, downloads: map[string]error{}}
 	path, err := filepath.Abs(filepath.Join(o.Dir, catalogueFile))
 	if err != nil {
@@ -52,6 +53,7 @@ func openWindowsUpdate(h *windowsHost, o *Order) (*windowsUpdate, error) {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		m.source.Catalogue = path
 	}
+
 	m.com, err = h.connect()
 	return m, err
 }
@@ -75,7 +77,8 @@ func updateTarget(u *wua.Update) target {
 	if len(u.KBs) > 0 {
 		name = "KB" + u.KBs[0]
 	}
-	return target{name: name, version: fmt.Sprintf("%s [%.8s]", oneSpace(strings.Replace(u.Title, "("+name+")", "", 1)), u.ID)}
+	title := oneSpace(strings.Replace(u.Title, "("+name+")", "", 1))
+	return target{name: name, version: fmt.Sprintf("%s [%.8s]", title, u.ID)}
 }
 
 func present(u *wua.Update) bool { return u.Installed || u.PendingReboot }
@@ -84,12 +87,16 @@ func present(u *wua.Update) bool { return u.Installed || u.PendingReboot }
 // after an installation, which can make further updates applicable.
 func (m *windowsUpdate) refresh(context.Context) error { return nil }
 
+// search updates m.last, unless nothing was installed since the last search.
 func (m *windowsUpdate) search() error {
-	if !m.searched {
-		m.searched, m.failure = true, nil
-		if err := m.searchAgain(); err != nil {
-			m.failure = fmt.Errorf("cannot search %s: %w", m.sourceName(), err)
-		}
+	if m.searched {
+		return m.failure
+	}
+
+	m.searched = true
+	m.failure = nil
+	if err := m.searchAgain(); err != nil {
+		m.failure = fmt.Errorf("cannot search %s: %w", m.sourceName(), err)
 	}
 	return m.failure
 }
@@ -102,11 +109,13 @@ func (m *windowsUpdate) searchAgain() error {
 		}
 		m.agent = agent
 	}
+
 	result, err := m.agent.Search()
 	if err != nil {
 		return err
 	}
 	m.last = result
+
 	// A source may stop listing an update once it is installed, or list it as missing until the reboot.
 	for _, added := range m.added {
 		if u := m.find(updateTarget(added)); u == nil {
@@ -128,7 +137,8 @@ func (m *windowsUpdate) find(t target) *wua.Update {
 // installed falls back on the agent's results if the search after an installation fails,
 // so that the changes are still recorded. The host is unknown then.
 func (m *windowsUpdate) installed(context.Context) (all []pkg, err error) {
-	if err := m.search(); m.last == nil {
+	err = m.search()
+	if m.last == nil {
 		return nil, err
 	}
 	for _, u := range m.last.Updates {
@@ -175,6 +185,7 @@ func (m *windowsUpdate) resolve(_ context.Context, req request) (steps []Step, e
 
 func (m *windowsUpdate) fetch(_ context.Context, req request) error {
 	return m.each(req, func(u *wua.Update) error {
+		// After a failure, the worker calls fetch again with subsets of the request.
 		if _, tried := m.downloads[u.ID]; !tried {
 			m.downloads[u.ID] = m.agent.Download(u)
 		}
@@ -186,11 +197,14 @@ func (m *windowsUpdate) install(_ context.Context, req request) error {
 	return m.each(req, func(u *wua.Update) error {
 		m.searched = false
 		reboot, err := m.agent.Install(u)
-		if err == nil {
-			u.Installed, u.PendingReboot = true, reboot
-			m.added = append(m.added, u)
+		if err != nil {
+			return err
 		}
-		return err
+
+		u.Installed = true
+		u.PendingReboot = reboot
+		m.added = append(m.added, u)
+		return nil
 	})
 }
 

@@ -23,12 +23,16 @@ func (w *worker) scanWindows(ctx context.Context) error {
 		w.r.Unknown = err.Error()
 		return err
 	}
-	f.product, w.r.Product, w.found = w.product, w.product, f
+	f.product = w.product
+	w.r.Product = w.product
+	w.found = f
+
 	s := newWindowsScan(f, w.wu, w.baseline, now())
 	w.due = s.decide(w.r, w.o.Only)
 	for i := range w.r.Patches {
 		w.r.Patches[i].selected = w.r.Patches[i].Reason != Unlisted
 	}
+
 	w.r.Unknown = strings.Join(s.doubts(w.note), "; ")
 	clear(w.saved.Seen) // every update has a date
 	w.markDrained()
@@ -38,9 +42,11 @@ func (w *worker) scanWindows(ctx context.Context) error {
 // rebootReasons names the updates that wait for a reboot. required is the agent's own flag.
 func (m *windowsUpdate) rebootReasons(required bool) []string {
 	var pending []string
-	for _, u := range cmp.Or(m.last, new(wua.Result)).Updates {
-		if u.PendingReboot {
-			pending = append(pending, updateTarget(u).name)
+	if m.last != nil {
+		for _, u := range m.last.Updates {
+			if u.PendingReboot {
+				pending = append(pending, updateTarget(u).name)
+			}
 		}
 	}
 	if !required && len(pending) == 0 {
@@ -67,17 +73,24 @@ func (m *windowsUpdate) expectReboot(steps []Step) []string {
 // the new servicing stack, and then the oldest.
 func (w *worker) installUpdates(ctx context.Context, patches []Patch) {
 	w.note("services are not watched on Windows; check them in the --after script")
+
 	rank := func(p Patch) int {
 		if u := w.wu.find(p.target()); u != nil && u.Exclusive {
 			return 0
 		}
 		return 1
 	}
+	patches = slices.Clone(patches)
+	slices.SortStableFunc(patches, func(a, b Patch) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since))
+	})
+
 	var err error
-	for _, p := range slices.SortedStableFunc(slices.Values(patches), func(a, b Patch) int { return cmp.Or(rank(a)-rank(b), a.Since.Compare(b.Since)) }) {
+	for _, p := range patches {
 		if !locked(err) { // wait for another installer only once
 			fmt.Fprintln(w.log, "installing", p.Name, p.Offered)
-			err = retryWhileLocked(ctx, func() error { return w.transact(ctx, request{install: []target{p.target()}}) })
+			req := request{install: []target{p.target()}}
+			err = retryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
 		}
 		if err != nil {
 			w.failures[p.Name] = err.Error()
@@ -92,10 +105,16 @@ func (w *worker) verifyUpdates(open *Run) {
 		if u := w.wu.find(p.target()); u == nil || present(u) {
 			continue
 		}
-		w.failures[p.Name] = cmp.Or(w.failures[p.Name], `still missing after its installation, or rolled back; see Windows\Logs\CBS\CBS.log`)
+		if w.failures[p.Name] == "" {
+			w.failures[p.Name] = `still missing after its installation, or rolled back; see Windows\Logs\CBS\CBS.log`
+		}
+
+		// The change was recorded before the reboot, so correct it.
 		for i := range w.saved.Changes {
-			if c := &w.saved.Changes[i]; c.incomplete() && c.Name == p.Name && c.To == p.Offered {
-				c.State, c.Reason = Failed, w.failures[p.Name]
+			c := &w.saved.Changes[i]
+			if c.incomplete() && c.Name == p.Name && c.To == p.Offered {
+				c.State = Failed
+				c.Reason = w.failures[p.Name]
 			}
 		}
 	}
