@@ -38,21 +38,25 @@ func (g *Gate) ended(ctx context.Context, v state.View) (notes []entry.Note, mor
 	if _, err := fmt.Sscan(v.ConditionValue(reportedKey), &reported); err != nil {
 		reported = now.Add(-firstReport).UnixNano()
 	}
+	rows := func(c *fleet.Command) ([]fleet.Invocation, error) {
+		if c.History != nil {
+			return g.host.History(ctx, c)
+		}
+		return v.Invocations(c.ID), nil
+	}
+
+	// Announce the runs in the order in which they ended, because reportedKey keeps only the last.
 	runs := patchrun.Since(v, reported)
 	slices.SortFunc(runs, func(a, b *patchrun.Run) int { return cmp.Compare(a.Ended, b.Ended) })
 	for _, r := range runs {
 		if r.Ended == 0 {
 			continue
 		}
+
 		counts := map[string]int{}
-		for _, h := range r.Hosts(v, func(c *fleet.Command) ([]fleet.Invocation, error) {
-			if c.History != nil {
-				return g.host.History(ctx, c)
-			}
-			return v.Invocations(c.ID), nil
-		}) {
+		for _, h := range r.Hosts(v, rows) {
 			counts[h.Outcome]++
-			if last, _ := v.PatchUnreached(h.InstanceId); last < r.Started && h.Outcome != fleet.PatchSuccess && h.Outcome != fleet.PatchIncomplete && v.Node(h.InstanceId) != nil {
+			if newlyUnreached(v, r, h) {
 				notes = append(notes, note(state.PatchUnreachedPrefix+string(h.InstanceId), fmt.Sprint(r.Started, " ", r.ID)))
 			}
 		}
@@ -60,15 +64,33 @@ func (g *Gate) ended(ctx context.Context, v state.View) (notes []entry.Note, mor
 			notes = append(notes, report(r, counts))
 		}
 	}
-	return notes, len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.installs(v, c) })
+
+	more = len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.installs(v, c) })
+	return notes, more
 }
 
+// newlyUnreached reports whether a run failed to patch an enrolled host, and that is not yet recorded.
+func newlyUnreached(v state.View, r *patchrun.Run, h fleet.PatchRunHost) bool {
+	if h.Outcome == fleet.PatchSuccess || h.Outcome == fleet.PatchIncomplete {
+		return false
+	}
+	recorded, _ := v.PatchUnreached(h.InstanceId)
+	return recorded < r.Started && v.Node(h.InstanceId) != nil
+}
+
+// report returns the event for the end of a run. counts has the number of hosts by outcome.
 func report(r *patchrun.Run, counts map[string]int) entry.Note {
 	n := note(reportedKey, fmt.Sprint(r.Ended, " ", r.ID))
-	n.Activity = fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionPatchReport, Target: r.ID, Detail: map[string]string{"Window": r.Window()}}
+	n.Activity = fleet.Activity{
+		Kind:   fleet.AuditEvent,
+		Action: fleet.ActionPatchReport,
+		Target: r.ID,
+		Detail: map[string]string{"Window": r.Window()},
+	}
 	for outcome, count := range counts {
 		n.Detail[outcome] = strconv.Itoa(count)
 	}
+
 	if r.Undo() {
 		n.Detail["Undo"] = "true"
 	}
@@ -78,36 +100,63 @@ func report(r *patchrun.Run, counts map[string]int) entry.Note {
 	return n
 }
 
-// upcoming announces the next run of each window, once for each lead time that a notification has.
-func upcoming(v state.View, now time.Time) (notes []entry.Note) {
-	leads, current := map[time.Duration]bool{}, map[string]bool{}
+// leadTimes returns how long before a window the notifications want to announce it.
+func leadTimes(v state.View) map[time.Duration]bool {
+	leads := map[time.Duration]bool{}
 	for _, d := range v.Definitions(fleet.NotificationType, "", "", 0) {
-		if n, err := notification.Parse(v.DefinedContent(d.Newest().Content)); err == nil && !d.Newest().Removed && slices.Contains(n.On, notification.WindowUpcoming) {
+		if d.Newest().Removed {
+			continue
+		}
+		n, err := notification.Parse(v.DefinedContent(d.Newest().Content))
+		if err == nil && slices.Contains(n.On, notification.WindowUpcoming) {
 			leads[notification.Lead(n)] = true
 		}
 	}
-	for lead := range leads {
+	return leads
+}
+
+// upcoming announces the next run of each window, once for each lead time that a notification has.
+func upcoming(v state.View, now time.Time) (notes []entry.Note) {
+	current := map[string]bool{}
+	for lead := range leadTimes(v) {
 		for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
 			if d.Newest().Removed {
 				continue
 			}
 			key := fmt.Sprint(upcomingPrefix, lead, "/", d.Name)
 			current[key] = true
+
 			w, calendar, err := derive.Calendar(v, d.Newest())
 			if err != nil || len(w.Tasks) == 0 || v.Paused(d.Type, d.Name) {
 				continue // fleet status warns of a window that cannot run
 			}
+
 			start := calendar.Next(now)
-			n := note(key, start.UTC().Format(time.RFC3339))
-			if start.IsZero() || start.Sub(now) > lead || v.ConditionValue(key) == n.Value || derive.Frozen(v, d.Name, start) != "" {
+			if start.IsZero() || start.Sub(now) > lead {
 				continue
 			}
-			n.Activity = fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionWindowUpcoming, Target: d.Name, Detail: map[string]string{
-				"Start": n.Value, "Local": start.Format(window.TimeLayout), "Lead": lead.String(), "Plan": outline(v, d.Newest(), w, now),
-			}}
+			n := note(key, start.UTC().Format(time.RFC3339))
+			announced := v.ConditionValue(key) == n.Value
+			if announced || derive.Frozen(v, d.Name, start) != "" {
+				continue
+			}
+
+			n.Activity = fleet.Activity{
+				Kind:   fleet.AuditEvent,
+				Action: fleet.ActionWindowUpcoming,
+				Target: d.Name,
+				Detail: map[string]string{
+					"Start": n.Value,
+					"Local": start.Format(window.TimeLayout),
+					"Lead":  lead.String(),
+					"Plan":  outline(v, d.Newest(), w, now),
+				},
+			}
 			notes = append(notes, n)
 		}
 	}
+
+	// End the conditions of windows and lead times that no longer exist.
 	for _, c := range v.Conditions(upcomingPrefix) {
 		if !current[c.Key] {
 			notes = append(notes, note(c.Key, ""))
@@ -125,6 +174,7 @@ func outline(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, no
 	if err != nil {
 		return "it cannot run: " + err.Error()
 	}
+
 	var tasks []string
 	hosts := derive.Matching(v, w, owner)
 	for _, t := range w.Tasks {

@@ -50,14 +50,21 @@ func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen boo
 	var seconds []string
 	if e := v.Execution(c.Execution); e != nil {
 		tasks, _ := derive.InstallTasks(v, e)
+		step := e.Step(c.ID)
 		for _, t := range tasks {
-			if step := e.Step(c.ID); step != nil && t.Name == step.Task && (t.Canary > 0 || t.CanaryHosts != nil) {
-				run, seconds, chosen = e.ID+t.Name, t.Parameters["WatchServices"], step.Canaries
+			hasCanaries := t.Canary > 0 || t.CanaryHosts != nil
+			if hasCanaries && step != nil && t.Name == step.Task {
+				run = e.ID + t.Name
+				seconds = t.Parameters["WatchServices"]
+				chosen = step.Canaries
 			}
 		}
 	} else if first := patchrun.First(v, c); patchrun.PositionOf(first).Canaries {
-		run, seconds, chosen = string(first.ID), derive.Parameter(first, "WatchServices"), first.ID == c.ID
+		run = string(first.ID)
+		seconds = derive.Parameter(first, "WatchServices")
+		chosen = first.ID == c.ID
 	}
+
 	watch, err := strconv.Atoi(strings.Join(seconds, ""))
 	if err != nil {
 		watch = canaryWatch
@@ -76,6 +83,7 @@ type canaryRun struct {
 func (g *Gate) canariesOf(v state.View, id fleet.CommandID) (run string, watch int, chosen bool) {
 	g.parsing.Lock()
 	defer g.parsing.Unlock()
+
 	c, known := g.canaryRuns[id]
 	if !known {
 		if g.canaryRuns == nil || len(g.canaryRuns) >= maxParsed {
@@ -93,6 +101,7 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 	if run == "" {
 		return new(rpc.PatchBeginResponse)
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	all := g.trialsOf(run)

@@ -70,19 +70,28 @@ type target struct {
 
 // row returns nil if the command is unknown or archived.
 func (t target) row(v state.View) *fleet.Invocation {
-	if c := v.Command(t.command); c != nil {
-		if i, ok := state.TargetIndex(c, t.node); ok {
-			return v.Invocation(c.ID, i)
-		}
+	c := v.Command(t.command)
+	if c == nil {
+		return nil
 	}
-	return nil
+	i, ok := state.TargetIndex(c, t.node)
+	if !ok {
+		return nil
+	}
+	return v.Invocation(c.ID, i)
 }
 
 // New returns the gate of a host.
 func New(host Host) *Gate {
 	return &Gate{
-		host: host, wake: make(chan struct{}, 1), given: map[string]turn{}, waits: map[target]string{}, blocked: map[target]bool{},
-		started: map[fleet.NodeID]time.Time{}, unreachable: map[fleet.NodeID]time.Time{}, trials: map[string]*trials{},
+		host:        host,
+		wake:        make(chan struct{}, 1),
+		given:       map[string]turn{},
+		waits:       map[target]string{},
+		blocked:     map[target]bool{},
+		started:     map[fleet.NodeID]time.Time{},
+		unreachable: map[fleet.NodeID]time.Time{},
+		trials:      map[string]*trials{},
 	}
 }
 
@@ -95,12 +104,15 @@ func (g *Gate) Answer(s *rpc.Server) {
 	rpc.MethodPatchScripts.Handle(s, g.scriptsWithdrawn)
 }
 
+// setWait records what a target waits for. An empty text ends the wait.
 func (g *Gate) setWait(t target, whom string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waits[t] = whom; whom == "" {
+	if whom == "" {
 		delete(g.waits, t)
+		return
 	}
+	g.waits[t] = whom
 }
 
 func withNames(v state.View, text string) string {

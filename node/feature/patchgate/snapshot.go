@@ -20,12 +20,14 @@ func (d *decision) ignoresSnapshot(ctx context.Context, id fleet.NodeID) bool {
 	}
 	var params wire.StringMap
 	if wire.Unmarshal(d.c.Parameters, &params) == nil && len(params["Via"]) > 0 {
-		return false
+		return false // peers replace the default snapshot anyway
 	}
+
 	d.asking.Lock()
 	defer d.asking.Unlock()
 	if time.Since(d.asked) > releasesKnown {
-		d.oldAgents, d.asked = map[fleet.NodeID]bool{}, time.Now()
+		d.asked = time.Now()
+		d.oldAgents = map[fleet.NodeID]bool{}
 		for id, seen := range d.host.Presence(ctx) {
 			if snapshot.Ignores(seen.Version) {
 				d.oldAgents[id] = true

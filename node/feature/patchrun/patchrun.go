@@ -88,40 +88,70 @@ func (r *Run) Undo() bool {
 
 // Has reports whether the ID of the run, or of one of its commands, starts with prefix.
 func (r *Run) Has(prefix string) bool {
-	return strings.HasPrefix(r.ID, prefix) || slices.ContainsFunc(r.Commands, func(c *fleet.Command) bool { return strings.HasPrefix(string(c.ID), prefix) })
+	if strings.HasPrefix(r.ID, prefix) {
+		return true
+	}
+	return slices.ContainsFunc(r.Commands, func(c *fleet.Command) bool { return strings.HasPrefix(string(c.ID), prefix) })
 }
 
 // Since returns the runs that are open or ended after a stamp, newest first.
 func Since(v state.View, stamp int64) []*Run {
 	runs := map[string]*Run{}
 	for _, e := range v.Executions() {
-		if e.Sequence == 0 || e.Status == fleet.ExecutionSkipped || e.Role != "" && e.Approved == nil || !e.Open() && e.Stamp <= stamp {
+		if !e.Open() && e.Stamp <= stamp {
 			continue
 		}
-		r := &Run{ID: e.ID, Execution: e, Started: min(cmp.Or(e.Started, e.Due), e.Stamp)}
-		if !e.Open() {
-			r.Ended = e.Stamp
-		}
-		for _, step := range e.Steps {
-			if c := v.Command(step.Command); c != nil && step.Installs {
-				r.Commands, r.Started = append(r.Commands, c), min(r.Started, c.Created)
-			}
-		}
-		if r.Commands != nil {
-			runs[r.ID] = r
-		} else if tasks, _ := derive.InstallTasks(v, e); len(tasks) > 0 {
+		if r := runOfExecution(v, e); r != nil {
 			runs[r.ID] = r
 		}
 	}
+
+	// Oldest first, so that a client's rollout starts with its first command and ends with its last.
 	for _, c := range slices.Backward(v.Commands(0, "")) {
-		if c.Execution == "" && derive.Installs(v, c) {
-			id := string(First(v, c).ID)
-			r := cmp.Or(runs[id], &Run{ID: id, Started: c.Created})
-			r.Commands, r.Ended, runs[id] = append(r.Commands, c), c.Ended, r
+		if c.Execution != "" || !derive.Installs(v, c) {
+			continue
+		}
+		id := string(First(v, c).ID)
+		r := runs[id]
+		if r == nil {
+			r = &Run{ID: id, Started: c.Created}
+			runs[id] = r
+		}
+		r.Commands = append(r.Commands, c)
+		r.Ended = c.Ended
+	}
+
+	maps.DeleteFunc(runs, func(_ string, r *Run) bool { return r.Ended != 0 && r.Ended <= stamp })
+	return slices.SortedFunc(maps.Values(runs), func(a, b *Run) int {
+		return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// runOfExecution returns nil if an execution is not a patch run.
+func runOfExecution(v state.View, e *state.Execution) *Run {
+	unapproved := e.Role != "" && e.Approved == nil
+	if e.Sequence == 0 || e.Status == fleet.ExecutionSkipped || unapproved {
+		return nil
+	}
+
+	r := &Run{ID: e.ID, Execution: e, Started: min(cmp.Or(e.Started, e.Due), e.Stamp)}
+	if !e.Open() {
+		r.Ended = e.Stamp
+	}
+	for _, step := range e.Steps {
+		if c := v.Command(step.Command); c != nil && step.Installs {
+			r.Commands = append(r.Commands, c)
+			r.Started = min(r.Started, c.Created)
 		}
 	}
-	maps.DeleteFunc(runs, func(_ string, r *Run) bool { return r.Ended != 0 && r.Ended <= stamp })
-	return slices.SortedFunc(maps.Values(runs), func(a, b *Run) int { return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID)) })
+
+	// Without commands, it still counts if it was meant to install.
+	if r.Commands == nil {
+		if tasks, _ := derive.InstallTasks(v, e); len(tasks) == 0 {
+			return nil
+		}
+	}
+	return r
 }
 
 // Hosts returns the outcome of each host, without its name. Texts mention other hosts by ID.
@@ -138,6 +168,8 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 			}
 		}
 	}
+
+	// Add the hosts that have no command.
 	outcome := fleet.PatchNotStarted
 	if r.Ended == 0 {
 		outcome = fleet.PatchWaiting
@@ -145,6 +177,8 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 	if r.Execution == nil {
 		return append(all, r.unsent(v, outcome)...)
 	}
+
+	// Once commands are deleted, it is unknown which hosts got one.
 	if !r.Expired(v) {
 		tasks, unsent := derive.InstallTasks(v, r.Execution)
 		for i := range tasks {
@@ -153,10 +187,12 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 			}
 		}
 	}
+
 	if left := r.Execution.LeftOut; left != nil && left.Dropped {
+		cause := "it is outside the roles of the owner, " + string(r.Execution.Owner)
 		for _, id := range left.Hosts {
 			if !slices.ContainsFunc(all, func(h fleet.PatchRunHost) bool { return h.InstanceId == id }) {
-				all = append(all, fleet.PatchRunHost{InstanceId: id, Outcome: fleet.PatchNotStarted, Cause: "it is outside the roles of the owner, " + string(r.Execution.Owner)})
+				all = append(all, fleet.PatchRunHost{InstanceId: id, Outcome: fleet.PatchNotStarted, Cause: cause})
 			}
 		}
 	}
@@ -165,24 +201,40 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 
 // Expired reports whether some commands of the run have been deleted.
 func (r *Run) Expired(v state.View) bool {
-	return r.Execution != nil && slices.ContainsFunc(r.Execution.Steps, func(s fleet.ExecutionStep) bool { return s.Installs && v.Command(s.Command) == nil })
+	if r.Execution == nil {
+		return false
+	}
+	return slices.ContainsFunc(r.Execution.Steps, func(s fleet.ExecutionStep) bool {
+		return s.Installs && v.Command(s.Command) == nil
+	})
 }
 
 func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRunHost {
 	id := c.Targets[row.Index]
 	h := fleet.PatchRunHost{
-		InstanceId: id, CommandId: c.ID, Outcome: derive.PatchOutcome(row), Cause: Reason(v, c, row),
-		Warning: v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
+		InstanceId: id,
+		CommandId:  c.ID,
+		Outcome:    derive.PatchOutcome(row),
+		Cause:      Reason(v, c, row),
+		Warning:    v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
 	}
-	now := v.PatchHost(id)
-	h.Drained = now.Drained && (now.Kind != state.PatchInstalling || h.Outcome == fleet.PatchRunning) // ignore draining by a later run that is still installing
-	if e := v.Execution(c.Execution); h.Outcome == fleet.PatchFailed {
+
+	current := v.PatchHost(id)
+	laterRunInstalls := current.Kind == state.PatchInstalling && h.Outcome != fleet.PatchRunning
+	h.Drained = current.Drained && !laterRunInstalls
+
+	// Only a successful host reports that it was a canary. For a failed one, its command decides.
+	if h.Outcome == fleet.PatchFailed {
+		e := v.Execution(c.Execution)
 		inCanaryStep := e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
 		h.Canary = PositionOf(c).Canaries || inCanaryStep
 	}
+
 	if row.State == fleet.Success {
 		remark := fleet.ParsePatchRemark(row.Reason)
-		h.Canary, h.Rebooted, h.Cause = remark.Canary, remark.Rebooted, fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()
+		h.Canary = remark.Canary
+		h.Rebooted = remark.Rebooted
+		h.Cause = fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()
 	} else if h.Outcome == fleet.PatchOffline && h.Cause != row.Reason { // the leader delayed the host's start
 		h.Outcome = fleet.PatchNotStarted
 	}
@@ -211,23 +263,36 @@ var hostID = lazyregexp.New(`mi-[0-9a-f]{17}`)
 // WithNames replaces host IDs in text with names. It removes the details about a host that the
 // reader may not see.
 func WithNames(v state.View, text string, sees func(fleet.NodeID) bool) string {
-	for _, m := range hostID.FindAllStringSubmatch(text, -1) {
-		if start, _, _ := strings.Cut(text, m[0]); !sees(fleet.NodeID(m[0])) {
+	for _, id := range hostID.FindAllString(text, -1) {
+		if !sees(fleet.NodeID(id)) {
+			start, _, _ := strings.Cut(text, id)
 			return start + "a host outside your roles"
 		}
-		text = strings.ReplaceAll(text, m[0], v.NodeName(fleet.NodeID(m[0])))
+		text = strings.ReplaceAll(text, id, v.NodeName(fleet.NodeID(id)))
 	}
 	return text
 }
 
 // Outcomes lists the outcomes of hosts, the worst first.
 var Outcomes = []string{
-	fleet.PatchFailed, fleet.PatchUnknown, fleet.PatchOffline, fleet.PatchNotStarted, fleet.PatchIncomplete, fleet.PatchWaiting, fleet.PatchRunning, fleet.PatchSuccess,
+	fleet.PatchFailed,
+	fleet.PatchUnknown,
+	fleet.PatchOffline,
+	fleet.PatchNotStarted,
+	fleet.PatchIncomplete,
+	fleet.PatchWaiting,
+	fleet.PatchRunning,
+	fleet.PatchSuccess,
 }
 
 // Tally returns a text such as "1 failed, 4 succeeded".
 func Tally(count func(outcome string) int) string {
-	words := map[string]string{fleet.PatchNotStarted: "not started", fleet.PatchIncomplete: "not fully patched", fleet.PatchSuccess: "succeeded"}
+	words := map[string]string{
+		fleet.PatchNotStarted: "not started",
+		fleet.PatchIncomplete: "not fully patched",
+		fleet.PatchSuccess:    "succeeded",
+	}
+
 	var parts []string
 	for _, outcome := range Outcomes {
 		if n := count(outcome); n > 0 {

@@ -66,7 +66,12 @@ func permittedHosts(v state.View, sender *fleet.Operator, c *fleet.Command) func
 		}
 	}
 
-	request := entry.SendCommandV1{DocumentName: c.DocumentName, DocumentHash: c.Document.String(), Parameters: parameters, RunAs: c.RunAs}
+	request := entry.SendCommandV1{
+		DocumentName: c.DocumentName,
+		DocumentHash: c.Document.String(),
+		Parameters:   parameters,
+		RunAs:        c.RunAs,
+	}
 	permitted := policy.Of(sender).Hosts(request.Permission())
 	return func(id fleet.NodeID) bool {
 		return v.Node(id) != nil && permitted(*v.Host(id))

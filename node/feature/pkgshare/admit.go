@@ -26,7 +26,12 @@ type Peer string
 const MaxPeers = 8
 
 // ID returns the peer's node ID.
-func (p Peer) ID() fleet.NodeID { return fleet.NodeID(p[strings.IndexByte(string(p), '=')+1:]) }
+func (p Peer) ID() fleet.NodeID {
+	if _, id, named := strings.Cut(string(p), "="); named {
+		return fleet.NodeID(id)
+	}
+	return fleet.NodeID(p)
+}
 
 // String returns the peer's name.
 func (p Peer) String() string {
@@ -37,6 +42,7 @@ func (p Peer) String() string {
 const (
 	admissionAge  = time.Minute
 	maxAdmissions = 4096
+	voterTimeout  = 3 * time.Second
 )
 
 // admissions remembers when voters confirmed targets, so that they are not asked for each file.
@@ -60,7 +66,8 @@ func (a *admissions) add(req rpc.PatchTargetRequest) {
 	a.at[req] = time.Now()
 }
 
-var errNotAdmitted = fleet.Errorf(fleet.Denied, "packages are served only to the targets of a running %s command that names this peer", definition.PatchDocument)
+var errNotAdmitted = fleet.Errorf(fleet.Denied,
+	"packages are served only to the targets of a running %s command that names this peer", definition.PatchDocument)
 
 // admit verifies a caller's ticket, and returns its command.
 func (a *Agent) admit(ctx context.Context, caller fleet.NodeID, b []byte) (fleet.CommandID, error) {
@@ -76,17 +83,25 @@ func (a *Agent) admit(ctx context.Context, caller fleet.NodeID, b []byte) (fleet
 	if !known {
 		return "", fleet.Errorf(fleet.Unavailable, "the peer has no contact with the voters")
 	}
-	if _, _, ok := document.BuiltinByDigest(definition.PatchDocument, t.Document.String()); !ok || t.RunAs != "" && t.RunAs != "root" || now.UnixNano() > t.Expires {
+
+	_, _, patches := document.BuiltinByDigest(definition.PatchDocument, t.Document.String())
+	asRoot := t.RunAs == "" || t.RunAs == "root"
+	expired := now.UnixNano() > t.Expires
+	if !patches || !asRoot || expired {
 		return "", errNotAdmitted
 	}
+
+	// The ticket does not show whether the caller has finished, or whether Via names this peer.
 	req := rpc.PatchTargetRequest{Command: t.Command, Node: caller}
 	if a.admitted.has(req) {
 		return t.Command, nil
 	}
-	proof, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchTarget, a.host.RPC(), a.host.Voters(), 3*time.Second, &req)
+	proof, err := rpc.CallAnyVoter(ctx, rpc.MethodPatchTarget, a.host.RPC(), a.host.Voters(), voterTimeout, &req)
 	if err != nil {
 		return "", err
 	}
+
+	// Check the answer against the ticket, so that one voter cannot admit a host that is not a target.
 	if !ticket.VerifyPath(t.Root, t.Targets, proof.Index, caller, proof.Path) {
 		return "", errNotAdmitted
 	}
@@ -99,6 +114,7 @@ func (a *Agent) patchTarget(_ context.Context, peer identity.Peer, req *rpc.Patc
 	if err := a.host.CheckPeer(peer); err != nil {
 		return nil, err
 	}
+
 	var c *fleet.Command
 	store := a.host.CommittedState()
 	if store != nil {
@@ -107,12 +123,21 @@ func (a *Agent) patchTarget(_ context.Context, peer identity.Peer, req *rpc.Patc
 	if c == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the voter does not know the command")
 	}
+
 	var parameters wire.StringMap
-	if wire.Unmarshal(c.Parameters, &parameters) != nil || !slices.ContainsFunc(parameters["Via"], func(p string) bool { return Peer(p).ID() == peer.Node }) {
+	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return nil, errNotAdmitted
 	}
+	namesPeer := slices.ContainsFunc(parameters["Via"], func(p string) bool { return Peer(p).ID() == peer.Node })
+	if !namesPeer {
+		return nil, errNotAdmitted
+	}
+
 	i, targeted := state.TargetIndex(c, req.Node)
-	if row := store.Invocation(c.ID, i); !targeted || row == nil || row.State.Final() {
+	if !targeted {
+		return nil, errNotAdmitted
+	}
+	if row := store.Invocation(c.ID, i); row == nil || row.State.Final() {
 		return nil, errNotAdmitted
 	}
 	return &rpc.PatchTargetResponse{Index: i, Path: ticket.Path(c.Targets, int(i))}, nil

@@ -47,8 +47,9 @@ func (c cache) add(path string) (File, error) {
 		return file, err
 	}
 	if f, err := c.open(file.SHA256); err == nil {
-		return file, f.Close()
+		return file, f.Close() // already cached
 	}
+
 	if err := c.evict(file.Size); err != nil {
 		return file, err
 	}
@@ -69,14 +70,17 @@ func (c cache) evict(size int64) error {
 	if err != nil {
 		return err
 	}
+
 	var used int64
 	files := make([]fs.FileInfo, len(entries))
 	for i, e := range entries {
-		if files[i], err = e.Info(); err != nil {
+		files[i], err = e.Info()
+		if err != nil {
 			return err
 		}
 		used += files[i].Size()
 	}
+
 	space, err := disk.Free(c.dir)
 	if err != nil {
 		return err
@@ -85,12 +89,16 @@ func (c cache) evict(size int64) error {
 	if size > limit {
 		return fmt.Errorf("no space for %d bytes in the package cache %s", size, c.dir)
 	}
+
 	slices.SortFunc(files, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
-	for ; used+size > limit; files = files[1:] {
-		if err := os.Remove(filepath.Join(c.dir, files[0].Name())); err != nil {
+	for _, file := range files {
+		if used+size <= limit {
+			break
+		}
+		if err := os.Remove(filepath.Join(c.dir, file.Name())); err != nil {
 			return err
 		}
-		used -= files[0].Size()
+		used -= file.Size()
 	}
 	return nil
 }

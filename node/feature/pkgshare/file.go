@@ -18,7 +18,7 @@ var ErrAltered = errors.New("the data was altered: its SHA-256 differs from the 
 func identify(r io.Reader) (File, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, r)
-	return File{hex.EncodeToString(sum.Sum(nil)), n}, err
+	return File{SHA256: hex.EncodeToString(sum.Sum(nil)), Size: n}, err
 }
 
 // Identify hashes a file.
@@ -40,12 +40,16 @@ func (f File) Save(r io.Reader, path string) error {
 	if f.Size > space.Free-disk.Floor {
 		return fmt.Errorf("no space for %d bytes in %s", f.Size, filepath.Dir(path))
 	}
+
 	partial, err := os.Create(path + ".partial")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(partial.Name()) //nolint:errcheck // absent after the rename
-	got, err := identify(io.TeeReader(io.LimitReader(r, f.Size+1), partial))
+
+	// One extra byte is enough to detect content that is too long.
+	content := io.LimitReader(r, f.Size+1)
+	got, err := identify(io.TeeReader(content, partial))
 	if err := errors.Join(err, partial.Sync(), partial.Close()); err != nil {
 		return err
 	}

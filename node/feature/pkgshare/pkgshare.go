@@ -105,18 +105,21 @@ type Server struct {
 
 // NewServer returns a server that creates its cache in dir on first use.
 func NewServer(source Source, dir string) *Server {
-	return &Server{source: source, cache: cache{dir, maxCache}, turn: make(chan struct{}, 1)}
+	return &Server{source: source, cache: cache{dir: dir, limit: maxCache}, turn: make(chan struct{}, 1)}
 }
 
 // Serve writes the answer to a request of a command.
 func (s *Server) Serve(ctx context.Context, command fleet.CommandID, req Request, w io.Writer) error {
 	if req.Digest.IsZero() {
 		index, err := s.indexFor(ctx, command, req.Package)
-		if err == nil {
-			_, err = w.Write(index)
+		if err != nil {
+			return err
 		}
+		_, err = w.Write(index)
 		return err
 	}
+
+	// A cached file is served without waiting for other downloads.
 	f, err := s.cache.open(req.Digest.String())
 	if err != nil && req.Package != "" {
 		err = s.exclusive(ctx, func() (err error) {
@@ -128,11 +131,13 @@ func (s *Server) Serve(ctx context.Context, command fleet.CommandID, req Request
 		return err
 	}
 	defer f.Close() //nolint:errcheck // only read
+
 	s.cache.touchIndex(req.Package)
 	_, err = io.Copy(w, f)
 	return err
 }
 
+// indexFor returns the Index from which a package was downloaded, or the current one if pkg is empty.
 func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg string) (index []byte, err error) {
 	if pkg != "" {
 		return s.cache.index(pkg)
@@ -156,6 +161,7 @@ func (s *Server) exclusive(ctx context.Context, f func() error) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	if err := f(); err != nil {
 		return fleet.Errorf(fleet.Conflict, "on the peer: %s", urlSecrets.ReplaceAllString(err.Error(), "$1$2"))
 	}
@@ -169,25 +175,33 @@ func (s *Server) refresh(ctx context.Context, command fleet.CommandID) error {
 	if time.Since(s.refreshed) > refreshAge || len(s.commands) >= maxCommands {
 		s.commands = map[fleet.CommandID]bool{}
 	}
-	if !s.commands[command] {
-		s.index, s.failure = s.readSource(ctx)
-		if s.refreshed, s.commands[command] = time.Now(), true; ctx.Err() != nil {
-			clear(s.commands) // one caller's cancellation must not fail the others
-		}
+	if s.commands[command] {
+		return s.failure
+	}
+
+	s.index, s.failure = s.readSource(ctx)
+	s.refreshed = time.Now()
+	s.commands[command] = true
+	if ctx.Err() != nil {
+		clear(s.commands) // one caller's cancellation must not fail the others
 	}
 	return s.failure
 }
 
+// readSource caches the source's current index files, and returns their encoded Index.
 func (s *Server) readSource(ctx context.Context) ([]byte, error) {
 	paths, err := s.source.Refresh(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	x := Index{Version: indexVersion, Files: map[string]File{}}
 	for name, path := range paths {
-		if x.Files[Key(name)], err = s.cache.add(path); err != nil {
+		file, err := s.cache.add(path)
+		if err != nil {
 			return nil, err
 		}
+		x.Files[Key(name)] = file
 	}
 	return json.Marshal(x)
 }
@@ -202,11 +216,13 @@ func (s *Server) download(ctx context.Context, command fleet.CommandID, req Requ
 			return nil, err
 		}
 	}
+
 	dir := s.cache.dir + ".partial"
 	if err := errors.Join(rmtree.All(dir), os.MkdirAll(dir, 0o755)); err != nil {
 		return nil, err
 	}
 	defer rmtree.All(dir) //nolint:errcheck // the next download removes it
+
 	if err := s.source.Download(ctx, req.Package, dir); err != nil {
 		return nil, err
 	}
@@ -214,6 +230,7 @@ func (s *Server) download(ctx context.Context, command fleet.CommandID, req Requ
 	if err != nil || len(entries) != 1 {
 		return nil, errors.Join(err, fmt.Errorf("the package manager downloaded %d files instead of one", len(entries)))
 	}
+
 	file, err := s.cache.add(filepath.Join(dir, entries[0].Name()))
 	if err != nil {
 		return nil, err

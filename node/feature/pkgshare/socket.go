@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"time"
 
 	"fleet/node/fleet"
@@ -55,25 +54,33 @@ func Listen(socket string, serve Serve) (stop func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var req socketRequest
-		answer := &startedWriter{w: w}
-		err := json.NewDecoder(bounded.Reader(r.Body, maxMessage)).Decode(&req)
-		if err == nil {
-			err = serve(r.Context(), req.Peer, req.Request, answer)
-		}
-		switch {
-		case err == nil:
-		case answer.started:
-			panic(http.ErrAbortHandler) // a truncated answer must not look complete
-		case slices.Contains([]fleet.Kind{fleet.Throttled, fleet.Unavailable, fleet.Unknown}, fleet.KindOf(err)):
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		default:
-			http.Error(w, err.Error(), http.StatusBadGateway)
-		}
-	})}
+
+	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serve.handle)}
 	go s.Serve(l) //nolint:errcheck // the patch process reports a socket that does not answer
 	return s.Close, nil
+}
+
+// handle answers one request on the socket.
+func (serve Serve) handle(w http.ResponseWriter, r *http.Request) {
+	var req socketRequest
+	answer := &startedWriter{w: w}
+	err := json.NewDecoder(bounded.Reader(r.Body, maxMessage)).Decode(&req)
+	if err == nil {
+		err = serve(r.Context(), req.Peer, req.Request, answer)
+	}
+	if err == nil {
+		return
+	}
+
+	if answer.started {
+		panic(http.ErrAbortHandler) // a truncated answer must not look complete
+	}
+	switch fleet.KindOf(err) {
+	case fleet.Throttled, fleet.Unavailable, fleet.Unknown:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable) // the client retries
+	default:
+		http.Error(w, err.Error(), http.StatusBadGateway)
+	}
 }
 
 type startedWriter struct {
@@ -88,12 +95,15 @@ func (s *startedWriter) Write(b []byte) (int, error) {
 
 // Dial returns a Fetch that uses the socket of Listen, and retries temporary errors.
 func Dial(socket string) Fetch {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}}
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
+
 	return func(ctx context.Context, peer Peer, req Request) (io.ReadCloser, error) {
-		for deadline := time.Now().Add(retryTime); ; {
-			answer, temporary, err := post(ctx, client, socketRequest{peer, req})
+		deadline := time.Now().Add(retryTime)
+		for {
+			answer, temporary, err := post(ctx, client, socketRequest{Peer: peer, Request: req})
 			if !temporary {
 				return answer, err
 			}
@@ -113,13 +123,17 @@ func post(ctx context.Context, client *http.Client, req socketRequest) (answer i
 	if err != nil {
 		return nil, false, err
 	}
+
 	response, err := client.Do(r)
 	if err != nil {
-		return nil, true, err
+		return nil, true, err // the agent may be restarting
 	}
 	if response.StatusCode == http.StatusOK {
 		return response.Body, false, nil
 	}
-	text, err := bounded.Excerpt(response.Body, maxMessage)
-	return nil, response.StatusCode == http.StatusServiceUnavailable, errors.Join(errors.New(string(bytes.TrimSpace(text))), err, response.Body.Close())
+
+	text, readErr := bounded.Excerpt(response.Body, maxMessage)
+	failure := errors.New(string(bytes.TrimSpace(text)))
+	temporary = response.StatusCode == http.StatusServiceUnavailable
+	return nil, temporary, errors.Join(failure, readErr, response.Body.Close())
 }
