@@ -132,9 +132,9 @@ func (f *found) findGaps(b *definition.Baseline, classed, plain [][]definition.F
 
 			switch {
 			case slices.ContainsFunc(o.sources, classifies):
-			// The source would have marked a security update.
+				// The source would have marked a security update.
 			case !f.matchesAny(classed, p, o, fix{}, advisoryKeys...):
-			// No advisory could get this update approved.
+				// No advisory could get this update approved.
 			case p.thirdParty && !gaps.blind:
 				gaps.thirdParty = append(gaps.thirdParty, o.sources...)
 			default:

@@ -299,7 +299,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 		case has(packages, p.target()):
 			delete(w.failures, p.Name)
 		case unresolvable && w.failures[p.Name] != "":
-		// It needs the other patches, so keep the reason why they failed together.
+			// It needs the other patches, so keep the reason why they failed together.
 		case err != nil:
 			w.failures[p.Name] = packageError(p.Name, err, repairErr)
 		case listErr != nil:

@@ -181,7 +181,7 @@ func (w *worker) settleTrouble(ctx context.Context) {
 	case w.touched:
 		s.Trouble = w.r.Problem()
 	case s.Trouble == "" || w.found == nil || checksPending:
-	// There is nothing to clear, or no evidence of recovery.
+		// There is nothing to clear, or no evidence of recovery.
 	case len(w.r.Stopped) > 0:
 		s.Trouble = servicesDown + strings.Join(w.r.Stopped, ", ")
 	case !slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.broken != "" }):
