@@ -67,8 +67,12 @@ type size struct{ Columns, Rows, Width, Height uint32 }
 // bounded clamps each dimension to 16 bits.
 func (s size) bounded() size {
 	const limit = 1<<16 - 1
-	s.Columns, s.Rows, s.Width, s.Height = min(s.Columns, limit), min(s.Rows, limit), min(s.Width, limit), min(s.Height, limit)
-	return s
+	return size{
+		Columns: min(s.Columns, limit),
+		Rows:    min(s.Rows, limit),
+		Width:   min(s.Width, limit),
+		Height:  min(s.Height, limit),
+	}
 }
 
 func (s size) String() string { return fmt.Sprintf("%dx%d", s.Columns, s.Rows) }
@@ -90,20 +94,31 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 	if err != nil {
 		return err
 	}
+
 	c := &channel{
-		Channel: ch, s: s, number: int(s.numbers.Add(1)), closed: make(chan struct{}),
-		stdout: &lockedWriter{w: ch}, stderr: &lockedWriter{w: ch.Stderr()},
+		Channel: ch,
+		s:       s,
+		number:  int(s.numbers.Add(1)),
+		closed:  make(chan struct{}),
+		stdout:  &lockedWriter{w: ch},
+		stderr:  &lockedWriter{w: ch.Stderr()},
 	}
 	defer ch.Close() // may already be closed
 	defer c.hangUp()
+
 	for r := range requests {
 		started := c.command != nil
 		ok := c.request(r)
-		_ = r.Reply(ok, nil)                                    // the client may have left
-		if !ok && !started && s.Framed && r.Type == "pty-req" { // the command is already on its way, and must not run without its terminal
+		_ = r.Reply(ok, nil) // the client may have left
+
+		// A framed client does not wait for replies. Its command is already on its way, and must
+		// not run without its terminal.
+		terminalFailed := r.Type == "pty-req" && !ok
+		if terminalFailed && s.Framed && !started {
 			c.abandon()
 			ssh.DiscardRequests(requests)
 		}
+
 		if !started && c.command != nil {
 			c.start() // after the reply, which must precede the channel's end
 		}
@@ -116,11 +131,15 @@ func (c *channel) request(r *ssh.Request) bool {
 	switch r.Type {
 	case "env":
 		var e envRequest
-		if ssh.Unmarshal(r.Payload, &e) != nil || !acceptEnv(e.Name) || len(c.env) == maxClientEnv || c.command != nil {
+		if ssh.Unmarshal(r.Payload, &e) != nil || !acceptEnv(e.Name) {
+			return false
+		}
+		if len(c.env) == maxClientEnv || c.command != nil {
 			return false
 		}
 		c.env = append(c.env, e.Name+"="+e.Value)
 		return true
+
 	case "pty-req":
 		var t terminalRequest
 		if ssh.Unmarshal(r.Payload, &t) != nil || c.terminal != nil || c.command != nil {
@@ -131,6 +150,7 @@ func (c *channel) request(r *ssh.Request) bool {
 			return false
 		}
 		return true
+
 	case "window-change":
 		var s size
 		if ssh.Unmarshal(r.Payload, &s) != nil || c.terminal == nil {
@@ -141,33 +161,51 @@ func (c *channel) request(r *ssh.Request) bool {
 			return false
 		}
 		return c.s.record.write(c.terminal.resize, s.String()) == nil
+
 	case PlainShellRequest:
 		c.plain = true
 		return true
+
 	case "shell":
 		return c.choose(&command{event: "shell", Command: c.shellCommand("")})
+
 	case "exec":
 		var e execRequest
-		return ssh.Unmarshal(r.Payload, &e) == nil && c.choose(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})
+		if ssh.Unmarshal(r.Payload, &e) != nil {
+			return false
+		}
+		return c.choose(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})
+
 	case "subsystem":
 		var n nameRequest
 		if ssh.Unmarshal(r.Payload, &n) != nil || n.Name != "sftp" {
 			return false
 		}
+
 		server, err := c.s.sftpCommand()
 		if err != nil {
 			c.notify(err.Error())
 			return false
 		}
-		return c.choose(&command{event: "sftp", Command: server, files: &files{event: c.s.event, asked: map[uint32]asked{}, open: map[string]*file{}}})
+		audit := &files{event: c.s.event, asked: map[uint32]asked{}, open: map[string]*file{}}
+		return c.choose(&command{event: "sftp", Command: server, files: audit})
+
 	case "signal":
 		var n nameRequest
-		return ssh.Unmarshal(r.Payload, &n) == nil && slices.Contains(signalNames, n.Name) && c.running() && c.command.process.Signal(n.Name) == nil
+		if ssh.Unmarshal(r.Payload, &n) != nil || !slices.Contains(signalNames, n.Name) {
+			return false
+		}
+		if !c.running() {
+			return false
+		}
+		return c.command.process.Signal(n.Name) == nil
+
 	case "eow@openssh.com": // the client's stdout is closed
 		if c.running() {
 			closeFiles(c.command.outputs.files[0])
 		}
 		return true
+
 	case "auth-agent-req@openssh.com":
 		socket, err := c.s.agentSocket()
 		if err != nil {
@@ -176,6 +214,7 @@ func (c *channel) request(r *ssh.Request) bool {
 		}
 		c.agent = socket
 		return true
+
 	case "x11-req":
 		c.notify("X11 forwarding is not supported: root on the host could read your keyboard and screen")
 	}
@@ -197,14 +236,18 @@ func (c *channel) running() bool { return c.command != nil && c.command.process 
 func (c *channel) open(r terminalRequest) (err error) {
 	t := &terminal{term: r.Term}
 	s := size{r.Columns, r.Rows, r.Width, r.Height}.bounded()
-	if t.device, err = c.s.openDevice(s, r.Modes); err != nil {
+	t.device, err = c.s.openDevice(s, r.Modes)
+	if err != nil {
 		return err
 	}
+
 	shown := &stream{r: &c.s.record, text: true}
-	if shown.code, t.resize, err = c.s.record.terminal(c.number, t.term, s); err != nil {
+	shown.code, t.resize, err = c.s.record.terminal(c.number, t.term, s)
+	if err != nil {
 		t.close()
 		return err
 	}
+
 	t.shown = &output{c.s, shown, c.stdout}
 	c.terminal = t
 	return nil
@@ -270,7 +313,8 @@ func (c *channel) notify(text string) {
 
 // warn writes a text to a terminal, unless it repeats the last one.
 func (c *channel) warn(text string) {
-	if c.warned.Swap(text) != text && c.terminal != nil && text != "" {
+	previous := c.warned.Swap(text)
+	if previous != text && c.terminal != nil && text != "" {
 		c.notify(text)
 	}
 }

@@ -61,6 +61,8 @@ func (s *session) sftpCommand() (login.Command, error) {
 	if runtime.GOOS == "windows" || slices.Contains(unrestrictedShells, path.Base(s.shell())) {
 		return login.Command{Args: []string{"fleet", ChildCommand, childFiles}}, nil
 	}
+
 	binary, err := os.Executable()
-	return s.shellCommand(fmt.Sprintf("'%s' %s %s", strings.ReplaceAll(binary, "'", `'\''`), ChildCommand, childFiles)), err
+	quoted := "'" + strings.ReplaceAll(binary, "'", `'\''`) + "'"
+	return s.shellCommand(fmt.Sprintf("%s %s %s", quoted, ChildCommand, childFiles)), err
 }

@@ -46,14 +46,17 @@ func (c *channel) start() {
 	for _, notice := range c.s.takeNotices() {
 		c.notify(notice)
 	}
+
 	if err := c.spawn(); err != nil {
 		c.notify(err.Error())
 		c.abandon()
 		return
 	}
+
 	c.s.mu.Lock()
 	c.s.channels[c] = struct{}{}
 	c.s.mu.Unlock()
+
 	c.s.busy.Go(c.feed)
 	c.s.busy.Go(c.await)
 }
@@ -65,40 +68,56 @@ func (c *channel) abandon() {
 	_ = c.Close() // the client may have left
 }
 
+// spawn starts the command's process, and the copying of its output.
 func (c *channel) spawn() (err error) {
 	cmd := c.command
 	if err := c.s.event(cmd.event); err != nil {
 		return err
 	}
-	cmd.Home, cmd.Defaults, cmd.Env = cmp.Or(c.s.Account.Home, "/"), defaultEnvironment(), c.environment()
-	var ours [3]*os.File
+
+	cmd.Home = cmp.Or(c.s.Account.Home, "/")
+	cmd.Defaults = defaultEnvironment()
+	cmd.Env = c.environment()
+
+	var ours [3]*os.File // the agent's ends of stdin, stdout and stderr
 	defer func() {
-		if closeFiles(cmd.Stdio[:]...); err != nil {
+		// The output would never reach EOF if the agent kept the command's ends open.
+		closeFiles(cmd.Stdio[:]...)
+		if err != nil {
 			closeFiles(ours[:]...)
 		}
 	}()
+
 	if t := c.terminal; t != nil {
 		ours[0], ours[1] = t.attach(&cmd.Command)
 	} else {
 		for i := range ours {
-			if ours[i], cmd.Stdio[i], err = os.Pipe(); err != nil {
+			ours[i], cmd.Stdio[i], err = os.Pipe()
+			if err != nil {
 				return err
 			}
 			// Make the account own the pipe, so that the command can open /dev/stderr. The error is
 			// ignored because only Linux supports this.
 			_ = own(ours[i], c.s.Account)
 		}
+
+		// Stdin flows the other way: the agent has the writing end.
 		ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
-		cmd.HangUp, cmd.Input = isFleetClient(c.s.conn), ours[0] // Ctrl-C stops a fleet exec
+		cmd.Input = ours[0]
+		cmd.HangUp = isFleetClient(c.s.conn) // Ctrl-C stops a fleet exec
 	}
-	if cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command); err != nil {
+
+	cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command)
+	if err != nil {
 		return err
 	}
+
 	cmd.stdin = ours[0]
 	if t := c.terminal; t != nil {
 		cmd.outputs.copy(t.shown, ours[1])
 		return nil
 	}
+
 	stdout := &output{c.s, c.stream("stdout"), c.stdout}
 	if cmd.files != nil {
 		stdout.record = &packets{see: cmd.files.answer}
@@ -110,13 +129,16 @@ func (c *channel) spawn() (err error) {
 
 // feed passes the client's input to the command.
 func (c *channel) feed() {
-	cmd, from := c.command, &input{s: c.s, from: c}
+	cmd := c.command
+	from := &input{s: c.s, from: c}
 	if c.terminal == nil { // a terminal has no end of input, and keystrokes are not recorded
 		defer cmd.stdin.Close()
-		if from.record = c.stream("stdin"); cmd.files != nil {
+		from.record = c.stream("stdin")
+		if cmd.files != nil {
 			from.record = &packets{see: cmd.files.request}
 		}
 	}
+
 	_, err := io.Copy(cmd.stdin, from) // a command may stop reading
 	if cmd.HangUp && err == nil && c.isOpen() {
 		cmd.process.EndInput()
@@ -144,26 +166,25 @@ func (c *channel) await() {
 			_ = c.s.event(cut) // a failure ends the session
 		}
 	}()
+
 	exit, err := cmd.process.Wait()
 	if err != nil {
 		<-c.closed // by the client, or by Serve after it has reported the lost login
 		c.s.setResult(Result{Ending: Disconnected, Code: -1})
 	} else {
 		c.s.setResult(Result{Closed, exit.Code, exit.Signal})
-		if c.terminal != nil {
-			c.terminal.drain(&cmd.outputs, drained)
-		} else if closeFiles(cmd.stdin); isFleetClient(c.s.conn) {
-			cmd.process.EndInput()
-			cmd.outputs.limit(drained, execSilence, execDrain)
-		}
+		c.limitOutput(drained)
 	}
+
 	<-drained
 	if cmd.files != nil {
 		err = errors.Join(err, cmd.files.end())
 	}
+
 	c.s.mu.Lock()
 	delete(c.s.channels, c)
 	c.s.mu.Unlock()
+
 	// If the session failed, output may have been withheld because it could not be recorded. The
 	// client must not see a successful exit.
 	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
@@ -174,10 +195,27 @@ func (c *channel) await() {
 		}
 		c.sendExit(exit)
 	}
+
 	// EOF comes last: a client may answer it by closing the channel, after which the
 	// SSH library cannot send the exit status.
 	c.closeWrite()
 	_ = c.Close() // the client may have left
+}
+
+// limitOutput limits the wait for background processes that keep the output open after the
+// command has exited. drained is closed when the output ends.
+func (c *channel) limitOutput(drained <-chan struct{}) {
+	cmd := c.command
+	if c.terminal != nil {
+		c.terminal.drain(&cmd.outputs, drained)
+		return
+	}
+
+	closeFiles(cmd.stdin)
+	if isFleetClient(c.s.conn) { // other clients wait for EOF, as with sshd
+		cmd.process.EndInput()
+		cmd.outputs.limit(drained, execSilence, execDrain)
+	}
 }
 
 // sendExit reports an exit. Errors mean that the client has left.

@@ -42,14 +42,18 @@ func defaultEnvironment() []string {
 
 // environment returns the variables that describe the account, the connection and the channel.
 func (c *channel) environment() []string {
-	s, a := c.s, c.s.Account
+	s := c.s
 	env := map[string]string{"FLEET_SESSION": string(s.ID)}
 	if runtime.GOOS != "windows" {
-		env["HOME"], env["USER"], env["LOGNAME"], env["SHELL"] = cmp.Or(a.Home, "/"), a.Name, a.Name, s.shell()
+		env["HOME"] = cmp.Or(s.Account.Home, "/")
+		env["USER"] = s.Account.Name
+		env["LOGNAME"] = s.Account.Name
+		env["SHELL"] = s.shell()
 	}
 	if c.agent != "" {
 		env["SSH_AUTH_SOCK"] = c.agent
 	}
+
 	// Programs use these to detect a remote session.
 	if from, port, err := net.SplitHostPort(s.from.String()); err == nil {
 		if to, own, err := net.SplitHostPort(s.to.String()); err == nil {
@@ -57,13 +61,16 @@ func (c *channel) environment() []string {
 			env["SSH_CONNECTION"] = from + " " + port + " " + to + " " + own
 		}
 	}
+
 	if t := c.terminal; t != nil {
-		env["TERM"], env["SSH_TTY"] = t.term, t.name()
+		env["TERM"] = t.term
+		env["SSH_TTY"] = t.name()
 	}
 	for _, v := range c.env {
 		name, value, _ := strings.Cut(v, "=")
 		env[name] = value
 	}
+
 	if c.plain { // environmentList would omit it, because it runs code
 		return append(environmentList(env), "PROMPT_COMMAND=bind 'set enable-bracketed-paste off' 2>/dev/null")
 	}
@@ -87,15 +94,26 @@ func readEnvironment(name string, env map[string]string) {
 	if err != nil {
 		return // most systems have only some of these files
 	}
+
 	for line := range strings.Lines(string(b)) {
 		line = strings.TrimPrefix(strings.TrimSpace(line), "export ")
 		name, value, ok := strings.Cut(line, "=")
 		if !ok || strings.HasPrefix(line, "#") {
 			continue
 		}
-		if n := len(value); n > 1 && (value[0] == '"' || value[0] == '\'') && value[n-1] == value[0] {
-			value = value[1 : n-1]
-		}
-		env[strings.TrimSpace(name)] = value
+		env[strings.TrimSpace(name)] = trimQuotes(value)
 	}
+}
+
+// trimQuotes removes a matching pair of single or double quotes around a value.
+func trimQuotes(value string) string {
+	if len(value) < 2 {
+		return value
+	}
+	last := len(value) - 1
+	startsWithQuote := value[0] == '"' || value[0] == '\''
+	if startsWithQuote && value[last] == value[0] {
+		return value[1:last]
+	}
+	return value
 }

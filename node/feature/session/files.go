@@ -68,7 +68,8 @@ func (f *files) request(p packet) error {
 }
 
 func (f *files) track(texts ...string) error {
-	if f.tracked += trackedSize(texts...); f.tracked > maxTracked {
+	f.tracked += trackedSize(texts...)
+	if f.tracked > maxTracked {
 		return errTooManyFiles
 	}
 	return nil
@@ -85,17 +86,21 @@ func (f *files) forget(handle string) {
 func (f *files) answer(p packet) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	id := p.number()
 	queue := f.asked[id]
 	if len(queue) == 0 || p.kind == sftpVersion {
 		return nil
 	}
+
 	r := queue[0]
-	queue[0] = sftpRequest{}
-	if f.asked[id] = queue[1:]; len(queue) == 1 {
+	queue[0] = sftpRequest{} // the array must not keep the strings alive
+	f.asked[id] = queue[1:]
+	if len(queue) == 1 {
 		delete(f.asked, id)
 	}
 	f.tracked -= trackedSize(r.extension, r.name, r.to)
+
 	switch {
 	case p.kind == sftpHandle && r.kind == sftpOpen:
 		handle := p.text()
@@ -121,23 +126,29 @@ var quietVerbs = map[byte]string{
 // finished reports a request that was answered with a status.
 func (f *files) finished(r sftpRequest, code sftpCode) error {
 	line := f.describe(r)
-	switch o := f.open[r.name]; {
-	case r.kind == sftpClose && o != nil:
-		line = o.String()
+	opened := f.open[r.name] // nil unless the request names a handle
+	setsWrittenSize := opened != nil && opened.written > 0 && r.attrs == fileAttrs{flags: attrSize, size: opened.written}
+
+	switch {
+	case r.kind == sftpClose && opened != nil:
+		line = opened.String()
 		f.forget(r.name)
-	case r.kind == sftpWrite && o != nil && code == sftpOK:
-		o.written += r.length
+	case r.kind == sftpWrite && opened != nil && code == sftpOK:
+		opened.written += r.length
 	case r.kind == sftpRead || r.kind == sftpWrite:
-		if o != nil && code > sftpEOF && !o.failed { // report once per file, since clients pipeline many requests
-			line, o.failed = quietVerbs[r.kind]+" "+o.name, true
+		// Report one failure for each file, since clients pipeline many requests.
+		if opened != nil && code > sftpEOF && !opened.failed {
+			line = quietVerbs[r.kind] + " " + opened.name
+			opened.failed = true
 		}
 	case r.extension == extFsync && code != sftpOK:
 		line = "fsync " + f.path(r.name)
-	case r.kind == sftpFsetstat && code == sftpOK && o != nil && o.written > 0 && r.attrs == fileAttrs{flags: attrSize, size: o.written}:
+	case r.kind == sftpFsetstat && code == sftpOK && setsWrittenSize:
 		return nil // scp ends every upload this way, and "put" reports the size
 	case quietVerbs[r.kind] != "" && code == sftpDenied: // probing for missing files is routine
 		line = quietVerbs[r.kind] + " " + r.name
 	}
+
 	if line == "" {
 		return nil
 	}
@@ -207,6 +218,7 @@ func (a fileAttrs) describe(path string) string {
 func (f *files) end() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var lines []string
 	for _, o := range f.open {
 		lines = append(lines, o.String()+", not closed")
@@ -218,6 +230,7 @@ func (f *files) end() error {
 			}
 		}
 	}
+
 	slices.Sort(lines)
 	for _, line := range lines {
 		if err := f.event(line); err != nil {

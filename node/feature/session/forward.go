@@ -57,12 +57,15 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 	if err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
+
 	if len(s.Tunnels) > 0 && !slices.Contains(s.Tunnels, policy.CanonicalTunnel(to)) {
-		return errors.Join(s.recordForward(to+" (denied)"), n.Reject(ssh.Prohibited, s.onlyTunnels()))
+		recordErr := s.recordForward(to + " (denied)")
+		return errors.Join(recordErr, n.Reject(ssh.Prohibited, s.onlyTunnels()))
 	}
 	if err := s.recordForward(to); err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, dialTimeout)
 	defer cancel()
 	conn, err := s.login.Dial(ctx, network, to)
@@ -70,6 +73,7 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
 	defer conn.Close()
+
 	ch, requests, err := n.Accept()
 	if err != nil {
 		return err
@@ -84,18 +88,24 @@ func (s *session) onlyTunnels() string {
 
 // rejectShell answers a request for a shell, command or file transfer in a session for tunnels.
 func (s *session) rejectShell(n ssh.NewChannel) error {
-	return errors.Join(s.event("shell or command (denied)"), n.Reject(ssh.Prohibited, fmt.Sprintf("%s; use: ssh -N -L PORT:%s HOST", s.onlyTunnels(), s.Tunnels[0])))
+	recordErr := s.event("shell or command (denied)")
+	reason := fmt.Sprintf("%s; use: ssh -N -L PORT:%s HOST", s.onlyTunnels(), s.Tunnels[0])
+	return errors.Join(recordErr, n.Reject(ssh.Prohibited, reason))
 }
 
 // relay copies both ways. Each direction ends on its own (RFC 4254, 5.3). When the
 // client closes the channel, what it has sent is still delivered.
 func (s *session) relay(ch ssh.Channel, requests <-chan *ssh.Request, conn net.Conn) {
 	defer ch.Close()
-	defer context.AfterFunc(s.ctx, func() { conn.SetWriteDeadline(time.Now().Add(flushTimeout)) })()
+
+	// A destination that does not read must not hold up the end of the session.
+	stop := context.AfterFunc(s.ctx, func() { conn.SetWriteDeadline(time.Now().Add(flushTimeout)) })
+	defer stop()
 	s.busy.Go(func() {
-		ssh.DiscardRequests(requests) // until the channel is closed
-		conn.SetReadDeadline(time.Unix(1, 0))
+		ssh.DiscardRequests(requests)         // until the channel is closed
+		conn.SetReadDeadline(time.Unix(1, 0)) // interrupts the copy to the client
 	})
+
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() {
@@ -104,6 +114,7 @@ func (s *session) relay(ch ssh.Channel, requests <-chan *ssh.Request, conn net.C
 			_ = half.CloseWrite()
 		}
 	})
+
 	_, _ = io.Copy(&output{s: s, record: discardRecord{}, to: ch}, conn)
 	_ = ch.CloseWrite()
 }
@@ -121,6 +132,7 @@ func (s *session) recordForward(to string) error {
 		s.forwarded[to] = true
 	}
 	s.mu.Unlock()
+
 	if reported {
 		return nil
 	}

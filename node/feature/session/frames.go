@@ -62,14 +62,21 @@ func NewFramedClient(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ss
 
 func startFramed(conn net.Conn, host bool) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
 	c := &framedConn{
-		Conn: conn, requests: make(chan *ssh.Request, 16), opened: make(chan string, 1),
-		pings: make(chan struct{}, 1), pongs: make(chan struct{}, 1), done: make(chan struct{}),
+		Conn:     conn,
+		requests: make(chan *ssh.Request, 16),
+		opened:   make(chan string, 1),
+		pings:    make(chan struct{}, 1),
+		pongs:    make(chan struct{}, 1),
+		done:     make(chan struct{}),
 	}
 	c.changed.L = &c.mu
-	channels, global := make(chan ssh.NewChannel, 1), make(chan *ssh.Request)
+
+	channels := make(chan ssh.NewChannel, 1)
+	global := make(chan *ssh.Request)
 	if host {
 		channels <- framedChannel{c, frameData}
 	}
+
 	go func() {
 		_ = c.receive() // as with SSH, any error is a disconnect
 		c.closeChannel()
@@ -91,9 +98,12 @@ func (c *framedConn) send(kind byte, payload []byte) error {
 	if len(payload) > maxFrame {
 		return fmt.Errorf("the request is longer than %d bytes", maxFrame)
 	}
+
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	c.out = append(binary.BigEndian.AppendUint32(c.out[:0], uint32(kind)<<24|uint32(len(payload))), payload...)
+	header := uint32(kind)<<24 | uint32(len(payload))
+	c.out = binary.BigEndian.AppendUint32(c.out[:0], header)
+	c.out = append(c.out, payload...)
 	_, err := c.Write(c.out)
 	return err
 }
@@ -108,7 +118,8 @@ func (c *framedConn) receive() error {
 		if _, err := io.ReadFull(c.Conn, header); err != nil {
 			return err
 		}
-		kind, n := header[0], int(binary.BigEndian.Uint32(header)&(1<<24-1))
+		kind := header[0]
+		n := int(binary.BigEndian.Uint32(header) & (1<<24 - 1))
 		if n > maxFrame {
 			return errFrame
 		}
@@ -116,6 +127,7 @@ func (c *framedConn) receive() error {
 		if _, err := io.ReadFull(c.Conn, b); err != nil {
 			return err
 		}
+
 		switch kind {
 		case frameRequest:
 			var r requestFrame
@@ -153,6 +165,7 @@ func (c *framedConn) receiveData(kind byte, b []byte) bool {
 	defer c.changed.Broadcast()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case kind <= frameStderr && c.received+len(b) <= frameWindow:
 		c.received += len(b)
@@ -173,7 +186,8 @@ func (c *framedConn) closeChannel() {
 	if !c.closed {
 		close(c.requests)
 	}
-	c.eof, c.closed = true, true
+	c.eof = true
+	c.closed = true
 	c.changed.Broadcast()
 }
 
@@ -218,6 +232,7 @@ func (c *framedConn) OpenChannel(kind string, _ []byte) (ssh.Channel, <-chan *ss
 		}
 		return framedChannel{c, frameData}, c.requests, nil
 	case <-c.done:
+		// If the host answered before it disconnected, prefer its answer.
 		if len(c.opened) > 0 {
 			return c.OpenChannel(kind, nil)
 		}
@@ -253,12 +268,16 @@ func (ch framedChannel) SendRequest(name string, _ bool, payload []byte) (bool, 
 }
 
 func (ch framedChannel) Read(b []byte) (int, error) {
-	c, in := ch.conn, &ch.conn.in[ch.kind]
+	c := ch.conn
+	in := &c.in[ch.kind]
+
 	c.mu.Lock()
 	for in.Len() == 0 && !c.eof {
 		c.changed.Wait()
 	}
 	n, err := in.Read(b)
+
+	// Credit is returned in batches, so that small reads do not cost a frame each.
 	consumed := c.received - c.in[frameData].Len() - c.in[frameStderr].Len()
 	if consumed < frameWindow/8 {
 		c.mu.Unlock()
@@ -266,6 +285,7 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 	}
 	c.received -= consumed
 	c.mu.Unlock()
+
 	_ = c.send(frameCredit, binary.BigEndian.AppendUint32(nil, uint32(consumed))) // buffered data outlives the connection
 	return n, err
 }
@@ -276,14 +296,17 @@ func (ch framedChannel) WriteTo(w io.Writer) (int64, error) {
 }
 
 func (ch framedChannel) Write(b []byte) (written int, _ error) {
-	for c := ch.conn; written < len(b); {
+	c := ch.conn
+	for written < len(b) {
 		c.mu.Lock()
 		for c.sent == frameWindow && !c.closed {
 			c.changed.Wait()
 		}
-		n, closed := min(len(b)-written, frameWindow-c.sent, maxFrame), c.closed
+		closed := c.closed
+		n := min(len(b)-written, frameWindow-c.sent, maxFrame)
 		c.sent += n
 		c.mu.Unlock()
+
 		if closed {
 			return written, io.EOF
 		}

@@ -29,16 +29,27 @@ func isFleetClient(c ssh.ConnMetadata) bool {
 }
 
 // handshake sets s.conn and s.login. The login runs during the key exchange.
-func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan ssh.NewChannel, requests <-chan *ssh.Request, err error) {
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+func (s *session) handshake(
+	ctx context.Context, conn net.Conn,
+) (channels <-chan ssh.NewChannel, requests <-chan *ssh.Request, err error) {
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
 	opening, abort := context.WithCancel(ctx)
 	defer abort()
 	var opened sync.WaitGroup
-	var loginErr, rejected error
+	var loginErr error // valid after opened.Wait
 	opened.Go(func() {
 		from, _, _ := net.SplitHostPort(s.from.String()) // empty if it is not an IP address
-		s.login, loginErr = login.Open(opening, login.Config{Account: s.Account, From: from, Start: s.Start, Args: []string{ChildCommand, childLogin}})
+		s.login, loginErr = login.Open(opening, login.Config{
+			Account: s.Account,
+			From:    from,
+			Start:   s.Start,
+			Args:    []string{ChildCommand, childLogin},
+		})
 	})
+
+	var rejected error // loginErr, if the handshake got as far as waiting for the login
 	server := &ssh.ServerConfig{
 		Config:        ssh.Config{Ciphers: ciphers},
 		ServerVersion: serverVersion,
@@ -46,13 +57,15 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 		NoClientAuthCallback: func(c ssh.ConnMetadata) (*ssh.Permissions, error) {
 			conn.SetDeadline(time.Time{}) // the login has its own timeout
 			opened.Wait()
-			if rejected = loginErr; rejected != nil && !isFleetClient(c) {
+			rejected = loginErr
+			if rejected != nil && !isFleetClient(c) {
 				return nil, &ssh.BannerError{Err: rejected, Message: "fleet: " + rejected.Error() + "\n"}
 			}
 			return nil, nil
 		},
 	}
 	server.AddHostKey(s.HostKey)
+
 	if s.Framed {
 		s.conn, channels, requests = startFramed(conn, true)
 		opened.Wait()
@@ -64,6 +77,7 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 	if err == nil && rejected == nil {
 		return channels, requests, nil
 	}
+
 	if err == nil { // fleet's client shows no banners, so send the reason in a channel rejection
 		conn.SetDeadline(time.Now().Add(handshakeTimeout))
 		go ssh.DiscardRequests(requests)
@@ -71,10 +85,14 @@ func (s *session) handshake(ctx context.Context, conn net.Conn) (channels <-chan
 			_ = n.Reject(ssh.Prohibited, rejected.Error()) // the client may have left
 		}
 	}
+
+	// The login may have succeeded although the handshake failed.
 	abort()
-	if opened.Wait(); loginErr == nil {
+	opened.Wait()
+	if loginErr == nil {
 		s.login.Close()
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return nil, nil, context.Cause(ctx)

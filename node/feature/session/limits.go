@@ -28,6 +28,7 @@ func (s *session) active() { s.last.Store(int64(time.Since(s.began))) }
 func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	dismissed := s.Dismissed
 	var warned time.Time // the deadline that the user was last warned about
 	for {
@@ -39,11 +40,13 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		case <-s.login.Done():
 			return endError{errors.New("its login process was killed on the host"), LoginLost}
 		case <-dismissed:
-			dismissed, s.dismissedAt = nil, time.Now()
+			dismissed = nil // a closed channel would be selected again
+			s.dismissedAt = time.Now()
 		case text := <-s.Warnings:
 			s.broadcast(func(c *channel) { c.warn(text) })
 		case <-timer.C:
 		}
+
 		end, before, why := s.end()
 		switch left := time.Until(end); {
 		case end.IsZero():
@@ -52,7 +55,8 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 			return why
 		case left <= before && !warned.Equal(end):
 			warned = end
-			s.broadcast(func(c *channel) { c.notify(fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why)) })
+			text := fmt.Sprintf("this session ends in %s: %s", left.Round(time.Second), why)
+			s.broadcast(func(c *channel) { c.notify(text) })
 			timer.Reset(time.Until(end))
 		case left <= before:
 			timer.Reset(left)
@@ -65,18 +69,28 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 // end returns the session's current deadline, how long before it to warn, and its cause. A
 // zero time means no deadline.
 func (s *session) end() (end time.Time, before time.Duration, why error) {
+	isEarliest := func(t time.Time) bool { return end.IsZero() || t.Before(end) }
+
 	if s.Idle > 0 {
 		last := s.began.Add(time.Duration(s.last.Load()))
 		if s.hasBatchCommand() {
 			last = time.Now()
 		}
-		end, before, why = last.Add(s.Idle), min(warning, s.Idle/4), endError{errors.New("the idle timeout is " + short(s.Idle)), IdleTimeout}
+		end = last.Add(s.Idle)
+		before = min(warning, s.Idle/4)
+		why = endError{errors.New("the idle timeout is " + short(s.Idle)), IdleTimeout}
 	}
-	if whole := s.began.Add(s.MaxDuration); s.MaxDuration > 0 && (end.IsZero() || whole.Before(end)) {
-		end, before, why = whole, min(warning, s.MaxDuration/4), endError{errors.New("the time limit is " + short(s.MaxDuration)), TimeLimit}
+
+	if limit := s.began.Add(s.MaxDuration); s.MaxDuration > 0 && isEarliest(limit) {
+		end = limit
+		before = min(warning, s.MaxDuration/4)
+		why = endError{errors.New("the time limit is " + short(s.MaxDuration)), TimeLimit}
 	}
-	if leave := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && (end.IsZero() || leave.Before(end)) {
-		end, before, why = leave, dismissGrace, endError{errors.New("the agent on this host is restarting"), AgentStopped}
+
+	if limit := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && isEarliest(limit) {
+		end = limit
+		before = dismissGrace
+		why = endError{errors.New("the agent on this host is restarting"), AgentStopped}
 	}
 	return end, before, why
 }
@@ -116,6 +130,7 @@ func (s *session) keepAlive() {
 			return
 		case <-tick.C:
 		}
+
 		late := time.AfterFunc(keepaliveTimeout, func() {
 			s.setResult(Result{Ending: Disconnected, Code: -1})
 			_ = s.conn.Close()

@@ -31,8 +31,11 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 		buf := make([]byte, 64<<10)
 		for left := maxBuffered; left >= 0; {
 			n, err := from.Read(buf)
-			if errors.Is(err, os.ErrDeadlineExceeded) { // outputs.limit set the deadline; still copy the buffered output
-				if n, err = readBuffered(from, buf); n == 0 && err == nil {
+			if errors.Is(err, os.ErrDeadlineExceeded) {
+				// outputs.limit set the deadline. Still copy the buffered output, but only as much as
+				// a buffer holds, because a background process may keep refilling it.
+				n, err = readBuffered(from, buf)
+				if n == 0 && err == nil {
 					break
 				}
 				left -= n
@@ -40,11 +43,14 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 			if err != nil {
 				return
 			}
+
 			o.reads.Add(1)
 			_, err = to.Write(buf[:n])
-			if o.writes.Add(1); err != nil {
+			o.writes.Add(1)
+			if err != nil {
 				return
 			}
+
 			if n == len(buf) && n < maxFrame { // bulk output
 				buf = make([]byte, maxFrame)
 				enlargePipe(from)
@@ -66,18 +72,27 @@ func (o *outputs) limit(done <-chan struct{}, silence, total time.Duration) {
 	const step = 50 * time.Millisecond
 	tick := time.NewTicker(step)
 	defer tick.Stop()
-	for quiet, seen := silence, o.writes.Load(); quiet > 0 && total > 0; {
+
+	quiet := silence
+	seen := o.writes.Load()
+	for quiet > 0 && total > 0 {
 		select {
 		case <-done:
 			return
 		case <-tick.C:
 		}
+
 		if writes := o.writes.Load(); writes != seen {
-			quiet, total, seen = silence, total-step, writes
-		} else if o.reads.Load() == writes {
-			quiet, total = quiet-step, total-step
+			seen = writes
+			quiet = silence
+			total -= step
+		} else if o.reads.Load() == writes { // not blocked on the client
+			quiet -= step
+			total -= step
 		}
 	}
+
+	// A deadline in the past interrupts the reads.
 	for _, f := range o.files {
 		if f.SetReadDeadline(time.Unix(1, 0)) != nil {
 			closeFiles(f)

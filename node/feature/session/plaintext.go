@@ -33,20 +33,23 @@ func (p *plainText) write(b []byte, emit func(line string)) {
 		case c == '\n' || c == '\r':
 			p.state = noEscape
 			p.flush(len(p.line), emit)
-		case c == 0x1b:
+		case c == 0x1b: // ESC
 			p.state = afterEscape
 		case c == '\a':
 			p.state = noEscape
-		case p.state == afterOSC:
+		case p.state == afterOSC: // the string is dropped
 		case p.state == afterEscape && c == '[':
 			p.state = afterCSI
 		case p.state == afterEscape && c == ']':
 			p.state = afterOSC
-		case p.state == afterEscape && c >= ' ' && c < '0', p.state == afterCSI && c >= ' ' && c < '@':
+		case p.state == afterEscape && c >= ' ' && c < '0': // an intermediate byte
+		case p.state == afterCSI && c >= ' ' && c < '@': // a parameter or intermediate byte
 		case p.state != noEscape && c >= ' ' && c <= '~': // the final byte
 			p.state = noEscape
 		default:
-			if p.state, p.line = noEscape, append(p.line, c); len(p.line) >= maxTranscriptLine {
+			p.state = noEscape
+			p.line = append(p.line, c)
+			if len(p.line) >= maxTranscriptLine {
 				p.flush(wholeText(p.line), emit)
 			}
 		}
@@ -65,9 +68,14 @@ func escapeLines(text string, emit func(line string)) {
 	for text != "" {
 		r, size := utf8.DecodeRuneInString(text)
 		char := text[:size]
-		if text = text[size:]; r == utf8.RuneError && size == 1 || r != '\t' && !unicode.IsPrint(r) {
+		text = text[size:]
+
+		invalid := r == utf8.RuneError && size == 1
+		printable := r == '\t' || unicode.IsPrint(r)
+		if invalid || !printable {
 			char = strings.Trim(strconv.Quote(char), `"`)
 		}
+
 		if line.Len()+len(char) > maxTranscriptLine {
 			emit(line.String())
 			line.Reset()

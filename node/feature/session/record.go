@@ -81,7 +81,9 @@ func (r *recorder) writeLocked(code, data string) error {
 
 func (r *recorder) headLocked(h castHeader) {
 	r.began = time.Now()
-	h.Version, h.Timestamp, h.Title = 2, r.began.Unix(), r.title
+	h.Version = 2
+	h.Timestamp = r.began.Unix()
+	h.Title = r.title
 	r.lineLocked(h)
 }
 
@@ -89,10 +91,12 @@ func (r *recorder) lineLocked(v any) {
 	if r.err != nil {
 		return
 	}
+
 	var line bytes.Buffer
 	e := json.NewEncoder(&line)
 	e.SetEscapeHTML(false)
-	if r.err = e.Encode(v); r.err == nil {
+	r.err = e.Encode(v)
+	if r.err == nil {
 		_, r.err = r.w.Write(line.Bytes())
 	}
 }
@@ -101,11 +105,15 @@ func (r *recorder) lineLocked(v any) {
 func (r *recorder) terminal(channel int, term string, s size) (shown, resize string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	shown, resize = codeShown, codeResize
 	if r.shown {
-		shown, resize = fmt.Sprintf("terminal.%d", channel), fmt.Sprintf("resize.%d", channel)
+		shown = fmt.Sprintf("terminal.%d", channel)
+		resize = fmt.Sprintf("resize.%d", channel)
 	}
 	r.shown = true
+
+	// The size goes into the header, unless that has been written already.
 	if r.w != nil && r.began.IsZero() {
 		r.headLocked(castHeader{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
 		return shown, resize, r.err
@@ -125,26 +133,42 @@ type stream struct {
 
 func (s *stream) write(b []byte) error {
 	if s.text {
-		s.transcribe(b)
-		if s.part != nil {
-			b = append(s.part, b...)
-			s.part = nil
-		}
-		if n := wholeText(b); n < len(b) {
-			b, s.part = b[:n], bytes.Clone(b[n:])
-		}
-		if len(b) == 0 {
-			return nil
-		}
-		return s.r.write(s.code, string(b))
+		return s.writeText(b)
 	}
+	return s.writeBinary(b)
+}
+
+// writeText records terminal output.
+func (s *stream) writeText(b []byte) error {
+	s.transcribe(b)
+
+	// JSON would replace a character that is split between two events.
+	if s.part != nil {
+		b = append(s.part, b...)
+		s.part = nil
+	}
+	if n := wholeText(b); n < len(b) {
+		s.part = bytes.Clone(b[n:])
+		b = b[:n]
+	}
+
+	if len(b) == 0 {
+		return nil
+	}
+	return s.r.write(s.code, string(b))
+}
+
+// writeBinary records the first maxStreamBytes of a stream, in base64.
+func (s *stream) writeBinary(b []byte) error {
 	room := maxStreamBytes - s.kept
 	if room < 0 || len(b) == 0 {
 		return nil
 	}
+
 	s.kept += len(b)
-	s.transcribe(b[:min(len(b), room)])
-	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(b[:min(len(b), room)]))
+	fitting := b[:min(len(b), room)]
+	s.transcribe(fitting)
+	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(fitting))
 	if err == nil && len(b) > room {
 		name, _, _ := strings.Cut(s.code, ".")
 		err = s.r.write(codeMark, "only the first MiB of "+name+" is recorded")

@@ -48,6 +48,7 @@ type Recording struct {
 func OpenRecording(from io.Reader) (*Recording, error) {
 	r := &Recording{lines: bufio.NewScanner(from)}
 	r.lines.Buffer(nil, maxLine)
+
 	var h castHeader
 	if err := r.read(&h); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -58,7 +59,10 @@ func OpenRecording(from io.Reader) (*Recording, error) {
 	if h.Version != 2 {
 		return nil, fmt.Errorf("recording: this release does not support version %d", h.Version)
 	}
-	r.Began, r.Title, r.Size = time.Unix(h.Timestamp, 0), h.Title, size{Columns: h.Width, Rows: h.Height}.String()
+
+	r.Began = time.Unix(h.Timestamp, 0)
+	r.Title = h.Title
+	r.Size = size{Columns: h.Width, Rows: h.Height}.String()
 	return r, nil
 }
 
@@ -91,6 +95,7 @@ func (r *Recording) Next() (Event, error) {
 			return e, fmt.Errorf("recording: line %d: %w", r.line, err)
 		}
 	}
+
 	name, number, numbered := strings.Cut(code, ".")
 	e.Kind = kinds[name]
 	if numbered {
@@ -100,6 +105,7 @@ func (r *Recording) Next() (Event, error) {
 		}
 		e.Channel = n
 	}
+
 	switch e.Kind {
 	case "":
 		return e, fmt.Errorf("recording: line %d: this release does not support event type %.20q", r.line, code)
@@ -125,6 +131,7 @@ type Player struct {
 func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 	screen := NewScreen(to, p.Terminal)
 	defer screen.safe.close()
+
 	var last float64
 	for {
 		e, err := r.Next()
@@ -134,6 +141,7 @@ func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
 		if err != nil {
 			return err
 		}
+
 		if err := p.wait(ctx, e.At-last); err != nil {
 			return err
 		}

@@ -49,7 +49,7 @@ func (s *session) answer(requests <-chan *ssh.Request) {
 		case "tcpip-forward", "streamlocal-forward@openssh.com":
 			err := s.listen(forwards, r)
 			if err == nil {
-				continue
+				continue // listen has replied
 			}
 			s.notice(err.Error())
 		case "cancel-tcpip-forward":
@@ -59,6 +59,7 @@ func (s *session) answer(requests <-chan *ssh.Request) {
 		}
 		_ = r.Reply(ok, nil) // the client may have left
 	}
+
 	for key := range forwards {
 		forwards.cancel(key)
 	}
@@ -80,6 +81,7 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 	case ssh.Unmarshal(r.Payload, &socket) != nil || socket.Path == "":
 		return errors.New("invalid request for remote forwarding")
 	}
+
 	l, err := s.login.Listen(s.ctx, "unix", socket.Path)
 	if err != nil {
 		return err
@@ -89,8 +91,11 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 	if err := s.event("listen " + socket.Path); err != nil {
 		return err
 	}
+
 	_ = r.Reply(true, nil) // the client may have left
-	s.acceptFrom(l, "forwarded-streamlocal@openssh.com", func(net.Addr) []byte { return ssh.Marshal(forwardedSocket{Path: socket.Path}) })
+	s.acceptFrom(l, "forwarded-streamlocal@openssh.com", func(net.Addr) []byte {
+		return ssh.Marshal(forwardedSocket{Path: socket.Path})
+	})
 	return nil
 }
 
@@ -100,6 +105,7 @@ func (s *session) listenTCP(forwards remoteForwards, r *ssh.Request, want listen
 	if want.Host == hosts[0] || want.Host == hosts[1] {
 		hosts = []string{want.Host}
 	}
+
 	var listeners []net.Listener
 	var allocated []byte
 	for i, host := range hosts {
@@ -109,15 +115,20 @@ func (s *session) listenTCP(forwards remoteForwards, r *ssh.Request, want listen
 		} else if err != nil {
 			break // the host may have no IPv6
 		}
-		if listeners = append(listeners, l); want.Port == 0 {
+		listeners = append(listeners, l)
+
+		// If the kernel chose the port, the second listener uses it too, and the reply reports it.
+		if want.Port == 0 {
 			_, want.Port = hostPort(l.Addr())
 			allocated = ssh.Marshal(struct{ Port uint32 }{want.Port})
 		}
 	}
+
 	forwards[want] = listeners
 	if err := s.event("listen " + listeners[0].Addr().String()); err != nil {
 		return err
 	}
+
 	_ = r.Reply(true, allocated) // the client may have left
 	for _, l := range listeners {
 		s.acceptFrom(l, "forwarded-tcpip", func(from net.Addr) []byte {
@@ -143,10 +154,12 @@ func (s *session) forwardAgent() (string, error) {
 	if err := s.event("agent forwarding"); err != nil {
 		return "", err
 	}
+
 	l, err := s.login.Listen(s.ctx, "unix", "")
 	if err != nil {
 		return "", fmt.Errorf("agent forwarding: %w", err)
 	}
+
 	s.acceptFrom(l, "auth-agent@openssh.com", func(net.Addr) []byte { return nil })
 	s.busy.Go(func() {
 		<-s.ctx.Done()
@@ -166,6 +179,7 @@ func (s *session) acceptFrom(l net.Listener, channelType string, payload func(fr
 				}
 				continue // out of descriptors, for example
 			}
+
 			s.slots <- struct{}{}
 			s.busy.Go(func() {
 				defer func() { <-s.slots }()

@@ -71,6 +71,7 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 		s.state = inText
 		return
 	}
+
 	switch s.state {
 	case inText:
 		switch {
@@ -79,6 +80,7 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 		case r >= 0x20 && r < 0x7f, r >= 0xa0, strings.ContainsRune("\b\t\n\v\f\r\x0e\x0f", r):
 			out.WriteRune(r)
 		}
+
 	case inEscape:
 		s.state = inText
 		switch {
@@ -89,9 +91,9 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 			s.seq.Reset()
 			s.seq.WriteRune(r)
 			s.state = inCharset
-		case strings.ContainsRune("]PX^_k", r):
+		case strings.ContainsRune("]PX^_k", r): // OSC, DCS, SOS, PM, APC, or a title for GNU screen
 			s.state = inString
-		case strings.ContainsRune("78DEHMc", r):
+		case strings.ContainsRune("78DEHMc", r): // cursor movement, tab stops and reset
 			out.WriteString("\x1b" + string(r))
 		case r == 0x1b:
 			s.state = inEscape
@@ -99,32 +101,36 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 			s.state = inCharset
 			s.seq.Reset()
 		}
+
 	case inCharset:
 		s.state = inText
 		if s.seq.Len() > 0 && strings.ContainsRune("0AB", r) {
 			out.WriteString("\x1b" + s.seq.String() + string(r))
 		}
+
 	case inSequence:
 		switch {
 		case r == 0x1b:
 			s.state = inEscape
-		case r >= 0x20 && r < 0x40:
+		case r >= 0x20 && r < 0x40: // a parameter or intermediate byte
 			if s.seq.Len() <= maxSequence {
 				s.seq.WriteRune(r)
 			}
-		case r >= 0x40 && r < 0x7f:
+		case r >= 0x40 && r < 0x7f: // the final byte
 			s.state = inText
 			if onlyDraws(s.seq.String(), r) {
 				out.WriteString("\x1b[" + s.seq.String() + string(r))
 			}
 		}
+
 	case inString:
 		switch r {
 		case 0x1b:
 			s.state = inStringEsc
-		case 0x07, 0x9c:
+		case 0x07, 0x9c: // BEL and ST
 			s.state = inText
 		}
+
 	case inStringEsc:
 		s.state = inString
 		if r == '\\' {
@@ -143,7 +149,8 @@ var modes = map[string]bool{
 func onlyDraws(parameters string, final rune) bool {
 	digits := 0
 	for _, r := range parameters {
-		if digits++; r < '0' || r > '9' {
+		digits++
+		if r < '0' || r > '9' {
 			digits = 0
 		}
 		if digits > 5 || r < 0x30 { // a huge count could hang the terminal; intermediate bytes change the meaning
@@ -153,8 +160,9 @@ func onlyDraws(parameters string, final rune) bool {
 	if len(parameters) > maxSequence {
 		return false
 	}
+
 	switch {
-	case final == 'h' || final == 'l':
+	case final == 'h' || final == 'l': // set or reset modes
 		private := strings.HasPrefix(parameters, "?")
 		for one := range strings.SplitSeq(strings.TrimPrefix(parameters, "?"), ";") {
 			if private {
@@ -166,7 +174,7 @@ func onlyDraws(parameters string, final rune) bool {
 		}
 		return true
 	case strings.HasPrefix(parameters, "?"):
-		return final == 'J' || final == 'K'
+		return final == 'J' || final == 'K' // selective erase
 	case strings.ContainsAny(parameters, "<=>?"):
 		return false
 	}

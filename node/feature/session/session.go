@@ -129,14 +129,22 @@ type session struct {
 func Serve(ctx context.Context, conn net.Conn, c Config) error {
 	defer conn.Close()
 	s := &session{
-		Config: c, slots: make(chan struct{}, maxChannels), channels: map[*channel]struct{}{}, forwarded: map[string]bool{},
-		from: conn.RemoteAddr(), to: conn.LocalAddr(), began: time.Now(), record: recorder{title: c.Title, w: c.Record, transcript: c.Transcript},
-		result: Result{Ending: Closed, Code: -1},
+		Config:    c,
+		slots:     make(chan struct{}, maxChannels),
+		channels:  map[*channel]struct{}{},
+		forwarded: map[string]bool{},
+		from:      conn.RemoteAddr(),
+		to:        conn.LocalAddr(),
+		began:     time.Now(),
+		record:    recorder{title: c.Title, w: c.Record, transcript: c.Transcript},
+		result:    Result{Ending: Closed, Code: -1},
 	}
+
 	channels, requests, err := s.handshake(ctx, conn)
 	if err == nil {
 		err = s.serve(ctx, channels, requests)
 	}
+
 	if err != nil {
 		s.result.Ending = endingOf(err)
 	}
@@ -149,13 +157,17 @@ func Serve(ctx context.Context, conn net.Conn, c Config) error {
 func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, requests <-chan *ssh.Request) error {
 	s.over, s.fail = context.WithCancelCause(ctx)
 	defer s.fail(nil)
+
+	// The connection outlasts ctx, so that the user can be told why the session ends.
 	var disconnected context.CancelFunc
 	s.ctx, disconnected = context.WithCancel(context.WithoutCancel(ctx))
+
 	s.agentSocket = sync.OnceValues(s.forwardAgent)
 	if warning := s.login.Warning; warning != "" {
 		s.Logger.Warn("login policy not fully applied", "command", s.ID, "err", warning)
 		s.notice(warning)
 	}
+
 	s.active()
 	s.busy.Go(func() { s.answer(requests) })
 	s.busy.Go(s.keepAlive)
@@ -165,6 +177,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 			s.accept(n)
 		}
 	})
+
 	if limit := s.watch(s.over, s.ctx.Done()); limit != nil {
 		s.fail(limit)
 	}
@@ -175,9 +188,12 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	if endingOf(cause) == Killed {
 		s.kill()
 	}
+
 	_ = s.conn.Close() // hangs up the commands; the client may have left
 	disconnected()
 	waitAtMost(&s.busy, flushTimeout) // hangups go through the login process, which may be stuck
+
+	// A kill that arrives during the hangup must still end the detached processes.
 	if late := context.Cause(ctx); endingOf(late) == Killed {
 		cause = late
 		s.login.Kill()
@@ -236,7 +252,8 @@ func (s *session) notice(text string) {
 func (s *session) takeNotices() (notices []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	notices, s.notices = s.notices, nil
+	notices = s.notices
+	s.notices = nil
 	return notices
 }
 
@@ -257,6 +274,7 @@ func (s *session) event(line string) error {
 		s.unrecorded(err)
 		return err
 	}
+
 	if len(line) > maxEvent {
 		line = fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(line[:maxEvent], ""), len(line))
 	}
@@ -277,6 +295,7 @@ func (s *session) accept(n ssh.NewChannel) {
 		_ = n.Reject(ssh.ResourceShortage, fmt.Sprintf("a session can have at most %d open channels", maxChannels))
 		return
 	}
+
 	serve := s.serveChannel
 	switch n.ChannelType() {
 	case "session":
@@ -290,6 +309,7 @@ func (s *session) accept(n ssh.NewChannel) {
 		_ = n.Reject(ssh.UnknownChannelType, fmt.Sprintf("unsupported channel type %.64q", n.ChannelType()))
 		return
 	}
+
 	s.busy.Go(func() {
 		defer func() { <-s.slots }()
 		if err := serve(n); err != nil && !errors.Is(err, io.EOF) {

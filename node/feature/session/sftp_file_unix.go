@@ -3,7 +3,6 @@
 package session
 
 import (
-	"cmp"
 	"errors"
 	"io"
 	"math"
@@ -19,13 +18,28 @@ type sftpFile struct {
 	appends bool
 }
 
+// openModifiers maps the flags of sftpOpen, other than the access mode, to those of open(2).
+var openModifiers = map[uint32]int{
+	openAppend:    unix.O_APPEND,
+	openCreate:    unix.O_CREAT,
+	openTruncate:  unix.O_TRUNC,
+	openExclusive: unix.O_EXCL,
+}
+
 func (s *sftpServer) open(r sftpRequest) (sftpReply, error) {
-	flags := [...]int{openRead: unix.O_RDONLY, openWrite: unix.O_WRONLY, openRead | openWrite: unix.O_RDWR}[r.flags&(openRead|openWrite)]
-	for bit, flag := range map[uint32]int{openAppend: unix.O_APPEND, openCreate: unix.O_CREAT, openTruncate: unix.O_TRUNC, openExclusive: unix.O_EXCL} {
+	flags := unix.O_RDONLY
+	switch r.flags & (openRead | openWrite) {
+	case openWrite:
+		flags = unix.O_WRONLY
+	case openRead | openWrite:
+		flags = unix.O_RDWR
+	}
+	for bit, flag := range openModifiers {
 		if r.flags&bit != 0 {
 			flags |= flag
 		}
 	}
+
 	fd, err := unix.Open(r.name, flags|unix.O_CLOEXEC, r.attrs.modeOr(0o666))
 	if err != nil {
 		return sftpReply{}, err
@@ -56,11 +70,15 @@ func (s *sftpServer) onFile(r sftpRequest, data []byte) (status sftpReply, err e
 	if r.offset < 0 || r.toOffset < 0 {
 		return status, unix.EINVAL
 	}
+
 	switch fd := int(f.Fd()); {
 	case r.kind == sftpRead:
 		n, err := unix.Pread(fd, s.data[:min(r.length, maxSFTPData)], r.offset)
-		if err != nil || n == 0 && r.length > 0 {
-			return status, cmp.Or(err, io.EOF)
+		if err != nil {
+			return status, err
+		}
+		if n == 0 && r.length > 0 {
+			return status, io.EOF
 		}
 		return replyOf(sftpData, s.data[:n]), nil
 	case r.kind == sftpWrite:
@@ -68,12 +86,13 @@ func (s *sftpServer) onFile(r sftpRequest, data []byte) (status sftpReply, err e
 		return status, err
 	case r.kind == sftpFstat:
 		var st unix.Stat_t
-		return replyOf(sftpAttrs, &st), unix.Fstat(fd, &st)
+		err := unix.Fstat(fd, &st)
+		return replyOf(sftpAttrs, &st), err
 	case r.kind == sftpFsetstat:
 		return status, r.attrs.setFile(fd)
 	case r.extension == extCopy:
 		return status, f.copyTo(s.files[r.to], r)
-	default:
+	default: // extFstatvfs
 		var fs unix.Statfs_t
 		err := unix.Fstatfs(fd, &fs)
 		return statvfsReply(&fs), err
@@ -92,14 +111,24 @@ func (f *sftpFile) copyTo(to *sftpFile, r sftpRequest) error {
 	if to == nil {
 		return errHandle
 	}
+
 	source, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	if target, err := to.Stat(); err != nil || os.SameFile(source, target) { // the copy might never end
-		return cmp.Or(err, errors.New("source and target are the same file"))
+	target, err := to.Stat()
+	if err != nil {
+		return err
 	}
-	n, err := io.Copy(to.writerAt(r.toOffset), io.NewSectionReader(f, r.offset, cmp.Or(max(r.length, 0), math.MaxInt64)))
+	if os.SameFile(source, target) { // the copy might never end
+		return errors.New("source and target are the same file")
+	}
+
+	length := r.length
+	if length <= 0 {
+		length = math.MaxInt64
+	}
+	n, err := io.Copy(to.writerAt(r.toOffset), io.NewSectionReader(f, r.offset, length))
 	if err == nil && uint64(n) < uint64(r.length) {
 		return io.EOF
 	}
@@ -117,8 +146,11 @@ func (a fileAttrs) modeOr(fallback uint32) uint32 {
 func (a fileAttrs) set(size, mode, times, owner func() error) (err error) {
 	changes := []func() error{size, mode, times, owner}
 	for i, flag := range []uint32{attrSize, attrMode, attrTimes, attrOwner} {
-		if a.flags&flag != 0 {
-			err = cmp.Or(changes[i](), err)
+		if a.flags&flag == 0 {
+			continue
+		}
+		if changeErr := changes[i](); changeErr != nil {
+			err = changeErr
 		}
 	}
 	return err

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"cmp"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -17,14 +16,21 @@ func chmodAt(path string, mode uint32, flags int) error {
 	if flags == 0 {
 		return unix.Chmod(path, mode)
 	}
+
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT == unix.S_IFLNK {
-		return cmp.Or[error](err, unix.EOPNOTSUPP)
+	if err := unix.Fstat(fd, &st); err != nil {
+		return err
 	}
+	if st.Mode&unix.S_IFMT == unix.S_IFLNK {
+		return unix.EOPNOTSUPP
+	}
+
+	// fchmod does not accept an O_PATH descriptor.
 	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), mode)
 }

@@ -36,12 +36,16 @@ func (s *sftpServer) readDir(handle string) (sftpReply, error) {
 	if d == nil {
 		return sftpReply{}, errHandle
 	}
+
 	var entries []any
 	for len(entries) == 0 {
 		names, err := d.Readdirnames(batch)
-		if names, d.dots = append(d.dots, names...), nil; len(names) == 0 {
+		names = append(d.dots, names...)
+		d.dots = nil
+		if len(names) == 0 {
 			return sftpReply{}, err
 		}
+
 		for _, name := range names {
 			var st unix.Stat_t
 			err := error(unix.EINTR)
@@ -58,20 +62,26 @@ func (s *sftpServer) readDir(handle string) (sftpReply, error) {
 
 // longName formats a line of "ls -l", which some clients parse.
 func (s *sftpServer) longName(name string, st *unix.Stat_t) string {
+	const typeLetters = "?pc?d?b?-?l?s???" // indexed by the file type bits
 	mode := []byte(os.FileMode(st.Mode).Perm().String())
-	mode[0] = "?pc?d?b?-?l?s???"[st.Mode&unix.S_IFMT>>12]
+	mode[0] = typeLetters[(st.Mode&unix.S_IFMT)>>12]
 	for i, letters := range []string{"Ss", "Ss", "Tt"} { // setuid, setgid, sticky; lower case if executable
 		if st.Mode&(unix.S_ISUID>>i) != 0 {
-			mode[3+3*i] = letters[st.Mode>>(6-3*i)&1]
+			executable := (st.Mode >> (6 - 3*i)) & 1
+			mode[3+3*i] = letters[executable]
 		}
 	}
-	modified, layout := time.Unix(st.Mtim.Unix()), "Jan _2  2006"
-	if age := time.Since(modified); age >= 0 && age < 365*24*time.Hour/2 {
+
+	const halfYear = 365 * 24 * time.Hour / 2
+	modified := time.Unix(st.Mtim.Unix())
+	layout := "Jan _2  2006"
+	if age := time.Since(modified); age >= 0 && age < halfYear {
 		layout = "Jan _2 15:04"
 	}
-	return fmt.Sprintf("%s  %3d %-8s %-8s %8d %s %s", mode, st.Nlink,
-		cmp.Or(s.names.lookup("passwd", st.Uid), fmt.Sprint(st.Uid)), cmp.Or(s.names.lookup("group", st.Gid), fmt.Sprint(st.Gid)),
-		st.Size, modified.Format(layout), name)
+
+	owner := cmp.Or(s.names.lookup("passwd", st.Uid), fmt.Sprint(st.Uid))
+	group := cmp.Or(s.names.lookup("group", st.Gid), fmt.Sprint(st.Gid))
+	return fmt.Sprintf("%s  %3d %-8s %-8s %8d %s %s", mode, st.Nlink, owner, group, st.Size, modified.Format(layout), name)
 }
 
 // idNames caches the names of user and group IDs.
@@ -105,7 +115,8 @@ func localName(database, id string) string {
 
 // list translates encoded IDs to encoded names.
 func (n idNames) list(database, ids string) (names []byte) {
-	for p := (packet{rest: []byte(ids)}); len(p.rest) >= 4; {
+	p := packet{rest: []byte(ids)}
+	for len(p.rest) >= 4 {
 		names = appendFields(names, n.lookup(database, p.number()))
 	}
 	return names

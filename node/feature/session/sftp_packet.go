@@ -94,7 +94,8 @@ type packet struct {
 
 func (p *packet) take(n uint32) []byte {
 	if uint64(n) > uint64(len(p.rest)) {
-		n, p.short = uint32(len(p.rest)), true
+		n = uint32(len(p.rest))
+		p.short = true
 	}
 	b := p.rest[:n]
 	p.rest = p.rest[n:]
@@ -132,13 +133,15 @@ func (p *packet) attrs() fileAttrs {
 		a.size = p.number64()
 	}
 	if a.flags&attrOwner != 0 {
-		a.uid, a.gid = p.number(), p.number()
+		a.uid = p.number()
+		a.gid = p.number()
 	}
 	if a.flags&attrMode != 0 {
 		a.mode = p.number() & 0o7777
 	}
 	if a.flags&attrTimes != 0 {
-		a.atime, a.mtime = p.number(), p.number()
+		a.atime = p.number()
+		a.mtime = p.number()
 	}
 	return a
 }
@@ -161,23 +164,36 @@ func (p *packet) request() sftpRequest {
 	r := sftpRequest{kind: p.kind, id: p.number()}
 	switch r.kind {
 	case sftpOpen:
-		r.name, r.flags, r.attrs = p.text(), p.number(), p.attrs()
+		r.name = p.text()
+		r.flags = p.number()
+		r.attrs = p.attrs()
 	case sftpRead, sftpWrite:
-		r.name, r.offset, r.length = p.text(), p.number64(), int64(p.number())
+		r.name = p.text()
+		r.offset = p.number64()
+		r.length = int64(p.number())
 	case sftpSetstat, sftpFsetstat, sftpMkdir:
-		r.name, r.attrs = p.text(), p.attrs()
+		r.name = p.text()
+		r.attrs = p.attrs()
 	case sftpRename, sftpSymlink:
-		r.name, r.to = p.text(), p.text()
+		r.name = p.text()
+		r.to = p.text()
 	case sftpClose, sftpLstat, sftpFstat, sftpOpendir, sftpReaddir, sftpRemove, sftpRmdir, sftpRealpath, sftpStat, sftpReadlink:
 		r.name = p.text()
 	case sftpExtend:
-		switch r.extension = p.text(); r.extension {
+		r.extension = p.text()
+		switch r.extension {
 		case extRename, extHardlink, extNames:
-			r.name, r.to = p.text(), p.text()
+			r.name = p.text()
+			r.to = p.text()
 		case extLsetstat:
-			r.name, r.attrs = p.text(), p.attrs()
+			r.name = p.text()
+			r.attrs = p.attrs()
 		case extCopy:
-			r.name, r.offset, r.length, r.to, r.toOffset = p.text(), p.number64(), p.number64(), p.text(), p.number64()
+			r.name = p.text()
+			r.offset = p.number64()
+			r.length = p.number64()
+			r.to = p.text()
+			r.toOffset = p.number64()
 		case extFsync, extStatvfs, extFstatvfs, extExpand, extHome:
 			r.name = p.text()
 		}
@@ -202,18 +218,23 @@ func (p *packets) write(b []byte) error {
 	for len(b) > 0 {
 		if p.left > 0 {
 			n := min(p.left, int64(len(b)))
-			b, p.left = b[n:], p.left-n
+			b = b[n:]
+			p.left -= n
 			continue
 		}
+
+		// The length and kind come first, because they determine how much more is needed.
 		want := packetHead
 		if len(p.head) >= packetHead {
 			want = p.wanted()
 		}
 		n := min(want-len(p.head), len(b))
-		p.head, b = append(p.head, b[:n]...), b[n:]
+		p.head = append(p.head, b[:n]...)
+		b = b[n:]
 		if len(p.head) < packetHead || len(p.head) < p.wanted() {
 			continue
 		}
+
 		length := int64(binary.BigEndian.Uint32(p.head)) + 4
 		p.left = max(0, length-int64(len(p.head)))
 		err := p.see(packet{kind: p.head[4], rest: p.head[packetHead:]})
@@ -234,5 +255,6 @@ func (p *packets) wanted() int {
 	case sftpWrite:
 		limit = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
 	}
-	return int(max(packetHead, min(limit, int64(binary.BigEndian.Uint32(p.head))+4)))
+	length := int64(binary.BigEndian.Uint32(p.head)) + 4 // the length field does not count itself
+	return int(max(packetHead, min(limit, length)))
 }

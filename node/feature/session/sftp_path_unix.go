@@ -21,24 +21,29 @@ func realPath(name string) (resolved string, err error) {
 	if len(name) >= unix.PathMax {
 		return "", unix.ENAMETOOLONG
 	}
-	if resolved = "/"; !path.IsAbs(name) {
+
+	resolved = "/"
+	if !path.IsAbs(name) {
 		if resolved, err = unix.Getwd(); err != nil { // os.Getwd may return $PWD, with links
 			return "", err
 		}
 	}
+
 	for links := 0; name != ""; {
 		first, rest, more := strings.Cut(name, "/")
 		next := path.Join(resolved, first)
 		switch target, err := os.Readlink(next); {
 		case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOENT) && !more: // not a link
-			resolved, name = next, rest
+			resolved = next
+			name = rest
 		case err != nil:
 			return "", err
 		case links == maxSymlinks:
 			return "", unix.ELOOP
 		default:
 			links++
-			if name = target + name[len(first):]; path.IsAbs(target) {
+			name = target + name[len(first):]
+			if path.IsAbs(target) {
 				resolved = "/"
 			}
 		}
@@ -71,6 +76,7 @@ func renameNoReplace(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	if info.Mode().IsRegular() {
 		switch err := os.Link(from, to); {
 		case err == nil:
@@ -82,6 +88,7 @@ func renameNoReplace(from, to string) error {
 			return err
 		}
 	}
+
 	if _, err := os.Stat(to); err == nil {
 		return unix.EEXIST
 	}

@@ -34,8 +34,15 @@ type sftpServer struct {
 }
 
 func serveFiles() error {
-	s := &sftpServer{files: map[string]*sftpFile{}, dirs: map[string]*sftpDir{}, names: idNames{}, data: make([]byte, maxSFTPData)}
-	in, buffer := bufio.NewReader(os.Stdin), make([]byte, maxSFTPPacket)
+	s := &sftpServer{
+		files: map[string]*sftpFile{},
+		dirs:  map[string]*sftpDir{},
+		names: idNames{},
+		data:  make([]byte, maxSFTPData),
+	}
+	in := bufio.NewReader(os.Stdin)
+	buffer := make([]byte, maxSFTPPacket)
+
 	for {
 		r, data, err := readSFTPRequest(in, buffer)
 		if errors.Is(err, io.EOF) {
@@ -62,8 +69,10 @@ func readSFTPRequest(in io.Reader, buffer []byte) (r sftpRequest, data []byte, e
 	if _, err := io.ReadFull(in, buffer[:size]); err != nil {
 		return r, nil, err
 	}
+
 	p := packet{kind: buffer[0], rest: buffer[1:size]}
-	if r = p.request(); r.kind == sftpWrite {
+	r = p.request()
+	if r.kind == sftpWrite {
 		data = p.take(uint32(r.length))
 	}
 	if p.short {
@@ -90,6 +99,7 @@ func (s *sftpServer) respond(r sftpRequest, data []byte) []byte {
 	for errors.Is(err, unix.EINTR) { // the Go runtime's signals can interrupt network file systems
 		reply, err = s.execute(r, data)
 	}
+
 	if err != nil || reply.kind == 0 {
 		code := sftpCodeOf(err)
 		message := code.String()
@@ -98,10 +108,12 @@ func (s *sftpServer) respond(r sftpRequest, data []byte) []byte {
 		}
 		reply = replyOf(sftpStatus, uint32(code), message, "")
 	}
+
 	if r.kind == sftpInit {
 		r.id = 3 // the protocol version takes the place of the ID
 	}
-	s.out = appendFields(append(s.out[:0], 0, 0, 0, 0, reply.kind), r.id, reply.fields)
+	s.out = append(s.out[:0], 0, 0, 0, 0, reply.kind) // the length is filled in below
+	s.out = appendFields(s.out, r.id, reply.fields)
 	binary.BigEndian.PutUint32(s.out, uint32(len(s.out)-4))
 	return s.out
 }
@@ -123,7 +135,8 @@ func appendFields(b []byte, fields ...any) []byte {
 		case []byte:
 			b = append(appendFields(b, len(v)), v...)
 		case *unix.Stat_t:
-			b = appendFields(b, attrSize|attrOwner|attrMode|attrTimes, v.Size, v.Uid, v.Gid, int(v.Mode), uint32(v.Atim.Sec), uint32(v.Mtim.Sec))
+			const present = attrSize | attrOwner | attrMode | attrTimes
+			b = appendFields(b, present, v.Size, v.Uid, v.Gid, int(v.Mode), uint32(v.Atim.Sec), uint32(v.Mtim.Sec))
 		case []any:
 			b = appendFields(b, v...)
 		default:
@@ -171,9 +184,11 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 	case sftpReaddir:
 		return s.readDir(r.name)
 	case sftpStat:
-		return replyOf(sftpAttrs, &st), unix.Stat(r.name, &st)
+		err := unix.Stat(r.name, &st)
+		return replyOf(sftpAttrs, &st), err
 	case sftpLstat:
-		return replyOf(sftpAttrs, &st), unix.Lstat(r.name, &st)
+		err := unix.Lstat(r.name, &st)
+		return replyOf(sftpAttrs, &st), err
 	case sftpSetstat:
 		return status, r.attrs.setPath(r.name, 0)
 	case sftpRemove:
@@ -220,7 +235,8 @@ func (s *sftpServer) extension(r sftpRequest) (status sftpReply, err error) {
 		const reserved = 16 // for the standard streams, the runtime and user lookups
 		var limit unix.Rlimit
 		err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
-		return replyOf(sftpExtendReply, int64(maxSFTPPacket), int64(maxSFTPData), int64(maxSFTPData), max(limit.Cur, reserved+1)-reserved), err
+		maxHandles := max(limit.Cur, reserved+1) - reserved
+		return replyOf(sftpExtendReply, int64(maxSFTPPacket), int64(maxSFTPData), int64(maxSFTPData), maxHandles), err
 	case extExpand:
 		return nameReply(expandPath(r.name))
 	case extHome:

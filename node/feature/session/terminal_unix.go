@@ -39,7 +39,8 @@ func (d device) close()               { closeFiles(d.child, d.screen) }
 
 // attach gives the terminal to a command, and returns the agent's ends.
 func (d device) attach(c *login.Command) (keyboard, screen *os.File) {
-	c.Terminal, c.Stdio = true, [3]*os.File{d.child, d.child, d.child}
+	c.Terminal = true
+	c.Stdio = [3]*os.File{d.child, d.child, d.child}
 	return d.screen, d.screen
 }
 
@@ -60,6 +61,7 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 		_ = child.Close()
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
+
 	selinux.LabelTerminal(child)
 	if err = own(child, a); err == nil {
 		err = setModes(child, modes)
@@ -68,7 +70,7 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 		err = resize(screen, s)
 	}
 	if err != nil {
-		_, _ = child.Close(), screen.Close() // report the first error
+		closeFiles(child, screen)
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
 	return child, screen, nil
@@ -84,6 +86,7 @@ func own(f *os.File, a process.Account) error {
 	if err != nil {
 		return err
 	}
+
 	gid := -1
 	if g, err := user.LookupGroup("tty"); err == nil {
 		gid, _ = strconv.Atoi(g.Gid) // always numeric after a successful lookup
@@ -158,6 +161,14 @@ var (
 	outputFlags = map[byte]flags{70: unix.OPOST, 72: unix.ONLCR, 73: unix.OCRNL, 74: unix.ONOCR, 75: unix.ONLRET}
 )
 
+// The encoding of terminal modes.
+const (
+	modeSize        = 5   // an opcode and a uint32
+	opEnd           = 0   // ends the list
+	opUndefined     = 160 // this and higher opcodes stop the parsing
+	disabledControl = 255 // the value of a control character that is turned off
+)
+
 // setModes applies the client's terminal modes, which are encoded as opcode and value pairs.
 // It ignores unknown opcodes.
 func setModes(f *os.File, modes string) error {
@@ -169,16 +180,23 @@ func setModes(f *os.File, modes string) error {
 		if err != nil {
 			return err
 		}
+
 		set := func(all *flags, flag flags, on bool) {
-			if *all &^= flag; on {
+			*all &^= flag
+			if on {
 				*all |= flag
 			}
 		}
-		for ; len(modes) >= 5 && modes[0] != 0 && modes[0] < 160; modes = modes[5:] {
-			op, value := modes[0], binary.BigEndian.Uint32([]byte(modes[1:5]))
+		for ; len(modes) >= modeSize; modes = modes[modeSize:] {
+			op := modes[0]
+			if op == opEnd || op >= opUndefined {
+				break
+			}
+
+			value := binary.BigEndian.Uint32([]byte(modes[1:modeSize]))
 			if i, ok := controls[op]; ok {
 				t.Cc[i] = byte(value)
-				if value == 255 { // disabled
+				if value == disabledControl {
 					t.Cc[i] = noControl
 				}
 			}
@@ -197,14 +215,18 @@ func TerminalModes(f *os.File) ssh.TerminalModes {
 	if err != nil {
 		return modes
 	}
+
 	for op, i := range controls {
-		if modes[op] = uint32(t.Cc[i]); t.Cc[i] == noControl {
-			modes[op] = 255
+		modes[op] = uint32(t.Cc[i])
+		if t.Cc[i] == noControl {
+			modes[op] = disabledControl
 		}
 	}
+
 	get := func(all flags, table map[byte]flags) {
 		for op, flag := range table {
-			if modes[op] = 0; all&flag != 0 {
+			modes[op] = 0
+			if all&flag != 0 {
 				modes[op] = 1
 			}
 		}

@@ -50,8 +50,11 @@ type Transcript struct {
 // NewTranscript starts a transcript to a Unix socket. The caller must close it.
 func NewTranscript(socket string, id fleet.CommandID, operator, account string) *Transcript {
 	t := &Transcript{
-		socket: socket, prefix: fmt.Sprintf("session=%s operator=%.128q account=%.128q", id, operator, account),
-		queue: make(chan string, maxQueued), done: make(chan struct{}), streams: map[string]*plainText{},
+		socket:  socket,
+		prefix:  fmt.Sprintf("session=%s operator=%.128q account=%.128q", id, operator, account),
+		queue:   make(chan string, maxQueued),
+		done:    make(chan struct{}),
+		streams: map[string]*plainText{},
 	}
 	go t.run()
 	t.event("session opened")
@@ -98,14 +101,16 @@ func (t *Transcript) flushLocked() {
 // see gaps, including those that the syslog daemon causes.
 func (t *Transcript) emitter(stream string) func(string) {
 	return func(text string) {
-		if t.lines++; len(t.queue) < maxQueued-1 { // the last slot is for Close
+		t.lines++
+		if len(t.queue) < maxQueued-1 { // the last slot is for Close
 			t.queue <- t.format(stream, text)
 		}
 	}
 }
 
 func (t *Transcript) format(stream, text string) string {
-	return fmt.Sprintf("<%d>%s %s[%d]: %s line=%d %s: %s\n", syslogPriority, time.Now().Format(time.Stamp), syslogTag, os.Getpid(), t.prefix, t.lines, stream, text)
+	return fmt.Sprintf("<%d>%s %s[%d]: %s line=%d %s: %s\n",
+		syslogPriority, time.Now().Format(time.Stamp), syslogTag, os.Getpid(), t.prefix, t.lines, stream, text)
 }
 
 // Close sends the remaining lines. It returns how many lines were dropped, and why.
@@ -116,9 +121,11 @@ func (t *Transcript) Close() (dropped int, cause error) {
 	t.queue <- t.format("event", "session closed")
 	t.streams = nil
 	t.mu.Unlock()
+
 	t.closed.Store(new(time.Now().Add(syslogTimeout)))
 	close(t.queue)
 	<-t.done
+
 	if t.sent == t.lines {
 		return 0, nil
 	}
@@ -128,21 +135,27 @@ func (t *Transcript) Close() (dropped int, cause error) {
 func (t *Transcript) run() {
 	defer close(t.done)
 	for line := range t.queue {
-		deadline := *cmp.Or(t.closed.Load(), new(time.Now().Add(syslogTimeout)))
-		if time.Since(t.failed) < syslogTimeout {
-			continue
+		deadline := time.Now().Add(syslogTimeout)
+		if final := t.closed.Load(); final != nil {
+			deadline = *final
 		}
+		if time.Since(t.failed) < syslogTimeout {
+			continue // lines are dropped during the pause after a failure
+		}
+
 		connected := t.conn != nil
 		err := t.send(line, deadline)
 		if err != nil && connected && time.Now().Before(deadline) { // syslog may have restarted
 			err = t.send(line, deadline)
 		}
 		if err != nil {
-			t.err, t.failed = err, time.Now()
+			t.err = err
+			t.failed = time.Now()
 		} else {
 			t.sent++
 		}
 	}
+
 	if t.conn != nil {
 		_ = t.conn.Close() // every write has been checked
 	}
@@ -152,14 +165,18 @@ func (t *Transcript) send(line string, deadline time.Time) (err error) {
 	if t.socket == "" {
 		return errors.New("this host has no syslog socket")
 	}
+
 	if t.conn == nil {
 		dialer := net.Dialer{Deadline: deadline}
-		if t.conn, err = dialer.Dial("unixgram", t.socket); err != nil {
-			if t.conn, err = dialer.Dial("unix", t.socket); err != nil {
-				return err
-			}
+		t.conn, err = dialer.Dial("unixgram", t.socket)
+		if err != nil {
+			t.conn, err = dialer.Dial("unix", t.socket)
+		}
+		if err != nil {
+			return err
 		}
 	}
+
 	if err = t.conn.SetWriteDeadline(deadline); err == nil {
 		_, err = t.conn.Write([]byte(line))
 	}

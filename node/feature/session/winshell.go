@@ -14,23 +14,28 @@ import (
 // windowsCommand runs a command line on Windows; an empty one starts a shell. A line that
 // starts with "cmd" goes straight to cmd.exe, and any other to PowerShell.
 func windowsCommand(line string, terminal, fleetClient bool) login.Command {
-	if program, _, _ := strings.Cut(line, " "); strings.EqualFold(program, "cmd") || strings.EqualFold(program, "cmd.exe") {
+	program, _, _ := strings.Cut(line, " ")
+	if strings.EqualFold(program, "cmd") || strings.EqualFold(program, "cmd.exe") {
 		if fleetClient {
 			line, _ = requote(line, cmdQuote)
 		}
-		return login.Command{Path: filepath.Join(os.Getenv("SystemRoot"), "System32", "cmd.exe"), Args: []string{program}, Line: line}
+		path := filepath.Join(os.Getenv("SystemRoot"), "System32", "cmd.exe")
+		return login.Command{Path: path, Args: []string{program}, Line: line}
 	}
-	var shell string
+
+	var shell string // the first that is installed, or else the last candidate
 	for _, shell = range process.WindowsPowerShells() {
 		if _, err := os.Stat(shell); err == nil && filepath.IsAbs(shell) {
 			break
 		}
 	}
+
 	if line == "" {
 		return login.Command{Path: shell, Args: []string{shell, "-NoLogo"}}
 	}
 	if words, ok := requote(line, process.PowerShellQuote); ok && fleetClient {
-		if line = words; line[0] == '\'' { // otherwise a quoted program is just a string
+		line = words
+		if line[0] == '\'' { // otherwise a quoted program is just a string
 			line = "& " + line
 		}
 	}
@@ -48,6 +53,7 @@ func requote(line string, quote func(string) string) (string, bool) {
 	if strings.Join(words, " ") != line {
 		return line, false
 	}
+
 	for i, w := range words {
 		if w[0] == '\'' {
 			words[i] = quote(strings.ReplaceAll(w[1:len(w)-1], `'\''`, "'"))
