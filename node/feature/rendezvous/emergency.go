@@ -51,7 +51,9 @@ type EmergencyReply struct {
 }
 
 // EnterEmergency requests a session on a connection from transport.DialEmergency.
-func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.Succession, account, reason string) (fleet.CommandID, *EmergencyReply, error) {
+func EnterEmergency(
+	conn *transport.Conn, root identity.PrivateKey, s *identity.Succession, account, reason string,
+) (fleet.CommandID, *EmergencyReply, error) {
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {
 		return "", nil, err
@@ -59,6 +61,7 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.
 	if err := conn.SetDeadline(time.Now().Add(matchTimeout)); err != nil {
 		return "", nil, err
 	}
+
 	grant := identity.Emergency{Binding: [32]byte(bound), Node: conn.Peer.Node, Account: account}
 	ctx, cancel := context.WithTimeout(context.Background(), helloTime) // the host waits no longer
 	defer cancel()
@@ -66,10 +69,18 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.
 	if err != nil {
 		return "", nil, err
 	}
-	req := emergencyRequest{Version: emergencyVersion, Account: account, Reason: reason, Signature: signature, Root: s.CertificateOr(nil)}
+
+	req := emergencyRequest{
+		Version:   emergencyVersion,
+		Account:   account,
+		Reason:    reason,
+		Signature: signature,
+		Root:      s.CertificateOr(nil),
+	}
 	if err := wire.WriteFrame(conn, wire.MustMarshal(req)); err != nil {
 		return "", nil, err
 	}
+
 	var reply EmergencyReply
 	if err := wire.ReadMessage(conn, maxEmergencyFrame, &reply); err != nil {
 		return "", nil, fleet.Errorf(fleet.Unavailable, "the host did not answer the emergency request: %w", err)
@@ -82,7 +93,9 @@ func EnterEmergency(conn *transport.Conn, root identity.PrivateKey, s *identity.
 
 // verifyEmergency reads a request and checks that the root key signed it for this host
 // and this connection.
-func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte) (*rpc.SessionReport, error) {
+func verifyEmergency(
+	r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte,
+) (*rpc.SessionReport, error) {
 	var req emergencyRequest
 	if err := wire.ReadMessage(r, maxEmergencyFrame, &req); err != nil {
 		return nil, err
@@ -90,6 +103,7 @@ func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.Public
 	if req.Version != emergencyVersion {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported request version %d", req.Version)
 	}
+
 	root, err := rootFor(req.Root)
 	if err != nil {
 		return nil, err
@@ -98,8 +112,13 @@ func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.Public
 	if !grant.Verify(root, req.Signature) {
 		return nil, fleet.Errorf(fleet.Denied, "the request is not signed with the root key for this connection")
 	}
+
 	report := &rpc.SessionReport{Binding: bound, Signature: req.Signature, Summary: fleet.SessionSummary{
-		CommandId: grant.ID(), User: req.Account, Operator: recordings.RootOperator, Reason: strings.ToValidUTF8(req.Reason, "?"), Emergency: true,
+		CommandId: grant.ID(),
+		User:      req.Account,
+		Operator:  recordings.RootOperator,
+		Reason:    strings.ToValidUTF8(req.Reason, "?"),
+		Emergency: true,
 	}}
 	return report, report.Validate()
 }
@@ -107,15 +126,18 @@ func verifyEmergency(r io.Reader, rootFor func(certificate []byte) (fleet.Public
 // admitEmergency reads and answers the request.
 func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
 	bound, err := binding(conn.ConnectionState())
-	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(matchTimeout)), conn.SetReadDeadline(time.Now().Add(helloTime))); err != nil {
+	deadlineErr := conn.SetDeadline(time.Now().Add(matchTimeout))
+	readDeadlineErr := conn.SetReadDeadline(time.Now().Add(helloTime))
+	if err := errors.Join(err, deadlineErr, readDeadlineErr); err != nil {
 		return nil, account, nil, err
 	}
+
 	report, err = verifyEmergency(conn, func(certificate []byte) (fleet.PublicKey, error) {
 		root = certificate
 		return p.host.RootKey(root)
 	}, p.host.ID(), [32]byte(bound))
 	switch {
-	case err != nil:
+	case err != nil: // the reply reports it
 	case p.host.InFleet().Err() != nil:
 		err = fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
 	case report.Summary.User == "root": // as for commands, "root" means the agent's own account
@@ -123,11 +145,14 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 	default:
 		account, err = process.LookupUser(report.Summary.User)
 	}
+
 	reply := EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
 	if err != nil {
 		reply = EmergencyReply{Refusal: rpc.Printable(err.Error())}
 	}
-	return report, account, root, errors.Join(err, wire.WriteFrame(conn, wire.MustMarshal(reply)), conn.SetDeadline(time.Time{}))
+	writeErr := wire.WriteFrame(conn, wire.MustMarshal(reply))
+	deadlineErr = conn.SetDeadline(time.Time{})
+	return report, account, root, errors.Join(err, writeErr, deadlineErr)
 }
 
 // runEmergency serves emergency sessions until ctx is done.
@@ -144,7 +169,9 @@ func (p *Part) runEmergency(ctx context.Context) error {
 	})
 }
 
-func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account, root []byte) {
+func (p *Part) serveEmergency(
+	ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account, root []byte,
+) {
 	ctx, end := p.sessionContext(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -156,19 +183,25 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 			}
 		}
 	})
-	defer context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })()
+	stop := context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })
+	defer stop()
 
 	policy := p.policy.with(p.host.RecordingPolicies())
 	r := p.begin(conn, policy, report)
 	c := r.config()
-	c.Account, c.Event, c.Idle, c.MaxDuration = account, r.event, emergencyIdle, emergencyMaxDuration
+	c.Account = account
+	c.Event = r.event
+	c.Idle = emergencyIdle
+	c.MaxDuration = emergencyMaxDuration
 	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		spec.Mark, spec.SpareDaemons = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID), true
+		spec.Mark = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID)
+		spec.SpareDaemons = true
 		if !account.Own {
 			spec.User = account.Name
 		}
 		return p.host.RunProcess(ctx, spec)
 	}
+
 	// The session continues if recording fails, because the operator may be logging in to fix a full disk.
 	var w *recordings.Writer
 	recorded := fleet.RecordedNo
@@ -186,10 +219,12 @@ func (p *Part) serveEmergency(ctx context.Context, conn *transport.Conn, report 
 		})
 		c.Record = w
 	}
+
 	endTranscript := r.transcribe(policy, &c)
 	if err := session.Serve(ctx, conn, c); err != nil {
 		c.Logger.Info("emergency session interrupted", "session", c.ID, "err", err)
 	}
+
 	if w != nil {
 		if err := w.Close(); err != nil {
 			c.Logger.Error("cannot record an emergency session", "session", c.ID, "err", err)

@@ -44,10 +44,12 @@ func (d *matcher) acquire(key fleet.PublicKey) (m *meeting, release func()) {
 		d.meetings[key] = m
 	}
 	m.refs++
+
 	return m, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if m.refs--; m.refs == 0 {
+		m.refs--
+		if m.refs == 0 {
 			delete(d.meetings, key)
 		}
 	}
@@ -79,6 +81,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 		d.waiting--
 		d.mu.Unlock()
 	}()
+
 	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
 		return err
 	}
@@ -86,6 +89,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	if err := wire.ReadMessage(conn, maxHello, &h); err != nil {
 		return err
 	}
+
 	bound, err := binding(conn.ConnectionState())
 	if err != nil {
 		return err
@@ -93,6 +97,8 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	if !identity.Verify(h.Key, identity.UseSession, bound, h.Signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "the client's signature is invalid")
 	}
+
+	// The ticket may arrive later, because the client connects while its command is being committed.
 	if err := conn.SetDeadline(time.Now().Add(matchTimeout + helloTime)); err != nil {
 		return err
 	}
@@ -113,6 +119,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (arrival, error) {
 	m, release := d.acquire(key)
 	defer release()
+
 	select {
 	case conn := <-m.conn:
 		w.Framed = w.Framed && conn.framed

@@ -66,7 +66,12 @@ type Part struct {
 
 // NewPart returns the session server for h.
 func NewPart(h Host, policy Policy) *Part {
-	p := &Part{host: h, policy: policy, matcher: newMatcher(), key: sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) })}
+	p := &Part{
+		host:    h,
+		policy:  policy,
+		matcher: newMatcher(),
+		key:     sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) }),
+	}
 	p.spool = sync.OnceValue(func() *recordings.Spool {
 		return recordings.OpenSpool(h.File("session-spool"), func(ctx context.Context, report *rpc.SessionReport) error {
 			_, err := callVoter(ctx, h, rpc.MethodReportSession, report)
@@ -99,6 +104,7 @@ func (p *Part) Run(ctx context.Context) error {
 			cancel()
 		}
 	})
+
 	err := p.matcher.serve(ctx, p.host.Listener(transport.Session), p.host.Log("sessions"))
 	cancel()
 	wg.Wait()
@@ -129,6 +135,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 	}
+
 	err = p.serve(ctx, t, o)
 	switch {
 	case ctx.Err() != nil:
@@ -149,16 +156,22 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		return fleet.Errorf(fleet.Denied, "this host requires session recording, but no auditor key is configured").
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
+
 	conn, err := p.matcher.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true})
 	if err != nil {
 		return err
 	}
+
 	ctx, end := p.sessionContext(ctx)
 	defer end(nil)
 	warnings := make(chan string)
 	go p.watchAccess(ctx, t.Command, warnings, end)
+
 	r := p.begin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
-		CommandId: t.Command, User: t.Account.Name, Operator: cmp.Or(string(t.Operator), "(unknown)"), Reason: o.Reason,
+		CommandId: t.Command,
+		User:      t.Account.Name,
+		Operator:  cmp.Or(string(t.Operator), "(unknown)"),
+		Reason:    o.Reason,
 	}})
 	recorded := fleet.RecordedNo
 	defer func() {
@@ -168,11 +181,21 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		defer cancel()
 		p.spool().Flush(ctx, t.Command)
 	}()
+
 	c := r.config()
-	c.Account, c.Start, c.Idle, c.MaxDuration, c.Dismissed = t.Account, t.Start, o.Idle, o.MaxDuration, t.Dismissed
-	c.Warnings, c.Tunnels, c.Framed = warnings, t.Tunnels, conn.framed
+	c.Account = t.Account
+	c.Start = t.Start
+	c.Idle = o.Idle
+	c.MaxDuration = o.MaxDuration
+	c.Dismissed = t.Dismissed
+	c.Warnings = warnings
+	c.Tunnels = t.Tunnels
+	c.Framed = conn.framed
 	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
-	defer r.transcribe(policy, &c)()
+
+	endTranscript := r.transcribe(policy, &c)
+	defer endTranscript()
+
 	if len(policy.Auditors) > 0 {
 		w := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
 			recorded = fleet.RecordedYes
@@ -181,15 +204,18 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		c.Record = w
 		defer func() {
 			if closeErr := w.Close(); closeErr != nil {
-				recorded, err = fleet.RecordedPartial, cmp.Or(err, closeErr)
+				recorded = fleet.RecordedPartial
+				err = cmp.Or(err, closeErr)
 			}
 		}()
 	}
-	return session.Serve(ctx, &revocableConn{conn, func() {
+
+	checkRevoked := func() {
 		ctx, cancel := context.WithTimeout(ctx, revocationTimeout)
 		defer cancel()
 		p.checkAccess(ctx, t.Command, end)
-	}}, c)
+	}
+	return session.Serve(ctx, &revocableConn{conn, checkRevoked}, c)
 }
 
 var (
@@ -210,13 +236,15 @@ func (p *Part) sessionContext(step context.Context) (context.Context, context.Ca
 		if runcmd.Cancelled(step) {
 			end(session.Kill(context.Cause(step)))
 		}
-		end(errStopping)
+		end(errStopping) // has no effect after a kill: the first cause wins
 	})
+
 	stopWatching := context.AfterFunc(p.host.InFleet(), func() {
 		if sleep.For(ctx, leaveGrace) {
 			end(errRemoved)
 		}
 	})
+
 	return ctx, func(cause error) {
 		stop()
 		stopWatching()
@@ -258,7 +286,8 @@ const (
 // callVoter calls any voter. A denial other than the end of access may be specific to one
 // voter, such as one with an outdated trust.json, so the others are tried too.
 func callVoter[Req, Resp any](ctx context.Context, h Host, method rpc.Op[Req, Resp], req *Req) (*Resp, error) {
-	return rpc.CallAnyVoterUntil(ctx, method, h.RPC(), h.Voters(), voterHedgeDelay, req, func(err error) bool { return endOfAccess(err) != nil })
+	isFinal := func(err error) bool { return endOfAccess(err) != nil }
+	return rpc.CallAnyVoterUntil(ctx, method, h.RPC(), h.Voters(), voterHedgeDelay, req, isFinal)
 }
 
 // sendChunk delivers a chunk of a recording, and calls end if access has ended. Users
@@ -272,6 +301,7 @@ func (p *Part) sendChunk(ctx context.Context, req *rpc.RecordRequest, end contex
 		end(cause)
 		return nil
 	}
+
 	p.host.Log("sessions").Warn("cannot deliver a recording to the voters", "session", req.Command, "err", err)
 	if fleet.KindOf(err) == fleet.TooLarge {
 		return fleet.Errorf(fleet.TooLarge, "size limit reached")
@@ -298,8 +328,10 @@ func parseOrder(inputs map[string]any) (order, error) {
 		}
 		text[name] = s
 	}
+
 	var err error
-	if o.Key, err = fleet.ParsePublicKey(text["clientKey"]); err != nil {
+	o.Key, err = fleet.ParsePublicKey(text["clientKey"])
+	if err != nil {
 		return o, err
 	}
 	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.MaxDuration} {

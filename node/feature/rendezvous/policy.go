@@ -59,11 +59,16 @@ func (c collector) Collect(ctx context.Context) (inventory.Content, error) {
 	for _, r := range policies {
 		names = append(names, r.String())
 	}
+
 	p := c.policy.with(policies)
 	return inventory.SessionPolicy{
-		Recording: inventory.Yes(len(p.Auditors) > 0), RecordingRequired: inventory.Yes(p.Required),
-		RemoteForwarding: inventory.Yes(p.RemoteForwarding), AgentForwarding: inventory.Yes(p.AgentForwarding),
-		Syslog: inventory.Yes(p.Syslog), HostAuditors: inventory.N(len(c.policy.Auditors)), Policies: strings.Join(names, ","),
+		Recording:         inventory.Yes(len(p.Auditors) > 0),
+		RecordingRequired: inventory.Yes(p.Required),
+		RemoteForwarding:  inventory.Yes(p.RemoteForwarding),
+		AgentForwarding:   inventory.Yes(p.AgentForwarding),
+		Syslog:            inventory.Yes(p.Syslog),
+		HostAuditors:      inventory.N(len(c.policy.Auditors)),
+		Policies:          strings.Join(names, ","),
 	}.Collect(ctx)
 }
 
@@ -72,6 +77,7 @@ func (r *record) transcribe(policy Policy, c *session.Config) (end func()) {
 	if !policy.Syslog {
 		return func() {}
 	}
+
 	s := &r.report.Summary
 	c.Transcript = session.NewTranscript(policy.SyslogSocket, s.CommandId, s.Operator, s.User)
 	return func() {

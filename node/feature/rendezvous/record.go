@@ -32,13 +32,16 @@ type record struct {
 // begin records a login.
 func (p *Part) begin(conn net.Conn, policy Policy, report rpc.SessionReport) *record {
 	s := &report.Summary
-	s.Began, s.Source, s.Recorded = fleet.InstantOf(p.host.Now().UnixNano()), conn.RemoteAddr().String(), fleet.RecordedNo
+	s.Began = fleet.InstantOf(p.host.Now().UnixNano())
+	s.Source = conn.RemoteAddr().String()
 	if _, ok := conn.RemoteAddr().(voterAddr); ok {
 		s.Source = "via " + s.Source
 	}
+	s.Recorded = fleet.RecordedNo
 	if len(policy.Auditors) > 0 {
 		s.Recorded = fleet.RecordedYes
 	}
+
 	r := &record{part: p, began: time.Now(), report: report}
 	r.publish("session opened", "reason", s.Reason)
 	return r
@@ -46,10 +49,13 @@ func (p *Part) begin(conn net.Conn, policy Policy, report rpc.SessionReport) *re
 
 // publish logs the session's state and queues it for the voters.
 func (r *record) publish(message string, attrs ...any) {
-	s, level := &r.report.Summary, slog.LevelInfo
+	s := &r.report.Summary
+	level := slog.LevelInfo
 	if s.Emergency {
-		message, level = "emergency "+message, slog.LevelWarn
+		message = "emergency " + message
+		level = slog.LevelWarn
 	}
+
 	//nolint:sloglint // one of four fixed messages
 	r.part.host.Log("sessions").Log(context.Background(), level, message, append([]any{
 		"session", s.CommandId, "operator", s.Operator, "account", s.User, "source", s.Source, "recorded", s.Recorded,
@@ -59,12 +65,17 @@ func (r *record) publish(message string, attrs ...any) {
 
 // config returns the settings that ordinary and emergency sessions share.
 func (r *record) config() session.Config {
-	p, s := r.part, &r.report.Summary
+	p := r.part
+	s := &r.report.Summary
 	return session.Config{
-		ID: s.CommandId, HostKey: p.key(), Logger: p.host.Log("sessions"), Ended: r.ended,
-		Title: strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), s.User, s.Reason), ": "),
+		ID:      s.CommandId,
+		HostKey: p.key(),
+		Logger:  p.host.Log("sessions"),
+		Ended:   r.ended,
+		Title:   strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), s.User, s.Reason), ": "),
 
-		RemoteForwarding: p.policy.RemoteForwarding, AgentForwarding: p.policy.AgentForwarding,
+		RemoteForwarding: p.policy.RemoteForwarding,
+		AgentForwarding:  p.policy.AgentForwarding,
 	}
 }
 
@@ -77,7 +88,9 @@ func (r *record) event(text string) {
 	const omitted = "(further events omitted)\n"
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s, line := &r.report.Summary, r.part.eventLine(strings.ToValidUTF8(text, "?"))
+
+	s := &r.report.Summary
+	line := r.part.eventLine(strings.ToValidUTF8(text, "?"))
 	if strings.HasSuffix(s.Events, "\n"+omitted) {
 		return
 	}
@@ -92,7 +105,9 @@ func (r *record) ended(result session.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &r.report.Summary
-	s.Ending, s.Signal, s.Seconds = string(result.Ending), result.Signal, time.Since(r.began).Seconds()
+	s.Ending = string(result.Ending)
+	s.Signal = result.Signal
+	s.Seconds = time.Since(r.began).Seconds()
 	if result.Code >= 0 {
 		s.ExitCode = &result.Code
 	}
@@ -102,6 +117,7 @@ func (r *record) ended(result session.Result) {
 func (r *record) finish(wasRevoked bool, recorded string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	s := &r.report.Summary
 	s.Recorded = recorded
 	switch {
@@ -110,6 +126,7 @@ func (r *record) finish(wasRevoked bool, recorded string) {
 	case s.Ending == string(session.Killed) && wasRevoked:
 		s.Ending = revoked
 	}
+
 	attrs := []any{"ending", s.Ending}
 	if s.ExitCode != nil {
 		attrs = append(attrs, "code", *s.ExitCode)

@@ -90,7 +90,8 @@ func (v *Handshake) SendHello(conn *transport.Conn) error {
 	if err != nil {
 		return err
 	}
-	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound), Framed: v.Framed}))
+	h := hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound), Framed: v.Framed}
+	return wire.WriteFrame(conn, wire.MustMarshal(h))
 }
 
 // AwaitWelcome reads the host's welcome, and verifies that k voters signed its ticket for
@@ -104,6 +105,7 @@ func (v *Handshake) AwaitWelcome(conn *transport.Conn) (*Welcome, error) {
 	if err := wire.Unmarshal(b, &w); err != nil {
 		return nil, fmt.Errorf("invalid session greeting from the host: %w", err)
 	}
+
 	signed, err := ticket.ParseSigned(w.Ticket)
 	if err != nil {
 		return nil, err
@@ -112,8 +114,10 @@ func (v *Handshake) AwaitWelcome(conn *transport.Conn) (*Welcome, error) {
 	if err != nil {
 		return nil, err
 	}
-	named := t.Root == v.Targets || ticket.VerifyPath(t.Root, t.Targets, 0, v.Node, nil)
-	if t.Document != v.Document || t.Parameters != v.Parameters || t.RunAs != v.Account || !named {
+
+	namesHost := t.Root == v.Targets || ticket.VerifyPath(t.Root, t.Targets, 0, v.Node, nil)
+	sameRequest := t.Document == v.Document && t.Parameters == v.Parameters && t.RunAs == v.Account
+	if !sameRequest || !namesHost {
 		return nil, fleet.Errorf(fleet.Denied, "the host presented a ticket for a different session")
 	}
 	return &w, nil

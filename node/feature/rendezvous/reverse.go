@@ -71,6 +71,7 @@ func (w *ReverseDialer) receive(conn *transport.Conn) error {
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	arrived := w.awaited[want]
@@ -89,17 +90,22 @@ func (w *ReverseDialer) Reach(ctx context.Context, node fleet.NodeID, source str
 	if _, err := rand.Read(want.token[:]); err != nil {
 		return nil, fmt.Errorf("generate a token: %w", err)
 	}
+
+	// Register first: the host dials before it answers the call.
 	arrived := make(chan net.Conn, 1)
 	w.mu.Lock()
 	w.awaited[want] = arrived
 	w.mu.Unlock()
+
 	ctx, cancel := context.WithCancel(ctx)
 	refused := make(chan error, 1)
 	go func() { // ends with ctx
-		_, err := rpc.MethodMeet.Call(ctx, w.host.QuorumRPC(), rpc.Agent(node), &rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source})
+		req := &rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source}
+		_, err := rpc.MethodMeet.Call(ctx, w.host.QuorumRPC(), rpc.Agent(node), req)
 		refused <- err
 	}()
 	defer cancel()
+
 	for {
 		select {
 		case conn := <-arrived:
@@ -138,6 +144,7 @@ func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) 
 	if !slices.Contains(p.host.Voters(), req.At) {
 		return nil, fleet.Errorf(fleet.Denied, "%s is not a voter", req.At)
 	}
+
 	conn, err := p.host.Dial(ctx, transport.Return, fleet.RoleAgent, req.At, fleet.RoleQuorum)
 	if err != nil {
 		return nil, err
@@ -145,6 +152,7 @@ func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) 
 	if _, err := conn.Write(req.Token[:]); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
+
 	go func() { // ends with the handshake, which has a timeout
 		if err := p.host.Take(relayed{conn, req.Source}); err != nil {
 			p.host.Log("sessions").Warn("failed to accept a relayed client connection", "err", err)
@@ -176,6 +184,7 @@ func Accept(ctx context.Context, l net.Listener, f func(*transport.Conn)) error 
 	defer open.Wait()
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept below
 	defer stop()
+
 	for {
 		c, err := l.Accept()
 		if err != nil {

@@ -20,7 +20,8 @@ var _ runcmd.Revocable = plugin{}
 // Revoked asks a voter whether a finished session was killed or its operator revoked.
 func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
 	ended := func(err error) bool { return endOfAccess(err) != nil || recordings.Killed(err) }
-	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, &rpc.RecordRequest{Command: session}, ended)
+	req := &rpc.RecordRequest{Command: session}
+	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, req, ended)
 	switch {
 	case ended(err):
 		return !recordings.Expired(err), nil
@@ -58,15 +59,19 @@ func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings cha
 	warned := false
 	for wait := time.Second; sleep.For(ctx, wait); {
 		terms := p.checkAccess(ctx, id, end)
-		if wait = revocationPoll; terms == nil {
+		wait = revocationPoll
+		if terms == nil {
 			continue
 		}
 		if terms.Left > 0 {
+			// Check again just after the expiry, so that the session ends on time.
 			wait = min(wait, terms.Left+100*time.Millisecond)
 		}
+
 		text := expiryWarning(terms)
 		renewed := warned && text == ""
-		if warned = text != ""; renewed {
+		warned = text != ""
+		if renewed {
 			text = "your access was renewed; this session stays open"
 		}
 		select {
@@ -78,16 +83,19 @@ func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings cha
 
 // expiryWarning returns the same text until the next warning is due, and "" if none is.
 func expiryWarning(terms *rpc.RecordResponse) string {
-	within, effect, remedy := "10 minutes", "this session is then hung up; tmux and nohup jobs keep running", ""
-	switch {
-	case terms.Left <= 0 || terms.Left > 10*time.Minute:
+	if terms.Left <= 0 || terms.Left > 10*time.Minute {
 		return ""
-	case terms.Left <= time.Minute:
+	}
+
+	within := "10 minutes"
+	if terms.Left <= time.Minute {
 		within = "a minute"
 	}
+	effect := "this session is then hung up; tmux and nohup jobs keep running"
 	if terms.Kill {
 		effect = "this session is then killed, with everything that it started"
 	}
+	remedy := ""
 	if terms.Login {
 		remedy = ". To keep it open, run on your machine: fleet login --sso"
 	}
