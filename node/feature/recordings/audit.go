@@ -19,10 +19,15 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	if err := k.authorize(req); err != nil {
 		return err
 	}
+
 	known := k.index.recentStage(s.CommandId)
-	if s.Emergency && len(req.Sealed) > 0 || !s.Emergency && s.Ending != endingDenied || known >= stage(s) {
+	isChunk := s.Emergency && len(req.Sealed) > 0
+	audited := s.Emergency || s.Ending == endingDenied
+	if isChunk || !audited || known >= stage(s) {
 		return k.store(req)
 	}
+
+	// Search before storing, or the search would find this report.
 	since := s.Began - fleet.Instant(searchBack.Seconds())
 	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(s.CommandId), Since: since, MaxResults: 1})
 	if err == nil && len(found.Sessions) > 0 { // if the lookup fails, risk a duplicate audit line rather than lose one
@@ -31,6 +36,7 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	if err := k.store(req); err != nil {
 		return err
 	}
+
 	if s.Emergency && known == 0 {
 		k.note(k.activity(s, fleet.AuditSession, fleet.ActionStartSession, fleet.OutcomeSuccess))
 	}
@@ -44,7 +50,8 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	}
 	if s.Emergency {
 		a := k.activity(s, fleet.AuditSession, fleet.ActionEndSession, fleet.OutcomeSuccess)
-		if a.Detail["Reason"] = s.Ending; s.Ending == endingDenied {
+		a.Detail["Reason"] = s.Ending
+		if s.Ending == endingDenied {
 			a.Outcome = fleet.OutcomeFailed
 		}
 		k.note(a)
@@ -59,12 +66,22 @@ const searchBack = 3 * day
 
 func (k *Store) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {
 	a := fleet.Activity{
-		Kind: kind, Action: action, Outcome: outcome, Operator: fleet.OperatorName(s.Operator), Address: s.Source,
-		Target: string(s.CommandId), Hosts: []fleet.AuditHost{{ID: s.InstanceId, Name: s.Name}},
-		Detail: map[string]string{"RunAs": s.User, "Requested": time.Unix(0, s.Began.Nanos()).UTC().Format(fleet.AuditTimeLayout)},
+		Kind:     kind,
+		Action:   action,
+		Outcome:  outcome,
+		Operator: fleet.OperatorName(s.Operator),
+		Address:  s.Source,
+		Target:   string(s.CommandId),
+		Hosts:    []fleet.AuditHost{{ID: s.InstanceId, Name: s.Name}},
+		Detail: map[string]string{
+			"RunAs":     s.User,
+			"Requested": time.Unix(0, s.Began.Nanos()).UTC().Format(fleet.AuditTimeLayout),
+		},
 	}
+
 	if s.Emergency {
-		a.Detail["Emergency"], a.Detail["Comment"] = "true", s.Reason
+		a.Detail["Emergency"] = "true"
+		a.Detail["Comment"] = s.Reason
 	} else if l := k.host.Store().LeaseNamed(a.Operator, s.Began.Nanos()); l != nil {
 		a.Parent = l.Parent
 	}

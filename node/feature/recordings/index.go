@@ -78,6 +78,7 @@ func (x *index) add(s *fleet.SessionSummary) error {
 	if err != nil {
 		return err
 	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.recent[s.CommandId] >= stage(s) {
@@ -86,6 +87,7 @@ func (x *index) add(s *fleet.SessionSummary) error {
 	if x.used.Load()+int64(len(line)) >= x.limit() {
 		return fleet.Errorf(fleet.Unavailable, "%s has no space for session summaries", x.host.Name())
 	}
+
 	suffix := longTerm
 	if s.Recorded == fleet.RecordedNo && !s.Emergency {
 		suffix = shortTerm
@@ -96,6 +98,7 @@ func (x *index) add(s *fleet.SessionSummary) error {
 	if err != nil {
 		return fmt.Errorf("store session summary: %w", err)
 	}
+
 	if x.recent == nil || len(x.recent) >= maxRecent {
 		x.recent = map[fleet.CommandID]int{}
 	}
@@ -134,6 +137,7 @@ func ignoreMissing(err error) error {
 func (x *index) sweep() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	entries, err := os.ReadDir(x.dir())
 	var used int64
 	for _, e := range entries {
@@ -141,12 +145,15 @@ func (x *index) sweep() error {
 			continue
 		}
 		date, suffix, _ := strings.Cut(e.Name(), ".")
-		if keep, ok := retention["."+suffix]; ok && date < x.host.Now().Add(-keep).UTC().Format(time.DateOnly) {
+		keep, known := retention["."+suffix]
+		expired := known && date < x.host.Now().Add(-keep).UTC().Format(time.DateOnly)
+		if expired {
 			err = errors.Join(err, os.Remove(filepath.Join(x.dir(), e.Name())))
 		} else if info, err := e.Info(); err == nil {
 			used += info.Size()
 		}
 	}
+
 	x.used.Store(used)
 	return ignoreMissing(err)
 }
@@ -169,12 +176,17 @@ func (x *index) scan(name, prefix string, visit func(*fleet.SessionSummary)) err
 		return ignoreMissing(err)
 	}
 	defer f.Close() //nolint:errcheck // read only
+
+	// The ID is the first field, so other sessions can be skipped without decoding them.
 	start := []byte(`{"CommandId":"` + prefix)
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, maxLine)
 	for lines.Scan() {
+		if !bytes.HasPrefix(lines.Bytes(), start) {
+			continue
+		}
 		var s fleet.SessionSummary
-		if bytes.HasPrefix(lines.Bytes(), start) && json.Unmarshal(lines.Bytes(), &s) == nil && s.Validate() == nil {
+		if json.Unmarshal(lines.Bytes(), &s) == nil && s.Validate() == nil {
 			visit(&s)
 		}
 	}
@@ -190,15 +202,21 @@ func (x *index) list(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	p := newPage(q)
 	for _, date := range days {
 		if len(p.found) >= p.size || date < dayOf(q.Since) {
 			break
 		}
-		if q.Until != 0 && date > dayOf(q.Until) || q.NextToken != "" && date > q.NextToken {
+		tooNew := q.Until != 0 && date > dayOf(q.Until)
+		onEarlierPage := q.NextToken != "" && date > q.NextToken
+		if tooNew || onEarlierPage {
 			continue
 		}
-		if err := errors.Join(x.scan(date+longTerm, q.Prefix, p.add), x.scan(date+shortTerm, q.Prefix, p.add), ctx.Err()); err != nil {
+
+		longErr := x.scan(date+longTerm, q.Prefix, p.add)
+		shortErr := x.scan(date+shortTerm, q.Prefix, p.add)
+		if err := errors.Join(longErr, shortErr, ctx.Err()); err != nil {
 			return nil, err
 		}
 	}
@@ -213,19 +231,34 @@ type page struct {
 }
 
 func newPage(q *fleet.ListSessionSummariesRequest) *page {
-	return &page{q, min(max(q.MaxResults, 1), fleet.MaxSessionsPage), map[fleet.CommandID]fleet.SessionSummary{}}
+	return &page{
+		query: q,
+		size:  min(max(q.MaxResults, 1), fleet.MaxSessionsPage),
+		found: map[fleet.CommandID]fleet.SessionSummary{},
+	}
 }
 
-func (p *page) add(s *fleet.SessionSummary) {
+// matches reports whether a summary passes every filter of the query.
+func (p *page) matches(s *fleet.SessionSummary) bool {
 	q := p.query
+	onHost := q.Host == s.Name || q.Host == string(s.InstanceId)
+	byOperator := q.Operator == s.Operator || (q.OrPerson && q.Operator == s.Person)
+
 	switch {
 	case !strings.HasPrefix(string(s.CommandId), q.Prefix),
-		q.Host != "" && q.Host != s.Name && q.Host != string(s.InstanceId),
+		q.Host != "" && !onHost,
 		q.User != "" && q.User != s.User,
-		q.Operator != "" && q.Operator != s.Operator && !(q.OrPerson && q.Operator == s.Person),
+		q.Operator != "" && !byOperator,
 		s.Began <= q.Since,
 		q.Until != 0 && s.Began >= q.Until,
 		q.NextToken != "" && s.Position() >= q.NextToken:
+		return false
+	}
+	return true
+}
+
+func (p *page) add(s *fleet.SessionSummary) {
+	if !p.matches(s) {
 		return
 	}
 	if have, ok := p.found[s.CommandId]; !ok || stage(s) > stage(&have) {
@@ -242,6 +275,7 @@ func (p *page) trim() []fleet.SessionSummary {
 	slices.SortFunc(all, func(a, b fleet.SessionSummary) int {
 		return cmp.Or(cmp.Compare(b.Began, a.Began), cmp.Compare(b.CommandId, a.CommandId))
 	})
+
 	n := min(len(all), p.size)
 	for _, s := range all[n:] {
 		delete(p.found, s.CommandId)

@@ -23,6 +23,7 @@ func (k *Store) explainMissing(ctx context.Context, id fleet.CommandID, unreacha
 			former = append(former, i.Node)
 		}
 	}
+
 	var places []string
 	if len(unreachable) > 0 {
 		places = append(places, fmt.Sprintf("the unreachable voters (%s)", k.names(unreachable)))
@@ -35,6 +36,7 @@ func (k *Store) explainMissing(ctx context.Context, id fleet.CommandID, unreacha
 	if len(places) == 0 {
 		return notFound
 	}
+
 	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
 	if err != nil {
 		return err

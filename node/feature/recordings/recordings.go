@@ -48,6 +48,7 @@ func seal(to []age.Recipient, plain []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encrypt the recording: %w", err)
 	}
+
 	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
 	if _, err := z.Write(plain); err != nil {
 		return nil, fmt.Errorf("encrypt the recording: %w", err)
@@ -109,7 +110,8 @@ func (o *opened) Read(b []byte) (int, error) {
 		n, sealed, err := next(o.r)
 		switch {
 		case o.needsEnd && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)):
-			return 0, fleet.Errorf(fleet.Corrupt, "the end of the recording may be missing: the file is truncated, or the recording was partial")
+			return 0, fleet.Errorf(fleet.Corrupt,
+				"the end of the recording may be missing: the file is truncated, or the recording was partial")
 		case err != nil:
 			return 0, err
 		case o.needsEnd && n == endFrame:
@@ -119,6 +121,7 @@ func (o *opened) Read(b []byte) (int, error) {
 			return 0, fleet.Errorf(fleet.Corrupt, "the recording has a gap: chunks %d to %d are missing", o.n, n-1)
 		}
 		o.n++
+
 		plain, err := age.Decrypt(bytes.NewReader(sealed), o.keys...)
 		if err != nil {
 			return 0, fmt.Errorf("decrypt the recording: %w", err)
@@ -127,10 +130,12 @@ func (o *opened) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
-		if o.plain, err = bounded.Read(z, maxPlain); err != nil {
+		o.plain, err = bounded.Read(z, maxPlain)
+		if err != nil {
 			return 0, fmt.Errorf("decompress the recording: %w", err)
 		}
 	}
+
 	n := copy(b, o.plain)
 	o.plain = o.plain[n:]
 	return n, nil

@@ -87,7 +87,15 @@ func parseSpooled(r io.Reader) (e spooled, err error) {
 // OpenSpool loads the entries that were spooled in dir before the agent restarted. send
 // delivers a report to the voters.
 func OpenSpool(dir string, send func(context.Context, *rpc.SessionReport) error, now func() time.Time, log *slog.Logger) *Spool {
-	s := &Spool{dir: dir, send: send, now: now, log: log, wake: make(chan struct{}, 1), entries: map[fleet.CommandID]spooled{}}
+	s := &Spool{
+		dir:     dir,
+		send:    send,
+		now:     now,
+		log:     log,
+		wake:    make(chan struct{}, 1),
+		entries: map[fleet.CommandID]spooled{},
+	}
+
 	files, err := os.ReadDir(dir)
 	s.check(err)
 	for _, f := range files {
@@ -112,6 +120,8 @@ func (s *Spool) load(name string) error {
 		}
 		return fmt.Errorf("%s: %w", name, err)
 	}
+
+	// A session without an ending was still open when the previous agent process died.
 	summary := &e.Report.Summary
 	if summary.Ending == "" {
 		summary.Ending = AgentCrashed
@@ -149,8 +159,11 @@ func (s *Spool) saveLocked(e spooled) {
 	if e.Report.Summary.Emergency {
 		write = private.Replace
 	}
-	err := cmp.Or(os.MkdirAll(s.dir, 0o700), write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600))
-	if !e.unsaved {
+
+	mkdirErr := os.MkdirAll(s.dir, 0o700)
+	writeErr := write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600)
+	err := cmp.Or(mkdirErr, writeErr)
+	if !e.unsaved { // log only the first of a series of failures
 		s.check(err)
 	}
 	e.unsaved = err != nil
@@ -175,17 +188,25 @@ func (s *Spool) removeLocked(id fleet.CommandID) {
 	delete(s.entries, id)
 }
 
+// Priorities of spooled entries, in ascending order.
+const (
+	priorityReported = iota
+	priorityEnded
+	priorityEmergency
+	priorityOpen
+)
+
 // priority decides which entries are reported first and evicted last.
 func (e *spooled) priority() int {
 	switch {
 	case e.Reported != 0:
-		return 0
+		return priorityReported
 	case e.Report.Summary.Ending == "":
-		return 3
+		return priorityOpen
 	case e.Report.Summary.Emergency:
-		return 2
+		return priorityEmergency
 	}
-	return 1
+	return priorityEnded
 }
 
 // Put stores the current state of a session. A full spool evicts its oldest entry of
@@ -193,15 +214,19 @@ func (e *spooled) priority() int {
 func (s *Spool) Put(report rpc.SessionReport) {
 	s.disk.Lock()
 	defer s.disk.Unlock()
+
 	e, ok := s.entries[report.Summary.CommandId]
 	if !ok && len(s.entries) >= maxSpooled {
-		id := slices.MinFunc(s.snapshot(), func(a, b spooled) int {
+		evicted := slices.MinFunc(s.snapshot(), func(a, b spooled) int {
 			return cmp.Or(a.priority()-b.priority(), cmp.Compare(a.Report.Summary.Began, b.Report.Summary.Began))
-		}).Report.Summary.CommandId
+		})
+		id := evicted.Report.Summary.CommandId
 		s.log.Warn("session spool is full: summary dropped", "session", id)
 		s.removeLocked(id)
 	}
-	e.Version, e.Report = spoolVersion, report
+
+	e.Version = spoolVersion
+	e.Report = report
 	s.saveLocked(e)
 	s.notify()
 }
@@ -213,6 +238,7 @@ func (s *Spool) Append(id fleet.CommandID, n uint32, sealed []byte) error {
 	if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
 		return err
 	}
+
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	if s.used.Load()+int64(b.Len()) > maxSpoolBytes {
@@ -238,10 +264,14 @@ func (s *Spool) Run(ctx context.Context) {
 		slices.SortStableFunc(entries, func(a, b spooled) int { return b.priority() - a.priority() })
 		failures := map[int]int{} // by priority
 		for _, e := range entries {
-			if failures[e.priority()] < maxFailures && !s.Flush(ctx, e.Report.Summary.CommandId) {
+			if failures[e.priority()] >= maxFailures {
+				continue
+			}
+			if !s.Flush(ctx, e.Report.Summary.CommandId) {
 				failures[e.priority()]++
 			}
 		}
+
 		if len(failures) > 0 {
 			sleep.For(ctx, reportRetry)
 			continue
@@ -262,14 +292,18 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	if !ok {
 		return true
 	}
+
 	err := s.deliver(ctx, &e)
 	if err != nil {
 		s.log.Debug("cannot report a session yet", "session", id, "err", err)
 	}
+
+	// No lock was held during the delivery, so the entry may have been updated or removed.
 	s.disk.Lock()
 	defer s.disk.Unlock()
 	current, ok := s.entries[id]
-	summary, done := &e.Report.Summary, err == nil && e.sent == stageEnded
+	summary := &e.Report.Summary
+	done := err == nil && e.sent == stageEnded
 	switch {
 	case !ok:
 	case current.Reported != 0:
@@ -277,6 +311,7 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 			s.removeLocked(id)
 		}
 	case done && summary.Emergency:
+		// The entry stays for Warnings.
 		s.removeRecording(id)
 		current.Reported = s.now().Unix()
 		s.saveLocked(current)
@@ -286,7 +321,8 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 		s.log.Warn("session summary expired before a voter accepted it", "session", id, "err", err)
 		s.removeLocked(id)
 	default:
-		current.sent, current.offset = e.sent, e.offset
+		current.sent = e.sent
+		current.offset = e.offset
 		s.setLocked(current)
 		if current.unsaved {
 			s.saveLocked(current)
@@ -302,8 +338,11 @@ func (s *Spool) deliver(ctx context.Context, e *spooled) error {
 	if e.Reported != 0 {
 		return nil
 	}
+
 	if stage(&e.Report.Summary) == stageEnded {
-		return cmp.Or(s.deliverRecording(ctx, e), s.deliverSummary(ctx, e))
+		recordingErr := s.deliverRecording(ctx, e)
+		summaryErr := s.deliverSummary(ctx, e)
+		return cmp.Or(recordingErr, summaryErr)
 	}
 	if err := s.deliverSummary(ctx, e); err != nil {
 		return err
@@ -327,7 +366,9 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 		return ignoreMissing(err)
 	}
 	defer f.Close() //nolint:errcheck // read only
-	for rest := io.NewSectionReader(f, e.offset, maxSpoolBytes); ; {
+
+	rest := io.NewSectionReader(f, e.offset, maxSpoolBytes)
+	for {
 		piece := e.Report
 		piece.Summary.Events = ""
 		piece.N, piece.Sealed, err = next(rest)
@@ -337,6 +378,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 		if err != nil {
 			return nil //nolint:nilerr // EOF, possibly after a partial chunk
 		}
+
 		if err := s.send(ctx, &piece); err != nil {
 			return err
 		}

@@ -55,7 +55,12 @@ type Store struct {
 
 // NewStore returns the Store for h.
 func NewStore(h Host) *Store {
-	return &Store{host: h, note: func(a fleet.Activity) { h.Notes().Add(a) }, index: index{host: h}, last: map[fleet.CommandID]uint32{}}
+	return &Store{
+		host:  h,
+		note:  func(a fleet.Activity) { h.Notes().Add(a) },
+		index: index{host: h},
+		last:  map[fleet.CommandID]uint32{},
+	}
 }
 
 // Run periodically deletes expired recordings and summaries, and indexes recordings that have
@@ -82,6 +87,7 @@ func (k *Store) Warnings() (ws []fleet.Warning) {
 	if used, limit := k.IndexUsed(), k.index.limit(); used > limit/10*9 {
 		ws = append(ws, warning.SummariesBudget.With(used>>20, limit>>20))
 	}
+
 	used := k.Used()
 	room := k.host.Disk().Half(used)
 	if used == 0 || used < room/10*9 {
@@ -101,6 +107,7 @@ func (k *Store) sweep() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	var used int64
 	for _, e := range entries {
 		info, statErr := e.Info()
@@ -113,6 +120,7 @@ func (k *Store) sweep() error {
 		}
 		used += info.Size()
 	}
+
 	k.used.Store(used)
 	clear(k.last) // rebuilt from the files on demand
 	return err
@@ -121,41 +129,7 @@ func (k *Store) sweep() error {
 // Answer registers the RPC handlers that store, replicate and read recordings.
 func (k *Store) Answer(s *rpc.Server) {
 	k.answerSummaries(s)
-	rpc.MethodRecord.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.RecordResponse, error) {
-		// A session ends when its operator loses permission. The host polls for that, with empty
-		// requests if necessary.
-		var behind error
-		if len(req.Sealed) == 0 {
-			behind = k.catchUp(ctx)
-		}
-		// Only the session's own host may add to its recording.
-		c, err := k.sessionOf(peer.Node, req.Command)
-		if fleet.KindOf(err) == fleet.NotFound && len(req.Sealed) == 0 && behind == nil {
-			return nil, unknownSession()
-		}
-		if err != nil {
-			return nil, err
-		}
-		if len(req.Sealed) > 0 {
-			if err := k.appendChunk(req); err != nil {
-				return nil, err
-			}
-			if req.N == 0 { // hosts of earlier releases send no summary
-				if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
-					k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
-				}
-			}
-			if err := replicate(ctx, k.host, rpc.MethodCopyRecord, req); err != nil {
-				return nil, err
-			}
-		}
-		store := k.host.Store().Snapshot()
-		terms, err := SessionTerms(store.View, c, k.host.Now().UnixNano())
-		if len(req.Sealed) == 0 && !Revoked(err) && wasKilled(store, c) { // the host may have missed the Cancel
-			return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
-		}
-		return terms, cmp.Or(err, behind)
-	})
+	rpc.MethodRecord.Handle(s, k.handleRecord)
 	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.appendChunk(req)
 	})
@@ -172,6 +146,54 @@ func (k *Store) Answer(s *rpc.Server) {
 		_, err = io.Copy(w, f)
 		return err
 	})
+}
+
+// handleRecord stores a chunk from a host, and answers whether the session may continue.
+func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.RecordResponse, error) {
+	// A session ends when its operator loses permission. The host polls for that, with empty
+	// requests if necessary.
+	isPoll := len(req.Sealed) == 0
+	var behind error
+	if isPoll {
+		behind = k.catchUp(ctx)
+	}
+
+	// Only the session's own host may add to its recording.
+	command, err := k.sessionOf(peer.Node, req.Command)
+	upToDate := isPoll && behind == nil
+	if upToDate && fleet.KindOf(err) == fleet.NotFound {
+		return nil, unknownSession()
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	// Store the chunk before checking access, so that a revoked session's last output is kept.
+	if !isPoll {
+		if err := k.acceptChunk(ctx, command, req); err != nil {
+			return nil, err
+		}
+	}
+
+	store := k.host.Store().Snapshot()
+	terms, err := SessionTerms(store.View, command, k.host.Now().UnixNano())
+	if isPoll && !Revoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
+		return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
+	}
+	return terms, cmp.Or(err, behind)
+}
+
+// acceptChunk stores a chunk on this voter and on one other.
+func (k *Store) acceptChunk(ctx context.Context, c *fleet.Command, req *rpc.RecordRequest) error {
+	if err := k.appendChunk(req); err != nil {
+		return err
+	}
+	if req.N == 0 { // hosts of earlier releases send no summary
+		if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
+			k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
+		}
+	}
+	return replicate(ctx, k.host, rpc.MethodCopyRecord, req)
 }
 
 // catchUp waits until this voter knows of every committed revocation. If it fails, the host
@@ -211,6 +233,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	if err != nil {
 		return err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	have, known := k.last[req.Command]
@@ -225,6 +248,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	if used := k.Used(); used+int64(len(req.Sealed)) > k.host.Disk().Half(used) {
 		return fleet.Errorf(fleet.Unavailable, "%s has no disk space for recordings", k.host.Name()).WithHint(roomHint)
 	}
+
 	if err := os.MkdirAll(k.dir(), 0o700); err != nil {
 		return fmt.Errorf("store the recording: %w", err)
 	}
@@ -232,6 +256,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	if err != nil {
 		return fmt.Errorf("store the recording: %w", err)
 	}
+
 	info, err := f.Stat()
 	if err == nil && info.Size()+int64(len(req.Sealed)) > maxLength {
 		return errors.Join(fleet.Errorf(fleet.TooLarge, "the recording is over %d MiB", maxLength>>20), f.Close())
@@ -244,6 +269,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("store the recording: %w", err)
 	}
+
 	k.last[req.Command] = req.N + 1
 	k.used.Add(int64(len(req.Sealed)) + frameHead)
 	return nil
@@ -260,13 +286,16 @@ func count(path string) (uint32, error) {
 		return 0, fmt.Errorf("read the recording: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // a lost truncation is repeated
-	have, whole := uint32(0), int64(0)
+
+	var have uint32
+	var whole int64 // the length of the complete chunks
 	for {
 		n, sealed, err := next(f)
 		if err != nil {
 			return have, f.Truncate(whole) // usually a no-op
 		}
-		have, whole = n+1, whole+frameHead+int64(len(sealed))
+		have = n + 1
+		whole += frameHead + int64(len(sealed))
 	}
 }
 
@@ -295,8 +324,16 @@ func (k *Store) Read(ctx context.Context, id fleet.CommandID, to io.Writer) erro
 // error, the caller must discard the output.
 func (k *Store) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writer) error {
 	m, err := k.merge(ctx, id, to)
-	// Two voters have each chunk, so one can be unreachable.
-	if (err == nil || fleet.KindOf(err) == fleet.NotFound) && (len(m.failures) > 1 || len(m.failures) == 1 && m.gap) {
+	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+		return err
+	}
+
+	// Two voters have each chunk, so one can be unreachable, unless a chunk is known to be missing.
+	tolerated := 1
+	if m.gap {
+		tolerated = 0
+	}
+	if len(m.failures) > tolerated {
 		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, m.failures[0])
 	}
 	return err
@@ -320,10 +357,12 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m 
 			_ = p.r.Close() // read-only
 		}
 	}()
+
 	var missing error
 	add := func(r io.ReadCloser, err error) {
 		if err != nil {
-			if missing = cmp.Or(missing, err); fleet.KindOf(err) != fleet.NotFound {
+			missing = cmp.Or(missing, err)
+			if fleet.KindOf(err) != fleet.NotFound {
 				m.failures = append(m.failures, err)
 			}
 			return
@@ -332,18 +371,21 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m 
 		parts = append(parts, p)
 		p.advance()
 	}
+
 	add(k.open(id))
 	for _, voter := range k.host.OtherVoters() {
 		r, err := rpc.MethodReadRecord.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.RecordHead{Command: id}, nil)
-		if add(r, err); err != nil && fleet.KindOf(err) != fleet.NotFound {
+		add(r, err)
+		if err != nil && fleet.KindOf(err) != fleet.NotFound {
 			m.unreachable = append(m.unreachable, voter)
 		}
 	}
 	if len(parts) == 0 {
 		return m, missing
 	}
+
 	for n := uint32(0); ; n++ {
-		var first *part
+		var first *part // has the lowest chunk that has not been written
 		for _, p := range parts {
 			for p.err == nil && p.n < n {
 				p.advance()
@@ -355,7 +397,11 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m 
 		if first == nil {
 			return m, nil
 		}
-		m.gap, n = m.gap || first.n > n, first.n
+
+		if first.n > n {
+			m.gap = true
+		}
+		n = first.n
 		if err := wire.WriteFrame(to, frame(n, first.sealed)); err != nil {
 			return m, err
 		}

@@ -83,13 +83,19 @@ func (k *Store) authorize(req *rpc.SessionReport) error {
 		}
 		return k.fillFromCommand(s, c)
 	}
+
 	grant := identity.Emergency{Binding: req.Binding, Node: s.InstanceId, Account: s.User}
 	// The host may have been offline while the root key changed.
 	signed := slices.ContainsFunc(k.host.RootKeys(), func(root fleet.PublicKey) bool { return grant.Verify(root, req.Signature) })
 	if grant.ID() != s.CommandId || !signed {
 		return fleet.Errorf(fleet.Denied, "the root key did not authorize session %s on %s", s.CommandId, s.InstanceId)
 	}
-	s.Name, s.Operator, s.Person, s.ClaimedAddress = k.host.NameOf(s.InstanceId), RootOperator, "", ""
+
+	s.Name = k.host.NameOf(s.InstanceId)
+	s.Operator = RootOperator
+	s.Person = ""
+	s.ClaimedAddress = ""
+
 	// A wrong clock on the host must not make the summary expire at once, or never.
 	if age := k.host.Now().Sub(time.Unix(0, s.Began.Nanos())); age < -day || age > Retention {
 		s.Began = fleet.InstantOf(k.host.Now().UnixNano())
@@ -110,11 +116,17 @@ func (k *Store) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) error
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return err
 	}
+
 	reason := strings.Join(parameters["reason"], " ")
-	s.Reason, s.Events = strings.ToValidUTF8(reason[:min(len(reason), fleet.MaxSessionReason)], ""), ""
-	s.InstanceId, s.Name = c.Targets[0], k.host.NameOf(c.Targets[0])
-	s.User, s.Operator, s.Began = cmp.Or(c.RunAs, "root"), string(c.Operator), fleet.InstantOf(c.Created)
-	s.Person, s.ClaimedAddress = string(k.host.Store().CommandPerson(c)), clientaddr.InComment(c.Comment)
+	s.Reason = strings.ToValidUTF8(reason[:min(len(reason), fleet.MaxSessionReason)], "")
+	s.Events = "" // those of an ordinary session are in its command's output
+	s.InstanceId = c.Targets[0]
+	s.Name = k.host.NameOf(c.Targets[0])
+	s.User = cmp.Or(c.RunAs, "root")
+	s.Operator = string(c.Operator)
+	s.Began = fleet.InstantOf(c.Created)
+	s.Person = string(k.host.Store().CommandPerson(c))
+	s.ClaimedAddress = clientaddr.InComment(c.Comment)
 	return nil
 }
 
@@ -125,13 +137,19 @@ func (k *Store) backfill(ctx context.Context) error {
 	if err != nil {
 		return ignoreMissing(err)
 	}
+
 	// Wait until this voter has caught up. Commands that it has not applied yet would be mistaken
 	// for pruned ones.
-	for _, err := k.host.Read(ctx); err != nil; _, err = k.host.Read(ctx) {
+	for {
+		_, err := k.host.Read(ctx)
+		if err == nil {
+			break
+		}
 		if !sleep.For(ctx, reportRetry) {
 			return err
 		}
 	}
+
 	stages := map[fleet.CommandID]int{}
 	days, err := k.index.days()
 	for _, date := range days {
@@ -142,6 +160,7 @@ func (k *Store) backfill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		s := &fleet.SessionSummary{CommandId: fleet.CommandID(e.Name()), Recorded: fleet.RecordedYes}
 		if stages[s.CommandId] > stageOrphan || s.Validate() != nil {
@@ -164,6 +183,7 @@ func (k *Store) backfill(ctx context.Context) error {
 func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 	remote, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
+
 	others := k.host.OtherVoters()
 	answers := make([]*rpc.SessionsResponse, len(others))
 	var wg sync.WaitGroup
@@ -177,11 +197,13 @@ func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 			answers[i] = answer
 		})
 	}
+
 	all, err := k.index.list(ctx, q)
 	wg.Wait()
 	if err != nil {
 		return nil, err
 	}
+
 	var result fleet.ListSessionSummariesResult
 	for i, answer := range answers {
 		if answer == nil {
@@ -190,11 +212,13 @@ func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 		}
 		all = append(all, answer.Sessions...)
 	}
+
 	p := newPage(q)
 	for i := range all {
 		p.add(&all[i])
 	}
-	if result.Sessions = p.trim(); len(result.Sessions) == p.size {
+	result.Sessions = p.trim()
+	if len(result.Sessions) == p.size {
 		result.NextToken = result.Sessions[p.size-1].Position()
 	}
 	return &result, nil

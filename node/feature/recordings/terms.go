@@ -27,25 +27,49 @@ func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordRespons
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return nil, err
 	}
-	need := policy.Request{Operation: policy.StartSession, Host: v.Host(c.Targets[0]), Account: policy.Account(c.RunAs), Tunnels: parameters[policy.TunnelsParameter]}
-	o, err := v.Sponsor(entry.KindSendCommand, string(c.ID), now)
-	switch l := leaseOf(v, c); {
-	case fleet.LeaseOutdated.In(err) && l != nil:
-		if o = v.WithRules(l.Holder(), state.Present); l.Login == nil {
-			o = policy.Unlock(o, l.Roles[0])
-		}
-	case err != nil && slices.ContainsFunc(v.FormerOperators(), func(f *state.FormerOperator) bool { return f.Name == c.Operator }):
-		err = errors.New("the operator was removed")
-	case err == nil && l != nil && l.Login != nil && l.Revoked != 0:
-		err = errLoggedOut
+	need := policy.Request{
+		Operation: policy.StartSession,
+		Host:      v.Host(c.Targets[0]),
+		Account:   policy.Account(c.RunAs),
+		Tunnels:   parameters[policy.TunnelsParameter],
 	}
-	if reason, cause := lostAccess(o, err, need, now); cause != "" {
+
+	operator, problem := sessionOperator(v, c, now)
+	if reason, cause := lostAccess(operator, problem, need, now); cause != "" {
 		return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, need.Account, reason).Because(cause)
 	}
-	if o.Until == 0 {
+
+	if operator.Until == 0 { // the access does not expire
 		return &rpc.RecordResponse{}, nil
 	}
-	return &rpc.RecordResponse{Left: time.Duration(o.Until - now), Kill: policy.KillsAtExpiry(o), Login: o.Login != nil}, nil
+	return &rpc.RecordResponse{
+		Left:  time.Duration(operator.Until - now),
+		Kill:  policy.KillsAtExpiry(operator),
+		Login: operator.Login != nil,
+	}, nil
+}
+
+// sessionOperator returns the operator of a session, and why their key no longer works. Both
+// can be set; see lostAccess.
+func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet.Operator, problem error) {
+	operator, problem = v.Sponsor(entry.KindSendCommand, string(c.ID), now)
+	lease := leaseOf(v, c)
+	loggedOut := lease != nil && lease.Login != nil && lease.Revoked != 0
+	isOperator := func(f *state.FormerOperator) bool { return f.Name == c.Operator }
+
+	switch {
+	case fleet.LeaseOutdated.In(problem) && lease != nil:
+		// The holder's current permissions decide between a hangup and a kill.
+		operator = v.WithRules(lease.Holder(), state.Present)
+		if lease.Login == nil {
+			operator = policy.Unlock(operator, lease.Roles[0])
+		}
+	case problem != nil && slices.ContainsFunc(v.FormerOperators(), isOperator):
+		problem = errors.New("the operator was removed")
+	case problem == nil && loggedOut:
+		problem = errLoggedOut
+	}
+	return operator, problem
 }
 
 var errLoggedOut = errors.New("they logged out")
@@ -53,7 +77,8 @@ var errLoggedOut = errors.New("they logged out")
 // unknownSession hangs up a session that nobody could list or revoke, such as one that started
 // after the backup from which the fleet was restored.
 func unknownSession() error {
-	return fleet.Errorf(fleet.NotFound, "the voters have no record of this session; the fleet may have been restored from a backup").Because(fleet.SessionExpired)
+	const text = "the voters have no record of this session; the fleet may have been restored from a backup"
+	return fleet.Errorf(fleet.NotFound, text).Because(fleet.SessionExpired)
 }
 
 func leaseOf(v state.View, c *fleet.Command) *state.Lease {
@@ -71,13 +96,16 @@ func lostAccess(o *fleet.Operator, problem error, need policy.Request, now int64
 	if o == nil {
 		return problem.Error(), fleet.SessionRevoked
 	}
-	d, routine := policy.Of(o).Decide(need), fleet.SessionExpired
+
+	routine := fleet.SessionExpired // the cause if access ends although the roles still allow the session
 	if policy.KillsAtExpiry(o) && !fleet.LeaseOutdated.In(problem) {
 		routine = fleet.SessionRevoked
 	}
+
+	decision := policy.Of(o).Decide(need)
 	switch {
-	case !d.Allowed:
-		return d.Reason, fleet.SessionRevoked
+	case !decision.Allowed:
+		return decision.Reason, fleet.SessionRevoked
 	case problem != nil:
 		return problem.Error(), routine
 	case o.Over(now):

@@ -50,6 +50,7 @@ func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Co
 func (w *Writer) Write(b []byte) (int, error) {
 	stop := context.AfterFunc(w.ctx, func() { w.fail(nil) }) // only wakes the loop below
 	defer stop()
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(w.buf) > maxBuffered && w.err == nil {
@@ -61,6 +62,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	if w.err != nil {
 		return 0, w.err
 	}
+
 	w.buf = append(w.buf, b...)
 	if len(w.buf) >= maxPlain {
 		w.nudge()
@@ -73,8 +75,10 @@ func (w *Writer) Close() error {
 	w.mu.Lock()
 	w.last = true
 	w.mu.Unlock()
+
 	w.nudge()
 	<-w.done
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err
@@ -103,13 +107,16 @@ func (w *Writer) run() {
 	defer close(w.done)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
 	defer cancel()
-	defer context.AfterFunc(w.ctx, func() {
+	stop := context.AfterFunc(w.ctx, func() {
 		sleep.For(ctx, grace)
 		cancel()
-	})()
+	})
+	defer stop()
+
 	for n := uint32(0); ; {
 		w.mu.Lock()
-		plain, last := w.buf[:min(len(w.buf), maxPlain)], w.last
+		plain := w.buf[:min(len(w.buf), maxPlain)]
+		last := w.last
 		w.mu.Unlock()
 		if len(plain) == 0 {
 			if last {
@@ -118,6 +125,7 @@ func (w *Writer) run() {
 			w.pause()
 			continue
 		}
+
 		sealed, err := seal(w.to, plain)
 		if err == nil {
 			err = w.deliver(ctx, n, sealed)
@@ -127,6 +135,8 @@ func (w *Writer) run() {
 			return
 		}
 		n++
+
+		// The chunk leaves the buffer only now, so that it counts toward maxBuffered until it is stored.
 		w.mu.Lock()
 		w.buf = append([]byte(nil), w.buf[len(plain):]...)
 		w.room.Broadcast()
