@@ -26,6 +26,29 @@ var errDamaged = errors.New("the received data was altered on this host's disk")
 // commit replaces the old files. It first verifies and syncs all new ones, so that a failure
 // is unlikely to leave a mixture.
 func (d *destination) commit(ctx context.Context) error {
+	if err := d.syncPartials(ctx); err != nil {
+		return err
+	}
+
+	// From here on, a cancellation would leave a mixture of old and new files.
+	ctx = context.WithoutCancel(ctx)
+	if err := d.replaceAll(ctx); err != nil {
+		return err
+	}
+	if d.changed == 0 {
+		return nil
+	}
+
+	err := d.syncFolders(ctx)
+	if err == nil {
+		err = d.swapAll()
+	}
+	labelErr := selinux.LabelNew(d.created...) // even after an error, since files are already in place
+	return cmp.Or(err, labelErr)
+}
+
+// syncPartials verifies the partial files, sets their attributes, and flushes them to disk.
+func (d *destination) syncPartials(ctx context.Context) error {
 	var syncs errgroup.Group
 	syncs.SetLimit(syncsAtOnce)
 	err := d.each(ctx, func(e *entry, dir *os.Root, name string) error {
@@ -40,37 +63,51 @@ func (d *destination) commit(ctx context.Context) error {
 		syncs.Go(func() error { return pathError(dir, name, errors.Join(f.Sync(), f.Close())) })
 		return err
 	})
-	if err := errors.Join(err, syncs.Wait(), ctx.Err()); err != nil {
-		return err
-	}
-	ctx = context.WithoutCancel(ctx)
+	return errors.Join(err, syncs.Wait(), ctx.Err())
+}
+
+// replaceAll puts each entry in place, and counts the changes.
+func (d *destination) replaceAll(ctx context.Context) error {
 	replaced := 0
-	err = d.each(ctx, func(e *entry, dir *os.Root, name string) error {
+	err := d.each(ctx, func(e *entry, dir *os.Root, name string) error {
 		changed, err := d.replace(ctx, e, dir, name)
 		if changed && err == nil {
 			replaced++
 		}
 		return err
 	})
-	if d.changed += replaced; err != nil && replaced > 0 {
+	d.changed += replaced
+
+	if err != nil && replaced > 0 {
 		return fmt.Errorf("stopped after changing %d of the files: %w", replaced, err)
-	} else if err != nil || d.changed == 0 {
-		return err
 	}
+	return err
+}
+
+// syncFolders makes the renames durable.
+func (d *destination) syncFolders(ctx context.Context) error {
 	synced := map[string]bool{}
-	err = d.each(ctx, func(e *entry, dir *os.Root, _ string) error {
+	return d.each(ctx, func(e *entry, dir *os.Root, _ string) error {
 		if synced[path.Dir(e.Path)] {
 			return nil
 		}
 		synced[path.Dir(e.Path)] = true
 		return private.SyncRoot(dir)
 	})
+}
+
+// swapAll puts the staged folders in place.
+func (d *destination) swapAll() error {
 	for i := range d.m.entries {
-		if e := &d.m.entries[i]; err == nil && d.swaps(e) {
-			err = d.swap(e)
+		e := &d.m.entries[i]
+		if !d.swaps(e) {
+			continue
+		}
+		if err := d.swap(e); err != nil {
+			return err
 		}
 	}
-	return cmp.Or(err, selinux.LabelNew(d.created...))
+	return nil
 }
 
 // swap replaces a file or link with its staged folder.
@@ -78,10 +115,14 @@ func (d *destination) swap(e *entry) error {
 	dir, name, err := d.folders.at(e.Path)
 	if err != nil {
 		return err
-	} else if err = dir.Remove(name); err == nil {
-		err = cmp.Or(dir.Rename(path.Base(d.pathOf(e)), name), private.SyncRoot(dir))
 	}
-	return pathError(dir, name, err)
+	if err := dir.Remove(name); err != nil {
+		return pathError(dir, name, err)
+	}
+
+	renameErr := dir.Rename(path.Base(d.pathOf(e)), name)
+	syncErr := private.SyncRoot(dir)
+	return pathError(dir, name, cmp.Or(renameErr, syncErr))
 }
 
 func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root, name string, f *os.File) error {
@@ -96,6 +137,7 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	} else if err != nil {
 		return err
 	}
+
 	old, info, err := d.openOld(dir, name)
 	if old != nil {
 		err = errors.Join(private.CopyAttributes(old, f), old.Close())
@@ -106,20 +148,24 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	if err != nil {
 		return err
 	}
+
 	want := d.want.of(e, info)
 	want.mode &= 0o777 // new content must not inherit the old file's setuid and setgid bits
 	return want.apply(f)
 }
 
 func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name string) (changed bool, err error) {
+	// A file or link cannot be renamed over a folder.
 	if e.Kind != kindFolder && isFolder(dir, name) {
 		if d.deletion != nil {
 			_, err = d.deletion.empty(ctx, dir, name, e.Path)
 		}
-		if err = cmp.Or(err, dir.Remove(name)); err != nil {
+		removeErr := dir.Remove(name)
+		if err := cmp.Or(err, removeErr); err != nil {
 			return false, err
 		}
 	}
+
 	partial := d.partialName(name)
 	if _, changes := d.partials[e]; changes {
 		if err = dir.Rename(partial, name); errors.Is(err, syscall.EBUSY) {
@@ -127,6 +173,7 @@ func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name 
 		}
 		return true, err
 	}
+
 	if e.Kind == kindLink {
 		if target, err := dir.Readlink(name); err == nil && target == e.Target {
 			return false, nil
@@ -137,15 +184,19 @@ func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name 
 		}
 		return true, dir.Rename(partial, name)
 	}
+
+	// The content is already right, so only the permissions can differ.
 	f, info, err := openExisting(dir, name, e.Kind)
 	if err != nil {
 		return false, err
 	}
 	defer f.Close()
+
 	want := d.want.of(e, info)
 	if !hasPermissions || want == permissionsOf(info) {
 		return false, nil
-	} else if e.Kind == kindFile && idOf(info).links > 1 {
+	}
+	if e.Kind == kindFile && idOf(info).links > 1 { // the change would affect the other links
 		return false, errReplaced
 	}
 	return true, want.apply(f)
@@ -155,6 +206,7 @@ func openExisting(dir *os.Root, name string, kind byte) (*os.File, fs.FileInfo, 
 	if kind == kindFile {
 		return openRegular(dir, name, os.O_RDONLY)
 	}
+
 	child, err := openChild(dir, name)
 	if err != nil {
 		return nil, nil, err

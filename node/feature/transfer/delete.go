@@ -42,18 +42,25 @@ func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children ma
 			}
 		}
 	}
+
 	for _, e := range children[at] {
 		name := path.Base(e.Path)
-		if e.Kind != kindFolder || x.dryRun && !isFolder(dir, name) {
+		if e.Kind != kindFolder {
 			continue
 		}
+		if x.dryRun && !isFolder(dir, name) { // a dry run has not created it
+			continue
+		}
+
 		child, err := openChild(dir, name)
 		if err != nil {
 			return pathError(dir, name, err)
-		} else if !copied || x.sameMount(dir, child, e.Path) {
+		}
+		if !copied || x.sameMount(dir, child, e.Path) {
 			err = x.walk(ctx, child, e.Path, children, true)
 		}
-		if err := cmp.Or(err, child.Close()); err != nil {
+		closeErr := child.Close()
+		if err := cmp.Or(err, closeErr); err != nil {
 			return err
 		}
 	}
@@ -66,17 +73,23 @@ func extraNames(dir *os.Root, wanted []*entry) ([]string, error) {
 	keep := map[string]bool{}
 	for _, e := range wanted {
 		name := path.Base(e.Path)
-		if _, keep[name] = slices.BinarySearch(names, name); keep[name] {
+		_, found := slices.BinarySearch(names, name)
+		keep[name] = found
+		if found {
 			continue
 		}
+
 		// A file system that ignores case or normalizes Unicode can list it under another name.
 		if info, err := dir.Lstat(name); err == nil {
 			for _, other := range names {
 				listed, _ := dir.Lstat(other) // nil is not the same file
-				keep[other] = keep[other] || strings.EqualFold(name, other) || os.SameFile(info, listed)
+				if strings.EqualFold(name, other) || os.SameFile(info, listed) {
+					keep[other] = true
+				}
 			}
 		}
 	}
+
 	return slices.DeleteFunc(names, func(name string) bool { return keep[name] || strings.HasPrefix(name, partialPrefix) }), err
 }
 
@@ -86,13 +99,16 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return true, nil
-	case err != nil || ctx.Err() != nil || x.exclude.match(at, info.IsDir()):
-		return false, cmp.Or(pathError(dir, name, err), ctx.Err())
+	case err != nil:
+		return false, pathError(dir, name, err)
+	case ctx.Err() != nil || x.exclude.match(at, info.IsDir()):
+		return false, ctx.Err()
 	case info.IsDir():
 		if emptied, err := x.empty(ctx, dir, name, at); !emptied {
 			return false, err
 		}
 	}
+
 	if !x.dryRun {
 		if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, fmt.Errorf("cannot delete %w", pathError(dir, name, err))
@@ -112,13 +128,15 @@ func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (
 	if !x.sameMount(parent, dir, at) {
 		return false, nil
 	}
+
 	names, err := readNames(dir)
 	emptied = err == nil
 	for _, name := range names {
 		gone, err := x.remove(ctx, dir, name, at+"/"+name)
-		if emptied = emptied && gone; err != nil {
+		if err != nil {
 			return false, err
 		}
+		emptied = emptied && gone
 	}
 	return emptied, err
 }
@@ -140,6 +158,7 @@ func mountOf(dir *os.Root) string {
 		return ""
 	}
 	defer f.Close()
+
 	details, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", f.Fd()))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // only Linux has it
 		return ""

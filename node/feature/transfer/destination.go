@@ -55,26 +55,50 @@ type destination struct {
 // newDestination takes over base. present is called for each chunk that is found or received.
 func newDestination(m *Manifest, base *os.Root, want permissions, present func(bytes int64)) *destination {
 	return &destination{
-		m: m, base: filepath.Clean(base.Name()), want: want, folders: cursor{open: []*os.Root{base}}, buffer: make([]byte, m.ChunkSize),
-		partials: map[*entry]fileID{}, needed: map[uint64]int64{}, have: make([]atomic.Bool, m.chunks), present: present,
+		m:        m,
+		base:     filepath.Clean(base.Name()),
+		want:     want,
+		folders:  cursor{open: []*os.Root{base}},
+		buffer:   make([]byte, m.ChunkSize),
+		partials: map[*entry]fileID{},
+		needed:   map[uint64]int64{},
+		have:     make([]atomic.Bool, m.chunks),
+		present:  present,
 	}
 }
 
 // close releases the folders, which would keep a file system from being unmounted. Unless err
 // permits resuming, it removes the partial files.
 func (d *destination) close(err error) {
-	for i := range d.m.entries {
-		if e := &d.m.entries[i]; err != nil && (d.swaps(e) || !resumable(err) && e.Kind == kindFile) {
-			if dir, name, err := d.folders.at(d.pathOf(e)); err == nil && d.swaps(e) {
-				_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
-			} else if err == nil {
-				_ = dir.Remove(d.partialName(name)) // it may not exist
-			}
-		}
+	if err != nil {
+		d.cleanUp(resumable(err))
 	}
+
 	d.closed.Store(true)
 	d.folders.closeFrom(0)
-	d.buffer, d.partials = nil, nil
+	d.buffer = nil
+	d.partials = nil
+}
+
+// cleanUp removes the staged folders of a failed copy, and its partial files unless keepFiles is set.
+func (d *destination) cleanUp(keepFiles bool) {
+	for i := range d.m.entries {
+		e := &d.m.entries[i]
+		removesFile := e.Kind == kindFile && !keepFiles
+		if !d.swaps(e) && !removesFile {
+			continue
+		}
+
+		dir, name, err := d.folders.at(d.pathOf(e))
+		if err != nil {
+			continue
+		}
+		if d.swaps(e) {
+			_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
+		} else {
+			_ = dir.Remove(d.partialName(name)) // it may not exist
+		}
+	}
 }
 
 func resumable(err error) bool {
@@ -107,14 +131,19 @@ func (d *destination) each(ctx context.Context, do func(e *entry, dir *os.Root, 
 		dir, name, err := d.folders.at(d.pathOf(e))
 		if err != nil {
 			return err
-		} else if ctx.Err() != nil {
+		}
+		if ctx.Err() != nil {
 			return ctx.Err()
-		} else if e.omitted {
+		}
+		if e.omitted {
 			continue
 		}
-		if err := do(e, dir, name); errors.As(err, new(sourceError)) {
+
+		err = do(e, dir, name)
+		if errors.As(err, new(sourceError)) { // not a problem with the local path
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return pathError(dir, name, err)
 		}
 	}
@@ -135,6 +164,7 @@ func (d *destination) prepare(ctx context.Context) error {
 				return err
 			}
 		}
+
 		switch {
 		case e.Kind == kindFolder && !isFolder(dir, name):
 			d.changed++
@@ -155,7 +185,8 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 		defer old.Close()
 		// Keep a file that already has the right content, unless it has several hard links and needs
 		// new permissions: changing them in place would affect the other links.
-		if info.Size() == e.Size && (idOf(info).links == 1 || d.want.of(e, info) == permissionsOf(info)) && d.verify(ctx, e, old) == nil {
+		safeInPlace := idOf(info).links == 1 || d.want.of(e, info) == permissionsOf(info)
+		if info.Size() == e.Size && safeInPlace && d.verify(ctx, e, old) == nil {
 			_ = dir.Remove(d.partialName(name)) // of an abandoned copy, if any
 			for c := range d.m.chunksOf(e) {
 				d.mark(c)
@@ -163,6 +194,7 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 			return nil
 		}
 	}
+
 	f, err := d.createPartial(e, dir, d.partialName(name), old != nil)
 	if err != nil {
 		return err
@@ -173,27 +205,26 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 			return err
 		}
 	}
+
+	// An earlier attempt may have left some chunks in the partial file.
 	var missing []chunk
 	device := d.partials[e].device
 	for c := range d.m.chunksOf(e) {
 		if ctx.Err() == nil && c.read(f, d.buffer) == nil {
 			d.mark(c)
 		} else {
-			missing, d.needed[device] = append(missing, c), d.needed[device]+c.size
+			missing = append(missing, c)
+			d.needed[device] += c.size
 		}
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if s, err := disk.Free(dir.Name()); err == nil && s.Total > 0 { // if free space is unknown, a write will report a full disk
-		free := max(0, s.Free-min(disk.Floor, s.Total/100))
-		if d.store {
-			free = s.Spare()
-		}
-		if d.needed[device] > free {
-			return fmt.Errorf("not enough disk space: at least %.1f MiB are needed, and %.1f MiB are available", float64(d.needed[device])/(1<<20), float64(free)/(1<<20))
-		}
+	if err := d.checkSpace(dir, d.needed[device]); err != nil {
+		return err
 	}
+
+	// Chunks that are unchanged in the old file need not be transferred.
 	for _, c := range missing {
 		if old != nil && ctx.Err() == nil && c.read(old, d.buffer) == nil {
 			if err := d.write(f, c); err != nil {
@@ -205,11 +236,34 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	return f.Close()
 }
 
+// checkSpace fails if a folder's file system has no room for the needed bytes.
+func (d *destination) checkSpace(dir *os.Root, needed int64) error {
+	space, err := disk.Free(dir.Name())
+	known := err == nil && space.Total > 0
+	if !known { // a write will report a full disk
+		return nil
+	}
+
+	free := max(0, space.Free-min(disk.Floor, space.Total/100))
+	if d.store {
+		free = space.Spare()
+	}
+	if needed > free {
+		const mib = 1 << 20
+		return fmt.Errorf("not enough disk space: at least %.1f MiB are needed, and %.1f MiB are available",
+			float64(needed)/mib, float64(free)/mib)
+	}
+	return nil
+}
+
 // openOld opens the file that a copy replaces; nil if there is none, or it is a link or folder.
 func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo, error) {
-	if info, err := dir.Lstat(name); errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeDir) != 0 {
+	info, err := dir.Lstat(name)
+	isLinkOrFolder := err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeDir) != 0
+	if isLinkOrFolder || errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, nil
 	}
+
 	f, info, err := openRegular(dir, name, os.O_RDONLY)
 	if err == nil && !trusted(info) && idOf(info).uid != d.want.uid {
 		// Ignore another user's file in a sticky directory such as /tmp. Otherwise anyone could create
@@ -226,8 +280,10 @@ func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo,
 // may be more private than the folder.
 func (d *destination) createPartial(e *entry, dir *os.Root, name string, replaces bool) (*os.File, error) {
 	f, info, err := openRegular(dir, name, os.O_RDWR)
-	if err != nil || !trusted(info) || info.Mode() != 0o600 || idOf(info).links != 1 || info.Size() > e.Size {
-		_, _ = f.Close(), dir.Remove(name) // if the removal fails, creating the file reports an error
+	isPrivate := err == nil && trusted(info) && info.Mode() == 0o600 && idOf(info).links == 1
+	if !isPrivate || info.Size() > e.Size {
+		_ = f.Close()        // unused, or nil
+		_ = dir.Remove(name) // if the removal fails, creating the file reports an error
 		if replaces {
 			f, err = private.CreateIn(dir, name)
 		} else {
@@ -240,13 +296,15 @@ func (d *destination) createPartial(e *entry, dir *os.Root, name string, replace
 			return nil, errors.Join(err, f.Close())
 		}
 	}
+
 	d.partials[e] = idOf(info)
 	return f, nil
 }
 
 func (d *destination) openPartial(e *entry, dir *os.Root, name string) (*os.File, error) {
 	f, info, err := openRegular(dir, d.partialName(name), os.O_RDWR)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && idOf(info) != d.partials[e] {
+	replaced := err == nil && idOf(info) != d.partials[e]
+	if replaced || errors.Is(err, fs.ErrNotExist) {
 		_ = f.Close() // unused, or nil
 		return nil, errors.New("its partial file was removed or replaced during the copy")
 	}
@@ -286,8 +344,10 @@ func (d *destination) open(i int) (*os.File, error) {
 			return f, nil
 		}
 	}
+
 	f, _, err := openUnchecked(final)
 	if at := d.m.entries[i].Path; err != nil && d.staged[at] != "" {
+		// The staged folder may have been swapped into place.
 		f, _, err = openUnchecked(filepath.Join(d.base, at))
 	}
 	return f, err

@@ -58,6 +58,7 @@ func compileGlob(glob string) (*regexp.Regexp, error) {
 	case strings.HasPrefix(glob, "**"):
 		parts[0] = "(?s)"
 	}
+
 	if !strings.ContainsAny(glob, "*?[") { // a backslash escapes only in a pattern with wildcards
 		glob = strings.ReplaceAll(glob, `\`, `\\`)
 	}
@@ -74,9 +75,10 @@ func compileGlob(glob string) (*regexp.Regexp, error) {
 		default:
 			token = regexp.QuoteMeta(strings.TrimPrefix(token, `\`))
 		}
-		if parts = append(parts, token); token == "" {
+		if token == "" {
 			return nil, errors.New("it has an invalid [class], or ends with a backslash")
 		}
+		parts = append(parts, token)
 	}
 	return regexp.Compile(strings.Join(parts, "") + "$")
 }
@@ -87,10 +89,17 @@ func translateClass(token string) string {
 	if rest, negated := strings.CutPrefix(token, "[!"); negated {
 		token = "[^" + rest
 	}
-	class, err := regexp.Compile(globEscape.ReplaceAllStringFunc(token, func(s string) string { return fmt.Sprintf(`\x%02x`, []rune(s)[1]) }))
+	token = globEscape.ReplaceAllStringFunc(token, func(escape string) string {
+		return fmt.Sprintf(`\x%02x`, []rune(escape)[1])
+	})
+	class, err := regexp.Compile(token)
+	if err != nil {
+		return ""
+	}
+
 	var members []byte
 	for r := range rune(256) {
-		if err == nil && r != '/' && class.MatchString(string(r)) {
+		if r != '/' && class.MatchString(string(r)) {
 			members = fmt.Appendf(members, `\x%02x`, r)
 		}
 	}

@@ -27,6 +27,7 @@ func fetchManifest(conn net.Conn, command fleet.CommandID, digest fleet.Digest) 
 	if err := ask(conn, &request{Command: command, Manifest: true}); err != nil {
 		return nil, err
 	}
+
 	n, err := readData(timedReader{conn}, maxManifest)
 	b := make([]byte, n)
 	if err == nil {
@@ -38,6 +39,7 @@ func fetchManifest(conn net.Conn, command fleet.CommandID, digest fleet.Digest) 
 	if err != nil {
 		return nil, sourceError{err}
 	}
+
 	m, err := parseManifest(b)
 	if err != nil {
 		return nil, err
@@ -64,6 +66,7 @@ func (d *destination) fetch(ctx context.Context, conn net.Conn, command fleet.Co
 	if err := ask(conn, &request{Command: command, Chunks: d.missing()}); err != nil {
 		return 0, err
 	}
+
 	err = d.each(ctx, func(e *entry, dir *os.Root, name string) error {
 		if _, changes := d.partials[e]; !changes {
 			return nil
@@ -73,17 +76,23 @@ func (d *destination) fetch(ctx context.Context, conn net.Conn, command fleet.Co
 			return err
 		}
 		defer f.Close()
+
 		for c := range d.m.chunksOf(e) {
 			if d.has(c.number) {
 				continue
 			}
-			if err := c.receive(timedReader{conn}, d.buffer); d.omitted != nil && errors.As(err, new(omission)) {
+			err := c.receive(timedReader{conn}, d.buffer)
+			if d.omitted != nil && errors.As(err, new(omission)) {
+				// A collection continues without a file that the host cannot read.
 				e.omitted = true
 				d.omitted.add(err.Error())
 				return errors.Join(f.Close(), dir.Remove(d.partialName(name)))
-			} else if err != nil {
+			}
+			if err != nil {
 				return sourceError{err}
-			} else if err := d.write(f, c); err != nil {
+			}
+
+			if err := d.write(f, c); err != nil {
 				return err
 			}
 			received += c.size

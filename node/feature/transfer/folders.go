@@ -43,7 +43,15 @@ func pathError(dir *os.Root, name string, err error) error {
 }
 
 func kindName(info fs.FileInfo) string {
-	return cmp.Or(map[fs.FileMode]string{0: "a file", fs.ModeDir: "a folder", fs.ModeSymlink: "a symbolic link"}[info.Mode().Type()], "a special file")
+	switch info.Mode().Type() {
+	case 0:
+		return "a file"
+	case fs.ModeDir:
+		return "a folder"
+	case fs.ModeSymlink:
+		return "a symbolic link"
+	}
+	return "a special file"
 }
 
 // openRegular opens a regular file, and follows no link.
@@ -51,9 +59,12 @@ func openRegular(dir *os.Root, name string, flags int) (*os.File, fs.FileInfo, e
 	before, err := dir.Lstat(name)
 	if err != nil {
 		return nil, nil, err
-	} else if !before.Mode().IsRegular() {
+	}
+	if !before.Mode().IsRegular() {
 		return nil, nil, fmt.Errorf("it is %s, not a file", kindName(before))
 	}
+
+	// O_NONBLOCK avoids blocking if the file was just replaced with a FIFO.
 	f, err := dir.OpenFile(name, flags|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, nil, err
@@ -80,9 +91,11 @@ func openChild(dir *os.Root, name string) (*os.Root, error) {
 	before, err := dir.Lstat(name)
 	if err != nil {
 		return nil, err
-	} else if !before.IsDir() {
+	}
+	if !before.IsDir() {
 		return nil, fmt.Errorf("it is %s, not a folder", kindName(before))
 	}
+
 	child, err := dir.OpenRoot(name + "/.") // "/." avoids blocking if the folder was just replaced with a FIFO
 	if err != nil {
 		return nil, err
@@ -122,16 +135,19 @@ func resolve(path string, mkdir folderMaker) (dir *os.Root, name string, err err
 		if dir, err = os.OpenRoot(top); err != nil {
 			return nil, "", err
 		}
+
 		names := strings.Split(strings.TrimPrefix(filepath.Clean(path), top), string(filepath.Separator))
 		for i, name := range names {
 			name = cmp.Or(name, ".")
+			last := i == len(names)-1
 			target, err := examine(dir, name)
 			if errors.Is(err, fs.ErrNotExist) && mkdir != nil {
-				err = mkdir(dir, name, i == len(names)-1)
+				err = mkdir(dir, name, last)
 			}
+
 			parent := dir
 			if err == nil && target == "" {
-				if i == len(names)-1 {
+				if last {
 					return dir, name, nil
 				}
 				dir, err = openChild(parent, name)
@@ -139,7 +155,9 @@ func resolve(path string, mkdir folderMaker) (dir *os.Root, name string, err err
 			_ = parent.Close() // read-only
 			if err != nil {
 				return nil, "", pathError(parent, name, err)
-			} else if target != "" {
+			}
+
+			if target != "" { // start again from the top, with the link replaced by its target
 				path = filepath.Join(target, filepath.Join(names[i+1:]...))
 				break
 			}
@@ -158,10 +176,15 @@ func examine(dir *os.Root, name string) (target string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if !trusted(info) || !trusted(parent) || parent.Mode()&0o022 != 0 && parent.Mode()&fs.ModeSticky == 0 {
+
+	// In a sticky folder such as /tmp, users cannot replace each other's links.
+	othersCanReplace := parent.Mode()&0o022 != 0 && parent.Mode()&fs.ModeSticky == 0
+	if !trusted(info) || !trusted(parent) || othersCanReplace {
 		return "", errors.New("refusing to follow a symbolic link that another user controls; use the path that it points to")
 	}
-	if target, err = dir.Readlink(name); err == nil && !filepath.IsAbs(target) {
+
+	target, err = dir.Readlink(name)
+	if err == nil && !filepath.IsAbs(target) {
 		target = filepath.Join(dir.Name(), target)
 	}
 	return target, err
@@ -187,19 +210,24 @@ type cursor struct {
 // at returns the folder that contains a path of the manifest, and the name in it.
 func (c *cursor) at(path string) (*os.Root, string, error) {
 	names := strings.Split(path, "/")
-	depth, shared := len(names)-1, 0
+	depth := len(names) - 1
+
+	// The folders that this path shares with the previous one stay open.
+	shared := 0
 	for shared < min(depth, len(c.names)) && names[shared] == c.names[shared] {
 		shared++
 	}
 	c.closeFrom(shared + 1)
 	c.names = c.names[:shared]
+
 	for _, name := range names[shared:depth] {
 		parent := c.open[len(c.open)-1]
 		child, err := openChild(parent, name)
 		if err != nil {
 			return nil, "", pathError(parent, name, err)
 		}
-		c.open, c.names = append(c.open, child), append(c.names, name)
+		c.open = append(c.open, child)
+		c.names = append(c.names, name)
 	}
 	return c.open[depth], names[depth], nil
 }

@@ -29,9 +29,13 @@ type listing struct {
 
 // tolerate lets a collection continue without a file that cannot be read.
 func (l *listing) tolerate(err error) error {
-	if err == nil || !l.collected || errors.Is(err, errTooLarge) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+	if err == nil || !l.collected {
 		return err
 	}
+	if errors.Is(err, errTooLarge) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+
 	l.omitted.add(err.Error())
 	return nil
 }
@@ -50,6 +54,7 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 		return err
 	}
 	defer dir.Close()
+
 	info, err := dir.Lstat(name)
 	_, as := filepath.Split(source)
 	switch {
@@ -57,11 +62,14 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 		return pathError(nil, source, err)
 	case as == "" || as == "." || as == "..":
 		// When several source folders are merged, use the most restrictive combination of their modes.
-		l.mode = cmp.Or(l.mode, folderBits)&modeOf(info) | (l.mode|modeOf(info))&0o1000 | 0o700
+		common := cmp.Or(l.mode, folderBits) & modeOf(info)
+		sticky := (l.mode | modeOf(info)) & 0o1000
+		l.mode = common | sticky | 0o700
 		return l.addContents(ctx, dir, name, "")
 	case !info.IsDir() && !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a file or folder", source)
 	}
+
 	folder := ""
 	for _, parent := range l.parents[source] {
 		folder = path.Join(folder, parent)
@@ -75,7 +83,8 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 func modeOf(info fs.FileInfo) uint32 {
 	if !hasPermissions {
 		return uint32(info.Mode() & 0o755)
-	} else if info.IsDir() {
+	}
+	if info.IsDir() {
 		return uint32(permissionsOf(info).mode & folderBits)
 	}
 	return uint32(info.Mode().Perm())
@@ -90,6 +99,7 @@ func (l *listing) locate(source string) (*os.Root, string, error) {
 		}
 		return dir, name, err
 	}
+
 	info, err := os.Stat(source)
 	if err == nil && !info.IsDir() && !info.Mode().IsRegular() {
 		return nil, "", fmt.Errorf("%s is not a file or folder; save the data to a file first", source)
@@ -98,6 +108,7 @@ func (l *listing) locate(source string) (*os.Root, string, error) {
 	if err != nil {
 		return nil, "", pathError(nil, source, err)
 	}
+
 	parent, name := filepath.Dir(resolved), filepath.Base(resolved)
 	if info != nil && info.IsDir() { // its parent may be unreadable
 		parent, name = resolved, "."
@@ -111,20 +122,26 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 	info, err := dir.Lstat(name)
 	if err != nil {
 		return pathError(dir, name, err)
-	} else if l.exclude.match(as, info.IsDir()) {
+	}
+	if l.exclude.match(as, info.IsDir()) {
 		return nil
 	}
+
 	e := entry{Path: as, Mode: modeOf(info)}
 	switch info.Mode().Type() {
-	case 0:
-		e.Kind, e.Size, e.Modified = kindFile, info.Size(), info.ModTime().Unix()
+	case 0: // a regular file
+		e.Kind = kindFile
+		e.Size = info.Size()
+		e.Modified = info.ModTime().Unix()
 	case fs.ModeDir:
 		e.Kind = kindFolder
 	case fs.ModeSymlink:
 		e.Kind = kindLink
-		if e.Target, err = dir.Readlink(name); err != nil {
+		e.Target, err = dir.Readlink(name)
+		if err != nil {
 			return pathError(dir, name, err)
-		} else if l.collected && leavesFolder(e.Target) {
+		}
+		if l.collected && leavesFolder(e.Target) {
 			l.skip(full, "it is a symbolic link that leaves its folder")
 			return nil
 		}
@@ -135,9 +152,11 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 		l.skip(full, "it is a device, pipe or socket")
 		return nil
 	}
+
 	if err := l.insert(e, original{full, info}); err != nil {
 		return err
-	} else if info.IsDir() {
+	}
+	if info.IsDir() {
 		return l.addContents(ctx, dir, name, as)
 	}
 	return context.Cause(ctx)
@@ -145,15 +164,24 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 
 // insert merges folders of the same name.
 func (l *listing) insert(e entry, from original) error {
-	switch i, twice := l.index[e.Path]; {
-	case len(e.Path) > maxPath:
+	if len(e.Path) > maxPath {
 		return fmt.Errorf("the path %.100s... is too long", from.path)
-	case len(l.list) == maxEntries || e.Size > maxSize-l.size:
+	}
+	if len(l.list) == maxEntries || e.Size > maxSize-l.size {
 		return errTooLarge
-	case !twice:
-		l.index[e.Path], l.size = len(l.list), l.size+e.Size
-		l.list, l.originals = append(l.list, e), append(l.originals, from)
-	case (e.Kind != kindFolder || l.list[i].Kind != kindFolder) && !os.SameFile(l.originals[i].info, from.info):
+	}
+
+	i, listed := l.index[e.Path]
+	if !listed {
+		l.index[e.Path] = len(l.list)
+		l.size += e.Size
+		l.list = append(l.list, e)
+		l.originals = append(l.originals, from)
+		return nil
+	}
+
+	bothFolders := e.Kind == kindFolder && l.list[i].Kind == kindFolder
+	if !bothFolders && !os.SameFile(l.originals[i].info, from.info) {
 		return fmt.Errorf("%s and %s would both be copied to %s", l.originals[i].path, from.path, e.Path)
 	}
 	return nil
@@ -170,6 +198,7 @@ func (l *listing) addContents(ctx context.Context, parent *os.Root, name, as str
 		return pathError(parent, name, err)
 	}
 	defer dir.Close()
+
 	f, err := dir.Open(".")
 	if err != nil {
 		return pathError(parent, name, err)
@@ -178,9 +207,11 @@ func (l *listing) addContents(ctx context.Context, parent *os.Root, name, as str
 	_ = f.Close() // read-only
 	if err != nil && err != io.EOF {
 		return pathError(parent, name, err)
-	} else if len(names) > maxEntries {
+	}
+	if len(names) > maxEntries {
 		return errTooLarge
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		if !strings.HasPrefix(name, partialPrefix) {

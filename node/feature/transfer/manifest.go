@@ -95,7 +95,13 @@ func (m *Manifest) chunksOf(e *entry) func(yield func(chunk) bool) {
 	return func(yield func(chunk) bool) {
 		for i := range len(e.Sums) / sha256.Size {
 			offset := int64(i) * m.ChunkSize
-			if !yield(chunk{e.first + i, offset, min(m.ChunkSize, e.Size-offset), fleet.Digest(e.Sums[i*sha256.Size:])}) {
+			c := chunk{
+				number: e.first + i,
+				offset: offset,
+				size:   min(m.ChunkSize, e.Size-offset),
+				sum:    fleet.Digest(e.Sums[i*sha256.Size:]),
+			}
+			if !yield(c) {
 				return
 			}
 		}
@@ -107,7 +113,10 @@ var errMismatch = errors.New("the data does not match its checksum")
 // read fills the start of buffer with the chunk, or returns errMismatch if f has other data.
 func (c chunk) read(f io.ReaderAt, buffer []byte) error {
 	_, err := f.ReadAt(buffer[:c.size], c.offset)
-	if err == io.EOF || err == nil && fleet.Sum(buffer[:c.size]) != c.sum {
+	if err == io.EOF { // the file is too short
+		return errMismatch
+	}
+	if err == nil && fleet.Sum(buffer[:c.size]) != c.sum {
 		return errMismatch
 	}
 	return err
@@ -122,13 +131,16 @@ func encodeManifest(h header, entries []entry) []byte {
 	return b.Bytes()
 }
 
-var errTooLarge = fleet.Errorf(fleet.TooLarge, "one copy is limited to %d files and folders, 1 TiB, and 32 MiB of names and checksums", maxEntries).
+var errTooLarge = fleet.Errorf(fleet.TooLarge,
+	"one copy is limited to %d files and folders, 1 TiB, and 32 MiB of names and checksums", maxEntries).
 	WithHint("copy in several parts, or as an archive")
 
 // parseManifest reads an untrusted manifest. All of its paths stay below the destination.
 func parseManifest(b []byte) (*Manifest, error) {
-	m, r := &Manifest{encoded: b}, bytes.NewReader(b)
-	switch err := wire.ReadMessage(r, 128<<10, &m.header); {
+	const maxHeader = 128 << 10
+	m := &Manifest{encoded: b}
+	r := bytes.NewReader(b)
+	switch err := wire.ReadMessage(r, maxHeader, &m.header); {
 	case len(b) > maxManifest:
 		return nil, errTooLarge
 	case err != nil:
@@ -138,6 +150,8 @@ func parseManifest(b []byte) (*Manifest, error) {
 	case m.ChunkSize < minChunk || m.ChunkSize > maxChunk || m.Mode > folderBits || len(m.Notes) > maxNotes+1:
 		return nil, errors.New("invalid file list: bad header")
 	}
+
+	// Each entry's parent must be listed before it as a folder, so no path leads through a link.
 	kinds := map[string]byte{".": kindFolder}
 	for r.Len() > 0 {
 		var e entry
@@ -153,9 +167,14 @@ func parseManifest(b []byte) (*Manifest, error) {
 		case e.Kind != kindFolder:
 			m.Files++
 		}
-		kinds[e.Path], e.first = e.Kind, m.chunks
-		m.entries, m.Size, m.chunks = append(m.entries, e), m.Size+e.Size, m.chunks+len(e.Sums)/sha256.Size
+
+		kinds[e.Path] = e.Kind
+		e.first = m.chunks
+		m.entries = append(m.entries, e)
+		m.Size += e.Size
+		m.chunks += len(e.Sums) / sha256.Size
 	}
+
 	if m.Single && (len(m.entries) != 1 || m.entries[0].Kind != kindFile) {
 		return nil, errors.New("invalid file list: expected one file")
 	}
@@ -167,12 +186,14 @@ func (m *Manifest) checkNames(goos string) error {
 	if goos != "windows" && goos != "darwin" {
 		return nil
 	}
+
 	seen := map[string]string{}
 	for _, e := range m.entries {
 		folded := strings.ToUpper(e.Path)
 		if other, taken := seen[folded]; taken {
 			return fmt.Errorf("%.100q and %.100q differ only in case, and would overwrite each other on this system", other, e.Path)
-		} else if goos == "windows" && (strings.TrimRight(e.Path, ". ") != e.Path || strings.ContainsAny(e.Path, `<>"|?*`)) {
+		}
+		if goos == "windows" && !validOnWindows(e.Path) {
 			return fmt.Errorf("%.100q is not a valid file name on Windows", e.Path)
 		}
 		seen[folded] = e.Path
@@ -180,15 +201,40 @@ func (m *Manifest) checkNames(goos string) error {
 	return nil
 }
 
-func validPath(p string) bool {
-	name := path.Base(p)
-	return len(p) <= maxPath && p == path.Clean(p) && filepath.IsLocal(p) && name == filepath.Base(name) &&
-		!strings.ContainsRune(p, 0) && !strings.HasPrefix(name, partialPrefix)
+func validOnWindows(p string) bool {
+	return strings.TrimRight(p, ". ") == p && !strings.ContainsAny(p, `<>"|?*`)
 }
 
+func validPath(p string) bool {
+	if len(p) > maxPath || strings.ContainsRune(p, 0) {
+		return false
+	}
+	if p != path.Clean(p) || !filepath.IsLocal(p) {
+		return false
+	}
+
+	name := path.Base(p)
+	if name != filepath.Base(name) { // on Windows, a backslash is a separator too
+		return false
+	}
+	return !strings.HasPrefix(name, partialPrefix)
+}
+
+// consistent reports whether an entry's fields are valid for its kind.
 func (e *entry) consistent(chunkSize int64) bool {
-	return (e.Kind == kindFile || e.Size == 0 && (e.Kind == kindFolder || e.Kind == kindLink)) &&
-		(e.Mode <= 0o777 || e.Kind == kindFolder && e.Mode <= folderBits) &&
-		e.Size >= 0 && int64(len(e.Sums)) == (e.Size+chunkSize-1)/chunkSize*sha256.Size &&
-		(e.Target != "") == (e.Kind == kindLink) && len(e.Target) <= maxPath
+	chunks := (e.Size + chunkSize - 1) / chunkSize
+	if e.Size < 0 || int64(len(e.Sums)) != chunks*sha256.Size {
+		return false
+	}
+
+	switch e.Kind {
+	case kindFile:
+		return e.Mode <= 0o777 && e.Target == ""
+	case kindFolder:
+		return e.Size == 0 && e.Mode <= folderBits && e.Target == ""
+	case kindLink:
+		validTarget := e.Target != "" && len(e.Target) <= maxPath
+		return e.Size == 0 && e.Mode <= 0o777 && validTarget
+	}
+	return false
 }

@@ -43,28 +43,41 @@ const Client fleet.NodeID = "client"
 // Command returns the built-in document and its parameters. Defaults are left out, because a
 // role may not allow them.
 func (o *Order) Command() (name string, parameters map[string][]string) {
-	name, parameters = document.Collect, map[string][]string{"source": o.Sources}
+	name = document.Collect
+	parameters = map[string][]string{"source": o.Sources}
 	if o.Sources == nil {
-		name, parameters = document.Copy, map[string][]string{
-			"destination": {o.Destination}, "owner": {o.Owner}, "mode": {o.Mode}, "manifest": {o.Manifest.String()}, "route": o.Route.encode(),
+		name = document.Copy
+		parameters = map[string][]string{
+			"destination": {o.Destination},
+			"owner":       {o.Owner},
+			"mode":        {o.Mode},
+			"manifest":    {o.Manifest.String()},
+			"route":       o.Route.encode(),
 		}
 	}
 	if o.Store {
 		name = document.StoreFiles
 	}
+
 	if o.Delete { // otherwise only the client needs the patterns
-		parameters["delete"], parameters["exclude"] = []string{"true"}, o.Exclude
+		parameters["delete"] = []string{"true"}
+		parameters["exclude"] = o.Exclude
 	}
 	if o.DryRun {
 		parameters["dryRun"] = []string{"true"}
 	}
 	parameters["clientKey"] = []string{o.ClientKey.Text()}
-	for name, n := range map[string]int64{"bytesPerSecond": o.Rate, "executionTimeout": int64(o.Timeout / time.Second)} {
-		if n > 0 {
-			parameters[name] = []string{strconv.FormatInt(n, 10)}
-		}
+	if o.Rate > 0 {
+		parameters["bytesPerSecond"] = []string{strconv.FormatInt(o.Rate, 10)}
 	}
-	maps.DeleteFunc(parameters, func(_ string, values []string) bool { return len(values) == 0 || len(values) == 1 && values[0] == "" })
+	if seconds := int64(o.Timeout / time.Second); seconds > 0 {
+		parameters["executionTimeout"] = []string{strconv.FormatInt(seconds, 10)}
+	}
+
+	maps.DeleteFunc(parameters, func(_ string, values []string) bool {
+		blank := len(values) == 1 && values[0] == ""
+		return len(values) == 0 || blank
+	})
 	return name, parameters
 }
 
@@ -80,26 +93,33 @@ func parseOrder(step *document.Step) (*Order, error) {
 		}
 		return texts
 	}
+
 	o := &Order{Sources: list("source"), Destination: text("destination"), Owner: text("owner"), Mode: text("mode")}
-	var errs [7]error
-	o.ClientKey, errs[0] = fleet.ParsePublicKey(text("clientKey"))
-	o.Timeout, errs[1] = step.Timeout()
-	o.Rate, errs[2] = strconv.ParseInt(text("bytesPerSecond"), 10, 64)
-	paths := o.Sources
+	var keyErr, timeoutErr, rateErr error
+	o.ClientKey, keyErr = fleet.ParsePublicKey(text("clientKey"))
+	o.Timeout, timeoutErr = step.Timeout()
+	o.Rate, rateErr = strconv.ParseInt(text("bytesPerSecond"), 10, 64)
+
+	var deleteErr, dryRunErr error
 	if step.Action == document.ActionCopyV2 {
 		o.Exclude = list("exclude")
-		o.Delete, errs[5] = strconv.ParseBool(text("delete"))
-		o.DryRun, errs[6] = strconv.ParseBool(text("dryRun"))
+		o.Delete, deleteErr = strconv.ParseBool(text("delete"))
+		o.DryRun, dryRunErr = strconv.ParseBool(text("dryRun"))
 	}
+
+	paths := o.Sources
+	var manifestErr, routeErr error
 	if step.Action != document.ActionCollect {
 		paths = []string{o.Destination}
-		o.Manifest, errs[3] = fleet.ParseDigest(text("manifest"))
-		o.Route, errs[4] = parseRoute(list("route"))
+		o.Manifest, manifestErr = fleet.ParseDigest(text("manifest"))
+		o.Route, routeErr = parseRoute(list("route"))
 		if o.Manifest.IsZero() {
 			return nil, errors.New("the input manifest must be a digest")
 		}
 	}
-	if o.Store = step.Action == document.ActionStoreFiles; o.Store {
+
+	o.Store = step.Action == document.ActionStoreFiles
+	if o.Store { // the host chooses the destination
 		paths = nil
 	}
 	for _, path := range paths {
@@ -107,5 +127,5 @@ func parseOrder(step *document.Step) (*Order, error) {
 			return nil, fmt.Errorf("%.100q is not an absolute path on this host", path)
 		}
 	}
-	return o, errors.Join(errs[:]...)
+	return o, errors.Join(keyErr, timeoutErr, rateErr, manifestErr, routeErr, deleteErr, dryRunErr)
 }

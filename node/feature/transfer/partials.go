@@ -47,14 +47,18 @@ func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destina
 			paths = append(paths, filepath.Join(d.base, d.pathOf(e)))
 		}
 	}
-	for deadline := time.Now().Add(claimTimeout); ; {
+
+	deadline := time.Now().Add(claimTimeout)
+	for {
 		other := p.tryClaim(id, paths)
 		if other == "" {
 			break
-		} else if time.Now().After(deadline) || !sleep.For(ctx, 100*time.Millisecond) {
+		}
+		if time.Now().After(deadline) || !sleep.For(ctx, 100*time.Millisecond) {
 			return nil, fmt.Errorf("another copy is writing the same files; wait for it, or stop it with: fleet command cancel %s", other)
 		}
 	}
+
 	list := []byte(listVersion + strings.Join(paths, "\x00"))
 	file := filepath.Join(p.host.File(partialsFolder), fleet.Sum(list).String())
 	release = func(finished bool) {
@@ -63,13 +67,18 @@ func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destina
 		} else {
 			_ = os.Chtimes(file, time.Time{}, time.Now()) // on failure, the partial files only expire sooner
 		}
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if maps.DeleteFunc(p.writers, func(_ string, writer fleet.CommandID) bool { return writer == id }); len(p.writers) == 0 {
+		maps.DeleteFunc(p.writers, func(_ string, writer fleet.CommandID) bool { return writer == id })
+		if len(p.writers) == 0 {
 			p.writers = nil // free the memory, since Go maps never shrink
 		}
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), private.Replace(file, list, 0o600)); err != nil {
+
+	mkdirErr := os.MkdirAll(filepath.Dir(file), 0o700)
+	writeErr := private.Replace(file, list, 0o600)
+	if err := errors.Join(mkdirErr, writeErr); err != nil {
 		release(false)
 		return nil, err
 	}
@@ -85,6 +94,7 @@ func (p *partialFiles) tryClaim(id fleet.CommandID, paths []string) fleet.Comman
 			return other
 		}
 	}
+
 	if p.writers == nil {
 		p.writers = map[string]fleet.CommandID{}
 	}
@@ -102,6 +112,7 @@ func (p *partialFiles) sweep(now time.Time) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, list := range lists {
 		if info, gone := list.Info(); gone == nil && now.Sub(info.ModTime()) > keepPartials {
 			err = errors.Join(err, p.removeLocked(filepath.Join(p.host.File(partialsFolder), list.Name())))
@@ -116,10 +127,12 @@ func (p *partialFiles) removeLocked(file string) error {
 	if err != nil || !known {
 		return err
 	}
+
 	for path := range strings.SplitSeq(list, "\x00") {
 		if p.writers[path] != "" {
 			return nil
-		} else if strings.HasPrefix(filepath.Base(path), partialPrefix) {
+		}
+		if strings.HasPrefix(filepath.Base(path), partialPrefix) {
 			if failed := rmtree.All(path); failed != nil {
 				err = failed
 			}

@@ -41,7 +41,8 @@ func parseMode(text string) (int, error) {
 	mode, err := document.ParseMode(text)
 	if err != nil {
 		return 0, fmt.Errorf("invalid mode %.40q: expected octal digits, such as 0644, or %s", text, PreserveMode)
-	} else if mode > 0o777 { // setuid would let a role that is limited to one folder install a root shell
+	}
+	if mode > 0o777 { // setuid would let a role that is limited to one folder install a root shell
 		return 0, fmt.Errorf("invalid mode %s: a copy cannot set the setuid, setgid or sticky bit; run chmod afterwards", text)
 	}
 	return mode, nil
@@ -52,10 +53,13 @@ func lookUpPermissions(owner, mode string) (p permissions, err error) {
 	if !hasPermissions && owner+mode != "" {
 		return p, errors.New("an owner or mode cannot be set on Windows")
 	}
-	if p.mode, err = parseMode(mode); err == nil {
-		user, group, _ := strings.Cut(owner, ":")
-		p.uid, p.gid, err = process.LookupOwner(user, group)
+	p.mode, err = parseMode(mode)
+	if err != nil {
+		return p, err
 	}
+
+	user, group, _ := strings.Cut(owner, ":")
+	p.uid, p.gid, err = process.LookupOwner(user, group)
 	return p, err
 }
 
@@ -82,8 +86,10 @@ func (p permissions) of(e *entry, old fs.FileInfo) permissions {
 	if p.gid == unset {
 		p.gid = has.gid
 	}
+
+	sameOwner := p.uid == has.uid && p.gid == has.gid
 	switch {
-	case e.Kind == kindFolder, p.mode == unset && p.uid == has.uid && p.gid == has.gid:
+	case e.Kind == kindFolder, p.mode == unset && sameOwner:
 		p.mode = has.mode
 	case p.mode == unset:
 		p.mode = has.mode &^ 0o6000 // as chown does
@@ -102,6 +108,8 @@ func (p permissions) apply(f *os.File) error {
 			return fmt.Errorf("set the owner: %w", errors.Unwrap(err))
 		}
 	}
+
+	// The mode comes second, because chown clears the setuid and setgid bits.
 	mode := fs.FileMode(p.mode).Perm()
 	for bit, flag := range specialBits {
 		if p.mode&bit != 0 {
@@ -118,11 +126,13 @@ func (p permissions) mkdir(dir *os.Root, name string, mode uint32) error {
 	} else if err != nil {
 		return err
 	}
+
 	f, info, err := openExisting(dir, name, kindFolder)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	p.mode = int(mode) | 0o700 | permissionsOf(info).mode&0o2000 // setgid is inherited
+	inheritedSetgid := permissionsOf(info).mode & 0o2000
+	p.mode = int(mode) | 0o700 | inheritedSetgid
 	return p.apply(f)
 }

@@ -85,19 +85,23 @@ func readData(r io.Reader, limit int64) (int64, error) {
 		if _, err := io.ReadFull(r, head[:]); err != nil {
 			return 0, err
 		}
-		switch kind, n := head[0], int64(binary.BigEndian.Uint32(head[1:])); {
-		case kind == recordWait && n == 0:
+		kind := head[0]
+		n := int64(binary.BigEndian.Uint32(head[1:]))
+
+		switch {
+		case kind == recordWait && n == 0: // a keepalive
 		case kind == recordData && n <= limit:
 			return n, nil
 		case (kind == recordError || kind == recordOmitted) && n <= maxError:
 			text := make([]byte, n)
 			if _, err := io.ReadFull(r, text); err != nil {
 				return 0, err
-			} else if kind == recordOmitted {
+			}
+			if kind == recordOmitted {
 				return 0, omission{Refusal(text)}
 			}
 			return 0, Refusal(text)
-		default:
+		default: // recordAltered, or an invalid record
 			return 0, errMismatch
 		}
 	}
@@ -128,6 +132,22 @@ type Uplink struct {
 	free time.Time  // when the next byte may be sent
 }
 
+// piecesPerSecond is how finely a limited rate is divided, so that no receiver waits long.
+const piecesPerSecond = 20
+
+// reserve books n bytes of the rate, and returns how long to wait before sending them.
+func (u *Uplink) reserve(n int) time.Duration {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	// An idle sender saves up no more than one piece.
+	if earliest := time.Now().Add(-time.Second / piecesPerSecond); u.free.Before(earliest) {
+		u.free = earliest
+	}
+	u.free = u.free.Add(time.Duration(n) * time.Second / time.Duration(u.Rate))
+	return time.Until(u.free)
+}
+
 // pacedWriter writes to one receiver.
 type pacedWriter struct {
 	*Uplink
@@ -136,26 +156,21 @@ type pacedWriter struct {
 }
 
 func (w pacedWriter) Write(b []byte) (written int, err error) {
-	const slice = 20 // pieces per second, so that no receiver waits long
 	for written < len(b) {
 		piece := b[written:]
 		if w.Rate > 0 {
-			piece = piece[:min(int64(len(piece)), w.Rate/slice+1)]
-			w.mu.Lock()
-			if earliest := time.Now().Add(-time.Second / slice); w.free.Before(earliest) {
-				w.free = earliest
-			}
-			w.free = w.free.Add(time.Duration(len(piece)) * time.Second / time.Duration(w.Rate))
-			pause := time.Until(w.free)
-			w.mu.Unlock()
+			piece = piece[:min(int64(len(piece)), w.Rate/piecesPerSecond+1)]
+			pause := w.reserve(len(piece))
 			if pause > 0 && !sleep.For(w.ctx, pause) {
 				return written, w.ctx.Err()
 			}
 		}
+
 		w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 		n, err := w.conn.Write(piece)
 		w.Sent.Add(int64(n))
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, errDisconnected
 		}
 	}

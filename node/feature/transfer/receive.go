@@ -42,12 +42,21 @@ func (p *Part) receive(ctx context.Context, t *runcmd.Task, o *Order) error {
 	if !ok {
 		return errors.New("this host is not on the route of the copy")
 	}
-	r := &receiver{Part: p, Order: o, command: t.Command, offer: &offer{uplink: &Uplink{Rate: o.Rate}}, report: Report{From: map[fleet.NodeID]int64{}}}
-	r.sources = o.Route.Sources(site, stop)
+
+	r := &receiver{
+		Part:    p,
+		Order:   o,
+		command: t.Command,
+		offer:   &offer{uplink: &Uplink{Rate: o.Rate}},
+		report:  Report{From: map[fleet.NodeID]int64{}},
+		sources: o.Route.Sources(site, stop),
+	}
 	if o.Route[site].Stops[stop].Attached {
 		r.attach(ctx, t.Ticket)
 	}
-	defer p.publish(t.Command, routedOffer{r.offer, o.Route})()
+	finish := p.publish(t.Command, routedOffer{r.offer, o.Route})
+	defer finish()
+
 	err := r.run(ctx)
 	if err != nil {
 		r.offer.update(func() { r.offer.err = errors.New("the copy failed on that peer") })
@@ -65,12 +74,18 @@ func (r *receiver) attach(ctx context.Context, ticket []byte) {
 	go func() { // ends with ctx, or when admit times out
 		conn, err = r.admit(r.host.Life(), r.ClientKey, ticket)
 		close(admitted)
-		if err == nil {
-			context.AfterFunc(ctx, func() { conn.Close() })
-			for sleep.For(ctx, progressEvery) && ask(conn, &request{Present: r.present.Load()}) == nil {
+		if err != nil {
+			return
+		}
+
+		context.AfterFunc(ctx, func() { conn.Close() })
+		for sleep.For(ctx, progressEvery) {
+			if ask(conn, &request{Present: r.present.Load()}) != nil {
+				return
 			}
 		}
 	}()
+
 	r.client = func() (net.Conn, error) {
 		select {
 		case <-admitted:
@@ -86,17 +101,20 @@ func (r *receiver) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	var m *Manifest
-	if err := r.fromAnySource(ctx, func(conn net.Conn, _ fleet.NodeID) (err error) {
+	err = r.fromAnySource(ctx, func(conn net.Conn, _ fleet.NodeID) (err error) {
 		m, err = fetchManifest(conn, r.command, r.Manifest)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if r.Store && !m.isStorable() {
 		return errors.New("a store accepts only files that are named by their SHA-256")
 	}
 	r.offer.update(func() { r.offer.m = m })
+
 	d, err := r.openDestination(m, want)
 	if d == nil {
 		return err
@@ -105,6 +123,7 @@ func (r *receiver) run(ctx context.Context) (err error) {
 		d.close(nil)
 		return err
 	}
+
 	release, err := r.partials.claim(ctx, r.command, d)
 	if err != nil {
 		d.close(nil)
@@ -115,8 +134,13 @@ func (r *receiver) run(ctx context.Context) (err error) {
 		d.close(err)
 		release(err == nil)
 	}()
+
+	// From here on, peers get each chunk as soon as this host has it.
 	r.offer.update(func() { r.offer.content = d })
-	if err = d.prepare(ctx); err == nil && d.missing() != nil {
+	if err := d.prepare(ctx); err != nil {
+		return err
+	}
+	if d.missing() != nil {
 		err = r.fromAnySource(ctx, func(conn net.Conn, from fleet.NodeID) error {
 			n, err := d.fetch(ctx, conn, r.command)
 			if n > 0 {
@@ -124,12 +148,16 @@ func (r *receiver) run(ctx context.Context) (err error) {
 			}
 			return err
 		})
+		if err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		err = d.commit(ctx)
-	}
-	if err != nil || !r.Delete {
+
+	if err := d.commit(ctx); err != nil {
 		return err
+	}
+	if !r.Delete {
+		return nil
 	}
 	return d.deletion.run(ctx, m, d.folders.open[0])
 }
@@ -140,14 +168,17 @@ func (r *receiver) inspect(ctx context.Context, d *destination) error {
 		exclude, err := parseExclusions(r.Exclude)
 		if err != nil {
 			return err
-		} else if d.m.hasContents() && isRoot(d.folders.open[0]) {
+		}
+		if d.m.hasContents() && isRoot(d.folders.open[0]) {
 			return errors.New("refusing to delete from the root folder; check the destination")
 		}
 		d.deletion = &deletion{exclude, r.DryRun, &r.report}
 	}
+
 	if !r.DryRun {
 		return d.survey(ctx, nil)
-	} else if r.Delete { // list deletions first, because the output may be truncated
+	}
+	if r.Delete { // list deletions first, because the output may be truncated
 		if err := d.deletion.run(ctx, d.m, d.folders.open[0]); err != nil {
 			return err
 		}
@@ -158,14 +189,21 @@ func (r *receiver) inspect(ctx context.Context, d *destination) error {
 // openDestination creates the folder that the manifest's paths are relative to. If a dry run
 // finds it missing, it reports everything as new and returns nil.
 func (r *receiver) openDestination(m *Manifest, want permissions) (*destination, error) {
+	// The last component is the new name of a single file, unless it names a folder.
 	folder, name := filepath.Split(r.Destination)
-	if info, err := os.Stat(r.Destination); !m.Single || name == "." || name == ".." || err == nil && info.IsDir() {
+	info, err := os.Stat(r.Destination)
+	existingFolder := err == nil && info.IsDir()
+	namesFolder := existingFolder || name == "." || name == ".."
+	if !m.Single || namesFolder {
 		folder, name = r.Destination, ""
 	}
+
 	base, err := openFolder(folder, func(dir *os.Root, name string, last bool) error {
 		if r.DryRun {
 			return fs.ErrNotExist
-		} else if r.report.Changed++; last && m.hasContents() {
+		}
+		r.report.Changed++
+		if last && m.hasContents() {
 			return want.mkdir(dir, name, m.Mode)
 		}
 		return want.mkdir(dir, name, 0o755)
@@ -176,11 +214,17 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 			r.report.add("create", cmp.Or(name, e.Path), e.Kind == kindFolder)
 		}
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
-	d := newDestination(m, base, want, func(n int64) { r.offer.update(func() { r.present.Add(n) }) })
-	d.rename, d.writer, d.store = name, string(r.host.ID()), r.Store
+
+	d := newDestination(m, base, want, func(n int64) {
+		r.offer.update(func() { r.present.Add(n) }) // wakes the peers that wait for a chunk
+	})
+	d.rename = name
+	d.writer = string(r.host.ID())
+	d.store = r.Store
 	return d, nil
 }
 
@@ -197,17 +241,21 @@ func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, 
 			stop := context.AfterFunc(ctx, func() { conn.Close() })
 			err = fetch(conn, peer)
 			stop()
-			if conn.Close(); !errors.As(err, new(sourceError)) {
+			conn.Close()
+			if !errors.As(err, new(sourceError)) {
 				return err
 			}
 			r.sources = r.sources[1:]
 		}
+
 		if errors.Is(err, errMismatch) {
 			r.report.Corrupt = append(r.report.Corrupt, peer)
 			r.host.Log("copy").Warn("a peer's data does not match its checksum", "peer", peer, "command", r.command)
 		}
 		last = fmt.Errorf("cannot get the data from any peer; the last was %s: %w", peer, err)
 	}
+
+	// The client is the sender of last resort.
 	if r.client == nil {
 		return sourceError{last}
 	}

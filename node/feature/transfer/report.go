@@ -34,7 +34,9 @@ func (r *Report) add(change, path string, folder bool) {
 	if quoted := strconv.Quote(path); quoted != `"`+path+`"` {
 		path = quoted
 	}
-	if r.Changed++; len(r.lines) < maxListed {
+
+	r.Changed++
+	if len(r.lines) < maxListed {
 		r.lines = fmt.Appendln(r.lines, change, path)
 	}
 }

@@ -70,15 +70,18 @@ func (r Route) encode() (sites []string) {
 func parseRoute(sites []string) (r Route, err error) {
 	for _, text := range sites {
 		words := strings.Fields(text)
-		if len(words) < 2 || words[0] != "1" && words[0] != "2" {
+		valid := len(words) >= 2 && (words[0] == "1" || words[0] == "2")
+		if !valid {
 			return nil, fmt.Errorf("invalid route %.40q", text)
 		}
+
 		site := Site{Fanout: int(words[0][0] - '0')}
 		for _, word := range words[1:] {
 			var s Stop
 			word, s.Attached = strings.CutSuffix(word, "*")
 			word, s.Outbound = strings.CutSuffix(word, "-")
-			if s.ID, err = fleet.ParseNodeID("mi-" + word); err != nil {
+			s.ID, err = fleet.ParseNodeID("mi-" + word)
+			if err != nil {
 				return nil, fmt.Errorf("invalid route: %w", err)
 			}
 			site.Stops = append(site.Stops, s)
@@ -112,6 +115,7 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 	for _, i := range upstream(stop, len(servers), r[site].Fanout) {
 		sources = append(sources, servers[i].ID)
 	}
+
 	serving := 0
 	for serving < len(r) && len(r[serving].servers()) > 0 {
 		serving++
@@ -119,7 +123,8 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 	for _, i := range upstream(site, serving, 2) {
 		// Prefer the last hosts of the upstream site, which have no receivers within their own site.
 		servers := r[i].servers()
-		sources = append(sources, servers[len(servers)-1-((site+1)%2+stop)%len(servers)].ID, servers[0].ID)
+		fromEnd := ((site+1)%2 + stop) % len(servers)
+		sources = append(sources, servers[len(servers)-1-fromEnd].ID, servers[0].ID)
 	}
 	return slices.Compact(sources)
 }
@@ -131,13 +136,16 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 func upstream(i, n, fanout int) (sources []int) {
 	at := i
 	if i >= n && n > 0 {
+		// Positions that cannot send are spread over those that can, starting with the last.
 		at = n - 1 - (i-n)%n
 		sources = append(sources, at)
 	}
+
 	for at > 0 && at < n && len(sources) < fallbacks {
 		at = (at - 1) / fanout
 		sources = append(sources, at)
 	}
+
 	for first := range min(i, n, fallbacks) {
 		if !slices.Contains(sources, first) {
 			sources = append(sources, first)

@@ -36,7 +36,8 @@ type offer struct {
 func (o *offer) update(change func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if change(); o.changed != nil {
+	change()
+	if o.changed != nil {
 		close(o.changed)
 		o.changed = nil
 	}
@@ -54,9 +55,11 @@ func (o *offer) manifestSize() int {
 // await blocks until ready returns true, and sends keepalives meanwhile. ready is called with
 // o.mu held.
 func (o *offer) await(ctx context.Context, w *bufio.Writer, ready func() bool) error {
-	for alive := time.Now(); ; {
+	alive := time.Now()
+	for {
 		o.mu.Lock()
-		ok, err := ready(), o.err
+		ok := ready()
+		err := o.err
 		if !ok && o.changed == nil {
 			o.changed = make(chan struct{})
 		}
@@ -65,12 +68,15 @@ func (o *offer) await(ctx context.Context, w *bufio.Writer, ready func() bool) e
 		if ok || err != nil {
 			return err
 		}
+
 		if time.Since(alive) >= waitEvery {
-			alive, _ = time.Now(), writeRecord(w, recordWait, nil) // Flush reports it
+			alive = time.Now()
+			_ = writeRecord(w, recordWait, nil) // Flush reports an error
 		}
 		if err := w.Flush(); err != nil {
 			return err
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(waitEvery):
@@ -89,6 +95,7 @@ func (o *offer) answer(ctx context.Context, conn net.Conn, req *request) error {
 	} else if err != nil && ctx.Err() == nil {
 		_ = writeError(w, recordError, err)
 	}
+
 	if flushErr := w.Flush(); err == nil {
 		return flushErr
 	}
@@ -98,11 +105,14 @@ func (o *offer) answer(ctx context.Context, conn net.Conn, req *request) error {
 func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 	if err := o.await(ctx, w, func() bool { return o.m != nil }); err != nil {
 		return err
-	} else if req.Manifest {
+	}
+	if req.Manifest {
 		return writeRecord(w, recordData, o.m.encoded)
-	} else if len(req.Chunks) != (o.m.chunks+7)/8 {
+	}
+	if len(req.Chunks) != (o.m.chunks+7)/8 {
 		return errors.New("invalid request for chunks")
 	}
+
 	buffer := make([]byte, o.m.ChunkSize)
 	for i := range o.m.entries {
 		err := o.sendFile(ctx, w, i, req.Chunks, buffer)
@@ -120,6 +130,7 @@ func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, buffer []byte) error {
 	var f *os.File
 	defer func() { _ = f.Close() }() // read-only, or nil
+
 	for c := range o.m.chunksOf(&o.m.entries[i]) {
 		if wanted[c.number/8]&(1<<(c.number%8)) == 0 {
 			continue
@@ -128,6 +139,7 @@ func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, bu
 		if err != nil {
 			return err
 		}
+
 		if f == nil {
 			f, err = o.content.open(i)
 		}
@@ -137,6 +149,7 @@ func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, bu
 		if err != nil {
 			return readError{pathError(nil, o.m.entries[i].Path, err)}
 		}
+
 		if err := writeRecord(w, recordData, buffer[:c.size]); err != nil {
 			return err
 		}
@@ -152,6 +165,7 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 	defer reading.Wait()
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
+
 	requests := make(chan *request, 1)
 	reading.Go(func() {
 		defer close(requests)
@@ -160,7 +174,9 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 			if wire.ReadMessage(conn, maxRequest, req) != nil {
 				cancel()
 				return
-			} else if !req.Manifest && !req.Done && req.Chunks == nil {
+			}
+			isProgress := !req.Manifest && !req.Done && req.Chunks == nil
+			if isProgress {
 				present(req.Present)
 				continue
 			}
@@ -170,12 +186,16 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 			}
 		}
 	})
+
 	for req := range requests {
 		if req.Done {
 			return nil
-		} else if err := o.answer(ctx, conn, req); errors.Is(err, context.Canceled) {
+		}
+		err := o.answer(ctx, conn, req)
+		if errors.Is(err, context.Canceled) {
 			break
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -185,7 +205,8 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 // Serve sends a host what it asks for until it disconnects, and closes conn. present is told how
 // many bytes the host has. An error means that the source can no longer be read.
 func (s *Source) Serve(ctx context.Context, conn net.Conn, uplink *Uplink, present func(bytes int64)) error {
-	err := (&offer{uplink: uplink, m: s.Manifest, content: s}).serve(ctx, conn, present)
+	o := &offer{uplink: uplink, m: s.Manifest, content: s}
+	err := o.serve(ctx, conn, present)
 	if _, unreadable := errors.AsType[readError](err); !unreadable {
 		return nil
 	}

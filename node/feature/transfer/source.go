@@ -51,34 +51,63 @@ func (s *Source) scan(ctx context.Context, paths []string, progress func(read, t
 	}
 	if !l.folders && len(l.list) == 0 && s.exclude != nil {
 		return errors.New("all sources are excluded")
-	} else if !l.folders && s.deletes {
+	}
+	if !l.folders && s.deletes {
 		l.notes = append(l.notes, "no source is a folder, so --delete keeps the other files in the destination")
 	}
-	h := header{Version: manifestVersion, ChunkSize: minChunk, Single: !s.collected && len(paths) == 1 && !l.folders, Mode: l.mode, Salt: rand.Text()}
+
+	h := header{
+		Version:   manifestVersion,
+		ChunkSize: minChunk,
+		Single:    !s.collected && len(paths) == 1 && !l.folders,
+		Mode:      l.mode,
+		Salt:      rand.Text(),
+	}
 	for h.ChunkSize < maxChunk && l.size/h.ChunkSize > fewChunks {
 		h.ChunkSize *= 2
 	}
-	buffer, read := make([]byte, h.ChunkSize), int64(0)
-	kept := 0
-	for i := range l.list {
-		if err := l.hash(i, buffer, func(n int) error {
-			read += int64(n)
-			progress(read, l.size)
-			return context.Cause(ctx)
-		}); err == nil {
-			l.list[kept], s.originals[kept], kept = l.list[i], s.originals[i], kept+1
-		} else if err := l.tolerate(pathError(nil, s.originals[i].path, err)); err != nil {
-			return err
-		}
+	if err := l.hashAll(ctx, h.ChunkSize, progress); err != nil {
+		return err
 	}
-	if l.list, h.Omitted = l.list[:kept], l.omitted.String(); kept == 0 && h.Omitted != "" {
+
+	h.Omitted = l.omitted.String()
+	if len(l.list) == 0 && h.Omitted != "" {
 		return errors.New(h.Omitted)
 	}
-	if h.Notes = l.notes; l.moreNotes > 0 {
+	h.Notes = l.notes
+	if l.moreNotes > 0 {
 		h.Notes = append(h.Notes, fmt.Sprintf("skipped %d more", l.moreNotes))
 	}
+
+	// Parsing numbers the chunks, and applies the same checks as a receiver.
 	s.Manifest, err = parseManifest(encodeManifest(h, l.list))
 	return err
+}
+
+// hashAll computes the checksums of all files. A collection drops those that cannot be read.
+func (l *listing) hashAll(ctx context.Context, chunkSize int64, progress func(read, total int64)) error {
+	var read int64
+	onRead := func(n int) error {
+		read += int64(n)
+		progress(read, l.size)
+		return context.Cause(ctx)
+	}
+
+	buffer := make([]byte, chunkSize)
+	kept := 0
+	for i := range l.list {
+		if err := l.hash(i, buffer, onRead); err != nil {
+			if err := l.tolerate(pathError(nil, l.originals[i].path, err)); err != nil {
+				return err
+			}
+			continue
+		}
+		l.list[kept] = l.list[i]
+		l.originals[kept] = l.originals[i]
+		kept++
+	}
+	l.list = l.list[:kept]
+	return nil
 }
 
 // errVirtual is for files such as those in /proc, which would otherwise be copied as empty.
@@ -94,10 +123,12 @@ func (l *listing) hash(i int, buffer []byte, read func(n int) error) error {
 		return err
 	}
 	defer f.Close()
+
 	short := false
 	for left := e.Size; left > 0 && !short; left -= int64(len(buffer)) {
 		n, err := io.ReadFull(f, buffer[:min(left, int64(len(buffer)))])
-		if short = err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF); err != nil && !short {
+		short = err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !short {
 			return err
 		}
 		sum := fleet.Sum(buffer[:n])
@@ -106,10 +137,16 @@ func (l *listing) hash(i int, buffer []byte, read func(n int) error) error {
 			return err
 		}
 	}
+
+	// If the length is wrong although the file has not changed, its reported size is not real.
 	more, _ := f.ReadAt(buffer[:1], e.Size) // io.EOF is expected
-	if now, err := f.Stat(); err == nil && now.Size() == e.Size && now.ModTime().Equal(l.originals[i].info.ModTime()) && (short || more > 0) {
+	wrongLength := short || more > 0
+	now, err := f.Stat()
+	unchanged := err == nil && now.Size() == e.Size && now.ModTime().Equal(l.originals[i].info.ModTime())
+	if wrongLength && unchanged {
 		return errVirtual
-	} else if short {
+	}
+	if short {
 		return ErrChanged
 	}
 	return l.check(i, f)
@@ -119,7 +156,8 @@ func (s *Source) open(i int) (*os.File, error) {
 	f, info, err := openUnchecked(s.originals[i].path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, ErrChanged
-	} else if err == nil && !os.SameFile(info, s.originals[i].info) {
+	}
+	if err == nil && !os.SameFile(info, s.originals[i].info) {
 		return nil, errors.Join(ErrChanged, f.Close())
 	}
 	return f, err
@@ -130,10 +168,15 @@ func (s *Source) open(i int) (*os.File, error) {
 // changes to that part.
 func (s *Source) check(i int, f *os.File) error {
 	now, err := f.Stat()
-	if then := s.originals[i].info; err == nil && !s.collected && (now.Size() != then.Size() || !now.ModTime().Equal(then.ModTime())) {
+	if err != nil || s.collected {
+		return err
+	}
+
+	listed := s.originals[i].info
+	if now.Size() != listed.Size() || !now.ModTime().Equal(listed.ModTime()) {
 		return ErrChanged
 	}
-	return err
+	return nil
 }
 
 func (s *Source) read(i int, f *os.File, c chunk, buffer []byte) error {

@@ -17,7 +17,9 @@ import (
 )
 
 func (p *Part) store(ctx context.Context, t *runcmd.Task, o *Order) error {
-	o.Destination, o.Owner, o.Mode = p.host.File(filestore.DirName), "", "600"
+	o.Destination = p.host.File(filestore.DirName)
+	o.Owner = ""
+	o.Mode = "600"
 	if err := os.MkdirAll(o.Destination, 0o700); err != nil {
 		return err
 	}

@@ -19,8 +19,11 @@ func (d *destination) survey(ctx context.Context, preview *Report) error {
 	created := map[string]bool{} // folders
 	staged := map[string]string{}
 	for i := range d.m.entries {
-		e, change := &d.m.entries[i], "create"
+		e := &d.m.entries[i]
 		parent := path.Dir(e.Path)
+
+		// Everything in a staged or new folder is new, so there is nothing to compare it with.
+		change := "create"
 		if staged[parent] != "" {
 			staged[e.Path] = path.Join(staged[parent], path.Base(e.Path))
 		} else if !created[parent] {
@@ -28,12 +31,15 @@ func (d *destination) survey(ctx context.Context, preview *Report) error {
 			if err = cmp.Or(err, ctx.Err()); err != nil {
 				return err
 			}
-			if change, err = d.compare(ctx, e, dir, name, preview); err != nil {
+			change, err = d.compare(ctx, e, dir, name, preview)
+			if err != nil {
 				return pathError(dir, name, err)
-			} else if change == "replace" && e.Kind == kindFolder {
+			}
+			if change == "replace" && e.Kind == kindFolder {
 				staged[e.Path] = path.Join(parent, d.partialName(name+"/"))
 			}
 		}
+
 		if change == "create" && e.Kind == kindFolder {
 			created[e.Path] = true
 		}
@@ -48,13 +54,17 @@ func (d *destination) survey(ctx context.Context, preview *Report) error {
 // compare returns the change to one entry, if any. Only a preview looks for updates.
 func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name string, preview *Report) (string, error) {
 	old, err := dir.Lstat(name)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	if errors.Is(err, fs.ErrNotExist) {
 		return "create", nil
-	case err != nil:
+	}
+	if err != nil {
 		return "", err
-	case old.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0,
-		old.IsDir() != (e.Kind == kindFolder) && isRoot(dir): // replacing the link /lib would break the host
+	}
+
+	special := old.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0
+	onlyOneIsFolder := old.IsDir() != (e.Kind == kindFolder)
+	switch {
+	case special, onlyOneIsFolder && isRoot(dir): // replacing the link /lib would break the host
 		return "", fmt.Errorf("it is %s, and the source is not; remove it or choose another destination", kindName(old))
 	case old.IsDir() && e.Kind != kindFolder:
 		return "replace", d.checkFolderCanGo(ctx, e, dir, name, cmp.Or(preview, &Report{}))
@@ -63,6 +73,7 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	case preview == nil:
 		return "", nil
 	}
+
 	same := !hasPermissions || d.want.of(e, old) == permissionsOf(old)
 	switch e.Kind {
 	case kindLink:
@@ -84,13 +95,16 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 
 // checkFolderCanGo checks a folder that a file or link replaces. report gets its contents.
 func (d *destination) checkFolderCanGo(ctx context.Context, e *entry, dir *os.Root, name string, report *Report) error {
-	x, problem := deletion{dryRun: true, report: report}, "has excluded files or mounts, so remove it yourself"
+	x := deletion{dryRun: true, report: report}
+	problem := "has excluded files or mounts, so remove it yourself"
 	if d.deletion != nil {
 		x.exclude = d.deletion.exclude
 	} else {
+		// With everything excluded, only an empty folder passes.
 		x.exclude, _ = parseExclusions([]string{"*"}) // it is valid
 		problem = "is not empty, so remove it, or copy to hosts with --delete"
 	}
+
 	if d.deletion != nil && x.exclude.match(e.Path, true) {
 		problem = "is excluded, so remove it yourself"
 	} else if emptied, err := x.empty(ctx, dir, name, e.Path); emptied || err != nil {

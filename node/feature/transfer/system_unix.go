@@ -29,5 +29,8 @@ func lockFolder(dir *os.Root) (unlock func(), err error) {
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		return nil, errors.Join(errors.New("another copy is writing to this folder"), f.Close())
 	}
-	return func() { _, _ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN), f.Close() }, nil // unlock explicitly: a forked child may share the descriptor
+	return func() {
+		_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // unlock explicitly: a forked child may share the descriptor
+		_ = f.Close()
+	}, nil
 }

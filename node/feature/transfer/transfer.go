@@ -72,7 +72,13 @@ type routedOffer struct {
 
 // New returns the Part for h.
 func New(h Host, admit Admit) *Part {
-	return &Part{host: h, admit: admit, partials: partialFiles{host: h}, offers: map[fleet.CommandID]routedOffer{}, added: make(chan struct{})}
+	return &Part{
+		host:     h,
+		admit:    admit,
+		partials: partialFiles{host: h},
+		offers:   map[fleet.CommandID]routedOffer{},
+		added:    make(chan struct{}),
+	}
 }
 
 // Run serves peers, and removes abandoned partial files.
@@ -88,6 +94,7 @@ func (p *Part) Run(ctx context.Context) error {
 			}
 		}
 	})
+
 	return rendezvous.Accept(ctx, p.host.Listener(transport.Copy), func(conn *transport.Conn) {
 		if err := p.servePeer(ctx, conn, conn.Peer.Node); err != nil {
 			p.host.Log("copy").Debug("a peer's request failed", "peer", conn.Peer.Node, "err", err)
@@ -98,12 +105,15 @@ func (p *Part) Run(ctx context.Context) error {
 // servePeer answers one request.
 func (p *Part) servePeer(ctx context.Context, conn net.Conn, peer fleet.NodeID) error {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+
 	conn.SetDeadline(time.Now().Add(readTimeout))
 	var req request
 	if err := wire.ReadMessage(conn, maxRequest, &req); err != nil {
 		return err
 	}
+
 	o := p.awaitOffer(ctx, req.Command)
 	if _, _, named := o.route.find(peer); !named {
 		return writeRecord(conn, recordError, []byte("the peer is not serving this copy to this host"))
@@ -114,9 +124,11 @@ func (p *Part) servePeer(ctx context.Context, conn net.Conn, peer fleet.NodeID) 
 func (p *Part) awaitOffer(ctx context.Context, id fleet.CommandID) routedOffer {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	for {
 		p.mu.Lock()
-		o, added := p.offers[id], p.added
+		o := p.offers[id]
+		added := p.added
 		p.mu.Unlock()
 		if o.offer != nil || ctx.Err() != nil {
 			return o
@@ -135,33 +147,41 @@ func (p *Part) publish(id fleet.CommandID, o routedOffer) (finish func()) {
 	p.offers[id] = o
 	close(p.added)
 	p.added = make(chan struct{})
-	return func() {
+	return func() { p.linger(id) }
+}
+
+// linger keeps the offer of a finished copy for lingerTime, and drops older ones that exceed the limits.
+func (p *Part) linger(id fleet.CommandID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	kept := []fleet.CommandID{id}
+	size := 0
+	for _, older := range p.finished {
+		if o := p.offers[older]; o.offer != nil {
+			size += o.manifestSize()
+		}
+		if len(kept) < maxLinger && size <= lingerSize {
+			kept = append(kept, older)
+		} else {
+			delete(p.offers, older)
+		}
+	}
+	p.finished = kept
+
+	time.AfterFunc(lingerTime, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		kept, size := []fleet.CommandID{id}, 0
-		for _, older := range p.finished {
-			if o := p.offers[older]; o.offer != nil {
-				size += o.manifestSize()
-			}
-			if len(kept) < maxLinger && size <= lingerSize {
-				kept = append(kept, older)
-			} else {
-				delete(p.offers, older)
-			}
-		}
-		p.finished = kept
-		time.AfterFunc(lingerTime, func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			delete(p.offers, id)
-		})
-	}
+		delete(p.offers, id)
+	})
 }
 
 // Plugins returns the actions.
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{
-		document.ActionCopy: action(p.receive), document.ActionCopyV2: action(p.receive), document.ActionCollect: action(p.collect),
+		document.ActionCopy:       action(p.receive),
+		document.ActionCopyV2:     action(p.receive),
+		document.ActionCollect:    action(p.collect),
 		document.ActionStoreFiles: action(p.store),
 	}
 }
@@ -177,9 +197,11 @@ func (a action) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
 	}
+
 	limited, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	switch err = a(limited, t, o); {
+	err = a(limited, t, o)
+	switch {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}
 	case ctx.Err() != nil:
@@ -187,6 +209,7 @@ func (a action) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case limited.Err() != nil:
 		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", o.Timeout)}
 	}
+
 	fmt.Fprintln(t.Stderr, err) // print the full error, since a long path can get the step's reason truncated
 	if Retryable(err) {
 		return runcmd.Outcome{State: fleet.Failed, Code: CodeRetry, Reason: err.Error()}
