@@ -41,7 +41,8 @@ func (g *Guard) Run(ctx context.Context) error {
 		}
 		return status.Restarts - before
 	}
-	restarts()
+	restarts() // take the baseline before Ready lets the agent restart
+
 	r, err := Load(g.DataDir)
 	if err != nil || r == nil {
 		return errors.Join(err, g.Manager.Unguard(ctx))
@@ -50,12 +51,19 @@ func (g *Guard) Run(ctx context.Context) error {
 		return err
 	}
 	g.Log.Info("guarding", "version", r.To.Version, "previous", r.From.Version, "within", r.Healthy)
+
 	for {
 		r, err := Load(g.DataDir)
 		if err != nil || r == nil {
 			return errors.Join(err, g.Manager.Unguard(ctx))
 		}
-		over, reason := judge(observation{stage: r.Stage, exits: restarts(), elapsed: g.Now().Sub(began), healthy: time.Duration(r.Healthy) * time.Second})
+
+		over, reason := judge(observation{
+			stage:   r.Stage,
+			exits:   restarts(),
+			elapsed: g.Now().Sub(began),
+			healthy: time.Duration(r.Healthy) * time.Second,
+		})
 		switch {
 		case over:
 			g.Log.Info("the upgrade has finished", "stage", r.Stage, "reason", r.Reason)
@@ -63,6 +71,7 @@ func (g *Guard) Run(ctx context.Context) error {
 		case reason != "":
 			return g.rollBack(ctx, reason)
 		}
+
 		if !sleep.For(ctx, guardPoll) {
 			return context.Cause(ctx)
 		}
@@ -93,7 +102,9 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 			reason += "; last log message: " + msg
 		}
 	}
-	placed, restarted, last := false, false, ""
+
+	var placed, restarted bool // a retry skips the steps that have succeeded
+	lastError := ""
 	for {
 		err := update(g.DataDir, func(r *Record) (*Record, bool, error) {
 			if r == nil || r.Stage != Pending {
@@ -109,6 +120,7 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 				}
 				placed = true
 			}
+
 			if !restarted {
 				if err := g.Manager.Relabel(ctx, r.Program); err != nil {
 					g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
@@ -121,15 +133,17 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 				restarted = true
 				g.Log.Error("rolled back to the previous binary", "reason", reason)
 			}
-			r.Stage, r.Ended, r.Reason = RolledBack, g.Now().Unix(), reason
+
+			r.end(RolledBack, g.Now(), reason)
 			return r, true, nil
 		})
 		if err == nil {
 			return g.Manager.Unguard(ctx)
 		}
-		if msg := err.Error(); msg != last {
+
+		if msg := err.Error(); msg != lastError {
 			g.Log.Error("failed to roll back the upgrade; retrying", "err", err)
-			last = msg
+			lastError = msg
 		}
 		if !sleep.For(ctx, guardPoll) {
 			return err

@@ -25,6 +25,7 @@ func Inspect(path string) (p Program, err error) {
 		return p, fleet.Errorf(fleet.NotFound, "%w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	info, err := f.Stat()
 	switch {
 	case err != nil:
@@ -34,9 +35,12 @@ func Inspect(path string) (p Program, err error) {
 	case info.Size() == 0:
 		return p, fleet.Errorf(fleet.Invalid, "%s is empty", path)
 	case info.Size() > fleet.MaxBinary:
-		return p, fleet.Errorf(fleet.TooLarge, "%s is %d bytes; the limit for a binary is %d MiB", path, info.Size(), fleet.MaxBinary>>20)
+		return p, fleet.Errorf(fleet.TooLarge, "%s is %d bytes; the limit for a binary is %d MiB",
+			path, info.Size(), fleet.MaxBinary>>20)
 	}
-	if p.Platform, err = platformOf(f); err != nil {
+
+	p.Platform, err = platformOf(f)
+	if err != nil {
 		return p, fleet.Errorf(fleet.Invalid, "%s is not a binary that hosts can run: %w", path, err)
 	}
 	build, err := buildinfo.Read(f)
@@ -47,13 +51,37 @@ func Inspect(path string) (p Program, err error) {
 		}
 		return p, fleet.Errorf(fleet.Invalid, "%s is a binary for %s, but not fleet: %s", path, p.Platform, what)
 	}
+
 	h := sha256.New()
-	if p.Size, err = io.Copy(h, io.NewSectionReader(f, 0, fleet.MaxBinary+1)); err != nil {
+	p.Size, err = io.Copy(h, io.NewSectionReader(f, 0, fleet.MaxBinary+1))
+	if err != nil {
 		return p, fmt.Errorf("read %s: %w", path, err)
 	}
 	p.Digest = fleet.Digest(h.Sum(nil))
 	return p, nil
 }
+
+// GOARCH by the machine type in each format's header.
+var (
+	elfArch = map[elf.Machine]string{
+		elf.EM_X86_64:    "amd64",
+		elf.EM_AARCH64:   "arm64",
+		elf.EM_386:       "386",
+		elf.EM_ARM:       "arm",
+		elf.EM_RISCV:     "riscv64",
+		elf.EM_S390:      "s390x",
+		elf.EM_LOONGARCH: "loong64",
+	}
+	peArch = map[uint16]string{
+		pe.IMAGE_FILE_MACHINE_AMD64: "amd64",
+		pe.IMAGE_FILE_MACHINE_ARM64: "arm64",
+		pe.IMAGE_FILE_MACHINE_I386:  "386",
+	}
+	machoArch = map[macho.Cpu]string{
+		macho.CpuAmd64: "amd64",
+		macho.CpuArm64: "arm64",
+	}
+)
 
 // platformOf reads the platform from an executable's header.
 func platformOf(f io.ReaderAt) (string, error) {
@@ -61,6 +89,7 @@ func platformOf(f io.ReaderAt) (string, error) {
 	if _, err := f.ReadAt(head, 0); err != nil {
 		return "", errors.New("the file is too short")
 	}
+
 	var system, arch string
 	switch {
 	case bytes.Equal(head, []byte(elf.ELFMAG)):
@@ -68,10 +97,7 @@ func platformOf(f io.ReaderAt) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		system, arch = "linux", map[elf.Machine]string{
-			elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64", elf.EM_386: "386", elf.EM_ARM: "arm", elf.EM_RISCV: "riscv64",
-			elf.EM_S390: "s390x", elf.EM_LOONGARCH: "loong64",
-		}[e.Machine]
+		system, arch = "linux", elfArch[e.Machine]
 		if e.Machine == elf.EM_PPC64 && e.Data == elf.ELFDATA2LSB {
 			arch = "ppc64le"
 		}
@@ -83,18 +109,17 @@ func platformOf(f io.ReaderAt) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		system, arch = "windows", map[uint16]string{
-			pe.IMAGE_FILE_MACHINE_AMD64: "amd64", pe.IMAGE_FILE_MACHINE_ARM64: "arm64", pe.IMAGE_FILE_MACHINE_I386: "386",
-		}[w.Machine]
-	case bytes.Equal(head, []byte{0xcf, 0xfa, 0xed, 0xfe}):
+		system, arch = "windows", peArch[w.Machine]
+	case bytes.Equal(head, []byte{0xcf, 0xfa, 0xed, 0xfe}): // 64-bit Mach-O, little-endian
 		m, err := macho.NewFile(f)
 		if err != nil {
 			return "", err
 		}
-		system, arch = "darwin", map[macho.Cpu]string{macho.CpuAmd64: "amd64", macho.CpuArm64: "arm64"}[m.Cpu]
+		system, arch = "darwin", machoArch[m.Cpu]
 	default:
 		return "", errors.New("not an ELF, PE or Mach-O file")
 	}
+
 	if arch == "" {
 		return "", errors.New("unsupported CPU architecture")
 	}

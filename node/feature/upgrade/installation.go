@@ -75,17 +75,24 @@ func (p installation) write(want Program, from io.Reader) (err error) {
 			err = errors.Join(err, p.discard())
 		}
 	}()
+
 	w := &hashed{w: f, left: want.Size, sum: sha256.New()}
 	_, err = io.Copy(w, from)
 	if w.err != nil {
 		err = p.wrapDiskError("write the new binary", w.err)
 	}
-	if got := fleet.Digest(w.sum.Sum(nil)); err == nil && (w.left != 0 || got != want.Digest) {
-		err = fleet.Errorf(fleet.Corrupt, "the download does not match the requested binary: its SHA-256 is %s, and it is %d bytes short", got, w.left)
+
+	got := fleet.Digest(w.sum.Sum(nil))
+	matches := w.left == 0 && got == want.Digest
+	if err == nil && !matches {
+		err = fleet.Errorf(fleet.Corrupt,
+			"the download does not match the requested binary: its SHA-256 is %s, and it is %d bytes short", got, w.left)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
+
+	// The file becomes executable only after it has been verified.
 	return p.wrapDiskError("write the new binary", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
 }
 
@@ -136,6 +143,7 @@ func (p installation) linkOrCopy(from, to string) error {
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.wrapDiskError("remove "+tmp, err)
 	}
+
 	if err := os.Link(from, tmp); err != nil {
 		if err := copyFile(from, tmp); err != nil {
 			return p.wrapDiskError("copy "+from, errors.Join(err, os.Remove(tmp)))
@@ -144,6 +152,7 @@ func (p installation) linkOrCopy(from, to string) error {
 	if err := os.Rename(tmp, to); err != nil {
 		return p.wrapDiskError("move "+to+" into place", err)
 	}
+
 	// Renaming is a no-op if both names are links to the same file.
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.wrapDiskError("remove "+tmp, err)
@@ -157,6 +166,7 @@ func copyFile(from, to string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, src.Close()) }()
+
 	dst, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o755)
 	if err != nil {
 		return err

@@ -60,11 +60,20 @@ type Record struct {
 	Reason   string          `json:"reason,omitempty"`
 }
 
+// end moves the record to a final stage.
+func (r *Record) end(stage Stage, now time.Time, reason string) {
+	r.Stage = stage
+	r.Ended = now.Unix()
+	r.Reason = reason
+}
+
 // ParseRecord reads a record.
 func ParseRecord(b []byte) (*Record, error) {
 	if len(b) > maxRecord {
 		return nil, fleet.Errorf(fleet.TooLarge, "the upgrade record exceeds %d bytes", maxRecord)
 	}
+
+	// Read the format first: strict decoding would reject another format's fields with a confusing error.
 	var head struct {
 		Format int `json:"format"`
 	}
@@ -72,12 +81,15 @@ func ParseRecord(b []byte) (*Record, error) {
 		return nil, fleet.Errorf(fleet.Corrupt, "cannot parse the upgrade record: %w", err)
 	}
 	if head.Format != recordVersion {
-		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has format %d; this release supports format %d", head.Format, recordVersion)
+		return nil, fleet.Errorf(fleet.Corrupt, "the upgrade record has format %d; this release supports format %d",
+			head.Format, recordVersion)
 	}
+
 	var r Record
 	if err := wire.StrictJSON(b, &r); err != nil {
 		return nil, fleet.Errorf(fleet.Corrupt, "cannot parse the upgrade record: %w", err)
 	}
+
 	switch r.Stage {
 	case Pending, Done, RolledBack:
 	default:
@@ -117,6 +129,7 @@ func Load(dir string) (*Record, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the upgrade record: %w", err)
 	}
+
 	b, err := bounded.Read(f, maxRecord)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("read the upgrade record: %w", err)
@@ -130,13 +143,15 @@ func save(dir string, r *Record) error {
 	if err != nil {
 		return err
 	}
+
 	tmp := filepath.Join(dir, RecordFile+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("write the upgrade record: %w", err)
 	}
 	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
 		err = os.Rename(tmp, filepath.Join(dir, RecordFile))
 	}
 	if err == nil {
@@ -156,6 +171,7 @@ func update(dir string, f func(*Record) (*Record, bool, error)) (err error) {
 		return fmt.Errorf("lock the upgrade record: %w", err)
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
+
 	r, err := Load(dir)
 	if err != nil {
 		return err
@@ -178,7 +194,7 @@ func Confirm(dir string, to fleet.Digest, now time.Time) (confirmed bool, err er
 		if r.Stage != Pending {
 			return r, false, nil
 		}
-		r.Stage, r.Ended, r.Reason = Done, now.Unix(), ""
+		r.end(Done, now, "")
 		return r, true, nil
 	})
 	return confirmed, err
@@ -189,7 +205,7 @@ func cut(s string, n int) string {
 	if len(s) <= n {
 		return s
 	}
-	for n > 0 && s[n]&0xc0 == 0x80 {
+	for n > 0 && s[n]&0xc0 == 0x80 { // a UTF-8 continuation byte
 		n--
 	}
 	return s[:n]

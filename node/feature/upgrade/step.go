@@ -86,6 +86,8 @@ func (s *Step) Run(ctx context.Context, o Order) error {
 		return fleet.Errorf(fleet.Invalid, "the upgrade has no binary for %s, only for %s", s.Platform, strings.Join(have, ", ")).
 			WithHint("fleet upgrade --file may be repeated, once for each platform")
 	}
+
+	// The step runs again after the restart, and then finds its outcome in the record.
 	r, err := Load(s.DataDir)
 	if err != nil {
 		return err
@@ -115,9 +117,11 @@ func (s *Step) printf(format string, args ...any) {
 
 func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	if !s.Turn.TryLock() {
-		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").WithHint("check its status with: fleet command ls")
+		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").
+			WithHint("check its status with: fleet command ls")
 	}
 	defer s.Turn.Unlock()
+
 	if err := CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
 		return err
 	}
@@ -129,6 +133,8 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 	if err := mgr.CheckMainPID(ctx, s.PID); err != nil {
 		return err
 	}
+
+	// The installed binary becomes the guard and the fallback, so it must be the one that is known to work.
 	p := installation{mgr.Program()}
 	installed, err := DigestOf(p.program)
 	if err != nil {
@@ -138,6 +144,7 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 		return fleet.Errorf(fleet.Conflict, "%s is not the running binary: it was replaced after the agent started", p.program).
 			WithHint("restart the agent, and upgrade again")
 	}
+
 	if err := s.Fetch(ctx, o, want, func(from io.Reader) error { return p.write(want, from) }); err != nil {
 		return err
 	}
@@ -146,6 +153,7 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 		return errors.Join(err, p.discard())
 	}
 	s.printf("%s is here and starts: %s", facts.Version, want.Digest)
+
 	waiting, cancel := context.WithTimeoutCause(ctx, o.Patience, fleet.Errorf(fleet.Unavailable,
 		"other commands were still running on this host after %s; nothing was changed", o.Patience))
 	defer cancel()
@@ -163,16 +171,11 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	if err := mgr.Relabel(ctx, p.next()); err != nil {
 		return Facts{}, err
 	}
+
 	asking, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := mgr.Output(asking, p.next(), "version", "-o", "json")
-	for tries := 0; err != nil && strings.Contains(err.Error(), "text file busy") && tries < 20; tries++ {
-		// A child that was forked while the file was being written holds it open until its exec.
-		if !sleep.For(asking, 50*time.Millisecond) {
-			break
-		}
-		out, err = mgr.Output(asking, p.next(), "version", "-o", "json")
-	}
+	out, err := versionOutput(asking, mgr, p.next())
+
 	bad := func(format string, args ...any) (Facts, error) {
 		return Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
 	}
@@ -184,6 +187,7 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	case err != nil:
 		return bad("it does not start: %w", err)
 	}
+
 	var f Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.Version) > maxVersion {
 		return bad("its version output is not that of fleet")
@@ -194,9 +198,27 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	case o.Version != "" && f.Version != o.Version:
 		return bad("it reports version %.64q, expected %s", f.Version, o.Version)
 	case !slices.Contains(f.DataDirs, s.Format):
-		return bad("%s reads data directories of format %s, this host has format %s", f.Version, strings.Join(f.DataDirs, ", "), s.Format)
+		return bad("%s reads data directories of format %s, this host has format %s",
+			f.Version, strings.Join(f.DataDirs, ", "), s.Format)
 	}
 	return f, nil
+}
+
+// versionOutput runs the version command of a binary that has just been written.
+func versionOutput(ctx context.Context, mgr service.UpgradeManager, binary string) ([]byte, error) {
+	const maxRetries = 20
+	for retries := 0; ; retries++ {
+		out, err := mgr.Output(ctx, binary, "version", "-o", "json")
+
+		// A child that was forked while the file was being written holds it open until its exec.
+		busy := err != nil && strings.Contains(err.Error(), "text file busy")
+		if !busy || retries == maxRetries {
+			return out, err
+		}
+		if !sleep.For(ctx, 50*time.Millisecond) {
+			return out, err
+		}
+	}
 }
 
 // exchange installs the new binary. The order matters: first the guard must be running, and
@@ -208,13 +230,23 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 	if err := mgr.Relabel(ctx, p.previous()); err != nil {
 		return errors.Join(err, p.discard())
 	}
+
 	r := &Record{
-		Command: s.Command, Attempt: s.Attempt, From: Build{s.Version, s.Self.String()}, To: Build{facts.Version, want.Digest.String()},
-		Program: p.program, Previous: p.previous(), Stage: Pending, Began: s.Now().Unix(), Healthy: int(o.Healthy / time.Second), Quorum: s.Quorum,
+		Command:  s.Command,
+		Attempt:  s.Attempt,
+		From:     Build{s.Version, s.Self.String()},
+		To:       Build{facts.Version, want.Digest.String()},
+		Program:  p.program,
+		Previous: p.previous(),
+		Stage:    Pending,
+		Began:    s.Now().Unix(),
+		Healthy:  int(o.Healthy / time.Second),
+		Quorum:   s.Quorum,
 	}
 	if err := update(s.DataDir, func(*Record) (*Record, bool, error) { return r, true, nil }); err != nil {
 		return s.undo(p, err) // the record may have been written despite the error
 	}
+
 	err := mgr.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir})
 	if err == nil {
 		err = p.exchange()
@@ -225,6 +257,7 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 	if err != nil {
 		return s.undo(p, err)
 	}
+
 	s.Log.Info("installed the new binary", "version", facts.Version, "was", s.Version, "command", s.Command)
 	s.printf("%s is in the place of %s; the agent starts anew", facts.Version, s.Version)
 	s.Restart()
@@ -234,13 +267,16 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 
 // undo reverts a failed exchange. The guard exits when it sees the updated record.
 func (s *Step) undo(p installation, why error) error {
-	return errors.Join(why, p.rollBack(), p.discard(), update(s.DataDir, func(r *Record) (*Record, bool, error) {
+	rollBackErr := p.rollBack()
+	discardErr := p.discard()
+	recordErr := update(s.DataDir, func(r *Record) (*Record, bool, error) {
 		if r == nil || r.Command != s.Command || r.Stage != Pending {
 			return r, false, nil
 		}
-		r.Stage, r.Ended, r.Reason = RolledBack, s.Now().Unix(), why.Error()
+		r.end(RolledBack, s.Now(), why.Error())
 		return r, true, nil
-	}))
+	})
+	return errors.Join(why, rollBackErr, discardErr, recordErr)
 }
 
 // ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
@@ -263,11 +299,11 @@ func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err
 				needsConfirm = true // the rollback failed, so continue with this binary
 				return r, false, err
 			}
-			r.Stage, r.Ended, r.Reason = RolledBack, now.Unix(), why
+			r.end(RolledBack, now, why)
 			rollbackErr = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
 			return r, true, nil
 		case RecordRollback:
-			r.Stage, r.Ended, r.Reason = RolledBack, now.Unix(), why
+			r.end(RolledBack, now, why)
 			return r, true, nil
 		}
 		return r, false, nil
@@ -292,6 +328,7 @@ func RelinkCopies(dir string) error {
 	if err != nil || r == nil || r.Stage != Done {
 		return err
 	}
+
 	for _, path := range shadowPaths {
 		if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
 			continue
@@ -300,6 +337,7 @@ func RelinkCopies(dir string) error {
 		if err != nil || d.String() != r.From.Digest || path == r.Program {
 			continue
 		}
+
 		tmp := path + newSuffix
 		if err := os.Symlink(r.Program, tmp); err != nil {
 			return fmt.Errorf("create a symlink to the new binary: %w", err)

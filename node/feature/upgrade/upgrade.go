@@ -71,17 +71,23 @@ func ParseProgram(s string) (Program, error) {
 	if len(parts) != 3 {
 		return Program{}, fleet.Errorf(fleet.Invalid, "invalid binary %.120q: expected OS/ARCH, SHA-256 and size", s)
 	}
+
 	p := Program{Platform: parts[0]}
 	system, arch, ok := strings.Cut(p.Platform, "/")
 	if !ok || !validPlatformPart(system) || !validPlatformPart(arch) {
 		return Program{}, fleet.Errorf(fleet.Invalid, "invalid platform %.40q: expected OS/ARCH, such as linux/amd64", p.Platform)
 	}
+
 	var err error
-	if p.Digest, err = fleet.ParseDigest(parts[1]); err != nil {
+	p.Digest, err = fleet.ParseDigest(parts[1])
+	if err != nil {
 		return Program{}, err
 	}
+
 	p.Size, err = strconv.ParseInt(parts[2], 10, 64)
-	if err != nil || p.Size <= 0 || p.Size > fleet.MaxBinary || parts[2] != strconv.FormatInt(p.Size, 10) {
+	inRange := p.Size > 0 && p.Size <= fleet.MaxBinary
+	canonical := parts[2] == strconv.FormatInt(p.Size, 10)
+	if err != nil || !inRange || !canonical {
 		return Program{}, fleet.Errorf(fleet.Invalid, "invalid binary size %.20q: expected 1 to %d bytes", parts[2], fleet.MaxBinary)
 	}
 	return p, nil
@@ -163,6 +169,7 @@ func ParseOrder(values map[string][]string) (Order, error) {
 		}
 		return ""
 	}
+
 	if n := len(values["programs"]); n == 0 || n > maxOrdered {
 		return o, fleet.Errorf(fleet.Invalid, "got %d binaries, expected 1 to %d", n, maxOrdered)
 	}
@@ -176,9 +183,12 @@ func ParseOrder(values map[string][]string) (Order, error) {
 		}
 		o.Programs = append(o.Programs, p)
 	}
-	if o.Version = one("version"); len(o.Version) > maxVersion {
+
+	o.Version = one("version")
+	if len(o.Version) > maxVersion {
 		return o, fleet.Errorf(fleet.Invalid, "the version is too long: %d characters, the limit is %d", len(o.Version), maxVersion)
 	}
+
 	if len(values["sources"]) > MaxSources {
 		return o, fleet.Errorf(fleet.Invalid, "too many sources: %d, the limit is %d", len(values["sources"]), MaxSources)
 	}
@@ -189,17 +199,21 @@ func ParseOrder(values map[string][]string) (Order, error) {
 		}
 		o.Sources = append(o.Sources, id)
 	}
+
 	if len(values["signatures"]) > maxSigned {
 		return o, fleet.Errorf(fleet.Invalid, "too many signatures: %d, the limit is %d", len(values["signatures"]), maxSigned)
 	}
 	for _, s := range values["signatures"] {
 		o.Signatures = append(o.Signatures, []byte(s))
 	}
+
 	var err error
-	if o.Healthy, err = seconds(one("healthyWithin"), DefaultHealthy, minHealthy, maxHealthy); err != nil {
+	o.Healthy, err = seconds(one("healthyWithin"), DefaultHealthy, minHealthy, maxHealthy)
+	if err != nil {
 		return o, fmt.Errorf("healthyWithin: %w", err)
 	}
-	if o.Patience, err = seconds(one("waitForCommands"), DefaultPatience, 0, maxPatience); err != nil {
+	o.Patience, err = seconds(one("waitForCommands"), DefaultPatience, 0, maxPatience)
+	if err != nil {
 		return o, fmt.Errorf("waitForCommands: %w", err)
 	}
 	return o, nil
@@ -212,7 +226,8 @@ func seconds(text string, absent, least, most time.Duration) (time.Duration, err
 	n, err := strconv.ParseUint(text, 10, 31)
 	d := time.Duration(n) * time.Second
 	if err != nil || d < least || d > most {
-		return 0, fleet.Errorf(fleet.Invalid, "%.20q is not a number of seconds from %d to %d", text, int(least/time.Second), int(most/time.Second))
+		return 0, fleet.Errorf(fleet.Invalid, "%.20q is not a number of seconds from %d to %d",
+			text, int(least/time.Second), int(most/time.Second))
 	}
 	return d, nil
 }
@@ -248,6 +263,7 @@ func CheckSigned(p Program, id fleet.ID, signatures [][]byte, signers []fleet.Pu
 			signed[s.Key] = true
 		}
 	}
+
 	for _, k := range signers {
 		if !signed[k] {
 			return fleet.Errorf(fleet.Denied, "the binary is not signed by %s, which this host's upgrade.signers requires", k.Text()).
