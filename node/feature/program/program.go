@@ -111,8 +111,11 @@ func ownBinaryPath() (string, error) {
 // that failed starts are counted.
 func Begin(cfg Config) (*Program, error) {
 	p := &Program{
-		cfg: cfg, log: cfg.Logger.With("component", "upgrade"), digest: ownBinaryDigest,
-		serving: make(chan struct{}, maxVoterUploads), restart: make(chan struct{}),
+		cfg:     cfg,
+		log:     cfg.Logger.With("component", "upgrade"),
+		digest:  ownBinaryDigest,
+		serving: make(chan struct{}, maxVoterUploads),
+		restart: make(chan struct{}),
 	}
 	if cfg.Path != "" {
 		p.digest = sync.OnceValues(func() (fleet.Digest, error) { return upgrade.DigestOf(cfg.Path) })
@@ -120,11 +123,12 @@ func Begin(cfg Config) (*Program, error) {
 	if !upgrade.Exists(cfg.DataDir) {
 		return p, nil
 	}
+
 	self, err := p.digest()
 	if err != nil {
 		return nil, fmt.Errorf("read the running binary: %w", err)
 	}
-	prove, err := upgrade.Begin(cfg.DataDir, self, cfg.Now())
+	needsConfirm, err := upgrade.Begin(cfg.DataDir, self, cfg.Now())
 	if errors.Is(err, upgrade.ErrRolledBack) {
 		return nil, err
 	}
@@ -132,7 +136,8 @@ func Begin(cfg Config) (*Program, error) {
 		// Starting the agent matters more than the upgrade record.
 		p.log.Error("failed to read or update the record of the last upgrade", "err", err)
 	}
-	p.Unconfirmed.Store(prove)
+	p.Unconfirmed.Store(needsConfirm)
+
 	if r, err := upgrade.Load(cfg.DataDir); err == nil && r != nil {
 		p.quorum = r.Stage == upgrade.Pending && r.Quorum
 		if r.Stage == upgrade.RolledBack {
@@ -162,10 +167,8 @@ func (p *Program) Digest() fleet.Digest {
 // exit to start it.
 func (p *Program) Restart() <-chan struct{} { return p.restart }
 
-// Interval between health checks of an unconfirmed binary.
-const (
-	confirmPoll = 500 * time.Millisecond
-)
+// confirmPoll is the interval between health checks of an unconfirmed binary.
+const confirmPoll = 500 * time.Millisecond
 
 // Run confirms a new binary once the quorum has responded, k voters agree on the time, and, on
 // a voter, the log has caught up.
@@ -182,18 +185,21 @@ func (p *Program) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var confirmed bool
-	last := ""
+	lastError := ""
 	for {
 		err := p.host.CheckHealthy(ctx, p.quorum)
 		if err == nil {
-			if confirmed, err = upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now()); err == nil {
-				break
-			}
+			confirmed, err = upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now())
 		}
-		if msg := err.Error(); msg != last {
+		if err == nil {
+			break
+		}
+
+		if msg := err.Error(); msg != lastError {
 			p.log.Info("the new binary is not confirmed yet", "err", err)
-			last = msg
+			lastError = msg
 		}
 		if !sleep.For(ctx, confirmPoll) {
 			return nil
@@ -203,6 +209,7 @@ func (p *Program) Run(ctx context.Context) error {
 		p.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
 		return nil
 	}
+
 	p.log.Info("the new binary is confirmed", "version", p.cfg.Version)
 	if err := upgrade.RelinkCopies(p.cfg.DataDir); err != nil {
 		p.log.Warn("failed to update the fleet binary on PATH", "err", err)
@@ -226,6 +233,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: reason}
 	}
+
 	if !t.Account.Own {
 		return fail(fleet.Errorf(fleet.Invalid, "an upgrade must run as the agent's own account, not as another user"))
 	}
@@ -237,18 +245,34 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return fail(fmt.Errorf("read the running binary: %w", err))
 	}
+
 	manager := p.cfg.ServiceManager
 	if manager == nil {
 		manager = func() (service.UpgradeManager, error) {
 			return nil, fleet.Errorf(fleet.Unavailable, "this agent is not running as a service")
 		}
 	}
+
 	step := upgrade.Step{
-		Command: t.Command, Attempt: t.Attempt, Fleet: p.host.Fleet(), Self: self, Version: p.cfg.Version,
-		Platform: upgrade.ThisPlatform(), PID: os.Getpid(), DataDir: p.cfg.DataDir, Format: enrol.Format, Signers: p.cfg.Signers, Quorum: p.host.CommittedState() != nil,
-		Manager: manager, Fetch: p.fetch, Turn: &p.turn, Alone: t.Exclusive,
-		Restart: func() { p.restartOnce.Do(func() { close(p.restart) }) },
-		Now:     p.cfg.Now, Log: p.log, Out: t.Stdout,
+		Command:  t.Command,
+		Attempt:  t.Attempt,
+		Fleet:    p.host.Fleet(),
+		Self:     self,
+		Version:  p.cfg.Version,
+		Platform: upgrade.ThisPlatform(),
+		PID:      os.Getpid(),
+		DataDir:  p.cfg.DataDir,
+		Format:   enrol.Format,
+		Signers:  p.cfg.Signers,
+		Quorum:   p.host.CommittedState() != nil,
+		Manager:  manager,
+		Fetch:    p.fetch,
+		Turn:     &p.turn,
+		Alone:    t.Exclusive,
+		Restart:  func() { p.restartOnce.Do(func() { close(p.restart) }) },
+		Now:      p.cfg.Now,
+		Log:      p.log,
+		Out:      t.Stdout,
 	}
 	switch err := step.Run(ctx, o); {
 	case err == nil:
@@ -277,8 +301,10 @@ const maxPause = 20 * time.Second
 func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Program, consume func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
 	defer cancel()
+
 	last := map[fleet.NodeID]error{}
-	for round := range fetchRounds + int(fleet.BinaryTime(want.Size)/maxPause) {
+	rounds := fetchRounds + int(fleet.BinaryTime(want.Size)/maxPause)
+	for round := range rounds {
 		for _, target := range p.sources(o) {
 			err := p.fetchFrom(ctx, target, want, consume)
 			if err == nil {
@@ -291,12 +317,14 @@ func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Progr
 			last[target.Node] = err
 			p.log.Debug("failed to download the new binary", "peer", target.Node, "err", err)
 		}
+
 		// Add jitter, so that hosts do not retry together.
 		pause := min(time.Duration(round+1)*time.Second, maxPause)
 		if !sleep.For(ctx, pause/2+rand.N(pause/2)) {
 			break
 		}
 	}
+
 	var failures []error
 	for _, v := range p.host.Voters() {
 		if err := last[v]; err != nil {
@@ -313,6 +341,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	named := slices.DeleteFunc(slices.Clone(o.Sources), self)
 	rand.Shuffle(len(named), func(i, j int) { named[i], named[j] = named[j], named[i] })
 	named = named[:min(len(named), 2)]
+
 	voters := p.host.Voters()
 	if id := p.host.AnyHost(); id != "" {
 		if !self(id) && !slices.Contains(named, id) && !slices.Contains(voters, id) {
@@ -321,6 +350,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	}
 	voters = slices.DeleteFunc(voters, self)
 	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
+
 	var all []rpc.Target
 	for _, id := range named {
 		if !slices.Contains(voters, id) {
@@ -344,6 +374,7 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.P
 		}
 		return errors.Join(consume(r), r.Close())
 	}
+
 	grace := voterGrace
 	if from.Role == fleet.RoleAgent {
 		grace = hostGrace
@@ -368,11 +399,13 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 	if err != nil {
 		return err
 	}
+
 	limit := maxHostUploads
 	store := p.host.CommittedState()
 	if store != nil {
 		limit = maxVoterUploads
 	}
+
 	if err := p.host.CheckPeer(peer); err != nil {
 		return err
 	}
@@ -381,6 +414,7 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 		return err
 	}
 	defer open.Close() //nolint:errcheck // read only
+
 	if len(p.serving) >= limit {
 		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, p.host.ID())
 	}
@@ -390,6 +424,7 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", maxVoterUploads, p.host.ID())
 	}
 	defer func() { <-p.serving }()
+
 	_, err = io.Copy(w, bounded.Reader(open, fleet.MaxBinary))
 	return err
 }
@@ -405,6 +440,7 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 		}
 		return os.Open(path)
 	}
+
 	if store == nil || !ordered(store, peer, d) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", p.host.ID(), d, peer)
 	}
