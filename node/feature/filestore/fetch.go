@@ -25,9 +25,14 @@ const maxWaits = 20
 
 // AskVoters returns the answer that k voters give. A host that runs a stored file must get its digest this way.
 func AskVoters[Req, Resp any](ctx context.Context, h Host, op rpc.Op[Req, Resp], req *Req) (*Resp, error) {
+	// Together, the attempts outlast a leader election.
+	const maxAttempts, pause = 10, 2 * time.Second
 	for attempt := 1; ; attempt++ {
 		resp, _, err := rpc.CallAgreeingVoters(ctx, op, h.RPC(), h.Voters(), h.Trust().K, req)
-		if err == nil || attempt == 10 || !sleep.For(ctx, 2*time.Second) { // outlasts a leader election
+		if err == nil || attempt == maxAttempts {
+			return resp, err
+		}
+		if !sleep.For(ctx, pause) {
 			return resp, err
 		}
 	}
@@ -58,12 +63,10 @@ func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
 func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.Reader) error) error {
 	var failures []string
 	for i, id := range f.from {
-		remote, local := f.try(ctx, id, digest, read)
-		for waits := 0; waits < maxWaits && fleet.RetryAfterOf(remote) > 0 && sleep.For(ctx, min(fleet.RetryAfterOf(remote), time.Second)); waits++ {
-			remote, local = f.try(ctx, id, digest, read)
-		}
+		remote, local := f.tryThrottled(ctx, id, digest, read)
 		switch {
 		case remote == nil && local == nil:
+			// Move the host to second place, right after this host.
 			if i > 0 {
 				copy(f.from[2:], f.from[1:i])
 				f.from[1] = id
@@ -72,15 +75,34 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case remote == nil && !errors.Is(local, pkgshare.ErrAltered):
+			// The failure is on this host, so another store would not help.
 			return fleet.Errorf(fleet.Conflict, "%v", local)
 		case remote != nil && fleet.KindOf(remote) != fleet.NotFound:
 			failures = append(failures, fmt.Sprintf("%s: %v", id, remote))
 		}
 	}
+
 	if len(failures) > 0 {
 		return fleet.Errorf(fleet.Unavailable, "no store host has sent the file: %s", strings.Join(failures, "; "))
 	}
-	return fleet.Errorf(fleet.NotFound, "the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
+	return fleet.Errorf(fleet.NotFound,
+		"the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
+}
+
+// tryThrottled is like try, but waits for the store's rate limit, up to maxWaits times.
+func (f *Fetcher) tryThrottled(
+	ctx context.Context, id fleet.NodeID, digest fleet.Digest, read func(io.Reader) error,
+) (remote, local error) {
+	for waits := 0; ; waits++ {
+		remote, local = f.try(ctx, id, digest, read)
+		retryAfter := fleet.RetryAfterOf(remote)
+		if retryAfter <= 0 || waits == maxWaits {
+			return remote, local
+		}
+		if !sleep.For(ctx, min(retryAfter, time.Second)) {
+			return remote, local
+		}
+	}
 }
 
 // try returns the errors of the sender and of read separately.
@@ -89,14 +111,19 @@ func (f *Fetcher) try(ctx context.Context, id fleet.NodeID, digest fleet.Digest,
 	defer cancel()
 	w := &watched{stall: time.AfterFunc(stallTime, cancel)}
 	defer w.stall.Stop()
+
 	if id == f.store.host.ID() {
 		r, out := io.Pipe()
 		go func() { out.CloseWithError(f.store.serve(digest, out)) }()
 		w.ReadCloser = r
-	} else if w.ReadCloser, remote = rpc.MethodFetchStored.Call(ctx, f.store.host.RPC(), rpc.Agent(id), rpc.BlobHead{Digest: digest}, nil); remote != nil {
-		return remote, nil
+	} else {
+		w.ReadCloser, remote = rpc.MethodFetchStored.Call(ctx, f.store.host.RPC(), rpc.Agent(id), rpc.BlobHead{Digest: digest}, nil)
+		if remote != nil {
+			return remote, nil
+		}
 	}
 	defer w.Close() //nolint:errcheck // only read
+
 	local = read(w)
 	return w.err, local
 }
@@ -111,7 +138,8 @@ type watched struct {
 func (w *watched) Read(b []byte) (int, error) {
 	w.stall.Reset(stallTime)
 	n, err := w.ReadCloser.Read(b)
-	if w.stall.Stop(); err != nil && err != io.EOF {
+	w.stall.Stop() // time between reads is not the sender's fault
+	if err != nil && err != io.EOF {
 		w.err = err
 	}
 	return n, err
@@ -120,7 +148,8 @@ func (w *watched) Read(b []byte) (int, error) {
 // Bytes returns a small file.
 func (f *Fetcher) Bytes(ctx context.Context, digest fleet.Digest, limit int64) (b []byte, err error) {
 	err = f.Fetch(ctx, digest, func(r io.Reader) error {
-		if b, err = bounded.Read(r, limit); err != nil || fleet.Sum(b) != digest {
+		b, err = bounded.Read(r, limit)
+		if err != nil || fleet.Sum(b) != digest {
 			return pkgshare.ErrAltered
 		}
 		return nil
@@ -146,7 +175,8 @@ func (f *Fetcher) Single(ctx context.Context, manifest string) (File, error) {
 	m, err := f.Manifest(ctx, digest)
 	if err != nil {
 		return File{}, err
-	} else if len(m.Files) != 1 {
+	}
+	if len(m.Files) != 1 {
 		return File{}, fleet.Errorf(fleet.Invalid, "expected one file, not %d", len(m.Files))
 	}
 	return m.Files[0].File, nil

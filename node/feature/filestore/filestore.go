@@ -76,7 +76,8 @@ func (s *Store) Save(f File, r io.Reader) error {
 		return err
 	}
 	if f.Size > s.spare() {
-		return fleet.Errorf(fleet.TooLarge, "not enough disk space in %s; a store leaves 5%% of its disk and at least 256 MiB free", s.path(""))
+		return fleet.Errorf(fleet.TooLarge,
+			"not enough disk space in %s; a store leaves 5%% of its disk and at least 256 MiB free", s.path(""))
 	}
 	return f.Save(r, s.path(f.SHA256))
 }
@@ -115,12 +116,18 @@ func (s *Store) serve(digest fleet.Digest, w io.Writer) error {
 	} else if err != nil {
 		return err
 	}
+
 	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(sum, w), f)
-	if err = errors.Join(err, f.Close()); err != nil || fleet.Digest(sum.Sum(nil)) == digest {
+	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	s.host.Log("files").Warn("removing a damaged stored file", "digest", digest, "err", os.Remove(f.Name()))
+	if fleet.Digest(sum.Sum(nil)) == digest {
+		return nil
+	}
+
+	err = os.Remove(f.Name())
+	s.host.Log("files").Warn("removing a damaged stored file", "digest", digest, "err", err)
 	s.awaken()
 	return nil // the reader detects the damage; an aborted stream would look like an outage
 }
@@ -136,17 +143,23 @@ func (s *Store) state(_ context.Context, peer identity.Peer, req *rpc.StoreState
 	resp := &rpc.StoreStateResponse{Spare: s.spare()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	resp.Problem, resp.Spare = s.problem, resp.Spare+s.loose // an upload that resumes needs no space for those
+
+	resp.Problem = s.problem
+	resp.Spare += s.loose // an upload that resumes needs no space for those
 	for _, manifest := range req.Manifests {
 		n, known := s.missing[manifest]
 		if !known {
-			if n = fleet.UnknownFiles; peer.Role == fleet.RoleQuorum { // this host may have become a store
+			n = fleet.UnknownFiles
+			if peer.Role == fleet.RoleQuorum { // this host may have become a store
 				s.awaken()
 			}
 		}
 		resp.Missing = append(resp.Missing, n)
 	}
-	if peer.Role == fleet.RoleAgent && !slices.Contains(s.former, peer.Node) { // the log does not list former voters
+
+	// An agent asks only when it has a copy to hand over. Remember it as a source, because the log
+	// does not list former voters.
+	if peer.Role == fleet.RoleAgent && !slices.Contains(s.former, peer.Node) {
 		s.former = append([]fleet.NodeID{peer.Node}, s.former[:min(len(s.former), maxFormer-1)]...)
 		s.awaken()
 	}

@@ -30,6 +30,7 @@ func (s *Store) keepStep(ctx context.Context, t *runcmd.Task) error {
 	for _, id := range ids {
 		from = append(from, fleet.NodeID(id))
 	}
+
 	return s.exclusive(ctx, func() error {
 		if err := s.mark(digest, pending); err != nil {
 			return err
@@ -45,19 +46,27 @@ func (s *Store) Keep(m *Manifest) (fleet.Digest, error) {
 	if _, err := ParseManifest(b); err != nil {
 		return fleet.Digest{}, err
 	}
-	return fleet.Sum(b), cmp.Or(s.saveBytes(b), s.mark(fleet.Sum(b), pending))
+
+	digest := fleet.Sum(b)
+	saveErr := s.saveBytes(b)
+	markErr := s.mark(digest, pending)
+	return digest, cmp.Or(saveErr, markErr)
 }
 
 func (s *Store) saveBytes(b []byte) error {
-	if f := (File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}); !s.Has(f) {
-		return s.Save(f, bytes.NewReader(b))
+	f := File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
+	if s.Has(f) {
+		return nil
 	}
-	return nil
+	return s.Save(f, bytes.NewReader(b))
 }
 
 // A marker is a file that keeps the files of a set. It holds the epoch in which a definition last
 // named the set, or pending.
-const markerPrefix, pending = "set-", "pending"
+const (
+	markerPrefix = "set-"
+	pending      = "pending"
+)
 
 func (s *Store) mark(manifest fleet.Digest, content string) error {
 	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
@@ -73,6 +82,7 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 		defer s.mu.Unlock()
 		s.missing[digest] = missing
 	}
+
 	b, err := from.Bytes(ctx, digest, MaxManifest)
 	var m *Manifest
 	if err == nil {
@@ -85,26 +95,37 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 		record(fleet.UnknownFiles)
 		return fmt.Errorf("the list of files: %w", err)
 	}
+
 	var absent []Entry
 	seen := map[File]bool{}
 	for _, e := range m.Files {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
-		} else if !seen[e.File] && !has(e.File) {
+		}
+		if !seen[e.File] && !has(e.File) {
 			absent = append(absent, e)
 		}
 		seen[e.File] = true
 	}
-	missing, failure := len(absent), error(nil)
+	missing := len(absent)
 	record(missing)
+
+	var failure error // the first one
 	for _, e := range absent {
-		if err := from.file(ctx, e.File, func(r io.Reader) error { return s.Save(e.File, r) }); err == nil {
+		err := from.file(ctx, e.File, func(r io.Reader) error { return s.Save(e.File, r) })
+		if err == nil {
 			missing--
 			record(missing)
-		} else if failure = cmp.Or(failure, fmt.Errorf("%s: %w", e.Name, err)); fleet.KindOf(err) != fleet.NotFound {
+			continue
+		}
+		if failure == nil {
+			failure = fmt.Errorf("%s: %w", e.Name, err)
+		}
+		if fleet.KindOf(err) != fleet.NotFound {
 			break // the next file would fail as slowly
 		}
 	}
+
 	if len(absent) > missing {
 		s.host.Log("files").Info("copied stored files from other hosts", "manifest", digest, "files", len(absent)-missing)
 	}

@@ -44,9 +44,10 @@ type Manifest struct {
 
 // NewManifest returns the manifest of some files. Their order does not affect its digest.
 func NewManifest(files []Entry) *Manifest {
-	return &Manifest{manifestVersion, slices.SortedFunc(slices.Values(files), func(a, b Entry) int {
+	sorted := slices.SortedFunc(slices.Values(files), func(a, b Entry) int {
 		return strings.Compare(a.Name+" "+a.SHA256, b.Name+" "+b.SHA256)
-	})}
+	})
+	return &Manifest{Version: manifestVersion, Files: sorted}
 }
 
 // Encode returns the stored form.
@@ -68,7 +69,8 @@ func (m *Manifest) Distinct() (files []File) {
 	seen := map[File]bool{}
 	for _, e := range m.Files {
 		if !seen[e.File] {
-			seen[e.File], files = true, append(files, e.File)
+			seen[e.File] = true
+			files = append(files, e.File)
 		}
 	}
 	return files
@@ -94,11 +96,16 @@ func CheckEntries(files []Entry) error {
 	if len(files) > MaxFiles {
 		return fleet.Errorf(fleet.TooLarge, "%d files exceed the limit of %d", len(files), MaxFiles)
 	}
+
 	valid := func(f *File) bool {
-		return f == nil || IsDigest(f.SHA256) && f.Size >= 0 && f.Size <= rpc.MaxStoredFile
+		if f == nil { // Plain is optional
+			return true
+		}
+		return IsDigest(f.SHA256) && f.Size >= 0 && f.Size <= rpc.MaxStoredFile
 	}
 	for _, e := range files {
-		if e.Name == "" || len(e.Name) > maxName || !valid(&e.File) || !valid(e.Plain) {
+		validName := e.Name != "" && len(e.Name) <= maxName
+		if !validName || !valid(&e.File) || !valid(e.Plain) {
 			return fleet.Errorf(fleet.Invalid, "the file %.100q has an invalid name or digest, or exceeds 4 GiB", e.Name)
 		}
 	}
@@ -123,7 +130,11 @@ func Compress(from, to string) error {
 	if err != nil {
 		return err
 	}
-	z, err := zstd.NewWriter(out, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow))
+
+	z, err := zstd.NewWriter(out,
+		zstd.WithEncoderLevel(zstd.SpeedBestCompression),
+		zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(compressionWindow))
 	if err == nil {
 		_, err = io.Copy(z, in)
 		err = errors.Join(err, z.Close())

@@ -30,14 +30,17 @@ const (
 // Run repairs and removes files until ctx is done. A host without stored files does nothing.
 func (s *Store) Run(ctx context.Context) error {
 	r := &reconciler{Store: s, verified: time.Now()}
-	for asked := false; ; {
-		if _, err := os.Stat(s.path("")); err == nil || asked {
+	asked := false
+	for {
+		// A new store has no folder yet. It is woken by a voter's poll.
+		if _, err := os.Stat(r.path("")); err == nil || asked {
 			err := r.reconcile(ctx)
 			if ctx.Err() != nil {
 				return nil
 			}
 			s.report(err)
 		}
+
 		if !sleep.For(ctx, minPause) {
 			return nil
 		}
@@ -56,7 +59,8 @@ func (s *Store) report(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	previous := s.problem
-	if s.problem = ""; err != nil {
+	s.problem = ""
+	if err != nil {
 		s.problem = fmt.Sprintf("%.400s", err)
 	}
 	if err != nil && s.problem != previous {
@@ -83,41 +87,55 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot ask the voters which files to keep: %w", err)
 	}
-	if r.settled != "" && r.settled == r.fingerprint(all) && time.Since(r.checked) < checkEvery {
+	unchanged := r.settled != "" && r.settled == r.fingerprint(all)
+	if unchanged && time.Since(r.checked) < checkEvery {
 		return nil
 	}
+
 	return r.exclusive(ctx, func() error {
-		r.settled, r.checked = "", time.Now()
+		r.settled = ""
+		r.checked = time.Now()
+
 		repairErr := r.repair(ctx, all)
-		unfinished, err := r.sweep(ctx, all)
-		if err = cmp.Or(repairErr, err); err == nil && !unfinished {
+		unfinished, sweepErr := r.sweep(ctx, all)
+		if err := cmp.Or(repairErr, sweepErr); err != nil {
+			return err
+		}
+		if !unfinished {
 			r.settled = r.fingerprint(all)
 		}
-		return err
+		return nil
 	})
 }
 
 // repair completes the sets that this host is a store of.
 func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (failure error) {
+	// Most passes compare only sizes, because verifying reads every file.
 	has := func(f File) bool {
 		info, err := os.Stat(r.path(f.SHA256))
 		return err == nil && info.Size() == f.Size
 	}
 	if time.Since(r.verified) > verifyEvery {
 		intact := map[File]bool{} // sets share files
-		r.verified, has = time.Now(), func(f File) bool {
-			if intact[f] = intact[f] || r.Has(f); !intact[f] {
+		r.verified = time.Now()
+		has = func(f File) bool {
+			intact[f] = intact[f] || r.Has(f)
+			if !intact[f] {
 				_ = os.Remove(r.path(f.SHA256)) //nolint:errcheck // if it exists, later passes must not count it
 			}
 			return intact[f]
 		}
 	}
+
 	for _, set := range all.Sets {
-		if slices.Contains(set.Stores, r.host.ID()) {
-			err := cmp.Or(r.mark(set.Manifest, fmt.Sprint(all.Epoch)), r.complete(ctx, set.Manifest, r.From(set.Stores, set.Former, r.formerStores()), has))
-			if err != nil && failure == nil {
-				failure = fmt.Errorf("%s: %w", set.Name, err)
-			}
+		if !slices.Contains(set.Stores, r.host.ID()) {
+			continue
+		}
+		markErr := r.mark(set.Manifest, fmt.Sprint(all.Epoch))
+		sources := r.From(set.Stores, set.Former, r.formerStores())
+		completeErr := r.complete(ctx, set.Manifest, sources, has)
+		if err := cmp.Or(markErr, completeErr); err != nil && failure == nil {
+			failure = fmt.Errorf("%s: %w", set.Name, err)
 		}
 	}
 	return failure
@@ -125,24 +143,36 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 
 // needs reports whether the set of a marker must stay, and whether that is only until other
 // stores have it.
-func (r *reconciler) needs(ctx context.Context, all *rpc.StoredSetsResponse, manifest fleet.Digest, marked time.Time) (needed, handingOver bool) {
+func (r *reconciler) needs(
+	ctx context.Context, all *rpc.StoredSetsResponse, manifest fleet.Digest, marked time.Time,
+) (needed, handingOver bool) {
 	sets := slices.DeleteFunc(slices.Clone(all.Sets), func(set rpc.StoredSet) bool { return set.Manifest != manifest })
 	var stores []fleet.NodeID
 	for _, set := range sets {
 		stores = append(stores, set.Stores...)
 	}
+
 	content, err := os.ReadFile(r.path(markerPrefix + manifest.String()))
-	importing := string(content) == pending && time.Since(marked) < keepPending
-	switch {
-	case err != nil, slices.Contains(stores, r.host.ID()), importing && len(sets) == 0:
+	if err != nil || slices.Contains(stores, r.host.ID()) {
 		return true, false
-	case len(sets) == 0:
-		return string(content) != pending && string(content) != fmt.Sprint(all.Epoch) && time.Since(marked) < keepAfterRestore, false
 	}
+
+	importing := string(content) == pending && time.Since(marked) < keepPending
+	if len(sets) == 0 {
+		// If the set was last defined in another epoch, a restore may have lost its definition.
+		otherEpoch := string(content) != pending && string(content) != fmt.Sprint(all.Epoch)
+		lostInRestore := otherEpoch && time.Since(marked) < keepAfterRestore
+		return importing || lostInRestore, false
+	}
+
+	// The set has moved to other stores. Keep it until all of them are complete.
 	lacking := false
 	for _, id := range stores { // each learns from the call that this host has a copy
-		state, err := rpc.MethodStoreState.Call(ctx, r.host.RPC(), rpc.Agent(id), &rpc.StoreStateRequest{Manifests: []fleet.Digest{manifest}})
-		lacking = lacking || err != nil || !slices.Equal(state.Missing, []int{0})
+		req := &rpc.StoreStateRequest{Manifests: []fleet.Digest{manifest}}
+		state, err := rpc.MethodStoreState.Call(ctx, r.host.RPC(), rpc.Agent(id), req)
+		if err != nil || !slices.Equal(state.Missing, []int{0}) {
+			lacking = true
+		}
 	}
 	return lacking || importing, lacking
 }
@@ -156,13 +186,11 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 	} else if err != nil {
 		return false, err
 	}
-	keep, drop, dropped := map[string]bool{}, map[string]bool{}, map[fleet.Digest]bool{}
-	loose := map[string]int64{}
-	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && !strings.HasPrefix(entry.Name(), markerPrefix) && info.Mode().IsRegular() {
-			loose[entry.Name()] = info.Size()
-		}
-	}
+
+	keep := map[string]bool{} // wins over drop, because sets share files
+	drop := map[string]bool{}
+	dropped := map[fleet.Digest]bool{} // manifests of the sets to remove
+	loose := fileSizes(entries)        // in the end, only uploads that no definition names yet
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err != nil {
@@ -170,28 +198,37 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 		}
 		name, isMarker := strings.CutPrefix(entry.Name(), markerPrefix)
 		if !isMarker || !IsDigest(name) {
-			if IsDigest(strings.TrimSuffix(entry.Name(), ".partial")) && time.Since(info.ModTime()) > keepPending {
+			isContent := IsDigest(strings.TrimSuffix(entry.Name(), ".partial"))
+			if isContent && time.Since(info.ModTime()) > keepPending {
 				drop[entry.Name()] = true
 			}
 			continue
 		}
+
 		manifest, _ := fleet.ParseDigest(name) //nolint:errcheck // checked above
-		needed, temporary := r.needs(ctx, all, manifest, info.ModTime())
+		needed, handingOver := r.needs(ctx, all, manifest, info.ModTime())
 		m, err := r.From().Manifest(ctx, manifest)
 		defined := slices.ContainsFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Manifest == manifest })
 		if err != nil && needed && defined {
 			return true, nil // any file could belong to it
 		}
-		list := keep
-		if unfinished = unfinished || temporary; !needed {
-			list, dropped[manifest] = drop, true
+		if handingOver {
+			unfinished = true
 		}
-		for _, e := range append(cmp.Or(m, new(Manifest)).Files, Entry{File: File{SHA256: name}}) {
-			if list[e.SHA256] = true; defined || !needed {
-				delete(loose, e.SHA256)
+
+		list := keep
+		if !needed {
+			list = drop
+			dropped[manifest] = true
+		}
+		for _, file := range fileNames(name, m) {
+			list[file] = true
+			if defined || !needed {
+				delete(loose, file)
 			}
 		}
 	}
+
 	r.mu.Lock()
 	maps.DeleteFunc(r.missing, func(manifest fleet.Digest, _ int) bool { return dropped[manifest] })
 	r.loose = 0
@@ -199,16 +236,43 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 		r.loose += size
 	}
 	r.mu.Unlock()
-	var failure error
+
+	// The markers go last, so that the next pass resumes an interrupted removal.
+	var failures []error
 	for name := range drop {
 		if !keep[name] {
-			failure = cmp.Or(failure, removeFile(r.path(name)))
+			failures = append(failures, removeFile(r.path(name)))
 		}
 	}
 	for manifest := range dropped {
-		failure = cmp.Or(failure, removeFile(r.path(markerPrefix+manifest.String())))
+		failures = append(failures, removeFile(r.path(markerPrefix+manifest.String())))
 	}
-	return unfinished || len(loose) > 0, failure
+	return unfinished || len(loose) > 0, cmp.Or(failures...)
+}
+
+// fileSizes returns the size of each regular file that is not a marker, by name.
+func fileSizes(entries []os.DirEntry) map[string]int64 {
+	sizes := map[string]int64{}
+	for _, entry := range entries {
+		if strings.HasPrefix(entry.Name(), markerPrefix) {
+			continue
+		}
+		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() {
+			sizes[entry.Name()] = info.Size()
+		}
+	}
+	return sizes
+}
+
+// fileNames lists the files of a set, including its manifest. m is nil if the manifest cannot be read.
+func fileNames(manifest string, m *Manifest) []string {
+	names := []string{manifest}
+	if m != nil {
+		for _, e := range m.Files {
+			names = append(names, e.SHA256)
+		}
+	}
+	return names
 }
 
 func removeFile(path string) error {

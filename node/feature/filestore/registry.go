@@ -40,7 +40,8 @@ func Sets(store *state.Store) (all []rpc.StoredSet) {
 // packageSets returns a set named NAME:VERSION for each version that hosts can install.
 func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) {
 	for _, v := range distributor.KeptVersions(d) {
-		all = append(all, setOf(store, &fleet.Definition{Type: d.Type, Name: fmt.Sprint(d.Name, ":", v.N), Versions: []fleet.DefinitionVersion{v}}))
+		version := &fleet.Definition{Type: d.Type, Name: fmt.Sprint(d.Name, ":", v.N), Versions: []fleet.DefinitionVersion{v}}
+		all = append(all, setOf(store, version))
 	}
 	return all
 }
@@ -51,15 +52,20 @@ func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
 		var files fleet.FileSet
 		_ = json.Unmarshal(store.DefinedContent(v.Content), &files) //nolint:errcheck // the leader has validated it
 		set.Manifest, _ = fleet.ParseDigest(files.Manifest)         //nolint:errcheck // likewise
-		set.Former, set.Stores = append(set.Former, set.Stores...), files.Stores
+
+		// The last version wins, and the stores of earlier ones become former stores.
+		set.Former = append(set.Former, set.Stores...)
+		set.Stores = files.Stores
 		if len(set.Stores) == 0 {
 			set.Stores = slices.Sorted(slices.Values(store.Trust().VoterIDs()))
 		}
 	}
-	set.Former = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(set.Former))), func(id fleet.NodeID) bool {
+
+	former := slices.Compact(slices.Sorted(slices.Values(set.Former)))
+	former = slices.DeleteFunc(former, func(id fleet.NodeID) bool {
 		return slices.Contains(set.Stores, id) || store.Node(id) == nil
 	})
-	set.Former = set.Former[:min(len(set.Former), maxFormer)]
+	set.Former = former[:min(len(former), maxFormer)]
 	return set
 }
 
@@ -95,26 +101,36 @@ func (r *Registry) Answer(s *rpc.Server) {
 
 // Run polls the stores. It warns about a copy that is incomplete twice in a row.
 func (r *Registry) Run(ctx context.Context) error {
-	for suspect := map[string]bool{}; sleep.For(ctx, r.every); {
-		var warnings []fleet.Warning
-		store, next := r.voter.Store(), map[string]bool{}
+	suspect := map[string]bool{} // copies that were incomplete in the previous poll
+	for sleep.For(ctx, r.every) {
+		store := r.voter.Store()
 		sets := Sets(store)
 		views, problems := r.poll(ctx, store, sets, nil)
+
+		var warnings []fleet.Warning
+		incomplete := map[string]bool{}
 		for _, v := range views {
 			var names []string
 			for _, set := range sets {
-				if key := set.Type + " " + set.Name; v.Missing[key] != 0 {
-					if next[key+string(v.InstanceId)] = true; suspect[key+string(v.InstanceId)] {
-						names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
-					}
+				setKey := set.Type + " " + set.Name
+				if v.Missing[setKey] == 0 {
+					continue
+				}
+				copyKey := setKey + string(v.InstanceId)
+				incomplete[copyKey] = true
+				if suspect[copyKey] {
+					names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
 				}
 			}
 			if len(names) > 0 {
-				warnings = append(warnings, warning.StoredFilesMissing.With(v.Name, fleet.FewOf(names), cmp.Or(v.Error, problems[v.InstanceId], "it is copying them")))
+				reason := cmp.Or(v.Error, problems[v.InstanceId], "it is copying them")
+				warnings = append(warnings, warning.StoredFilesMissing.With(v.Name, fleet.FewOf(names), reason))
 			}
 		}
+		suspect = incomplete
+
 		r.mu.Lock()
-		r.warnings, suspect = warnings, next
+		r.warnings = warnings
 		r.mu.Unlock()
 	}
 	return nil
@@ -125,6 +141,7 @@ func (r *Registry) FleetWarnings() []fleet.Warning {
 	r.mu.Lock()
 	all := slices.Clone(r.warnings)
 	r.mu.Unlock()
+
 	store := r.voter.Store()
 	var single []string
 	for _, set := range Sets(store) {
@@ -145,7 +162,7 @@ func (r *Registry) Describe(ctx context.Context, store *state.Store, typ string,
 	for i := range views {
 		byName := map[string]int{}
 		for key, n := range views[i].Missing {
-			byName[key[len(typ)+1:]] = n
+			byName[key[len(typ)+1:]] = n // drop "TYPE "
 		}
 		views[i].Missing = byName
 	}
@@ -153,7 +170,9 @@ func (r *Registry) Describe(ctx context.Context, store *state.Store, typ string,
 }
 
 // poll asks each host once. The keys of StoreView.Missing are "TYPE NAME".
-func (r *Registry) poll(ctx context.Context, store *state.Store, sets []rpc.StoredSet, more []fleet.NodeID) (views []fleet.StoreView, problems map[fleet.NodeID]string) {
+func (r *Registry) poll(
+	ctx context.Context, store *state.Store, sets []rpc.StoredSet, more []fleet.NodeID,
+) (views []fleet.StoreView, problems map[fleet.NodeID]string) {
 	own := map[fleet.NodeID][]rpc.StoredSet{}
 	for _, id := range more {
 		own[id] = nil
@@ -163,13 +182,16 @@ func (r *Registry) poll(ctx context.Context, store *state.Store, sets []rpc.Stor
 			own[id] = append(own[id], set)
 		}
 	}
+
 	ids := slices.Sorted(maps.Keys(own))
-	views, texts := make([]fleet.StoreView, len(ids)), make([]string, len(ids))
+	views = make([]fleet.StoreView, len(ids))
+	texts := make([]string, len(ids))
 	var asking sync.WaitGroup
 	for i, id := range ids {
 		asking.Go(func() { views[i], texts[i] = r.ask(ctx, store, id, own[id]) })
 	}
 	asking.Wait()
+
 	problems = map[fleet.NodeID]string{}
 	for i, id := range ids {
 		problems[id] = texts[i]
@@ -177,16 +199,20 @@ func (r *Registry) poll(ctx context.Context, store *state.Store, sets []rpc.Stor
 	return views, problems
 }
 
-func (r *Registry) ask(ctx context.Context, store *state.Store, id fleet.NodeID, sets []rpc.StoredSet) (v fleet.StoreView, problem string) {
+func (r *Registry) ask(
+	ctx context.Context, store *state.Store, id fleet.NodeID, sets []rpc.StoredSet,
+) (v fleet.StoreView, problem string) {
 	v = fleet.StoreView{InstanceId: id, Name: store.NodeName(id), Voter: store.Trust().HasVoter(id), Missing: map[string]int{}}
 	var req rpc.StoreStateRequest
 	for _, set := range sets {
-		req.Manifests, v.Missing[set.Type+" "+set.Name] = append(req.Manifests, set.Manifest), fleet.UnknownFiles
+		req.Manifests = append(req.Manifests, set.Manifest)
+		v.Missing[set.Type+" "+set.Name] = fleet.UnknownFiles
 	}
 	if store.Node(id) == nil {
 		v.Error = "it is not in the fleet"
 		return v, ""
 	}
+
 	switch resp, err := rpc.MethodStoreState.Call(ctx, r.voter.RPC(), rpc.Agent(id), &req); {
 	case fleet.UnknownMethod.In(err):
 		v.Error = "its agent needs an upgrade"
@@ -198,7 +224,8 @@ func (r *Registry) ask(ctx context.Context, store *state.Store, id fleet.NodeID,
 		for i, set := range sets {
 			v.Missing[set.Type+" "+set.Name] = resp.Missing[i]
 		}
-		v.Spare, problem = resp.Spare, resp.Problem
+		v.Spare = resp.Spare
+		problem = resp.Problem
 	}
 	return v, problem
 }
