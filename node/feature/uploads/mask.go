@@ -38,7 +38,8 @@ func newMasker(to io.Writer, secrets [][]byte) *masker {
 
 func (m *masker) add(secret []byte, shortest int) {
 	if len(secret) >= shortest {
-		m.secrets[[minMasked]byte(secret)] = append(m.secrets[[minMasked]byte(secret)], secret)
+		start := [minMasked]byte(secret)
+		m.secrets[start] = append(m.secrets[start], secret)
 		m.longest = max(m.longest, len(secret))
 	}
 }
@@ -47,6 +48,8 @@ func (m *masker) Write(p []byte) (int, error) {
 	if m.longest == 0 {
 		return m.to.Write(p)
 	}
+
+	// Hold back the end, which may be the start of a secret that the next write completes.
 	m.pending = append(m.pending, p...)
 	return len(p), m.flush(max(0, len(m.pending)-m.longest))
 }
@@ -72,7 +75,10 @@ func (m *masker) flush(n int) error {
 			out = append(out, m.pending[i])
 		}
 	}
-	m.pending, m.covered = m.pending[:copy(m.pending, m.pending[n:])], max(0, m.covered-n)
+
+	remaining := copy(m.pending, m.pending[n:])
+	m.pending = m.pending[:remaining]
+	m.covered = max(0, m.covered-n)
 	_, err := m.to.Write(out)
 	return err
 }

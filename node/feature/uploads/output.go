@@ -36,11 +36,14 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 	if err != nil || detail == nil {
 		return unreadable(err)
 	}
+
 	secret := u.exposesSecret(c)
 	granted, err := u.host.GrantedSecrets(host) // a script can also fetch these, or find them in files
 	if err != nil {
 		return err
 	}
+
+	streamNames := []string{"stdout", "stderr"}
 	var lost error
 	for i, folder := range stepFolders(c.DocumentName, detail.Steps) {
 		for j, stream := range []runcmd.StreamDetail{detail.Steps[i].Stdout, detail.Steps[i].Stderr} {
@@ -50,8 +53,10 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 			if secret {
 				stream = runcmd.StreamDetail{Total: uint64(len(withheld)), Stored: uint64(len(withheld)), Inline: []byte(withheld)}
 			}
-			err := u.putStream(ctx, path.Join(prefix, string(id), string(host), folder, []string{"stdout", "stderr"}[j]), host, &stream, granted)
-			if failure := new(sinks.Error); errors.As(err, &failure) && failure.Rejected {
+
+			key := path.Join(prefix, string(id), string(host), folder, streamNames[j])
+			err := u.putStream(ctx, key, host, &stream, granted)
+			if failure, ok := errors.AsType[*sinks.Error](err); ok && failure.Rejected {
 				lost = cmp.Or(lost, err)
 			} else if err != nil {
 				return err
@@ -67,12 +72,14 @@ func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.Node
 	if !ok {
 		return nil, rejectf("%s is not a target of command %s", host, c.ID)
 	}
+
 	row := u.host.Store().Invocation(c.ID, uint32(index))
 	if c.History != nil {
 		rows, err := u.host.History(ctx, c)
 		if err != nil && ctx.Err() == nil && allNotFound(answers(err)) {
 			return nil, rejectf("cannot upload the output of command %s: no voter has its results", c.ID)
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		row = &rows[index]
@@ -80,6 +87,7 @@ func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.Node
 	if row == nil || !row.State.Final() { // the row may have been archived a moment ago
 		return nil, fmt.Errorf("the result of command %s on %s is not available yet", c.ID, host)
 	}
+
 	detail, err := u.host.Detail(ctx, c, row)
 	if kind := fleet.KindOf(err); kind == fleet.Invalid || kind == fleet.TooLarge {
 		return nil, rejectf("cannot upload the output of command %s on %s: %w", c.ID, host, err)
@@ -91,20 +99,26 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 	if s.Stored == 0 {
 		return rejectf("cannot upload %s: the host could not store the output", key)
 	}
-	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: func(to io.Writer) error {
+
+	write := func(to io.Writer) error {
 		w := newMasker(to, secrets)
 		if s.Blob.IsZero() {
 			_, err := w.Write(s.Inline)
-			return cmp.Or(err, w.Close())
+			closeErr := w.Close()
+			return cmp.Or(err, closeErr)
 		}
+
 		r, err := u.host.Blob(ctx, host, s.Blob)
 		if err != nil {
 			return unreadable(u.classify(ctx, err, host, key))
 		}
 		defer r.Close()
 		_, err = io.Copy(w, r)
-		return cmp.Or(unreadable(err), w.Close())
-	}}
+		closeErr := w.Close()
+		return cmp.Or(unreadable(err), closeErr)
+	}
+
+	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: write}
 	if s.Truncated() {
 		object.Metadata = map[string]string{"Truncated-From": fmt.Sprint(s.Total)}
 	}
@@ -117,6 +131,7 @@ func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, w
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
+
 	all := answers(err)
 	if len(all) > 0 && u.host.Store().Node(host) == nil {
 		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // the last error is from the host that ran the command
@@ -161,6 +176,7 @@ func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 		if s.Name == s.Plugin || documentName == "AWS-RunShellScript" || documentName == "AWS-RunPowerShellScript" {
 			s.Name = "0." + s.Plugin
 		}
+
 		folder := keySegment(cmp.Or(actions.All[s.Plugin].SSMName, s.Plugin)) + "/" + keySegment(s.Name)
 		for slices.Contains(folders, folder) {
 			folder += "_"

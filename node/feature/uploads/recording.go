@@ -21,19 +21,27 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	if err != nil {
 		return unreadable(err)
 	}
-	recorded, complete := "", false
+
+	recorded := ""
+	complete := false
 	if len(found.Sessions) > 0 {
 		s := &found.Sessions[0]
-		recorded, complete = s.Recorded, s.Recorded == fleet.RecordedYes && s.Ending != "" // only the host reports an ending
+		recorded = s.Recorded
+		complete = s.Recorded == fleet.RecordedYes && s.Ending != "" // only the host reports an ending
 	}
 	if recorded == fleet.RecordedNo {
 		return nil
 	}
+
 	err = u.bucket.Put(ctx, outbound.S3Object{
-		Key: "recordings/" + string(id) + ".rec", ContentType: "application/octet-stream",
+		Key:         "recordings/" + string(id) + ".rec",
+		ContentType: "application/octet-stream",
 		Write: func(w io.Writer) error {
-			if err := u.host.CompleteRecording(ctx, id, w); err != nil || !complete {
+			if err := u.host.CompleteRecording(ctx, id, w); err != nil {
 				return unreadable(err)
+			}
+			if !complete {
+				return nil // without the end marker, readers report that the end may be missing
 			}
 			return recordings.WriteEnd(w)
 		},
