@@ -20,7 +20,8 @@ func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc
 		var versions []string
 		for _, v := range p.Versions {
 			if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
-				versions, contents = append(versions, strconv.Itoa(int(v.N))), append(contents, v.Content[:]...)
+				versions = append(versions, strconv.Itoa(int(v.N)))
+				contents = append(contents, v.Content[:]...)
 			}
 		}
 		if len(versions) > 0 {
@@ -28,6 +29,7 @@ func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc
 		}
 	}
 	digest := fleet.Sum(append(contents, strings.Join(secrets, " ")...))
+
 	k.mu.Lock()
 	same := k.received[node.ID] == digest
 	if len(k.received) >= maxReceivers {
@@ -38,6 +40,7 @@ func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc
 	if same {
 		return
 	}
+
 	by := fleet.Activity{Address: address, Hosts: []fleet.AuditHost{{ID: node.ID, Name: node.Name}}}
 	for _, a := range audit.SecretReads(by, secrets) {
 		k.note(a)

@@ -30,6 +30,7 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	if node == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
 	}
+
 	resp := &rpc.GrantedResponse{Grants: GrantsFor(store, node.Labels)}
 	sum := sha256.New()
 	for _, g := range resp.Grants {
@@ -39,7 +40,9 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	for _, r := range rows {
 		sum.Write(r.digest[:])
 	}
-	if resp.Paused = store.PausedSince() != 0 && !req.Held.IsZero(); resp.Paused {
+
+	resp.Paused = store.PausedSince() != 0 && !req.Held.IsZero()
+	if resp.Paused {
 		for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
 			if d.Newest().Stamp > min(req.Since, store.PausedSince()) {
 				resp.ChangedGrants = append(resp.ChangedGrants, fleet.Sum([]byte(d.Name)))
@@ -48,9 +51,13 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 		fmt.Fprint(sum, "paused", resp.ChangedGrants) // a merged copy must be replaced when the pause ends
 	}
 	resp.Digest = fleet.Digest(sum.Sum(nil))
-	if resp.Digest == req.Held || resp.Paused && req.Since == 0 {
+
+	// During a pause, a host that sends no Since keeps the copy that it has.
+	frozen := resp.Paused && req.Since == 0
+	if resp.Digest == req.Held || frozen {
 		return &rpc.GrantedResponse{Digest: req.Held, Paused: resp.Paused}, nil
 	}
+
 	history := maxHistory
 	for _, r := range rows {
 		p, err := k.parameter(store, r.Definition, &history)
@@ -71,7 +78,8 @@ type row struct {
 // grantedRows returns the parameters below the granted paths, by name.
 func grantedRows(store *state.Store, grants []rpc.GrantedPath) (rows []row) {
 	for i, g := range grants {
-		if i > 0 && slices.ContainsFunc(grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) }) {
+		covered := slices.ContainsFunc(grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) })
+		if covered {
 			continue
 		}
 		store.EachDefinition(definition.Parameter, g.Path, func(d *fleet.Definition, digest fleet.Digest) {
@@ -86,13 +94,15 @@ func grantedRows(store *state.Store, grants []rpc.GrantedPath) (rows []row) {
 
 // GrantedSecrets returns the values of the secrets that a host may read, or could until it was removed.
 func (k *Keyring) GrantedSecrets(host fleet.NodeID) (values [][]byte, _ error) {
-	store, history := k.host.Store().Snapshot(), maxHistory
+	store := k.host.Store().Snapshot()
 	var labels map[string]string
 	if n := store.Node(host); n != nil {
 		labels = n.Labels
 	} else if r := store.Removal(host); r != nil {
 		labels = r.Node.Labels
 	}
+
+	history := maxHistory
 	for _, r := range grantedRows(store, GrantsFor(store, labels)) {
 		p, err := k.parameter(store, r.Definition, &history)
 		if err != nil {
@@ -107,9 +117,12 @@ func (k *Keyring) GrantedSecrets(host fleet.NodeID) (values [][]byte, _ error) {
 	return values, nil
 }
 
+// parameter returns the decrypted versions of a parameter. history is what remains of maxHistory.
 func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *int) (rpc.GrantedParameter, error) {
-	counts := d.Select("")
-	p := rpc.GrantedParameter{Name: d.Name, Default: counts.N}
+	defaultVersion := d.Select("")
+	p := rpc.GrantedParameter{Name: d.Name, Default: defaultVersion.N}
+
+	// Start with the newest, so that it is the oldest versions that exceed the limit.
 	for i := len(d.Versions) - 1; i >= 0; i-- {
 		v := &d.Versions[i]
 		var labels []string
@@ -118,12 +131,16 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 				labels = append(labels, l.Label)
 			}
 		}
+
 		value := store.DefinedContent(v.Content)
-		if v != counts && v != d.Newest() && len(labels) == 0 {
-			if *history -= len(value); *history < 0 {
+		superseded := v != defaultVersion && v != d.Newest()
+		if superseded && len(labels) == 0 {
+			*history -= len(value)
+			if *history < 0 {
 				continue
 			}
 		}
+
 		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 			var err error
 			value, err = k.Open(d.Name, value)
@@ -137,8 +154,15 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 				continue
 			}
 		}
+
 		p.Versions = append(p.Versions, rpc.GrantedVersion{
-			N: v.N, Value: value, Attributes: v.Attributes, Labels: labels, Operator: v.Operator, Stamp: v.Stamp, Content: v.Content,
+			N:          v.N,
+			Value:      value,
+			Attributes: v.Attributes,
+			Labels:     labels,
+			Operator:   v.Operator,
+			Stamp:      v.Stamp,
+			Content:    v.Content,
 		})
 	}
 	slices.Reverse(p.Versions)
@@ -157,14 +181,16 @@ func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 		if err != nil {
 			continue // a grant from a newer release has no effect here
 		}
+
 		path := rpc.GrantedPath{Path: d.Name}
-		any := false
+		matched := false
 		for i := range g.Readers {
 			if g.Readers[i].Is(labels) {
-				any, path.Users = true, append(path.Users, g.Readers[i].Users...)
+				matched = true
+				path.Users = append(path.Users, g.Readers[i].Users...)
 			}
 		}
-		if any {
+		if matched {
 			path.Users = slices.Compact(slices.Sorted(slices.Values(path.Users)))
 			all = append(all, path)
 		}
@@ -180,5 +206,8 @@ func Dormant(store *state.Store, d *fleet.Definition) bool {
 		return true
 	}
 	owner := store.Owner(state.OwnerName(v), v.Stamp)
-	return owner == nil || owner.Over(store.LastStamp()) || !policy.Of(owner).Allows(policy.Request{Operation: "GetSecrets", Name: d.Name})
+	if owner == nil || owner.Over(store.LastStamp()) {
+		return true
+	}
+	return !policy.Of(owner).Allows(policy.Request{Operation: "GetSecrets", Name: d.Name})
 }

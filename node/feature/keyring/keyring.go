@@ -104,6 +104,7 @@ func (k *Keyring) current() (*identity.SignedSecretKey, secrets.Ring, error) {
 	if err != nil {
 		return nil, secrets.Ring{}, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.opened == row {
@@ -113,7 +114,9 @@ func (k *Keyring) current() (*identity.SignedSecretKey, secrets.Ring, error) {
 	if err != nil {
 		return signed, ring, err
 	}
-	k.ring, k.opened, k.values = ring, row, map[fleet.Digest][]byte{}
+	k.ring = ring
+	k.opened = row
+	k.values = map[fleet.Digest][]byte{}
 	return signed, ring, nil
 }
 
@@ -123,6 +126,7 @@ func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id := fleet.Sum(slices.Concat([]byte(name+"\x00"), sealed))
 	k.mu.Lock()
 	value, cached := k.values[id]
@@ -130,9 +134,11 @@ func (k *Keyring) Open(name string, sealed []byte) ([]byte, error) {
 	if cached {
 		return value, nil
 	}
+
 	if value, err = ring.Open(k.host.Store().Fleet().ID, name, sealed); err != nil {
 		return nil, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.values) >= maxOpened {
@@ -158,19 +164,23 @@ func (k *Keyring) generate() (*identity.SignedSecretKey, error) {
 
 // vouch validates and signs a key that another voter generated.
 func (k *Keyring) vouch(made *identity.SignedSecretKey) (*identity.SignedSecretKey, error) {
+	// A new voter cannot open the current key. That error is ignored, because it must still sign the next one.
 	last, have, err := k.current()
 	if last == nil {
 		return nil, err
 	}
-	if made.N != last.N+1 || made.Fleet != k.host.Store().Fleet().ID || !made.For(k.host.Store().Trust()) {
+	isSuccessor := made.N == last.N+1 && made.Fleet == k.host.Store().Fleet().ID
+	if !isSuccessor || !made.For(k.host.Store().Trust()) {
 		return nil, fleet.Errorf(fleet.Conflict, "secret key %d is not the successor of key %d for the current voters", made.N, last.N)
 	}
+
 	ring, err := secrets.OpenRing(&made.SecretKey, k.host.QuorumKey())
 	if err != nil {
 		return nil, err
 	}
 	if !ring.Covers(have) { // always passes on a new voter, which has no older keys
-		return nil, fleet.Errorf(fleet.Denied, "secret key %d does not include the older keys, so existing secrets would become unreadable", made.N)
+		return nil, fleet.Errorf(fleet.Denied,
+			"secret key %d does not include the older keys, so existing secrets would become unreadable", made.N)
 	}
 	return identity.SignSecretKey(made.SecretKey, k.host.QuorumKey()), nil
 }
@@ -202,14 +212,16 @@ func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
 func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	root := k.host.Store().Trust().Succession.Changes()
 	made, err := k.generate()
-	if err != nil {
+	if err != nil { // a new voter lacks the older keys
 		made, err = k.generateOnPeer(asking, err)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	k.collect(asking, made)
 	answer, err := k.host.Propose(ctx, &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode(), Root: root})
 	if err = errors.Join(err, answer.Err); err != nil {
@@ -238,7 +250,9 @@ func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.Sign
 
 // collect adds the signatures of the voters that answer in time.
 func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
-	trust, asking := k.host.Store().Trust(), made.Encode()
+	trust := k.host.Store().Trust()
+	proposed := made.Encode()
+
 	answers := make(chan *identity.SignedSecretKey, len(trust.Voters))
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
@@ -246,8 +260,8 @@ func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
 			continue
 		}
 		wg.Go(func() {
-			theirs, err := k.ask(ctx, v.Node, asking)
-			if err == nil && (!bytes.Equal(theirs.Payload, made.Payload) || len(theirs.Signatures) != 1 || !theirs.SignedBy(v.Key)) {
+			theirs, err := k.ask(ctx, v.Node, proposed)
+			if err == nil && !isCosignature(theirs, made, v.Key) {
 				err = errors.New("the reply is not this voter's signature of the proposed key")
 			}
 			if err != nil {
@@ -259,9 +273,15 @@ func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
 	}
 	wg.Wait()
 	close(answers)
+
 	for theirs := range answers {
 		made.Signatures = append(made.Signatures, theirs.Signatures...)
 	}
+}
+
+// isCosignature reports whether reply is the proposed key, signed only by voter.
+func isCosignature(reply, proposed *identity.SignedSecretKey, voter fleet.PublicKey) bool {
+	return bytes.Equal(reply.Payload, proposed.Payload) && len(reply.Signatures) == 1 && reply.SignedBy(voter)
 }
 
 func (k *Keyring) log() *slog.Logger { return k.host.Log("keyring") }
@@ -271,7 +291,8 @@ func (k *Keyring) Lead(ctx context.Context) {
 	lastError := ""
 	for {
 		store := k.host.Store()
-		changed := store.WatchTrust()
+		changed := store.WatchTrust() // before the check, so that no change is missed
+
 		var again <-chan time.Time
 		if store.Features() >= entry.KindSecretKey.Level() && store.SecretKeyDue() {
 			_, err := k.Next(ctx)
@@ -285,6 +306,7 @@ func (k *Keyring) Lead(ctx context.Context) {
 		} else if store.SecretKey() == nil {
 			again = time.After(tryEvery)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
