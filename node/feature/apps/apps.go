@@ -99,6 +99,7 @@ func (d *Apps) Run(ctx context.Context) error {
 	if err := d.cache.load(); err != nil {
 		d.log().Warn("failed to load the parameter cache", "err", err)
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if d.socket != "" {
@@ -107,6 +108,7 @@ func (d *Apps) Run(ctx context.Context) error {
 	if d.address != "" {
 		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
 	}
+
 	for waited := time.Duration(0); ; waited += retryEvery {
 		if d.refreshDue(waited) {
 			if _, _, err := d.cache.get(ctx, false); err != nil && ctx.Err() == nil {
@@ -132,7 +134,8 @@ func (d *Apps) noteDenial(age time.Duration) string {
 	defer d.mu.Unlock()
 	d.denied = d.host.Now()
 	if age > 0 {
-		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum", age.Round(time.Second))
+		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum",
+			age.Round(time.Second))
 	}
 	return "; if a grant exists, its owner may have lost access (see: fleet param grant ls)"
 }
@@ -173,6 +176,7 @@ func listen(network, address string) (net.Listener, error) {
 	if network == "tcp" {
 		return net.Listen(network, address)
 	}
+
 	if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -195,9 +199,12 @@ type caller struct {
 func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
 		Handler:           d,
-		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, IdleTimeout: idle,
-		MaxHeaderBytes: 32 << 10, // leaves room for a session token
-		ErrorLog:       slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
+		ReadHeaderTimeout: 5 * time.Second,
+		ReadTimeout:       10 * time.Second,
+		WriteTimeout:      20 * time.Second,
+		IdleTimeout:       idle,
+		MaxHeaderBytes:    32 << 10, // leaves room for a session token
+		ErrorLog:          slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if limited, ok := c.(*listeners.LimitedConn); ok {
 				c = limited.Conn
@@ -209,6 +216,7 @@ func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
+
 	err := server.Serve(listeners.Limit(l, maxConns))
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
@@ -222,10 +230,12 @@ func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if age > 0 {
 		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
 	}
+
 	var body []byte
 	if err == nil {
 		body, err = json.Marshal(answer)
 	}
+
 	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code != "" {
 		awsjson.WriteError(w, apiErr.Code, apiErr.Message)
 	} else if err != nil {
@@ -240,25 +250,35 @@ func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
 	if err := d.checkRequest(r, who); err != nil {
 		return nil, 0, err
 	}
+
 	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
 	serve, known := operations[operation]
 	if !known {
-		return nil, 0, awsjson.Errorf("UnknownOperationException", "unsupported operation %.80q: this endpoint only reads parameters; set them with fleet param put", operation)
+		return nil, 0, awsjson.Errorf("UnknownOperationException",
+			"unsupported operation %.80q: this endpoint only reads parameters; set them with fleet param put", operation)
 	}
 	body, err := readBody(r.Body)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	entry, age, err := d.cache.get(r.Context(), false)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}
+
 	number := strconv.FormatUint(uint64(who.uid), 10)
 	name := number
 	if u, err := user.LookupId(number); err == nil {
 		name = u.Username
 	}
-	v := &view{cacheEntry: entry, operation: operation, account: name, isCaller: func(user string) bool { return d.isAccount(user, number, name) }}
+	v := &view{
+		cacheEntry: entry,
+		operation:  operation,
+		account:    name,
+		isCaller:   func(user string) bool { return d.isAccount(user, number, name) },
+	}
+
 	result, err := serve(v, body)
 	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
 		apiErr.Message += d.noteDenial(age)
@@ -279,6 +299,7 @@ func (d *Apps) checkRequest(r *http.Request, who caller) error {
 			return denied("requests from browsers and proxies are not allowed (%s)", header)
 		}
 	}
+
 	switch {
 	case r.Method != http.MethodPost || r.URL.Path != "/":
 		return denied("only POST / is supported, as sent by the AWS SDKs")
@@ -289,6 +310,7 @@ func (d *Apps) checkRequest(r *http.Request, who caller) error {
 	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-"):
 		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
 	}
+
 	_, port, _ := net.SplitHostPort(d.address)
 	if r.Host != d.address && r.Host != "localhost:"+port {
 		return denied("invalid Host header %.100q: expected %s", r.Host, d.address)
@@ -306,9 +328,11 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 	if name == uid {
 		return true
 	}
+
 	d.mu.Lock()
 	known, found := d.accounts[name]
 	d.mu.Unlock()
+
 	now := d.host.Now()
 	changed := name == callerName && known.uid != uid && known.claimed != uid
 	if !found || changed || now.Sub(known.at).Abs() > accountTTL {

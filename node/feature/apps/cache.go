@@ -76,6 +76,7 @@ func (c *paramCache) load() error {
 	if err == nil && len(b) > maxCacheSize {
 		err = errors.New("file is too large")
 	}
+
 	var k cacheEntry
 	if err == nil {
 		b, err = secrets.OpenFile(b, c.host.Key())
@@ -89,6 +90,7 @@ func (c *paramCache) load() error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("parameter cache %s: %w", c.file(), err), os.Remove(c.file()))
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current = &k
@@ -103,6 +105,7 @@ func (c *paramCache) saveLocked() error {
 		}
 		return nil
 	}
+
 	b, err := secrets.SealFile(wire.MustMarshal(c.current), c.host.Key().Public())
 	if err != nil {
 		return err
@@ -120,11 +123,14 @@ func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age ti
 	if c.host.Left() {
 		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is no longer a member of the fleet"), c.forget())
 	}
+
 	asked := c.host.Now()
-	answeredSince, failedSince := asked.Add(-cacheTTL), asked.Add(-failureBackoff)
+	answeredSince := asked.Add(-cacheTTL)
+	failedSince := asked.Add(-failureBackoff)
 	if force {
 		answeredSince, failedSince = asked, asked
 	}
+
 	for {
 		c.mu.Lock()
 		if !c.began.Before(answeredSince) {
@@ -135,12 +141,17 @@ func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age ti
 			c.inFlight = make(chan struct{})
 			go c.fetch(c.inFlight) // has its own timeout
 		}
-		if !c.failed.Before(asked) || c.current != nil && !c.failed.Before(failedSince) {
+
+		// During the backoff, the fetch still starts, but a read with cached values does not wait for it.
+		justFailed := !c.failed.Before(asked)
+		backingOff := c.current != nil && !c.failed.Before(failedSince)
+		if justFailed || backingOff {
 			defer c.mu.Unlock()
 			return c.staleLocked()
 		}
 		inFlight := c.inFlight
 		c.mu.Unlock()
+
 		select {
 		case <-inFlight:
 		case <-ctx.Done():
@@ -171,28 +182,36 @@ func (c *paramCache) staleLocked() (*cacheEntry, time.Duration, error) {
 func (c *paramCache) fetch(done chan struct{}) {
 	began := c.host.Now()
 	c.mu.Lock()
-	req, wait := &rpc.GrantedRequest{}, firstFetchTimeout
+	req := &rpc.GrantedRequest{}
+	wait := firstFetchTimeout
 	if c.current != nil {
-		req.Held, req.Since, wait = c.current.Granted.Digest, c.current.At, fetchTimeout
+		req.Held = c.current.Granted.Digest
+		req.Since = c.current.At
+		wait = fetchTimeout
 	}
 	c.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	resp, err := c.askVoters(ctx, req, wait)
-	for pause := firstPause; wait == firstFetchTimeout && fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
+	empty := wait == firstFetchTimeout // there is nothing to fall back on, so retry
+	for pause := firstPause; empty && fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause/2 + rand.N(pause)):
 			resp, err = c.askVoters(ctx, req, wait)
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer close(done)
 	c.inFlight = nil
 	switch {
 	case fleet.KindOf(err) == fleet.Denied: // this host was removed from the fleet
-		c.current, c.began, c.failed = nil, began, time.Time{}
+		c.current = nil
+		c.began = began
+		c.failed = time.Time{}
 		err = c.saveLocked()
 	case err != nil:
 		if c.failed.IsZero() {
@@ -201,14 +220,17 @@ func (c *paramCache) fetch(done chan struct{}) {
 		c.failed = c.host.Now()
 		return
 	default:
-		c.began, c.failed, c.paused = began, time.Time{}, resp.Paused
+		c.began = began
+		c.failed = time.Time{}
+		c.paused = resp.Paused
+
 		same := c.current != nil && resp.Digest == c.current.Granted.Digest
 		if same {
 			resp = &c.current.Granted
 		} else if resp.Paused {
 			resp = merged(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
 		}
-		c.current = &cacheEntry{1, began.UnixNano(), *resp}
+		c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
 		if same && c.host.Now().Sub(c.saved) < saveEvery {
 			return
 		}
@@ -238,7 +260,9 @@ func (k *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
 // find returns the named parameter, or nil.
 func (k *cacheEntry) find(name string) *rpc.GrantedParameter {
 	all := k.Granted.Parameters
-	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int { return strings.Compare(p.Name, name) })
+	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int {
+		return strings.Compare(p.Name, name)
+	})
 	if !found {
 		return nil
 	}
@@ -279,13 +303,16 @@ func (d *Apps) parameter(ctx context.Context, name, selector string, force bool)
 	if err != nil {
 		return nil, err
 	}
+
 	if !entry.allows(name, func(user string) bool { return user == "root" }) {
 		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
 			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
+
 	if v := selected(entry.find(name), selector); v != nil {
 		return v, nil
-	} else if selector == "" {
+	}
+	if selector == "" {
 		return nil, fleet.Errorf(fleet.NotFound, "the parameter %s does not exist", name)
 	}
 	return nil, fleet.Errorf(fleet.NotFound, "version %s of %s is not available on this host", selector, name)

@@ -16,6 +16,7 @@ func uidOf(c net.Conn) (uint32, error) {
 	if local, ok := c.(*net.UnixConn); ok {
 		return unixUID(local)
 	}
+
 	near, err := netip.ParseAddrPort(c.LocalAddr().String())
 	if err != nil {
 		return 0, err
@@ -32,9 +33,13 @@ func unixUID(c *net.UnixConn) (uint32, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var cred *unix.Ucred
 	var failed error
-	if err := raw.Control(func(fd uintptr) { cred, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil {
+	err = raw.Control(func(fd uintptr) {
+		cred, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
+	if err != nil {
 		return 0, err
 	}
 	if failed != nil {
@@ -75,31 +80,41 @@ func tcpUID(far, near netip.AddrPort) (uint32, error) {
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 1}); err != nil {
 		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
+
 	const size = int(unsafe.Sizeof(inetDiagRequest{}))
 	req := inetDiagRequest{
-		header: unix.NlMsghdr{Len: uint32(size), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST},
-		family: unix.AF_INET, protocol: unix.IPPROTO_TCP, states: 1 << unix.BPF_TCP_ESTABLISHED,
-		cookie: [2]uint32{^uint32(0), ^uint32(0)},
+		header:   unix.NlMsghdr{Len: uint32(size), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST},
+		family:   unix.AF_INET,
+		protocol: unix.IPPROTO_TCP,
+		states:   1 << unix.BPF_TCP_ESTABLISHED,
+		cookie:   [2]uint32{^uint32(0), ^uint32(0)}, // INET_DIAG_NOCOOKIE
 	}
 	if far.Addr().Is6() && !far.Addr().Is4In6() {
 		req.family = unix.AF_INET6
 	}
+
+	// The query is for the caller's socket, whose near end is our far end.
 	copy(req.nearIP[:], far.Addr().Unmap().AsSlice())
 	copy(req.farIP[:], near.Addr().Unmap().AsSlice())
 	binary.BigEndian.PutUint16(req.near[:], far.Port())
 	binary.BigEndian.PutUint16(req.far[:], near.Port())
-	if err := unix.Sendto(fd, unsafe.Slice((*byte)(unsafe.Pointer(&req)), size), 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
+	encoded := unsafe.Slice((*byte)(unsafe.Pointer(&req)), size)
+	if err := unix.Sendto(fd, encoded, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
+
 	b := make([]byte, 4096)
 	n, _, err := unix.Recvfrom(fd, b, 0)
 	if err != nil {
 		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
-	if b = b[:n]; n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[4:]) != unix.SOCK_DIAG_BY_FAMILY {
+	if n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[4:]) != unix.SOCK_DIAG_BY_FAMILY {
 		return 0, errors.New("query socket owner: the kernel does not list the caller's connection")
 	}
-	if b = b[unix.SizeofNlMsghdr:]; len(b) < diagSize || b[diagState] != unix.BPF_TCP_ESTABLISHED || binary.NativeEndian.Uint32(b[diagInode:]) == 0 {
+
+	b = b[unix.SizeofNlMsghdr:n]
+	established := len(b) >= diagSize && b[diagState] == unix.BPF_TCP_ESTABLISHED
+	if !established || binary.NativeEndian.Uint32(b[diagInode:]) == 0 {
 		return 0, errors.New("the connection is closed")
 	}
 	return binary.NativeEndian.Uint32(b[diagUID:]), nil

@@ -23,9 +23,12 @@ func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.Grant
 			grants = append(grants, g)
 		}
 	}
+
 	all := slices.DeleteFunc(slices.Concat(cache.Parameters, restored.Parameters), func(p rpc.GrantedParameter) bool {
 		return len(p.Versions) == 0 || !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) })
 	})
+
+	// CompactFunc keeps the first of each name, so the newer one is sorted first.
 	newest := func(p rpc.GrantedParameter) int64 { return p.Versions[len(p.Versions)-1].Stamp }
 	slices.SortStableFunc(all, func(a, b rpc.GrantedParameter) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(newest(b), newest(a)))
@@ -61,6 +64,7 @@ func (c *paramCache) unpaused(ctx context.Context, has *cacheEntry) (*cacheEntry
 	if !paused {
 		return has, nil
 	}
+
 	resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
 	if err != nil {
 		return nil, err

@@ -62,13 +62,15 @@ type view struct {
 // access to any parameter is enough.
 func (v *view) Allow(name string) error {
 	if name == "" {
-		if v.cacheEntry != nil && slices.ContainsFunc(v.Granted.Grants, func(g rpc.GrantedPath) bool { return v.allows(g.Path, v.isCaller) }) {
+		usable := func(g rpc.GrantedPath) bool { return v.allows(g.Path, v.isCaller) }
+		if v.cacheEntry != nil && slices.ContainsFunc(v.Granted.Grants, usable) {
 			return nil
 		}
 		name = "/*"
 	}
 	if !v.allows(name, v.isCaller) {
-		return awsjson.Errorf("AccessDeniedException", "User: %s is not authorized to perform: ssm:%s on resource: %s because no grant of the fleet allows it on this host",
+		return awsjson.Errorf("AccessDeniedException",
+			"User: %s is not authorized to perform: ssm:%s on resource: %s because no grant of the fleet allows it on this host",
 			v.account, v.operation, paramstore.ARN(name))
 	}
 	return nil
@@ -84,8 +86,14 @@ func (v *view) readable(name string) *rpc.GrantedParameter {
 
 func versionOf(p *rpc.GrantedParameter, v *rpc.GrantedVersion) paramstore.Version {
 	return paramstore.Version{
-		Name: p.Name, Version: v.N, Labels: v.Labels, SHA256: v.Content.String(), Attributes: v.Attributes,
-		Operator: v.Operator, Modified: fleet.InstantOf(v.Stamp), Content: string(v.Value),
+		Name:       p.Name,
+		Version:    v.N,
+		Labels:     v.Labels,
+		SHA256:     v.Content.String(),
+		Attributes: v.Attributes,
+		Operator:   v.Operator,
+		Modified:   fleet.InstantOf(v.Stamp),
+		Content:    string(v.Value),
 	}
 }
 
@@ -96,7 +104,10 @@ func selected(p *rpc.GrantedParameter, selector string) *paramstore.Version {
 		return nil
 	}
 	i := slices.IndexFunc(p.Versions, func(v rpc.GrantedVersion) bool {
-		return selector == "" && v.N == p.Default || selector != "" && (selector == strconv.Itoa(int(v.N)) || slices.Contains(v.Labels, selector))
+		if selector == "" {
+			return v.N == p.Default
+		}
+		return selector == strconv.Itoa(int(v.N)) || slices.Contains(v.Labels, selector)
 	})
 	if i < 0 {
 		return nil
