@@ -50,7 +50,8 @@ func (c claims) get(name string) any {
 // omits reports whether the provider left a claim out, as Entra ID does with too many groups.
 func (c claims) omits(name string) bool {
 	elsewhere, _ := c["_claim_names"].(map[string]any)
-	return c.get(name) == nil && (elsewhere[name] != nil || name == "groups" && c.is("hasgroups", "true"))
+	tooManyGroups := name == "groups" && c.is("hasgroups", "true")
+	return c.get(name) == nil && (elsewhere[name] != nil || tooManyGroups)
 }
 
 // is compares a boolean claim, which some providers send as a string.
@@ -98,22 +99,30 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 		}
 		return info.get(name)
 	}
+
 	unverified := own.is("email_verified", "false") || info.is("email_verified", "false")
 	groups, isList := list(find(groupsClaim(c)))
+	omittedFromUserinfo := len(groups) == 0 && info.omits(groupsClaim(c))
 	switch {
 	case subject == "":
 		return nil, rejected("the ID token has no subject")
-	case own.omits(groupsClaim(c)) || len(groups) == 0 && info.omits(groupsClaim(c)):
+	case own.omits(groupsClaim(c)) || omittedFromUserinfo:
 		return nil, rejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", groupsClaim(c)).
 			WithHint("configure the provider to send only the groups assigned to the application, or use app roles and set the groups claim to \"roles\"")
 	case !isList:
-		return nil, rejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).WithHint("select a nested claim with dots, as in realm_access.roles")
+		return nil, rejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).
+			WithHint("select a nested claim with dots, as in realm_access.roles")
 	case unverified && (c.UserClaim == "email" || c.GroupsClaim == "email"):
-		return nil, rejected("the provider has not verified the email address (email_verified is false)").WithHint("verify the address at the identity provider, or use another claim")
+		return nil, rejected("the provider has not verified the email address (email_verified is false)").
+			WithHint("verify the address at the identity provider, or use another claim")
 	}
+
 	person := new(fleet.Person)
 	for _, name := range userClaims(c) {
-		if person.User == "" && !(name == "email" && unverified) {
+		if name == "email" && unverified {
+			continue
+		}
+		if person.User == "" {
 			person.User, _ = scalar(find(name))
 		}
 	}
@@ -123,13 +132,16 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 		return nil, rejected("the provider sent no text in the user claim %q", c.UserClaim).
 			WithHint("check the scopes, or choose one of %.400q", strings.Join(slices.Compact(names), " "))
 	}
-	person.Subject, person.User = subject, cmp.Or(person.User, subject)
+
+	person.Subject = subject
+	person.User = cmp.Or(person.User, subject)
 	if err := notification.CheckText(person.Subject, sso.MaxField); err != nil {
 		return nil, rejected("invalid subject: %v", err)
 	}
 	if err := notification.CheckText(person.User, sso.MaxField); err != nil {
 		return nil, rejected("invalid user name: %v", err)
 	}
+
 	for _, g := range config.Groups {
 		if slices.Contains(groups, g.Group) {
 			person.Matched = append(person.Matched, g.Group)
@@ -148,7 +160,8 @@ func shown(groups []string) (all []string) {
 		if notification.CheckText(g, sso.MaxField) != nil {
 			g = fmt.Sprintf("%+.48q", g)
 		}
-		if size += len(g) + len(`"",`); size > maxShown {
+		size += len(g) + len(`"",`) // as in JSON
+		if size > maxShown {
 			return append(all, fmt.Sprintf("(%d more)", len(groups)-i))
 		}
 		all = append(all, g)

@@ -62,13 +62,20 @@ func Discover(ctx context.Context, config *fleet.IdentityProvider) (*Provider, e
 	if err != nil {
 		return nil, broken("%v", err)
 	}
+
 	p := &Provider{config: config, web: web}
-	err = p.fetch(ctx, request{what: "discovery document", url: strings.TrimSuffix(issuer, "/") + "/.well-known/openid-configuration"}, &p.discovery)
-	if err = cmp.Or(err, p.discovery.check(issuer)); err != nil {
+	address := strings.TrimSuffix(issuer, "/") + "/.well-known/openid-configuration"
+	err = p.fetch(ctx, request{what: "discovery document", url: address}, &p.discovery)
+	if err == nil {
+		err = p.discovery.check(issuer)
+	}
+	if err != nil {
 		p.Close()
 		return nil, err
 	}
-	p.AuthURL, p.Scopes = p.discovery.AuthURL, scopes(config.OIDC.Scopes, p.discovery.Scopes)
+
+	p.AuthURL = p.discovery.AuthURL
+	p.Scopes = scopes(config.OIDC.Scopes, p.discovery.Scopes)
 	return p, nil
 }
 
@@ -89,24 +96,32 @@ func (d *discovery) check(issuer string) error {
 		return broken("the provider's issuer is %.200q, not %q", d.Issuer, issuer).
 			WithHint("set the issuer exactly as the provider spells it, or correct the provider's public URL")
 	}
-	for _, e := range [][2]string{
-		{"authorization_endpoint", d.AuthURL}, {"token_endpoint", d.TokenURL}, {"jwks_uri", d.KeysURL},
+
+	endpoints := []struct{ name, url string }{
+		{"authorization_endpoint", d.AuthURL},
+		{"token_endpoint", d.TokenURL},
+		{"jwks_uri", d.KeysURL},
 		{"userinfo_endpoint", cmp.Or(d.UserinfoURL, issuer)}, // optional
-	} {
-		if e[1] == "" {
-			return broken("the discovery document of %s has no %s", issuer, e[0])
+	}
+	for _, e := range endpoints {
+		if e.url == "" {
+			return broken("the discovery document of %s has no %s", issuer, e.name)
 		}
-		if !isHTTPS(e[1]) {
-			return broken("the provider's %s is not a valid https URL", e[0]).WithHint("if it is behind a reverse proxy, correct its public URL")
+		if !isHTTPS(e.url) {
+			return broken("the provider's %s is not a valid https URL", e.name).
+				WithHint("if it is behind a reverse proxy, correct its public URL")
 		}
 	}
 	return nil
 }
 
 func isHTTPS(text string) bool {
+	const maxURL = 2048
+	if len(text) > maxURL || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return false
+	}
 	u, err := url.Parse(text)
-	return err == nil && u.Scheme == "https" && u.Hostname() != "" && u.User == nil && len(text) <= 2048 &&
-		!strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+	return err == nil && u.Scheme == "https" && u.Hostname() != "" && u.User == nil
 }
 
 // scopes omits the default scopes that a provider does not list, because some reject unknown ones.
@@ -118,6 +133,7 @@ func scopes(configured, supported []string) []string {
 			wanted = slices.DeleteFunc(append(wanted, "groups"), func(s string) bool { return !slices.Contains(supported, s) })
 		}
 	}
+
 	all := []string{"openid"}
 	for _, s := range wanted {
 		if !slices.Contains(all, s) {
@@ -140,6 +156,7 @@ func (p *Provider) Exchange(ctx context.Context, login *fleet.FinishLoginRequest
 	if err != nil {
 		return Tokens{}, err
 	}
+
 	// Reading unverified claims is safe here: they only decide whether the access token is passed
 	// to the other voters.
 	tokens := Tokens{ID: answer.ID}
@@ -164,35 +181,45 @@ func (p *Provider) redeem(ctx context.Context, login *fleet.FinishLoginRequest, 
 	id := p.config.OIDC.ClientID
 	basic := base64.StdEncoding.EncodeToString([]byte(url.QueryEscape(id) + ":" + url.QueryEscape(secret)))
 	r := request{
-		what: "token endpoint", url: p.discovery.TokenURL,
-		form: url.Values{"grant_type": {"authorization_code"}, "code": {login.Code}, "code_verifier": {login.Verifier}, "redirect_uri": {login.RedirectURL}},
+		what: "token endpoint",
+		url:  p.discovery.TokenURL,
+		form: url.Values{
+			"grant_type":    {"authorization_code"},
+			"code":          {login.Code},
+			"code_verifier": {login.Verifier},
+			"redirect_uri":  {login.RedirectURL},
+		},
 		// Redact the secret first, so that a crafted code cannot split it and defeat redaction.
 		private: []string{secret, url.QueryEscape(secret), basic, login.Code, login.Verifier},
 	}
 	supports := func(method string) bool {
 		return len(p.discovery.AuthMethods) == 0 || slices.Contains(p.discovery.AuthMethods, method)
 	}
+
 	retry := false
 	switch {
-	case secret == "":
+	case secret == "": // a public client sends only its ID, in the form
 	case supports("client_secret_basic"):
 		header := r
 		header.authorization = "Basic " + basic
 		err = p.fetch(ctx, header, &answer)
-		if retry = errors.As(err, new(clientRejected)) && supports("client_secret_post"); !retry {
+		retry = errors.As(err, new(clientRejected)) && supports("client_secret_post")
+		if !retry {
 			return answer, err
 		}
 	case !supports("client_secret_post"):
 		return answer, broken("the provider supports neither client_secret_basic nor client_secret_post").
 			WithHint("register a public client, and remove the client secret")
 	}
+
 	r.form.Set("client_id", id)
 	if secret != "" {
 		r.form.Set("client_secret", secret)
 	}
 	err = p.fetch(ctx, r, &answer)
 	if retry && fleet.KindOf(err) == fleet.Unauthenticated { // the first request may have used up the code
-		err = broken("%v, after it rejected client_secret_basic", err).WithHint("log in again; if that fails, check the client ID and the client secret")
+		err = broken("%v, after it rejected client_secret_basic", err).
+			WithHint("log in again; if that fails, check the client ID and the client secret")
 	}
 	return answer, err
 }

@@ -48,6 +48,7 @@ func (p *Provider) fetch(ctx context.Context, r request, into any) error {
 func (p *Provider) send(ctx context.Context, r request) (body []byte, contentType string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url, strings.NewReader(r.form.Encode()))
 	if err != nil {
 		return nil, "", r.unreachable(err)
@@ -60,6 +61,7 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 	if r.authorization != "" {
 		req.Header.Set("Authorization", r.authorization)
 	}
+
 	res, err := p.web.Do(req)
 	if err != nil {
 		return nil, "", r.unreachable(err)
@@ -68,6 +70,7 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 	if body, err = io.ReadAll(res.Body); err != nil {
 		return nil, "", r.unreachable(err)
 	}
+
 	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
 	if err := r.refusal(res.StatusCode, body); err != nil {
 		return nil, "", err
@@ -108,13 +111,16 @@ func (r request) refusal(status int, body []byte) error {
 	if status == http.StatusOK && (oauth.Code == "" || r.form == nil) {
 		return nil
 	}
+
 	message := strings.TrimSpace(fmt.Sprintf("%s answered %d %s", r, status, http.StatusText(status)))
 	if oauth.Code != "" {
 		message += fmt.Sprintf(": %.300q", r.redact(strings.TrimSuffix(oauth.Code+": "+oauth.Description, ": ")))
 	}
+
 	switch {
 	case status/100 == 3:
-		return broken("%s", message).WithHint("redirects are not followed: check the issuer, and that no login page is in front of the provider")
+		return broken("%s", message).
+			WithHint("redirects are not followed: check the issuer, and that no login page is in front of the provider")
 	case status == http.StatusNotFound && !authenticated:
 		return broken("%s", message).WithHint("check the issuer, including its path")
 	case status >= 500 || status == http.StatusTooManyRequests || !authenticated:
@@ -123,7 +129,8 @@ func (r request) refusal(status int, body []byte) error {
 	case r.form != nil && oauth.Code != "":
 		return rejected("%s", message).WithHint("a code works once and expires quickly: log in again")
 	case r.form == nil && (status == http.StatusUnauthorized || status == http.StatusForbidden):
-		return rejected("%s", message).WithHint("userinfo is not needed if the ID token has the user claim and the groups claim; AD FS requires that")
+		return rejected("%s", message).
+			WithHint("userinfo is not needed if the ID token has the user claim and the groups claim; AD FS requires that")
 	}
 	return broken("%s", message)
 }

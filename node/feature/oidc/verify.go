@@ -42,6 +42,7 @@ func (p *Provider) Verify(ctx context.Context, tokens Tokens, nonce string, now 
 	if err != nil {
 		return nil, err
 	}
+
 	var info claims
 	if p.needsUserinfo(own) {
 		if info, err = p.userinfo(ctx, keys, token, tokens.Access); err != nil {
@@ -86,6 +87,7 @@ func (p *Provider) keys(ctx context.Context) (*gooidc.StaticKeySet, error) {
 	if err := p.fetch(ctx, r, &set); err != nil {
 		return nil, err
 	}
+
 	keys := new(gooidc.StaticKeySet)
 	for _, fields := range set.Keys {
 		// The certificates are not needed, and a malformed thumbprint would make the key unusable.
@@ -93,7 +95,11 @@ func (p *Provider) keys(ctx context.Context) (*gooidc.StaticKeySet, error) {
 			delete(fields, name)
 		}
 		var key jose.JSONWebKey
-		if text, err := json.Marshal(fields); err == nil && key.UnmarshalJSON(text) == nil && key.IsPublic() && key.Use != "enc" {
+		text, err := json.Marshal(fields)
+		if err != nil || key.UnmarshalJSON(text) != nil {
+			continue
+		}
+		if key.IsPublic() && key.Use != "enc" {
 			keys.PublicKeys = append(keys.PublicKeys, key.Key)
 		}
 	}
@@ -109,6 +115,7 @@ func (p *Provider) verifyID(ctx context.Context, keys gooidc.KeySet, raw, nonce 
 	for _, a := range algorithms {
 		config.SupportedSigningAlgs = append(config.SupportedSigningAlgs, string(a))
 	}
+
 	token, err := gooidc.NewVerifier(p.config.OIDC.Issuer, keys, config).Verify(ctx, raw)
 	var payload json.RawMessage
 	if err == nil {
@@ -117,6 +124,7 @@ func (p *Provider) verifyID(ctx context.Context, keys gooidc.KeySet, raw, nonce 
 	if err != nil {
 		return nil, nil, rejected("invalid ID token: %.300s", strings.TrimPrefix(err.Error(), "oidc: "))
 	}
+
 	own := parseClaims(payload)
 	switch party := own["azp"]; {
 	case party != nil && party != client:
@@ -133,9 +141,11 @@ func (p *Provider) verifyID(ctx context.Context, keys gooidc.KeySet, raw, nonce 
 
 func checkTimes(token *gooidc.IDToken, own claims, now time.Time) error {
 	clock := func(problem string, at time.Time) error {
-		return rejected("the ID token %s %s, and the voter's clock shows %s", problem, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)).
+		return rejected("the ID token %s %s, and the voter's clock shows %s",
+			problem, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)).
 			WithHint("log in again; if that fails, check the clocks of the voters and the provider")
 	}
+
 	text, _ := scalar(own["nbf"])
 	notBefore, _ := json.Number(text).Float64() // 0 if absent; the verifier has checked its type
 	switch {
@@ -156,8 +166,12 @@ func checkTimes(token *gooidc.IDToken, own claims, now time.Time) error {
 // needsUserinfo reports whether userinfo may have a claim that an ID token lacks.
 func (p *Provider) needsUserinfo(own claims) bool {
 	c := p.config.OIDC
+	if p.discovery.UserinfoURL == "" || own.omits(groupsClaim(c)) {
+		return false
+	}
 	hasUser := slices.ContainsFunc(userClaims(c), func(name string) bool { return own.get(name) != nil })
-	return p.discovery.UserinfoURL != "" && !own.omits(groupsClaim(c)) && (!hasUser || own.get(groupsClaim(c)) == nil)
+	hasGroups := own.get(groupsClaim(c)) != nil
+	return !hasUser || !hasGroups
 }
 
 // userinfo fetches claims from the userinfo endpoint. The access token may come from another
@@ -171,11 +185,13 @@ func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooi
 	case token.AccessTokenHash != "" && token.VerifyAccessToken(access) != nil:
 		return nil, rejected("the access token does not belong to the ID token (at_hash)")
 	}
+
 	r := request{what: "userinfo endpoint", url: p.discovery.UserinfoURL, authorization: "Bearer " + access, private: []string{access}}
 	body, contentType, err := p.send(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+
 	signed := strings.HasPrefix(contentType, "application/jwt")
 	if signed {
 		if _, err = parseToken("userinfo response", string(body)); err != nil {
@@ -185,14 +201,17 @@ func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooi
 			return nil, rejected("the userinfo response is not signed by a key of the provider")
 		}
 	}
+
 	info := parseClaims(body)
 	audience, _ := list(info["aud"])
+	otherIssuer := info["iss"] != nil && info["iss"] != token.Issuer
+	otherAudience := info["aud"] != nil && !slices.Contains(audience, p.config.OIDC.ClientID)
 	switch {
 	case info == nil:
 		return nil, r.notJSON(body)
 	case info["sub"] != token.Subject:
 		return nil, rejected("userinfo describes another subject than the ID token")
-	case signed && (info["iss"] != nil && info["iss"] != token.Issuer || info["aud"] != nil && !slices.Contains(audience, p.config.OIDC.ClientID)):
+	case signed && (otherIssuer || otherAudience):
 		return nil, rejected("the signed userinfo response has another issuer or audience")
 	}
 	return info, nil
