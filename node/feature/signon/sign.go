@@ -48,6 +48,7 @@ func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.Si
 	if off := s.Stamp().Sub(time.Unix(0, req.Stamp)).Abs(); off > cosign.Freshness {
 		return nil, fleet.Errorf(fleet.Expired, "its clock differs by %s", off.Round(time.Second))
 	}
+
 	store, err := s.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -58,6 +59,7 @@ func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.Si
 		return nil, err
 	}
 	defer provider.Close()
+
 	e, err := s.derive(ctx, v, p, provider, req, new(fleet.FinishLoginResult))
 	if err != nil {
 		return nil, err
@@ -69,7 +71,9 @@ func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.Si
 func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *rpc.LoginRequest,
 	result *fleet.FinishLoginResult) (*entry.Login, error) {
 	trust := v.Trust()
-	person, err := provider.Verify(ctx, oidc.Tokens{ID: req.IDToken, Access: req.AccessToken}, sso.Nonce(trust.Fleet, req.Provider, req.Key, req.Seconds), s.Now())
+	tokens := oidc.Tokens{ID: req.IDToken, Access: req.AccessToken}
+	nonce := sso.Nonce(trust.Fleet, req.Provider, req.Key, req.Seconds)
+	person, err := provider.Verify(ctx, tokens, nonce, s.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -77,14 +81,20 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 	if v.Lease(req.Key.ID()) != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "this login was already used").WithHint("log in again")
 	}
+
 	login := sso.LoginOf(req.Provider, p, person)
 	plan, err := raftfsm.PlanLogin(v, &login, req.Seconds, req.Stamp)
 	if err != nil {
 		return nil, err
 	}
 	result.PlanLoginResult = *plan
+
 	request, err := json.Marshal(entry.CreateLeaseV1{
-		Name: string(plan.Name), PublicKey: base64.StdEncoding.EncodeToString(req.Key[:]), Roles: plan.Roles, Until: plan.Until, Login: &login,
+		Name:      string(plan.Name),
+		PublicKey: base64.StdEncoding.EncodeToString(req.Key[:]),
+		Roles:     plan.Roles,
+		Until:     plan.Until,
+		Login:     &login,
 	})
 	effect := entry.Effect{
 		Signers: entry.Signers{Fleet: trust.Fleet, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: req.Stamp},
@@ -95,36 +105,49 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 
 // collect signs a message and requests signatures from the other voters until it has k. If all
 // is true, it waits for every voter. declined lists the reasons of voters that did not sign.
-func collect[Req any](ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte, method rpc.Op[Req, rpc.SignatureResponse], req *Req,
-	all bool) (signatures []identity.KeySignature, declined []string, _ error) {
+func collect[Req any](
+	ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte,
+	method rpc.Op[Req, rpc.SignatureResponse], req *Req, all bool,
+) (signatures []identity.KeySignature, declined []string, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var mu sync.Mutex // guards the results
-	var asking sync.WaitGroup
-	key, others := s.QuorumKey(), slices.Clone(trust.Voters)
+
+	key := s.QuorumKey()
+	others := slices.Clone(trust.Voters)
 	if i := slices.IndexFunc(others, func(v identity.TrustVoter) bool { return v.Key == key.Public() }); i >= 0 {
-		signatures, others = []identity.KeySignature{{Key: key.Public().ID(), Signature: key.Sign(use, message)}}, slices.Delete(others, i, i+1)
+		signatures = []identity.KeySignature{{Key: key.Public().ID(), Signature: key.Sign(use, message)}}
+		others = slices.Delete(others, i, i+1)
 	}
 	if len(signatures) >= trust.K && !all {
 		return signatures, nil, nil
 	}
+
+	var mu sync.Mutex // guards the results
+	var asking sync.WaitGroup
 	for _, voter := range others {
 		asking.Go(func() {
 			resp, err := method.Call(ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
 			if err == nil && !identity.Verify(voter.Key, use, message, resp.Signature) {
 				err = errors.New("its signature does not match the expected login data; if no provider or role has just changed, check that all voters run the same release")
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				declined = append(declined, fmt.Sprintf("voter %s: %s", s.FSM().Store().NodeName(voter.Node), strings.ReplaceAll(err.Error(), "\n", "; ")))
-			} else if signatures = append(signatures, identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature}); len(signatures) >= trust.K && !all {
+				reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+				declined = append(declined, fmt.Sprintf("voter %s: %s", s.FSM().Store().NodeName(voter.Node), reason))
+				return
+			}
+			signatures = append(signatures, identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature})
+			if len(signatures) >= trust.K && !all {
 				cancel()
 			}
 		})
 	}
 	asking.Wait()
-	if slices.Sort(declined); len(signatures) < trust.K {
+
+	slices.Sort(declined)
+	if len(signatures) < trust.K {
 		return nil, declined, fleet.Errorf(fleet.Unavailable, "%d voters must agree on a login; %s", trust.K, strings.Join(declined, "; "))
 	}
 	return signatures, declined, nil

@@ -52,6 +52,7 @@ func (s *Service) Providers(ctx context.Context, challenge []byte, discover stri
 	if err := req.Validate(); err != nil {
 		return nil, nil, err
 	}
+
 	offers, err := offersOf(ctx, store.Snapshot().View, discover)
 	if err != nil {
 		return nil, nil, s.at(store, err)
@@ -85,7 +86,8 @@ func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error
 				return nil, err
 			}
 			found.Close()
-			offer.AuthURL, offer.Scopes = found.AuthURL, found.Scopes
+			offer.AuthURL = found.AuthURL
+			offer.Scopes = found.Scopes
 		}
 		offers = append(offers, offer)
 	}
@@ -103,19 +105,24 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 		return nil, fleet.Errorf(fleet.Invalid, "PublicKey is not an Ed25519 key")
 	}
 	ask.Key = fleet.PublicKey(req.PublicKey)
+
 	v := store.Snapshot().View
 	p, provider, err := discover(ctx, v, req.Provider)
 	if err != nil {
 		return nil, s.at(store, err)
 	}
 	defer provider.Close()
+
 	result := new(fleet.FinishLoginResult)
 	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
 	tokens, err := s.redeem(ctx, v, p, provider, req)
 	if err != nil {
 		return nil, s.at(store, err)
 	}
-	ask.IDToken, ask.AccessToken, ask.Stamp = tokens.ID, tokens.Access, s.Stamp().UnixNano()
+
+	ask.IDToken = tokens.ID
+	ask.AccessToken = tokens.Access
+	ask.Stamp = s.Stamp().UnixNano()
 	e, err := s.derive(ctx, v, p, provider, ask, result)
 	if req.Test && result.Person.Subject != "" && err != nil {
 		result.Denied = err.Error()
@@ -124,10 +131,13 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	if err != nil {
 		return nil, s.at(store, err)
 	}
-	var declined []string
-	e.Attestation.Signatures, declined, err = collect(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement, rpc.MethodLogin, ask, req.Test)
+
+	// A test waits for every voter, to report each one that cannot verify the login.
+	signatures, declined, err := collect(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement,
+		rpc.MethodLogin, ask, req.Test)
 	if req.Test {
-		if result.Warnings = declined; err != nil {
+		result.Warnings = declined
+		if err != nil {
 			result.Denied = "too few voters can verify the login"
 		}
 		return result, nil
@@ -135,7 +145,10 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	if err != nil {
 		return nil, err
 	}
-	e.Stamp, e.Source = ask.Stamp, source[:min(len(source), entry.MaxSource)]
+
+	e.Attestation.Signatures = signatures
+	e.Stamp = ask.Stamp
+	e.Source = source[:min(len(source), entry.MaxSource)]
 	return result, s.Commit(ctx, e)
 }
 
@@ -151,7 +164,9 @@ func discover(ctx context.Context, v state.View, name string) (*fleet.IdentityPr
 	return p, found, err
 }
 
-func (s *Service) redeem(ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *fleet.FinishLoginRequest) (oidc.Tokens, error) {
+func (s *Service) redeem(
+	ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *fleet.FinishLoginRequest,
+) (oidc.Tokens, error) {
 	var value []byte
 	secret, err := control.FindSecret(v, p.OIDC.ClientSecret)
 	if secret != nil {
@@ -169,9 +184,20 @@ func (s *Service) noteRefusal(ctx context.Context, req *fleet.FinishLoginRequest
 	if kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Conflict {
 		return
 	}
+
 	detail := map[string]string{"Provider": req.Provider, "Error": kind.String(), fleet.DetailClaimedAddress: clientaddr.From(ctx)}
 	if person.Subject != "" { // before verification, an error can quote untrusted input
-		detail["Subject"], detail["User"], detail["Groups"], detail["Reason"] = person.Subject, person.User, fleet.FewOf(person.Groups), err.Error()
+		detail["Subject"] = person.Subject
+		detail["User"] = person.User
+		detail["Groups"] = fleet.FewOf(person.Groups)
+		detail["Reason"] = err.Error()
 	}
-	s.Notes().Add(fleet.Activity{Kind: fleet.AuditDenial, Action: fleet.ActionLogin, Outcome: fleet.OutcomeDenied, Address: source, Target: req.Provider, Detail: detail})
+	s.Notes().Add(fleet.Activity{
+		Kind:    fleet.AuditDenial,
+		Action:  fleet.ActionLogin,
+		Outcome: fleet.OutcomeDenied,
+		Address: source,
+		Target:  req.Provider,
+		Detail:  detail,
+	})
 }
