@@ -34,9 +34,12 @@ func OpenWork(before, after state.View, now int64, sees Visible) (all []fleet.Co
 	losesOwner := func(e *fleet.Execution) bool {
 		return before.Operator(e.Owner) != nil && after.Operator(e.Owner) == nil
 	}
+
 	add := func(visible bool, one fleet.Consequence, details string) {
 		if !visible {
-			one.Name, one.Remedy, details = "(outside your roles)", "", ""
+			one.Name = "(outside your roles)"
+			one.Remedy = ""
+			details = ""
 		}
 		switch what := one.Type + " " + one.Name + details; one.Effect {
 		case fleet.EffectEnds:
@@ -48,36 +51,53 @@ func OpenWork(before, after state.View, now int64, sees Visible) (all []fleet.Co
 		}
 		all = append(all, one)
 	}
+
 	for _, e := range before.OpenExecutions() {
-		one, details := fleet.Consequence{Type: "run", Name: e.ID, Effect: fleet.EffectEnds}, " of "+state.DefinitionNoun(e.Type)+" "+e.Name
+		one := fleet.Consequence{Type: "run", Name: e.ID, Effect: fleet.EffectEnds}
+		details := " of " + state.DefinitionNoun(e.Type) + " " + e.Name
 		isRunbook := e.Type == fleet.RunbookType
 		switch {
 		case e.Parent() != "":
 			continue
 		case isRunbook && losesOwner(&e.Execution):
-			details, one.Remedy = details+", without its cleanup steps", "to run them first: fleet runbook stop "+e.ID[:8]
+			details += ", without its cleanup steps"
+			one.Remedy = "to run them first: fleet runbook stop " + e.ID[:8]
 		case !revoked(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)):
 			if !isRunbook || !narrowed(before, after, &e.Execution, now) {
 				continue
 			}
-			one.Effect, one.Remedy = fleet.EffectNarrows, "wait for it, or stop it first: fleet runbook stop "+e.ID[:8]
+			one.Effect = fleet.EffectNarrows
+			one.Remedy = "wait for it, or stop it first: fleet runbook stop " + e.ID[:8]
+
+		// In the remaining cases, the run's starter is revoked.
 		case e.Type == fleet.AccessType:
-			one.Type, details = "request", " for role "+e.Role
+			one.Type = "request"
+			details = " for role " + e.Role
 		case e.Type == fleet.RolloutType:
-			one.Type, details = "rollout", ""
+			one.Type = "rollout"
+			details = ""
 		case e.Personal():
-			details, one.Remedy = details+", without its cleanup steps", "to run them first: fleet runbook stop "+e.ID[:8]
+			details += ", without its cleanup steps"
+			one.Remedy = "to run them first: fleet runbook stop " + e.ID[:8]
 		case losesOwner(&e.Execution):
 			details += ", because its owner is removed"
 		default:
-			if one.Effect, one.Remedy = fleet.EffectContinues, "to stop it: fleet "+state.DefinitionNoun(e.Type)+" stop "+e.ID[:8]; e.Type == fleet.AssociationType {
+			one.Effect = fleet.EffectContinues
+			one.Remedy = "to stop it: fleet " + state.DefinitionNoun(e.Type) + " stop " + e.ID[:8]
+			if e.Type == fleet.AssociationType {
 				one.Remedy = "to stop it: fleet state pause " + e.Name
 			}
 		}
 		add(sees.Execution(&e.Execution), one, details)
 	}
+
 	for _, c := range before.OpenCommands() {
-		one := fleet.Consequence{Type: "command", Name: string(c.ID), Effect: fleet.EffectContinues, Remedy: "to stop it: fleet command cancel " + string(c.ID)}
+		one := fleet.Consequence{
+			Type:   "command",
+			Name:   string(c.ID),
+			Effect: fleet.EffectContinues,
+			Remedy: "to stop it: fleet command cancel " + string(c.ID),
+		}
 		details := " (" + c.DocumentName + ")"
 		switch e := before.Execution(c.Execution); {
 		case e != nil:
@@ -94,8 +114,11 @@ func OpenWork(before, after state.View, now int64, sees Visible) (all []fleet.Co
 			if was != nil || is == nil {
 				continue
 			}
-			one.Type, one.Effect, one.Remedy = "session", fleet.EffectEnds, ""
-			if details = fmt.Sprintf(" of %s as %s on %s", c.Operator, policy.Account(c.RunAs), before.Host(c.Targets[0]).Name); recordings.Revoked(is) {
+			one.Type = "session"
+			one.Effect = fleet.EffectEnds
+			one.Remedy = ""
+			details = fmt.Sprintf(" of %s as %s on %s", c.Operator, policy.Account(c.RunAs), before.Host(c.Targets[0]).Name)
+			if recordings.Revoked(is) {
 				details += ", and kills what it started"
 			}
 		case !revoked(entry.KindSendCommand, string(c.ID)):
@@ -113,46 +136,64 @@ func narrowed(before, after state.View, e *fleet.Execution, now int64) bool {
 		return false
 	}
 	has, err := after.ExecutionOwner(e, now)
-	if err != nil || has.Over(now) && !had.Over(now) {
+	if err != nil {
 		return true
 	}
+	if has.Over(now) && !had.Over(now) {
+		return true
+	}
+
 	may := policy.Of(has)
 	if _, lacks := may.Lacks(policy.Of(had)); lacks {
 		return true
 	}
+
 	reaches := func(host *policy.Host) bool {
 		return slices.ContainsFunc(may.Grants(), func(g policy.Grant) bool { return g.Operation == policy.SendCommand && g.Covers(*host) })
 	}
 	return slices.ContainsFunc(after.Nodes(), func(n *fleet.Node) bool {
 		old := before.Node(n.ID)
-		return old != nil && !maps.Equal(old.Labels, n.Labels) && reaches(before.Host(n.ID)) && !reaches(after.Host(n.ID))
+		relabeled := old != nil && !maps.Equal(old.Labels, n.Labels)
+		return relabeled && reaches(before.Host(n.ID)) && !reaches(after.Host(n.ID))
 	})
 }
 
 // Created returns what a person has set up that still exists in after, and that does not depend on them.
 func Created(before, after state.View, person fleet.OperatorName, now int64) (all []fleet.Consequence) {
 	add := func(typ, name, remedy, format string, args ...any) {
-		all = append(all, fleet.Consequence{Type: typ, Name: name, Effect: fleet.EffectRemains, Message: fmt.Sprintf(format, args...), Remedy: remedy})
+		message := fmt.Sprintf(format, args...)
+		all = append(all, fleet.Consequence{Type: typ, Name: name, Effect: fleet.EffectRemains, Message: message, Remedy: remedy})
 	}
+
 	verbs := appointedBy(before, person)
 	for _, name := range slices.Sorted(maps.Keys(verbs)) {
 		if o := after.Operator(name); o != nil && !o.Over(now) {
-			noun := map[bool]string{false: fleet.WhoOperator, true: fleet.WhoService}[o.Service()]
-			add(noun, string(name), "to remove it: fleet operator rm "+string(name), "%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], held(o))
+			noun := fleet.WhoOperator
+			if o.Service() {
+				noun = fleet.WhoService
+			}
+			add(noun, string(name), "to remove it: fleet operator rm "+string(name),
+				"%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], held(o))
 		}
 	}
+
 	for _, l := range after.Leases() {
 		if l.Creator != "" && after.LeaseInUse(l, now) && (l.Creator == person || signer(l.Proof) == person) {
 			add("lease", string(l.Name), "they may know its key; to end it: fleet revoke "+string(l.Name),
 				"lease %s of service account %s, which %s issued or renewed, keeps its access: %s", l.Name, l.Parent, person, held(l.Holder()))
 		}
 	}
+
 	for _, t := range definition.Types {
 		var names []string
 		for _, d := range after.Definitions(t.Name, "", "", 0) {
 			v := d.Newest()
-			stops := state.OwnerName(v) == person && (t.Owned && t.Name != fleet.RunbookType || t.Name == fleet.GrantType)
-			if r := after.DefineRequest(v.Index); r != nil && !v.Removed && !stops && before.PersonOf(r.Proof) == person {
+			needsOwner := (t.Owned && t.Name != fleet.RunbookType) || t.Name == fleet.GrantType
+			stops := needsOwner && state.OwnerName(v) == person
+			if v.Removed || stops {
+				continue
+			}
+			if r := after.DefineRequest(v.Index); r != nil && before.PersonOf(r.Proof) == person {
 				names = append(names, d.Name)
 			}
 		}
@@ -161,6 +202,7 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 				"%s last changed %s %s", person, t.Noun, fleet.FewOf(names))
 		}
 	}
+
 	var targets []string
 	for _, t := range after.SavedTargets() {
 		if t.Operator == person {
@@ -170,6 +212,7 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 	if len(targets) > 0 {
 		add("target", fleet.FewOf(targets), "to review them: fleet target ls", "%s last changed target %s", person, fleet.FewOf(targets))
 	}
+
 	if hosts := nodeset.Fold(visitedHosts(before, person)); hosts != "" {
 		add("host", hosts, fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person),
 			"%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
@@ -179,7 +222,7 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 
 // visitedHosts returns the hosts of a person's ended sessions that are still stored.
 func visitedHosts(v state.View, person fleet.OperatorName) []string {
-	open, hosts := map[fleet.CommandID]bool{}, map[string]bool{}
+	open := map[fleet.CommandID]bool{}
 	for _, c := range v.OpenCommands() {
 		open[c.ID] = true
 	}
@@ -187,8 +230,14 @@ func visitedHosts(v state.View, person fleet.OperatorName) []string {
 	if o := v.Operator(person); o != nil {
 		since = o.Created
 	}
+
+	hosts := map[string]bool{}
 	for _, c := range v.Commands(0, "") {
-		if c.DocumentName == entry.SessionDocument && c.Created >= since && !open[c.ID] && v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
+		endedSession := c.DocumentName == entry.SessionDocument && !open[c.ID]
+		if !endedSession || c.Created < since {
+			continue
+		}
+		if v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
 			hosts[v.Host(c.Targets[0]).Name] = true
 		}
 	}
@@ -205,8 +254,10 @@ func appointedBy(v state.View, person fleet.OperatorName) map[fleet.OperatorName
 		} else if req, err := entry.ParsePutOperator(a.Request); a.Kind == entry.KindPutOperator && err == nil {
 			name = req.Name
 		}
+
 		switch o := v.Operator(fleet.OperatorName(name)); {
-		case o == nil || o.Created > a.Stamp || signer(a.Proof) != person || verbs[o.Name] != "":
+		case o == nil || o.Created > a.Stamp: // the operator was removed, or the name was reused
+		case signer(a.Proof) != person || verbs[o.Name] != "":
 		case o.Created == a.Stamp:
 			verbs[o.Name] = "created"
 		default:

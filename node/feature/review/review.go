@@ -46,6 +46,7 @@ func NewAccess(v state.View, in derive.Input) *Access {
 	}
 	a.addStoredWork(holders)
 	slices.SortStableFunc(a.ways, func(x, y way) int { return cmp.Compare(x.row.Who, y.row.Who) })
+
 	a.ways = append(a.ways, way{reaches: func(*fleet.Node) bool { return true }, row: fleet.HostAccess{
 		Who: fleet.RootOperator, Kind: fleet.WhoRootKey, Allows: fleet.AllowsAnything, Via: fleet.ViaKey, How: "emergency access",
 	}})
@@ -58,11 +59,17 @@ func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 	var found []*way
 	unlimited := map[*holder]bool{}
 	for i := range a.ways {
-		if w := &a.ways[i]; (account == "" || len(w.row.Accounts) == 0 || slices.Contains(w.row.Accounts, account)) && w.reaches(n) {
-			found = append(found, w)
-			unlimited[w.holder] = unlimited[w.holder] || !w.indirect && w.row.Allows == fleet.AllowsAnything && w.row.Via != fleet.ViaApproval
+		w := &a.ways[i]
+		asAccount := account == "" || len(w.row.Accounts) == 0 || slices.Contains(w.row.Accounts, account)
+		if !asAccount || !w.reaches(n) {
+			continue
+		}
+		found = append(found, w)
+		if !w.indirect && w.row.Allows == fleet.AllowsAnything && w.row.Via != fleet.ViaApproval {
+			unlimited[w.holder] = true
 		}
 	}
+
 	seen := map[[4]string]int{}
 	for _, w := range found {
 		key := [4]string{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ",")}
@@ -73,8 +80,10 @@ func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 			rows[i].Until = max(rows[i].Until, w.row.Until)
 		default:
 			row := w.row
-			row.InstanceId, row.Host = n.ID, n.Name
-			seen[key], rows = len(rows), append(rows, row)
+			row.InstanceId = n.ID
+			row.Host = n.Name
+			seen[key] = len(rows)
+			rows = append(rows, row)
 		}
 	}
 	return rows
@@ -88,6 +97,7 @@ func (a *Access) holders() (all []*holder) {
 			all = append(all, &holder{o, policy.Of(o), row})
 		}
 	}
+
 	for _, o := range a.view.Operators() {
 		if !o.Service() {
 			add(a.view.WithRules(o, state.Present), fleet.HostAccess{Who: string(o.Name), Kind: fleet.WhoOperator, Via: fleet.ViaKey})
@@ -106,14 +116,18 @@ func (a *Access) holders() (all []*holder) {
 
 func (a *Access) leaseRow(l *state.Lease) fleet.HostAccess {
 	if l.Login != nil {
-		return fleet.HostAccess{Who: string(l.Name), Kind: fleet.WhoPerson, Via: fleet.ViaLogin, How: "logged in with the groups " + strings.Join(l.Login.Groups, ", ")}
+		how := "logged in with the groups " + strings.Join(l.Login.Groups, ", ")
+		return fleet.HostAccess{Who: string(l.Name), Kind: fleet.WhoPerson, Via: fleet.ViaLogin, How: how}
 	}
+
 	row := fleet.HostAccess{Who: string(l.Parent), Kind: fleet.WhoOperator, Via: fleet.ViaLease, Lease: l.Name, How: "lease " + string(l.Name)}
 	switch {
 	case l.Creator != "":
-		row.Kind, row.How = fleet.WhoService, row.How+", created by "+string(l.Creator)
+		row.Kind = fleet.WhoService
+		row.How += ", created by " + string(l.Creator)
 	case l.Execution != "":
-		row.Via, row.How = fleet.ViaApproval, "approved "+row.How
+		row.Via = fleet.ViaApproval
+		row.How = "approved " + row.How
 	}
 	if a.view.IsPerson(l.Parent) {
 		row.Kind = fleet.WhoPerson
@@ -133,7 +147,12 @@ func Groups(v state.View) (all []Group) {
 	providers := v.Providers()
 	for _, name := range slices.Sorted(maps.Keys(providers)) {
 		for _, g := range providers[name].Groups {
-			member := &fleet.Operator{Name: fleet.OperatorName(g.Group + "@" + name), Roles: g.Roles, Parent: fleet.OperatorName(fleet.ProviderPrefix + name), Login: &fleet.Login{}}
+			member := &fleet.Operator{
+				Name:   fleet.OperatorName(g.Group + "@" + name),
+				Roles:  g.Roles,
+				Parent: fleet.OperatorName(fleet.ProviderPrefix + name),
+				Login:  &fleet.Login{},
+			}
 			if slices.Contains(g.Roles, policy.Admin) {
 				member.May = []string{policy.All}
 			}
@@ -150,27 +169,39 @@ func (a *Access) host(n *fleet.Node) policy.Host {
 
 func (a *Access) addGrants(h *holder) {
 	for _, g := range h.may.Grants() {
-		row, source := h.row, "role "+g.Role
-		if row.Role, row.Accounts, row.Allows = g.Role, g.Accounts, allows(&g); slices.Contains(h.Roles, policy.Admin) {
-			row.Role, source = policy.Admin, "role "+policy.Admin
-		} else if slices.Contains(h.May, policy.All) {
+		row := h.row
+		row.Role = g.Role
+		row.Accounts = g.Accounts
+		row.Allows = allows(&g)
+
+		source := "role " + g.Role
+		switch {
+		case slices.Contains(h.Roles, policy.Admin):
+			row.Role = policy.Admin
+			source = "role " + policy.Admin
+		case slices.Contains(h.May, policy.All):
 			source = "all permissions"
-		} else if g.Role == "" {
+		case g.Role == "":
 			source = "permission " + g.Operation
 		}
-		if row.How = join(source, row.How); g.Locked {
+		row.How = join(source, row.How)
+
+		if g.Locked {
 			if !asksForRoles(h, &g) {
 				continue
 			}
 			approvers := a.view.ApproversAt(g.Role, state.Present)
-			row.Via, row.How = fleet.ViaApproval, join(row.How, "after approval by "+strings.Join(approvers.From, ", "))
+			row.Via = fleet.ViaApproval
+			row.How = join(row.How, "after approval by "+strings.Join(approvers.From, ", "))
 			if derive.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
 				row.How += ", too few of whom can answer now"
 			}
 		}
 		a.ways = append(a.ways, way{row: row, holder: h, reaches: func(n *fleet.Node) bool { return g.Covers(a.host(n)) }})
+
 		if len(g.Labels) > 0 && h.may.Has(policy.ChangeAccessLabels) {
-			row.Via, row.How = fleet.ViaLabels, join(row.How, "after changing the host's labels")
+			row.Via = fleet.ViaLabels
+			row.How = join(row.How, "after changing the host's labels")
 			a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: func(n *fleet.Node) bool {
 				host := a.host(n)
 				return !g.Covers(host) && g.Covers(policy.Host{Labels: g.Labels, Voter: host.Voter}) &&

@@ -17,7 +17,9 @@ import (
 )
 
 func (a *Access) addStoredWork(holders []*holder) {
-	for _, d := range slices.Concat(a.view.Definitions(fleet.WindowType, "", "", 0), a.view.Definitions(fleet.AssociationType, "", "", 0)) {
+	windows := a.view.Definitions(fleet.WindowType, "", "", 0)
+	associations := a.view.Definitions(fleet.AssociationType, "", "", 0)
+	for _, d := range slices.Concat(windows, associations) {
 		if !d.Newest().Removed {
 			a.addWork(holders, d, d.Newest())
 		}
@@ -32,16 +34,22 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 	if err != nil {
 		return
 	}
+
 	noun := state.DefinitionNoun(d.Type)
 	work := fmt.Sprintf("%s %s, which runs as %s", noun, d.Name, owner.Name)
 	exposures := derive.Exposures(a.view, d, version, a.in)
 	add := func(h *holder, e *derive.Exposure, allows, how string) {
 		row := h.row
-		if row.Via, row.Allows, row.How = noun, allows, join(how, row.How); e.Account != "" && allows != fleet.AllowsAnything {
+		row.Via = noun
+		row.Allows = allows
+		row.How = join(how, row.How)
+		if e.Account != "" && allows != fleet.AllowsAnything {
 			row.Accounts = []string{e.Account}
 		}
-		a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: func(n *fleet.Node) bool { return e.Reach(n) == derive.Covered }})
+		reaches := func(n *fleet.Node) bool { return e.Reach(n) == derive.Covered }
+		a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
 	}
+
 	paused := a.view.Paused(d.Type, d.Name)
 	if paused {
 		work += " (paused)"
@@ -52,11 +60,13 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 			add(events, &exposures[i], noun+" "+d.Name, "an event can start "+work)
 		}
 	}
+
 	for _, h := range holders {
 		starts := raftfsm.MayStart(a.view, h.Operator, &entry.SignalV1{Type: d.Type, Name: d.Name, Version: version.N}) == nil &&
 			(d.Type != fleet.RunbookType || raftfsm.Delegates(a.view, d.Name, version.N))
 		defines := h.may.Allows(policy.Request{Operation: entry.DefineOperation + d.Type, Name: d.Name})
 		edits := defines && a.keepsOwner(h, owner)
+
 		for i := range exposures {
 			switch e := &exposures[i]; {
 			case edits:
@@ -66,6 +76,7 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 			case defines && paused:
 				add(h, e, noun+" "+d.Name, "can resume "+work)
 			}
+
 			for _, used := range exposures[i].Follows {
 				if h.may.Allows(policy.Request{Operation: entry.DefineOperation + used.Type, Name: used.Name, Partial: true}) {
 					what := state.DefinitionNoun(used.Type) + " " + cmp.Or(used.Name, "(any)")
