@@ -38,7 +38,9 @@ func (c *Cache) Get(ctx context.Context, store *state.Store, in derive.Input) (*
 		return nil, err
 	}
 
-	c.survey, c.changed, c.until = survey, watches, in.Stamp+int64(time.Minute)
+	c.survey = survey
+	c.changed = watches
+	c.until = in.Stamp + int64(time.Minute)
 	for _, w := range c.survey.Work {
 		if w.Until > in.Stamp {
 			c.until = min(c.until, w.Until)

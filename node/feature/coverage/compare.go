@@ -32,22 +32,28 @@ func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*
 	for _, w := range after.Work {
 		remaining[w.id()] = w
 	}
+
 	for _, old := range before.Work {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		c := comparison{before, after, old, remaining[old.id()], sees, found}
-		if c.compare(); c.changed != nil {
+		c.compare()
+		if c.changed != nil {
 			delete(remaining, old.id())
 		}
 	}
+
 	for _, w := range after.Work {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
 			for _, one := range after.Warnings(w, sees) {
-				if one.Code != warning.NoHosts.Code && (one.Code != warning.SecretNotGranted.Code || w.Type.Name != fleet.AssociationType) { // the put reports these itself
+				// The put reports these two itself.
+				noHosts := one.Code == warning.NoHosts.Code
+				ungranted := one.Code == warning.SecretNotGranted.Code && w.Type.Name == fleet.AssociationType
+				if !noHosts && !ungranted {
 					found(w, warns(w, one))
 				}
 			}
@@ -106,16 +112,22 @@ func (c *comparison) compareRunning() {
 	if old.patching != 0 && w.patching > old.patching {
 		c.report(fleet.EffectWarns, "", "stops the current run of %s: hosts that have not started are not patched in it")
 	}
-	if c.compareEdits(); c.compareHosts() || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
+	c.compareEdits()
+
+	lostToRoles := c.compareHosts()
+	if lostToRoles || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
 		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
 	}
-	if w.Until != 0 && (old.Until == 0 || w.Until < old.Until) && w.Owner != "" && old.Stopped == "" {
+
+	expiresEarlier := w.Until != 0 && (old.Until == 0 || w.Until < old.Until)
+	if expiresEarlier && w.Owner != "" && old.Stopped == "" {
 		reported = append(reported, warning.OwnerExpiring.Code)
 		c.report(fleet.EffectEnds, w.remedy, "stops %s at %s", timeText(w.Until))
 	}
-	if added := slices.DeleteFunc(slices.Clone(w.Frozen), func(period string) bool { return slices.Contains(old.Frozen, period) }); len(added) > 0 {
+	if added := without(w.Frozen, old.Frozen); len(added) > 0 {
 		c.report(fleet.EffectSkips, "", "makes %s skip its runs %s", fleet.FewOf(added))
 	}
+
 	known := c.before.Warnings(old, c.sees)
 	for _, one := range c.after.Warnings(w, c.sees) {
 		if !slices.Contains(known, one) && !slices.Contains(reported, one.Code) {
@@ -130,11 +142,14 @@ func (c *comparison) compareHosts() bool {
 		return false
 	}
 	c.compareParts()
+
 	var outside, unmatched, removed, gained []*fleet.Node
 	notifies := c.old.Type.Name == fleet.NotificationType // it has no targets
 	for _, n := range c.before.nodes {
-		was, now := c.old.Parts.Reach(n), c.after.store.Node(n.ID)
-		switch handover := c.changed.Owner != c.old.Owner && now != nil; {
+		was := c.old.Parts.Reach(n)
+		now := c.after.store.Node(n.ID)
+		handover := c.changed.Owner != c.old.Owner && now != nil
+		switch {
 		case handover && was == derive.Dropped && c.changed.Parts.Reach(now) != derive.Covered:
 			outside = append(outside, n) // the new owner does not restore it
 		case was != derive.Covered:
@@ -150,13 +165,15 @@ func (c *comparison) compareHosts() bool {
 			outside = append(outside, n)
 		}
 	}
+
 	lose := func(hosts []*fleet.Node, remedy, reason string) {
 		if hosts != nil {
 			c.report(fleet.EffectNarrows, remedy, "takes %[2]s out of %[1]s: %[3]s", c.sees.describe(hosts, maxNames), reason)
 		}
 	}
 	lose(outside, c.changed.remedy, c.after.outside(c.changed, outside))
-	if lose(unmatched, "", "no longer among its targets"); !notifies {
+	lose(unmatched, "", "no longer among its targets")
+	if !notifies {
 		lose(removed, "", "removed from the fleet")
 	}
 	if gained != nil && !notifies {
@@ -172,10 +189,14 @@ func (c *comparison) compareParts() {
 		if i < 0 || len(c.changed.Parts) == 1 {
 			continue
 		}
+
 		var lost []*fleet.Node
 		for _, n := range c.before.nodes {
 			now := c.after.store.Node(n.ID)
-			if now != nil && old.Reach(n) == derive.Covered && c.changed.Parts[i].Reach(now) == derive.Unmatched && c.changed.Parts.Reach(now) == derive.Covered {
+			if now == nil || old.Reach(n) != derive.Covered {
+				continue
+			}
+			if c.changed.Parts[i].Reach(now) == derive.Unmatched && c.changed.Parts.Reach(now) == derive.Covered {
 				lost = append(lost, n)
 			}
 		}
@@ -187,12 +208,13 @@ func (c *comparison) compareParts() {
 
 // compareEdits reports what an edit of the work itself switches off.
 func (c *comparison) compareEdits() {
-	if gone := slices.DeleteFunc(slices.Clone(c.old.elements), func(e string) bool { return slices.Contains(c.changed.elements, e) }); len(gone) > 0 && c.changed.Stopped == "" {
+	if gone := without(c.old.elements, c.changed.elements); len(gone) > 0 && c.changed.Stopped == "" {
 		c.report(fleet.EffectNarrows, "", "removes or replaces part of %s: %s", fleet.FewOf(gone))
 	}
 	if end := c.changed.end; end != "" && (c.old.end == "" || end < c.old.end) {
 		c.report(fleet.EffectEnds, "", "stops %s after %s", end)
 	}
+
 	if c.changed.start > c.old.start {
 		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", c.changed.start)
 	} else if next := c.changed.next; !c.old.next.IsZero() && next.Sub(c.old.next) > lead {
@@ -216,6 +238,11 @@ func (c *comparison) comparePermissions() {
 			c.report(fleet.EffectNarrows, "", "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
 		}
 	}
+}
+
+// without returns the elements of list that are not in other.
+func without(list, other []string) []string {
+	return slices.DeleteFunc(slices.Clone(list), func(s string) bool { return slices.Contains(other, s) })
 }
 
 func sameHosts(a, b []*fleet.Node) bool {

@@ -81,7 +81,12 @@ type Survey struct {
 func New(ctx context.Context, store *state.Store, in derive.Input, noun, name string) (*Survey, error) {
 	s := &Survey{store: store, in: in, nodes: store.Nodes()}
 	s.freezes = sync.OnceValue(s.readFreezes)
-	unwanted := func(t definition.Type, n string) bool { return noun != "" && noun != t.Noun || name != "" && name != n }
+	unwanted := func(t definition.Type, n string) bool {
+		otherType := noun != "" && noun != t.Noun
+		otherName := name != "" && name != n
+		return otherType || otherName
+	}
+
 	for _, t := range definition.Types {
 		if describe := describers[t.Name]; describe != nil {
 			for _, d := range store.Definitions(t.Name, "", "", 0) {
@@ -94,6 +99,7 @@ func New(ctx context.Context, store *state.Store, in derive.Input, noun, name st
 			}
 		}
 	}
+
 	s.addRecords()
 	if err := s.checkSecrets(ctx); err != nil {
 		return nil, err
@@ -116,7 +122,10 @@ func (w *Work) stop(err error) {
 		return
 	}
 	w.inStep = errors.As(err, &derive.StepError{})
-	w.Stopped, w.missing = err.Error(), fleet.KindOf(err) == fleet.NotFound || w.inStep && fleet.KindOf(err) != fleet.Denied
+	w.Stopped = err.Error()
+	brokenStep := w.inStep && fleet.KindOf(err) != fleet.Denied
+	w.missing = brokenStep || fleet.KindOf(err) == fleet.NotFound
+
 	switch w.Type.Name {
 	case fleet.WindowType:
 		w.warn(warning.WindowCannotRun.With(w.Name, err))
@@ -137,10 +146,12 @@ func (w *Work) stop(err error) {
 
 // setParts finds the hosts that work leaves out, and the parts that match none. Call it after stop.
 func (s *Survey) setParts(w *Work, parts ...derive.Part) {
-	if w.Parts = parts; parts == nil || w.Stopped != "" {
+	w.Parts = parts
+	if parts == nil || w.Stopped != "" {
 		return
 	}
 	s.checkPackages(w)
+
 	if owner := s.store.Operator(w.Owner); owner != nil && owner.Limited() { // only roles leave hosts out
 		w.leftOut = map[derive.Standing][]*fleet.Node{}
 		for _, n := range s.nodes {
@@ -149,6 +160,7 @@ func (s *Survey) setParts(w *Work, parts ...derive.Part) {
 			}
 		}
 	}
+
 	var idle []string
 	for _, p := range parts {
 		if !slices.ContainsFunc(s.nodes, func(n *fleet.Node) bool { return p.Reach(n) != derive.Unmatched }) {
@@ -182,6 +194,7 @@ func (sees Sees) describe(hosts []*fleet.Node, limit int) string {
 		}
 	}
 	slices.Sort(names)
+
 	if text := nodeset.Fold(names); len(text) > limit {
 		parts = append(parts, fleet.FewOf(names))
 	} else if text != "" {
@@ -228,10 +241,20 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 
 // View returns work as the API shows it. unable returns why the agent of a covered host cannot do it, or "".
 func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) fleet.Coverage {
-	view := fleet.Coverage{Type: w.Noun, Name: w.Name, Owner: w.Owner, Stopped: w.Stopped, InStep: w.inStep, Frozen: w.Frozen, Until: fleet.InstantOf(w.Until), Warnings: s.Warnings(w, sees)}
+	view := fleet.Coverage{
+		Type:     w.Noun,
+		Name:     w.Name,
+		Owner:    w.Owner,
+		Stopped:  w.Stopped,
+		InStep:   w.inStep,
+		Frozen:   w.Frozen,
+		Until:    fleet.InstantOf(w.Until),
+		Warnings: s.Warnings(w, sees),
+	}
 	if w.Parts == nil {
 		return view
 	}
+
 	view.Hosts = new(0)
 	lacking := map[fleet.NodeID]string{}
 	for _, secret := range slices.Sorted(maps.Keys(w.ungranted)) {
@@ -239,6 +262,7 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 			lacking[n.ID] = "no grant for the secret " + secret
 		}
 	}
+
 	byReason := map[string][]*fleet.Node{}
 	for _, n := range s.nodes {
 		var reason string
@@ -252,6 +276,7 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 		}
 		byReason[reason] = append(byReason[reason], n)
 	}
+
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		if hosts := byReason[reason]; reason == "" {
 			*view.Hosts = len(hosts)

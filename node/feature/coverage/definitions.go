@@ -46,37 +46,44 @@ func (s *Survey) addOwned(d *fleet.Definition, version *fleet.DefinitionVersion)
 	w.setOwner(state.OwnerName(version))
 	for _, l := range d.Labels {
 		if r := s.store.DefineRequest(l.Index); l.Label == fleet.PausedLabel && w.Owned && r != nil {
-			if w.Stopped = paused; s.in.Stamp-r.Stamp > int64(longPause) {
+			w.Stopped = paused
+			if s.in.Stamp-r.Stamp > int64(longPause) {
 				w.warn(warning.PausedLong.With(w.Noun, w.Name, timeText(r.Stamp), w.Command))
 			}
 		}
 	}
+
 	owner, err := s.store.ActiveOwner(version, s.in.Stamp)
-	if w.stop(err); err == nil {
+	w.stop(err)
+	if err == nil {
 		w.Until = owner.Until
 	}
 	return w, owner
 }
 
 func (w *Work) setOwner(name fleet.OperatorName) {
-	w.Owner, w.remedy = name, fmt.Sprintf("change its owner with: fleet %s put %s --owner NAME", w.Command, w.Name)
+	w.Owner = name
+	w.remedy = fmt.Sprintf("change its owner with: fleet %s put %s --owner NAME", w.Command, w.Name)
 }
 
 func (s *Survey) addWindow(d *fleet.Definition) {
 	w, _ := s.addOwned(d, d.Newest())
 	parts, called, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
 	w.stop(problem)
+
 	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
 		s.checkOwner(w, w.next)
 		s.findFreezes(w, calendar)
 		if content.Schedule != "" {
-			w.elements, w.recurs = []string{"the schedule"}, !isOneTime(content.Schedule)
+			w.elements = []string{"the schedule"}
+			w.recurs = !isOneTime(content.Schedule)
 		}
 		if day, _, _ := strings.Cut(content.StartDate, "T"); day > s.now().UTC().Format(time.DateOnly) {
 			w.start = day
 		}
 		w.end = content.EndDate
+
 		pins := runbook.Pins{}
 		for _, task := range content.Tasks {
 			w.elements = append(w.elements, "task "+task.Name)
@@ -96,8 +103,12 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 func (s *Survey) addCalledSteps(w *Work, called []derive.Called) {
 	for _, c := range called {
 		book, err := derive.Runbook(s.store.View, c.Version)
-		for i := 0; err == nil && i < len(book.Steps); i++ {
-			if step := "step " + book.Steps[i].Name + " of runbook " + c.Name; !book.Steps[i].Unreachable && !slices.Contains(w.elements, step) {
+		if err != nil {
+			continue
+		}
+		for i := range book.Steps {
+			step := "step " + book.Steps[i].Name + " of runbook " + c.Name
+			if !book.Steps[i].Unreachable && !slices.Contains(w.elements, step) {
 				w.elements = append(w.elements, step)
 			}
 		}
@@ -138,12 +149,17 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	w, _ := s.addOwned(d, version)
 	parts, _, problem := derive.Outlook(s.store.View, d, version, s.in)
 	w.stop(problem)
+
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
-	if r := s.store.Rollouts(d.Name); r.Active != nil && r.Active.Source != version.Index && r.Open == nil && !derive.Outdated(s.store.View, d.Name) {
-		if parts, _, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in); fleet.KindOf(problem) == fleet.Denied {
+	r := s.store.Rollouts(d.Name)
+	keepsEarlier := r.Active != nil && r.Active.Source != version.Index && r.Open == nil
+	if keepsEarlier && !derive.Outdated(s.store.View, d.Name) {
+		parts, _, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in)
+		if fleet.KindOf(problem) == fleet.Denied {
 			w.stop(problem)
 		}
 	}
+
 	if a, err := association.Parse(s.store.DefinedContent(version.Content)); err == nil {
 		if strings.Contains(a.Schedule, "(") {
 			w.elements = []string{"the recurring schedule"}
@@ -155,16 +171,19 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 		s.checkInstalls(w, a, version)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
 	}
+
 	s.checkOwner(w, time.Time{})
 	s.setParts(w, parts...)
 }
 
 // checkInstalls adds what an association that installs patches has in common with a window.
 func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.DefinitionVersion) {
-	rollouts, since := s.store.Rollouts(w.Name), version.Stamp
+	rollouts := s.store.Rollouts(w.Name)
 	if rollouts.Open != nil && association.Installs(a) {
 		w.patching = version.N
 	}
+
+	since := version.Stamp
 	if last := cmp.Or(rollouts.Open, rollouts.Last); last != nil && last.Source == version.Index {
 		since = last.Due
 	}
@@ -180,9 +199,12 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 	if !triggered && !raftfsm.Delegates(s.store.View, d.Name, version.N) {
 		return // it runs only with the permissions of whoever starts it
 	}
+
 	w, owner := s.addOwned(d, version)
 	parts, called, problem := derive.Outlook(s.store.View, d, version, s.in)
-	if w.stop(problem); triggered {
+	w.stop(problem)
+
+	if triggered {
 		sources := make([]eventSource, len(book.Triggers))
 		for i, t := range book.Triggers {
 			w.elements = append(w.elements, "the trigger "+t.Pattern)
@@ -192,11 +214,13 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 		w.named = !slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return notification.NamedParameters(t.Pattern) == nil })
 		s.checkEvents(w, owner, version, sources)
 	}
+
 	for i := 0; err == nil && i < len(book.Steps); i++ {
 		if !book.Steps[i].Unreachable {
 			w.elements = append(w.elements, "step "+book.Steps[i].Name)
 		}
 	}
+
 	s.addCalledSteps(w, called)
 	s.checkPins(w, pinsOf(version), called...)
 	s.checkOwner(w, time.Time{})
@@ -230,13 +254,16 @@ func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.Defi
 func (s *Survey) addNotification(d *fleet.Definition) {
 	w, owner := s.addOwned(d, d.Newest())
 	n, err := control.PermitNotification(s.store.View, d.Newest(), s.in.Stamp)
-	if w.stop(err); err != nil {
+	if err != nil {
+		w.stop(err)
 		return
 	}
 	s.checkOwner(w, time.Time{})
+
 	var sources []eventSource
 	for _, preset := range n.On {
-		if w.elements = append(w.elements, "the preset "+preset); preset != "warning" { // any owner gets the warnings about their own work
+		w.elements = append(w.elements, "the preset "+preset)
+		if preset != "warning" { // any owner gets the warnings about their own work
 			sources = append(sources, eventSource{"the preset " + preset, preset, notification.MissingForPreset})
 		}
 	}
@@ -244,15 +271,22 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 		sources = append(sources, eventSource{"its pattern", n.Pattern, notification.MissingForPattern})
 		w.elements = append(w.elements, "the pattern "+strings.Join(strings.Fields(n.Pattern), " "))
 	}
+
 	s.checkClientCert(w, n.ClientCert)
-	if s.checkCA(w, n.CA); slices.Contains(n.On, notification.Heartbeat) {
+	s.checkCA(w, n.CA)
+	if slices.Contains(n.On, notification.Heartbeat) {
 		return
 	}
+
 	w.reads = notification.Reads(n.Notification)
-	if s.checkEvents(w, owner, d.Newest(), sources); !slices.Contains(w.reads, policy.ReadHosts) {
+	s.checkEvents(w, owner, d.Newest(), sources)
+	if !slices.Contains(w.reads, policy.ReadHosts) {
 		return
 	}
-	read, trust := policy.Request{Operation: policy.ReadHosts}, s.store.Trust()
+
+	// A notification has no targets. It covers the hosts that its owner may read.
+	read := policy.Request{Operation: policy.ReadHosts}
+	trust := s.store.Trust()
 	reads := policy.Of(owner).Hosts(read)
 	had := policy.Of(s.store.OriginalOwner(d.Newest())).Hosts(read)
 	s.setParts(w, derive.Part{Reach: func(n *fleet.Node) derive.Standing {
@@ -282,25 +316,30 @@ func (s *Survey) addGrant(d *fleet.Definition) {
 		w.stop(fmt.Errorf("its owner %s may not read its secrets", w.Owner))
 	}
 	s.checkOwner(w, time.Time{})
+
 	g, err := definition.ParseGrant(s.store.DefinedContent(d.Newest().Content))
-	if w.stop(err); err == nil {
-		var parts derive.Parts
-		for _, r := range g.Readers {
-			parts = append(parts, derive.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
-			for _, user := range r.Users {
-				w.elements = append(w.elements, "the account "+user+" on "+r.Hosts())
-			}
-		}
-		s.setParts(w, parts...)
+	if err != nil {
+		w.stop(err)
+		return
 	}
+	var parts derive.Parts
+	for _, r := range g.Readers {
+		parts = append(parts, derive.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
+		for _, user := range r.Users {
+			w.elements = append(w.elements, "the account "+user+" on "+r.Hosts())
+		}
+	}
+	s.setParts(w, parts...)
 }
 
 func (s *Survey) addRecording(d *fleet.Definition) {
 	w := s.add(d.Type, d.Name)
 	p, err := recording.Parse(s.store.DefinedContent(d.Newest().Content))
-	if w.stop(err); err == nil {
-		s.setParts(w, derive.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
+	if err != nil {
+		w.stop(err)
+		return
 	}
+	s.setParts(w, derive.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
 }
 
 // addSnapshot adds a snapshot that names its stores. Voters replace their own copies.
@@ -309,6 +348,7 @@ func (s *Survey) addSnapshot(d *fleet.Definition) {
 	if err != nil || len(content.Stores) == 0 {
 		return
 	}
+
 	w := s.add(d.Type, d.Name)
 	w.remedy = "first move it with: fleet snapshot set " + d.Name + " --store SET"
 	if !slices.ContainsFunc(content.Stores, func(id fleet.NodeID) bool { return s.store.Node(id) != nil }) {
@@ -342,11 +382,13 @@ func (s *Survey) addProvider(d *fleet.Definition) {
 	w := s.add(d.Type, d.Name)
 	w.remedy = "change the provider; then check it with: fleet sso test " + d.Name
 	p, _, err := s.store.Provider(d.Name)
-	if w.stop(err); err != nil {
+	if err != nil {
+		w.stop(err)
 		return
 	}
 	w.stop(control.ProviderProblem(s.store.View, p, s.in.Stamp))
-	if s.checkCA(w, p.CA); p.LDAP != nil && p.LDAP.ConsoleCA != p.CA {
+	s.checkCA(w, p.CA)
+	if p.LDAP != nil && p.LDAP.ConsoleCA != p.CA {
 		s.checkCA(w, p.LDAP.ConsoleCA)
 	}
 }

@@ -45,7 +45,10 @@ func (s *Survey) checkExpiry(w *Work, start int64) {
 
 // checkOwner warns about an owner who expires soon, or before the next run, which can be zero.
 func (s *Survey) checkOwner(w *Work, next time.Time) {
-	if w.Stopped == "" && w.Until != 0 && (soon(s.in.Stamp, 0, w.Until) || next.After(time.Unix(0, w.Until))) {
+	if w.Stopped != "" || w.Until == 0 {
+		return
+	}
+	if soon(s.in.Stamp, 0, w.Until) || next.After(time.Unix(0, w.Until)) {
 		w.warn(warning.OwnerExpiring.With(w.Noun, w.Name, timeText(w.Until), w.Owner, w.remedy))
 	}
 }
@@ -57,20 +60,27 @@ func isOneTime(schedule string) bool {
 // checkSchedule warns about a recurring schedule whose last run is near or past.
 func (s *Survey) checkSchedule(w *Work, schedule string, calendar *window.Calendar) {
 	after := func(seconds int) time.Time { return calendar.Next(s.now().Add(time.Duration(seconds) * time.Second)) }
-	switch w.next = after(0); {
-	case strings.TrimSpace(schedule) == "" || isOneTime(schedule) || w.Stopped != "" || !after(int(lead.Seconds())).IsZero():
+	w.next = after(0)
+
+	recurs := strings.TrimSpace(schedule) != "" && !isOneTime(schedule)
+	switch {
+	case !recurs || w.Stopped != "":
+	case !after(int(lead.Seconds())).IsZero(): // the end is not near
 	case w.next.IsZero():
 		w.Stopped = "its schedule has ended"
 		w.warn(warning.ScheduleEnded.With(w.Noun, w.Name, w.Command))
 	default:
-		last := after(sort.Search(int(lead.Seconds()), func(seconds int) bool { return after(seconds).IsZero() }) - 1)
+		// Search for the first second after which there is no run.
+		end := sort.Search(int(lead.Seconds()), func(seconds int) bool { return after(seconds).IsZero() })
+		last := after(end - 1)
 		w.warn(warning.ScheduleEnding.With(w.Noun, w.Name, timeText(last.UnixNano()), w.Command))
 	}
 }
 
 // checkCron is checkSchedule for work without an end date. Its cron() expression can still name a year.
 func (s *Survey) checkCron(w *Work, schedule, zone string, stored int64) {
-	if calendar, err := window.CalendarOf(&fleet.Window{Schedule: schedule, ScheduleTimezone: zone}, time.Unix(0, stored)); err == nil { // "boot" and "once" have none
+	calendar, err := window.CalendarOf(&fleet.Window{Schedule: schedule, ScheduleTimezone: zone}, time.Unix(0, stored))
+	if err == nil { // "boot" and "once" have none
 		s.checkSchedule(w, schedule, calendar)
 	}
 }

@@ -48,8 +48,16 @@ func (s *Survey) outdated(pins runbook.Pins) (found []string) {
 		typ, reference, _ := strings.Cut(key, "/")
 		name, selector := fleet.CutSelector(reference)
 		now, err := s.store.FindVersion(typ, name, selector)
-		// A new version of a runbook can differ only in its own pins.
-		if err == nil && (now.Content.String() != pins[key].SHA256 || typ == fleet.RunbookType && s.repinned(name, pins[key], now)) {
+		if err != nil {
+			continue
+		}
+
+		changed := now.Content.String() != pins[key].SHA256
+		if !changed && typ == fleet.RunbookType {
+			// A new version of a runbook can differ only in its own pins.
+			changed = s.repinned(name, pins[key], now)
+		}
+		if changed {
 			found = append(found, fmt.Sprintf("version %d of %s instead of %d", pins[key].Version, name, now.N))
 		}
 	}

@@ -25,42 +25,64 @@ func (s *Survey) addRecords() {
 		s.checkCron(w, b.Schedule, b.Timezone, b.Modified)
 		s.checkOwner(w, time.Time{})
 	}
+
 	for _, o := range s.store.Operators() {
 		if o.Until != 0 && s.in.Stamp < o.Until+int64(expiredFor) {
 			w := s.add(Operator, string(o.Name))
-			w.Until, w.remedy = o.Until, "extend it with: fleet operator put "+w.Name+" --until DATE"
+			w.Until = o.Until
+			w.remedy = "extend it with: fleet operator put " + w.Name + " --until DATE"
 			s.checkExpiry(w, o.Created)
 		}
 	}
+
 	for _, l := range s.store.Leases() {
 		s.addLease(l)
 	}
+
 	for _, a := range s.store.Activations() {
-		if a.Used < a.Limit && s.in.Stamp < a.Expires+int64(expiredFor) && (s.in.Stamp < a.Expires || a.Expires-a.Created > int64(shortLife)) {
+		valid := s.in.Stamp < a.Expires
+		longLived := a.Expires-a.Created > int64(shortLife)
+		recent := s.in.Stamp < a.Expires+int64(expiredFor)
+		if a.Used < a.Limit && recent && (valid || longLived) {
 			w := s.add(Activation, string(a.ID))
-			w.Owner, w.Until, w.remedy = a.Operator, a.Expires, "replace it with: fleet activation create"
+			w.Owner = a.Operator
+			w.Until = a.Expires
+			w.remedy = "replace it with: fleet activation create"
 			s.checkExpiry(w, a.Created)
 		}
 	}
 }
 
 func (s *Survey) addLease(l *state.Lease) {
-	view, typ := control.LeaseView(s.store.View, l, s.in.Stamp), Lease
+	view := control.LeaseView(s.store.View, l, s.in.Stamp)
+	typ := Lease
 	if l.Login != nil {
 		typ = Login
 	}
-	missed := typ == Lease && l.Until-l.Stamp > int64(shortLife) && s.in.Stamp < l.Until+int64(expiredFor) && s.store.LeaseNamed(l.Name, s.in.Stamp) == nil
-	if view.Status == fleet.LeaseRevoked || view.Status == fleet.LeaseExpired && !missed {
+	if view.Status == fleet.LeaseRevoked {
 		return
 	}
+
+	// An expired lease stays listed for a while if it was long-lived and has no replacement.
+	longLived := typ == Lease && l.Until-l.Stamp > int64(shortLife)
+	recent := s.in.Stamp < l.Until+int64(expiredFor)
+	missed := longLived && recent && s.store.LeaseNamed(l.Name, s.in.Stamp) == nil
+	if view.Status == fleet.LeaseExpired && !missed {
+		return
+	}
+
 	w := s.add(typ, string(l.Name))
-	w.Lease, w.Owner, w.Until, w.remedy = l, l.Parent, l.Until, "renew or replace it with: fleet lease create, or fleet gateway key create"
+	w.Lease = l
+	w.Owner = l.Parent
+	w.Until = l.Until
+	w.remedy = "renew or replace it with: fleet lease create, or fleet gateway key create"
 	switch {
 	case typ == Login:
 		w.remedy = "have them log in again once this passes: fleet sso test " + l.Login.Provider
 	case l.Execution != "":
 		w.remedy = "its holder can ask again with: fleet access request " + l.Roles[0]
 	}
+
 	if view.Status == fleet.LeaseSuspended {
 		w.stop(errors.New(view.Reason))
 	} else if holder, err := s.store.Principal(l.Name, l.Key.ID()); err == nil && typ == Lease {
