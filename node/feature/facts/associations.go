@@ -31,7 +31,8 @@ type AssociationReport struct {
 // AssociationGaps returns an entry for each host that has reported its associations. The value
 // is empty, or explains why the report may not reflect the current state.
 func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, error) {
-	gaps, now := map[fleet.NodeID]string{}, f.host.Stamp()
+	gaps := map[fleet.NodeID]string{}
+	now := f.host.Stamp()
 	return gaps, f.read(ctx, "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?", func(s *sqlite3.Stmt) {
 		gap := HostText(s.ColumnText(2))
 		if now.Sub(time.Unix(0, s.ColumnInt64(1))) > maxReportAge {
@@ -43,19 +44,26 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 
 // AssociationReports returns the reports on one association. It reads no rows of the others.
 func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.NodeID]AssociationReport, error) {
-	reports, shared := map[fleet.NodeID]AssociationReport{}, map[int64]AssociationReport{}
+	reports := map[fleet.NodeID]AssociationReport{}
+	shared := map[int64]AssociationReport{} // by row ID: hosts with the same result share a row
 	return reports, f.read(ctx, `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
 WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`, func(s *sqlite3.Stmt) {
 		r, ok := shared[s.ColumnInt64(1)]
 		if !ok {
 			r = AssociationReport{
-				Version: uint32(s.ColumnInt64(4)), Revision: HostText(s.ColumnText(5)), Status: KnownStatus(fleet.SyncStatus(s.ColumnText(6))),
-				Reason: HostText(s.ColumnText(7)), Changes: HostText(s.ColumnText(8)), Corrections: int(min(max(s.ColumnInt64(9), 0), 1000)),
+				Version:     uint32(s.ColumnInt64(4)),
+				Revision:    HostText(s.ColumnText(5)),
+				Status:      KnownStatus(fleet.SyncStatus(s.ColumnText(6))),
+				Reason:      HostText(s.ColumnText(7)),
+				Changes:     HostText(s.ColumnText(8)),
+				Corrections: int(min(max(s.ColumnInt64(9), 0), 1000)),
 			}
 			shared[s.ColumnInt64(1)] = r
 		}
-		r.Since, r.LastCorrected = instantOf(s.ColumnInt64(2)), instantOf(s.ColumnInt64(3))
+
+		r.Since = instantOf(s.ColumnInt64(2))
+		r.LastCorrected = instantOf(s.ColumnInt64(3))
 		r.Captured = instantOf(s.ColumnInt64(10) / int64(time.Second))
 		reports[fleet.NodeID(s.ColumnText(0))] = r
 	}, name)

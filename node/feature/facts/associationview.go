@@ -47,32 +47,35 @@ func (a *queryRun) createAssessed(t *table) error {
 			fmt.Fprintf(&selected, ", r.%[1]s AS %[1]s", attribute.Name)
 		}
 	}
+
 	err := a.db.Exec(fmt.Sprintf(`CREATE TEMP TABLE "%[1]s"(node_id TEXT%[2]s);
 CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`,
 		assessedTable, declared.String(), selected.String()))
 	if err != nil {
 		return err
 	}
+
 	a.unassessed = map[fleet.NodeID]string{}
 	var failed error
 	err = a.q.Associations(func(h *AssociationState) {
 		if failed != nil {
 			return
 		}
-		since, recurring := h.Since, int64(0)
+		since := h.Since
 		if h.Status == fleet.SyncUnknown {
-			if since = 0; a.unassessed[h.InstanceId] == "" {
+			since = 0
+			if a.unassessed[h.InstanceId] == "" {
 				a.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
 			}
 		}
-		if h.RecurringDrift {
-			recurring = 1
-		}
+
+		recurring := int64(oneIf(h.RecurringDrift))
 		failed = a.db.run(`INSERT INTO "`+assessedTable+`"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
 VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`, nil,
 			string(h.InstanceId), h.Name, int64(h.Version), h.Revision, string(h.Status), h.Severity, since.Nanos()/int64(time.Second),
 			h.Reason, h.Changes, h.LastCorrected.Nanos()/int64(time.Second), int64(h.Corrections), recurring)
 	})
+
 	if failed != nil {
 		return explain(failed)
 	}

@@ -82,6 +82,7 @@ func (o *packageOrder) compare(a, b string) int {
 	if c, ok := o.cache[key]; ok {
 		return c
 	}
+
 	managerA, a := o.untag(a)
 	managerB, b := o.untag(b)
 	manager := cmp.Or(managerA, managerB)
@@ -91,11 +92,15 @@ func (o *packageOrder) compare(a, b string) int {
 		manager = ""
 	}
 	c := compareAs(manager, o.checkEpoch(a, b), o.checkEpoch(b, a))
+
+	// Without a known format, the result is reliable only if all formats in the fleet agree.
+	disagrees := func(m string) bool { return compareAs(m, a, b) != c }
 	for _, v := range key {
-		if manager == "" && o.literals[v] && slices.ContainsFunc(o.managers, func(m string) bool { return compareAs(m, a, b) != c }) {
+		if manager == "" && o.literals[v] && slices.ContainsFunc(o.managers, disagrees) {
 			o.ambiguous = v
 		}
 	}
+
 	if len(o.cache) < maxCached && len(key[0])+len(key[1]) < 256 {
 		o.cache[key] = c
 	}
@@ -130,36 +135,58 @@ func (o *packageOrder) checkEpoch(v, other string) string {
 
 // addCollations registers the version orders on the query's connection.
 func (a *queryRun) addCollations() error {
-	o := &packageOrder{ofHost: map[string]string{}, literals: map[string]bool{}, cache: map[[2]string]int{}, epochless: map[string]bool{}}
+	o := &packageOrder{
+		ofHost:    map[string]string{},
+		literals:  map[string]bool{},
+		cache:     map[[2]string]int{},
+		epochless: map[string]bool{},
+	}
 	a.order = o
 	for _, t := range a.tokens {
 		if len(t.text) > 2 && t.text[0] == '\'' && isDigit(t.text[1]) {
 			o.literals[a.q.Query[t.start+1:t.end-1]] = true
 		}
 	}
+
 	err := a.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
 		release := args[0].RawText()
 		flavour, _ := pkgversion.Kernel(string(release[:min(len(release), inventory.MaxText)]))
 		ctx.ResultText(flavour)
 	})
-	for name, compare := range map[string]func(a, b string) int{"PACKAGE": o.compare, "DEB": pkgversion.Deb, "RPM": pkgversion.RPM, "KERNEL": compareKernels} {
+	collations := map[string]func(a, b string) int{
+		"PACKAGE": o.compare,
+		"DEB":     pkgversion.Deb,
+		"RPM":     pkgversion.RPM,
+		"KERNEL":  compareKernels,
+	}
+	for name, compare := range collations {
 		err = errors.Join(err, a.db.CreateCollation(name, func(a, b []byte) int {
 			// A collation cannot be interrupted, and the libraries allocate per segment.
 			return compare(string(a[:min(len(a), inventory.MaxText)]), string(b[:min(len(b), inventory.MaxText)]))
 		}))
 	}
-	query := strings.ToLower(a.q.Query)
-	patches := strings.Contains(query, "patch")
-	if err != nil || !patches && !strings.Contains(query, "application") {
+	if err != nil {
 		return err
 	}
-	err = a.db.run("SELECT DISTINCT Manager FROM row_application LIMIT 8", func(s *sqlite3.Stmt) error {
+	return a.readManagers(o)
+}
+
+// readManagers finds the package formats in the fleet, if the query can compare package versions.
+func (a *queryRun) readManagers(o *packageOrder) error {
+	query := strings.ToLower(a.q.Query)
+	patches := strings.Contains(query, "patch")
+	if !patches && !strings.Contains(query, "application") {
+		return nil
+	}
+
+	err := a.db.run("SELECT DISTINCT Manager FROM row_application LIMIT 8", func(s *sqlite3.Stmt) error {
 		o.managers = append(o.managers, s.ColumnText(0))
 		return nil
 	})
 	if err != nil || !patches || len(o.managers) < 2 {
 		return err
 	}
+
 	// A host can have a few packages of a foreign format, so take the majority of a sample.
 	return a.db.run(`SELECT node, (SELECT Manager FROM
 	(SELECT Manager FROM has_application JOIN row_application USING ("row id") WHERE "host id" = id LIMIT 31)

@@ -25,9 +25,11 @@ const (
 func (f *Facts) Answer(s *rpc.Server) {
 	rpc.MethodInventories.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
 		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
+		// The caller's position is only valid for the process that issued it.
 		if req.Boot != f.boot {
 			resp.Last = 0
 		}
+
 		if req.Before != 0 {
 			return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
 		}
@@ -42,11 +44,14 @@ func (f *Facts) Answer(s *rpc.Server) {
 				}
 				return nil
 			})
+
 		}
 		wait := time.NewTimer(copyWait)
 		defer wait.Stop()
 		for {
-			changed, before := f.watch(), resp.Last
+			// Watch before reading, so that a report that arrives in between is not missed.
+			changed := f.watch()
+			before := resp.Last
 			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
 				return resp, err
 			}
@@ -68,7 +73,8 @@ func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) e
 	return f.use(ctx, func() error {
 		room := rpc.MaxInventory
 		return f.reports.after(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
-			if room -= len(raw); room >= 0 {
+			room -= len(raw)
+			if room >= 0 {
 				resp.Last = n
 				if f.host.Store().Node(node) != nil {
 					resp.Lists = append(resp.Lists, raw)
@@ -83,10 +89,12 @@ func (f *Facts) replicate(ctx context.Context) {
 	var from fleet.NodeID
 	var last rpc.InventoriesRequest
 	var asked day // when older history was last requested
+
 	for ctx.Err() == nil {
 		leader := f.host.Leader()
 		if leader != from {
-			from, last = leader, rpc.InventoriesRequest{}
+			from = leader
+			last = rpc.InventoriesRequest{}
 		}
 		if leader != "" && leader != f.host.ID() {
 			var err error
@@ -113,6 +121,7 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 	if err != nil {
 		return err
 	}
+
 	for _, raw := range resp.Lists {
 		list, err := inventory.ParseReport(raw)
 		if err != nil {
@@ -122,26 +131,17 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 		if node == nil { // the next attempt fetches the report again
 			return fleet.Errorf(fleet.Unavailable, "received inventory for %s, which is not in this host's Raft log yet", list.Node)
 		}
+
 		if f.upToDate(list) {
 			continue
 		}
 		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
 			return err
 		}
-		contents := map[fleet.Digest][]byte{}
-		for missing := inventory.Missing(list, contents, f.Has); len(missing) > 0; {
-			more, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
-			if err != nil {
-				return err
-			}
-			for _, packed := range more.Contents {
-				contents[fleet.Sum(packed)] = packed
-			}
-			still := inventory.Missing(list, contents, f.Has)
-			if len(still) == len(missing) {
-				break // the host has sent a newer report, which follows
-			}
-			missing = still
+
+		contents, err := f.fetchContents(ctx, leader, list)
+		if err != nil {
+			return err
 		}
 		if len(inventory.Missing(list, contents, f.Has)) > 0 {
 			continue
@@ -150,8 +150,31 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			return err
 		}
 	}
+
 	last.Boot, last.After = resp.Boot, resp.Last
 	return nil
+}
+
+// fetchContents downloads the parts of a report that this host lacks and the leader still has.
+func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *inventory.Signed) (map[fleet.Digest][]byte, error) {
+	contents := map[fleet.Digest][]byte{}
+	missing := inventory.Missing(list, contents, f.Has)
+	for len(missing) > 0 {
+		more, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
+		if err != nil {
+			return nil, err
+		}
+		for _, packed := range more.Contents {
+			contents[fleet.Sum(packed)] = packed
+		}
+
+		still := inventory.Missing(list, contents, f.Has)
+		if len(still) == len(missing) {
+			break // the host has sent a newer report, which follows
+		}
+		missing = still
+	}
+	return contents, nil
 }
 
 // upToDate reports whether the stored report for list's host is at least as new as list. A
@@ -159,5 +182,11 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 func (f *Facts) upToDate(list *inventory.Signed) bool {
 	has, _ := f.held.Load(list.Node)
 	h, ok := has.(held)
-	return ok && (h.digest == list.Digest || h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano())
+	if !ok {
+		return false
+	}
+	if h.digest == list.Digest {
+		return true
+	}
+	return h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano()
 }

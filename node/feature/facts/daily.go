@@ -44,6 +44,7 @@ func (f *Facts) daily(ctx context.Context) error {
 		f.tidied = today
 		return nil
 	}
+
 	store := f.host.Store()
 	gone := func(node fleet.NodeID) bool { return store.Node(node) == nil && store.Removal(node) != nil }
 	since := today - keepDays
@@ -61,6 +62,8 @@ func (f *Facts) daily(ctx context.Context) error {
 	if err := errors.Join(f.reports.forget(gone), f.index.tidy(gone, today, since)); err != nil {
 		return err
 	}
+
+	// The old copies stay until the new one is complete.
 	tmp := filepath.Join(f.dir, "half.db")
 	if err := remove(tmp); err != nil {
 		return err
@@ -76,6 +79,7 @@ func (f *Facts) daily(ctx context.Context) error {
 			return err
 		}
 	}
+
 	f.tidied = today
 	if full { // rebuild from the compacted copy to free the space
 		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
@@ -114,9 +118,13 @@ func (r *reports) forget(gone func(fleet.NodeID) bool) error {
 	if err != nil || len(nodes) == 0 {
 		return err
 	}
+
 	return r.db.atomically(func() error {
 		for _, node := range nodes {
-			if err := errors.Join(r.db.run("DELETE FROM list WHERE node = ?", nil, node), r.db.run("DELETE FROM part WHERE node = ?", nil, node)); err != nil {
+			err := errors.Join(
+				r.db.run("DELETE FROM list WHERE node = ?", nil, node),
+				r.db.run("DELETE FROM part WHERE node = ?", nil, node))
+			if err != nil {
 				return err
 			}
 		}
@@ -136,6 +144,7 @@ func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
 	if err != nil {
 		return err
 	}
+
 	return x.db.atomically(func() error {
 		err := errors.Join(
 			x.db.run(`DELETE FROM has_patch_change WHERE "from day" < ?`, nil, today-keepDays),
@@ -145,15 +154,18 @@ func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
 		if err != nil {
 			return err
 		}
+
 		for _, t := range x.tables {
 			for _, host := range hosts {
 				if t.Table == changeTable {
 					break // a removed host's patch changes are kept
 				}
-				if err := x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table), nil, today, host); err != nil {
+				endRows := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table)
+				if err := x.db.run(endRows, nil, today, host); err != nil {
 					return err
 				}
 			}
+
 			err := x.db.run(fmt.Sprintf(`DELETE FROM "has_%s" WHERE "end day" < ?`, t.Table), nil, since)
 			if err == nil {
 				err = x.db.run(fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")
@@ -163,6 +175,7 @@ AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table), nil, t.Nam
 				return err
 			}
 		}
+
 		return x.db.run("UPDATE host SET first = ?1 WHERE first < ?1", nil, since)
 	})
 }

@@ -49,6 +49,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
 		return nil // an old report, copied from the leader or indexed again
 	}
+
 	gaps := map[string]partState{}
 	for _, t := range inventory.Types {
 		gaps[t.Name] = partState{}
@@ -63,6 +64,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	if err != nil {
 		return err
 	}
+
 	gaps[recordsNewTypes] = partState{}
 	text, err := json.Marshal(gaps)
 	if err != nil {
@@ -85,7 +87,9 @@ func (a *queryRun) historyStart() (rows, seen day, err error) {
 func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err error) {
 	nodes := a.nodes()
 	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
-	r.Hosts, r.Unknown = len(nodes), []fleet.UnknownFacts{}
+	r.Hosts = len(nodes)
+	r.Unknown = []fleet.UnknownFacts{}
+
 	if a.asked[patchType] {
 		a.asked[summaryType] = true
 	}
@@ -93,6 +97,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 	if err := a.assessHardening(nodes); err != nil {
 		return err
 	}
+
 	types := slices.Sorted(maps.Keys(a.asked))
 	readsReport := a.reads["part.host"] > 0
 	needsReports := len(types) > 0 || readsReport
@@ -101,7 +106,8 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 		if first, tracked, err = a.historyStart(); err != nil {
 			return err
 		}
-		r.NoData = a.hostsOfDay == 0 || needsReports && *a.at < first
+		beforeHistory := needsReports && *a.at < first
+		r.NoData = a.hostsOfDay == 0 || beforeHistory
 		if needsReports && !r.NoData && *a.at < tracked {
 			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
 		}
@@ -109,6 +115,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 	if a.at != nil && a.asked[inventory.AssociationType] && !r.NoData {
 		r.Warnings = append(r.Warnings, pastAssociations)
 	}
+
 	hosts, err := a.hostStates(types, now, tracked)
 	if err != nil {
 		return err
@@ -117,6 +124,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 	if err != nil {
 		return err
 	}
+
 	for _, n := range nodes {
 		h := hosts[n.ID]
 		state := h.combine(types)
@@ -124,6 +132,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 			state.Problem = "the report table has no history"
 		}
 		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(h.made), Problem: state.Problem}
+
 		if a.asked[summaryType] {
 			scan, ok := scans[n.ID]
 			if !ok {
@@ -137,12 +146,11 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 				u.Problem, u.Current = why, false
 			}
 		}
-		if why := a.unassessed[n.ID]; why != "" && a.asked[inventory.AssociationType] && h.current && u.Problem == "" {
-			u.Problem, u.Current = why, true
+
+		if h.current {
+			a.applyDoubts(&u)
 		}
-		if why := a.doubts[n.ID]; why != "" && h.current && (u.Problem == "" || strings.HasPrefix(u.Problem, inventory.ErrUnsupported.Error())) {
-			u.Problem, u.Current = why, true
-		}
+
 		if needsReports && (!h.current || u.Problem != "") {
 			r.Unknown = append(r.Unknown, u)
 		}
@@ -151,6 +159,21 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 		}
 	}
 	return nil
+}
+
+// applyDoubts marks a host with a current report as unknown if its associations, exposure or
+// hardening could not be assessed.
+func (a *queryRun) applyDoubts(u *fleet.UnknownFacts) {
+	if why := a.unassessed[u.InstanceId]; why != "" && a.asked[inventory.AssociationType] && u.Problem == "" {
+		u.Problem = why
+		u.Current = true
+	}
+
+	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventory.ErrUnsupported.Error())
+	if why := a.doubts[u.InstanceId]; why != "" && replaceable {
+		u.Problem = why
+		u.Current = true
+	}
 }
 
 // combine returns the oldest capture time and the first problem among the types.
@@ -173,7 +196,8 @@ func (h hostState) combine(types []string) partState {
 				p.Problem = inventory.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
 			}
 		}
-		all = partState{min(all.Captured, p.Captured), cmp.Or(all.Problem, p.Problem)}
+		all.Captured = min(all.Captured, p.Captured)
+		all.Problem = cmp.Or(all.Problem, p.Problem)
 	}
 	return all
 }
@@ -183,6 +207,7 @@ func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 	if a.at != nil {
 		return a.pastStates(types, tracked)
 	}
+
 	quoted := []string{"NULL"} // with an empty list, SQLite scans all of part for each host
 	for _, typ := range types {
 		quoted = append(quoted, sqlite3.Quote(typ))
@@ -192,7 +217,8 @@ func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
-			hosts[id] = hostState{made, now.Sub(time.Unix(0, made)) <= maxReportAge && a.q.Online(id), map[string]partState{}}
+			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
+			hosts[id] = hostState{made: made, current: fresh && a.q.Online(id), parts: map[string]partState{}}
 		}
 		hosts[id].parts[s.ColumnText(2)] = partState{s.ColumnInt64(3), s.ColumnText(4)}
 		return nil
@@ -214,18 +240,22 @@ func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hos
 			return nil, err
 		}
 	}
+
 	hosts := map[fleet.NodeID]hostState{}
 	err := a.db.run(`SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
 FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
 WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
-		h := hostState{s.ColumnInt64(2), day(s.ColumnInt64(3)) == *a.at, map[string]partState{}}
-		text, gaps := s.ColumnText(4), map[string]partState{}
+		h := hostState{made: s.ColumnInt64(2), current: day(s.ColumnInt64(3)) == *a.at, parts: map[string]partState{}}
+		text := s.ColumnText(4)
+		gaps := map[string]partState{}
 		if text == "" {
 			// Older releases kept only the last report's time and problems. A collector
 			// that has no data now is assumed to have had none then.
-			text, gaps[changeType] = s.ColumnText(5), partState{}
-			gaps[inventory.SessionPolicyType], gaps[inventory.AssociationType] = partState{}, partState{}
+			text = s.ColumnText(5)
+			gaps[changeType] = partState{}
+			gaps[inventory.SessionPolicyType] = partState{}
+			gaps[inventory.AssociationType] = partState{}
 			gaps[inventory.WindowsUpdateType] = partState{}
 			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
 				h.made = last
@@ -233,6 +263,7 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 				h.current = *a.at < tracked
 			}
 		}
+
 		if err := json.Unmarshal([]byte(text), &gaps); err != nil {
 			return err
 		}
@@ -241,11 +272,17 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 				gaps[typ] = partState{}
 			}
 		}
+
+		// gaps lists a built-in type if it was missing or failed, but a custom type if it was reported.
 		for _, typ := range types {
 			custom := strings.HasPrefix(typ, customPrefix)
-			if gap, ok := gaps[typ]; !ok && (!custom || hadRows[[2]string{s.ColumnText(0), typ}]) {
-				h.parts[typ] = partState{Captured: h.made}
-			} else if gap.Problem != "" || ok && custom {
+			gap, listed := gaps[typ]
+			switch {
+			case !listed:
+				if !custom || hadRows[[2]string{s.ColumnText(0), typ}] {
+					h.parts[typ] = partState{Captured: h.made}
+				}
+			case custom || gap.Problem != "":
 				h.parts[typ] = gap
 			}
 		}
@@ -266,8 +303,10 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
 	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount
 FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE `+a.when()+" AND "+a.requested(), func(s *sqlite3.Stmt) error {
-		id, scan := fleet.NodeID(s.ColumnText(0)), partState{s.ColumnInt64(1) * int64(time.Second), s.ColumnText(2)}
-		if scan.Problem == "" && a.at == nil && s.ColumnInt64(4) == 0 {
+		id := fleet.NodeID(s.ColumnText(0))
+		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}
+		compliant := s.ColumnInt64(4) == 0
+		if scan.Problem == "" && a.at == nil && compliant {
 			scan.Problem = unreached(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
 		}
 		scans[id] = scan

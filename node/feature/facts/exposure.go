@@ -22,10 +22,15 @@ import (
 )
 
 // exposureTypes are the inventory types that exposure depends on.
-var exposureTypes = []string{"AWS:InstanceInformation", "AWS:Application", "Fleet:Kernel", inventory.RepositoryType, inventory.ReplacedType}
+var exposureTypes = []string{
+	"AWS:InstanceInformation", "AWS:Application", "Fleet:Kernel", inventory.RepositoryType, inventory.ReplacedType,
+}
 
 // containers run their host's kernel. The names are those of systemd-detect-virt.
-var containers = []string{"docker", "podman", "lxc", "lxc-libvirt", "systemd-nspawn", "openvz", "rkt", "wsl", "proot", "pouch", "oci", "container-other"}
+var containers = []string{
+	"docker", "podman", "lxc", "lxc-libvirt", "systemd-nspawn", "openvz",
+	"rkt", "wsl", "proot", "pouch", "oci", "container-other",
+}
 
 // hostSet has a bit for each index of exposure.hosts.
 type hostSet []uint64
@@ -145,15 +150,23 @@ func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*expos
 	if a.q.Advisories == nil || a.q.Rewind != 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
 	}
+
 	x := &exposure{queryRun: a, cve: cve, index: map[int64]int{}}
-	if x.asks = a.named("cve"); cve != "" {
+	x.asks = a.named("cve")
+	if cve != "" {
 		x.asks = []string{cve}
 	}
 	x.exploited, x.kevProblem = a.q.Advisories(advisory.KEV)
 	x.only = func(id string) bool {
-		return (cve == "" || id == cve) && (!onlyExploited || x.exploited.Describe(id) != nil)
+		if cve != "" && id != cve {
+			return false
+		}
+		return !onlyExploited || x.exploited.Describe(id) != nil
 	}
-	for _, step := range []func() error{x.readHosts, x.classify, x.requirePackages, x.matchInstalled, x.matchKernels, x.matchReplaced} {
+
+	// matchInstalled collects the kernel images and findings that the last two steps need.
+	steps := []func() error{x.readHosts, x.classify, x.requirePackages, x.matchInstalled, x.matchKernels, x.matchReplaced}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -188,18 +201,24 @@ func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost,
 func (x *exposure) readHosts() error {
 	err := x.db.run(`SELECT host, node_id, node FROM "all hosts" WHERE host > 0 ORDER BY host`, func(s *sqlite3.Stmt) error {
 		h := &exposedHost{key: s.ColumnInt64(0), id: fleet.NodeID(s.ColumnText(1)), name: s.ColumnText(2)}
-		x.hosts, x.index[h.key] = append(x.hosts, h), len(x.hosts)
+		x.index[h.key] = len(x.hosts)
+		x.hosts = append(x.hosts, h)
 		return nil
 	})
-	return cmp.Or(err,
-		x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", "1", func(h *exposedHost, s *sqlite3.Stmt) {
-			h.platform, h.version = s.ColumnText(1), s.ColumnText(2)
-		}),
-		x.eachRow("system", "Virtualization", "1", func(h *exposedHost, s *sqlite3.Stmt) { h.container = slices.Contains(containers, s.ColumnText(1)) }),
-		x.eachRow("kernel", "Release, Build", "Running", func(h *exposedHost, s *sqlite3.Stmt) { h.uname, h.build = s.ColumnText(1), s.ColumnText(2) }),
-		x.eachRow("repository", "Name, File", "1", func(h *exposedHost, s *sqlite3.Stmt) {
-			h.repositories = append(h.repositories, [2]string{s.ColumnText(1), s.ColumnText(2)})
-		}))
+
+	platformErr := x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+		h.platform, h.version = s.ColumnText(1), s.ColumnText(2)
+	})
+	systemErr := x.eachRow("system", "Virtualization", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+		h.container = slices.Contains(containers, s.ColumnText(1))
+	})
+	kernelErr := x.eachRow("kernel", "Release, Build", "Running", func(h *exposedHost, s *sqlite3.Stmt) {
+		h.uname, h.build = s.ColumnText(1), s.ColumnText(2)
+	})
+	repositoryErr := x.eachRow("repository", "Name, File", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+		h.repositories = append(h.repositories, [2]string{s.ColumnText(1), s.ColumnText(2)})
+	})
+	return cmp.Or(err, platformErr, systemErr, kernelErr, repositoryErr)
 }
 
 func (x *exposure) classify() error {
@@ -207,13 +226,16 @@ func (x *exposure) classify() error {
 		class *hostClass
 		doubt string
 	}
-	classes, bySettings := map[string]*hostClass{}, map[string]known{}
+	classes := map[string]*hostClass{}
+	bySettings := map[string]known{}
+
 	for i, h := range x.hosts {
 		// Both keys are quoted, or a host could imitate the key of others and choose their class.
 		settings := fmt.Sprintf("%q %q %q", h.platform, h.version, h.repositories)
 		k, ok := bySettings[settings]
 		if !ok {
-			release, channels := advisory.ReleaseOf(h.platform, h.version), advisory.Channels(h.platform, h.version, h.repositories)
+			release := advisory.ReleaseOf(h.platform, h.version)
+			channels := advisory.Channels(h.platform, h.version, h.repositories)
 			var data *advisory.Data
 			data, k.doubt = x.dataFor(h, release, channels)
 			key := fmt.Sprintf("%q %q", release, channels)
@@ -224,7 +246,10 @@ func (x *exposure) classify() error {
 			k.class = classes[key]
 			bySettings[settings] = k
 		}
-		if h.class, h.doubt = k.class, k.doubt; k.class != nil {
+
+		h.class = k.class
+		h.doubt = k.doubt
+		if k.class != nil {
 			k.class.hosts.add(i)
 		}
 	}
@@ -234,9 +259,11 @@ func (x *exposure) classify() error {
 func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []string) (_ *advisory.Data, doubt string) {
 	if release == "" {
 		return nil, "fleet has no source of advisories for " + strings.TrimSpace(h.platform+" "+h.version)
-	} else if slices.Contains(channels, advisory.FIPS) {
+	}
+	if slices.Contains(channels, advisory.FIPS) {
 		return nil, "fleet does not read the advisories for Ubuntu's FIPS packages"
 	}
+
 	data, doubt := x.q.Advisories(release)
 	for _, id := range x.asks {
 		switch {
@@ -244,8 +271,12 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 		case !advisory.IsCVE(strings.ToUpper(id)):
 			doubt = fmt.Sprintf("%.64s is not a CVE; an advisory that names CVEs is listed under those", id)
 		default:
-			doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list %s: it %s, or does not apply", release, data.Newest.Format(time.DateOnly), id,
-				map[bool]string{true: "is newer", false: "has no fix yet"}[release.ListsUnfixed()])
+			reason := "has no fix yet"
+			if release.ListsUnfixed() {
+				reason = "is newer"
+			}
+			doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list %s: it %s, or does not apply",
+				release, data.Newest.Format(time.DateOnly), id, reason)
 		}
 	}
 	return data, doubt
@@ -261,12 +292,21 @@ func (x *exposure) doubt(hosts hostSet, why string) {
 func (x *exposure) requirePackages() error {
 	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.when() + " LIMIT 1"
 	for _, h := range x.hosts {
-		if found := false; h.class != nil {
-			if err := x.db.run(sql, func(*sqlite3.Stmt) error { found = true; return nil }, h.key, h.class.data.Release.Manager()); err != nil {
-				return err
-			} else if !found {
-				h.doubt = cmp.Or(h.doubt, "the host's "+h.class.data.Release.Manager()+" database is empty")
-			}
+		if h.class == nil {
+			continue
+		}
+
+		manager := h.class.data.Release.Manager()
+		found := false
+		err := x.db.run(sql, func(*sqlite3.Stmt) error {
+			found = true
+			return nil
+		}, h.key, manager)
+		if err != nil {
+			return err
+		}
+		if !found {
+			h.doubt = cmp.Or(h.doubt, "the host's "+manager+" database is empty")
 		}
 	}
 	return nil
@@ -409,7 +449,13 @@ func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {
 }
 
 func packageAt(s *sqlite3.Stmt, i int) advisory.Package {
-	return advisory.Package{Name: s.ColumnText(i), Version: s.ColumnText(i + 1), Source: s.ColumnText(i + 2), SourceVersion: s.ColumnText(i + 3), Module: s.ColumnText(i + 4)}
+	return advisory.Package{
+		Name:          s.ColumnText(i),
+		Version:       s.ColumnText(i + 1),
+		Source:        s.ColumnText(i + 2),
+		SourceVersion: s.ColumnText(i + 3),
+		Module:        s.ColumnText(i + 4),
+	}
 }
 
 // groups collects hosts by a key, in a stable order.
@@ -423,7 +469,8 @@ func (g *groups[K]) add(x *exposure, key K, host int) {
 		g.hosts = map[K]hostSet{}
 	}
 	if g.hosts[key] == nil {
-		g.keys, g.hosts[key] = append(g.keys, key), x.newSet()
+		g.keys = append(g.keys, key)
+		g.hosts[key] = x.newSet()
 	}
 	g.hosts[key].add(host)
 }
@@ -435,37 +482,55 @@ func (x *exposure) matchKernels() error {
 	}
 	var all groups[setup]
 	for i, h := range x.hosts {
-		if h.class != nil && !h.container && (x.cve == "" || h.class.data.InKernel(x.cve)) {
+		if h.class == nil || h.container {
+			continue
+		}
+		if x.cve == "" || h.class.data.InKernel(x.cve) {
 			all.add(x, setup{h.class, h.uname, h.build, fmt.Sprint(h.images)}, i)
 		}
 	}
+
 	for _, k := range all.keys {
 		if err := x.checkLimits(); err != nil {
 			return err
 		}
+
+		// All hosts of a group have the same images.
+		first := slices.Collect(all.hosts[k].all())[0]
 		var images []advisory.Package
-		for _, i := range x.hosts[slices.Collect(all.hosts[k].all())[0]].images {
+		for _, i := range x.hosts[first].images {
 			images = append(images, x.images[i])
 		}
 		running, newest, problem := k.class.data.Release.RunningKernel(k.uname, k.build, images)
-		problem = cmp.Or(problem, overlong(running), overlong(newest))                        // two matches for each host need no quota
-		if problem == "" && !k.class.data.Lists(running, func(string) bool { return true }) { // every kernel of a distribution has advisories
+		problem = cmp.Or(problem, overlong(running), overlong(newest)) // two matches for each host need no quota
+
+		// Every kernel of a distribution has advisories.
+		anyCVE := func(string) bool { return true }
+		if problem == "" && !k.class.data.Lists(running, anyCVE) {
 			problem = "the advisory data has nothing about the running kernel " + k.uname + ", which may be from another vendor"
 		}
 		if problem != "" {
 			x.doubt(all.hosts[k], problem)
 			continue
 		}
-		findings, remaining := slices.Clone(x.match(k.class, running)), x.match(k.class, newest)
+
+		// A CVE that the newest installed kernel does not have only needs a reboot. The
+		// findings are cloned because match caches them.
+		findings := slices.Clone(x.match(k.class, running))
+		remaining := x.match(k.class, newest)
+		byCVE := func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }
 		for i := range findings {
-			if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }); !found {
+			if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, byCVE); !found {
 				findings[i].Status = fleet.StillRunning
 			}
 		}
+
 		// Hosts that differ only in their older kernels share a row.
-		if i := slices.IndexFunc(x.packages, func(e exposed) bool {
-			return e.running == "kernel" && e.Package == running && e.release == k.class.data.Release && slices.Equal(e.findings, findings)
-		}); i >= 0 {
+		i := slices.IndexFunc(x.packages, func(e exposed) bool {
+			sameKernel := e.running == "kernel" && e.Package == running && e.release == k.class.data.Release
+			return sameKernel && slices.Equal(e.findings, findings)
+		})
+		if i >= 0 {
 			x.packages[i].hosts.include(all.hosts[k])
 		} else {
 			x.add(k.class, running, "kernel", findings, all.hosts[k])
@@ -483,7 +548,8 @@ func (x *exposure) matchReplaced() error {
 	}
 	var all groups[replaced]
 	err := x.eachRow("replaced", "Name, FullVersion, Source, SourceVersion, Module, Programs", "1", func(h *exposedHost, s *sqlite3.Stmt) {
-		switch r := (replaced{h.class, packageAt(s, 1), s.ColumnText(6)}); {
+		r := replaced{h.class, packageAt(s, 1), s.ColumnText(6)}
+		switch {
 		case h.class == nil, h.class.data.Release.IsKernel(r.Package):
 		case r.Version != "":
 			all.add(x, r, x.index[h.key])
@@ -557,12 +623,15 @@ func (x *exposure) readAcceptances(now time.Time) {
 	if x.at != nil { // today's decisions do not excuse a past day
 		return
 	}
-	store, byLabels := x.q.Store, map[string]hostSet{}
+
+	store := x.q.Store
+	byLabels := map[string]hostSet{}
 	for _, d := range store.Definitions(fleet.RiskAcceptanceType, "", "", 0) {
 		a, err := advisory.ParseAcceptance(store.DefinedContent(d.Newest().Content))
 		if d.Newest().Removed || err != nil || !now.Before(a.End()) {
 			continue
 		}
+
 		key := strings.Join(a.Labels, "\n")
 		if byLabels[key] == nil {
 			byLabels[key] = x.newSet()

@@ -69,7 +69,13 @@ const openPause = time.Minute
 
 // New returns the inventory store for h.
 func New(h Host) *Facts {
-	return &Facts{host: h, boot: rand.Text(), queryTime: queryTime, querySlots: quota.NewQueue[any](maxConcurrent, maxConcurrent), changed: make(chan struct{})}
+	return &Facts{
+		host:       h,
+		boot:       rand.Text(),
+		queryTime:  queryTime,
+		querySlots: quota.NewQueue[any](maxConcurrent, maxConcurrent),
+		changed:    make(chan struct{}),
+	}
 }
 
 // held identifies the report that is stored for a host.
@@ -109,6 +115,7 @@ func (f *Facts) Run(ctx context.Context) error {
 	wg.Go(func() { f.watchScans(ctx) })
 	f.replicate(ctx)
 	wg.Wait()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ended = true
@@ -137,6 +144,7 @@ func (f *Facts) open(ctx context.Context) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return err
 	}
+
 	name := filepath.Join(f.dir, reportsFile)
 	var err error
 	if f.reports, err = openReports(name); err != nil {
@@ -149,6 +157,7 @@ func (f *Facts) open(ctx context.Context) error {
 			return err
 		}
 	}
+
 	err = f.reports.each(ctx, func(list *inventory.Signed) error {
 		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
 		return nil
@@ -156,6 +165,7 @@ func (f *Facts) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	f.index, err = openIndex(f.indexFile())
 	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
 		if err := f.importHistory(ctx, f.indexFile()); err != nil || f.index != nil {
@@ -182,6 +192,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 	if err := remove(f.indexFile()); err != nil {
 		return err
 	}
+
 	index := f.restore(ctx)
 	if index == nil {
 		var err error
@@ -189,6 +200,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 			return err
 		}
 	}
+
 	hosts := 0
 	err := f.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
@@ -199,6 +211,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 		return err
 	}
 	f.index = index
+
 	if hosts == 0 {
 		return nil // initial creation, not worth logging
 	}
@@ -223,6 +236,7 @@ func (f *Facts) use(ctx context.Context, fn func() error) error {
 	if f.ended {
 		return fleet.Errorf(fleet.Unavailable, "this host is stopping")
 	}
+
 	if f.index == nil {
 		if time.Now().Before(f.retryAt) {
 			return f.openErr
@@ -262,6 +276,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 			return err
 		}
 	}
+
 	return f.use(ctx, func() error {
 		if err := f.reports.put(list, contents); err != nil {
 			return err
@@ -269,6 +284,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
 		close(f.changed)
 		f.changed = make(chan struct{})
+
 		err := f.daily(ctx)
 		if err != nil && !isCorrupt(err) && f.index != nil {
 			f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)

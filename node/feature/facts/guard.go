@@ -37,11 +37,13 @@ func (d *database) guard(ctx context.Context, use func() error) (err error) {
 	if err != nil {
 		return errors.Join(err, d.close())
 	}
+
 	d.SetInterrupt(ctx)
 	disarm := revokeAfter(ctx, instance.Buf[:cap(instance.Buf)])
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
-		p, revoked := recover(), disarm()
+		p := recover()
+		revoked := disarm()
 		if p != nil {
 			err = explainPanic(p, *instance.X__stack_pointer())
 		}

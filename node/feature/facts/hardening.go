@@ -21,10 +21,13 @@ func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 		return nil
 	}
 	a.asked[inventory.ScapSummaryType] = true
-	scans, named := map[fleet.NodeID]map[string]string{}, a.named("profile")
+
+	named := a.named("profile")
 	for i := range named {
 		named[i] = strings.ToLower(named[i])
 	}
+
+	scans := map[fleet.NodeID]map[string]string{} // by host and profile: why the scan is unusable, or ""
 	err := a.db.run(`SELECT node_id, lower(Profile), coalesce("Unknown", Stale, '') FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
 JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.Stmt) error {
 		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
@@ -34,8 +37,10 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 		scans[id][profile] = s.ColumnText(2)
 		return nil
 	})
+
 	for _, n := range nodes {
-		doubt, own := "", scans[n.ID]
+		own := scans[n.ID]
+		doubt := ""
 		if own == nil {
 			doubt = "never scanned: run fleet hardening scan"
 		}
@@ -51,13 +56,20 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 		}
 		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], doubt)
 	}
+
+	// A misspelled result matches no rows, which would look like a pass.
 	for _, result := range a.named("result") {
-		for i := 0; a.asked[inventory.ScapResultType] && !slices.Contains(scapResults, strings.ToLower(result)) && i < len(nodes); i++ {
-			a.doubts[nodes[i].ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
+		if !a.asked[inventory.ScapResultType] || slices.Contains(scapResults, strings.ToLower(result)) {
+			continue
+		}
+		for _, n := range nodes {
+			a.doubts[n.ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
 		}
 	}
+
 	for _, rule := range a.named("rule") {
-		err = cmp.Or(err, a.requireRule(nodes, rule, named))
+		ruleErr := a.requireRule(nodes, rule, named)
+		err = cmp.Or(err, ruleErr)
 	}
 	return err
 }
@@ -74,6 +86,7 @@ WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND `+a.when(), 
 		}
 		return nil
 	}, rule)
+
 	for _, n := range nodes {
 		if !checked[n.ID] {
 			a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], fmt.Sprintf("no scan has checked the rule %.100s", rule))

@@ -37,6 +37,7 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 	if err != nil || first >= before || len(all) == 0 {
 		return err
 	}
+
 	file, err := os.Open(all[0])
 	if err != nil {
 		return err
@@ -46,6 +47,7 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 	if err != nil {
 		return err
 	}
+
 	resp.Size = info.Size()
 	if _, err := fmt.Sscanf(filepath.Base(all[0]), copyPattern, &resp.Copy); err != nil {
 		return err
@@ -67,6 +69,7 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	if err != nil || first <= dayOf(f.host.Stamp())-keepDays+7 { // older history is about to expire anyway
 		return err
 	}
+
 	file, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -98,11 +101,13 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 		case copyDay != 0 && resp.Copy != copyDay, len(resp.Piece) == 0:
 			return 0, fleet.Errorf(fleet.Unavailable, "download of the inventory index for day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
 		}
+
 		copyDay = resp.Copy
 		if _, err := to.WriteAt(resp.Piece, at); err != nil {
 			return 0, err
 		}
-		if at += int64(len(resp.Piece)); at >= resp.Size {
+		at += int64(len(resp.Piece))
+		if at >= resp.Size {
 			return at, nil
 		}
 	}
@@ -119,6 +124,7 @@ func (f *Facts) importHistory(ctx context.Context, name string) error {
 		f.host.Log("facts").Warn("cannot import inventory history", "file", name, "err", err)
 		return remove(made)
 	}
+
 	for _, old := range f.copies() {
 		if err := remove(old); err != nil {
 			return err
@@ -148,6 +154,7 @@ func (x *index) importRows(other *index) error {
 	if err := x.db.run("ATTACH ? AS other", nil, "file:"+escapePath(other.name)+"?mode=ro"); err != nil {
 		return err
 	}
+
 	return x.db.atomically(func() error {
 		for _, t := range other.tables {
 			if x.tables[t.Name] == nil { // a custom type
@@ -155,20 +162,26 @@ func (x *index) importRows(other *index) error {
 					return err
 				}
 			}
-			for table, columns := range map[string]string{
-				"row_" + t.Table: `"row id", "row hash"` + names(t.shared), "has_" + t.Table: `"host id", "row id", "from day", "end day"` + names(t.own),
-			} {
+			columnsOf := map[string]string{
+				"row_" + t.Table: `"row id", "row hash"` + names(t.shared),
+				"has_" + t.Table: `"host id", "row id", "from day", "end day"` + names(t.own),
+			}
+			for table, columns := range columnsOf {
 				if err := x.db.Exec(fmt.Sprintf(`INSERT INTO main."%[1]s"(%[2]s) SELECT %[2]s FROM other."%[1]s"`, table, columns)); err != nil {
 					return err
 				}
 			}
 		}
+
 		err := x.db.Exec(`INSERT INTO main.host SELECT id, node, made, first FROM other.host;
 INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.part;
 INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
 INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
+
 		for _, t := range inventory.Types {
-			if o := other.tables[t.Name]; err == nil && (o == nil || attributesOf(o.Type) != attributesOf(t)) {
+			theirs := other.tables[t.Name]
+			sameColumns := theirs != nil && attributesOf(theirs.Type) == attributesOf(t)
+			if err == nil && !sameColumns {
 				// The release that wrote the other index dropped attributes that this release needs.
 				// Invalidate the digests so that the reports are indexed again, and the row hashes so that the
 				// incomplete rows are not reused.

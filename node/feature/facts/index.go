@@ -67,6 +67,7 @@ func createIndex(name string) (*index, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	x := &index{name: name, db: db, tables: map[string]*table{}}
 	err = db.atomically(func() error {
 		if err := db.Exec(indexSchema + addedSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
@@ -136,6 +137,7 @@ func (x *index) load() error {
 	case state != "ok":
 		return fmt.Errorf("the index is corrupt: %s", state)
 	}
+
 	if err := x.db.Exec(addedSchema); err != nil {
 		return err
 	}
@@ -154,17 +156,24 @@ func (x *index) load() error {
 			}
 			t.Attributes = append(t.Attributes, a)
 		}
+
 		switch {
 		case ours:
 			known.Attributes = t.Attributes
 			x.remember(known)
-		case strings.HasPrefix(t.Name, customPrefix) && notInTable.ReplaceAllString(t.Table, "_") == t.Table && len(t.Attributes) <= inventory.MaxAttributes:
+		case isValidCustom(t):
 			x.remember(t)
 		default:
 			x.foreign = true
 		}
 		return nil
 	})
+}
+
+// isValidCustom checks a custom type from an index file, which can come from another host.
+func isValidCustom(t inventory.Type) bool {
+	safeName := notInTable.ReplaceAllString(t.Table, "_") == t.Table
+	return strings.HasPrefix(t.Name, customPrefix) && safeName && len(t.Attributes) <= inventory.MaxAttributes
 }
 
 func (x *index) close() error { return x.db.close() }
@@ -207,6 +216,7 @@ func (x *index) addTable(t inventory.Type) error {
 			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), declare(a))
 		}
 	}
+
 	sql := fmt.Sprintf(`
 CREATE TABLE "row_%[1]s"("row id" INTEGER PRIMARY KEY, "row hash" BLOB NOT NULL UNIQUE%[2]s);
 CREATE TABLE "has_%[1]s"("host id" INTEGER NOT NULL, "row id" INTEGER NOT NULL, "from day" INTEGER NOT NULL, "end day" INTEGER, %[3]s
@@ -240,14 +250,18 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 	if err := x.retryOperators(store, list.Node); err != nil {
 		return err
 	}
+
+	// The changed parts are unpacked first, because the schema cannot grow inside the transaction.
 	contents := map[fleet.Digest]inventory.Content{}
 	for _, p := range list.Parts {
 		if p.Digest.IsZero() {
 			continue
 		}
-		if same, err := x.hasPart(list.Node, p); err != nil {
+		same, err := x.hasPart(list.Node, p)
+		if err != nil {
 			return err
-		} else if same {
+		}
+		if same {
 			continue
 		}
 		packed, err := content(p.Digest)
@@ -263,6 +277,7 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 			return err
 		}
 	}
+
 	return x.db.atomically(func() error {
 		host, err := x.host(list, today)
 		if err != nil {
@@ -278,11 +293,13 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 		if err != nil {
 			return err
 		}
+
 		in := intake{index: x, store: store, node: list.Node, hostID: host, now: now, first: len(old) == 0}
 		for _, p := range list.Parts {
 			before, known := old[p.Type]
 			delete(old, p.Type)
-			if known && p.Digest.IsZero() && p.Problem != "" && !p.Unsupported() {
+			failed := p.Digest.IsZero() && p.Problem != "" && !p.Unsupported()
+			if known && failed {
 				// The collector has failed since the agent started: keep the last good rows.
 				err = x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, host, p.Type)
 			} else {
@@ -295,6 +312,8 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 				return err
 			}
 		}
+
+		// The remaining types are no longer in the report.
 		for typ := range old {
 			if err := in.update(typ, inventory.Content{}); err != nil {
 				return err
@@ -350,11 +369,13 @@ func (x *index) hasPart(node fleet.NodeID, p inventory.Part) (same bool, err err
 
 // replace replaces the host's rows of one type with those in c.
 func (x intake) replace(typ string, c inventory.Content) error {
-	host, today := x.hostID, dayOf(x.now)
+	host := x.hostID
+	today := dayOf(x.now)
 	t := x.tables[typ]
 	if t == nil {
 		return nil // a type from a newer release, or beyond maxCustom
 	}
+
 	had, err := x.rowsOf(t, host, today)
 	if err != nil {
 		return err
@@ -363,6 +384,7 @@ func (x intake) replace(typ string, c inventory.Content) error {
 	for _, h := range had {
 		before[h.row] = before[h.row] || !h.ended
 	}
+
 	for _, r := range c.Rows {
 		shared, own := t.split(c.Attributes, r)
 		id, err := x.row(t, shared)
@@ -370,23 +392,29 @@ func (x intake) replace(typ string, c inventory.Content) error {
 			return err
 		}
 		after[id] = true
+
 		key := rowKey(id, own)
 		h, has := had[key]
 		delete(had, key)
 		switch {
 		case h.ended: // removed and added again today: undo the removal
-			err = x.db.run(fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table), nil, host, id, h.since)
+			sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table)
+			err = x.db.run(sql, nil, host, id, h.since)
 		case !has:
 			inserted[id] = true
-			err = x.db.run(fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`, t.Table, names(t.own), placeholders(len(own))),
-				nil, append([]any{host, id, today}, own...)...)
+			sql := fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`,
+				t.Table, names(t.own), placeholders(len(own)))
+			err = x.db.run(sql, nil, append([]any{host, id, today}, own...)...)
 		}
 		if err != nil {
 			return err
 		}
 	}
+
+	// The remaining rows are no longer reported. One that was added today leaves no history.
 	for _, h := range had {
-		if h.ended || h.since == today && inserted[h.row] { // only its times changed: it was replaced above
+		replacedAbove := h.since == today && inserted[h.row] // only its times changed
+		if h.ended || replacedAbove {
 			continue
 		}
 		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
@@ -406,6 +434,7 @@ func (x *index) extendSchema(p inventory.Part, c inventory.Content) error {
 	if !strings.HasPrefix(p.Type, customPrefix) {
 		return nil
 	}
+
 	t := x.tables[p.Type]
 	if t == nil {
 		if len(x.tables) >= len(inventory.Types)+maxCustom {
@@ -420,10 +449,14 @@ func (x *index) extendSchema(p inventory.Part, c inventory.Content) error {
 		}
 		t = x.tables[p.Type]
 	}
+
 	for _, name := range c.Attributes {
-		if _, ok := t.columns[strings.ToLower(name)]; ok || len(t.Attributes) >= inventory.MaxAttributes || strings.HasPrefix(strings.ToLower(name), "row ") {
+		_, exists := t.columns[strings.ToLower(name)]
+		reserved := strings.HasPrefix(strings.ToLower(name), "row ") // for "row id" and "row hash"
+		if exists || reserved || len(t.Attributes) >= inventory.MaxAttributes {
 			continue
 		}
+
 		grown := t.Type
 		grown.Attributes = append(slices.Clip(grown.Attributes), inventory.Attribute{Name: name})
 		err := x.db.atomically(func() error {
@@ -460,17 +493,19 @@ type rowRef struct {
 func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, error) {
 	rows := map[string]rowRef{}
 	own := make([]any, len(t.own))
-	err := x.db.run(fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`, names(t.own), t.Table),
-		func(s *sqlite3.Stmt) error {
-			for i := range own {
-				if own[i] = nil; s.ColumnType(i+3) == sqlite3.INTEGER {
-					own[i] = s.ColumnInt64(i + 3)
-				}
+	sql := fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`,
+		names(t.own), t.Table)
+	err := x.db.run(sql, func(s *sqlite3.Stmt) error {
+		for i := range own {
+			own[i] = nil
+			if s.ColumnType(i+3) == sqlite3.INTEGER {
+				own[i] = s.ColumnInt64(i + 3)
 			}
-			h := rowRef{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
-			rows[rowKey(h.row, own)] = h
-			return nil
-		}, host, today)
+		}
+		h := rowRef{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
+		rows[rowKey(h.row, own)] = h
+		return nil
+	}, host, today)
 	return rows, err
 }
 
@@ -513,6 +548,7 @@ func (t *table) split(attributes, row []string) (shared, own []any) {
 
 // row returns the ID of a shared row, and inserts the row if necessary.
 func (x *index) row(t *table, values []any) (id int64, err error) {
+	// NULLs are left out of the hash, so it stays the same when a custom type gains a column.
 	h := sha256.New()
 	for i, v := range values {
 		if text, ok := v.(string); ok {
@@ -524,6 +560,7 @@ func (x *index) row(t *table, values []any) (id int64, err error) {
 		}
 	}
 	hash := h.Sum(nil)[:16]
+
 	take := func(s *sqlite3.Stmt) error {
 		id = s.ColumnInt64(0)
 		return nil

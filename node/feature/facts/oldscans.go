@@ -24,7 +24,8 @@ func (f *Facts) FleetWarnings() []fleet.Warning {
 
 // watchScans keeps the result of FleetWarnings up to date, which must not wait for the index.
 func (f *Facts) watchScans(ctx context.Context) {
-	for failed := false; sleep.For(ctx, time.Minute); {
+	failed := false // only the first of consecutive failures is logged
+	for sleep.For(ctx, time.Minute) {
 		err := f.checkScans(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
 			f.host.Log("facts").Warn("cannot check the age of patch scans", "err", err)
@@ -44,12 +45,15 @@ WHERE "end day" IS NULL AND OperationEndTime < ?`, func(s *sqlite3.Stmt) {
 			names = append(names, n.Name)
 		}
 	}, f.host.Stamp().Add(-oldScanDays*24*time.Hour).Unix())
-	switch slices.Sort(names); {
-	case err != nil:
-	case names == nil:
-		f.oldScans.Store(nil)
-	default:
-		f.oldScans.Store(new(warning.ScanOld.With(oldScanDays, fleet.FewOf(names))))
+	if err != nil {
+		return err
 	}
-	return err
+
+	if names == nil {
+		f.oldScans.Store(nil)
+		return nil
+	}
+	slices.Sort(names)
+	f.oldScans.Store(new(warning.ScanOld.With(oldScanDays, fleet.FewOf(names))))
+	return nil
 }

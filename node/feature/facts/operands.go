@@ -62,17 +62,20 @@ func (t tokens) operands() (all []operand) {
 		if !strings.HasSuffix(o.column, "version") && o.column != "release" {
 			continue
 		}
+
 		for o.first >= 2 && t.is(o.first-1, ".") {
 			o.first -= 2
 		}
 		o.before, o.after = o.first-1, i+1
 		if t.is(o.before, "(") && t.is(o.after, ")") {
-			if o.aggregate = t.is(o.before-1, "min max"); o.aggregate {
+			o.aggregate = t.is(o.before-1, "min max")
+			if o.aggregate {
 				o.before, o.after = o.before-2, o.after+1
 			} else if t.is(o.before-1, "where and or not on when (") {
 				o.before, o.after = o.before-1, o.after+1
 			}
 		}
+
 		if !t.is(o.before, tighter) && !t.is(o.after, tighter) {
 			all = append(all, o)
 		}
@@ -89,8 +92,13 @@ func (t tokens) compared(o operand) bool {
 			return false // the user chose the order
 		}
 	}
-	return t.is(o.before, ordering) || t.is(o.after, ordering+" between") || t.is(o.after, "not") && t.is(o.after+1, "between") ||
-		t.is(o.before, equality) && t.at(o.before - 1)[0] == '\'' || t.is(o.after, equality) && t.at(o.after + 1)[0] == '\''
+
+	isString := func(i int) bool { return t.at(i)[0] == '\'' }
+	ordered := t.is(o.before, ordering) || t.is(o.after, ordering+" between")
+	notBetween := t.is(o.after, "not") && t.is(o.after+1, "between")
+	stringOnLeft := t.is(o.before, equality) && isString(o.before-1)
+	stringOnRight := t.is(o.after, equality) && isString(o.after+1)
+	return ordered || notBetween || stringOnLeft || stringOnRight
 }
 
 // sorted reports whether the operand is a term of an ORDER BY.
@@ -122,6 +130,7 @@ func (t tokens) unquotedVersion() string {
 				others = append(others, i+1)
 			}
 		}
+
 		for _, i := range others {
 			if text := t.at(i); isDigit(text[0]) && strings.Contains(text, ".") {
 				return text
@@ -150,9 +159,14 @@ func (a *queryRun) tagVersions() string {
 		}
 		return b.String() + sql[end:]
 	}
+
 	spellings := map[string][]operand{}
 	for _, o := range t.operands() {
-		if (o.aggregate || len(a.order.managers) > 1) && (t.compared(o) || t.sorted(o)) && len(spellings) < maxSpellings {
+		needsTag := o.aggregate || len(a.order.managers) > 1
+		if !needsTag || len(spellings) >= maxSpellings {
+			continue
+		}
+		if t.compared(o) || t.sorted(o) {
 			key := fmt.Sprint(qualifier(o), o.column, t.sorted(o))
 			spellings[key] = append(spellings[key], o)
 		}
@@ -160,10 +174,12 @@ func (a *queryRun) tagVersions() string {
 	if len(spellings) == 0 {
 		return sql
 	}
+
 	// An operand can be tagged if its format column is in scope and belongs to the same table. In
 	// that case, substituting the format column adds as many references to it as the version
 	// column loses.
-	original, tags := a.references(sql), map[operand]string{}
+	original := a.references(sql)
+	tags := map[operand]string{}
 	for _, operands := range spellings {
 		for name, format := range packageColumns {
 			table, column, _ := strings.Cut(name, ".")
@@ -171,14 +187,18 @@ func (a *queryRun) tagVersions() string {
 				continue
 			}
 			probe := a.references(replace(operands, func(o operand) string { return qualifier(o) + format }))
-			if moved := original[name] - probe[name]; moved >= len(operands) && probe[table+"."+format]-original[table+"."+format] == moved {
+			lost := original[name] - probe[name]
+			gained := probe[table+"."+format] - original[table+"."+format]
+			if lost >= len(operands) && gained == lost {
 				for _, o := range operands {
 					tags[o] = fmt.Sprintf("CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE", qualifier(o), format, tagEnd, column)
 				}
 			}
 		}
 	}
-	tagged := replace(slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first }), func(o operand) string { return tags[o] })
+
+	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
+	tagged := replace(inOrder, func(o operand) string { return tags[o] })
 	if a.references(tagged) == nil {
 		return sql // the ORDER BY of a UNION takes no expressions
 	}

@@ -62,6 +62,7 @@ FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" =
 		known[[2]string{s.ColumnText(0), s.ColumnText(1)}] = s.ColumnText(2)
 		return nil
 	}, x.hostID)
+
 	return overwrite(c, "PatchGroup", func(row []string) string {
 		group, ok := known[[2]string{cell(c, row, "ExecutionId"), cell(c, row, "OperationStartTime")}]
 		if n := x.store.Node(x.node); !ok && n != nil {
@@ -95,6 +96,8 @@ WHERE node = ? AND Operator IS NULL`, func(s *sqlite3.Stmt) error {
 	if err != nil || host == 0 {
 		return err
 	}
+
+	// No part has this digest, so ingest treats the part as changed.
 	return x.db.run("UPDATE part SET digest = x'ff' WHERE host = ? AND type = ?", nil, host, changeType)
 }
 
@@ -111,7 +114,8 @@ type changeKey struct {
 // has_patch_change starts on the day of the change and has no end day; tidy deletes it after a
 // year.
 func (x intake) appendChanges(c inventory.Content) error {
-	logged, operators := map[changeKey]rowRef{}, map[string]string{}
+	logged := map[changeKey]rowRef{}
+	operators := map[string]string{} // by command ID
 	err := x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`
 FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
 		key := changeKey{time: s.ColumnInt64(2)}
@@ -125,16 +129,22 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 	if err != nil {
 		return err
 	}
+
+	// If the command is no longer in the store, its changes keep the operator that was logged.
 	signed := overwrite(c, "Operator", func(row []string) string {
 		command := cell(c, row, "ExecutionId")
 		return cmp.Or(operatorOf(x.store, x.node, command), operators[command])
 	})
-	t, today := x.tables[changeType], dayOf(x.now)
+
+	t := x.tables[changeType]
+	today := dayOf(x.now)
 	for _, row := range signed.Rows {
 		shared, own := t.split(signed.Attributes, row)
-		key, since := changeKey{}, today
+		var key changeKey
+		since := today
 		if at, ok := own[t.columns["time"].at].(int64); ok {
-			key.time, since = at, min(today, dayOf(time.Unix(at, 0)))
+			key.time = at
+			since = min(today, dayOf(time.Unix(at, 0)))
 		}
 		if since < today-keepDays {
 			continue
@@ -142,6 +152,7 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		for i, name := range changeIdentity {
 			key.values[i] = cell(c, row, name)
 		}
+
 		id, err := x.row(t, shared)
 		if err != nil {
 			return err
@@ -149,14 +160,19 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		if old, ok := logged[key]; !ok {
 			err = x.db.run(`INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"`+names(t.own)+") VALUES(?, ?, ?"+placeholders(len(own))+")",
 				nil, append([]any{x.hostID, id, since}, own...)...)
-		} else if since = old.since; old.row != id {
-			err = x.db.run(`UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, nil, id, x.hostID, old.row, since)
+		} else {
+			since = old.since
+			if old.row != id {
+				err = x.db.run(`UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`,
+					nil, id, x.hostID, old.row, since)
+			}
 		}
 		if err != nil {
 			return err
 		}
 		logged[key] = rowRef{row: id, since: since}
 	}
+
 	return x.db.run(`DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))
 }
@@ -177,7 +193,10 @@ func unreached(store *state.Store, id fleet.NodeID, scan fleet.CommandID, ended 
 // and so cannot report it.
 func outOfService(store *state.Store, id fleet.NodeID, online bool) string {
 	h := store.PatchHost(id)
-	if h.Kind == "" || online && h.Kind != state.PatchStalled {
+	if h.Kind == "" {
+		return ""
+	}
+	if online && h.Kind != state.PatchStalled {
 		return ""
 	}
 	h.Text = cmp.Or(h.Text, "it went offline while it was being patched")

@@ -38,15 +38,20 @@ func (r *reports) platform(list *inventory.Signed) string {
 	if i < 0 {
 		return ""
 	}
+
 	packed, err := r.content(list.Parts[i].Digest)
 	if err != nil {
 		return ""
 	}
 	c, err := inventory.Unpack(packed)
-	if column := slices.Index(c.Attributes, "PlatformType"); err == nil && column >= 0 && len(c.Rows) > 0 {
-		if platform := c.Rows[0][column]; platform == document.PlatformLinux || platform == document.PlatformWindows || platform == document.PlatformMacOS {
-			return platform
-		}
+	column := slices.Index(c.Attributes, "PlatformType")
+	if err != nil || column < 0 || len(c.Rows) == 0 {
+		return ""
+	}
+
+	switch platform := c.Rows[0][column]; platform {
+	case document.PlatformLinux, document.PlatformWindows, document.PlatformMacOS:
+		return platform
 	}
 	return ""
 }

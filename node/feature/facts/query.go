@@ -35,6 +35,8 @@ const (
 	maxConcurrent = 2
 )
 
+const exampleHint = `for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`
+
 // maxReportAge is the age at which a report becomes stale. Hosts sign a new one every hour.
 const maxReportAge = 90 * time.Minute
 
@@ -74,11 +76,13 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	if err != nil {
 		return nil, err
 	}
+
 	release, ok := f.querySlots.Acquire(ctx, q.Caller)
 	if !ok {
 		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
 	}
 	defer release()
+
 	var tables []*table
 	if err := f.use(ctx, func() error {
 		tables = slices.Collect(maps.Values(f.index.tables))
@@ -86,6 +90,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	}); err != nil {
 		return nil, err
 	}
+
 	result, err := f.answer(ctx, q, at, tables)
 	if isCorrupt(err) {
 		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
@@ -133,13 +138,23 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
-	a := &queryRun{db: db, q: q, at: at, tokens: tokenize(q.Query), asked: map[string]bool{}, reads: map[string]int{}, doubts: map[fleet.NodeID]string{}}
+	a := &queryRun{
+		db:     db,
+		q:      q,
+		at:     at,
+		tokens: tokenize(q.Query),
+		asked:  map[string]bool{},
+		reads:  map[string]int{},
+		doubts: map[fleet.NodeID]string{},
+	}
+
 	db.Begin() // all reads below see one snapshot; closing db ends the transaction
 	if q.Scope != nil {
 		if tables, err = a.confine(tables); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := a.checkRewind(f.host.Stamp()); err != nil {
 		return nil, err
 	}
@@ -157,6 +172,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 			return nil, err
 		}
 	}
+
 	if q.Scope != nil {
 		if err := a.describeViews(tables); err != nil {
 			return nil, err
@@ -166,6 +182,8 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		}
 		db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
 	}
+
+	// The authorizer also records which types the query reads, for assess.
 	a.types = map[string]string{assessedTable: inventory.AssociationType}
 	for _, t := range tables {
 		a.types["has_"+t.Table] = t.Name
@@ -173,15 +191,19 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	if err := db.SetAuthorizer(a.allow(a.types)); err != nil {
 		return nil, err
 	}
+
 	a.tagged = a.tagVersions()
 	if q.Scope != nil && a.tagged != q.Query {
 		if err := a.checkNames(ctx, a.tagged); err != nil {
 			return nil, err
 		}
 	}
+
 	if result, err = a.run(); err != nil || q.RowsOnly {
 		return result, err
 	}
+
+	// The statements that follow must not count as reads of the user's query.
 	if err := db.SetAuthorizer(nil); err != nil {
 		return nil, err
 	}
@@ -224,49 +246,15 @@ CREATE TEMP VIEW report AS SELECT n.node, p.type COLLATE NOCASE AS type, t."tabl
 FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p.type`); err != nil {
 		return err
 	}
-	type known struct{ id, made int64 }
-	hosts := map[string]known{}
-	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.requested(), func(s *sqlite3.Stmt) error {
-		hosts[s.ColumnText(1)] = known{s.ColumnInt64(0), s.ColumnInt64(2)}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
+
 	query := strings.ToLower(a.q.Query)
 	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the query can use them.
 	wholeRows := a.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
 	usesLabels := wholeRows || strings.Contains(query, "labels")
-	nodes := a.nodes()
-	members := len(nodes)
-	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
-		nodes = append(nodes, a.q.Store.Nodes()...)
-		for _, r := range a.q.Store.Removals() {
-			nodes = append(nodes, &r.Node)
-		}
+	if err := a.insertHosts(query, usesLabels); err != nil {
+		return err
 	}
-	for i, n := range a.included(a.narrow(nodes)) {
-		into := `"all hosts"`
-		if i >= members {
-			into = `"log hosts"`
-		}
-		labels := []byte("{}")
-		if usesLabels && len(n.Labels) > 0 {
-			if labels, err = json.Marshal(n.Labels); err != nil {
-				return err
-			}
-		}
-		h, ok := hosts[string(n.ID)]
-		var reported any
-		if ok {
-			reported = h.made / int64(time.Second)
-		} else {
-			h.id = -1 - int64(i)
-		}
-		if err := a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil, h.id, n.Name, string(n.ID), string(labels), reported); err != nil {
-			return err
-		}
-	}
+
 	var views strings.Builder
 	if wholeRows || strings.Count(query, "node") > strings.Count(query, "node_id") {
 		views.WriteString(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);`)
@@ -288,6 +276,55 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	return a.db.Exec(views.String())
 }
 
+// insertHosts fills the tables "all hosts" and "log hosts". query is in lower case.
+func (a *queryRun) insertHosts(query string, usesLabels bool) error {
+	type known struct{ id, made int64 }
+	hosts := map[string]known{}
+	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.requested(), func(s *sqlite3.Stmt) error {
+		hosts[s.ColumnText(1)] = known{s.ColumnInt64(0), s.ColumnInt64(2)}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	nodes := a.nodes()
+	members := len(nodes)
+	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
+		nodes = append(nodes, a.q.Store.Nodes()...)
+		for _, r := range a.q.Store.Removals() {
+			nodes = append(nodes, &r.Node)
+		}
+	}
+
+	for i, n := range a.included(a.narrow(nodes)) {
+		into := `"all hosts"`
+		if i >= members {
+			into = `"log hosts"`
+		}
+		labels := []byte("{}")
+		if usesLabels && len(n.Labels) > 0 {
+			if labels, err = json.Marshal(n.Labels); err != nil {
+				return err
+			}
+		}
+
+		h, ok := hosts[string(n.ID)]
+		var reported any
+		if ok {
+			reported = h.made / int64(time.Second)
+		} else {
+			h.id = -1 - int64(i) // the host has never reported, so its key must match no rows
+		}
+		err := a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil,
+			h.id, n.Name, string(n.ID), string(labels), reported)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // when returns the SQL condition that selects the rows of a has_ table, aliased as h, that
 // were current on the queried day.
 func (a *queryRun) when() string {
@@ -301,16 +338,19 @@ func (a *queryRun) when() string {
 func (a *queryRun) view(t *table) string {
 	var leading, trailing strings.Builder
 	for _, attribute := range t.Attributes {
-		name, columns := sqlite3.QuoteIdentifier(attribute.Name), &leading
+		name := sqlite3.QuoteIdentifier(attribute.Name)
+		columns := &leading
 		if attribute.Trailing {
 			columns = &trailing
 		}
 		if attribute.Kind == inventory.Moment {
 			fmt.Fprintf(columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
 		} else {
-			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), sqlite3.QuoteIdentifier(inventory.ColumnName(attribute.Name)))
+			alias := sqlite3.QuoteIdentifier(inventory.ColumnName(attribute.Name))
+			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), alias)
 		}
 	}
+
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
 	if t.Table == changeTable {
 		hosts = "log hosts"
@@ -333,10 +373,12 @@ func (a *queryRun) nodes() []*fleet.Node {
 		}
 		return a.included(some)
 	}
+
 	all := a.q.Store.Nodes()
 	if a.at == nil {
 		return a.included(all)
 	}
+
 	for _, r := range a.q.Store.Removals() {
 		if dayOf(time.Unix(0, r.At)) > *a.at {
 			all = append(all, &r.Node)
@@ -362,7 +404,12 @@ func (a *queryRun) included(nodes []*fleet.Node) []*fleet.Node {
 	for _, id := range a.q.Exclude {
 		excluded[id] = true
 	}
-	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return excluded[n.ID] || a.q.Scope != nil && !a.q.Scope.Host(n.ID) })
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
+		if excluded[n.ID] {
+			return true
+		}
+		return a.q.Scope != nil && !a.q.Scope.Host(n.ID)
+	})
 }
 
 // requested is the SQL condition that selects the rows of the table "host" that Only names.
@@ -397,20 +444,25 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 		return nil, explain(err)
 	}
 	if s == nil {
-		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(`for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(exampleHint)
 	}
 	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
 		_, _ = s.Close(), next.Close() // they never ran
-		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).WithHint("run one statement at a time")
+		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).
+			WithHint("run one statement at a time")
 	}
-	result, size := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}, 0
+
+	result := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}
+	size := 0
 	for i := range s.ColumnCount() {
 		result.Columns = append(result.Columns, s.ColumnName(i))
-		if size += len(result.Columns[i]); size > maxAnswer {
+		size += len(result.Columns[i])
+		if size > maxAnswer {
 			_ = s.Close() // it never ran
 			return nil, explain(sqlite3.TOOBIG)
 		}
 	}
+
 	if a.tagged != a.q.Query { // column names and errors come from the original
 		_ = s.Close() // it never ran
 		if s, _, err = a.db.Prepare(a.tagged); err != nil {
@@ -433,15 +485,20 @@ func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) 
 			result.More = true
 			return nil
 		}
+
 		row := make([]any, len(result.Columns))
 		for i := range row {
 			row[i] = columnValue(s, i)
 			text, _ := row[i].(string)
-			size, escapes = size+8+len(text), escapes+escapeBytes(text)
+			size += 8 + len(text)
+			escapes += escapeBytes(text)
 			if size+escapes <= maxEncoded {
 				continue
 			}
-			if result.More = len(result.Rows) > 0; result.More {
+
+			// The result is truncated, unless even its first row does not fit.
+			result.More = len(result.Rows) > 0
+			if result.More {
 				return nil
 			}
 			return sqlite3.TOOBIG
@@ -492,11 +549,13 @@ func explain(err error) error {
 	if strings.Contains(text, "syntax error") { // SQLite has no code for it
 		e.Cause = fleet.QuerySyntax
 	}
+
 	switch {
 	case errors.Is(err, sqlite3.AUTH):
-		return fleet.Errorf(fleet.Invalid, "queries are read-only: only SELECT is allowed").WithHint(`for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return fleet.Errorf(fleet.Invalid, "queries are read-only: only SELECT is allowed").WithHint(exampleHint)
 	case errors.Is(err, sqlite3.NOMEM):
-		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).WithHint("narrow the query: filter on name with WHERE, or use fewer tables")
+		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).
+			WithHint("narrow the query: filter on name with WHERE, or use fewer tables")
 	case errors.Is(err, sqlite3.TOOBIG):
 		return fleet.Errorf(fleet.TooLarge, "a value or row of the result is larger than %d MiB", maxAnswer>>20).WithHint("select less data")
 	case strings.Contains(text, "no such"):

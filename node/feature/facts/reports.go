@@ -39,6 +39,7 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 		if err := r.db.run("INSERT OR REPLACE INTO list(node, raw) VALUES(?, ?)", nil, node, list.Raw); err != nil {
 			return err
 		}
+
 		var old [][]byte
 		err := r.db.run("SELECT content FROM part WHERE node = ?", func(s *sqlite3.Stmt) error {
 			old = append(old, s.ColumnBlob(0, nil))
@@ -50,6 +51,7 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 		if err := r.db.run("DELETE FROM part WHERE node = ?", nil, node); err != nil {
 			return err
 		}
+
 		for _, p := range list.Parts {
 			if p.Digest.IsZero() {
 				continue
@@ -65,6 +67,8 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 				return err
 			}
 		}
+
+		// Hosts share contents, so one is deleted only with its last reference.
 		for _, digest := range old {
 			if err := r.db.run("DELETE FROM content WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM part WHERE content = ?1)", nil, digest); err != nil {
 				return err

@@ -44,12 +44,18 @@ func (a *queryRun) checkRewind(now time.Time) error {
 	if a.q.At != "" {
 		return fleet.Errorf(fleet.Invalid, "specify At or Rewind, not both")
 	}
+
 	to := time.Unix(0, a.q.Rewind.Nanos())
 	first, tracked, err := a.historyStart()
-	if err == nil && (now.Sub(to) > maxRewind || first < tracked && dayOf(to) <= tracked) {
+	if err != nil {
+		return err
+	}
+
+	recordedByOlderRelease := first < tracked && dayOf(to) <= tracked
+	if now.Sub(to) > maxRewind || recordedByOlderRelease {
 		return fleet.Errorf(fleet.Invalid, "only daily history is available for %s", to.UTC().Format(time.RFC3339)).WithHint("use At")
 	}
-	return err
+	return nil
 }
 
 // rewound returns a subquery that replaces a table's references with those of an earlier time.

@@ -45,9 +45,11 @@ const visibleHosts = "(SELECT id FROM temp.host)"
 // confine shadows the tables that the query needs, and returns the inventory tables that
 // it may use.
 func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
-	ids, total := []int64{}, 0
+	ids := []int64{}
+	total := 0
 	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
-		if total++; a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
+		total++
+		if a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
 			ids = append(ids, s.ColumnInt64(0))
 		}
 		return nil
@@ -55,6 +57,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	list, err := json.Marshal(ids)
 	if err != nil {
 		return nil, err
@@ -62,13 +65,16 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	if err := errors.Join(a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list)), a.shadow("type", "false")); err != nil {
 		return nil, err
 	}
+
 	query := strings.ToLower(a.q.Query)
 	report := strings.Contains(query, "report")
 	requested := "(SELECT id FROM temp.host WHERE " + a.requested() + ")"
 	for _, t := range tables {
 		custom := strings.HasPrefix(t.Name, customPrefix)
+		listedInReport := custom && report
 		// Patch versions compare by the format of the host's packages: see addCollations.
-		if strings.Contains(query, t.Table) || custom && report || t.Table == "application" && strings.Contains(query, "patch") {
+		ordersPatches := t.Table == "application" && strings.Contains(query, "patch")
+		if strings.Contains(query, t.Table) || listedInReport || ordersPatches {
 			hosts, count := visibleHosts, len(ids)
 			// Custom columns and package formats depend on all visible hosts.
 			if len(a.q.Only) > 0 && !custom && t.Table != "application" {
@@ -80,6 +86,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		} else if custom {
 			continue
 		}
+
 		if custom {
 			if t, err = a.visiblePart(t); err != nil {
 				return nil, err
@@ -92,14 +99,17 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 			return nil, err
 		}
 	}
+
 	if report {
 		if err := a.shadow("part", "host IN "+requested); err != nil {
 			return nil, err
 		}
 	}
-	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+
+	mayReadCommand := func(ctx sqlite3.Context, args ...sqlite3.Value) {
 		ctx.ResultBool(a.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
-	})
+	}
+	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
 }
 
 // shadow copies the selected rows of a table, with its indexes, to a temporary table of
@@ -131,6 +141,7 @@ func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
 	if a.q.Rewind != 0 {
 		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + hosts + ")"
 	}
+
 	if t.Table == AssociationTable {
 		err := a.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
 			ctx.ResultBool(a.q.Scope.Association(args[0].Text()))
@@ -183,7 +194,8 @@ func (a *queryRun) masked(t *table, attribute inventory.Attribute, value string)
 
 // describeViews prepares empty stand-ins for the views that a scoped query may name.
 func (a *queryRun) describeViews(tables []*table) error {
-	views, query := []string{"node", "report"}, strings.ToLower(a.q.Query)
+	views := []string{"node", "report"}
+	query := strings.ToLower(a.q.Query)
 	for _, t := range tables {
 		if strings.Contains(query, t.Table) {
 			views = append(views, t.Table)
@@ -192,6 +204,7 @@ func (a *queryRun) describeViews(tables []*table) error {
 	if a.exposure != nil {
 		views = append(views, cveTable)
 	}
+
 	var schema strings.Builder
 	for _, view := range views {
 		s, _, err := a.db.Prepare(`SELECT * FROM temp."` + view + `"`)
@@ -220,6 +233,7 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 		return fleet.Errorf(fleet.Invalid, "the query contains %q: SQLite's system tables require permission to read all hosts", name).
 			WithHint("list the tables and columns with: fleet query --schema")
 	}
+
 	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), ":memory:", "?_pragma=temp_store(memory)")
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -229,6 +243,7 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.allow(nil))); err != nil {
 			return err
 		}
+
 		s, _, err := db.Prepare(sql)
 		if err != nil {
 			return explain(err)
@@ -238,6 +253,7 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 		}
 		columns := s.ColumnCount()
 		_ = s.Close() // it never ran
+
 		// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
 		// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
 		s, _, err = db.Prepare("EXPLAIN " + sql)

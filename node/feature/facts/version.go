@@ -110,7 +110,7 @@ func nextPart(v string) (part, string) {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= 0x80 }
+func isLetter(c byte) bool { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c >= 0x80 }
 
 // compareDigits compares numbers of any length.
 func compareDigits(a, b string) int {
