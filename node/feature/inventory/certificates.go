@@ -21,7 +21,9 @@ import (
 // CA trust stores or superseded certificates.
 var (
 	certificateDirs     = []string{"/etc", "/var/lib/acme", "/var/lib/caddy", "/var/lib/kubelet/pki"}
-	certificateSkipDirs = []string{"/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/java", "/etc/letsencrypt/archive", "/etc/ssl/certs/java"}
+	certificateSkipDirs = []string{
+		"/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/java", "/etc/letsencrypt/archive", "/etc/ssl/certs/java",
+	}
 )
 
 const (
@@ -40,9 +42,11 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 			if err != nil {
 				return nil //nolint:nilerr // skip missing or unreadable directories
 			}
+
 			name := filepath.ToSlash("/" + strings.TrimPrefix(strings.TrimPrefix(path, h.root), "/"))
 			if d.IsDir() {
-				if folders++; folders > maxFolders {
+				folders++
+				if folders > maxFolders {
 					return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificateDirs, ", "))
 				}
 				if slices.Contains(certificateSkipDirs, name) {
@@ -50,6 +54,7 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 				}
 				return ctx.Err()
 			}
+
 			switch strings.ToLower(filepath.Ext(name)) {
 			case ".pem", ".crt", ".cer", ".cert":
 			default:
@@ -59,12 +64,14 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 			if d.Type()&fs.ModeSymlink != 0 && strings.HasPrefix(name, "/etc/ssl/certs/") {
 				return nil
 			}
+
 			b, err := h.read(name)
 			if err != nil {
 				return nil //nolint:nilerr // a dangling symlink, or a large CA bundle
 			}
 			for _, c := range parseCertificates(b) {
-				if c.Path = name; !seen[c.Fingerprint] && len(list) < maxCertificates {
+				c.Path = name
+				if !seen[c.Fingerprint] && len(list) < maxCertificates {
 					seen[c.Fingerprint] = true
 					list = append(list, c)
 				}
@@ -81,8 +88,10 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 // parseCertificates parses a PEM or DER file. It ignores private keys, and returns nil for a
 // CA bundle.
 func parseCertificates(b []byte) []Certificate {
+	const asn1Sequence = 0x30 // the first byte of a DER certificate
+
 	var ders [][]byte
-	if len(b) > 0 && b[0] == 0x30 {
+	if len(b) > 0 && b[0] == asn1Sequence {
 		ders = append(ders, b)
 	}
 	for len(ders) <= maxChain {
@@ -98,19 +107,26 @@ func parseCertificates(b []byte) []Certificate {
 	if len(ders) > maxChain {
 		return nil
 	}
+
 	var list []Certificate
 	for _, der := range ders {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
 			continue // not an X.509 certificate
 		}
+
 		names := slices.Clone(c.DNSNames)
 		for _, ip := range c.IPAddresses {
 			names = append(names, ip.String())
 		}
 		list = append(list, Certificate{
-			Subject: c.Subject.String(), Names: strings.Join(names, ","), Issuer: c.Issuer.String(),
-			NotBefore: c.NotBefore, NotAfter: c.NotAfter, Key: keyOf(c), Fingerprint: fleet.Sum(der).String(),
+			Subject:     c.Subject.String(),
+			Names:       strings.Join(names, ","),
+			Issuer:      c.Issuer.String(),
+			NotBefore:   c.NotBefore,
+			NotAfter:    c.NotAfter,
+			Key:         keyOf(c),
+			Fingerprint: fleet.Sum(der).String(),
 		})
 	}
 	return list

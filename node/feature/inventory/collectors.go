@@ -37,55 +37,78 @@ func (i *Inventory) collectors(h host) []*collector {
 		}
 		return c
 	}
-	stamp, started := "", time.Time{}
+
 	i.replaced = &replacedWatch{host: h, previous: i.previousPackages}
 	all := []*collector{
-		{typ: "AWS:InstanceInformation", collect: of(func(ctx context.Context) ([]Instance, error) {
-			row := h.instance()
-			if err := describePlatform(ctx, &row); err != nil {
-				return nil, err
-			}
-			row.AgentVersion, row.InstanceId = i.host.Version(), string(i.host.ID())
-			if address, _, err := net.SplitHostPort(i.host.Address()); err == nil {
-				row.IpAddress = address
-			}
-			// Ignore jitter: the kernel derives the boot time from a clock that is continually adjusted.
-			if row.StartTime.Sub(started).Abs() <= 2*time.Minute {
-				row.StartTime = started
-			}
-			started = row.StartTime
-			return []Instance{row}, nil
-		})},
-		{typ: "AWS:Network", collect: of(func(context.Context) ([]Network, error) { return h.network() })},
+		{typ: "AWS:InstanceInformation", collect: of(i.instanceSource(h))},
+		{typ: "AWS:Network", collect: of(withContext(h.network))},
 		{typ: "AWS:File", collect: of(func(ctx context.Context) ([]File, error) { return h.files(ctx, i.folder) })},
-		linux(&collector{typ: "AWS:Application", packages: true, collect: of(func(ctx context.Context) ([]Application, error) {
-			at := h.packagesStamp()
-			if at == stamp && at != "" {
-				return nil, errUnchanged
-			}
-			list, err := h.applications(ctx)
-			if stamp = ""; err == nil {
-				stamp = at
-			}
-			return list, err
-		})}),
+		linux(&collector{typ: "AWS:Application", packages: true, collect: of(h.applicationSource())}),
 		linux(&collector{typ: ReplacedType, packages: true, collect: sorted(i.replaced.collect)}), // after the packages: see replaced.go
-		linux(&collector{typ: RepositoryType, collect: sorted(func(context.Context) ([]Repository, error) { return h.repositories() })}),
-		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(func(context.Context) ([]System, error) { return h.system() })}),
+		linux(&collector{typ: RepositoryType, collect: sorted(withContext(h.repositories))}),
+		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(withContext(h.system))}),
 		linux(&collector{typ: "AWS:Service", collect: of(h.services)}),
-		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: of(func(context.Context) ([]Kernel, error) { return h.kernels() })}),
-		linux(&collector{typ: "Fleet:Disk", collect: of(func(context.Context) ([]Disk, error) { return h.disks() })}),
-		linux(&collector{typ: "Fleet:Mount", collect: of(func(context.Context) ([]Mount, error) { return h.mounts() })}),
+		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: of(withContext(h.kernels))}),
+		linux(&collector{typ: "Fleet:Disk", collect: of(withContext(h.disks))}),
+		linux(&collector{typ: "Fleet:Mount", collect: of(withContext(h.mounts))}),
 		linux(&collector{typ: "Fleet:Port", collect: of(h.ports)}),
-		linux(&collector{typ: "Fleet:User", collect: of(func(context.Context) ([]User, error) { return h.users() })}),
+		linux(&collector{typ: "Fleet:User", collect: of(withContext(h.users))}),
 		linux(&collector{typ: "Fleet:Certificate", collect: of(h.certificates)}),
-		linux(&collector{typ: "Fleet:Timer", collect: of(func(context.Context) ([]Timer, error) { return h.timers() })}),
+		linux(&collector{typ: "Fleet:Timer", collect: of(withContext(h.timers))}),
 	}
+
 	for typ, collect := range h.native() {
 		all = slices.DeleteFunc(all, func(c *collector) bool { return c.typ == typ })
 		all = append(all, &collector{typ: typ, collect: collect})
 	}
 	return all
+}
+
+// instanceSource returns a function that describes the host and its agent.
+func (i *Inventory) instanceSource(h host) func(context.Context) ([]Instance, error) {
+	var started time.Time // the boot time that was last reported
+	return func(ctx context.Context) ([]Instance, error) {
+		row := h.instance()
+		if err := describePlatform(ctx, &row); err != nil {
+			return nil, err
+		}
+		row.AgentVersion = i.host.Version()
+		row.InstanceId = string(i.host.ID())
+		if address, _, err := net.SplitHostPort(i.host.Address()); err == nil {
+			row.IpAddress = address
+		}
+
+		// Ignore jitter: the kernel derives the boot time from a clock that is continually adjusted.
+		if row.StartTime.Sub(started).Abs() <= 2*time.Minute {
+			row.StartTime = started
+		}
+		started = row.StartTime
+		return []Instance{row}, nil
+	}
+}
+
+// applicationSource returns a function that lists the packages, or returns errUnchanged if no
+// package database has changed since its last call.
+func (h host) applicationSource() func(context.Context) ([]Application, error) {
+	lastStamp := ""
+	return func(ctx context.Context) ([]Application, error) {
+		stamp := h.packagesStamp()
+		if stamp == lastStamp && stamp != "" {
+			return nil, errUnchanged
+		}
+
+		list, err := h.applications(ctx)
+		if err != nil {
+			stamp = "" // retry even if nothing changes
+		}
+		lastStamp = stamp
+		return list, err
+	}
+}
+
+// withContext adapts a source that cannot be canceled.
+func withContext[T any](f func() ([]T, error)) func(context.Context) ([]T, error) {
+	return func(context.Context) ([]T, error) { return f() }
 }
 
 // of adapts a function that returns structs to a collect function.
@@ -116,6 +139,7 @@ func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 	if !c.busy.CompareAndSwap(false, true) {
 		return found{typ: c.typ, err: errors.New("the previous collection is still running")}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, collectTime)
 	defer cancel()
 	result := make(chan found, 1)
@@ -131,6 +155,7 @@ func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 		}()
 		f.content, f.err = c.collect(ctx)
 	}()
+
 	select {
 	case f := <-result:
 		return f

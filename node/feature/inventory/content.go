@@ -43,8 +43,10 @@ func Rows[T any](list []T) Content {
 	for i := range c.Attributes {
 		c.Attributes[i] = t.Field(i).Name
 	}
+
 	for i := range list {
-		v, row := reflect.ValueOf(&list[i]).Elem(), make([]string, t.NumField())
+		v := reflect.ValueOf(&list[i]).Elem()
+		row := make([]string, t.NumField())
 		for f := range row {
 			if at, ok := v.Field(f).Interface().(time.Time); !ok {
 				row[f] = text(v.Field(f).String())
@@ -76,6 +78,7 @@ func (c Content) Pack() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var packed bytes.Buffer
 	w := writers.Get().(*flate.Writer)
 	defer writers.Put(w)
@@ -86,6 +89,7 @@ func (c Content) Pack() ([]byte, error) {
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
+
 	if packed.Len() > MaxPacked {
 		return nil, fleet.Errorf(fleet.TooLarge, "inventory data has %d bytes after compression; the limit is %d", packed.Len(), MaxPacked)
 	}
@@ -97,6 +101,7 @@ func Unpack(packed []byte) (Content, error) {
 	if len(packed) > MaxPacked {
 		return Content{}, fleet.Errorf(fleet.TooLarge, "compressed inventory data is too large (%d bytes)", len(packed))
 	}
+
 	// Each value has a length prefix of up to five bytes.
 	const limit = 2 * MaxContent
 	r := readers.Get().(io.Reader)
@@ -106,6 +111,7 @@ func Unpack(packed []byte) (Content, error) {
 	if err != nil {
 		return Content{}, fleet.Errorf(cmp.Or(fleet.KindOf(err), fleet.Invalid), "inventory data: %w", err)
 	}
+
 	var c Content
 	if err := wire.Unmarshal(body, &c); err != nil {
 		return Content{}, fleet.Errorf(fleet.Invalid, "inventory data: %w", err)
@@ -117,6 +123,7 @@ func (c Content) check() error {
 	bad := func(kind fleet.Kind, format string, args ...any) error {
 		return fleet.Errorf(kind, "inventory data: %s", fmt.Sprintf(format, args...))
 	}
+
 	if len(c.Rows) > MaxRows {
 		return bad(fleet.TooLarge, "%d rows; the limit is %d", len(c.Rows), MaxRows)
 	}
@@ -128,6 +135,7 @@ func (c Content) check() error {
 			return bad(fleet.Invalid, "an attribute name must have 1 to %d bytes", MaxName)
 		}
 	}
+
 	all := 0
 	for _, row := range c.Rows {
 		if len(row) != len(c.Attributes) {
@@ -151,6 +159,8 @@ func text[T ~string | ~[]byte](b T) string {
 	if len(b) > MaxText {
 		b = b[:MaxText]
 	}
+
+	// Printable ASCII needs no changes.
 	clean := true
 	for i := range len(b) {
 		clean = clean && b[i] >= ' ' && b[i] < 0x7f
@@ -158,12 +168,15 @@ func text[T ~string | ~[]byte](b T) string {
 	if clean {
 		return string(b)
 	}
+
 	s := strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
 	}, strings.ToValidUTF8(string(b), "\uFFFD"))
+
+	// A replacement character can be longer than the bytes that it replaces.
 	for len(s) > MaxText {
 		_, size := utf8.DecodeLastRuneInString(s)
 		s = s[:len(s)-size]

@@ -44,6 +44,7 @@ func (h host) custom(folder string) []found {
 		}
 		return []found{{typ: customPrefix + "all", err: err}}
 	}
+
 	var all []found
 	types := map[string]bool{}
 	for _, e := range entries {
@@ -54,18 +55,21 @@ func (h host) custom(folder string) []found {
 			all[0].err = fmt.Errorf("%s has more than %d files", folder, maxCustom)
 			break
 		}
+
 		name := filepath.Join(folder, e.Name())
 		typ, content, err := readCustom(name)
 		if err == nil && types[strings.ToLower(typ)] {
 			err = fmt.Errorf("another file already defines type %s", typ)
 		}
 		if err != nil {
-			content, err = Content{}, fmt.Errorf("%s: %w", name, err)
+			content = Content{}
+			err = fmt.Errorf("%s: %w", name, err)
 			typ = customPrefix + strings.TrimSuffix(e.Name(), filepath.Ext(e.Name()))
 			for n := 2; types[strings.ToLower(typ)] || len(typ) > maxTypeName || !customName.MatchString(typ); n++ {
 				typ = fmt.Sprintf("%sfile-%d", customPrefix, n)
 			}
 		}
+
 		types[strings.ToLower(typ)] = true
 		all = append(all, found{typ, content, err})
 	}
@@ -100,6 +104,8 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 	if err != nil {
 		return "", c, err
 	}
+
+	// If Content is missing, customAttributes rejects this placeholder.
 	content := &datafile.Node{Position: root.Position, Kind: datafile.String}
 	for _, p := range root.Pairs {
 		switch strings.ToLower(p.Key) {
@@ -114,6 +120,7 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 	if len(typ) > maxTypeName || !customName.MatchString(typ) {
 		return "", c, fmt.Errorf(`TypeName is %.80q: write "Custom:" and a name of letters, digits, _, . and -`, typ)
 	}
+
 	rows := []*datafile.Node{content}
 	if content.Kind == datafile.List || content.Kind == datafile.Null {
 		rows = content.Items
@@ -124,6 +131,7 @@ func parseCustom(b []byte) (typ string, c Content, err error) {
 	if c.Attributes, err = customAttributes(rows); err != nil {
 		return "", c, err
 	}
+
 	for _, row := range rows {
 		values := make([]string, len(c.Attributes))
 		for _, p := range row.Pairs {
@@ -148,7 +156,8 @@ func customAttributes(rows []*datafile.Node) ([]string, error) {
 			if other, ok := folded[strings.ToLower(p.Key)]; ok && other != p.Key {
 				return nil, p.Errorf("the attributes %s and %s differ only in case", min(other, p.Key), max(other, p.Key))
 			}
-			if folded[strings.ToLower(p.Key)] = p.Key; len(folded) > MaxAttributes {
+			folded[strings.ToLower(p.Key)] = p.Key
+			if len(folded) > MaxAttributes {
 				return nil, p.Errorf("more than %d attributes", MaxAttributes)
 			}
 		}

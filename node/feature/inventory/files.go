@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	maxFiles    = 500      // matching files; AWS has the same limit
-	maxPatterns = 100      //
+	maxFiles    = 500 // matching files; AWS has the same limit
+	maxPatterns = 100
 	maxHashed   = 1 << 20  // size of the largest file that is hashed
 	maxHashing  = 32 << 20 // total bytes hashed per collection
 )
@@ -38,28 +38,37 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 	if len(patterns) == 0 {
 		return nil, nil
 	}
+
 	owners, groups := h.names("/etc/passwd"), h.names("/etc/group")
 	var list []File
-	seen, folders, hashing := map[string]bool{}, 0, int64(maxHashing)
+	seen := map[string]bool{}
+	folders := 0
+	hashBudget := int64(maxHashing)
+	root := strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator))
+
 	for _, p := range patterns {
 		base := h.path(p.base())
 		if hasDrive(p[0]) {
 			base = filepath.Clean(p.base()[1:] + "/")
 		}
+
 		err := filepath.WalkDir(base, func(at string, d fs.DirEntry, err error) error {
 			if err != nil {
 				return nil //nolint:nilerr // skip missing or unreadable directories
 			}
-			name := filepath.ToSlash(strings.TrimPrefix(at, strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator))))
+			name := filepath.ToSlash(strings.TrimPrefix(at, root))
 			if d.IsDir() {
-				if folders++; folders > maxFolders {
-					return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)", filepath.Join(folder, patternFile), maxFolders, p)
+				folders++
+				if folders > maxFolders {
+					return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)",
+						filepath.Join(folder, patternFile), maxFolders, p)
 				}
 				if !p.mayMatchBelow(name) {
 					return fs.SkipDir
 				}
 				return ctx.Err()
 			}
+
 			if seen[name] || !p.match(name) {
 				return nil
 			}
@@ -71,13 +80,18 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 			if len(list) == maxFiles {
 				return fmt.Errorf("more than %d files match (limit reached at pattern %s)", maxFiles, p)
 			}
+
 			f := File{
-				Name: path.Base(name), InstalledDir: path.Dir(name), Path: name, Size: N(info.Size()), ModificationTime: info.ModTime(),
-				Mode: fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
+				Name:             path.Base(name),
+				InstalledDir:     path.Dir(name),
+				Path:             name,
+				Size:             N(info.Size()),
+				ModificationTime: info.ModTime(),
+				Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
 			}
 			f.Owner, f.OwnerGroup = owner(info, owners, groups)
-			if info.Size() <= min(maxHashed, hashing) {
-				hashing -= info.Size()
+			if info.Size() <= min(maxHashed, hashBudget) {
+				hashBudget -= info.Size()
 				f.SHA256, err = digestOf(at)
 			}
 			list = append(list, f)
@@ -129,6 +143,7 @@ func readPatterns(name string) ([]pattern, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+
 	var list []pattern
 	number := 0
 	for line := range strings.Lines(string(decoded)) {
@@ -137,6 +152,7 @@ func readPatterns(name string) ([]pattern, error) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		if len(list) == maxPatterns {
 			return nil, fmt.Errorf("%s: more than %d patterns", name, maxPatterns)
 		}
@@ -156,6 +172,7 @@ func parsePattern(s string) (pattern, error) {
 	if !strings.HasPrefix(s, "/") {
 		return nil, fmt.Errorf("%.80q does not begin with /", s)
 	}
+
 	if strings.HasSuffix(s, "/") {
 		s += "*"
 	} else if strings.HasSuffix(s, "/**") {
@@ -214,6 +231,7 @@ func matchParts(p pattern, parts []string, prefix bool) bool {
 		}
 		p, parts = p[1:], parts[1:]
 	}
+
 	if len(p) == 0 {
 		return len(parts) == 0 && !prefix
 	}

@@ -129,11 +129,13 @@ func (i *Inventory) Collect(ctx context.Context) error {
 	if i.folder == "" {
 		return fleet.Errorf(fleet.Unavailable, "this host keeps no inventory")
 	}
+
 	done := make(chan struct{})
 	i.mu.Lock()
 	i.waits = append(i.waits, done)
 	i.want()
 	i.mu.Unlock()
+
 	select {
 	case <-done:
 		return nil
@@ -166,6 +168,7 @@ func (i *Inventory) Answer(s *rpc.Server) {
 func (i *Inventory) answer(wanted []fleet.Digest) *rpc.InventoryResponse {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	resp := &rpc.InventoryResponse{Signed: i.signed}
 	room := rpc.MaxInventory - len(i.signed)
 	for _, d := range wanted {
@@ -186,12 +189,15 @@ func (i *Inventory) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+
 	i.Refresh()
-	packages, custom := host{"/"}.packagesStamp(), folderStamp(i.folder)
+	packages := host{"/"}.packagesStamp()
+	custom := folderStamp(i.folder)
 	poll := time.NewTicker(pollEvery)
 	defer poll.Stop()
 	full := time.NewTimer(jitter(Every))
 	defer full.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -227,7 +233,9 @@ func (i *Inventory) collect(ctx context.Context) {
 	wanted, waits := i.wanted, i.waits
 	i.wanted, i.waits = map[string]bool{}, nil
 	i.mu.Unlock()
+
 	all := wanted[everything]
+	// Replaced files must be identified while the previous package list is still known.
 	wanted[ReplacedType] = wanted[ReplacedType] || wanted["AWS:Application"]
 	var results []found
 	for _, c := range i.own {
@@ -241,11 +249,13 @@ func (i *Inventory) collect(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	now, ok := i.host.FleetTime()
 	if !ok {
 		now = i.host.Now()
 	}
-	if i.publish(results, all, now, len(waits) > 0) {
+	requested := len(waits) > 0
+	if i.publish(results, all, now, requested) {
 		i.host.Beat()
 	}
 	for _, done := range waits {
@@ -259,51 +269,69 @@ func (i *Inventory) collect(ctx context.Context) {
 func (i *Inventory) publish(results []found, all bool, now time.Time, force bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	parts := maps.Clone(i.parts)
 	if all { // a custom type may have been removed
 		maps.DeleteFunc(parts, func(typ string, _ storedPart) bool {
 			return !slices.ContainsFunc(results, func(f found) bool { return f.typ == typ })
 		})
 	}
+
 	changed := len(parts) != len(i.parts)
 	for _, f := range results {
 		old := parts[f.typ]
-		part := old
-		packed, err := []byte(nil), f.err
-		if err == nil {
-			packed, err = f.content.Pack()
-		}
-		switch {
-		case err == errUnchanged: //nolint:errorlint // never wrapped
-			part.Captured = now.UnixNano()
-		case errors.Is(err, ErrUnsupported):
-			part = storedPart{Part: Part{Type: f.typ, Problem: problem(err)}}
-		case err != nil:
-			part.Type, part.Problem = f.typ, problem(err)
-			if part.Problem != old.Problem {
-				i.host.Log("inventory").Warn("failed to collect inventory", "type", f.typ, "err", err)
-			}
-		default:
-			part = storedPart{Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}, packed}
-			if at := f.content.captured; at.Unix() > 0 && at.Before(now) {
-				part.Captured = at.UnixNano()
-			}
-		}
+		part := i.nextPart(old, f, now)
 		changed = changed || part.Digest != old.Digest || part.Problem != old.Problem
 		parts[f.typ] = part
 	}
 	i.parts = parts
+
 	if !changed && !force && now.Sub(i.made).Abs() < renewAfter {
 		return false
 	}
+
 	r := Report{Fleet: i.host.Fleet(), Node: i.host.ID(), Made: now.UnixNano()}
 	for _, typ := range slices.Sorted(maps.Keys(parts)) {
 		r.Parts = append(r.Parts, parts[typ].Part)
 	}
-	i.signed, i.made = r.Sign(i.host.Key()), now
+	i.signed = r.Sign(i.host.Key())
+	i.made = now
 	digest := fleet.Sum(i.signed)
 	i.digest = &digest
 	return true
+}
+
+// nextPart applies a collector's result to the stored part of its type.
+func (i *Inventory) nextPart(old storedPart, f found, now time.Time) storedPart {
+	var packed []byte
+	err := f.err
+	if err == nil {
+		packed, err = f.content.Pack()
+	}
+
+	part := old
+	switch {
+	case err == errUnchanged: //nolint:errorlint // never wrapped
+		part.Captured = now.UnixNano()
+	case errors.Is(err, ErrUnsupported):
+		part = storedPart{Part: Part{Type: f.typ, Problem: problem(err)}}
+	case err != nil:
+		// The last good content stays in the report, with its original capture time.
+		part.Type = f.typ
+		part.Problem = problem(err)
+		if part.Problem != old.Problem {
+			i.host.Log("inventory").Warn("failed to collect inventory", "type", f.typ, "err", err)
+		}
+	default:
+		part.Part = Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}
+		part.packed = packed
+
+		// The file of a custom type can specify an earlier capture time.
+		if at := f.content.captured; at.Unix() > 0 && at.Before(now) {
+			part.Captured = at.UnixNano()
+		}
+	}
+	return part
 }
 
 func problem(err error) string {

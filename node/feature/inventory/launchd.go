@@ -24,6 +24,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if out, err = m.run(ctx, []string{"/bin/launchctl", "print-disabled", "system"}); err != nil {
 		return nil, err
 	}
@@ -31,6 +32,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	files, err := m.files.list(launchDaemons)
 	if err != nil {
 		return nil, err
@@ -44,6 +46,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 			jobs[s.Name] = s
 		}
 	}
+
 	list := slices.Collect(maps.Values(jobs))
 	for i, s := range list {
 		if overrides[s.Name] {
@@ -65,10 +68,12 @@ func (m mac) daemon(ctx context.Context, file string, overrides map[string]bool)
 	if err != nil || json.Unmarshal(out, &job) != nil || job.Label == "" {
 		return Service{Name: strings.TrimSuffix(file, ".plist"), Status: "Stopped"}
 	}
+
 	s := Service{Name: job.Label, Status: "Stopped", StartType: "Manual"}
 	always, _ := job.KeepAlive.(bool)
 	conditions, _ := job.KeepAlive.(map[string]any)
-	if _, overridden := overrides[job.Label]; job.Disabled && !overridden {
+	_, overridden := overrides[job.Label] // launchctl takes precedence over the file
+	if job.Disabled && !overridden {
 		s.StartType = "Disabled"
 	} else if job.RunAtLoad || always || len(conditions) > 0 { // KeepAlive implies RunAtLoad
 		s.StartType = "Automatic"
@@ -94,6 +99,7 @@ func parseLaunchdJobs(out string) (map[string]Service, error) {
 		}
 		jobs[f[2]] = Service{Name: f[2], Status: status}
 	}
+
 	if len(jobs) == 0 {
 		return nil, errors.New("launchctl listed no jobs")
 	}
@@ -107,10 +113,12 @@ func parseLaunchdOverrides(out string) (map[string]bool, error) {
 	if !ok {
 		return nil, errors.New("launchctl print-disabled printed no list of services")
 	}
+
 	overrides := map[string]bool{}
 	for line := range strings.Lines(out) {
 		label, value, _ := strings.Cut(strings.TrimSpace(line), " => ")
-		switch label = strings.Trim(label, `"`); value {
+		label = strings.Trim(label, `"`)
+		switch value {
 		case "disabled", "true":
 			overrides[label] = true
 		case "enabled", "false":

@@ -1,7 +1,6 @@
 package inventory
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,7 +16,11 @@ type mac struct {
 }
 
 func (m mac) collectors() nativeCollectors {
-	return nativeCollectors{"AWS:Application": sorted(m.applications), "AWS:Service": sorted(m.services), "AWS:InstanceDetailedInformation": of(m.system)}
+	return nativeCollectors{
+		"AWS:Application":                 sorted(m.applications),
+		"AWS:Service":                     sorted(m.services),
+		"AWS:InstanceDetailedInformation": of(m.system),
+	}
 }
 
 // fields runs a tool that prints "name: value" lines, one of which must have the required name.
@@ -26,6 +29,7 @@ func (m mac) fields(ctx context.Context, required string, args ...string) (map[s
 	if err != nil {
 		return nil, err
 	}
+
 	fields := map[string]string{}
 	for line := range strings.Lines(string(out)) {
 		name, value, _ := strings.Cut(line, ":")
@@ -55,6 +59,7 @@ func (m mac) profile(ctx context.Context, dataType string) ([]profileItem, error
 	if err != nil {
 		return nil, err
 	}
+
 	var report map[string][]profileItem
 	if err := json.Unmarshal(out, &report); err != nil {
 		return nil, fmt.Errorf("parse the output of system_profiler: %w", err)
@@ -70,7 +75,10 @@ func (m mac) describe(ctx context.Context, i *Instance) error {
 	if err != nil {
 		return err
 	}
-	i.PlatformId, i.PlatformName, i.PlatformVersion = "macos", version["ProductName"], version["ProductVersion"]
+	i.PlatformId = "macos"
+	i.PlatformName = version["ProductName"]
+	i.PlatformVersion = version["ProductVersion"]
+
 	kernel, err := m.fields(ctx, "kern.boottime", "/usr/sbin/sysctl", "kern.boottime")
 	var seconds int64
 	if _, err := fmt.Sscanf(kernel["kern.boottime"], "{ sec = %d,", &seconds); err == nil {
@@ -84,17 +92,32 @@ func (m mac) system(ctx context.Context) ([]System, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// -i skips unknown names: Apple silicon has no clock speed.
 	f, err := m.fields(ctx, "hw.memsize", "/usr/sbin/sysctl", "-i", "machdep.cpu.brand_string", "hw.physicalcpu", "hw.logicalcpu",
 		"hw.packages", "hw.cpufrequency_max", "hw.memsize", "kern.hv_vmm_present")
 	if err != nil {
 		return nil, err
 	}
+
 	s := System{
-		CPUModel: f["machdep.cpu.brand_string"], CPUSockets: Number(f["hw.packages"]), Memory: Number(f["hw.memsize"]),
-		Vendor: "Apple Inc.", Product: hardware[0].Model, SerialNumber: hardware[0].Serial,
-		Virtualization: cmp.Or(hypervisor(hardware[0].Model), map[string]string{"0": "none", "1": "vm"}[f["kern.hv_vmm_present"]]),
+		CPUModel:       f["machdep.cpu.brand_string"],
+		CPUSockets:     Number(f["hw.packages"]),
+		Memory:         Number(f["hw.memsize"]),
+		Vendor:         "Apple Inc.",
+		Product:        hardware[0].Model,
+		SerialNumber:   hardware[0].Serial,
+		Virtualization: hypervisor(hardware[0].Model),
 	}
+	if s.Virtualization == "" {
+		switch f["kern.hv_vmm_present"] {
+		case "0":
+			s.Virtualization = "none"
+		case "1":
+			s.Virtualization = "vm"
+		}
+	}
+
 	s.setCores(decimal(f["hw.physicalcpu"]), decimal(f["hw.logicalcpu"]))
 	if hertz := decimal(f["hw.cpufrequency_max"]); hertz > 0 {
 		s.CPUSpeedMHz = N(hertz / 1e6)
@@ -110,13 +133,20 @@ func (m mac) applications(ctx context.Context) ([]Application, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	architectures := map[string]string{"arch_arm": "arm64", "arch_i64": "x86_64", "arch_arm_i64": "universal"}
 	var list []Application
 	for _, b := range bundles {
 		list = append(list, Application{
-			Name: b.Name, Version: b.Version, FullVersion: b.Version, Publisher: b.ObtainedFrom, Architecture: architectures[b.Architecture], Manager: "app",
+			Name:         b.Name,
+			Version:      b.Version,
+			FullVersion:  b.Version,
+			Publisher:    b.ObtainedFrom,
+			Architecture: architectures[b.Architecture],
+			Manager:      "app",
 		})
 	}
+
 	ids, err := m.run(ctx, []string{"/usr/sbin/pkgutil", "--pkgs"})
 	if err != nil {
 		return nil, err

@@ -10,7 +10,8 @@ import (
 // remote reports whether a file system depends on a server. Querying its size can block
 // forever if the server is down.
 func remote(m sysfile.Mount) bool {
-	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}, m.Type) || strings.HasPrefix(m.Type, "fuse")
+	networkTypes := []string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}
+	return slices.Contains(networkTypes, m.Type) || strings.HasPrefix(m.Type, "fuse")
 }
 
 // mounts lists the persistent file systems. Like df, it lists each only once, even if it has
@@ -20,13 +21,18 @@ func (h host) mounts() ([]Mount, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	virtualTypes := h.virtualTypes()
 	var kept []sysfile.Mount
 	for _, line := range lines {
 		m, ok := sysfile.ParseMount(line)
-		if !ok || virtualTypes[m.Type] && !remote(m) {
+		if !ok {
 			continue
 		}
+		if virtualTypes[m.Type] && !remote(m) { // the kernel also marks network file systems nodev
+			continue
+		}
+
 		same := func(o sysfile.Mount) bool {
 			return o.Device == m.Device && (m.Type != "btrfs" || o.Root == m.Root) // btrfs subvolumes share a device
 		}
@@ -41,6 +47,7 @@ func (h host) mounts() ([]Mount, error) {
 			kept[at] = m
 		}
 	}
+
 	var list []Mount
 	for _, m := range kept {
 		row := Mount{Path: m.Path, Device: m.Source, FileSystem: m.Type, Options: m.Options}

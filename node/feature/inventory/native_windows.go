@@ -27,7 +27,9 @@ func withBuffer(call func(buffer *byte, size *uint32) error) (b []byte, err erro
 	size := uint32(16 << 10)
 	for range 8 {
 		b = make([]byte, size)
-		if err = call(&b[0], &size); !errors.Is(err, windows.ERROR_INSUFFICIENT_BUFFER) && !errors.Is(err, windows.ERROR_BUFFER_OVERFLOW) {
+		err = call(&b[0], &size)
+		tooSmall := errors.Is(err, windows.ERROR_INSUFFICIENT_BUFFER) || errors.Is(err, windows.ERROR_BUFFER_OVERFLOW)
+		if !tooSmall {
 			break
 		}
 		size += size / 8

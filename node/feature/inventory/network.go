@@ -17,14 +17,24 @@ func (h host) network() ([]Network, error) {
 	if err != nil {
 		return nil, err
 	}
-	gateways, servers := h.gateways(), strings.Join(h.nameServers(), ",")
+	gateways := h.gateways()
+	servers := strings.Join(h.nameServers(), ",")
+
 	var list []Network
 	for _, i := range interfaces {
 		addrs, err := i.Addrs()
 		if err != nil {
 			return nil, fmt.Errorf("addresses of %s: %w", i.Name, err)
 		}
-		n := Network{Name: i.Name, MacAddress: i.HardwareAddr.String(), State: "down", MTU: N(i.MTU), Gateway: gateways[i.Name], DNSServer: servers}
+
+		n := Network{
+			Name:       i.Name,
+			MacAddress: i.HardwareAddr.String(),
+			State:      "down",
+			MTU:        N(i.MTU),
+			Gateway:    gateways[i.Name],
+			DNSServer:  servers,
+		}
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagRunning != 0 {
 			n.State = "up"
 		}
@@ -45,6 +55,7 @@ func spread(n Network, addrs []net.Addr) []Network {
 		}
 		return &rows[at]
 	}
+
 	v4, v6 := 0, 0
 	for _, a := range addrs {
 		ip, ok := a.(*net.IPNet)
@@ -69,18 +80,21 @@ func (h host) gateways() map[string]string {
 	if err == nil {
 		for _, line := range ipv6 { // destination, prefix length, source, prefix length, gateway, ..., interface
 			f := strings.Fields(line)
-			if len(f) == 10 && f[0] == strings.Repeat("0", 32) && f[1] == "00" && f[4] != f[0] {
+			isDefault := len(f) == 10 && f[0] == strings.Repeat("0", 32) && f[1] == "00"
+			if isDefault && f[4] != f[0] { // a gateway of all zeros means none
 				if b, err := hex.DecodeString(f[4]); err == nil {
 					found[f[9]] = net.IP(b).String()
 				}
 			}
 		}
 	}
+
 	ipv4, err := h.lines("/proc/net/route")
 	if err == nil {
 		for _, line := range ipv4 { // interface, destination, gateway, flags, ..., mask at index 7
 			f := strings.Fields(line)
-			if len(f) > 7 && f[1] == "00000000" && f[7] == "00000000" && f[2] != f[1] {
+			isDefault := len(f) > 7 && f[1] == "00000000" && f[7] == "00000000"
+			if isDefault && f[2] != f[1] {
 				if ip := sysfile.KernelIP(f[2]); ip != nil {
 					found[f[0]] = ip.String()
 				}
@@ -99,6 +113,7 @@ func (h host) nameServers() []string {
 		if err != nil {
 			continue
 		}
+
 		var here []string
 		for _, line := range lines {
 			if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
@@ -108,7 +123,8 @@ func (h host) nameServers() []string {
 		if len(here) > 0 {
 			servers = here
 		}
-		if !slices.Equal(here, []string{"127.0.0.53"}) {
+		onlyStub := slices.Equal(here, []string{"127.0.0.53"})
+		if !onlyStub {
 			break
 		}
 	}
@@ -118,10 +134,13 @@ func (h host) nameServers() []string {
 // dhcpServer finds an interface's DHCP server in the lease files of common DHCP clients.
 func (h host) dhcpServer(i net.Interface) string {
 	leaseFiles := []string{fmt.Sprintf("/run/systemd/netif/leases/%d", i.Index)}
-	for _, pattern := range []string{
-		"/var/lib/dhcp/dhclient*" + i.Name + "*", "/var/lib/dhcp/dhclient.leases", "/var/lib/dhclient/*" + i.Name + "*",
+	patterns := []string{
+		"/var/lib/dhcp/dhclient*" + i.Name + "*",
+		"/var/lib/dhcp/dhclient.leases",
+		"/var/lib/dhclient/*" + i.Name + "*",
 		"/var/lib/NetworkManager/internal-*-" + i.Name + ".lease",
-	} {
+	}
+	for _, pattern := range patterns {
 		found, err := filepath.Glob(h.path(pattern))
 		if err != nil {
 			continue // an interface with a bracket in its name
@@ -131,6 +150,7 @@ func (h host) dhcpServer(i net.Interface) string {
 			leaseFiles = append(leaseFiles, rest)
 		}
 	}
+
 	for _, leaseFile := range leaseFiles {
 		lines, err := h.lines(leaseFile)
 		if err != nil {

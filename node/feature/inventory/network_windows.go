@@ -20,8 +20,13 @@ func windowsNetwork(context.Context) (list []Network, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("list network adapters: %w", err)
 	}
+
 	for a := first; a != nil; a = a.Next {
-		n := Network{Name: windows.UTF16PtrToString(a.FriendlyName), MacAddress: net.HardwareAddr(a.PhysicalAddress[:a.PhysicalAddressLength]).String(), State: "down"}
+		n := Network{
+			Name:       windows.UTF16PtrToString(a.FriendlyName),
+			MacAddress: net.HardwareAddr(a.PhysicalAddress[:a.PhysicalAddressLength]).String(),
+			State:      "down",
+		}
 		if a.OperStatus == windows.IfOperStatusUp {
 			n.State = "up"
 		}
@@ -31,14 +36,20 @@ func windowsNetwork(context.Context) (list []Network, _ error) {
 		if ip := a.Dhcpv4Server.IP(); ip != nil {
 			n.DHCPServer = ip.String()
 		}
-		for g := a.FirstGatewayAddress; g != nil && net.ParseIP(n.Gateway).To4() == nil; g = g.Next { // prefer IPv4
+
+		for g := a.FirstGatewayAddress; g != nil; g = g.Next {
 			n.Gateway = g.Address.IP().String()
+			if net.ParseIP(n.Gateway).To4() != nil {
+				break // prefer IPv4
+			}
 		}
+
 		var servers []string
 		for s := a.FirstDnsServerAddress; s != nil; s = s.Next {
 			servers = append(servers, s.Address.IP().String())
 		}
 		n.DNSServer = strings.Join(servers, ",")
+
 		var addrs []net.Addr
 		for u := a.FirstUnicastAddress; u != nil; u = u.Next {
 			ip := u.Address.IP()

@@ -62,9 +62,9 @@ func (h host) applications(ctx context.Context) ([]Application, error) {
 	if !used {
 		return nil, ErrUnsupported
 	}
-	slices.SortStableFunc(all, func(a, b Application) int {
-		return strings.Compare(a.Name+"\x00"+a.Architecture+"\x00"+a.FullVersion, b.Name+"\x00"+b.Architecture+"\x00"+b.FullVersion)
-	})
+
+	sortKey := func(a Application) string { return a.Name + "\x00" + a.Architecture + "\x00" + a.FullVersion }
+	slices.SortStableFunc(all, func(a, b Application) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return all, nil
 }
 
@@ -105,13 +105,15 @@ func parseDpkg(r io.Reader) ([]Application, error) {
 	var list []Application
 	var a Application
 	installed := false
+
 	err := stanzas(r, func(name string, value []byte) {
 		switch name {
 		case "Package":
 			a.Name = text(value)
 		case "Status": // "install ok installed": wanted, error, state
 			words := bytes.Fields(value)
-			installed = len(words) == 3 && !slices.Contains([]string{"not-installed", "config-files", "half-installed"}, string(words[2]))
+			absent := []string{"not-installed", "config-files", "half-installed"}
+			installed = len(words) == 3 && !slices.Contains(absent, string(words[2]))
 		case "Version":
 			a.FullVersion = text(value)
 		case "Architecture":
@@ -133,7 +135,8 @@ func parseDpkg(r io.Reader) ([]Application, error) {
 	}, func() {
 		if installed && a.Name != "" && len(list) <= MaxRows {
 			a.Manager = "dpkg"
-			a.Source, a.SourceVersion = cmp.Or(a.Source, a.Name), cmp.Or(a.SourceVersion, a.FullVersion)
+			a.Source = cmp.Or(a.Source, a.Name)
+			a.SourceVersion = cmp.Or(a.SourceVersion, a.FullVersion)
 			if !strings.Contains(a.Source, "-signed") { // others list hundreds of libraries
 				a.BuiltUsing = ""
 			}
@@ -169,7 +172,8 @@ func stanzas(r io.Reader, field func(name string, value []byte), end func()) err
 			return
 		}
 		open = true
-		if name, value, ok := bytes.Cut(line, []byte(":")); ok && line[0] != ' ' && line[0] != '\t' {
+		continuation := line[0] == ' ' || line[0] == '\t'
+		if name, value, ok := bytes.Cut(line, []byte(":")); ok && !continuation {
 			field(string(name), bytes.TrimSpace(value))
 		}
 	})
@@ -192,6 +196,7 @@ func (h host) apk(context.Context) ([]Application, error) {
 func parseApk(r io.Reader) ([]Application, error) {
 	var list []Application
 	var a Application
+
 	err := stanzas(r, func(name string, value []byte) {
 		switch name {
 		case "P":
@@ -248,9 +253,9 @@ func (h host) queryRPM(ctx context.Context, args ...string) ([]byte, error) {
 const (
 	fieldEnd, rowEnd = "\x1f", "\x1e"
 
-	rpmFormat = "%{NAME}" + fieldEnd + "%{EPOCH}" + fieldEnd + "%{VERSION}" + fieldEnd + "%{RELEASE}" + fieldEnd + "%{ARCH}" + fieldEnd +
-		"%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd + "%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + fieldEnd +
-		"%{MODULARITYLABEL}" + rowEnd
+	rpmFormat = "%{NAME}" + fieldEnd + "%{EPOCH}" + fieldEnd + "%{VERSION}" + fieldEnd + "%{RELEASE}" + fieldEnd +
+		"%{ARCH}" + fieldEnd + "%{INSTALLTIME}" + fieldEnd + "%{VENDOR}" + fieldEnd + "%{GROUP}" + fieldEnd +
+		"%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + fieldEnd + "%{MODULARITYLABEL}" + rowEnd
 )
 
 var (
@@ -268,24 +273,38 @@ func parseRpm(out []byte) []Application {
 			continue // for example, the empty text after the last row
 		}
 		for i, b := range fields {
-			if f[i] = text(b); f[i] == "(none)" {
-				f[i] = ""
+			if value := text(b); value != "(none)" {
+				f[i] = value
 			}
 		}
+
 		a := Application{
-			Name: f[0], Epoch: f[1], Version: f[2], Release: f[3], Architecture: f[4], Publisher: f[6], ApplicationType: f[7], URL: f[8],
-			Summary: f[10], Manager: "rpm",
+			Name:            f[0],
+			Epoch:           f[1],
+			Version:         f[2],
+			Release:         f[3],
+			Architecture:    f[4],
+			Publisher:       f[6],
+			ApplicationType: f[7],
+			URL:             f[8],
+			Source:          f[9],
+			Summary:         f[10],
+			Module:          moduleLabel.FindString(f[11]),
+			Manager:         "rpm",
 		}
 		if at, err := strconv.ParseInt(f[5], 10, 64); err == nil && at > 0 {
 			a.InstalledTime = time.Unix(at, 0)
 		}
+
 		a.FullVersion = a.Version + "-" + a.Release
 		if a.Epoch != "" {
 			a.FullVersion = a.Epoch + ":" + a.FullVersion
 		}
-		a.Source, a.SourceVersion, a.Module = f[9], a.FullVersion, moduleLabel.FindString(f[11])
-		if m := sourceRPM.FindStringSubmatch(f[9]); m != nil {
-			if a.Source = m[1]; m[2] != a.Version+"-"+a.Release {
+
+		a.SourceVersion = a.FullVersion
+		if m := sourceRPM.FindStringSubmatch(a.Source); m != nil {
+			a.Source = m[1]
+			if m[2] != a.Version+"-"+a.Release {
 				a.SourceVersion = m[2] // its epoch is not recorded
 			}
 		}
@@ -301,9 +320,13 @@ const maxPrinted = 16 << 20
 
 // run runs a system program and returns its stdout.
 func run(ctx context.Context, args []string) ([]byte, error) {
-	out, stderr, exit, err := process.Output(ctx, process.Spec{
-		Args: args, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"}, Timeout: time.Minute,
-	}, process.Capture{Stdout: maxPrinted, Stderr: 1 << 10})
+	spec := process.Spec{
+		Args:    args,
+		Env:     []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C", "HOME=/"},
+		Timeout: time.Minute,
+	}
+	out, stderr, exit, err := process.Output(ctx, spec, process.Capture{Stdout: maxPrinted, Stderr: 1 << 10})
+
 	name := filepath.Base(args[0])
 	switch {
 	case err != nil:

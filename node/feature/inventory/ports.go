@@ -32,10 +32,12 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 			return nil, fmt.Errorf("/proc/net/%s: %w", table, err)
 		}
 	}
+
 	holders, err := h.holders(ctx, sockets)
 	if err != nil {
 		return nil, err
 	}
+
 	names := h.names("/etc/passwd")
 	var list []Port
 	byProcess := map[string]Port{}
@@ -45,14 +47,16 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 		if same, ok := byProcess[pid]; ok {
 			p.Program, p.Service = same.Program, same.Service
 		} else if pid != "" {
-			p.Program, p.Service = h.line("/proc/"+pid+"/comm"), h.serviceOf(pid)
+			p.Program = h.line("/proc/" + pid + "/comm")
+			p.Service = h.serviceOf(pid)
 			byProcess[pid] = p
 		}
 		list = append(list, p)
 	}
-	slices.SortFunc(list, func(a, b Port) int {
-		return strings.Compare(fmt.Sprintf("%5s %s %s %s", a.Port, a.Protocol, a.Address, a.Program), fmt.Sprintf("%5s %s %s %s", b.Port, b.Protocol, b.Address, b.Program))
-	})
+
+	// The padding makes port numbers sort numerically.
+	sortKey := func(p Port) string { return fmt.Sprintf("%5s %s %s %s", p.Port, p.Protocol, p.Address, p.Program) }
+	slices.SortFunc(list, func(a, b Port) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return slices.Compact(list), nil // several sockets can share a port
 }
 
@@ -63,6 +67,7 @@ func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string
 	for _, s := range sockets {
 		wanted[s.Inode] = true
 	}
+
 	found := map[string]string{}
 	processes, err := h.list("/proc")
 	if err != nil {
@@ -75,6 +80,7 @@ func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		folder := h.path("/proc/" + p.Name() + "/fd")
 		files, err := os.ReadDir(folder)
 		if err != nil {

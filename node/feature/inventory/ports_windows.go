@@ -27,15 +27,19 @@ func windowsPorts(context.Context) (list []Port, _ error) {
 			return nil, fmt.Errorf("list %s ports: %w", t.protocol, err)
 		}
 	}
+
 	services := map[uint32][]string{}
 	if err := eachService(func(s Service, pid uint32) { services[pid] = append(services[pid], s.Name) }); err != nil {
 		return nil, err
 	}
 	delete(services, 0) // stopped services have PID 0
+
 	for pid, ports := range byProcess {
 		program, account := describeProcess(pid)
 		for _, p := range ports {
-			p.Program, p.Owner, p.Service = program, account, strings.Join(services[pid], ",")
+			p.Program = program
+			p.Owner = account
+			p.Service = strings.Join(services[pid], ",")
 			list = append(list, p)
 		}
 	}
@@ -44,10 +48,12 @@ func windowsPorts(context.Context) (list []Port, _ error) {
 
 func (t socketTable) read(buffer *byte, size *uint32) error {
 	const tcpOwnerPIDListener, udpOwnerPID = 3, 1
-	get, class, family := getExtendedTcpTable, tcpOwnerPIDListener, windows.AF_INET
+	get, class := getExtendedTcpTable, tcpOwnerPIDListener
 	if t.protocol == "udp" {
 		get, class = getExtendedUdpTable, udpOwnerPID
 	}
+
+	family := windows.AF_INET
 	if t.addressSize == 16 {
 		family = windows.AF_INET6
 	}
@@ -64,10 +70,13 @@ func describeProcess(pid uint32) (program, account string) {
 		return program, ""
 	}
 	defer windows.CloseHandle(process)
-	path, size := make([]uint16, windows.MAX_LONG_PATH), uint32(windows.MAX_LONG_PATH)
+
+	path := make([]uint16, windows.MAX_LONG_PATH)
+	size := uint32(len(path))
 	if windows.QueryFullProcessImageName(process, 0, &path[0], &size) == nil {
 		program = filepath.Base(windows.UTF16ToString(path))
 	}
+
 	var token windows.Token
 	if windows.OpenProcessToken(process, windows.TOKEN_QUERY, &token) != nil {
 		return program, ""
@@ -77,6 +86,7 @@ func describeProcess(pid uint32) (program, account string) {
 	if err != nil {
 		return program, ""
 	}
+
 	name, domain, _, err := user.User.Sid.LookupAccount("")
 	if err != nil {
 		return program, user.User.Sid.String()

@@ -48,7 +48,13 @@ type Puller struct {
 
 // NewPuller returns a Puller that stores reports in index.
 func NewPuller(h Quorum, index Index) *Puller {
-	return &Puller{host: h, index: index, kick: make(chan struct{}, pullers), wanted: map[fleet.NodeID]bool{}, inFlight: map[fleet.NodeID]bool{}}
+	return &Puller{
+		host:     h,
+		index:    index,
+		kick:     make(chan struct{}, pullers),
+		wanted:   map[fleet.NodeID]bool{},
+		inFlight: map[fleet.NodeID]bool{},
+	}
 }
 
 // ObserveDigest schedules a fetch if the digest in an enrolled host's heartbeat is new, and
@@ -57,9 +63,11 @@ func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) bool {
 	if digest == nil || digest.IsZero() || *digest == p.index.Holds(node) {
 		return false
 	}
+
 	p.mu.Lock()
 	p.wanted[node] = true
 	p.mu.Unlock()
+
 	select {
 	case p.kick <- struct{}{}:
 	default: // all workers are already signaled
@@ -79,6 +87,7 @@ func (p *Puller) Run(ctx context.Context) error {
 					return
 				case <-p.kick:
 				}
+
 				for node := p.next(); node != "" && ctx.Err() == nil; node = p.next() {
 					if _, err := p.Pull(ctx, node, false); err != nil && ctx.Err() == nil {
 						p.host.Log("inventory").Info("failed to fetch a host's inventory; retrying after its next heartbeat", "node", node, "err", err)
@@ -116,6 +125,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	if row == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "%s is not in this fleet", node)
 	}
+
 	ask := func(req *rpc.InventoryRequest) (*Signed, [][]byte, error) {
 		resp, err := rpc.MethodInventory.Call(ctx, p.host.QuorumRPC(), rpc.Agent(node), req)
 		if err != nil {
@@ -130,21 +140,26 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		}
 		return list, resp.Contents, err
 	}
+
 	list, _, err := ask(&rpc.InventoryRequest{Collect: collect})
 	if err != nil {
 		return nil, err
 	}
+
 	contents := map[fleet.Digest][]byte{}
 	for {
 		missing := Missing(list, contents, p.index.Has)
 		if len(missing) == 0 {
-			if err = p.index.Take(ctx, list, contents); err != nil { // another host's report may just have replaced a shared content
+			err = p.index.Take(ctx, list, contents)
+			if err != nil {
+				// Another host's report may just have replaced a shared content.
 				missing = Missing(list, contents, p.index.Has)
 			}
 			if len(missing) == 0 {
 				return list, err
 			}
 		}
+
 		again, packed, err := ask(&rpc.InventoryRequest{Contents: missing})
 		if err != nil {
 			return nil, err

@@ -26,6 +26,7 @@ func readKey(path string, view uint32, names ...string) (record, error) {
 		return nil, fmt.Errorf(`open HKLM\%s: %w`, path, err)
 	}
 	defer key.Close()
+
 	r := record{}
 	for _, name := range names {
 		value, _, err := key.GetStringValue(name)
@@ -51,9 +52,12 @@ func describePlatform(_ context.Context, i *Instance) error {
 	if err != nil {
 		return err
 	}
-	i.PlatformId, i.PlatformVersion = "windows", windowsVersion()
+
+	i.PlatformId = "windows"
+	i.PlatformVersion = windowsVersion()
 	i.PlatformName = windowsName(key["ProductName"], windows.RtlGetVersion().BuildNumber)
 	i.StartTime = time.Now().Add(-windows.DurationSinceBoot()).Round(time.Minute)
+
 	zone, _ := readKey(`SYSTEM\CurrentControlSet\Control\TimeZoneInformation`, 0, "TimeZoneKeyName") // optional
 	i.TimeZone = zone["TimeZoneKeyName"]
 	return nil
@@ -62,15 +66,25 @@ func describePlatform(_ context.Context, i *Instance) error {
 // windowsKernel reports the build with its revision, which identifies the cumulative update.
 func windowsKernel(context.Context) ([]Kernel, error) {
 	key, err := readKey(versionKey, registry.WOW64_64KEY, "UBR", "DisplayVersion")
-	return []Kernel{{Release: windowsVersion() + "." + cmp.Or(key["UBR"], "0"), Build: key["DisplayVersion"], Running: Yes(true), Installed: Yes(true)}}, err
+	return []Kernel{{
+		Release:   windowsVersion() + "." + cmp.Or(key["UBR"], "0"),
+		Build:     key["DisplayVersion"],
+		Running:   Yes(true),
+		Installed: Yes(true),
+	}}, err
 }
 
 func windowsApplications(context.Context) ([]Application, error) {
 	// On Arm, the 64-bit view has programs of two architectures.
-	list, err := installedPrograms(registry.WOW64_64KEY, map[string]string{"amd64": "x86_64"}[runtime.GOARCH])
+	architecture := ""
+	if runtime.GOARCH == "amd64" {
+		architecture = "x86_64"
+	}
+	list, err := installedPrograms(registry.WOW64_64KEY, architecture)
 	if err != nil {
 		return nil, err
 	}
+
 	list32, err := installedPrograms(registry.WOW64_32KEY, "i386")
 	return append(list, list32...), err
 }
@@ -83,13 +97,16 @@ func installedPrograms(view uint32, architecture string) (list []Application, _ 
 		return nil, fmt.Errorf(`open HKLM\%s: %w`, uninstallKey, err)
 	}
 	defer root.Close()
+
 	names, err := root.ReadSubKeyNames(0)
 	if err != nil {
 		return nil, fmt.Errorf(`list HKLM\%s: %w`, uninstallKey, err)
 	}
+
 	for _, name := range names {
 		key, err := readKey(uninstallKey+`\`+name, view,
-			"DisplayName", "DisplayVersion", "Publisher", "InstallDate", "URLInfoAbout", "Comments", "SystemComponent", "ParentKeyName", "ReleaseType")
+			"DisplayName", "DisplayVersion", "Publisher", "InstallDate", "URLInfoAbout", "Comments",
+			"SystemComponent", "ParentKeyName", "ReleaseType")
 		if err != nil && !errors.Is(err, registry.ErrNotExist) { // unless it was just uninstalled
 			return nil, err
 		}

@@ -40,7 +40,14 @@ type Replaced struct {
 
 // Package returns what advisories are matched against.
 func (a *Application) Package() advisory.Package {
-	return advisory.Package{Name: a.Name, Version: a.FullVersion, Source: a.Source, SourceVersion: a.SourceVersion, Module: a.Module, BuiltUsing: a.BuiltUsing}
+	return advisory.Package{
+		Name:          a.Name,
+		Version:       a.FullVersion,
+		Source:        a.Source,
+		SourceVersion: a.SourceVersion,
+		Module:        a.Module,
+		BuiltUsing:    a.BuiltUsing,
+	}
 }
 
 // Code is an executable or library that a process has mapped.
@@ -62,12 +69,14 @@ func RunningCode(root string) (all []Code) {
 	if err != nil {
 		return nil
 	}
+
 	self, _ := os.Executable()                                   //nolint:errcheck // then it is listed like any other program
 	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is valid
 	for _, dir := range dirs {
 		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
 			continue
 		}
+
 		read := func(name string) string {
 			b, _ := os.ReadFile(filepath.Join(dir, name)) //nolint:errcheck // the process has exited
 			return string(b)
@@ -76,13 +85,22 @@ func RunningCode(root string) (all []Code) {
 		if m := serviceGroup.FindStringSubmatch(read("cgroup")); m != nil {
 			c.Service = m[1]
 		}
+
 		for line := range strings.Lines(read("maps")) {
-			if i := strings.IndexByte(line, '/'); i > 0 && strings.Contains(line[:i], " r-xp ") && mappedCode.MatchString(line[i:]) {
-				words := strings.Fields(line[:i])
-				c.Inode = words[len(words)-1]
-				if c.Path, c.Deleted = strings.CutSuffix(strings.TrimSpace(line[i:]), " (deleted)"); c.Path != strings.TrimSuffix(self, " (deleted)") {
-					all = append(all, c)
-				}
+			i := strings.IndexByte(line, '/')
+			if i <= 0 {
+				continue
+			}
+			mapping, file := line[:i], line[i:]
+			if !strings.Contains(mapping, " r-xp ") || !mappedCode.MatchString(file) {
+				continue
+			}
+
+			words := strings.Fields(mapping)
+			c.Inode = words[len(words)-1]
+			c.Path, c.Deleted = strings.CutSuffix(strings.TrimSpace(file), " (deleted)")
+			if c.Path != strings.TrimSuffix(self, " (deleted)") {
+				all = append(all, c)
 			}
 		}
 	}
@@ -104,25 +122,34 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) 
 	if b, err := os.ReadFile(w.file); w.known == nil && err == nil {
 		_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
 	}
-	next, programs, unseen := map[string]Replaced{}, map[string][]string{}, map[string]string{}
+
+	// These have the same keys as w.known.
+	next := map[string]Replaced{}
+	programs := map[string][]string{}
+	unseen := map[string]string{} // the paths of files that are not identified yet
 	for _, c := range RunningCode(w.root) {
-		if key := c.Inode + " " + c.Path; c.Deleted {
-			programs[key] = append(programs[key], cmp.Or(c.Service, c.Program))
-			if p, ok := w.known[key]; ok {
-				next[key] = p
-			} else {
-				unseen[key] = temporarySuffix.ReplaceAllString(c.Path, "")
-			}
+		if !c.Deleted {
+			continue
+		}
+		key := c.Inode + " " + c.Path
+		programs[key] = append(programs[key], cmp.Or(c.Service, c.Program))
+		if p, ok := w.known[key]; ok {
+			next[key] = p
+		} else {
+			unseen[key] = temporarySuffix.ReplaceAllString(c.Path, "")
 		}
 	}
 	if err := w.identify(ctx, unseen, next); err != nil {
 		return nil, err
 	}
-	if w.file != "" && (len(unseen) > 0 || len(next) != len(w.known)) {
+
+	changed := len(unseen) > 0 || len(next) != len(w.known)
+	if w.file != "" && changed {
 		b, _ := json.Marshal(next)            //nolint:errcheck // it has only strings
 		_ = private.Replace(w.file, b, 0o600) //nolint:errcheck // then the versions are unknown after a restart
 	}
 	w.known = next
+
 	users := map[Replaced][]string{}
 	for key, p := range next {
 		if p.Name != "" {
@@ -141,7 +168,8 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) 
 func (h host) halfInstalled() (rows []Replaced) {
 	status, _ := os.ReadFile(h.path(dpkgStatus)) //nolint:errcheck // the package list reports it
 	for stanza := range bytes.SplitSeq(status, []byte("\n\n")) {
-		if first, _, _ := bytes.Cut(bytes.TrimSpace(stanza), []byte("\n")); bytes.Contains(stanza, []byte(" half-installed\n")) {
+		if bytes.Contains(stanza, []byte(" half-installed\n")) {
+			first, _, _ := bytes.Cut(bytes.TrimSpace(stanza), []byte("\n"))
 			rows = append(rows, Replaced{Name: text(bytes.TrimPrefix(first, []byte("Package: ")))})
 		}
 	}
@@ -164,30 +192,37 @@ func (w *replacedWatch) identify(ctx context.Context, files map[string]string, k
 		w.before, w.failed = nil, false
 		return nil
 	}
+
 	if !w.failed {
 		w.before = w.previous()
 	}
 	packages := w.before
 	owners, err := w.owners(ctx, slices.Collect(maps.Values(files)))
 	if err == nil && packages == nil {
+		// Without an earlier report, only the names are known: the installed versions are the new ones.
 		var installed []Application
 		installed, err = w.applications(ctx)
 		for _, a := range installed {
 			packages = append(packages, Replaced{Name: a.Name, Source: a.Source})
 		}
 	}
-	if w.failed = err != nil && !errors.Is(err, ErrUnsupported); w.failed {
+	w.failed = err != nil && !errors.Is(err, ErrUnsupported)
+	if w.failed {
 		return err
 	}
 	w.before = nil
+
 	for key, file := range files {
 		var p Replaced
-		for _, name := range []string{owners["="+strings.TrimPrefix(file, "/usr")], owners[stem(file)]} {
+		exactOwner := owners["="+strings.TrimPrefix(file, "/usr")]
+		for _, name := range []string{exactOwner, owners[stem(file)]} {
 			if i := slices.IndexFunc(packages, func(p Replaced) bool { return p.Name == name }); i >= 0 && p.Name == "" {
 				p = packages[i]
 			}
 		}
-		if p.Name == "" && !strings.HasPrefix(file, "/usr/local/") && !strings.HasPrefix(file, "/opt/") {
+
+		local := strings.HasPrefix(file, "/usr/local/") || strings.HasPrefix(file, "/opt/")
+		if p.Name == "" && !local {
 			p.Name = file
 		}
 		known[key] = p
@@ -197,16 +232,21 @@ func (w *replacedWatch) identify(ctx context.Context, files map[string]string, k
 
 // owners returns the package of each file, by its stem, and by "=" and its path without /usr.
 func (h host) owners(ctx context.Context, files []string) (map[string]string, error) {
-	owners, wanted, dirs := map[string]string{}, map[string]bool{}, map[string]bool{}
+	wanted := map[string]bool{} // stems
+	dirs := map[string]bool{}
 	for _, file := range files {
-		wanted[stem(file)], dirs[strings.TrimPrefix(path.Dir(file), "/usr")] = true, true
+		wanted[stem(file)] = true
+		dirs[strings.TrimPrefix(path.Dir(file), "/usr")] = true
 	}
+
+	owners := map[string]string{}
 	add := func(file, name string) {
 		if !strings.HasSuffix(file, ".so") || owners[stem(file)] == "" { // prefer the library to the link in its development package
 			owners[stem(file)] = name
 		}
 		owners["="+strings.TrimPrefix(file, "/usr")] = name
 	}
+
 	lists, err := h.list("/var/lib/dpkg/info")
 	for _, list := range lists {
 		if name, ok := strings.CutSuffix(list.Name(), ".list"); ok {
@@ -214,12 +254,14 @@ func (h host) owners(ctx context.Context, files []string) (map[string]string, er
 			b, _ := os.ReadFile(h.path("/var/lib/dpkg/info/" + list.Name())) //nolint:errcheck // the package was just removed
 			for line := range bytes.Lines(b) {
 				line = bytes.TrimPrefix(bytes.TrimSpace(line), []byte("/usr"))
-				if dirs[string(line[:max(bytes.LastIndexByte(line, '/'), 0)])] && wanted[stem(string(line))] {
+				dir := line[:max(bytes.LastIndexByte(line, '/'), 0)]
+				if dirs[string(dir)] && wanted[stem(string(line))] {
 					add(string(line), name)
 				}
 			}
 		}
 	}
+
 	if err != nil || !slices.ContainsFunc(rpmPaths, h.has) {
 		return owners, err
 	}
@@ -249,10 +291,17 @@ func (i *Inventory) previousPackages() (all []Replaced) {
 	i.mu.Lock()
 	packed := i.parts["AWS:Application"].packed
 	i.mu.Unlock()
+
 	c, _ := Unpack(packed) //nolint:errcheck // there is no report yet
 	for _, row := range c.Rows {
 		cell := func(name string) string { return row[slices.Index(c.Attributes, name)] }
-		all = append(all, Replaced{Name: cell("Name"), FullVersion: cell("FullVersion"), Source: cell("Source"), SourceVersion: cell("SourceVersion"), Module: cell("Module")})
+		all = append(all, Replaced{
+			Name:          cell("Name"),
+			FullVersion:   cell("FullVersion"),
+			Source:        cell("Source"),
+			SourceVersion: cell("SourceVersion"),
+			Module:        cell("Module"),
+		})
 	}
 	return all
 }

@@ -34,6 +34,12 @@ type Part struct {
 // Unsupported reports whether this kind of host cannot collect the type.
 func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }
 
+func (p Part) wellFormed() bool {
+	validType := len(p.Type) <= maxTypeName && p.Type == text(p.Type)
+	validProblem := len(p.Problem) <= maxProblem && utf8.ValidString(p.Problem)
+	return validType && validProblem && p.Captured >= 0 && p.Size <= MaxPacked
+}
+
 // Limits of a report.
 const (
 	MaxReport  = 64 << 10 // bytes, including the signature
@@ -75,11 +81,13 @@ func ParseReport(b []byte) (*Signed, error) {
 	bad := func(format string, args ...any) error {
 		return fleet.Errorf(fleet.Invalid, "inventory: "+format, args...)
 	}
+
 	var r report
 	payload, signature, err := identity.DecodeSigned(b, MaxReport, "inventory", &r)
 	if err != nil {
 		return nil, err
 	}
+
 	if r.Version != 1 {
 		return nil, bad("unsupported report version %d: this release supports version 1", r.Version)
 	}
@@ -92,10 +100,11 @@ func ParseReport(b []byte) (*Signed, error) {
 	if len(r.Parts) > maxParts || r.Made < 0 {
 		return nil, bad("too many parts (%d) or invalid timestamp (%d)", len(r.Parts), r.Made)
 	}
+
 	last := ""
 	for _, p := range r.Parts {
-		if p.Type <= last || len(p.Type) > maxTypeName || p.Type != text(p.Type) || len(p.Problem) > maxProblem || !utf8.ValidString(p.Problem) ||
-			p.Captured < 0 || p.Size > MaxPacked {
+		inOrder := p.Type > last // also rules out duplicates and an empty type
+		if !inOrder || !p.wellFormed() {
 			return nil, bad("the part %.100q is not well formed", p.Type)
 		}
 		last = p.Type
@@ -106,7 +115,8 @@ func ParseReport(b []byte) (*Signed, error) {
 // Verify checks that the report is for this fleet, and was signed by the host with the given
 // agent key. The error is of kind Unauthenticated.
 func (s *Signed) Verify(fleetID fleet.ID, agent fleet.PublicKey) error {
-	if s.Fleet != fleetID || s.Node != fleet.NodeIDOf(agent) || !identity.Verify(agent, identity.UseInventory, s.payload, s.signature) {
+	sameOrigin := s.Fleet == fleetID && s.Node == fleet.NodeIDOf(agent)
+	if !sameOrigin || !identity.Verify(agent, identity.UseInventory, s.payload, s.signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "inventory: not signed by %s", s.Node)
 	}
 	return nil

@@ -28,15 +28,18 @@ func (h host) repositories() (all []Repository, _ error) {
 			files = append(files, dir+"/"+e.Name())
 		}
 	}
+
 	for _, file := range files {
-		if parse := repositoryParsers[path.Ext(file)]; parse != nil && h.has(file) {
-			b, err := h.read(file)
-			if err != nil {
-				return nil, err
-			}
-			for _, name := range parse(string(b)) {
-				all = append(all, Repository{name, file})
-			}
+		parse := repositoryParsers[path.Ext(file)]
+		if parse == nil || !h.has(file) {
+			continue
+		}
+		b, err := h.read(file)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range parse(string(b)) {
+			all = append(all, Repository{name, file})
 		}
 	}
 	return all, nil
@@ -63,6 +66,7 @@ func parseSourcesList(content string) (suites []string) {
 	return suites
 }
 
+// parseSources reads apt's deb822 format.
 func parseSources(content string) (suites []string) {
 	fields := map[string]string{}
 	_ = stanzas(strings.NewReader(content), func(name string, value []byte) { //nolint:errcheck // reading a string cannot fail
@@ -76,6 +80,7 @@ func parseSources(content string) (suites []string) {
 	return suites
 }
 
+// parseRepo reads the INI format of yum and zypper. A repository is enabled by default.
 func parseRepo(content string) (ids []string) {
 	for _, section := range strings.Split("\n"+content, "\n[")[1:] {
 		id, settings, _ := strings.Cut(section, "]")

@@ -29,6 +29,7 @@ func (h host) services(ctx context.Context) ([]Service, error) {
 // systemdServices selects the services among units, and resolves their aliases.
 func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	services := slices.DeleteFunc(joinUnits(units, files), func(s Service) bool { return !strings.HasSuffix(s.Name, ".service") })
+
 	// systemd lists a unit under its main name only. An alias is a symbolic link to the
 	// unit's file, and has the unit's state.
 	find := func(file string) int {
@@ -37,7 +38,11 @@ func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFi
 	}
 	for _, f := range files {
 		target, err := filepath.EvalSymlinks(h.path(f.Path))
-		if alias, main := find(f.Path), find(target); err == nil && alias >= 0 && main >= 0 && services[alias].Status == "Stopped" {
+		alias, main := find(f.Path), find(target)
+		if err != nil || alias < 0 || main < 0 {
+			continue
+		}
+		if services[alias].Status == "Stopped" {
 			services[alias] = services[main]
 			services[alias].Name = path.Base(f.Path)
 		}
@@ -51,6 +56,7 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 	for _, f := range files {
 		starts[path.Base(f.Path)] = startType(f.State)
 	}
+
 	var list []Service
 	for _, u := range units {
 		start, ok := starts[u.Name]
@@ -65,11 +71,14 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 		}
 		list = append(list, Service{Name: u.Name, DisplayName: u.Description, Status: unitStatus(u.Active, u.Sub), StartType: start})
 	}
+
+	// The remaining unit files are not loaded.
 	for name, start := range starts {
 		if !strings.HasSuffix(name, "@.service") { // a template is not a service
 			list = append(list, Service{Name: name, Status: "Stopped", StartType: start})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b Service) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
@@ -101,6 +110,15 @@ func startType(state string) string {
 	return "Manual" // includes services that another unit starts
 }
 
+// openrcStates lists OpenRC's state directories. If a service is in several, the last one applies.
+var openrcStates = []struct{ folder, status string }{
+	{"started", "Running"},
+	{"starting", "Starting"},
+	{"stopping", "Stopping"},
+	{"inactive", "Starting"},
+	{"failed", "Failed"},
+}
+
 // openrc reads OpenRC's state directories, which have a symlink for each service.
 func (h host) openrc() ([]Service, error) {
 	scripts, err := h.list("/etc/init.d")
@@ -111,16 +129,16 @@ func (h host) openrc() ([]Service, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var list []Service
 	for _, s := range scripts {
 		name := s.Name()
 		if s.IsDir() || strings.HasSuffix(name, ".sh") {
 			continue
 		}
+
 		row := Service{Name: name, Status: "Stopped", StartType: "Manual"}
-		for _, state := range []struct{ folder, status string }{
-			{"started", "Running"}, {"starting", "Starting"}, {"stopping", "Stopping"}, {"inactive", "Starting"}, {"failed", "Failed"},
-		} {
+		for _, state := range openrcStates {
 			if h.linked("/run/openrc/" + state.folder + "/" + name) {
 				row.Status = state.status
 			}

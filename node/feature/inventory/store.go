@@ -64,12 +64,14 @@ func (item Item) Encode() ([]byte, error) {
 	if len(b) > maxFile {
 		return nil, fleet.Errorf(fleet.TooLarge, "%s has %d bytes; the limit is %d", item.TypeName, len(b), maxFile)
 	}
+
 	_, c, err := parseCustom(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", item.TypeName, err)
 	}
 	for _, name := range c.Attributes {
-		if ColumnName(name) != name || strings.HasPrefix(strings.ToLower(name), "row ") || name != text(name) {
+		reserved := ColumnName(name) != name || strings.HasPrefix(strings.ToLower(name), "row ")
+		if reserved || name != text(name) {
 			return nil, fleet.Errorf(fleet.Invalid, "%s: the attribute name %q is reserved or contains control characters", item.TypeName, name)
 		}
 	}
@@ -85,6 +87,7 @@ func (p storePlugin) Run(_ context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err == nil {
 		return runcmd.Outcome{State: fleet.Success}
 	}
+
 	failed := runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 	if errors.Is(err, errTooManyTypes) {
 		failed.Code = ExitTooManyTypes
@@ -108,12 +111,14 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 	case where != "" && (remove != "" || !strings.Contains(where, "=")):
 		return errors.New("the input \"where\" requires items, and must have the form ATTRIBUTE=VALUE")
 	}
+
 	p.inventory.storing.Lock()
 	defer p.inventory.storing.Unlock()
 	files, err := customFiles(p.inventory.folder)
 	if err != nil {
 		return err
 	}
+
 	if remove != "" {
 		for _, f := range files {
 			if strings.EqualFold(f.typ, remove) {
@@ -122,6 +127,7 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 		}
 		return err
 	}
+
 	var list []Item
 	if err := wire.StrictJSON([]byte(items), &list); err != nil {
 		return fmt.Errorf("invalid items: %w", err)
@@ -141,14 +147,19 @@ func customFiles(folder string) (files []customFile, _ error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	for _, e := range entries {
-		if extension := filepath.Ext(e.Name()); !e.IsDir() && strings.EqualFold(extension, ".json") {
-			f := customFile{path: filepath.Join(folder, e.Name())}
-			if f.typ, f.content, f.err = readCustom(f.path); f.err != nil {
-				f.typ = customPrefix + strings.TrimSuffix(e.Name(), extension)
-			}
-			files = append(files, f)
+		extension := filepath.Ext(e.Name())
+		if e.IsDir() || !strings.EqualFold(extension, ".json") {
+			continue
 		}
+
+		f := customFile{path: filepath.Join(folder, e.Name())}
+		f.typ, f.content, f.err = readCustom(f.path)
+		if f.err != nil {
+			f.typ = customPrefix + strings.TrimSuffix(e.Name(), extension)
+		}
+		files = append(files, f)
 	}
 	return files, nil
 }
@@ -162,8 +173,10 @@ func storeItems(folder string, files []customFile, items []Item, where string) (
 		}
 		i := slices.IndexFunc(files, func(f customFile) bool { return strings.EqualFold(f.typ, item.TypeName) })
 		if i < 0 {
-			i, files = len(files), append(files, customFile{path: freePath(folder, files, item.TypeName), typ: item.TypeName})
+			i = len(files)
+			files = append(files, customFile{path: freePath(folder, files, item.TypeName), typ: item.TypeName})
 		}
+
 		f := files[i]
 		switch {
 		case len(files) > maxCustom:
@@ -179,6 +192,7 @@ func storeItems(folder string, files []customFile, items []Item, where string) (
 			return err
 		}
 	}
+
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return err
 	}

@@ -13,19 +13,23 @@ func (i *Inventory) Table(ctx context.Context, name string) (rows []map[string]s
 			return nil, err
 		}
 	}
+
 	for _, t := range Types {
 		if t.Table == name {
 			name = t.Name
 		}
 	}
+
 	i.mu.Lock()
 	part, known := i.parts[name]
 	i.mu.Unlock()
 	if !known {
 		return nil, fmt.Errorf("this host has no inventory of %.80q", name)
-	} else if part.Problem != "" {
+	}
+	if part.Problem != "" {
 		return nil, fmt.Errorf("inventory %s: %s", name, part.Problem)
 	}
+
 	content, err := Unpack(part.packed)
 	for _, cells := range content.Rows {
 		row := map[string]string{}

@@ -25,6 +25,7 @@ func (h host) timers() ([]Timer, error) {
 		}
 		return nil
 	}
+
 	if h.has("/etc/crontab") {
 		if err := crontab("/etc/crontab", ""); err != nil {
 			return nil, err
@@ -39,6 +40,7 @@ func (h host) timers() ([]Timer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, folder := range []string{"/var/spool/cron/crontabs", "/var/spool/cron", "/etc/crontabs"} { // Debian, Red Hat, Alpine
 		if folder == "/etc/crontabs" && h.has("/var/spool/cron/crontabs") {
 			continue // the same directory, through a symlink
@@ -47,11 +49,18 @@ func (h host) timers() ([]Timer, error) {
 			return nil, err
 		}
 	}
+
 	for _, period := range []string{"hourly", "daily", "weekly", "monthly"} {
 		err := h.eachFile("/etc/cron."+period, func(name string) error {
 			if !strings.HasPrefix(name, ".") {
+				script := "/etc/cron." + period + "/" + name
 				list = append(list, Timer{
-					Name: "/etc/cron." + period + "/" + name, Manager: "cron", Schedule: "@" + period, Owner: "root", Command: "/etc/cron." + period + "/" + name, Enabled: Yes(true),
+					Name:     script,
+					Manager:  "cron",
+					Schedule: "@" + period,
+					Owner:    "root",
+					Command:  script,
+					Enabled:  Yes(true),
 				})
 			}
 			return nil
@@ -60,6 +69,7 @@ func (h host) timers() ([]Timer, error) {
 			return nil, err
 		}
 	}
+
 	units, err := h.unitTimers()
 	return append(list, units...), err
 }
@@ -88,6 +98,7 @@ func parseCron(line, owner string) (Timer, bool) {
 	} else if line == "" || !strings.ContainsRune("0123456789*", rune(line[0])) {
 		return Timer{}, false // not a job, for example a variable assignment
 	}
+
 	var schedule []string
 	rest := line
 	take := func() string {
@@ -99,6 +110,7 @@ func parseCron(line, owner string) (Timer, bool) {
 		}
 		return word
 	}
+
 	for range fields {
 		schedule = append(schedule, take())
 	}
@@ -108,12 +120,20 @@ func parseCron(line, owner string) (Timer, bool) {
 	if rest == "" {
 		return Timer{}, false
 	}
-	return Timer{Manager: "cron", Schedule: strings.Join(schedule, " "), Owner: owner, Command: hideSecrets(rest), Enabled: Yes(true)}, true
+	return Timer{
+		Manager:  "cron",
+		Schedule: strings.Join(schedule, " "),
+		Owner:    owner,
+		Command:  hideSecrets(rest),
+		Enabled:  Yes(true),
+	}, true
 }
 
 // unitFolders is systemd's unit search path. A unit in an earlier directory overrides one of
 // the same name in a later one.
-var unitFolders = []string{"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
+var unitFolders = []string{
+	"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
+}
 
 func (h host) unitTimers() ([]Timer, error) {
 	var list []Timer
@@ -134,6 +154,7 @@ func (h host) unitTimers() ([]Timer, error) {
 				}
 				continue
 			}
+
 			if !strings.HasSuffix(e.Name(), ".timer") || seen[e.Name()] {
 				continue
 			}
@@ -145,6 +166,7 @@ func (h host) unitTimers() ([]Timer, error) {
 			list = append(list, parseTimer(e.Name(), lines))
 		}
 	}
+
 	for i := range list {
 		list[i].Enabled = Yes(enabled[list[i].Name])
 	}

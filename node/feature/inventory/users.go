@@ -13,7 +13,8 @@ func (h host) users() ([]User, error) {
 	if err != nil {
 		return nil, err
 	}
-	groups, shadow := map[string][]string{}, map[string][]string{}
+
+	groups := map[string][]string{} // by member
 	if all, err := h.lines("/etc/group"); err == nil {
 		for _, line := range all { // name:password:number:members
 			if f := strings.Split(line, ":"); len(f) > 3 {
@@ -23,6 +24,8 @@ func (h host) users() ([]User, error) {
 			}
 		}
 	}
+
+	shadow := map[string][]string{}                     // fields by user
 	if all, err := h.lines("/etc/shadow"); err == nil { // readable only by root
 		for _, line := range all { // name:hash:changed:...:expires:
 			if f := strings.Split(line, ":"); len(f) > 7 {
@@ -30,6 +33,7 @@ func (h host) users() ([]User, error) {
 			}
 		}
 	}
+
 	var list []User
 	for _, line := range lines { // name:password:uid:gid:full name:home:shell
 		f := strings.Split(line, ":")
@@ -38,9 +42,15 @@ func (h host) users() ([]User, error) {
 		}
 		fullName, _, _ := strings.Cut(f[4], ",") // the other GECOS fields are room and phone numbers
 		u := User{
-			Name: f[0], UID: Number(f[2]), GID: Number(f[3]), FullName: fullName, Home: f[5], Shell: f[6],
-			Groups: strings.Join(groups[f[0]], ","),
+			Name:     f[0],
+			UID:      Number(f[2]),
+			GID:      Number(f[3]),
+			FullName: fullName,
+			Home:     f[5],
+			Shell:    f[6],
+			Groups:   strings.Join(groups[f[0]], ","),
 		}
+
 		secret := f[1]
 		if s := shadow[f[0]]; s != nil && secret == "x" {
 			secret = s[1]

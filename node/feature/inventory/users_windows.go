@@ -45,12 +45,14 @@ func windowsUsers(context.Context) (list []User, _ error) {
 	if windows.RtlGetVersion().ProductType == domainController { // it would list the whole domain
 		return nil, fmt.Errorf("%w: a domain controller has no local accounts", ErrUnsupported)
 	}
+
 	names, err := netNames(func(buffer **byte, count, total *uint32) error {
 		return windows.NetUserEnum(nil, 0, filterNormalAccount, buffer, maxPreferredLength, count, total, nil)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list accounts: %w", err)
 	}
+
 	for _, name := range names {
 		u, err := localUser(name)
 		if err != nil {
@@ -73,13 +75,18 @@ func localUser(name string) (User, error) {
 		return User{}, err
 	}
 	defer windows.NetApiBufferFree(buffer)
+
 	info := (*userInfo1)(unsafe.Pointer(buffer))
 	groups, err := netNames(func(buffer **byte, count, total *uint32) error {
 		return statusError(netUserGetLocalGroups.Call(0, uintptr(unsafe.Pointer(info.Name)), 0, 0,
 			uintptr(unsafe.Pointer(buffer)), maxPreferredLength, uintptr(unsafe.Pointer(count)), uintptr(unsafe.Pointer(total))))
 	})
+
 	u := User{
-		Name: name, Home: windows.UTF16PtrToString(info.HomeDir), Groups: strings.Join(groups, ","), Password: accountPassword(info.Flags),
+		Name:     name,
+		Home:     windows.UTF16PtrToString(info.HomeDir),
+		Groups:   strings.Join(groups, ","),
+		Password: accountPassword(info.Flags),
 	}
 	if info.PasswordAge > 0 {
 		u.PasswordChanged = time.Now().Add(-time.Duration(info.PasswordAge) * time.Second).Truncate(24 * time.Hour)
@@ -87,8 +94,11 @@ func localUser(name string) (User, error) {
 	if basic {
 		return u, err
 	}
+
 	more := (*userInfo3)(unsafe.Pointer(buffer))
-	u.UID, u.GID, u.FullName = N(more.UserID), N(more.PrimaryGroupID), windows.UTF16PtrToString(more.FullName)
+	u.UID = N(more.UserID)
+	u.GID = N(more.PrimaryGroupID)
+	u.FullName = windows.UTF16PtrToString(more.FullName)
 	if more.Expires != 0 && more.Expires != math.MaxUint32 { // TIMEQ_FOREVER
 		u.Expires = time.Unix(int64(more.Expires), 0)
 	}
@@ -104,6 +114,7 @@ func netNames(call func(buffer **byte, count, total *uint32) error) (names []str
 		return nil, err
 	}
 	defer windows.NetApiBufferFree(buffer)
+
 	for _, name := range unsafe.Slice((**uint16)(unsafe.Pointer(buffer)), count) {
 		names = append(names, windows.UTF16PtrToString(name))
 	}

@@ -25,22 +25,42 @@ func windowsName(product string, build uint32) string {
 // installedProgram converts a subkey of Uninstall. Like SSM, it skips updates and hidden components.
 func installedProgram(key record, architecture string) (Application, bool) {
 	name, version := key["DisplayName"], key["DisplayVersion"]
-	update := key["ParentKeyName"] != "" || slices.Contains([]string{"Security Update", "Update Rollup", "Hotfix"}, key["ReleaseType"]) ||
-		len(name) >= 8 && strings.TrimRight(name[:8], "0123456789") == "KB"
+	namedAsUpdate := len(name) >= 8 && strings.TrimRight(name[:8], "0123456789") == "KB"
+	typedAsUpdate := slices.Contains([]string{"Security Update", "Update Rollup", "Hotfix"}, key["ReleaseType"])
+	update := key["ParentKeyName"] != "" || typedAsUpdate || namedAsUpdate
+	hidden := decimal(key["SystemComponent"]) != 0
+
 	a := Application{
-		Name: name, Version: version, FullVersion: version, Publisher: key["Publisher"], URL: key["URLInfoAbout"], Summary: key["Comments"],
-		Architecture: architecture, Manager: "windows",
+		Name:         name,
+		Version:      version,
+		FullVersion:  version,
+		Publisher:    key["Publisher"],
+		URL:          key["URLInfoAbout"],
+		Summary:      key["Comments"],
+		Architecture: architecture,
+		Manager:      "windows",
 	}
 	// Ignore dates in other formats, which depend on an unknown locale.
 	a.InstalledTime, _ = time.Parse("20060102", key["InstallDate"])
-	return a, name != "" && !update && decimal(key["SystemComponent"]) == 0
+	return a, name != "" && !update && !hidden
+}
+
+// win32States names the values of dwCurrentState.
+var win32States = map[uint32]string{
+	1: "Stopped",
+	2: "Starting",
+	3: "Stopping",
+	4: "Running",
+	5: "Starting", // SERVICE_CONTINUE_PENDING
+	6: "Stopping", // SERVICE_PAUSE_PENDING
+	7: "Paused",
 }
 
 // serviceStatus converts a service's dwCurrentState and dwWin32ExitCode to the words used on
 // Linux, so that one rule covers both.
 func serviceStatus(state, exitCode uint32) string {
 	const neverStarted = 1077 // ERROR_SERVICE_NEVER_STARTED
-	status := map[uint32]string{1: "Stopped", 2: "Starting", 3: "Stopping", 4: "Running", 5: "Starting", 6: "Stopping", 7: "Paused"}[state]
+	status := win32States[state]
 	if status == "Stopped" && exitCode != 0 && exitCode != neverStarted {
 		return "Failed"
 	}
@@ -67,13 +87,19 @@ type socketTable struct {
 	addressAt, portAt    int
 }
 
-var socketTables = []socketTable{{"tcp", 24, 4, 4, 8}, {"tcp", 56, 16, 0, 20}, {"udp", 12, 4, 0, 4}, {"udp", 28, 16, 0, 20}}
+var socketTables = []socketTable{
+	{protocol: "tcp", rowSize: 24, addressSize: 4, addressAt: 4, portAt: 8},
+	{protocol: "tcp", rowSize: 56, addressSize: 16, addressAt: 0, portAt: 20},
+	{protocol: "udp", rowSize: 12, addressSize: 4, addressAt: 0, portAt: 4},
+	{protocol: "udp", rowSize: 28, addressSize: 16, addressAt: 0, portAt: 20},
+}
 
 // parse calls add for each row of a table, which starts with their number.
 func (t socketTable) parse(b []byte, add func(p Port, pid uint32)) error {
 	if len(b) < 4 || int64(binary.LittleEndian.Uint32(b)) > int64((len(b)-4)/t.rowSize) {
 		return errors.New("the socket table is truncated")
 	}
+
 	for i := range int(binary.LittleEndian.Uint32(b)) {
 		row := b[4+i*t.rowSize:]
 		address, _ := netip.AddrFromSlice(row[t.addressAt:][:t.addressSize])

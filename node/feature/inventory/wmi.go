@@ -37,15 +37,21 @@ func (query wmi) system(context.Context) ([]System, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := computers[0]
 	s := System{
-		CPUModel: cpus[0]["Name"], CPUSpeedMHz: Number(cpus[0]["MaxClockSpeed"]), CPUSockets: N(len(cpus)),
-		Memory: Number(c["TotalPhysicalMemory"]), Vendor: firmwareText(c["Manufacturer"]), Product: firmwareText(c["Model"]),
+		CPUModel:       cpus[0]["Name"],
+		CPUSpeedMHz:    Number(cpus[0]["MaxClockSpeed"]),
+		CPUSockets:     N(len(cpus)),
+		Memory:         Number(c["TotalPhysicalMemory"]),
+		Vendor:         firmwareText(c["Manufacturer"]),
+		Product:        firmwareText(c["Model"]),
 		Virtualization: cmp.Or(hypervisor(c["Model"]), hypervisor(c["Manufacturer"])),
 	}
 	if len(firmware) > 0 {
 		s.SerialNumber = firmwareText(firmware[0]["SerialNumber"])
 	}
+
 	var cores, threads int64
 	for _, cpu := range cpus {
 		cores += decimal(cpu["NumberOfCores"])
@@ -55,6 +61,9 @@ func (query wmi) system(context.Context) ([]System, error) {
 	return []System{s}, nil
 }
 
+// removableMedia gives Disk.Removable for the first word of a drive's MediaType.
+var removableMedia = map[string]Number{"Fixed": "0", "Removable": "1", "External": "1"}
+
 func (query wmi) disks(context.Context) (list []Disk, _ error) {
 	drives, err := query.required("Win32_DiskDrive", "DeviceID", "Size", "Model", "SerialNumber", "MediaType")
 	for _, d := range drives {
@@ -63,8 +72,11 @@ func (query wmi) disks(context.Context) (list []Disk, _ error) {
 		}
 		kind, _, _ := strings.Cut(d["MediaType"], " ")
 		list = append(list, Disk{
-			Name: strings.TrimLeft(d["DeviceID"], `\.`), Size: Number(d["Size"]), Model: d["Model"], SerialNumber: d["SerialNumber"],
-			Removable: map[string]Number{"Fixed": "0", "Removable": "1", "External": "1"}[kind],
+			Name:         strings.TrimLeft(d["DeviceID"], `\.`),
+			Size:         Number(d["Size"]),
+			Model:        d["Model"],
+			SerialNumber: d["SerialNumber"],
+			Removable:    removableMedia[kind],
 		})
 	}
 	return list, err
@@ -86,6 +98,7 @@ func installDate(s string) time.Time {
 			return at
 		}
 	}
+
 	const unixEpoch = 116444736000000000 // as a FILETIME, which counts 100 ns since 1601
 	if ticks, err := strconv.ParseInt(s, 16, 64); err == nil && ticks > unixEpoch {
 		return time.Unix((ticks-unixEpoch)/1e7, 0)

@@ -14,11 +14,15 @@ func queryWMI(class string, properties ...string) (list []record, _ error) {
 		return nil, err
 	}
 	defer apartment.Close()
+
 	c := new(com.Calls)
 	service := c.Object(c.Create(apartment, "WbemScripting.SWbemLocator"), com.Method, "ConnectServer", ".", `root\cimv2`)
+
 	// Run the query synchronously, so that a failure returns an error instead of a truncated list.
 	const returnWhenComplete = int32(0)
-	set := c.Object(service, com.Method, "ExecQuery", "SELECT "+strings.Join(properties, ", ")+" FROM "+class, "WQL", returnWhenComplete)
+	query := "SELECT " + strings.Join(properties, ", ") + " FROM " + class
+	set := c.Object(service, com.Method, "ExecQuery", query, "WQL", returnWhenComplete)
+
 	for _, item := range c.Items(set) {
 		r := record{}
 		for _, name := range properties {
@@ -29,6 +33,7 @@ func queryWMI(class string, properties ...string) (list []record, _ error) {
 		}
 		list = append(list, r)
 	}
+
 	if c.Err != nil {
 		return nil, fmt.Errorf("query WMI for %s: %w", class, c.Err)
 	}
