@@ -26,23 +26,29 @@ func (l Line) command() []Event {
 	if r.Action == fleet.ActionHostResult {
 		return l.invocations()
 	}
+
 	d := l.commandDetail()
-	d["expire-after"], d["comment"] = r.Detail["Expires"], r.Detail["Comment"]
+	d["expire-after"] = r.Detail["Expires"]
+	d["comment"] = r.Detail["Comment"]
 	name := fmt.Sprintf("Command %s by %s", r.Detail["Document"], r.Operator)
 	if comment := r.Detail["Comment"]; comment != "" {
 		name += " (" + cut(comment) + ")"
 	}
+
 	total, succeeded := l.number("HostCount"), l.number("Succeeded")
 	hosts, named := folded(r.Hosts)
 	var what, reason string
 	if r.Action == actionSend {
-		d["status"], d["status-details"], d["parameters"] = "InProgress", "InProgress", l.sentParameters()
+		d["status"] = "InProgress"
+		d["status-details"] = "InProgress"
+		d["parameters"] = l.sentParameters()
 		if total > named {
 			hosts = fmt.Sprintf("%d hosts", total)
 		}
 		what = name + " was sent to " + cmp.Or(hosts, "no hosts")
 	} else {
-		d["parameters"], what = l.storedParameters(), name+" "+verb(r.Outcome)
+		d["parameters"] = l.storedParameters()
+		what = name + " " + verb(r.Outcome)
 		switch {
 		case total > 0:
 			reason = join(", ", counted(succeeded, "succeeded", nil), counted(total-succeeded, "did not succeed", r.Hosts))
@@ -52,7 +58,10 @@ func (l Line) command() []Event {
 			reason = "no host matched"
 		}
 	}
-	failure := (r.Outcome == "Failed" || r.Outcome == "TimedOut") && r.Detail["Execution"] == ""
+
+	// An execution reports its own failure, so its commands do not.
+	failed := r.Outcome == "Failed" || r.Outcome == "TimedOut"
+	failure := failed && r.Detail["Execution"] == ""
 	summary := sentence(what, reason, "fleet command show "+r.Target)
 	return []Event{l.event(SourceSSM, TypeCommand, summary, failure, hostARNs(r.Hosts), d)}
 }
@@ -60,8 +69,12 @@ func (l Line) command() []Event {
 func (l Line) commandDetail() detail {
 	r := l.Record
 	d := detail{
-		"command-id": r.Target, "document-name": r.Detail["Document"], "requested-date-time": cmp.Or(r.Detail["Requested"], r.Time),
-		"status": r.Outcome, "status-details": r.Detail["StatusDetails"], "operator": string(r.Operator),
+		"command-id":          r.Target,
+		"document-name":       r.Detail["Document"],
+		"requested-date-time": cmp.Or(r.Detail["Requested"], r.Time),
+		"status":              r.Outcome,
+		"status-details":      r.Detail["StatusDetails"],
+		"operator":            string(r.Operator),
 	}
 	if id := r.Detail["Execution"]; id != "" {
 		d["execution-id"] = id
@@ -80,29 +93,38 @@ func (l Line) sentParameters() map[string][]string {
 // storedParameters returns the parameters of a command that has not been pruned yet, truncated
 // and with passwords redacted as in an audit line.
 func (l Line) storedParameters() map[string][]string {
-	parameters, room := map[string][]string{}, entry.MaxLineText
+	parameters := map[string][]string{}
 	c := l.view.Command(fleet.CommandID(l.Record.Target))
 	if c == nil {
 		return parameters
 	}
+
 	stored := ssmview.Command(c).Parameters
 	delete(stored, "Baselines") // holds entire baselines, which the audit trail omits too
+
+	const minShown = 40 // each parameter gets this much, even if the others have used up the room
+	room := entry.MaxLineText
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		items := cutAt(raftfsm.HidePassword(name, strings.Join(stored[name], "\n")), max(room, 40))
-		parameters[name], room = strings.Split(items, "\n"), room-len(items)
+		redacted := raftfsm.HidePassword(name, strings.Join(stored[name], "\n"))
+		items := cutAt(redacted, max(room, minShown))
+		parameters[name] = strings.Split(items, "\n")
+		room -= len(items)
 	}
 	return parameters
 }
 
 func (l Line) invocations() (all []Event) {
 	r := l.Record
-	code, reason := l.number("ExitCode"), cut(r.Detail["Reason"])
+	code := l.number("ExitCode")
+	reason := cut(r.Detail["Reason"])
 	if reason == "" && code > 0 {
 		reason = fmt.Sprintf("exit code %d", code)
 	}
+
 	for _, h := range r.Hosts {
 		d := l.commandDetail()
-		d["instance-id"], d["exit-code"] = string(h.ID), code
+		d["instance-id"] = string(h.ID)
+		d["exit-code"] = code
 		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, verb(r.Outcome), h.Name)
 		summary := sentence(what, reason, "fleet command output "+r.Target+" "+h.Name)
 		all = append(all, l.hostEvent(h, SourceSSM, TypeInvocation, summary, false, []string{hostARN(h.ID)}, d))
@@ -116,16 +138,25 @@ func (l Line) session() (all []Event) {
 	if r.Action == fleet.ActionEndSession {
 		status, reason = "Ended", r.Detail["Reason"]
 	}
-	name, user, emergency := "Session", cmp.Or(r.Detail["RunAs"], "root"), r.Voter != ""
+
+	user := cmp.Or(r.Detail["RunAs"], "root")
+	emergency := r.Voter != ""
+	name := "Session"
 	if emergency {
 		name = "Emergency session"
 	}
+
 	for _, h := range r.Hosts {
 		what := fmt.Sprintf("%s of %s as %s on %s %s", name, r.Operator, user, h.Name, strings.ToLower(status))
 		summary := sentence(what, cut(reason), "fleet session show "+r.Target)
 		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, false, []string{hostARN(h.ID)}, detail{
-			"session-id": r.Target, "instance-id": string(h.ID), "status": status, "operator": string(r.Operator), "user": user,
-			"reason": reason, "emergency": emergency,
+			"session-id":  r.Target,
+			"instance-id": string(h.ID),
+			"status":      status,
+			"operator":    string(r.Operator),
+			"user":        user,
+			"reason":      reason,
+			"emergency":   emergency,
 		}))
 	}
 	return all

@@ -27,8 +27,12 @@ const outcomeArchived = "Archived"
 
 func (p *PatchSummary) counts() map[string]*int {
 	return map[string]*int{
-		"Installed": &p.Installed, "Missing": &p.Missing, "Failed": &p.Failed,
-		"InstalledOther": &p.InstalledOther, "InstalledRejected": &p.InstalledRejected, "PendingReboot": &p.PendingReboot,
+		"Installed":         &p.Installed,
+		"Missing":           &p.Missing,
+		"Failed":            &p.Failed,
+		"InstalledOther":    &p.InstalledOther,
+		"InstalledRejected": &p.InstalledRejected,
+		"PendingReboot":     &p.PendingReboot,
 	}
 }
 
@@ -36,15 +40,26 @@ func (p *PatchSummary) counts() map[string]*int {
 // new finding. It has no hosts and no times, so that hosts with the same change can share it.
 func (f *Finding) Activity(previous Status) fleet.Activity {
 	a := fleet.Activity{
-		Kind: fleet.AuditEvent, Action: fleet.ActionCompliance, Outcome: string(f.Status), Target: f.Rule,
-		Detail: map[string]string{"Previous": string(previous), "Title": cutAt(f.Title, 256), "Severity": f.Severity, "Document": f.Document},
+		Kind:    fleet.AuditEvent,
+		Action:  fleet.ActionCompliance,
+		Outcome: string(f.Status),
+		Target:  f.Rule,
+		Detail: map[string]string{
+			"Previous": string(previous),
+			"Title":    cutAt(f.Title, 256),
+			"Severity": f.Severity,
+			"Document": f.Document,
+		},
 	}
+
 	if name, ok := strings.CutPrefix(f.Rule, AssociationPrefix); ok {
-		a.Action, a.Target = fleet.ActionAssociation, name
+		a.Action = fleet.ActionAssociation
+		a.Target = name
 	}
 	if f.Archived {
 		a.Outcome = outcomeArchived
 	}
+
 	if f.CVEs != "" {
 		a.Detail["CVEs"] = cutAt(f.CVEs, 1024)
 	}
@@ -52,7 +67,8 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 		a.Detail["Version"] = strconv.FormatUint(uint64(f.Version), 10)
 	}
 	if p := f.Patches; p != nil {
-		a.Detail["Baseline"], a.Detail["Operation"] = cutAt(p.Baseline, 256), cutAt(p.Operation, 16)
+		a.Detail["Baseline"] = cutAt(p.Baseline, 256)
+		a.Detail["Operation"] = cutAt(p.Operation, 16)
 		for key, n := range p.counts() {
 			a.Detail[key] = strconv.Itoa(*n)
 		}
@@ -64,12 +80,21 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 func (l Line) finding() (f Finding, previous Status) {
 	r := l.Record
 	previous = Status(r.Detail["Previous"])
-	f = Finding{Rule: r.Target, Title: r.Detail["Title"], Severity: r.Detail["Severity"], Document: r.Detail["Document"], Status: Status(r.Outcome), CVEs: r.Detail["CVEs"]}
+	f = Finding{
+		Rule:     r.Target,
+		Title:    r.Detail["Title"],
+		Severity: r.Detail["Severity"],
+		Document: r.Detail["Document"],
+		Status:   Status(r.Outcome),
+		CVEs:     r.Detail["CVEs"],
+	}
+
 	if r.Action == fleet.ActionAssociation {
 		f.Rule = AssociationPrefix + r.Target
 	}
 	if r.Outcome == outcomeArchived {
-		f.Archived, f.Status = true, previous
+		f.Archived = true
+		f.Status = previous
 	}
 	if baseline := r.Detail["Baseline"]; baseline != "" {
 		f.Patches = &PatchSummary{Baseline: baseline, Operation: r.Detail["Operation"]}
@@ -85,28 +110,48 @@ func (l Line) compliance() (all []Event) {
 	f, previous := l.finding()
 	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
 	known := f.Status == Compliant || f.Status.Violated()
+
 	for _, h := range l.Record.Hosts {
 		summary := f.Summary(h.Name)
 		if known && f.Status != previous && l.Record.Action == fleet.ActionAssociation {
 			resources := []string{hostARN(h.ID), arn("document/" + f.Document), associationARN(l.Record.Target)}
-			all = append(all, l.hostEvent(h, SourceSSM, TypeHostAssociation, summary, f.Status == Failed, resources, l.associationDetail(&f, h, summary)))
+			d := l.associationDetail(&f, h, summary)
+			all = append(all, l.hostEvent(h, SourceSSM, TypeHostAssociation, summary, f.Status == Failed, resources, d))
 		}
-		if known && (f.Status.Violated() != previous.Violated() || f.CVEs != "") { // each new CVE is urgent
-			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, f.CVEs != "", []string{hostARN(h.ID)}, complianceDetail(&f, h, at)))
+
+		flipped := f.Status.Violated() != previous.Violated()
+		urgent := f.CVEs != "" // each new CVE is reported, even if the host already violated the rule
+		if known && (flipped || urgent) {
+			d := complianceDetail(&f, h, at)
+			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, urgent, []string{hostARN(h.ID)}, d))
 		}
+
 		finding := f.ASFF(h, Account{}, at)
 		resource := finding["ProductArn"].(string) + "/" + finding["Id"].(string)
-		all = append(all, l.hostEvent(h, SourceSecurityHub, TypeFindings, summary, false, []string{resource}, detail{"findings": []any{finding}}))
+		d := detail{"findings": []any{finding}}
+		all = append(all, l.hostEvent(h, SourceSecurityHub, TypeFindings, summary, false, []string{resource}, d))
 	}
 	return all
 }
 
+// complianceTypes maps rule types to SSM's compliance types.
+var complianceTypes = map[string]string{
+	RuleTypePatch:       "Patch",
+	RuleTypeAssociation: "Association",
+	RuleTypeQuery:       "Custom:Rule",
+}
+
 func complianceDetail(f *Finding, h fleet.AuditHost, at time.Time) detail {
 	d := detail{
-		"resource-type": "managed-instance", "resource-id": string(h.ID), "compliance-status": "non_compliant",
-		"compliance-type": map[string]string{RuleTypePatch: "Patch", RuleTypeAssociation: "Association", RuleTypeQuery: "Custom:Rule"}[RuleType(f.Rule)],
-		"last-runtime":    at.Format(time.RFC3339), "severity": strings.ToLower(cmp.Or(f.Severity, "UNSPECIFIED")), "rule": f.Rule,
+		"resource-type":     "managed-instance",
+		"resource-id":       string(h.ID),
+		"compliance-status": "non_compliant",
+		"compliance-type":   complianceTypes[RuleType(f.Rule)],
+		"last-runtime":      at.Format(time.RFC3339),
+		"severity":          strings.ToLower(cmp.Or(f.Severity, "UNSPECIFIED")),
+		"rule":              f.Rule,
 	}
+
 	if f.Status == Compliant {
 		d["compliance-status"] = "compliant"
 	}
@@ -123,9 +168,15 @@ func complianceDetail(f *Finding, h fleet.AuditHost, at time.Time) detail {
 // Drift maps to SSM's status Success, because the run that detected it succeeded.
 func (l Line) associationDetail(f *Finding, h fleet.AuditHost, summary string) detail {
 	d := detail{
-		"association-id": association.ID(l.Record.Target), "association-name": l.Record.Target, "association-version": l.Record.Detail["Version"],
-		"instance-id": string(h.ID), "document-name": f.Document, "status": "Success", "detailed-status": string(f.Status),
-		"execution-summary": summary, "instance-association-cwe-version": "1",
+		"association-id":                   association.ID(l.Record.Target),
+		"association-name":                 l.Record.Target,
+		"association-version":              l.Record.Detail["Version"],
+		"instance-id":                      string(h.ID),
+		"document-name":                    f.Document,
+		"status":                           "Success",
+		"detailed-status":                  string(f.Status),
+		"execution-summary":                summary,
+		"instance-association-cwe-version": "1",
 	}
 	if f.Status == Failed {
 		d["status"] = "Failed"

@@ -94,6 +94,7 @@ func (f *Finding) Summary(host string) string {
 	case RuleTypeAssociation:
 		subject = "association " + strings.TrimPrefix(f.Rule, AssociationPrefix)
 	}
+
 	switch {
 	case f.Archived:
 		return fmt.Sprintf("Host %s is no longer checked against %s.", host, subject)
@@ -121,7 +122,11 @@ func (f *Finding) Summary(host string) string {
 func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]any {
 	a = Account{cmp.Or(a.ID, account), cmp.Or(a.Region, region)}
 	host := cmp.Or(string(h.ID), "name:"+h.Name)
-	status, severity, recordState := "WARNING", f.Severity, "ACTIVE" // in ASFF, WARNING means "some information is missing"
+	name := cutAt(cmp.Or(strings.TrimSpace(h.Name), host), 256)
+	host = cutAt(host, 256)
+
+	status := "WARNING" // in ASFF, WARNING means "some information is missing"
+	severity := f.Severity
 	if f.Status == Compliant {
 		status, severity = "PASSED", "INFORMATIONAL"
 	} else if f.Status.Violated() {
@@ -130,6 +135,8 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 	if severity == "" || severity == "UNSPECIFIED" { // ASFF has no such label
 		severity = "MEDIUM"
 	}
+
+	recordState := "ACTIVE"
 	if f.Archived {
 		recordState = "ARCHIVED"
 	}
@@ -137,17 +144,28 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 	if f.Rule == PatchRule {
 		category = "Patch Management/Compliance"
 	}
-	host, name, stamp := cutAt(host, 256), cutAt(cmp.Or(strings.TrimSpace(h.Name), host), 256), now.UTC().Format(fleet.AuditTimeLayout)
+
+	stamp := now.UTC().Format(fleet.AuditTimeLayout)
 	finding := detail{
-		"SchemaVersion": "2018-10-08", "Id": "fleet/" + host + "/" + f.Rule, "GeneratorId": "fleet/" + f.Rule,
-		"ProductArn": a.productARN(), "ProductName": "fleet", "AwsAccountId": a.ID,
-		"Types":     []any{"Software and Configuration Checks/" + category},
-		"CreatedAt": stamp, "UpdatedAt": stamp,
-		"Title": cutAt(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256), "Description": f.Summary(name),
-		"Severity": detail{"Label": severity}, "Compliance": detail{"Status": status}, "RecordState": recordState,
+		"SchemaVersion": "2018-10-08",
+		"Id":            "fleet/" + host + "/" + f.Rule,
+		"GeneratorId":   "fleet/" + f.Rule,
+		"ProductArn":    a.productARN(),
+		"ProductName":   "fleet",
+		"AwsAccountId":  a.ID,
+		"Types":         []any{"Software and Configuration Checks/" + category},
+		"CreatedAt":     stamp,
+		"UpdatedAt":     stamp,
+		"Title":         cutAt(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256),
+		"Description":   f.Summary(name),
+		"Severity":      detail{"Label": severity},
+		"Compliance":    detail{"Status": status},
+		"RecordState":   recordState,
 		"ProductFields": detail{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
 		"Resources": []any{detail{
-			"Type": "Other", "Id": hostARN(fleet.NodeID(host)), "Details": detail{"Other": detail{"InstanceId": host, "Name": name}},
+			"Type":    "Other",
+			"Id":      hostARN(fleet.NodeID(host)),
+			"Details": detail{"Other": detail{"InstanceId": host, "Name": name}},
 		}},
 	}
 	if f.Patches != nil {
@@ -159,9 +177,15 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 func (p *PatchSummary) asff() detail {
 	count := func(n int) float64 { return float64(min(max(n, 0), 100_000)) }
 	summary := detail{
-		"Id": "unknown", "InstalledCount": count(p.Installed), "MissingCount": count(p.Missing), "FailedCount": count(p.Failed),
-		"InstalledOtherCount": count(p.InstalledOther), "InstalledRejectedCount": count(p.InstalledRejected), "InstalledPendingReboot": count(p.PendingReboot),
+		"Id":                     "unknown",
+		"InstalledCount":         count(p.Installed),
+		"MissingCount":           count(p.Missing),
+		"FailedCount":            count(p.Failed),
+		"InstalledOtherCount":    count(p.InstalledOther),
+		"InstalledRejectedCount": count(p.InstalledRejected),
+		"InstalledPendingReboot": count(p.PendingReboot),
 	}
+
 	for key, text := range map[string]string{"Id": p.Baseline, "Operation": p.Operation, "RebootOption": p.RebootOption} {
 		if text = strings.TrimSpace(text); text != "" { // ASFF rejects blank strings
 			summary[key] = cutAt(text, 256)

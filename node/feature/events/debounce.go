@@ -22,8 +22,15 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 	if d.readyAt == nil {
 		d.readyAt = map[string]time.Time{}
 	}
-	maps.DeleteFunc(d.readyAt, func(key string, _ time.Time) bool { _, ok := pending[key]; return !ok })
-	growing, overdue := false, false
+
+	// A change that was undone starts its wait again if it returns.
+	maps.DeleteFunc(d.readyAt, func(key string, _ time.Time) bool {
+		_, ok := pending[key]
+		return !ok
+	})
+
+	growing := false // another change is almost ready
+	overdue := false // a ready change cannot wait for it any longer
 	for key, wait := range pending {
 		if d.readyAt[key].IsZero() || now.Add(wait).Before(d.readyAt[key]) { // the required wait can become shorter
 			d.readyAt[key] = now.Add(wait)
@@ -31,9 +38,11 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 		if left := d.readyAt[key].Sub(now); left > 0 {
 			growing = growing || left <= d.gather
 		} else {
-			due, overdue = append(due, key), overdue || -left >= d.longest
+			due = append(due, key)
+			overdue = overdue || -left >= d.longest
 		}
 	}
+
 	if growing && !overdue {
 		return nil
 	}

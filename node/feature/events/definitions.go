@@ -18,11 +18,14 @@ const (
 func (l Line) window() []Event {
 	r := l.Record
 	_, version, labelled := strings.Cut(","+r.Detail["Labels"], ","+fleet.PausedLabel+"=")
+
 	var done string
-	status, command := "ENABLED", "fleet window show "+r.Target
+	status := "ENABLED"
+	command := "fleet window show " + r.Target
 	switch operation := r.Detail["Operation"]; {
 	case operation == "Delete":
-		status, done, command = "DISABLED", "deleted", ""
+		status, done = "DISABLED", "deleted"
+		command = ""
 	case labelled && !strings.HasPrefix(version, "0"):
 		status, done = "DISABLED", "paused"
 	case operation == "Create":
@@ -32,15 +35,21 @@ func (l Line) window() []Event {
 	default:
 		return nil
 	}
+
 	summary := sentence(fmt.Sprintf("Window %s was %s by %s", r.Target, done, r.Operator), "", command)
 	return []Event{l.event(SourceSSM, typeWindow, summary, false, windowARN(r.Target), detail{
-		"window-id": window.ID(r.Target), "window-name": r.Target, "status": status, "operator": string(r.Operator),
+		"window-id":   window.ID(r.Target),
+		"window-name": r.Target,
+		"status":      status,
+		"operator":    string(r.Operator),
 	})}
 }
 
 func (l Line) parameter() []Event {
 	r := l.Record
-	operation, typ, command := r.Detail["Operation"], cmp.Or(r.Detail["Type"], "String"), "fleet param versions "+r.Target
+	operation := r.Detail["Operation"]
+	typ := cmp.Or(r.Detail["Type"], "String")
+	command := "fleet param versions " + r.Target
 	done := strings.ToLower(operation) + "d"
 	switch operation {
 	case "Annotate": // SSM has no event for tags
@@ -48,10 +57,17 @@ func (l Line) parameter() []Event {
 	case "Label":
 		operation, done = "LabelParameterVersion", "labelled"
 	case "Delete":
-		typ, command = r.Detail["Type"], ""
+		typ = r.Detail["Type"]
+		command = ""
 	}
+
 	summary := sentence(fmt.Sprintf("Parameter %s was %s by %s", r.Target, done, r.Operator), "", command)
-	return []Event{l.event(SourceSSM, typeParameter, summary, false, []string{arn("parameter/" + strings.TrimPrefix(r.Target, "/"))}, detail{
-		"operation": operation, "name": r.Target, "type": typ, "description": r.Detail["Description"], "operator": string(r.Operator),
+	resources := []string{arn("parameter/" + strings.TrimPrefix(r.Target, "/"))}
+	return []Event{l.event(SourceSSM, typeParameter, summary, false, resources, detail{
+		"operation":   operation,
+		"name":        r.Target,
+		"type":        typ,
+		"description": r.Detail["Description"],
+		"operator":    string(r.Operator),
 	})}
 }

@@ -21,12 +21,21 @@ func Heartbeat(id fleet.ID, now time.Time) fleet.Event {
 // or that this is over.
 func Outage(voter string, w fleet.Warning, since, now time.Time, over bool) fleet.Event {
 	began := since.UTC().Format(time.RFC3339)
-	status, summary := "Raised", fmt.Sprintf("Outage, as seen by voter %s since %s: %s; %s", voter, began, w.Message, w.Remedy)
+	status := "Raised"
+	summary := fmt.Sprintf("Outage, as seen by voter %s since %s: %s; %s", voter, began, w.Message, w.Remedy)
 	if over {
-		status, summary = "Cleared", fmt.Sprintf("The outage that voter %s saw since %s is over.", voter, began)
+		status = "Cleared"
+		summary = fmt.Sprintf("The outage that voter %s saw since %s is over.", voter, began)
 	}
+
 	return envelope(fleet.DerivedID(voter, began, status), SourceFleet, TypeWarning, now, nil, detail{
-		"code": w.Code, "severity": string(warning.Critical), "status": status, "message": w.Message, "remedy": w.Remedy, "reported-by": voter,
-		fleet.EventSummary: summary, fleet.EventFailure: !over,
+		"code":             w.Code,
+		"severity":         string(warning.Critical),
+		"status":           status,
+		"message":          w.Message,
+		"remedy":           w.Remedy,
+		"reported-by":      voter,
+		fleet.EventSummary: summary,
+		fleet.EventFailure: !over,
 	})
 }

@@ -104,19 +104,30 @@ const (
 // one of these actions, the line is a denial or an unverified claim, and produces no change
 // event.
 var committed = map[string]Subject{
-	actionSend: AboutCommand, fleet.ActionHostResult: AboutCommand, fleet.ActionEndCommand: AboutCommand,
-	fleet.ActionStartSession: AboutSession, fleet.ActionEndSession: AboutSession,
-	fleet.ActionExecution: AboutExecution, fleet.ActionStep: AboutExecution,
-	"DefineWindow": AboutWindow, "DefineParameter": AboutParameter,
-	fleet.ActionJoin: AboutHost, fleet.ActionLeave: AboutHost, actionRemove: AboutHost,
+	actionSend:               AboutCommand,
+	fleet.ActionHostResult:   AboutCommand,
+	fleet.ActionEndCommand:   AboutCommand,
+	fleet.ActionStartSession: AboutSession,
+	fleet.ActionEndSession:   AboutSession,
+	fleet.ActionExecution:    AboutExecution,
+	fleet.ActionStep:         AboutExecution,
+	"DefineWindow":           AboutWindow,
+	"DefineParameter":        AboutParameter,
+	fleet.ActionJoin:         AboutHost,
+	fleet.ActionLeave:        AboutHost,
+	actionRemove:             AboutHost,
 }
 
 // observed lists the actions that the leader reports.
 var observed = map[string]Subject{
-	fleet.ActionHostLost: AboutHost, fleet.ActionHostBack: AboutHost,
-	fleet.ActionWarning: AboutWarning, fleet.ActionWarningCleared: AboutWarning,
-	fleet.ActionCompliance: AboutCompliance, fleet.ActionAssociation: AboutCompliance,
-	fleet.ActionPatchReport: AboutPatchRun, fleet.ActionWindowUpcoming: AboutUpcoming,
+	fleet.ActionHostLost:       AboutHost,
+	fleet.ActionHostBack:       AboutHost,
+	fleet.ActionWarning:        AboutWarning,
+	fleet.ActionWarningCleared: AboutWarning,
+	fleet.ActionCompliance:     AboutCompliance,
+	fleet.ActionAssociation:    AboutCompliance,
+	fleet.ActionPatchReport:    AboutPatchRun,
+	fleet.ActionWindowUpcoming: AboutUpcoming,
 }
 
 // Subject returns what the line is about.
@@ -165,6 +176,7 @@ func (l Line) Audit() []Event {
 	if r.Kind == fleet.AuditEvent {
 		return nil
 	}
+
 	who := prefixed("by ", string(r.Operator))
 	if r.Action == fleet.ActionLogin && who == "" { // a denied login has no operator name
 		who = prefixed("as user ", cut(r.Detail["User"]))
@@ -174,11 +186,13 @@ func (l Line) Audit() []Event {
 		summary += fmt.Sprintf(", %d times", r.Count)
 	}
 	summary = sentence(summary, r.Outcome, "")
+
 	d := detail{"record": r}
 	host, _, _ := net.SplitHostPort(r.Address) // a line that counts several requests can lack the port
 	if ip, err := netip.ParseAddr(cmp.Or(host, r.Address)); err == nil {
 		d["source-ip"] = ip.Unmap().WithZone("").String()
 	}
+
 	if len(r.Hosts) == 1 {
 		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeAudit, summary, false, hostARNs(r.Hosts), d)}
 	}
@@ -197,17 +211,26 @@ type detail = map[string]any
 
 func envelope(id, source, detailType string, at time.Time, resources []string, d detail) fleet.Event {
 	return fleet.Event{
-		Version: "0", ID: id, DetailType: detailType, Source: source, Account: account, Region: region,
-		Time: at.UTC().Format(time.RFC3339), Resources: append([]string{}, resources...), Detail: d,
+		Version:    "0",
+		ID:         id,
+		DetailType: detailType,
+		Source:     source,
+		Account:    account,
+		Region:     region,
+		Time:       at.UTC().Format(time.RFC3339),
+		Resources:  append([]string{}, resources...), // never null in JSON
+		Detail:     d,
 	}
 }
 
 // event returns an event of the line. A line has at most one of each type, or one per host.
 func (l Line) event(source, detailType, summary string, failure bool, resources []string, d detail) Event {
-	if d[fleet.EventHostName] == nil {
+	if d[fleet.EventHostName] == nil { // otherwise hostEvent has named its host
 		l.nameHosts(d, l.Record.Hosts...)
 	}
-	d[fleet.EventSummary], d[fleet.EventFailure] = summary, failure
+	d[fleet.EventSummary] = summary
+	d[fleet.EventFailure] = failure
+
 	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
 	return Event{Event: envelope(l.id(detailType), source, detailType, at, resources, d), Record: l.Record}
 }
@@ -218,17 +241,21 @@ func (l Line) hostEvent(h fleet.AuditHost, source, detailType, summary string, f
 	for key, value := range l.labels(h.ID) {
 		labels[key] = value
 	}
-	d[fleet.EventHostName], d[LabelsKey] = h.Name, labels
+	d[fleet.EventHostName] = h.Name
+	d[LabelsKey] = labels
 	l.nameHosts(d, h)
+
 	e := l.event(source, detailType, summary, failure, resources, d)
-	e.ID, e.Host = l.id(detailType+"/"+string(h.ID)), h.ID
+	e.ID = l.id(detailType + "/" + string(h.ID))
+	e.Host = h.ID
 	return e
 }
 
 // nameHosts adds the keys by which one pattern selects hosts in all types of events. It skips
 // hosts without an ID, which are hidden.
 func (l Line) nameHosts(d detail, hosts ...fleet.AuditHost) {
-	names, labels := []any{}, detail{}
+	names := []any{}
+	labels := detail{} // the distinct values of each key
 	for _, h := range hosts {
 		if h.ID == "" {
 			continue
@@ -240,8 +267,10 @@ func (l Line) nameHosts(d detail, hosts ...fleet.AuditHost) {
 			}
 		}
 	}
+
 	if len(names) > 0 {
-		d["host-names"], d["host-labels"] = names, labels
+		d["host-names"] = names
+		d["host-labels"] = labels
 	}
 }
 

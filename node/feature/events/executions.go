@@ -20,8 +20,9 @@ const (
 )
 
 func (l Line) execution() []Event {
-	r := l.Record
-	switch typ, step := r.Detail["Type"], r.Action == fleet.ActionStep; {
+	typ := l.Record.Detail["Type"]
+	step := l.Record.Action == fleet.ActionStep
+	switch {
 	case typ == fleet.WindowType:
 		return []Event{l.windowRun(step)}
 	case typ == fleet.RunbookType:
@@ -49,11 +50,14 @@ func (l Line) runFailed() bool {
 func (l Line) outcomes() string {
 	hosts := l.Record.Hosts // the failed ones, then the offline ones
 	failed := min(max(l.number("Failed"), 0), len(hosts))
-	return join("; ", join(", ",
-		counted(l.number("Succeeded"), "succeeded", nil), counted(l.number("Failed"), "failed", hosts[:failed]),
-		counted(l.number("Offline"), "offline", hosts[failed:]), counted(l.number("Partial"), "partly done", nil),
+	counts := join(", ",
+		counted(l.number("Succeeded"), "succeeded", nil),
+		counted(l.number("Failed"), "failed", hosts[:failed]),
+		counted(l.number("Offline"), "offline", hosts[failed:]),
+		counted(l.number("Partial"), "partly done", nil),
 		counted(l.number("NotStarted"), "not started", nil),
-	), l.Record.Detail["Reason"])
+	)
+	return join("; ", counts, l.Record.Detail["Reason"])
 }
 
 // times adds the start and end time of an execution or step to d, omitting those not reached yet.
@@ -70,30 +74,52 @@ func (l Line) times(d detail) detail {
 func windowARN(name string) []string { return []string{arn("maintenancewindow/" + window.ID(name))} }
 
 func (l Line) windowRun(step bool) Event {
-	r, id := l.Record, l.Record.Detail["Execution"]
+	r := l.Record
+	id := r.Detail["Execution"]
 	d := l.times(detail{
-		"window-id": window.ID(r.Target), "window-name": r.Target, "window-execution-id": id,
-		"status": window.SSMStatuses[l.status()], "status-details": r.Outcome,
+		"window-id":           window.ID(r.Target),
+		"window-name":         r.Target,
+		"window-execution-id": id,
+		"status":              window.SSMStatuses[l.status()],
+		"status-details":      r.Outcome,
 	})
-	detailType, what := typeWindowRun, "Window "+r.Target
+
+	detailType := typeWindowRun
+	what := "Window " + r.Target
 	if step {
-		detailType, what = typeWindowTask, fmt.Sprintf("Task %s of window %s", r.Detail["Task"], r.Target)
+		detailType = typeWindowTask
+		what = fmt.Sprintf("Task %s of window %s", r.Detail["Task"], r.Target)
 		if r.Detail["Canaries"] != "" {
 			what += " (canaries)"
 		}
-		d["task-execution-id"], d["task-name"] = window.TaskExecutionID(id, r.Detail["Task"]), r.Detail["Task"]
+		d["task-execution-id"] = window.TaskExecutionID(id, r.Detail["Task"])
+		d["task-name"] = r.Detail["Task"]
 		if command := r.Detail["Command"]; command != "" {
 			d["command-id"] = command
 		}
 	}
+
 	summary := sentence(what+" "+verb(r.Outcome), l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
 	return l.event(SourceSSM, detailType, summary, !step && l.runFailed(), windowARN(r.Target), d)
 }
 
 func (l Line) rollout() Event {
-	r, id := l.Record, l.Record.Detail["Execution"]
-	summary := sentence(fmt.Sprintf("Rollout by %s %s", r.Target, verb(r.Outcome)), l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
-	return l.event(SourceFleet, TypeRollout, summary, l.runFailed(), nil, l.times(detail{"execution-id": id, "operator": r.Target, "status": r.Outcome}))
+	r := l.Record
+	id := r.Detail["Execution"]
+	d := l.times(detail{"execution-id": id, "operator": r.Target, "status": r.Outcome})
+
+	what := fmt.Sprintf("Rollout by %s %s", r.Target, verb(r.Outcome))
+	summary := sentence(what, l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
+	return l.event(SourceFleet, TypeRollout, summary, l.runFailed(), nil, d)
+}
+
+// aggregatedStatuses maps the host counts of an audit line to SSM's association statuses.
+var aggregatedStatuses = map[string]string{
+	"Succeeded":  "Success",
+	"Failed":     "Failed",
+	"Offline":    "Pending",
+	"NotStarted": "Pending",
+	"Partial":    "Pending",
 }
 
 func (l Line) associationRollout() Event {
@@ -103,7 +129,8 @@ func (l Line) associationRollout() Event {
 	case fleet.ExecutionInProgress:
 		status = "Pending"
 	case fleet.ExecutionIncomplete:
-		if failure = r.Detail["HostsDropped"] != ""; !failure { // offline hosts apply it later
+		failure = r.Detail["HostsDropped"] != ""
+		if !failure { // offline hosts apply it later
 			status = "Pending"
 		}
 	case fleet.ExecutionSuccess, fleet.ExecutionSkipped:
@@ -111,25 +138,36 @@ func (l Line) associationRollout() Event {
 	default:
 		failure = l.runFailed()
 	}
+
 	counts := map[string]int{}
-	for key, name := range map[string]string{"Succeeded": "Success", "Failed": "Failed", "Offline": "Pending", "NotStarted": "Pending", "Partial": "Pending"} {
+	for key, name := range aggregatedStatuses {
 		if n := l.number(key); n > 0 {
 			counts[name] += n
 		}
 	}
+
 	d := l.associationDefinition()
-	d["association-id"], d["association-name"], d["association-version"] = association.ID(r.Target), r.Target, r.Detail["Version"]
-	d["status"], d["status-details"], d["association-status-aggregated-count"] = status, r.Outcome, jsonText(counts)
-	d["last-execution-date"], d["association-cwe-version"], d["execution-id"] = cmp.Or(r.Detail["Started"], r.Time), "1.0", r.Detail["Execution"]
+	d["association-id"] = association.ID(r.Target)
+	d["association-name"] = r.Target
+	d["association-version"] = r.Detail["Version"]
+	d["status"] = status
+	d["status-details"] = r.Outcome
+	d["association-status-aggregated-count"] = jsonText(counts)
+	d["last-execution-date"] = cmp.Or(r.Detail["Started"], r.Time)
+	d["association-cwe-version"] = "1.0"
+	d["execution-id"] = r.Detail["Execution"]
 	if l.status() == fleet.ExecutionSuccess {
 		d["last-successful-execution-date"] = d["last-execution-date"]
 	}
+
 	var resources []string
 	if name := d["document-name"].(string); name != "" {
 		resources = []string{arn("document/" + name)}
 	}
 	resources = append(resources, associationARN(r.Target))
-	summary := sentence(fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome)), l.outcomes(), "fleet state history "+r.Target)
+
+	what := fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome))
+	summary := sentence(what, l.outcomes(), "fleet state history "+r.Target)
 	return l.event(SourceSSM, typeAssociation, summary, failure, resources, d)
 }
 
@@ -138,7 +176,15 @@ func associationARN(name string) string { return arn("association/" + associatio
 // associationDefinition returns the fields that come from the version that was rolled out. They
 // are empty once that is deleted.
 func (l Line) associationDefinition() detail {
-	d := detail{"document-name": "", "document-version": "", "targets": "[]", "creation-date": "", "last-updated-date": "", "schedule-expression": ""}
+	d := detail{
+		"document-name":       "",
+		"document-version":    "",
+		"targets":             "[]",
+		"creation-date":       "",
+		"last-updated-date":   "",
+		"schedule-expression": "",
+	}
+
 	stored := l.view.Definition(fleet.AssociationType, l.Record.Target)
 	if stored == nil {
 		return d
@@ -151,14 +197,20 @@ func (l Line) associationDefinition() detail {
 	if err != nil {
 		return d
 	}
+
 	name, selector, _ := strings.Cut(a.Document, ":")
 	if a.Script != "" {
 		name = "Fleet-RunShellScript"
 	} else if a.Patch != "" {
 		name = definition.PatchDocument
 	}
-	d["document-name"], d["document-version"], d["schedule-expression"] = name, cmp.Or(selector, "$DEFAULT"), a.Schedule
-	d["targets"], d["creation-date"], d["last-updated-date"] = targetsText(a.Targets), stampText(stored.Versions[0].Stamp), stampText(version.Stamp)
+
+	d["document-name"] = name
+	d["document-version"] = cmp.Or(selector, "$DEFAULT")
+	d["schedule-expression"] = a.Schedule
+	d["targets"] = targetsText(a.Targets)
+	d["creation-date"] = stampText(stored.Versions[0].Stamp)
+	d["last-updated-date"] = stampText(version.Stamp)
 	return d
 }
 

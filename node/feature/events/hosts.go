@@ -23,6 +23,7 @@ func (l Line) host() (all []Event) {
 		summary := sentence("Host "+h.Name+" "+what, reason, command)
 		all = append(all, l.hostEvent(h, SourceFleet, TypeHost, summary, status == "Lost", []string{hostARN(h.ID)}, d))
 	}
+
 	for _, h := range r.Hosts {
 		show := "fleet node show " + h.Name
 		switch r.Action {
@@ -60,11 +61,15 @@ func (l Line) warning() []Event {
 	d := detail{"code": r.Target, "status": "Raised", "message": r.Detail["Message"], "remedy": r.Detail["Remedy"]}
 	kind, _ := warning.Of(r.Target)
 	d["severity"] = string(kind.Severity)
+
 	failure := r.Detail["Secondary"] == ""
 	summary := sentence("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
 	if r.Action == fleet.ActionWarningCleared {
-		d["status"], failure, summary = "Cleared", false, sentence("Warning cleared", r.Detail["Message"], "")
+		d["status"] = "Cleared"
+		failure = false
+		summary = sentence("Warning cleared", r.Detail["Message"], "")
 	}
+
 	if len(r.Hosts) == 1 {
 		d["instance-id"] = string(r.Hosts[0].ID)
 		return []Event{l.hostEvent(r.Hosts[0], SourceFleet, TypeWarning, summary, failure, hostARNs(r.Hosts), d)}

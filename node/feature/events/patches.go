@@ -17,19 +17,26 @@ func (l Line) patchReport() []Event {
 	if name := r.Detail["Window"]; name != "" {
 		d["window-name"] = name
 	}
-	title, counts := "Patch report", patchrun.Tally(l.number)
+
+	title := "Patch report"
 	if r.Detail["Undo"] != "" {
 		title = "Patch undo report"
 	}
-	summary := sentence(join(" of window ", title, r.Detail["Window"]), join("; ", counts, r.Detail["Reason"]), fmt.Sprintf("fleet patch report %.8s", r.Target))
+	what := join(" of window ", title, r.Detail["Window"])
+	outcome := join("; ", patchrun.Tally(l.number), r.Detail["Reason"])
+	summary := sentence(what, outcome, fmt.Sprintf("fleet patch report %.8s", r.Target))
 	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the run's own event reports any failure
 }
 
 func (l Line) upcoming() []Event {
 	r := l.Record
-	summary := sentence(fmt.Sprintf("Window %s opens on %s", r.Target, r.Detail["Local"]), cut(r.Detail["Plan"]), "fleet window show "+r.Target)
+	what := fmt.Sprintf("Window %s opens on %s", r.Target, r.Detail["Local"])
+	summary := sentence(what, cut(r.Detail["Plan"]), "fleet window show "+r.Target)
 	return []Event{l.event(SourceFleet, TypeUpcoming, summary, false, windowARN(r.Target), detail{
-		"window-id": window.ID(r.Target), "window-name": r.Target, "start-time": r.Detail["Start"], "lead": r.Detail["Lead"],
+		"window-id":   window.ID(r.Target),
+		"window-name": r.Target,
+		"start-time":  r.Detail["Start"],
+		"lead":        r.Detail["Lead"],
 	})}
 }
 
@@ -39,8 +46,11 @@ func PatchRunOf(v state.View, e *fleet.Event) string {
 	case TypePatchReport:
 		return e.Text("run-id")
 	case typeWindowRun, TypeRollout:
+		// Each of these types has only one of the two IDs.
 		run := v.Execution(e.Text("window-execution-id") + e.Text("execution-id"))
-		if run != nil && e.Text("end-time") != "" && slices.ContainsFunc(run.Steps, func(s fleet.ExecutionStep) bool { return s.Installs }) {
+		ended := e.Text("end-time") != ""
+		installs := func(s fleet.ExecutionStep) bool { return s.Installs }
+		if run != nil && ended && slices.ContainsFunc(run.Steps, installs) {
 			return run.ID
 		}
 	case TypeCommand:

@@ -23,52 +23,98 @@ const automationTime = "Jan 2, 2006 3:04:05 PM"
 // runbook returns the event of a run, or of one of its steps. Steps and child runs are never
 // a failure, because their parent reports it.
 func (l Line) runbook(step bool) Event {
-	r, id := l.Record, l.Record.Detail["Execution"]
-	d := detail{"ExecutionId": id, "Definition": r.Target, "DefinitionVersion": float64(l.number("Version")), "Status": r.Outcome}
-	if started, err := time.Parse(fleet.AuditTimeLayout, cmp.Or(r.Detail["Started"], r.Time)); err == nil && l.status() != fleet.ExecutionPending {
+	r := l.Record
+	id := r.Detail["Execution"]
+	d := detail{
+		"ExecutionId":       id,
+		"Definition":        r.Target,
+		"DefinitionVersion": float64(l.number("Version")),
+		"Status":            r.Outcome,
+	}
+
+	started, err := time.Parse(fleet.AuditTimeLayout, cmp.Or(r.Detail["Started"], r.Time))
+	if err == nil && l.status() != fleet.ExecutionPending {
 		d["StartTime"] = started.Format(automationTime)
 		if ended, err := time.Parse(fleet.AuditTimeLayout, r.Time); err == nil && l.status().Final() {
-			d["EndTime"], d["Time"] = ended.Format(automationTime), float64(max(0, ended.Sub(started).Milliseconds()))
+			d["EndTime"] = ended.Format(automationTime)
+			d["Time"] = float64(max(0, ended.Sub(started).Milliseconds()))
 		}
 	}
-	for key, value := range map[string]string{"parent-execution-id": r.Detail["Parent"], "command-id": r.Detail["Command"], "reason": r.Detail["Reason"]} {
+
+	optional := map[string]string{
+		"parent-execution-id": r.Detail["Parent"],
+		"command-id":          r.Detail["Command"],
+		"reason":              r.Detail["Reason"],
+	}
+	for key, value := range optional {
 		if value != "" {
 			d[key] = value
 		}
 	}
-	detailType, what, outcome := TypeRunbook, "Runbook "+r.Target, l.outcomes()
+
+	detailType := TypeRunbook
+	what := "Runbook " + r.Target
+	outcome := l.outcomes()
 	if step {
-		detailType, what = TypeRunbookStep, fmt.Sprintf("Step %s of runbook %s", r.Detail["Task"], r.Target)
-		d["StepName"], d["Action"] = r.Detail["Task"], r.Detail["Action"]
+		detailType = TypeRunbookStep
+		what = fmt.Sprintf("Step %s of runbook %s", r.Detail["Task"], r.Target)
+		d["StepName"] = r.Detail["Task"]
+		d["Action"] = r.Detail["Action"]
 		if r.Detail["Command"] == "" { // a step without a command counts child runs, not hosts
 			outcome = r.Detail["Reason"]
 		}
 	} else {
 		d["ExecutedBy"] = "arn:aws:iam::" + account + ":user/" + cmp.Or(r.Detail["StartedBy"], string(r.Operator))
 	}
-	resources := []string{arn("automation-execution/" + id), arn(fmt.Sprintf("automation-definition/%s:%d", r.Target, l.number("Version")))}
+
+	resources := []string{
+		arn("automation-execution/" + id),
+		arn(fmt.Sprintf("automation-definition/%s:%d", r.Target, l.number("Version"))),
+	}
 	summary := sentence(what+" "+verb(r.Outcome), outcome, fmt.Sprintf("fleet runbook show %.8s", id))
-	return l.event(SourceSSM, detailType, summary, !step && r.Detail["Parent"] == "" && l.runFailed(), resources, d)
+	failure := !step && r.Detail["Parent"] == "" && l.runFailed()
+	return l.event(SourceSSM, detailType, summary, failure, resources, d)
 }
 
 // approval returns the event that notifies approvers, if the line records that an execution is
 // now waiting for approval.
 func (l Line) approval() []Event {
-	r, id := l.Record, l.Record.Detail["Execution"]
+	r := l.Record
 	if r.Action != fleet.ActionExecution || l.status() != fleet.ExecutionWaiting || r.Detail["Approvers"] == "" {
 		return nil
 	}
-	requester, message, command := r.Detail["Requester"], r.Detail["Message"], fmt.Sprintf("fleet approve %.8s", id)
+
+	id := r.Detail["Execution"]
+	requester := r.Detail["Requester"]
+	message := r.Detail["Message"]
+	command := fmt.Sprintf("fleet approve %.8s", id)
 	var approvers []any
 	for name := range strings.SplitSeq(r.Detail["Approvers"], ",") {
 		approvers = append(approvers, name)
 	}
 	d := detail{
-		"execution-id": id, "type": r.Detail["Type"], "name": r.Target, "role": r.Detail["Role"], "requester": requester, "message": message,
-		"approvers": approvers, "required-approvals": float64(l.number("Required")), "command": command,
+		"execution-id":       id,
+		"type":               r.Detail["Type"],
+		"name":               r.Target,
+		"role":               r.Detail["Role"],
+		"requester":          requester,
+		"message":            message,
+		"approvers":          approvers,
+		"required-approvals": float64(l.number("Required")),
+		"command":            command,
 	}
-	what := map[string]string{fleet.AccessType: "a lease", fleet.RolloutType: "a command"}[r.Detail["Type"]]
-	what = fmt.Sprintf("Approval needed: %s requests %s%s", requester, cmp.Or(what, "runbook "+cutAt(r.Target, 64)), prefixed(" with role ", r.Detail["Role"]))
+
+	var requested string
+	switch r.Detail["Type"] {
+	case fleet.AccessType:
+		requested = "a lease"
+	case fleet.RolloutType:
+		requested = "a command"
+	default:
+		requested = "runbook " + cutAt(r.Target, 64)
+	}
+	what := fmt.Sprintf("Approval needed: %s requests %s%s", requester, requested, prefixed(" with role ", r.Detail["Role"]))
+
 	if message != "" { // quote the requester's text, so that it cannot spoof the rest of the summary
 		message = cutAt(fmt.Sprintf("%q", message), 150)
 		message = strings.TrimSuffix(message, `"`) + `"`
@@ -80,13 +126,20 @@ func (l Line) approval() []Event {
 
 // access returns the event for the end of a request for a lease. A denial is not a failure.
 func (l Line) access() Event {
-	r, id := l.Record, l.Record.Detail["Execution"]
+	r := l.Record
+	id := r.Detail["Execution"]
 	outcome := "was not granted"
 	if l.status() == fleet.ExecutionSuccess {
 		outcome = "was granted"
 	}
-	summary := sentence(fmt.Sprintf("The request of %s for role %s %s", r.Target, r.Detail["Role"], outcome), cut(r.Detail["Reason"]), fmt.Sprintf("fleet approve %.8s --show", id))
+
+	what := fmt.Sprintf("The request of %s for role %s %s", r.Target, r.Detail["Role"], outcome)
+	summary := sentence(what, cut(r.Detail["Reason"]), fmt.Sprintf("fleet approve %.8s --show", id))
 	return l.event(SourceFleet, TypeAccess, summary, false, nil, detail{
-		"execution-id": id, "requester": r.Target, "role": r.Detail["Role"], "status": r.Outcome, "reason": r.Detail["Reason"],
+		"execution-id": id,
+		"requester":    r.Target,
+		"role":         r.Detail["Role"],
+		"status":       r.Outcome,
+		"reason":       r.Detail["Reason"],
 	})
 }

@@ -44,7 +44,9 @@ type Warning struct {
 // message change. Fleet-wide warnings with the same code are told apart by their remedy, which
 // names the voter, window or association.
 func (w *Warning) key() string {
-	return warningPrefix + cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64) + "/" + cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:20])
+	code := cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64)
+	subject := cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:20])
+	return warningPrefix + code + "/" + subject
 }
 
 func (w *Warning) standingMark() string {
@@ -98,12 +100,16 @@ func (w *Watcher) Lead(ctx context.Context) {
 	t := &term{Watcher: w, began: time.Now(), ended: map[string]time.Time{}}
 	batches := []*debouncer{&t.lost, &t.back, &t.raised, &t.lingering, &t.cleared}
 	for _, d := range batches {
-		d.gather, d.longest = t.units(settle), t.units(longestHold)
+		d.gather = t.units(settle)
+		d.longest = t.units(longestHold)
 	}
-	for pause := t.units(idlePoll); sleep.For(ctx, pause); {
+
+	pause := t.units(idlePoll)
+	for sleep.For(ctx, pause) {
 		if err := t.look(ctx); err != nil && ctx.Err() == nil {
 			w.Log.Warn("cannot report lost hosts and warnings", "err", err)
 		}
+
 		pause = t.units(idlePoll)
 		for _, d := range batches {
 			if d.readyBy(time.Now().Add(t.units(idlePoll))) {
@@ -139,25 +145,35 @@ func (t *term) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(t.ended, func(_ string, at time.Time) bool { return time.Since(at) > t.units(flapping) })
 	return t.Commit(ctx, append(t.hostNotes(store.View, seen), t.warningNotes(store.View, seen)...))
 }
 
 func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
-	lost, back := map[string]time.Duration{}, map[string]time.Duration{}
 	var maintenance []*fleet.Command
 	if len(seen.Offline) > 0 {
 		maintenance = mayReboot(v)
 	}
+
+	lost := map[string]time.Duration{} // how long each host must stay offline to be reported
 	for id, last := range seen.Offline {
-		switch key, n := lostPrefix+string(id), v.Node(id); {
-		case n == nil || v.Condition(key) != nil:
-		case last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(gracePeriod)), running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue:
+		key := lostPrefix + string(id)
+		n := v.Node(id)
+		if n == nil || v.Condition(key) != nil {
+			continue // removed, or already reported
+		}
+
+		justJoined := last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(gracePeriod))
+		rebooting := running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue
+		if justJoined || rebooting {
 			lost[key] = t.units(gracePeriod)
-		default:
+		} else {
 			lost[key] = t.notBefore(warmUp+settle, settle)
 		}
 	}
+
+	back := map[string]time.Duration{}
 	for _, c := range v.Conditions(lostPrefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, lostPrefix))
 		if v.Node(id) == nil {
@@ -166,17 +182,21 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 			back[c.Key] = t.endsAfter(c, t.units(settle))
 		}
 	}
+
 	now := time.Now()
 	for _, key := range t.lost.step(now, lost) {
-		id, d := fleet.NodeID(strings.TrimPrefix(key, lostPrefix)), map[string]string{}
+		id := fleet.NodeID(strings.TrimPrefix(key, lostPrefix))
+		d := map[string]string{}
 		if last := seen.Offline[id]; !last.IsZero() {
 			d["LastSeen"] = last.UTC().Format(time.RFC3339)
 		}
-		notes = append(notes, t.begin(key, fleet.Activity{Action: fleet.ActionHostLost, Target: string(id), Hosts: raftfsm.AuditHosts(v, id), Detail: d}))
+		a := fleet.Activity{Action: fleet.ActionHostLost, Target: string(id), Hosts: raftfsm.AuditHosts(v, id), Detail: d}
+		notes = append(notes, t.begin(key, a))
 	}
 	for _, key := range t.back.step(now, back) {
 		id := fleet.NodeID(strings.TrimPrefix(key, lostPrefix))
-		notes = append(notes, t.end(v.Condition(key), fleet.Activity{Action: fleet.ActionHostBack, Target: string(id), Hosts: raftfsm.AuditHosts(v, id)}))
+		a := fleet.Activity{Action: fleet.ActionHostBack, Target: string(id), Hosts: raftfsm.AuditHosts(v, id)}
+		notes = append(notes, t.end(v.Condition(key), a))
 	}
 	return notes
 }
@@ -208,30 +228,38 @@ func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
 }
 
 func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note) {
-	present, raised, cleared := map[string]*Warning{}, map[string]time.Duration{}, map[string]time.Duration{}
-	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
-	codes := map[string]bool{}
 	silences, ended := v.Silences(seen.Time.UnixNano())
 	for _, s := range ended {
 		key, _ := state.SilenceCondition(s)
 		notes = append(notes, entry.Note{Condition: key})
 	}
+
+	present := map[string]*Warning{} // the first warning with each key
+	codes := map[string]bool{}
+	raised := map[string]time.Duration{}
+	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
 		codes[seen.Warnings[i].Code] = true
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
-		switch c, w := v.Condition(key), present[key]; {
+
+		w := present[key]
+		c := v.Condition(key)
+		switch {
 		case warning.Silences(silences).Hide(w.Warning):
 			if c != nil { // forget it without an event, so that it is raised again when the silence ends
 				notes = append(notes, entry.Note{Condition: key})
 			}
 		case c != nil && (!w.Standing || strings.HasPrefix(c.Value, w.standingMark())):
+			// Already reported. A standing warning is reported again when its message changes.
 		case w.Lingers:
 			lingering[key] = t.units(lingerAfter)
 		default:
 			raised[key] = t.units(raiseAfter)
 		}
 	}
+
+	cleared := map[string]time.Duration{}
 	for _, c := range v.Conditions(warningPrefix) {
 		code, host := parseWarningKey(c.Key)
 		_, offline := seen.Offline[host]
@@ -246,35 +274,46 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}
-	about := func(action, key string) fleet.Activity {
-		code, host := parseWarningKey(key)
-		a := fleet.Activity{Action: action, Target: code}
-		if host != "" {
-			a.Hosts = raftfsm.AuditHosts(v, host)
-		}
-		return a
-	}
+
 	now := time.Now()
 	for _, key := range append(t.raised.step(now, raised), t.lingering.step(now, lingering)...) {
-		a := about(fleet.ActionWarning, key)
-		if others := present[key].Others; len(others) > 0 {
-			a.Hosts = raftfsm.AuditHosts(v, others[:min(len(others), entry.MaxLineHosts)]...)
-		}
-		a.Detail = map[string]string{"Message": present[key].Message, "Remedy": present[key].Remedy}
-		if present[key].Secondary {
-			a.Detail["Secondary"] = "true"
-		}
-		note := t.begin(key, a)
-		if w := present[key]; w.Standing {
-			delete(a.Detail, "Flapping") // it returns only when someone changes the fleet
-			a.Detail["Owner"], a.Detail["Subject"], note.Value = string(w.Owner), w.Subject, cutAt(w.standingMark()+w.Message, entry.MaxConditionValue)
-		}
-		notes = append(notes, note)
+		notes = append(notes, t.raise(v, key, present[key]))
 	}
+
 	for _, key := range t.cleared.step(now, cleared) {
-		notes = append(notes, t.end(v.Condition(key), about(fleet.ActionWarningCleared, key)))
+		notes = append(notes, t.end(v.Condition(key), warningActivity(v, fleet.ActionWarningCleared, key)))
 	}
 	return notes
+}
+
+// raise returns the note that reports a warning.
+func (t *term) raise(v state.View, key string, w *Warning) entry.Note {
+	a := warningActivity(v, fleet.ActionWarning, key)
+	if len(w.Others) > 0 {
+		a.Hosts = raftfsm.AuditHosts(v, w.Others[:min(len(w.Others), entry.MaxLineHosts)]...)
+	}
+	a.Detail = map[string]string{"Message": w.Message, "Remedy": w.Remedy}
+	if w.Secondary {
+		a.Detail["Secondary"] = "true"
+	}
+
+	note := t.begin(key, a) // shares a.Detail
+	if w.Standing {
+		delete(a.Detail, "Flapping") // it returns only when someone changes the fleet
+		a.Detail["Owner"] = string(w.Owner)
+		a.Detail["Subject"] = w.Subject
+		note.Value = cutAt(w.standingMark()+w.Message, entry.MaxConditionValue)
+	}
+	return note
+}
+
+func warningActivity(v state.View, action, key string) fleet.Activity {
+	code, host := parseWarningKey(key)
+	a := fleet.Activity{Action: action, Target: code}
+	if host != "" {
+		a.Hosts = raftfsm.AuditHosts(v, host)
+	}
+	return a
 }
 
 // parseWarningKey returns an empty host for a warning about the fleet.
@@ -297,7 +336,8 @@ func (t *term) endsAfter(c *state.Condition, usual time.Duration) time.Duration 
 func (t *term) begin(key string, a fleet.Activity) entry.Note {
 	mark := markRaised
 	if !t.ended[key].IsZero() {
-		mark, a.Detail["Flapping"] = markFlapping, "true"
+		mark = markFlapping
+		a.Detail["Flapping"] = "true"
 	}
 	a.Kind = fleet.AuditEvent
 	return entry.Note{Activity: a, Condition: key, Value: cutAt(mark+a.Detail["Message"], entry.MaxConditionValue)}
@@ -306,6 +346,7 @@ func (t *term) begin(key string, a fleet.Activity) entry.Note {
 func (t *term) end(c *state.Condition, a fleet.Activity) entry.Note {
 	t.ended[c.Key] = time.Now()
 	_, message, _ := strings.Cut(c.Value, ":")
-	a.Kind, a.Detail = fleet.AuditEvent, map[string]string{"Message": message, "Since": time.Unix(0, c.Since).UTC().Format(time.RFC3339)}
+	a.Kind = fleet.AuditEvent
+	a.Detail = map[string]string{"Message": message, "Since": time.Unix(0, c.Since).UTC().Format(time.RFC3339)}
 	return entry.Note{Activity: a, Condition: c.Key}
 }
