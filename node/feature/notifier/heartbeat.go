@@ -22,6 +22,7 @@ func (w *worker) beat(ctx context.Context) error {
 	if !w.beats() || time.Now().Before(w.nextBeat) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, testTime)
 	defer cancel()
 	if outage := w.cfg.Outage(); outage != nil {
@@ -31,9 +32,14 @@ func (w *worker) beat(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := w.route.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{events.Heartbeat(store.Fleet().ID, w.host.Stamp())}}); err != nil {
+
+	event := events.Heartbeat(store.Fleet().ID, w.host.Stamp())
+	if err := w.route.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{event}}); err != nil {
 		return err
 	}
-	w.nextBeat, w.progress.Sent, w.progress.LastSent = time.Now().Add(heartbeatEvery), w.progress.Sent+1, w.host.Stamp().UnixNano()
+
+	w.nextBeat = time.Now().Add(heartbeatEvery)
+	w.progress.Sent++
+	w.progress.LastSent = w.host.Stamp().UnixNano()
 	return nil
 }

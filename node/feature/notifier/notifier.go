@@ -80,6 +80,8 @@ func New(h Host, cfg Config) *Notifier { return &Notifier{host: h, cfg: cfg, log
 func (n *Notifier) Lead(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
+	// A notification that is deleted and created again gets a new worker.
 	type identity struct {
 		name    string
 		created uint64
@@ -87,12 +89,15 @@ func (n *Notifier) Lead(ctx context.Context) {
 	running := map[identity]context.CancelFunc{}
 	for ctx.Err() == nil {
 		store := n.host.Store()
-		changed, wanted := store.WatchDefinitions(), map[identity]bool{}
+		changed := store.WatchDefinitions()
+		wanted := map[identity]bool{}
 		for _, d := range store.Deliveries() {
 			id := identity{d.Name, d.Created}
-			if wanted[id] = true; running[id] != nil {
+			wanted[id] = true
+			if running[id] != nil {
 				continue
 			}
+
 			working, stop := context.WithCancel(ctx) //nolint:gosec // stop is called below, or ctx ends
 			w := newWorker(n, d)
 			running[id] = stop
@@ -102,12 +107,14 @@ func (n *Notifier) Lead(ctx context.Context) {
 				w.run(working)
 			})
 		}
+
 		for id, stop := range running {
 			if !wanted[id] {
 				stop()
 				delete(running, id)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -129,7 +136,8 @@ func (n *Notifier) Answer(s *rpc.Server) {
 // Test sends a test event from the leader, whose network decides whether delivery works. The
 // notes describe what its success leaves unknown.
 func (n *Notifier) Test(ctx context.Context, name, id string) (leader fleet.NodeID, notes []string, err error) {
-	switch leader = n.host.Leader(); leader {
+	leader = n.host.Leader()
+	switch leader {
 	case "":
 		err = fleet.Errorf(fleet.NoQuorum, "there is no leader to send the test event")
 	case n.host.ID():
@@ -140,7 +148,9 @@ func (n *Notifier) Test(ctx context.Context, name, id string) (leader fleet.Node
 	if err != nil {
 		return leader, nil, err
 	}
-	if r, err := n.resolve(n.host.Store().Snapshot(), name, nil); err == nil { // the URL is often a secret, which the client cannot check
+
+	// The URL is often a secret, which the client cannot check.
+	if r, err := n.resolve(n.host.Store().Snapshot(), name, nil); err == nil {
 		defer r.close()
 		notes = notification.TestNotes(r.config)
 	}
@@ -156,6 +166,7 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := n.resolve(store.Snapshot(), name, nil)
 	if err == nil {
 		defer r.close()
@@ -167,6 +178,8 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 	if err != nil { // return Conflict, because clients would retry on Unavailable
 		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
 	}
+
+	// The sink works, so a worker that is backing off need not wait any longer.
 	if w, ok := n.workers.Load(name); ok {
 		w.(*worker).retryNow()
 	}

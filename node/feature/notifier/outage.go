@@ -27,11 +27,13 @@ func (n *Notifier) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		outage, end := context.WithCancel(ctx)
 		since := n.host.Stamp().Add(-outageAfter)
 		for _, d := range n.host.Store().Deliveries() {
 			wg.Go(func() { n.report(ctx, outage.Done(), d.Name, *w, since) })
 		}
+
 		n.await(ctx, false)
 		end()
 	}
@@ -39,8 +41,11 @@ func (n *Notifier) Run(ctx context.Context) error {
 
 // await waits until there has been an outage, or none, for outageAfter.
 func (n *Notifier) await(ctx context.Context, outage bool) (w *fleet.Warning) {
-	for lasted := time.Duration(0); lasted <= outageAfter && sleep.For(ctx, outagePoll); {
-		if w, lasted = n.cfg.Outage(), lasted+outagePoll; (w != nil) != outage {
+	var lasted time.Duration
+	for lasted <= outageAfter && sleep.For(ctx, outagePoll) {
+		w = n.cfg.Outage()
+		lasted += outagePoll
+		if down := w != nil; down != outage {
 			lasted = 0
 		}
 	}
@@ -51,7 +56,9 @@ func (n *Notifier) await(ctx context.Context, outage bool) (w *fleet.Warning) {
 // outage can also block the sink, so it keeps trying for rejectionWait after the end.
 func (n *Notifier) report(ctx context.Context, over <-chan struct{}, name string, w fleet.Warning, since time.Time) {
 	voter := n.host.Store().NodeName(n.host.ID())
-	raised, left := events.Outage(voter, w, since, n.host.Stamp(), false), rejectionWait
+	raised := events.Outage(voter, w, since, n.host.Stamp(), false)
+
+	left := rejectionWait // shared by both events; it runs down only after the outage
 	deliver := func(e fleet.Event) {
 		for logged := false; left > 0; logged = true {
 			err := n.sendIfSelected(ctx, name, &raised, e)
@@ -68,8 +75,10 @@ func (n *Notifier) report(ctx context.Context, over <-chan struct{}, name string
 			}
 		}
 	}
+
 	deliver(raised)
-	if <-over; ctx.Err() == nil {
+	<-over
+	if ctx.Err() == nil {
 		deliver(events.Outage(voter, w, since, n.host.Stamp(), true))
 	}
 }
@@ -81,6 +90,7 @@ func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *flee
 	if err != nil || !r.filter.Matches(raised) {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, testTime)
 	defer cancel()
 	return r.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{e}})

@@ -35,13 +35,16 @@ func (q *queue) add(it item, digest bool) {
 		if q.kinds == nil {
 			q.kinds = map[string]bool{}
 		}
-		first, q.kinds[kind] = !q.kinds[kind], true
+		first = !q.kinds[kind]
+		q.kinds[kind] = true
 	}
+
 	switch {
 	case !digest || first || len(q.items) < sinks.MaxBatch:
 		q.items = append(q.items, it)
 	case it.Failure():
-		q.omitted, q.omittedFailures = q.omitted+1, q.omittedFailures+1
+		q.omitted++
+		q.omittedFailures++
 	default:
 		q.omitted++
 	}
@@ -61,13 +64,20 @@ var errStop = errors.New("stop reading")
 // fill reads up to the end of the trail, or until the queue is full. It stops before missing
 // lines, and reports them once nothing else is waiting.
 func (w *worker) fill(ctx context.Context) error {
-	q, r := &w.queue, w.route
-	head, visible := r.store.Audit().Seq, w.cfg.Visible(r.store, r.owner)
-	next := head + 1
+	q := &w.queue
+	r := w.route
+	head := r.store.Audit().Seq
+	visible := w.cfg.Visible(r.store, r.owner)
+
+	next := head + 1 // the lines between q.end and next are missing
 	err := w.host.Trail().ReadConfirmed(ctx, q.end+1, head, r.store.Audit(), func(seq uint64, line []byte) error {
-		if next = seq; seq > q.end+1 || len(q.items) >= sinks.MaxBatch && !r.digests() {
+		next = seq
+		afterGap := seq > q.end+1
+		full := len(q.items) >= sinks.MaxBatch && !r.digests() // a digest counts the excess instead
+		if afterGap || full {
 			return errStop
 		}
+
 		all, err := visible(line)
 		if err != nil { // treat a corrupt line as missing
 			next = seq + 1
@@ -78,9 +88,11 @@ func (w *worker) fill(ctx context.Context) error {
 				q.add(it, r.digests())
 			}
 		}
-		q.end, next = seq, head+1
+		q.end = seq
+		next = head + 1
 		return nil
 	})
+
 	switch {
 	case err != nil && !errors.Is(err, errStop):
 		return err
@@ -92,7 +104,8 @@ func (w *worker) fill(ctx context.Context) error {
 
 // next returns the items of the next attempt: events for one message, or uploads.
 func (w *worker) next() []item {
-	items, most := w.queue.items, sinks.MaxBatch
+	items := w.queue.items
+	most := sinks.MaxBatch
 	switch {
 	case w.route.digests():
 		return items
@@ -107,7 +120,8 @@ func (w *worker) next() []item {
 		}
 		if len(uploads) > 0 && w.attempts > 0 {
 			return uploads[:1] // retry one upload at a time, so that only the failing one is dropped
-		} else if len(uploads) > 0 {
+		}
+		if len(uploads) > 0 {
 			return uploads
 		}
 	}
@@ -120,6 +134,7 @@ const parallelUploads = 8
 func (w *worker) send(ctx context.Context, items []item) (refused string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTime)
 	defer cancel()
+
 	if !items[0].upload {
 		m := &sinks.Message{Omitted: w.queue.omitted, OmittedFailures: w.queue.omittedFailures}
 		for _, it := range items {
@@ -129,6 +144,7 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 		err := w.route.sink.Send(ctx, m)
 		return m.Refused, err
 	}
+
 	errs := make([]error, len(items))
 	var wg sync.WaitGroup
 	for i, it := range items {
@@ -150,9 +166,12 @@ func (w *worker) addReports(ctx context.Context, all []fleet.Event) {
 	for i := range all {
 		e := &all[i]
 		run := events.PatchRunOf(w.route.store.View, e)
-		if run == "" || w.route.config.Mail == nil && (e.DetailType != events.TypePatchReport || w.route.config.Webhook == nil) {
+		forWebhook := w.route.config.Webhook != nil && e.DetailType == events.TypePatchReport
+		wanted := w.route.config.Mail != nil || forWebhook
+		if run == "" || !wanted {
 			continue
 		}
+
 		text, err := w.cfg.PatchReport(ctx, w.route.owner, run)
 		if err != nil { // send the event without the report rather than delay it
 			text = fmt.Sprintf("The report cannot be read: %s. See: fleet patch report %s\n", errorText(err), run)
@@ -170,10 +189,12 @@ func (w *worker) remove(items []item) {
 		w.handled[it.id()] = true
 	}
 	q.items = slices.DeleteFunc(q.items, func(it item) bool { return w.handled[it.id()] })
+
 	if len(q.items) > 0 {
 		w.progress.Seq = q.items[0].Record.Seq - 1
 		return
 	}
-	w.progress.Seq, *q = q.end, queue{end: q.end}
+	w.progress.Seq = q.end
+	*q = queue{end: q.end}
 	clear(w.handled)
 }

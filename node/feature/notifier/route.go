@@ -43,17 +43,21 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 	if err != nil {
 		return nil, err
 	}
+
 	// Services on a voter's loopback interface may trust any local client.
 	may := policy.Of(p.Owner)
 	confined := !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
+
 	key := fmt.Sprint(version.Index, confined)
 	for _, reference := range slices.Sorted(maps.Keys(p.Secrets)) {
 		key += fmt.Sprint(" ", p.Secrets[reference].Version.Index)
 	}
 	if old != nil && old.key == key {
-		old.store, old.owner = store, p.Owner
+		old.store = store
+		old.owner = p.Owner
 		return old, nil
 	}
+
 	r := &route{key: key, name: name, version: version.N, config: p.Notification, store: store, owner: p.Owner}
 	if r.filter, err = notification.NewFilter(r.config); err != nil {
 		return nil, err
@@ -67,6 +71,7 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 			*field = strings.TrimRight(string(value), "\r\n") // a secret from a file ends in a newline
 		}
 	}
+
 	cfg := sinks.Config{Notification: *r.config, Name: name, Fleet: store.Fleet().Name, Confined: confined}
 	if r.sink, err = n.cfg.NewSink(cfg); err != nil {
 		return nil, err
@@ -116,33 +121,45 @@ func (r *route) items(all []events.Event) (items []item) {
 		if e.DetailType == events.TypeUpcoming && e.Text("lead") != notification.Lead(r.config).String() {
 			continue
 		}
+
 		derived := e.Record.Voter == "" // trust command results only from the log, not from a single voter
 		var c *fleet.Command
 		if derived && (e.DetailType == events.TypeCommand || e.DetailType == events.TypeInvocation) {
 			c = r.store.Command(fleet.CommandID(e.Record.Target))
 		}
 		to := r.destinations(c)
+
 		if r.uploader != nil {
 			switch e.Record.Action {
 			case fleet.ActionHostResult:
-				own := r.config.S3.Output || c != nil && slices.Contains(c.Notify, r.name)
-				if derived && e.Host != "" && own {
-					items = append(items, item{e, true, ""})
+				own := r.config.S3.Output
+				if c != nil && slices.Contains(c.Notify, r.name) {
+					own = true
 				}
+				if derived && e.Host != "" && own {
+					items = append(items, item{Event: e, upload: true})
+				}
+
 				// A command's prefix adds a copy, and cannot move its output out of an archive.
-				if prefix := path.Clean("/" + to.OutputS3KeyPrefix)[1:]; e.Host != "" && to.Uploads(r.config) && (!own || prefix != "") {
-					items = append(items, item{e, true, prefix})
+				prefix := path.Clean("/" + to.OutputS3KeyPrefix)[1:]
+				duplicate := own && prefix == ""
+				if e.Host != "" && to.Uploads(r.config) && !duplicate {
+					items = append(items, item{Event: e, upload: true, prefix: prefix})
 				}
 			case fleet.ActionEndSession:
 				if r.config.S3.Recordings && i == 0 {
-					items = append(items, item{e, true, ""})
+					items = append(items, item{Event: e, upload: true})
 				}
 			}
 		}
-		named := derived && e.Record.Action == fleet.ActionEndCommand && slices.Contains(strings.Split(e.Record.Detail["Notify"], ","), r.name)
-		topic := to.NotificationConfig.Name() == r.name && to.NotificationConfig.Wants(e.DetailType == events.TypeInvocation, e.Text("status"))
+
+		// A command can select a notification by name or as its topic, regardless of the filter.
+		commandEnded := derived && e.Record.Action == fleet.ActionEndCommand
+		named := commandEnded && slices.Contains(strings.Split(e.Record.Detail["Notify"], ","), r.name)
+		isInvocation := e.DetailType == events.TypeInvocation
+		topic := to.NotificationConfig.Name() == r.name && to.NotificationConfig.Wants(isInvocation, e.Text("status"))
 		if named || topic || r.filter.Matches(&e.Event) {
-			items = append(items, item{e, false, ""})
+			items = append(items, item{Event: e})
 		}
 	}
 	return items
@@ -157,8 +174,10 @@ func (r *route) destinations(c *fleet.Command) (none notification.Destinations) 
 	if e == nil {
 		return notification.ParseDestinations(c.Destinations)
 	}
+
 	task := ""
-	if i := slices.IndexFunc(e.Steps, func(s fleet.ExecutionStep) bool { return s.Command == c.ID }); i >= 0 && e.Type == fleet.WindowType {
+	i := slices.IndexFunc(e.Steps, func(s fleet.ExecutionStep) bool { return s.Command == c.ID })
+	if i >= 0 && e.Type == fleet.WindowType {
 		task = e.Steps[i].Task
 	}
 	if d := r.store.Definition(e.Type, e.Name); d != nil {

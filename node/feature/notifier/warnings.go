@@ -17,15 +17,19 @@ const (
 // FleetWarnings names the notifications that do not reach their sinks. Package coverage
 // reports those that are not permitted to send.
 func (n *Notifier) FleetWarnings() (all []fleet.Warning) {
-	store, now := n.host.Store().Snapshot(), n.host.Stamp().UnixNano()
+	store := n.host.Store().Snapshot()
+	now := n.host.Stamp().UnixNano()
 	for _, d := range store.Deliveries() {
 		version := store.Newest(fleet.NotificationType, d.Name)
 		if version == nil {
 			continue
 		}
-		if _, err := control.PermitNotification(store.View, version, now); err == nil && d.Error != "" && now-d.FailingSince >= int64(warnAfter) {
+
+		failing := d.Error != "" && now-d.FailingSince >= int64(warnAfter)
+		if _, err := control.PermitNotification(store.View, version, now); err == nil && failing {
 			all = append(all, warning.NotificationFailing.With(d.Name, formatTime(d.FailingSince), d.Error))
 		}
+
 		for _, f := range slices.Backward(d.Failures) {
 			if f.Dropped && now-f.Until < int64(warnDropped) {
 				all = append(all, warning.NotificationDropped.With(d.Name, formatTime(f.Until), f.Error))

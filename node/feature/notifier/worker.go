@@ -70,8 +70,13 @@ type worker struct {
 
 func newWorker(n *Notifier, d *fleet.Delivery) *worker {
 	return &worker{
-		Notifier: n, retry: make(chan struct{}, 1), queue: queue{end: d.Seq}, handled: map[itemID]bool{},
-		progress: *d, committed: *d, committedAt: time.Now(),
+		Notifier:    n,
+		retry:       make(chan struct{}, 1),
+		queue:       queue{end: d.Seq},
+		handled:     map[itemID]bool{},
+		progress:    *d,
+		committed:   *d,
+		committedAt: time.Now(),
 	}
 }
 
@@ -85,20 +90,24 @@ func (w *worker) retryNow() {
 func (w *worker) run(ctx context.Context) {
 	defer func() { w.route.close() }()
 	for ctx.Err() == nil {
+		// Watch before reading, so that a line that is added during the step is not missed.
 		store := w.host.Store()
 		grown := store.WatchAudit()
 		idle, err := w.step(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+
 		var pause time.Duration
 		if err != nil {
 			pause = w.failed(err)
 		}
 		commitIn := w.commit(ctx)
 		if w.beats() {
-			pause, commitIn = min(pause, heartbeatEvery), min(commitIn, time.Until(w.nextBeat))
+			pause = min(pause, heartbeatEvery)
+			commitIn = min(commitIn, time.Until(w.nextBeat))
 		}
+
 		switch {
 		case pause > 0:
 			w.backOff(ctx, pause)
@@ -124,12 +133,18 @@ func (w *worker) refresh() error {
 	if old != nil {
 		before = permissionsOf(old.owner)
 	}
+
 	r, err := w.resolve(w.host.Store().Snapshot(), w.progress.Name, old)
 	if r != old {
 		old.close()
-		w.route, w.edited, w.rejections = r, w.edited || old != nil, 0
+		w.route = r
+		w.edited = w.edited || old != nil
+		w.rejections = 0
 	}
-	if r != old || r != nil && permissionsOf(r.owner) != before {
+
+	// The queued events were selected with the old filter and permissions.
+	permissionsChanged := r == old && r != nil && permissionsOf(r.owner) != before
+	if r != old || permissionsChanged {
 		w.queue = queue{end: w.progress.Seq}
 	}
 	return err
@@ -146,9 +161,11 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	if err := w.refresh(); err != nil {
 		return false, err
 	}
+
 	if len(w.queue.items) == 0 || w.route.digests() {
 		err := w.fill(ctx)
-		if w.remove(nil); err != nil {
+		w.remove(nil) // advance past the lines that had nothing to send
+		if err != nil {
 			return false, err
 		}
 	}
@@ -159,6 +176,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		w.recovered(w.progress.Seq)
 		return true, nil
 	}
+
 	if err := w.gather(ctx); err != nil || len(w.queue.items) == 0 {
 		return false, err
 	}
@@ -168,14 +186,18 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
 	w.recovered(last)
 	w.rejecting = time.Time{}
-	if w.since = time.Now(); refused != "" {
+	w.since = time.Now()
+	if refused != "" {
 		w.record(errorText(errors.New(refused)), true, first, last)
 	}
-	w.progress.Sent, w.progress.LastSent = w.progress.Sent+uint64(len(items)+w.queue.omitted), w.host.Stamp().UnixNano()
+	w.progress.Sent += uint64(len(items) + w.queue.omitted)
+	w.progress.LastSent = w.host.Stamp().UnixNano()
 	w.remove(items)
+
 	switch {
 	case w.route.digests():
 		w.due = time.Now().Add(digestGap)
@@ -187,14 +209,21 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 
 // gather waits for more events, for sinks that batch them.
 func (w *worker) gather(ctx context.Context) error {
-	for began, size := time.Now(), 0; w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload; {
+	began := time.Now()
+	size := 0
+
+	// Retries and uploads do not wait.
+	for w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload {
 		pause := time.Until(w.due)
-		if w.route.digests() && w.queue.size() != size && time.Since(began) < digestWait {
+		growing := w.queue.size() != size
+		if w.route.digests() && growing && time.Since(began) < digestWait {
 			pause = max(pause, digestQuiet)
 		}
-		if size = w.queue.size(); pause <= 0 {
+		size = w.queue.size()
+		if pause <= 0 {
 			break
 		}
+
 		if w.progress.Sent != w.committed.Sent { // commit before pausing, so that a new leader does not resend the last message
 			w.committedAt = time.Time{}
 			w.commit(ctx)
@@ -202,6 +231,7 @@ func (w *worker) gather(ctx context.Context) error {
 		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
+
 		if err := w.refresh(); err != nil {
 			return err
 		}
@@ -214,19 +244,14 @@ func (w *worker) gather(ctx context.Context) error {
 
 // failed notes a failed attempt, and returns the pause before the next one.
 func (w *worker) failed(err error) time.Duration {
-	if w.attempts++; w.attempts == 1 {
+	w.attempts++
+	if w.attempts == 1 {
 		w.since = cmp.Or(w.sendBegan, time.Now()) // an attempt that timed out has been failing since it began
 	}
+
 	failure, _ := errors.AsType[*sinks.Error](err)
 	if missing, ok := errors.AsType[*gap](err); ok {
-		deleted := w.host.Trail().Start() > missing.first
-		if deleted || len(w.host.OtherVoters()) == 0 && w.attempts >= maxRejections || time.Since(w.since) > gapWait {
-			if deleted {
-				missing.last = min(missing.last, w.host.Trail().Start()-1)
-			}
-			w.record(err.Error(), true, missing.first, missing.last)
-			w.queue.end = missing.last
-			w.remove(nil)
+		if w.skipGap(missing, err) {
 			return 0
 		}
 	} else if len(w.queue.items) > 0 {
@@ -236,31 +261,66 @@ func (w *worker) failed(err error) time.Duration {
 			return 0
 		}
 	}
-	pause := min(minBackoff<<min(w.attempts, 20)/4, maxBackoff)
-	if pause -= rand.N(pause / 4); w.attempts == 1 {
-		pause = 0
-	}
-	if failure != nil {
-		pause = max(pause, min(failure.RetryAfter, maxBackoff))
-	}
+
+	pause := w.retryPause(failure)
+
 	if w.progress.Error != "" || time.Since(w.since)+pause >= failingAfter {
 		if w.progress.Error == "" {
 			w.log.Warn("a notification is failing", "name", w.progress.Name, "err", errorText(err))
 		}
-		w.progress.FailingSince, w.progress.Error = w.failingSince(), errorText(err)
+		w.progress.FailingSince = w.failingSince()
+		w.progress.Error = errorText(err)
+	}
+	return pause
+}
+
+// skipGap gives up on missing lines that are not expected to arrive, and reports whether it did.
+func (w *worker) skipGap(missing *gap, err error) bool {
+	switch {
+	case w.host.Trail().Start() > missing.first:
+		// The start of the gap was deleted. The rest can still arrive.
+		missing.last = min(missing.last, w.host.Trail().Start()-1)
+	case len(w.host.OtherVoters()) == 0 && w.attempts >= maxRejections:
+	// No other voter can supply the lines.
+	case time.Since(w.since) <= gapWait:
+		return false
+	}
+
+	w.record(err.Error(), true, missing.first, missing.last)
+	w.queue.end = missing.last
+	w.remove(nil)
+	return true
+}
+
+// retryPause returns the backoff with jitter, or the longer pause that the sink requested. failure can be nil.
+func (w *worker) retryPause(failure *sinks.Error) time.Duration {
+	doublings := min(w.attempts, 20)                    // prevents an overflow
+	pause := min((minBackoff<<doublings)/4, maxBackoff) // minBackoff after the second attempt
+	pause -= rand.N(pause / 4)
+	if w.attempts == 1 {
+		pause = 0
+	}
+
+	if failure != nil {
+		pause = max(pause, min(failure.RetryAfter, maxBackoff))
 	}
 	return pause
 }
 
 // shouldDrop reports whether to drop the next message, so that those after it can be sent.
 func (w *worker) shouldDrop(first item, failure *sinks.Error) bool {
-	if failure == nil || !failure.Rejected && !failure.Unreadable {
+	if failure == nil {
 		return false
 	}
+	if !failure.Rejected && !failure.Unreadable {
+		return false
+	}
+
 	olderThan := func(age time.Duration) bool {
 		return first.Record.Time < w.host.Stamp().Add(-age).UTC().Format(fleet.AuditTimeLayout)
 	}
-	switch w.rejections++; {
+	w.rejections++
+	switch {
 	case failure.Unreadable:
 		return w.rejections >= maxRejections && olderThan(sourceWait)
 	case first.upload:
@@ -288,17 +348,37 @@ func (w *worker) recovered(last uint64) {
 func (w *worker) record(text string, dropped bool, first, last uint64) {
 	p := &w.progress
 	f := fleet.DeliveryFailure{
-		Since: w.failingSince(), Until: w.host.Stamp().UnixNano(), Attempts: max(1, w.attempts), Error: text, Dropped: dropped, First: first, Last: last,
+		Since:    w.failingSince(),
+		Until:    w.host.Stamp().UnixNano(),
+		Attempts: max(1, w.attempts),
+		Error:    text,
+		Dropped:  dropped,
+		First:    first,
+		Last:     last,
 	}
+
 	kept := p.Failures
-	if n := len(kept) - 1; dropped && n >= 0 && kept[n].Dropped && kept[n].Error == text && kept[n].Until >= p.LastSent {
-		f.Since, f.First, f.Attempts, kept = kept[n].Since, kept[n].First, kept[n].Attempts+f.Attempts, kept[:n]
+	if dropped && len(kept) > 0 {
+		previous := kept[len(kept)-1]
+		nothingSentSince := previous.Until >= p.LastSent
+		if previous.Dropped && previous.Error == text && nothingSentSince {
+			f.Since = previous.Since
+			f.First = previous.First
+			f.Attempts += previous.Attempts
+			kept = kept[:len(kept)-1]
+		}
 	}
+
 	if dropped {
 		w.log.Error("a notification dropped a message", "name", p.Name, "first", first, "last", last, "err", text)
 	}
-	p.Failures = slices.Concat(kept[max(0, len(kept)+1-entry.KeptFailures):], []fleet.DeliveryFailure{f})
-	p.FailingSince, p.Error, w.attempts, w.rejections = 0, "", 0, 0
+
+	// The list is copied, because w.committed shares it.
+	excess := max(0, len(kept)+1-entry.KeptFailures)
+	p.Failures = slices.Concat(kept[excess:], []fleet.DeliveryFailure{f})
+	p.FailingSince = 0
+	p.Error = ""
+	w.attempts, w.rejections = 0, 0
 }
 
 // errorText returns an error as one short line. It can quote a server.
@@ -319,13 +399,17 @@ func errorText(err error) string {
 func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
-	for old := w.route; ; {
+
+	old := w.route
+	for {
 		store := w.host.Store()
 		changed := store.WatchDefinitions()
-		if _ = w.refresh(); w.route != old { // step reports the error
+		_ = w.refresh() // step reports the error
+		if w.route != old {
 			w.attempts = min(w.attempts, 1)
 			return
 		}
+
 		select {
 		case <-changed:
 			if sleep.For(ctx, readPause) {
@@ -345,9 +429,10 @@ func (w *worker) commit(ctx context.Context) time.Duration {
 	now, old := &w.progress, &w.committed
 	every := commitEvery
 	switch {
-	case (now.Error == "") != (old.Error == ""):
+	case (now.Error == "") != (old.Error == ""): // it has begun or stopped failing
 		every = 0
 	case now.Sent != old.Sent, !slices.Equal(now.Failures, old.Failures), now.Seq >= old.Seq+audit.SegmentLines:
+		// Progress is committed at the normal interval.
 	case now.Error != old.Error:
 		every = time.Minute
 	case now.Seq == old.Seq:
@@ -358,11 +443,15 @@ func (w *worker) commit(ctx context.Context) time.Duration {
 	if wait := every - time.Since(w.committedAt); wait > 0 {
 		return wait
 	}
+
 	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *now})
 	if err = cmp.Or(err, a.Err); err != nil {
 		w.log.Debug("failed to commit a notification's progress", "name", now.Name, "err", err)
 		return commitEvery
 	}
-	w.committed, w.committedAt, w.edited = *now, time.Now(), false
+
+	w.committed = *now
+	w.committedAt = time.Now()
+	w.edited = false
 	return idleCommitEvery
 }
