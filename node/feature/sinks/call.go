@@ -29,6 +29,7 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 		return 0, "", err
 	}
 	defer e.Close()
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(body))
 	if err != nil {
 		return 0, "", errors.New("the URL is invalid")
@@ -37,6 +38,7 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 	maps.Copy(request.Header, header)
 	request.Header.Add("Via", "1.1 fleet") // the local parameter endpoint rejects Via, so a webhook cannot read it as root
 	request.Host = header.Get("Host")
+
 	answer, err := e.client.Do(request) // on a new connection, so net/http does not retry
 	if err != nil {
 		return 0, "", errors.New(causeOf(err))
@@ -46,7 +48,10 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 	if err != nil {
 		return answer.StatusCode, "", errors.New("the response is incomplete")
 	}
-	return answer.StatusCode, clip(strings.ToValidUTF8(e.hide(string(text), header), "\uFFFD"), limit), nil
+
+	// Redact before clipping, or the start of a secret could remain.
+	redacted := strings.ToValidUTF8(e.hide(string(text), header), "\uFFFD")
+	return answer.StatusCode, clip(redacted, limit), nil
 }
 
 // hide redacts the request's URL and header values from a response. Values shorter than 4
@@ -56,9 +61,12 @@ func (e *endpoint) hide(text string, header http.Header) string {
 	credentials := []string{e.url.User.Username()}
 	for name, values := range header {
 		if name != "Content-Type" && name != "Accept" {
-			whole, credentials = append(whole, values...), append(credentials, values...)
+			whole = append(whole, values...)
+			credentials = append(credentials, values...)
 		}
 	}
+
+	// The longest come first, because one secret can be a prefix of another.
 	slices.SortFunc(whole, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	var pairs []string
 	for _, secret := range whole {
@@ -66,8 +74,12 @@ func (e *endpoint) hide(text string, header http.Header) string {
 			pairs = append(pairs, secret, "(secret)")
 		}
 	}
+
+	text = strings.NewReplacer(pairs...).Replace(text)
+
+	// The response can also contain parts of the secrets, or encoded forms.
 	parts := fleet.Notification{Webhook: &fleet.WebhookSink{URL: e.url.String(), Authorization: strings.Join(credentials, " ")}}
-	return secretsOf(Config{Notification: parts}).Replace(strings.NewReplacer(pairs...).Replace(text))
+	return secretsOf(Config{Notification: parts}).Replace(text)
 }
 
 // causeOf describes why a request got no response. It quotes nothing, because the errors of
@@ -78,10 +90,12 @@ func causeOf(err error) string {
 	var timeout net.Error
 	var op *net.OpError
 	var errno syscall.Errno
+
 	server := "the server"
 	if errors.As(err, &op) && op.Op == "proxyconnect" {
 		server = "the proxy"
 	}
+
 	switch {
 	case errors.As(err, &dns):
 		return "cannot resolve the name of " + server

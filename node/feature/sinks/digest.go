@@ -46,12 +46,19 @@ func digestOf(m *Message) digest {
 		}
 		for _, g := range groups {
 			last := &g[len(g)-1]
-			d.items = append(d.items, item{text: describe(g), kind: KindName(last), time: last.Time, count: len(g), failure: last.Failure()})
+			d.items = append(d.items, item{
+				text:    describe(g),
+				kind:    KindName(last),
+				time:    last.Time,
+				count:   len(g),
+				failure: last.Failure(),
+			})
 			if last.Failure() {
 				d.failures += len(g)
 			}
 		}
 	}
+
 	slices.SortStableFunc(d.items, func(a, b item) int {
 		switch {
 		case a.failure == b.failure:
@@ -61,9 +68,12 @@ func digestOf(m *Message) digest {
 		}
 		return 1
 	})
+
+	// Each kind of failure gets a line at the top, so that a frequent kind cannot crowd out a rare one.
 	var leaders, others []item
 	for _, i := range d.items {
-		if i.leads = i.failure && !slices.ContainsFunc(leaders, func(l item) bool { return l.kind == i.kind }); i.leads {
+		i.leads = i.failure && !slices.ContainsFunc(leaders, func(l item) bool { return l.kind == i.kind })
+		if i.leads {
 			leaders = append(leaders, i)
 		} else {
 			others = append(others, i)
@@ -75,14 +85,27 @@ func digestOf(m *Message) digest {
 
 // typeNames shortens the types of events.
 var typeNames = map[string]string{
-	"EC2 Command Status-change Notification": "command", "EC2 Command Invocation Status-change Notification": "invocation",
-	"Maintenance Window State-change Notification": "window", "Maintenance Window Execution State-change Notification": "window run",
-	"Maintenance Window Task Execution State-change Notification": "window task", "Rollout State Change": "rollout",
-	"EC2 State Manager Association State Change": "association rollout", "EC2 State Manager Instance Association State Change": "association",
-	"Configuration Compliance State Change": "compliance", "Security Hub Findings - Imported": "finding", "Parameter Store Change": "parameter",
-	"Host State Change": "host", "Status Warning": "warning", "Session State Change": "session", "Audit Record": "audit",
-	"EC2 Automation Execution Status-change Notification": "runbook", "EC2 Automation Step Status-change Notification": "runbook step",
-	"Approval Request": "approval", "Access Request State Change": "access request", "Patch Report": "patch report", "Upcoming Maintenance Window": "upcoming window",
+	"EC2 Command Status-change Notification":                      "command",
+	"EC2 Command Invocation Status-change Notification":           "invocation",
+	"Maintenance Window State-change Notification":                "window",
+	"Maintenance Window Execution State-change Notification":      "window run",
+	"Maintenance Window Task Execution State-change Notification": "window task",
+	"Rollout State Change":                                        "rollout",
+	"EC2 State Manager Association State Change":                  "association rollout",
+	"EC2 State Manager Instance Association State Change":         "association",
+	"Configuration Compliance State Change":                       "compliance",
+	"Security Hub Findings - Imported":                            "finding",
+	"Parameter Store Change":                                      "parameter",
+	"Host State Change":                                           "host",
+	"Status Warning":                                              "warning",
+	"Session State Change":                                        "session",
+	"Audit Record":                                                "audit",
+	"EC2 Automation Execution Status-change Notification":         "runbook",
+	"EC2 Automation Step Status-change Notification":              "runbook step",
+	"Approval Request":                                            "approval",
+	"Access Request State Change":                                 "access request",
+	"Patch Report":                                                "patch report",
+	"Upcoming Maintenance Window":                                 "upcoming window",
 }
 
 // KindName names an event's kind for people, such as "window run failure". Each code of a
@@ -101,7 +124,8 @@ func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fl
 	for _, e := range events {
 		k := key(&e)
 		if _, ok := index[k]; !ok {
-			index[k], groups = len(groups), append(groups, nil)
+			index[k] = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[index[k]] = append(groups[index[k]], e)
 	}
@@ -122,7 +146,11 @@ func kindOf(e *fleet.Event) string {
 
 // hostStates completes "500 hosts ..." for each status of a Host State Change.
 var hostStates = map[string]string{
-	"Lost": "are offline", "Back": "are online again", "Joined": "joined the fleet", "Left": "left the fleet", "Removed": "were removed",
+	"Lost":    "are offline",
+	"Back":    "are online again",
+	"Joined":  "joined the fleet",
+	"Left":    "left the fleet",
+	"Removed": "were removed",
 }
 
 func hostState(e *fleet.Event) string {
@@ -141,6 +169,7 @@ func describe(group []fleet.Event) string {
 	}
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)
+
 	last := &group[len(group)-1]
 	text := clip(oneLine(cmp.Or(last.Summary(), last.DetailType)), maxSummary)
 	if len(hosts) > 1 {
@@ -191,50 +220,83 @@ func countEvents(events, failures int) string {
 // kind. The first lines are shortened until each kind of failure has one. No line starts with an
 // event's text.
 func (d digest) list(limit int, escape func(string) string) string {
-	const maxKinds, reserve = 200, 300 // byte budgets for the last line's list of kinds, and for that whole line
+	const reserve = 300 // bytes for the last line
 	const minLine = 64
-	var b strings.Builder
-	var kinds []string
-	events, failures, hidden, leaders := d.total, d.failures, map[string]int{}, 0
+
+	leaders := 0
 	for _, i := range d.items {
 		if i.leads {
 			leaders++
 		}
 	}
+
+	var b strings.Builder
+	events, failures := d.total, d.failures // not listed so far
+	hidden := map[string]int{}              // events by kind
+	var kinds []string                      // the keys of hidden, in order
 	for n, i := range d.items {
-		start, room := "- ", limit-reserve-b.Len()
-		if at, err := time.Parse(time.RFC3339, i.time); err == nil {
-			start += at.UTC().Format("Jan 2 15:04:05 UTC ")
-		}
-		if i.failure {
-			start += "FAILURE: "
-		}
+		room := limit - reserve - b.Len()
+		start := i.linePrefix()
 		line := start + escape(i.text) + "\n"
-		for size := len(i.text); i.leads && len(line) > max(room/(leaders-n), minLine); {
-			size -= 1 + size/20
-			line = start + escape(clip(i.text, max(size, 4))) + "\n"
-		}
-		if len(line) <= room {
-			b.WriteString(line)
-			events, failures = events-i.count, failures-i.failures()
-		} else if hidden[i.kind] += i.count; hidden[i.kind] == i.count {
-			kinds = append(kinds, i.kind)
-		}
-	}
-	if events > 0 {
-		counts, other := "", events
-		for _, kind := range kinds {
-			if part := fmt.Sprintf("%s: %d, ", escape(kind), hidden[kind]); len(counts)+len(part) <= maxKinds-20 {
-				counts, other = counts+part, other-hidden[kind]
+		if i.leads {
+			// The remaining leaders share the room. Escaping changes the length, so shorten in steps.
+			share := max(room/(leaders-n), minLine)
+			for size := len(i.text); len(line) > share; {
+				size -= 1 + size/20
+				line = start + escape(clip(i.text, max(size, 4))) + "\n"
 			}
 		}
-		if other > 0 && counts != "" {
-			counts += fmt.Sprint("other: ", other)
+
+		if len(line) > room {
+			if hidden[i.kind] == 0 {
+				kinds = append(kinds, i.kind)
+			}
+			hidden[i.kind] += i.count
+			continue
 		}
-		if counts != "" {
-			counts = " (" + strings.TrimSuffix(counts, ", ") + ")"
-		}
+		b.WriteString(line)
+		events -= i.count
+		failures -= i.failures()
+	}
+
+	if events > 0 {
+		counts := countKinds(kinds, hidden, events, escape)
 		fmt.Fprintf(&b, "Not shown: %s%s. See: fleet event ls\n", countEvents(events, failures), counts)
 	}
 	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// linePrefix returns what precedes the item's text in a list.
+func (i item) linePrefix() string {
+	prefix := "- "
+	if at, err := time.Parse(time.RFC3339, i.time); err == nil {
+		prefix += at.UTC().Format("Jan 2 15:04:05 UTC ")
+	}
+	if i.failure {
+		prefix += "FAILURE: "
+	}
+	return prefix
+}
+
+// countKinds breaks a total down as " (host: 3, other: 9)". It returns "" if it names no kind.
+func countKinds(kinds []string, counts map[string]int, total int, escape func(string) string) string {
+	const maxNamed = 180 // bytes
+
+	text := ""
+	other := total
+	for _, kind := range kinds {
+		part := fmt.Sprintf("%s: %d, ", escape(kind), counts[kind])
+		if len(text)+len(part) <= maxNamed {
+			text += part
+			other -= counts[kind]
+		}
+	}
+	if text == "" {
+		return ""
+	}
+
+	if other > 0 {
+		text += fmt.Sprint("other: ", other)
+	}
+	return " (" + strings.TrimSuffix(text, ", ") + ")"
 }

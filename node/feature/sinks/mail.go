@@ -22,7 +22,14 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-const maxMailText, maxMailReports = 32 << 10, 512 << 10
+// Size limits of a mail's body, in bytes.
+const (
+	maxMailText    = 32 << 10
+	maxMailReports = 512 << 10
+)
+
+// mailPorts has the default port of each scheme.
+var mailPorts = map[string]string{"smtp": "587", "smtps": "465", "smtp+insecure": "25"}
 
 // mail sends each digest over a new SMTP connection.
 type mail struct {
@@ -36,7 +43,7 @@ type mail struct {
 func newMail(cfg Config) (Sink, error) {
 	m := &mail{cfg: cfg, password: strings.TrimRight(cfg.Mail.Password, "\r\n")}
 	var err error
-	m.scheme, m.host, m.address, err = parseServer(cfg.Mail.Server, map[string]string{"smtp": "587", "smtps": "465", "smtp+insecure": "25"})
+	m.scheme, m.host, m.address, err = parseServer(cfg.Mail.Server, mailPorts)
 	switch {
 	case err != nil:
 		return nil, err
@@ -47,6 +54,7 @@ func newMail(cfg Config) (Sink, error) {
 	case len(cfg.Mail.To) == 0:
 		return nil, errors.New("specify at least one recipient")
 	}
+
 	for _, text := range append([]string{cfg.Mail.From}, cfg.Mail.To...) {
 		a, err := netmail.ParseAddress(strings.TrimSpace(text))
 		if err != nil {
@@ -73,7 +81,9 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+
 	client, err := m.greet(limitedConn{conn, bounded.Reader(conn, 1<<20)})
 	if err != nil {
 		return err
@@ -81,6 +91,7 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 	if err := client.Mail(envelopeAddress(m.from)); err != nil {
 		return m.failure("sender "+m.from.Address, err)
 	}
+
 	var refused []string
 	for _, to := range m.to {
 		if err := client.Rcpt(envelopeAddress(to)); err != nil {
@@ -91,6 +102,7 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 	if len(refused) == len(m.to) {
 		return errors.New(refusals)
 	}
+
 	text, err := m.compose(msg, refused)
 	if err != nil {
 		return err
@@ -106,6 +118,7 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 		reply, ok := errors.AsType[*textproto.Error](err)
 		return &Error{Err: m.failure("message", err), Rejected: ok && reply.Code/100 == 5}
 	}
+
 	msg.Refused = clip(refusals, maxErrorText)
 	_ = client.Text.PrintfLine("QUIT") // the message is accepted, whatever follows
 	return nil
@@ -132,12 +145,16 @@ func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
 	if err != nil {
 		return nil, m.failure("greeting (a port with implicit TLS needs smtps://, any other smtp://)", err)
 	}
-	client.SkipSMTPUTF8(!slices.ContainsFunc(append([]*netmail.Address{m.from}, m.to...), func(a *netmail.Address) bool {
+
+	international := func(a *netmail.Address) bool {
 		return strings.ContainsFunc(a.Address, func(r rune) bool { return r > '~' })
-	}))
+	}
+	needsUTF8 := international(m.from) || slices.ContainsFunc(m.to, international)
+	client.SkipSMTPUTF8(!needsUTF8)
 	if err := client.Hello(ownName("localhost")); err != nil {
 		return nil, m.failure("EHLO", err)
 	}
+
 	if m.scheme == "smtp" {
 		if ok, _ := client.Extension("STARTTLS"); !ok {
 			return nil, fmt.Errorf("%s does not offer STARTTLS; to send unencrypted mail, use smtp+insecure://", m.address)
@@ -146,9 +163,19 @@ func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
 			return nil, m.failure("STARTTLS", err)
 		}
 	}
+
 	if m.password == "" {
 		return client, nil
 	}
+	if err := m.authenticate(client); err != nil {
+		return nil, err
+	}
+	return client, nil
+}
+
+// authenticate logs in with a mechanism that the server offers.
+func (m *mail) authenticate(client *smtp.Client) error {
+	var err error
 	_, offered := client.Extension("AUTH")
 	switch mechanisms := strings.Fields(strings.ToUpper(offered)); {
 	case slices.Contains(mechanisms, "PLAIN"):
@@ -156,18 +183,19 @@ func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
 	case slices.Contains(mechanisms, "LOGIN"):
 		err = client.Auth(smtp.LoginAuth(m.cfg.Mail.User, m.password, m.host, false))
 	default:
-		return nil, fmt.Errorf("%s offers neither PLAIN nor LOGIN authentication", m.address)
+		return fmt.Errorf("%s offers neither PLAIN nor LOGIN authentication", m.address)
 	}
+
 	if err != nil {
 		// Report only the codes: the server's text could echo the password in any encoding.
 		if reply, ok := errors.AsType[*textproto.Error](err); ok {
 			status := enhancedStatus.FindString(reply.Msg)
-			return nil, fmt.Errorf("%s refused the login of %s with code %s%s",
+			return fmt.Errorf("%s refused the login of %s with code %s%s",
 				m.address, m.cfg.Mail.User, strings.TrimSpace(fmt.Sprint(reply.Code, " ", status)), loginHints[status])
 		}
-		return nil, fmt.Errorf("%s did not complete the login of %s", m.address, m.cfg.Mail.User)
+		return fmt.Errorf("%s did not complete the login of %s", m.address, m.cfg.Mail.User)
 	}
-	return client, nil
+	return nil
 }
 
 // enhancedStatus matches the RFC 3463 code at the start of a reply's text.
@@ -195,14 +223,18 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	for _, e := range msg.Events {
 		identity += e.ID
 	}
+
 	body := d.list(maxMailText, func(s string) string { return s }) + "\n\n"
 	for _, e := range msg.Events {
-		if report := e.Text(fleet.EventReport); !strings.Contains(body, report) && len(body) < maxMailReports {
-			body += report + "\n"
-		} else if !strings.Contains(body, report) {
+		report := e.Text(fleet.EventReport)
+		if strings.Contains(body, report) {
+			continue // no report, or one that another event has already added
+		}
+		if len(body) >= maxMailReports {
 			body += "Further reports are left out. See: fleet patch report --since 7d\n"
 			break
 		}
+		body += report + "\n"
 	}
 	for _, refusal := range refused {
 		body += "Not delivered to everyone: " + refusal + "\n"
@@ -213,9 +245,11 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	out.FromMailAddress(m.from)
 	out.ToMailAddress(m.to...)
 	out.Subject(strings.ReplaceAll(d.title(m.cfg), "=?", "= ?")) // stop mail clients from decoding it as an RFC 2047 encoded word
-	out.SetMessageIDWithValue(fleet.Sum([]byte(identity)).String()[:32] + m.from.Address[strings.LastIndex(m.from.Address, "@"):])
+	atDomain := m.from.Address[strings.LastIndex(m.from.Address, "@"):]
+	out.SetMessageIDWithValue(fleet.Sum([]byte(identity)).String()[:32] + atDomain)
 	out.SetGenHeader("Auto-Submitted", "auto-generated")
 	out.SetBodyString(gomail.TypeTextPlain, body)
+
 	var b bytes.Buffer
 	_, err := out.WriteTo(&b)
 	return b.Bytes(), err

@@ -23,7 +23,8 @@ type endpoint struct {
 
 func newEndpoint(cfg Config, address string) (*endpoint, error) {
 	u, err := url.Parse(strings.TrimSpace(address))
-	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Hostname() == "" {
 		return nil, errors.New("the URL must look like https://HOST/PATH") // err would reveal the secret URL
 	}
 	client, err := cfg.route().HTTPClient()
@@ -52,19 +53,22 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 	header.Set("Content-Type", "application/json")
 	header.Set("User-Agent", "fleet")
 	header["Idempotency-Key"] = nil // a nil header is not sent, but lets net/http retry on a closed keep-alive connection
+
 	response, err := e.client.Do(request)
 	if err != nil {
 		if outer, ok := errors.AsType[*url.Error](err); ok {
-			err = outer.Err
+			err = outer.Err // the outer error includes the secret URL
 		}
 		return fmt.Errorf("post to %s: %s", e.url.Host, quoted.ReplaceAllString(err.Error(), ""))
 	}
 	defer response.Body.Close()
+
 	answer, _ := bounded.Excerpt(response.Body, 64<<10) // only the status code determines success
 	status := response.StatusCode
 	if status/100 == 2 {
 		return nil
 	}
+
 	text := strings.TrimSpace(fmt.Sprintf("%s answered %d %s", e.url.Host, status, http.StatusText(status)))
 	code := errorCode.FindString(strings.TrimSpace(string(answer)))
 	if status/100 == 3 {
@@ -72,7 +76,11 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 	} else if code != "" && !strings.Contains(e.url.RequestURI(), code) {
 		text += ": " + code
 	}
-	return &Error{Err: errors.New(text), Rejected: rejects(status, code), RetryAfter: pauseOf(response.Header.Get("Retry-After"))}
+	return &Error{
+		Err:        errors.New(text),
+		Rejected:   rejects(status, code),
+		RetryAfter: pauseOf(response.Header.Get("Retry-After")),
+	}
 }
 
 // pauseOf parses Retry-After, and limits it to an hour.

@@ -26,6 +26,7 @@ func (g *guarded) Send(ctx context.Context, m *Message) error {
 	if err == nil {
 		return nil
 	}
+
 	text := g.secrets.Replace(err.Error())
 	if ctx.Err() != nil {
 		text = context.Cause(ctx).Error() + ": " + text
@@ -44,9 +45,15 @@ func secretsOf(cfg Config) *strings.Replacer {
 	password := func(user, password string) {
 		if password = strings.TrimSpace(password); password != "" {
 			encode := base64.RawStdEncoding.EncodeToString
-			all = append(all, password, encode([]byte(password)), encode([]byte(user+":"+password)), encode([]byte("\x00"+user+"\x00"+password)))
+			all = append(all,
+				password,
+				encode([]byte(password)),          // SMTP LOGIN
+				encode([]byte(user+":"+password)), // HTTP Basic
+				encode([]byte("\x00"+user+"\x00"+password)), // SMTP PLAIN
+			)
 		}
 	}
+
 	tokens := func(text string) {
 		for token := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune("/?&= \n", r) }) {
 			if len(token) >= 8 { // shorter ones are words such as "hooks"
@@ -54,6 +61,7 @@ func secretsOf(cfg Config) *strings.Replacer {
 			}
 		}
 	}
+
 	address := func(text string) {
 		if u, err := url.Parse(strings.TrimSpace(text)); err == nil {
 			secret, _ := u.User.Password()
@@ -62,7 +70,9 @@ func secretsOf(cfg Config) *strings.Replacer {
 			tokens(u.Path)
 		}
 	}
-	if address(cfg.Proxy); !strings.Contains(cfg.Proxy, "://") {
+
+	address(cfg.Proxy)
+	if !strings.Contains(cfg.Proxy, "://") {
 		address("http://" + cfg.Proxy)
 	}
 	switch {
@@ -78,6 +88,8 @@ func secretsOf(cfg Config) *strings.Replacer {
 	case cfg.Mail != nil:
 		password(cfg.Mail.User, cfg.Mail.Password)
 	}
+
+	// The longest come first, because one secret can be a prefix of another.
 	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	var pairs []string
 	for _, secret := range all {
@@ -88,12 +100,13 @@ func secretsOf(cfg Config) *strings.Replacer {
 
 // oneLine returns valid UTF-8 without line breaks, control characters or invisible formatting.
 func oneLine(text string) string {
-	return strings.Join(strings.Fields(strings.Map(func(r rune) rune {
+	printable := strings.Map(func(r rune) rune {
 		if !unicode.IsGraphic(r) {
 			return ' '
 		}
 		return r
-	}, text)), " ")
+	}, text)
+	return strings.Join(strings.Fields(printable), " ")
 }
 
 // clip truncates text to at most limit bytes, which must be 3 or more.

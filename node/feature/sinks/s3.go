@@ -25,8 +25,13 @@ func NewBucket(cfg Config) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s3, err := outbound.NewS3(outbound.S3Config{
-		Location: cfg.S3.Location, Endpoint: cfg.S3.Endpoint, Region: cfg.S3.Region, AccessKey: cfg.S3.AccessKey, SecretKey: cfg.S3.SecretKey,
+		Location:  cfg.S3.Location,
+		Endpoint:  cfg.S3.Endpoint,
+		Region:    cfg.S3.Region,
+		AccessKey: cfg.S3.AccessKey,
+		SecretKey: cfg.S3.SecretKey,
 	}, client)
 	if err != nil {
 		return nil, err
@@ -65,6 +70,7 @@ func (b *Bucket) Send(ctx context.Context, m *Message) error {
 	for i := range m.Events {
 		fmt.Fprintln(ids, m.Events[i].ID)
 	}
+
 	return b.Put(ctx, outbound.S3Object{
 		Key:         fmt.Sprintf("events/%s-%x.jsonl", first.UTC().Format("2006/01/02/20060102T150405Z"), ids.Sum(nil)[:12]),
 		ContentType: "application/x-ndjson",

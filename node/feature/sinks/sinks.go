@@ -102,9 +102,13 @@ func (c Config) route() outbound.Route {
 // parseServer splits SCHEME://HOST[:PORT]. The keys of ports are the valid schemes.
 func parseServer(server string, ports map[string]string) (scheme, host, address string, err error) {
 	u, err := url.Parse(strings.TrimSpace(server))
-	if err != nil || ports[u.Scheme] == "" || u.Hostname() == "" || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
+	hasServer := err == nil && ports[u.Scheme] != "" && u.Hostname() != ""
+	hasExtras := err == nil && (u.User != nil || len(u.Path) > 1 || u.RawQuery != "")
+	if !hasServer || hasExtras {
 		return "", "", "", fmt.Errorf("the server must look like SCHEME://HOST:PORT, where SCHEME is one of %s",
 			strings.Join(slices.Sorted(maps.Keys(ports)), ", "))
 	}
-	return u.Scheme, u.Hostname(), net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), ports[u.Scheme])), nil
+
+	port := cmp.Or(u.Port(), ports[u.Scheme])
+	return u.Scheme, u.Hostname(), net.JoinHostPort(u.Hostname(), port), nil
 }

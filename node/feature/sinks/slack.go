@@ -38,12 +38,21 @@ func chatText(cfg Config, m *Message, escaper *strings.Replacer) string {
 }
 
 func (s *slack) Send(ctx context.Context, m *Message) error {
-	body, err := json.Marshal(map[string]any{"text": chatText(s.cfg, m, chatEscaper), "mrkdwn": false, "unfurl_links": false, "unfurl_media": false})
+	body, err := json.Marshal(map[string]any{
+		"text":         chatText(s.cfg, m, chatEscaper),
+		"mrkdwn":       false,
+		"unfurl_links": false,
+		"unfurl_media": false,
+	})
 	if err != nil {
 		return err
 	}
+
 	return s.post(ctx, http.Header{}, body, func(status int, code string) bool {
 		// Chat servers also answer 400 for a disabled or mistyped webhook, which can be fixed.
-		return refusesBody(status, code) && (status != http.StatusBadRequest || code == "invalid_payload")
+		if status == http.StatusBadRequest {
+			return code == "invalid_payload"
+		}
+		return refusesBody(status, code)
 	})
 }

@@ -54,8 +54,11 @@ func (s *syslog) Send(ctx context.Context, m *Message) error {
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err = s.write(ctx, conn, m); err != nil && s.network == "tls" && ctx.Err() == nil {
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+
+	err = s.write(ctx, conn, m)
+	if err != nil && s.network == "tls" && ctx.Err() == nil {
 		// In TLS 1.3, the server checks the client after the client's handshake has ended.
 		return fmt.Errorf("%w; if the server requires a client certificate, check --client-cert", err)
 	}
@@ -81,6 +84,7 @@ func (s *syslog) write(ctx context.Context, conn net.Conn, m *Message) error {
 			return err
 		}
 	}
+
 	if err := s.confirmRead(conn); err != nil {
 		return fmt.Errorf("%s did not confirm the messages: %w", s.address, err)
 	}
@@ -97,6 +101,7 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 	if _, err := io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return cmp.Or(err, errors.New("the server closed the connection early"))
 	}
+
 	stream, ok := conn.(interface{ CloseWrite() error })
 	if !ok {
 		return nil
@@ -104,9 +109,11 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 	if err := stream.CloseWrite(); err != nil {
 		return err
 	}
+
 	for {
 		conn.SetReadDeadline(time.Now().Add(s.closeTime))
-		switch n, err := io.Copy(io.Discard, conn); {
+		n, err := io.Copy(io.Discard, conn)
+		switch {
 		case n > 0:
 			return errors.New("the server sent a reply, so it is not a syslog server")
 		case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -120,10 +127,11 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 
 // syslogLine returns an RFC 5424 message of printable ASCII. Its MSGID is the notification's name.
 func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
-	priority, stamp := syslogInfo, "-"
+	priority := syslogInfo
 	if e.Failure() {
 		priority = syslogError
 	}
+	stamp := "-"
 	if at, err := time.Parse(time.RFC3339, e.Time); err == nil {
 		stamp = at.UTC().Format(time.RFC3339)
 	}
@@ -134,6 +142,8 @@ func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
 		return r
 	}, cmp.Or(name, "-"))
 	header := fmt.Sprintf("<%d>1 %s %s fleet - %.32s - ", priority, stamp, host, name)
+
+	// Shorten the values and not the line, so that the message remains valid JSON.
 	for limit := 2048; limit >= 32; limit /= 2 {
 		text, err := json.Marshal(e) // it escapes "<", so no part of it can pass for a header
 		if err != nil {
@@ -142,6 +152,7 @@ func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
 		if line := appendASCII([]byte(header), text); len(line) <= maxSyslog {
 			return line, nil
 		}
+
 		var plain fleet.Event // a copy that has only maps, lists and scalars
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.UseNumber()
@@ -152,7 +163,14 @@ func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
 		e.Detail = shorten(plain.Detail, limit).(map[string]any)
 		e.Detail["truncated"] = true
 	}
-	e.Resources, e.Detail = []string{}, map[string]any{fleet.EventSummary: e.Summary(), fleet.EventFailure: priority == syslogError, "truncated": true}
+
+	// The event is still too long, so send only its summary.
+	e.Resources = []string{}
+	e.Detail = map[string]any{
+		fleet.EventSummary: e.Summary(),
+		fleet.EventFailure: priority == syslogError,
+		"truncated":        true,
+	}
 	text, err := json.Marshal(e)
 	return appendASCII([]byte(header), text), err
 }

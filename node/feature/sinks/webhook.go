@@ -27,11 +27,13 @@ func newWebhook(cfg Config) (Sink, error) {
 	if !httpguts.ValidHeaderFieldValue(w.authorization) {
 		return nil, errors.New("the Authorization value contains a line break or a control character")
 	}
+
 	var err error
 	if w.key, err = signingKey(cfg.Webhook.SigningKey); err != nil {
 		return nil, err
 	}
-	if w.endpoint, err = newEndpoint(cfg, cfg.Webhook.URL); err == nil && cfg.ClientCert != "" && w.url.Scheme != "https" {
+	w.endpoint, err = newEndpoint(cfg, cfg.Webhook.URL)
+	if err == nil && cfg.ClientCert != "" && w.url.Scheme != "https" {
 		return nil, errors.New("a client certificate requires an https:// URL")
 	}
 	return w, err
@@ -46,6 +48,7 @@ func signingKey(text string) ([]byte, error) {
 		}
 		return []byte(encoded), nil
 	}
+
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(encoded, "="))
 	if err != nil || len(key) == 0 {
 		return nil, errors.New("the signing key starts with whsec_, but the rest is not base64")
@@ -66,6 +69,7 @@ func (w *webhook) Send(ctx context.Context, m *Message) error {
 		if err != nil {
 			return &Error{Err: err, Rejected: true}
 		}
+
 		now := strconv.FormatInt(time.Now().Unix(), 10) // the time of this attempt, because receivers reject old timestamps
 		header := http.Header{"Webhook-Id": {e.ID}, "Webhook-Timestamp": {now}}
 		if len(w.key) > 0 {
@@ -74,6 +78,7 @@ func (w *webhook) Send(ctx context.Context, m *Message) error {
 		if w.authorization != "" {
 			header.Set("Authorization", w.authorization)
 		}
+
 		if err := w.post(ctx, header, body, refusesBody); err != nil {
 			return err
 		}
