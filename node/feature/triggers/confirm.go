@@ -34,6 +34,7 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	if r.Voter != "" {
 		return t.confirmNote(ctx, v, e)
 	}
+
 	run := v.Execution(r.Detail["Execution"])
 	switch {
 	case r.Detail["Execution"] != "" && run == nil:
@@ -41,6 +42,7 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	case run != nil && run.Run != nil && run.Run.Event != "":
 		return never("it was caused by a run that a trigger started")
 	}
+
 	switch r.Action {
 	case fleet.ActionExecution, fleet.ActionStep:
 		return t.confirmExecution(v, run)
@@ -59,11 +61,14 @@ func (t *Triggers) confirmCommand(v state.View, id fleet.CommandID, e *events.Ev
 	if index, ok := state.TargetIndex(c, e.Host); ok {
 		return t.confirmResult(v, c, v.Invocation(id, index))
 	}
+
 	_, maxErrors := c.Limits()
 	cancelled := cancelRequested(v, c)
 	for _, row := range v.Invocations(id) {
-		if row.State == fleet.Terminated && c.Failures() > maxErrors || row.State == fleet.Cancelled && cancelled {
-			continue // this state is explained by MaxErrors or by a cancel request
+		overMaxErrors := row.State == fleet.Terminated && c.Failures() > maxErrors
+		cancelledOnRequest := row.State == fleet.Cancelled && cancelled
+		if overMaxErrors || cancelledOnRequest {
+			continue // these states need no evidence from the host
 		}
 		if err := t.confirmResult(v, c, &row); err != nil {
 			return err
@@ -89,6 +94,7 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 		if step.Command == "" {
 			continue
 		}
+
 		c := v.Command(step.Command)
 		switch {
 		case c == nil || c.History != nil:
@@ -96,6 +102,7 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 		case step.Counts.Failed > len(c.Targets)-c.Count(fleet.Success), fleet.OutputLost.In(step.Reason):
 			return never("only the leader disputes a successful result of command %s", c.ID)
 		}
+
 		for _, row := range v.Invocations(c.ID) {
 			if !row.State.Final() || derive.EvidenceOf(v, c, &row) == derive.NeverStarted {
 				continue
@@ -118,7 +125,9 @@ func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invo
 		}
 		return nil
 	case derive.Unreachable:
-		if seen := t.hosts.get(topic{host: host}); seen.status == lost || seen.status == back && seen.since.UnixNano() >= c.Created {
+		seen := t.hosts.get(topic{host: host})
+		returnedMeanwhile := seen.status == back && seen.since.UnixNano() >= c.Created
+		if seen.status == lost || returnedMeanwhile {
 			return nil
 		}
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen %s offline", v.NodeName(host))
@@ -129,7 +138,10 @@ func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invo
 // cancelRequested reports whether an operator, or the execution that sent a command, cancelled it.
 func cancelRequested(v state.View, c *fleet.Command) bool {
 	if e := v.Execution(c.Execution); e != nil {
-		if step := e.Step(c.ID); e.Halted || v.StoppedBy(e.ID) != "" || step != nil && step.Cancelled {
+		if e.Halted || v.StoppedBy(e.ID) != "" {
+			return true
+		}
+		if step := e.Step(c.ID); step != nil && step.Cancelled {
 			return true
 		}
 	}
@@ -150,41 +162,54 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	var status string
 	switch r.Action {
 	case fleet.ActionHostLost, fleet.ActionHostBack:
-		seen, status = t.hosts.get(topic{host: e.Host}), r.Action
+		seen = t.hosts.get(topic{host: e.Host})
+		status = r.Action
 		for _, key := range []string{"LastSeen", "Since"} {
 			if _, err := time.Parse(time.RFC3339, r.Detail[key]); err != nil && r.Detail[key] != "" {
 				return never("its %s is not a time", key)
 			}
 		}
 	case fleet.ActionCompliance:
-		seen, status = t.findings.get(topic{e.Host, r.Target}), r.Outcome
+		seen = t.findings.get(topic{e.Host, r.Target})
+		status = r.Outcome
 	case fleet.ActionAssociation:
-		seen, status = t.findings.get(topic{e.Host, events.AssociationPrefix + r.Target}), r.Outcome
+		seen = t.findings.get(topic{e.Host, events.AssociationPrefix + r.Target})
+		status = r.Outcome
 	}
 	if status == "" || r.Kind != fleet.AuditEvent || v.Node(e.Host) == nil {
 		return never("only one voter reports it")
 	}
-	host := raftfsm.AuditHosts(v, e.Host)[0]
-	names := func(h fleet.AuditHost) bool { return h.ID == host.ID }
+
+	// A report from before the previous status began is about an earlier change.
 	from := seen.since.Add(-reportedEarly)
 	if seen.before.After(from) {
 		from = seen.before
 	}
-	switch at := timeOf(r); {
+	at := timeOf(r)
+	timely := !at.Before(from) && !at.After(seen.since.Add(reportedLate))
+
+	host := raftfsm.AuditHosts(v, e.Host)[0]
+	switch {
 	case e.Text(fleet.EventHostName) != host.Name:
 		return never("it uses a different name for host %s", host.Name)
-	case seen.status != status || at.Before(from) || at.After(seen.since.Add(reportedLate)):
+	case seen.status != status || !timely:
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen that change on %s", host.Name)
 	case seen.finding != nil && !describes(r, seen.finding):
 		return fleet.Errorf(fleet.Conflict, "this voter has a different finding for %s", host.Name)
 	}
+
 	// Accept only the first report of a change. Otherwise one voter could replay a genuine report
 	// to start more runs.
-	head, trail := v.Audit(), t.host.Trail()
+	head := v.Audit()
+	trail := t.host.Trail()
 	first := max(trail.Seek(from), trail.DerivedFrom(head.Seq))
+	isHost := func(h fleet.AuditHost) bool { return h.ID == host.ID }
 	return t.search(ctx, head, first, r.Seq-1, string(host.ID), func(earlier *fleet.AuditRecord) error {
-		same := earlier.Action == r.Action && (seen.finding == nil || earlier.Target == r.Target && earlier.Outcome == r.Outcome)
-		if same && !timeOf(earlier).Before(from) && slices.ContainsFunc(earlier.Hosts, names) {
+		same := earlier.Action == r.Action
+		if seen.finding != nil {
+			same = same && earlier.Target == r.Target && earlier.Outcome == r.Outcome
+		}
+		if same && !timeOf(earlier).Before(from) && slices.ContainsFunc(earlier.Hosts, isHost) {
 			return never("audit line %d has already reported that change", earlier.Seq)
 		}
 		return nil

@@ -37,6 +37,12 @@ type candidate struct {
 	retry time.Time
 }
 
+// backOff schedules the next attempt.
+func (c *candidate) backOff() {
+	c.pause = min(max(2*c.pause, minRetry), maxRetry)
+	c.retry = time.Now().Add(c.pause)
+}
+
 // follower is the state of one term.
 type follower struct {
 	*Triggers
@@ -52,14 +58,25 @@ func (t *Triggers) Lead(ctx context.Context) {
 }
 
 func (f *follower) follow(ctx context.Context) {
-	f.next, f.waiting = max(f.next, f.host.Trail().Seek(f.host.Stamp().Add(-maxAge))), nil
+	// No position is stored, so a new leader reads all events that can still start a run.
+	firstRecent := f.host.Trail().Seek(f.host.Stamp().Add(-maxAge))
+	f.next = max(f.next, firstRecent)
+	f.waiting = nil
+
 	for ok := true; ok; ok = sleep.For(ctx, readPause) {
 		store := f.host.Store().Snapshot()
 		grown := store.WatchAudit()
 		if err := f.readNew(ctx, store); err != nil && ctx.Err() == nil {
 			f.log.Warn("cannot read events for triggers", "err", err)
 		}
-		f.waiting = slices.DeleteFunc(f.waiting, func(c *candidate) bool { return !time.Now().Before(c.retry) && f.attempt(ctx, c) })
+
+		f.waiting = slices.DeleteFunc(f.waiting, func(c *candidate) bool {
+			if time.Now().Before(c.retry) {
+				return false
+			}
+			return f.attempt(ctx, c)
+		})
+
 		var retry <-chan time.Time
 		if len(f.waiting) > 0 {
 			retry = time.After(minRetry)
@@ -76,14 +93,19 @@ func (f *follower) follow(ctx context.Context) {
 // readNew handles the lines that are not read yet. It skips those that this voter cannot sign for.
 func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	head := store.Audit()
-	oldest := time.Unix(0, max(f.host.Stamp().Add(-maxAge).UnixNano(), store.ResumedAt())).UTC().Format(fleet.AuditTimeLayout)
+	cutoff := max(f.host.Stamp().Add(-maxAge).UnixNano(), store.ResumedAt())
+	oldest := time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout)
 	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
-	if f.next = head.Seq + 1; store.PausedSince() != 0 {
+
+	// Events during a pause are skipped, not postponed.
+	f.next = head.Seq + 1
+	if store.PausedSince() != 0 {
 		return nil
 	}
+
 	relabelled, failure := f.relabelled(ctx, head, first) // safe to continue after an error: Observe repeats this check
 	readers := f.readers(store)
-	return errors.Join(failure, f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
+	readErr := f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
 		if audit.TimeOf(line) < oldest {
 			return nil
 		}
@@ -93,13 +115,17 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 				f.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
 			}
 			for _, c := range found {
-				if seq > relabelled[c.key.Runbook] && !f.attempt(ctx, c) {
+				if seq <= relabelled[c.key.Runbook] {
+					continue // the runbook was resumed, or got its default version, after the event
+				}
+				if done := f.attempt(ctx, c); !done {
 					f.wait(c)
 				}
 			}
 		}
 		return ctx.Err()
-	}))
+	})
+	return errors.Join(failure, readErr)
 }
 
 // A reader renders each line once for all runbooks of an owner.
@@ -115,9 +141,11 @@ func (f *follower) readers(store *state.Store) (all []*reader) {
 		if err != nil {
 			continue // package coverage warns about it
 		}
+
 		i := slices.IndexFunc(all, func(r *reader) bool { return r.owner == owner.Name })
 		if i < 0 {
-			i, all = len(all), append(all, &reader{owner: owner.Name, visible: f.cfg.Visible(store, owner)})
+			i = len(all)
+			all = append(all, &reader{owner: owner.Name, visible: f.cfg.Visible(store, owner)})
 		}
 		all[i].runbooks = append(all[i].runbooks, a)
 	}
@@ -133,7 +161,8 @@ func (r *reader) candidates(line []byte) (found []*candidate, _ error) {
 		}
 		for _, a := range r.runbooks {
 			if run := a.match(s); run != nil {
-				found = append(found, &candidate{key: rpc.EventKey{Runbook: a.name, Line: e.Record.Seq, Index: uint32(i)}, event: e, run: run})
+				key := rpc.EventKey{Runbook: a.name, Line: e.Record.Seq, Index: uint32(i)}
+				found = append(found, &candidate{key: key, event: e, run: run})
 			}
 		}
 	}
@@ -151,37 +180,48 @@ func (f *follower) wait(c *candidate) {
 // attempt tries to start the run of an event, and reports whether nothing is left to do. The
 // checks that need no signature come first, so that a burst of events is cheap.
 func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
-	v, stamp := f.host.Store().Snapshot().View, f.host.Stamp()
-	due, queued, coveredBy := derive.TriggerDue(v, derive.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()})
+	v := f.host.Store().Snapshot().View
+	stamp := f.host.Stamp()
+	input := derive.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
+	due, queued, coveredBy := derive.TriggerDue(v, input)
 	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered { // a trigger can match this line too
-		f.cfg.Note(fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionEventCovered, Target: c.key.Runbook, Detail: map[string]string{"Event": c.event.ID, "Execution": coveredBy}})
+		f.cfg.Note(fleet.Activity{
+			Kind:   fleet.AuditEvent,
+			Action: fleet.ActionEventCovered,
+			Target: c.key.Runbook,
+			Detail: map[string]string{"Event": c.event.ID, "Execution": coveredBy},
+		})
 	}
 	if ctx.Err() != nil || !due {
 		return true
 	}
+
+	expired := stamp.Sub(timeOf(c.event.Record)) > maxAge
 	if queued {
-		c.pause = min(max(2*c.pause, minRetry), maxRetry)
-		c.retry = time.Now().Add(c.pause)
-		if done = stamp.Sub(timeOf(c.event.Record)) > maxAge; done {
+		c.backOff()
+		if expired {
 			c.err = derive.ErrQueued
 			f.abandon(c)
 		}
-		return done
+		return expired
 	}
-	if c.err != nil && stamp.Sub(timeOf(c.event.Record)) > maxAge {
+	if c.err != nil && expired {
 		f.abandon(c)
 		return true
 	}
-	if c.err = f.confirm(ctx, v, &c.event); c.err == nil {
-		if c.err = f.start(c.key); c.err != nil {
+
+	c.err = f.confirm(ctx, v, &c.event)
+	if c.err == nil {
+		c.err = f.start(c.key)
+		if c.err != nil {
 			sleep.For(ctx, readPause)
 		}
 	}
 	if c.err == nil {
 		return true
 	}
+
 	f.log.Debug("an event has not started its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
-	c.pause = min(max(2*c.pause, minRetry), maxRetry)
-	c.retry = time.Now().Add(c.pause)
+	c.backOff()
 	return errors.Is(c.err, errNever)
 }

@@ -31,9 +31,11 @@ func newSubject(e events.Event) (*subject, error) {
 		r := *e.Record
 		r.Address = ""
 		e.Detail = maps.Clone(e.Detail)
-		e.Detail["record"], e.Detail[fleet.EventSummary] = &r, r.Action+" "+r.Target
+		e.Detail["record"] = &r
+		e.Detail[fleet.EventSummary] = r.Action + " " + r.Target
 		delete(e.Detail, "source-ip")
 	}
+
 	text, err := json.Marshal(&e.Event)
 	if err != nil {
 		return nil, err
@@ -45,9 +47,11 @@ func newSubject(e events.Event) (*subject, error) {
 // match returns the run that an event asks for, or nil. The first trigger that matches decides.
 func (a *armed) match(s *subject) *derive.Triggered {
 	i := slices.IndexFunc(a.patterns, func(p *eventpattern.Pattern) bool { return p.Matches(s.decoded) })
-	if i < 0 || s.Record.Index <= a.version.Index {
+	predatesRunbook := s.Record.Index <= a.version.Index
+	if i < 0 || predatesRunbook {
 		return nil
 	}
+
 	run := &derive.Triggered{Runbook: a.name, Event: s.ID, Number: i + 1, Stamp: timeOf(s.Record).UnixNano()}
 	run.Queues = s.Record.Action == "DefineParameter"
 	run.Parameters, run.Problem = s.parameters(a.triggers[i].Parameters)
@@ -64,24 +68,32 @@ func (s *subject) parameters(given map[string][]string) (map[string]runbook.Valu
 	if err := decoder.Decode(&event); err != nil {
 		return nil, err
 	}
+
+	// trusted is the event without the details that a host could have chosen.
 	detail, _ := event["detail"].(map[string]any)
-	trusted, detail := maps.Clone(event), maps.Clone(detail)
+	detail = maps.Clone(detail)
 	maps.DeleteFunc(detail, func(key string, _ any) bool { return !slices.Contains(runbook.FleetKeys, key) })
+	trusted := maps.Clone(event)
 	trusted["detail"] = detail
 
 	all := map[string]runbook.Value{}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		texts, origin := []string{}, fleet.FromPerson
+		texts := []string{}
+		origin := fleet.FromPerson
 		for _, item := range given[name] {
 			if !strings.HasPrefix(item, "$.") {
 				texts = append(texts, item)
 				continue
 			}
+
 			found, err := runbook.Select(item, event)
 			if err != nil {
 				return nil, fmt.Errorf("parameter %s is not in the event: %w", name, err)
 			}
-			texts, origin = append(texts, runbook.Value{Data: found}.Texts()...), cmp.Or(origin, fleet.FromFleet)
+			texts = append(texts, runbook.Value{Data: found}.Texts()...)
+
+			// A parameter has the origin of its least trusted item.
+			origin = cmp.Or(origin, fleet.FromFleet)
 			if same, err := runbook.Select(item, trusted); err != nil || !reflect.DeepEqual(same, found) {
 				origin = fleet.FromHost
 			}

@@ -17,7 +17,8 @@ import (
 
 // Observe returns the run that an event asks for, if this voter can confirm the event.
 func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
-	all, head := t.armed(store.View), store.Audit()
+	all := t.armed(store.View)
+	head := store.Audit()
 	i := slices.IndexFunc(all, func(a *armed) bool { return a.name == key.Runbook })
 	if i < 0 {
 		return nil, never("runbook %.140q is paused or has no triggers", key.Runbook)
@@ -29,6 +30,8 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 	if err != nil {
 		return nil, err
 	}
+
+	// The leader sends only a key, so the event comes from this voter's own trail.
 	var s *subject
 	err = t.read(ctx, head, key.Line, key.Line, func(_ uint64, line []byte) error {
 		list, err := t.cfg.Visible(store, owner)(line)
@@ -40,6 +43,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 	if err != nil {
 		return nil, err
 	}
+
 	var run *derive.Triggered
 	if s != nil {
 		run = all[i].match(s)
@@ -47,6 +51,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 	if run == nil {
 		return nil, never("event %d of audit line %d matches no trigger of runbook %s", key.Index, key.Line, key.Runbook)
 	}
+
 	if err := t.confirm(ctx, store.View, &s.Event); err != nil {
 		return nil, err
 	}
@@ -65,7 +70,7 @@ func (t *Triggers) read(ctx context.Context, head state.Audit, first, last uint6
 	next := first
 	err := t.host.Trail().ReadConfirmed(ctx, first, last, head, func(seq uint64, line []byte) error {
 		if seq != next {
-			return nil
+			return nil // after a gap, which is reported below
 		}
 		next++
 		return each(seq, line)
@@ -98,8 +103,12 @@ func (t *Triggers) relabelled(ctx context.Context, head state.Audit, first uint6
 	const action = "Define" + fleet.RunbookType
 	lines := map[string]uint64{}
 	return lines, t.search(ctx, head, first, head.Seq, action, func(r *fleet.AuditRecord) error {
+		if r.Voter != "" || r.Action != action {
+			return nil
+		}
 		for change := range strings.SplitSeq(r.Detail["Labels"], ",") {
-			if label, _, _ := strings.Cut(change, "="); r.Voter == "" && r.Action == action && (label == fleet.PausedLabel || label == fleet.DefaultLabel) {
+			label, _, _ := strings.Cut(change, "=")
+			if label == fleet.PausedLabel || label == fleet.DefaultLabel {
 				lines[r.Target] = r.Seq
 			}
 		}

@@ -90,6 +90,8 @@ func New(h Host, cfg Config) *Triggers {
 func (t *Triggers) armed(v state.View) (all []*armed) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	// The cache is rebuilt, so that it forgets deleted and paused runbooks.
 	known := t.parsed
 	t.parsed = make(map[string]*armed, len(known))
 	for _, d := range v.Definitions(fleet.RunbookType, "", "", 0) {
@@ -97,6 +99,7 @@ func (t *Triggers) armed(v state.View) (all []*armed) {
 		if version == nil || d.Labelled(fleet.PausedLabel) != 0 {
 			continue
 		}
+
 		a := known[d.Name]
 		if a == nil || a.version.Index != version.Index {
 			a = &armed{name: d.Name, version: version}
@@ -104,7 +107,9 @@ func (t *Triggers) armed(v state.View) (all []*armed) {
 				t.log.Warn("cannot read the triggers of a runbook", "name", d.Name, "err", err)
 			}
 		}
-		if t.parsed[d.Name] = a; len(a.triggers) > 0 {
+
+		t.parsed[d.Name] = a
+		if len(a.triggers) > 0 {
 			all = append(all, a)
 		}
 	}
@@ -116,6 +121,7 @@ func (a *armed) parse(v state.View) error {
 	if err != nil {
 		return err
 	}
+
 	for _, trigger := range rb.Triggers {
 		p, err := eventpattern.Parse([]byte(trigger.Pattern))
 		if err != nil {

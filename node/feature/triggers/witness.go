@@ -14,7 +14,6 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
-	"fleet/node/spec/eventpattern"
 )
 
 // Statuses of hosts.
@@ -60,10 +59,12 @@ func (w *witness) get(about topic) change {
 func (w *witness) see(about topic, status string, healthy bool, f *events.Finding, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	c, known := w.changes[about]
 	if healthy && !known {
 		return
 	}
+
 	if c.status != status {
 		c = change{status: status, since: now, before: c.since}
 	}
@@ -96,9 +97,11 @@ func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func
 			store := t.host.Store()
 			definitions, trust := store.WatchDefinitions(), store.WatchTrust()
 			votes := store.Trust() != nil && store.Trust().HasVoter(t.host.ID())
-			if (votes && slices.ContainsFunc(t.armed(store.Snapshot().View), needs)) == needed {
+			wanted := votes && slices.ContainsFunc(t.armed(store.Snapshot().View), needs)
+			if wanted == needed {
 				return
 			}
+
 			select {
 			case <-ctx.Done():
 			case <-definitions:
@@ -107,7 +110,13 @@ func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func
 			}
 		}
 	}
-	for await(true); ctx.Err() == nil; await(true) {
+
+	for {
+		await(true)
+		if ctx.Err() != nil {
+			return
+		}
+
 		working, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() { work(working) })
@@ -118,33 +127,43 @@ func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func
 }
 
 func (a *armed) needsFindings() bool {
-	return slices.ContainsFunc(a.patterns, func(p *eventpattern.Pattern) bool {
-		return slices.ContainsFunc([]string{events.TypeCompliance, events.TypeHostAssociation, events.TypeFindings}, func(detailType string) bool {
-			return p.MayMatch(map[string]any{"detail-type": detailType})
-		})
-	})
+	for _, p := range a.patterns {
+		for _, detailType := range []string{events.TypeCompliance, events.TypeHostAssociation, events.TypeFindings} {
+			if p.MayMatch(map[string]any{"detail-type": detailType}) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // watchHosts notes which hosts have neither a connection to this voter nor a recent heartbeat.
 // Heartbeats go to only two voters, but connections go to all.
 func (t *Triggers) watchHosts(ctx context.Context) {
 	defer t.hosts.forget(func(topic) bool { return true })
-	connected, limit := map[fleet.NodeID]time.Time{}, t.host.LostAfter()
+
+	connected := map[fleet.NodeID]time.Time{} // when each host last had a connection
+	limit := t.host.LostAfter()
 	for ok := true; ok; ok = sleep.For(ctx, limit/9) {
-		v, stamp, now := t.host.Store().Snapshot().View, t.host.Stamp(), time.Now()
+		v := t.host.Store().Snapshot().View
+		stamp := t.host.Stamp()
+		now := time.Now()
 		for _, id := range append(t.host.QuorumRPC().Reversed(), t.host.ID()) {
 			connected[id] = now
 		}
+
 		for _, n := range v.Nodes() {
 			if connected[n.ID].IsZero() {
 				connected[n.ID] = now // start a full grace period for a new host, or after this voter starts
 			}
-			if now.Sub(connected[n.ID]) >= limit && !t.host.Heard(n.ID).Online(t.host.Now(), limit) {
+			disconnected := now.Sub(connected[n.ID]) >= limit
+			if disconnected && !t.host.Heard(n.ID).Online(t.host.Now(), limit) {
 				t.hosts.see(topic{host: n.ID}, lost, false, nil, stamp)
 			} else {
 				t.hosts.see(topic{host: n.ID}, back, true, nil, stamp)
 			}
 		}
+
 		maps.DeleteFunc(connected, func(id fleet.NodeID, _ time.Time) bool { return v.Node(id) == nil })
 		t.hosts.forget(func(about topic) bool { return v.Node(about.host) == nil })
 	}
@@ -153,16 +172,26 @@ func (t *Triggers) watchHosts(ctx context.Context) {
 // watchFindings evaluates compliance after each change of reports, definitions or hosts.
 func (t *Triggers) watchFindings(ctx context.Context) {
 	defer t.findings.forget(func(topic) bool { return true })
-	for pause := time.Duration(0); sleep.For(ctx, pause); {
-		store, began := t.host.Store(), time.Now()
-		reports, definitions, nodes := t.cfg.Reports(), store.WatchDefinitions(), store.WatchNodes()
+
+	var pause time.Duration
+	for sleep.For(ctx, pause) {
+		store := t.host.Store()
+		began := time.Now()
+
+		// Watch first, so that a change during the evaluation causes another one.
+		reports := t.cfg.Reports()
+		definitions := store.WatchDefinitions()
+		nodes := store.WatchNodes()
+
 		err := t.evaluate(ctx)
-		ended, rest := time.Now(), max(t.host.LostAfter()/9, restFactor*time.Since(began))
+		ended := time.Now()
+		rest := max(t.host.LostAfter()/9, restFactor*time.Since(began))
 		if err != nil {
 			t.log.Debug("cannot evaluate compliance", "err", err)
 			pause = max(rest, t.host.LostAfter())
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-reports:
@@ -178,7 +207,8 @@ func (t *Triggers) watchFindings(ctx context.Context) {
 // evaluate records the current compliance findings. A status of Unknown leaves the host's
 // previous finding in place.
 func (t *Triggers) evaluate(ctx context.Context) error {
-	applies, stamp := map[topic]bool{}, t.host.Stamp()
+	applies := map[topic]bool{}
+	stamp := t.host.Stamp()
 	err := t.cfg.Findings(ctx, func(host fleet.NodeID, f *events.Finding) {
 		about := topic{host, f.Rule}
 		if f.Status != events.Unknown {
