@@ -29,9 +29,11 @@ func parseIntegration(text string) (*integration, error) {
 	if err != nil {
 		return nil, errors.New("the value is not UTF-8 text")
 	}
-	if text = strings.TrimSpace(string(decoded)); !strings.HasPrefix(text, "{") {
+	text = strings.TrimSpace(string(decoded))
+	if !strings.HasPrefix(text, "{") {
 		return &integration{url: text, header: http.Header{}}, nil
 	}
+
 	var stored struct { // JSON keys are case-insensitive
 		Description, URL string
 		Headers          map[string]string
@@ -39,19 +41,26 @@ func parseIntegration(text string) (*integration, error) {
 	}
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
-	if decoder.Decode(&stored) != nil || decoder.Decode(new(any)) != io.EOF || stored.URL == "" {
+	isOneObject := decoder.Decode(&stored) == nil && decoder.Decode(new(any)) == io.EOF
+	if !isOneObject || stored.URL == "" {
 		return nil, errors.New(`expected a URL, or a JSON object with "url" and optionally "headers" (a map of strings), "payload" and "description"`)
 	}
+
 	in := &integration{url: stored.URL, header: http.Header{}, payload: stored.Payload}
 	if in.payload == nil {
 		in.payload = stored.Body
 	}
-	if plain := ""; json.Unmarshal(in.payload, &plain) == nil {
+
+	// A JSON string is sent without its quotes, and any other value as JSON.
+	var plain string
+	if json.Unmarshal(in.payload, &plain) == nil {
 		in.payload = []byte(plain)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(stored.Headers)) {
 		value := strings.TrimSpace(stored.Headers[name])
-		if name = strings.TrimSpace(name); !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+		name = strings.TrimSpace(name)
+		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 			return nil, errors.New("a header has an invalid name, or a line break or control character in its value")
 		}
 		in.header.Add(name, value)
