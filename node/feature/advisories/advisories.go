@@ -61,13 +61,17 @@ func sets(store *state.Store) map[advisory.Release]*advisory.Set {
 func (l *Library) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		store := l.voter.Store()
-		changed, current := store.WatchDefinitions(), sets(store)
+		changed := store.WatchDefinitions()
+		current := sets(store)
+
 		l.mu.Lock()
 		maps.DeleteFunc(l.loaded, func(release advisory.Release, _ loaded) bool { return current[release] == nil })
 		l.mu.Unlock()
+
 		for release, set := range current {
 			_, _ = l.load(ctx, store, release, set) //nolint:errcheck // a query tries again, and reports it
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -86,6 +90,7 @@ func (l *Library) load(ctx context.Context, store *state.Store, release advisory
 	if known := l.loaded[release]; known.manifest == set.Manifest {
 		return known.data, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
 	from := l.files.From(store.Trust().VoterIDs())
@@ -98,13 +103,17 @@ func (l *Library) load(ctx context.Context, store *state.Store, release advisory
 	if err != nil {
 		return nil, err
 	}
+
 	data, err := advisory.Load(bytes.NewReader(b))
 	if err != nil {
 		return nil, err
-	} else if data.Release != release {
+	}
+	if data.Release != release {
 		return nil, fmt.Errorf("the file is for %q", data.Release)
 	}
-	data.Newest, l.loaded[release] = set.Time().UTC(), loaded{set.Manifest, data}
+
+	data.Newest = set.Time().UTC()
+	l.loaded[release] = loaded{set.Manifest, data}
 	return data, nil
 }
 
@@ -114,13 +123,16 @@ func (l *Library) Data(ctx context.Context, store *state.Store, release advisory
 	set := sets(store)[release]
 	if set == nil && release == advisory.KEV {
 		return nil, "CISA's catalog of exploited vulnerabilities is not imported: see fleet cve import --help"
-	} else if set == nil {
+	}
+	if set == nil {
 		return nil, fmt.Sprintf("no advisory data for %s: see fleet cve import --help", release)
 	}
+
 	data, err := l.load(ctx, store, release, set)
 	if fleet.KindOf(err) == fleet.NotFound {
 		return nil, fmt.Sprintf("no voter has the advisory data for %s: import it again", release)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, fmt.Sprintf("cannot read the advisory data for %s: %v", release, err)
 	}
 	return data, set.TooOld(release, l.voter.Stamp())
@@ -137,6 +149,7 @@ func (l *Library) Answer(s *rpc.Server) {
 		if data == nil {
 			return &rpc.FixesResponse{Problem: problem}, nil
 		}
+
 		resp := search(ctx, data, req.Patterns)
 		resp.Problem = cmp.Or(resp.Problem, problem)
 		return resp, ctx.Err()
@@ -151,8 +164,10 @@ func (l *Library) FleetWarnings() []fleet.Warning {
 			old = append(old, string(release))
 		}
 	}
-	if slices.Sort(old); old == nil {
+
+	if old == nil {
 		return nil
 	}
+	slices.Sort(old)
 	return []fleet.Warning{warning.AdvisoriesOld.With(fleet.FewOf(old))}
 }
