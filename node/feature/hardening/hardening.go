@@ -82,30 +82,48 @@ func (p *Part) states(now time.Time) (all []state, _ error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		ext := filepath.Ext(e.Name())
 		profile := strings.TrimSuffix(e.Name(), ext)
-		if ext != ".json" && ext != ".running" || slices.ContainsFunc(all, func(s state) bool { return s.Summary.Profile == profile }) {
+		isState := ext == ".json" || ext == ".running"
+		listed := slices.ContainsFunc(all, func(s state) bool { return s.Summary.Profile == profile })
+		if !isState || listed {
 			continue
 		}
-		scanning := p.scanning.Load() == profile // read first, because a scan that ends removes its marker first
-		var s state
-		b, err := os.ReadFile(p.path(profile + ".json"))
-		if _, finished := os.Stat(p.path(profile + ".running")); finished == nil && !scanning && p.scanning.Load() != profile {
-			s.Version, s.Summary.Unknown = stateVersion, interrupted
-		} else if errors.Is(err, fs.ErrNotExist) {
-			continue // the first scan is in progress
-		} else if err != nil || json.Unmarshal(b, &s) != nil || s.Version != stateVersion {
-			s = state{Summary: inventory.ScapSummary{Unknown: "the results are damaged or from a newer release: run fleet hardening scan"}}
-		} else if s.Summary.EndTime.After(now.AddDate(0, 0, 1)) { // it would not expire in time
-			s.Summary.Stale = "the scan is dated in the future: check the clock, and run fleet hardening scan"
-		} else if s.Summary.Unknown != interrupted && now.After(s.Summary.EndTime.AddDate(0, 0, s.MaxAgeDays)) {
-			s.Summary.Stale = fmt.Sprintf("the scan is older than %d days: run fleet hardening scan", s.MaxAgeDays)
+		if s, ok := p.stateOf(profile, now); ok {
+			all = append(all, s)
 		}
-		s.Summary.Profile = profile
-		all = append(all, s)
 	}
 	return all, nil
+}
+
+// stateOf returns the state of a profile, or false while its first scan is in progress.
+func (p *Part) stateOf(profile string, now time.Time) (s state, ok bool) {
+	// A marker without a scan means that the scan was interrupted. A scan can start or end at any
+	// time, so p.scanning is read both before and after the marker.
+	scanningBefore := p.scanning.Load() == profile
+	b, err := os.ReadFile(p.path(profile + ".json"))
+	_, markerErr := os.Stat(p.path(profile + ".running"))
+	scanningAfter := p.scanning.Load() == profile
+
+	switch {
+	case markerErr == nil && !scanningBefore && !scanningAfter:
+		s.Version = stateVersion
+		s.Summary.Unknown = interrupted
+	case errors.Is(err, fs.ErrNotExist):
+		return state{}, false
+	case err != nil || json.Unmarshal(b, &s) != nil || s.Version != stateVersion:
+		s = state{}
+		s.Summary.Unknown = "the results are damaged or from a newer release: run fleet hardening scan"
+	case s.Summary.EndTime.After(now.AddDate(0, 0, 1)): // it would not expire in time
+		s.Summary.Stale = "the scan is dated in the future: check the clock, and run fleet hardening scan"
+	case s.Summary.Unknown != interrupted && now.After(s.Summary.EndTime.AddDate(0, 0, s.MaxAgeDays)):
+		s.Summary.Stale = fmt.Sprintf("the scan is older than %d days: run fleet hardening scan", s.MaxAgeDays)
+	}
+
+	s.Summary.Profile = profile
+	return s, true
 }
 
 func (p *Part) save(s *state) error {
@@ -123,6 +141,7 @@ func (p *Part) prune() error {
 	for _, s := range all {
 		used[s.Summary.ContentSHA256] = true
 	}
+
 	entries, _ := os.ReadDir(p.path("")) //nolint:errcheck // states has reported it
 	for _, e := range entries {
 		if filestore.IsDigest(strings.TrimSuffix(e.Name(), ".partial")) && !used[e.Name()] {
@@ -144,12 +163,15 @@ func (c collector) Collect(context.Context) (inventory.Content, error) {
 	if runtime.GOOS != "linux" {
 		return inventory.Content{}, inventory.ErrUnsupported
 	}
+
 	all, err := c.states(time.Now())
 	var summaries []inventory.ScapSummary
 	var results []inventory.ScapResult
 	for _, s := range all {
-		summaries, results = append(summaries, s.Summary), append(results, s.Results...)
+		summaries = append(summaries, s.Summary)
+		results = append(results, s.Results...)
 	}
+
 	if c.typ == inventory.ScapSummaryType {
 		return inventory.Rows(summaries), err
 	}

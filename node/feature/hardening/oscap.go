@@ -36,8 +36,9 @@ const wrapper = `echo 1000 2>/dev/null >/proc/self/oom_score_adj; ulimit -d "$1"
 type lastOutput []byte
 
 func (l *lastOutput) Write(b []byte) (int, error) {
+	const keep = 400 // bytes
 	*l = append(*l, b...)
-	*l = (*l)[max(0, len(*l)-400):]
+	*l = (*l)[max(0, len(*l)-keep):]
 	return len(b), nil
 }
 
@@ -48,22 +49,35 @@ func runOscap(ctx context.Context, dir string, memoryMiB int, args ...string) er
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer stop(nil)
+
+	backstopKiB := (2*memoryMiB + 1024) << 10 // see wrapper
 	child, err := process.Start(ctx, process.Spec{
-		Args: append([]string{"/bin/sh", "-c", wrapper, "sh", strconv.Itoa((2*memoryMiB + 1024) << 10)}, args...), Dir: dir,
-		Env: []string{"PATH=" + searchPath, "LC_ALL=C", "HOME=/root", "TMPDIR=" + dir}, Stderr: &stderr, Grace: time.Second, Limits: process.Limits{NoCore: true},
+		Args:   append([]string{"/bin/sh", "-c", wrapper, "sh", strconv.Itoa(backstopKiB)}, args...),
+		Dir:    dir,
+		Env:    []string{"PATH=" + searchPath, "LC_ALL=C", "HOME=/root", "TMPDIR=" + dir},
+		Stderr: &stderr,
+		Grace:  time.Second,
+		Limits: process.Limits{NoCore: true},
 	})
 	if err != nil {
 		return err
 	}
+
 	watching.Go(func() {
 		for sleep.For(ctx, 50*time.Millisecond) {
-			var size, resident int
+			var size, resident int                                                   // in pages
 			b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", child.Identity().PID)) //nolint:errcheck // it has exited
-			if _, err := fmt.Sscan(string(b), &size, &resident); err == nil && resident>>10*os.Getpagesize()>>10 >= memoryMiB {
+			if _, err := fmt.Sscan(string(b), &size, &resident); err != nil {
+				continue
+			}
+
+			residentMiB := ((resident >> 10) * os.Getpagesize()) >> 10
+			if residentMiB >= memoryMiB {
 				stop(fmt.Errorf("oscap needs more than %d MiB of memory: raise the limit with --memory", memoryMiB))
 			}
 		}
 	})
+
 	switch exit := child.Wait(); {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return errors.New("oscap timed out: raise the limit with --timeout")

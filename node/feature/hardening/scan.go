@@ -31,12 +31,23 @@ type order struct {
 
 func parseOrder(inputs map[string]any) (o order, _ error) {
 	text := func(name, fallback string) string {
-		return cmp.Or(strings.TrimSpace(fmt.Sprint(cmp.Or(inputs[name], any("")))), fallback)
+		if inputs[name] == nil {
+			return fallback
+		}
+		return cmp.Or(strings.TrimSpace(fmt.Sprint(inputs[name])), fallback)
 	}
-	o = order{content: text("content", ""), profile: strings.ToLower(scap.ShortID(text("profile", ""))), sha256: text("sha256", ""), remove: text("operation", "") == "Remove"}
+
+	o = order{
+		content: text("content", ""),
+		profile: strings.ToLower(scap.ShortID(text("profile", ""))),
+		sha256:  text("sha256", ""),
+		remove:  text("operation", "") == "Remove",
+	}
 	o.memoryMiB, _ = strconv.Atoi(text("memoryMiB", "1024")) //nolint:errcheck // 0 is invalid
 	o.maxAgeDays, _ = strconv.Atoi(text("maxAgeDays", "35")) //nolint:errcheck // likewise
-	if o.memoryMiB < 1 || o.maxAgeDays < 1 || o.content == "" && !o.remove {
+
+	lacksContent := o.content == "" && !o.remove
+	if o.memoryMiB < 1 || o.maxAgeDays < 1 || lacksContent {
 		return o, errors.New("content is required, and memoryMiB and maxAgeDays must be positive numbers")
 	}
 	return o, scap.CheckName(o.profile)
@@ -47,6 +58,7 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return err
 	}
+
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
@@ -54,39 +66,58 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 		return context.Cause(ctx)
 	}
 	defer p.inventory.Refresh(inventory.ScapSummaryType, inventory.ScapResultType)
+
 	marker := p.path(o.profile + ".running")
 	if o.remove {
 		return errors.Join(rmtree.All(p.path(o.profile+".json")), rmtree.All(p.path(o.profile+".xml")), rmtree.All(marker), p.prune())
 	}
+
 	earlier, err := p.states(time.Now())
 	i := slices.IndexFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
 	known := i >= 0
 	if !known && len(earlier) >= maxProfiles {
 		return fmt.Errorf("a host keeps the results of %d profiles: remove one with fleet hardening rm", maxProfiles)
-	} else if known && earlier[i].Summary.Unknown == interrupted { // the marker is ignored during this scan
+	}
+	if known && earlier[i].Summary.Unknown == interrupted {
+		// The marker is ignored during this scan, so the results from before the interruption would reappear.
 		err = p.save(&earlier[i])
 	}
+
 	p.scanning.Store(o.profile)
 	defer p.scanning.Store("")
 	if err := errors.Join(err, os.MkdirAll(p.path(""), 0o700), os.WriteFile(marker, nil, 0o600)); err != nil {
 		return err
 	}
+
 	s := &state{Version: stateVersion, MaxAgeDays: o.maxAgeDays}
-	s.Summary = inventory.ScapSummary{Profile: o.profile, Content: o.content, StartTime: time.Now(), ExecutionId: string(t.Command)}
+	s.Summary = inventory.ScapSummary{
+		Profile:     o.profile,
+		Content:     o.content,
+		StartTime:   time.Now(),
+		ExecutionId: string(t.Command),
+	}
 	err = p.scan(ctx, o, s, t.DirPath)
 	if !known && fleet.KindOf(err) == fleet.NotFound { // a misspelled name must not leave a profile behind
 		return errors.Join(err, rmtree.All(marker), p.prune())
 	}
-	if s.Summary.EndTime = time.Now(); err != nil {
+
+	s.Summary.EndTime = time.Now()
+	if err != nil {
 		s.Summary.Unknown = "the scan failed: " + err.Error() // the earlier XML stays, as evidence of its own date
 	}
 	if err := p.save(s); err != nil {
 		return err
 	}
-	if sum := &s.Summary; s.Results != nil {
-		fmt.Fprintf(t.Stdout, "%s: %s passed, %s failed, %s manual, %s not applicable\n", o.profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
+
+	if s.Results != nil {
+		sum := &s.Summary
+		fmt.Fprintf(t.Stdout, "%s: %s passed, %s failed, %s manual, %s not applicable\n",
+			o.profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
 	}
-	if err = errors.Join(rmtree.All(marker), p.prune()); s.Summary.Unknown != "" {
+
+	// The marker goes only after the results are saved, so that a crash cannot leave an earlier pass.
+	err = errors.Join(rmtree.All(marker), p.prune())
+	if s.Summary.Unknown != "" {
 		return errors.New(s.Summary.Unknown)
 	}
 	return err
@@ -101,7 +132,9 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	if s.Summary.ContentSHA256, err = p.fetch(ctx, o); err != nil {
 		return err
 	}
-	content, results := p.path(s.Summary.ContentSHA256), filepath.Join(dir, "results.xml")
+
+	content := p.path(s.Summary.ContentSHA256)
+	results := filepath.Join(dir, "results.xml")
 	f, err := os.Open(content)
 	if err != nil {
 		return err
@@ -114,9 +147,12 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	if err != nil {
 		return err
 	}
-	if err := runOscap(ctx, dir, o.memoryMiB, program, "xccdf", "eval", "--profile", profile, "--results", results, content); err != nil {
+
+	err = runOscap(ctx, dir, o.memoryMiB, program, "xccdf", "eval", "--profile", profile, "--results", results, content)
+	if err != nil {
 		return err
 	}
+
 	if f, err = os.Open(results); err != nil {
 		return fmt.Errorf("oscap wrote no results: %w", err)
 	}
@@ -124,11 +160,18 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("cannot read the results of oscap: %w", err)
 	}
+
 	file, err := pkgshare.Identify(results)
-	if err := cmp.Or(err, os.Chmod(results, 0o600), os.Rename(results, p.path(o.profile+".xml"))); err != nil {
+	kept := p.path(o.profile + ".xml")
+	chmodErr := os.Chmod(results, 0o600)
+	renameErr := os.Rename(results, kept)
+	if err := cmp.Or(err, chmodErr, renameErr); err != nil {
 		return err
 	}
-	s.Summary.ContentVersion, s.Summary.ResultFile, s.Summary.ResultSHA256 = version, p.path(o.profile+".xml"), file.SHA256
+
+	s.Summary.ContentVersion = version
+	s.Summary.ResultFile = kept
+	s.Summary.ResultSHA256 = file.SHA256
 	s.count(rules)
 	return nil
 }
@@ -138,19 +181,33 @@ func (s *state) count(rules []scap.Result) {
 	counts := map[string]int{}
 	for _, r := range rules {
 		counts[r.Result]++
-		s.Results = append(s.Results, inventory.ScapResult{Profile: s.Summary.Profile, Rule: r.Rule, Result: r.Result, Severity: r.Severity, Title: r.Title})
+		s.Results = append(s.Results, inventory.ScapResult{
+			Profile:  s.Summary.Profile,
+			Rule:     r.Rule,
+			Result:   r.Result,
+			Severity: r.Severity,
+			Title:    r.Title,
+		})
 	}
-	sum, skipped := &s.Summary, counts[scap.NotApplicable]
+
+	skipped := counts[scap.NotApplicable]
 	broken := len(rules) - counts[scap.Pass] - counts[scap.Fail] - counts[scap.Manual] - skipped - counts["informational"]
-	sum.PassedCount, sum.FailedCount, sum.ManualCount = inventory.N(counts[scap.Pass]), inventory.N(counts[scap.Fail]), inventory.N(counts[scap.Manual])
-	sum.NotApplicableCount, sum.ErrorCount = inventory.N(skipped), inventory.N(broken)
+	sum := &s.Summary
+	sum.PassedCount = inventory.N(counts[scap.Pass])
+	sum.FailedCount = inventory.N(counts[scap.Fail])
+	sum.ManualCount = inventory.N(counts[scap.Manual])
+	sum.NotApplicableCount = inventory.N(skipped)
+	sum.ErrorCount = inventory.N(broken)
+
+	// A scan that checked little or nothing must not look like a pass.
 	switch {
 	case broken > 0:
 		sum.Unknown = fmt.Sprintf("%d of %d rules could not be evaluated", broken, len(rules))
 	case counts[scap.Pass]+counts[scap.Fail] == 0:
 		sum.Unknown = "no rule of the profile was checked: the content may be for another operating system or release"
 	case 2*counts[scap.Manual] > len(rules):
-		sum.Unknown = fmt.Sprintf("%d of %d rules were not checked: oscap may lack a check engine that the content needs", counts[scap.Manual], len(rules))
+		sum.Unknown = fmt.Sprintf("%d of %d rules were not checked: oscap may lack a check engine that the content needs",
+			counts[scap.Manual], len(rules))
 	case 2*skipped > len(rules):
 		sum.Unknown = fmt.Sprintf("%d of %d rules do not apply: the content may treat this host as a container, for example if it has no kernel package", skipped, len(rules))
 	}
@@ -163,16 +220,21 @@ func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
 	if err != nil {
 		return "", fleet.Errorf(fleet.Unavailable, "cannot ask the voters for the content: %v", err)
 	}
-	i := slices.IndexFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Type == fleet.HardeningContentType && set.Name == o.content })
+	i := slices.IndexFunc(all.Sets, func(set rpc.StoredSet) bool {
+		return set.Type == fleet.HardeningContentType && set.Name == o.content
+	})
 	if i < 0 {
 		return "", fleet.Errorf(fleet.NotFound, "there is no stored content %.120q: see fleet hardening content ls", o.content)
 	}
+
 	from := p.files.From(all.Sets[i].Stores, all.Sets[i].Former)
 	file, err := from.Single(ctx, all.Sets[i].Manifest.String())
 	if err == nil && o.sha256 != "" && o.sha256 != file.SHA256 {
 		return "", fmt.Errorf("%s has the SHA-256 %s, not %s", o.content, file.SHA256, o.sha256)
 	}
-	if cached, _ := pkgshare.Identify(p.path(file.SHA256)); err == nil && cached != file { //nolint:errcheck // then it is not cached
+
+	cached, _ := pkgshare.Identify(p.path(file.SHA256)) //nolint:errcheck // then it is not cached
+	if err == nil && cached != file {
 		err = from.Download(ctx, file, p.path(file.SHA256))
 	}
 	if fleet.KindOf(err) == fleet.NotFound {
