@@ -48,7 +48,8 @@ func (*Part) Run(ctx context.Context) error {
 
 // FleetWarnings returns the warnings of the current state.
 func (p *Part) FleetWarnings() []fleet.Warning {
-	store, now := p.host.Store().Snapshot(), p.host.Stamp()
+	store := p.host.Store().Snapshot()
+	now := p.host.Stamp()
 	return slices.Concat(limited(gaps(store, now)), limited(changes(store, now)))
 }
 
@@ -61,7 +62,8 @@ func limited(all []fleet.Warning) []fleet.Warning {
 
 // gaps returns a warning for each destination that is not served, with what names it.
 func gaps(store *state.Store, now time.Time) (all []fleet.Warning) {
-	working, users := workingNotifications(store, now), map[notification.Gap][]string{}
+	working := workingNotifications(store, now)
+	users := map[notification.Gap][]string{}
 	add := func(user, stored string, recurs bool) {
 		d := notification.ParseDestinations(stored)
 		for _, gap := range d.Gaps(working, recurs) {
@@ -70,13 +72,17 @@ func gaps(store *state.Store, now time.Time) (all []fleet.Warning) {
 			}
 		}
 	}
-	names := func(a fleet.DefinitionAnnotation) bool {
+
+	isDestinations := func(a fleet.DefinitionAnnotation) bool {
 		return strings.HasPrefix(a.Key, notification.DestinationsKey(""))
 	}
-	for _, d := range slices.Concat(store.Definitions(fleet.WindowType, "", "", 0), store.Definitions(fleet.AssociationType, "", "", 0)) {
-		if !slices.ContainsFunc(d.Annotations, names) {
+	windows := store.Definitions(fleet.WindowType, "", "", 0)
+	associations := store.Definitions(fleet.AssociationType, "", "", 0)
+	for _, d := range slices.Concat(windows, associations) {
+		if !slices.ContainsFunc(d.Annotations, isDestinations) {
 			continue
 		}
+
 		content := store.DefinedContent(d.Newest().Content)
 		if d.Type == fleet.AssociationType {
 			if a, err := association.Parse(content); err == nil { // package coverage reports one that cannot be read
@@ -88,14 +94,17 @@ func gaps(store *state.Store, now time.Time) (all []fleet.Warning) {
 			}
 		}
 	}
+
 	for _, c := range store.Commands(recentCommands, "") {
 		if c.Destinations != "" && now.Sub(time.Unix(0, c.Created)) < recent {
 			add("a recent command of "+string(c.Operator), c.Destinations, false)
 		}
 	}
-	for _, gap := range slices.SortedFunc(maps.Keys(users), func(a, b notification.Gap) int {
+
+	sorted := slices.SortedFunc(maps.Keys(users), func(a, b notification.Gap) int {
 		return cmp.Or(cmp.Compare(a.Destination, b.Destination), cmp.Compare(a.Reason, b.Reason))
-	}) {
+	})
+	for _, gap := range sorted {
 		all = append(all, warning.DestinationUnserved.With(gap.Destination, fleet.FewOf(users[gap]), gap.Reason, gap.Remedy))
 	}
 	return all
@@ -108,7 +117,8 @@ func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.N
 		if d.Newest().Removed {
 			continue
 		}
-		if p, err := control.PermitNotification(store.View, d.Newest(), now.UnixNano()); err == nil && notification.MissingForPreset(policy.Of(p.Owner), "command") == "" {
+		p, err := control.PermitNotification(store.View, d.Newest(), now.UnixNano())
+		if err == nil && notification.MissingForPreset(policy.Of(p.Owner), "command") == "" {
 			all[d.Name] = p.Notification
 		}
 	}
@@ -123,10 +133,15 @@ func changes(store *state.Store, now time.Time) (all []fleet.Warning) {
 			if d.Annotation(fleet.PoliciesAnnotation) != "" {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, "its policies have no effect, so it does not expire"))
 			}
-			var stored fleet.StoredWarnings
+
 			text := d.Annotation(fleet.WarningsAnnotation)
 			current := t.Name == definition.SessionDocument || now.Sub(time.Unix(0, d.Newest().Stamp)) < recent
-			if text != "" && current && json.Unmarshal([]byte(text), &stored) == nil && stored.Version == d.Newest().N {
+			if text == "" || !current {
+				continue
+			}
+
+			var stored fleet.StoredWarnings
+			if json.Unmarshal([]byte(text), &stored) == nil && stored.Version == d.Newest().N {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, strings.Join(stored.Texts, "; ")))
 			}
 		}
