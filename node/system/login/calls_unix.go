@@ -22,20 +22,28 @@ func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (_ *ne
 	if err != nil {
 		return nil, nil, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			_ = conn.Close()
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}
 		}
 	}()
+
+	// Each call has its own connection, whose other end is passed over the control socket.
+	passed := append([]*os.File{theirs}, stdio...)
+	err = sendFiles(l.control, passed...)
+	err = errors.Join(err, theirs.Close())
+	if err == nil {
+		err = send(conn, req)
+	}
 	var r reply
-	if err = errors.Join(sendFiles(l.control, append([]*os.File{theirs}, stdio...)...), theirs.Close()); err == nil {
-		if err = send(conn, req); err == nil {
-			err = wire.ReadMessage(conn, maxReply, &r)
-		}
+	if err == nil {
+		err = wire.ReadMessage(conn, maxReply, &r)
 	}
 	switch {
 	case err != nil:
@@ -45,6 +53,7 @@ func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (_ *ne
 	case req.Command != nil:
 		return conn, nil, nil
 	}
+
 	files, err := receiveFiles(conn)
 	if err != nil {
 		return nil, nil, err
@@ -129,7 +138,10 @@ func (p *Process) Wait() (Exit, error) {
 	if err := wire.ReadMessage(p.call, maxReply, &e); err != nil {
 		return Exit{}, err
 	}
-	if e.Code < 0 || e.Code > 255 || e.Signal != "" && unix.SignalNum("SIG"+e.Signal) == 0 {
+
+	// The login process runs as the account, so its reply is untrusted.
+	unknownSignal := e.Signal != "" && unix.SignalNum("SIG"+e.Signal) == 0
+	if e.Code < 0 || e.Code > 255 || unknownSignal {
 		return Exit{}, errors.New("the login process reported an invalid exit status")
 	}
 	return e, nil

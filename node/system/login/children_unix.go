@@ -35,11 +35,18 @@ type children struct {
 // descendants of this process.
 func watchChildren(exit func()) *children {
 	c := &children{calls: map[int]net.Conn{}}
-	exited, terminated := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	exited := make(chan os.Signal, 1)
 	signal.Notify(exited, syscall.SIGCHLD)
+	terminated := make(chan os.Signal, 1)
 	signal.Notify(terminated, syscall.SIGTERM, syscall.SIGHUP)
+
 	go func() {
-		for stopping := false; c.reap() || !stopping; {
+		stopping := false
+		for {
+			anyLeft := c.reap()
+			if stopping && !anyLeft {
+				break
+			}
 			select {
 			case <-exited:
 			case <-terminated:
@@ -64,8 +71,10 @@ func (c *children) reap() bool {
 		if call := c.calls[pid]; call != nil {
 			delete(c.calls, pid)
 			e := Exit{Code: status.ExitStatus()}
-			if sig := status.Signal(); status.Signaled() {
-				e = Exit{128 + int(sig), strings.TrimPrefix(unix.SignalName(sig), "SIG"), status.CoreDump()}
+			if status.Signaled() {
+				sig := status.Signal()
+				name := strings.TrimPrefix(unix.SignalName(sig), "SIG")
+				e = Exit{128 + int(sig), name, status.CoreDump()}
 			}
 			_ = send(call, e) // the agent may have closed the connection
 		}
@@ -93,7 +102,9 @@ func (c *children) run(call net.Conn, cmd *Command, files []*os.File) error {
 	if err := c.start(call, cmd, stdio); err != nil {
 		return err
 	}
-	for name := ""; wire.ReadMessage(call, maxReply, &name) == nil; {
+
+	var name string
+	for wire.ReadMessage(call, maxReply, &name) == nil {
 		if name == endOfInput {
 			closeAll(input)
 		} else {
@@ -112,7 +123,8 @@ func (c *children) start(call net.Conn, cmd *Command, stdio []*os.File) (err err
 		return syscall.EMFILE
 	}
 	if cmd.Path == "" {
-		if cmd.Path, err = executable(); err != nil {
+		cmd.Path, err = executable()
+		if err != nil {
 			return err
 		}
 	}
@@ -121,11 +133,15 @@ func (c *children) start(call net.Conn, cmd *Command, stdio []*os.File) (err err
 		fmt.Fprintf(stdio[2], "Could not chdir to home directory %s: %s\n", cmd.Home, strings.ToUpper(reason[:1])+reason[1:])
 		cmd.Home = "/"
 	}
+
+	// Hold the lock until the reply is sent, so that reap cannot report the exit first.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pid, err := syscall.ForkExec(cmd.Path, cmd.Args, &syscall.ProcAttr{
-		Dir: cmd.Home, Env: environment(cmd), Files: []uintptr{stdio[0].Fd(), stdio[1].Fd(), stdio[2].Fd()},
-		Sys: &syscall.SysProcAttr{Setsid: true, Setctty: cmd.Terminal},
+		Dir:   cmd.Home,
+		Env:   environment(cmd),
+		Files: []uintptr{stdio[0].Fd(), stdio[1].Fd(), stdio[2].Fd()},
+		Sys:   &syscall.SysProcAttr{Setsid: true, Setctty: cmd.Terminal},
 	})
 	if err != nil {
 		return fmt.Errorf("start %s: %w", cmd.Path, err)
@@ -134,6 +150,7 @@ func (c *children) start(call net.Conn, cmd *Command, stdio []*os.File) (err err
 	return send(call, reply{})
 }
 
+// environment returns a command's variables. Of several with one name, the last source wins.
 func environment(cmd *Command) []string {
 	entries := map[string]string{}
 	mark := process.MarkVariable + "=" + os.Getenv(process.MarkVariable)

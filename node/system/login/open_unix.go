@@ -20,7 +20,8 @@ const (
 	rootUID = "0"
 
 	// openTimeout is how long PAM may take. Root waits less, then logs in without it.
-	openTimeout, rootTimeout = time.Minute, 10 * time.Second
+	openTimeout = time.Minute
+	rootTimeout = 10 * time.Second
 
 	closeTimeout = 5 * time.Second // for PAM to close its session
 	killGrace    = 2 * time.Second // between SIGTERM and SIGKILL
@@ -47,6 +48,7 @@ func Open(ctx context.Context, c Config) (*Login, error) {
 			l.Warning = warning
 		}
 	}
+
 	switch {
 	case fleet.KindOf(err) == fleet.Denied:
 		return nil, fleet.Errorf(fleet.Denied, "the host's login policy rejects %s: %w", c.Account.Name, err)
@@ -64,6 +66,7 @@ func open(ctx context.Context, c Config) (l *Login, err error) {
 			return nil, fleet.Errorf(fleet.Denied, "the shell %s does not exist", a.Shell)
 		}
 	}
+
 	for _, m := range methods() {
 		if l, err = start(ctx, c, m, timeout); !errors.Is(err, errUnavailable) {
 			break
@@ -82,13 +85,18 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		return nil, err
 	}
 	spec.Args = append([]string{binary}, c.Args...)
+
 	l := &Login{done: make(chan struct{})}
-	if l.Warning, err = wrap(c, &spec); err != nil {
+	l.Warning, err = wrap(c, &spec)
+	if err != nil {
 		return nil, err
 	}
-	if l.control, spec.Stdin, err = socketPair(); err != nil {
+	l.control, spec.Stdin, err = socketPair()
+	if err != nil {
 		return nil, err
 	}
+
+	// The process outlives ctx, which bounds only the login itself.
 	life, kill := context.WithCancel(context.WithoutCancel(ctx))
 	l.kill = kill
 	var exit process.Exit
@@ -100,12 +108,14 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		exit, startErr = c.Start(life, spec)
 	}()
 
+	// The process writes one byte when it is ready.
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the login did not complete within %s", timeout))
 	defer cancel()
 	stop := context.AfterFunc(ctx, kill)
 	if _, err := l.control.Read(make([]byte, 1)); err == nil && stop() {
 		return l, nil
 	}
+
 	<-l.done
 	message := strings.Join(strings.Fields(stderr.String()), " ")
 	switch {

@@ -56,6 +56,7 @@ func (p policy) rules(typ, service string, seen map[string]bool) (rules []string
 	if !found {
 		return []string{"include " + service} // PAM fails
 	}
+
 	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
 		line, _, _ = strings.Cut(line, "#")
 		switch f := strings.Fields(line); {
@@ -90,17 +91,27 @@ func (p policy) skippedBySu() (skipped string, decides bool) {
 			return strings.HasSuffix(rule, " pam_nologin.so") // covered by check
 		})
 	}
+
 	su := accountRules("su")
 	for i, rule := range accountRules(p.service()) {
-		if i >= len(su) || su[i] != rule || usesOrigin.MatchString(rule) || strings.Contains(rule, "pam_exec.so") {
+		sameUnderSu := i < len(su) && su[i] == rule
+		if !sameUnderSu || usesOrigin.MatchString(rule) || strings.Contains(rule, "pam_exec.so") {
 			return strconv.Quote("account " + rule), true
 		}
 	}
+
 	su = p.rules("session", "su", map[string]bool{})
 	for _, rule := range p.rules("session", p.service(), map[string]bool{}) {
-		switch quoted := strconv.Quote("session " + rule); {
-		case slices.Contains(su, rule) && !(usesOrigin.MatchString(rule) && decidingModules.MatchString(rule)):
-		case decidingModules.MatchString(rule) && !strings.HasPrefix(strings.ToLower(rule), "optional "):
+		canDeny := decidingModules.MatchString(rule)
+		decidesByOrigin := canDeny && usesOrigin.MatchString(rule)
+		if slices.Contains(su, rule) && !decidesByOrigin {
+			continue
+		}
+
+		quoted := strconv.Quote("session " + rule)
+		optional := strings.HasPrefix(strings.ToLower(rule), "optional ")
+		switch {
+		case canDeny && !optional:
 			return quoted, true
 		case !ignoredModules.MatchString(rule):
 			skipped = cmp.Or(skipped, quoted)
@@ -116,16 +127,23 @@ func (p policy) check(user string) error {
 			return fleet.Errorf(fleet.Denied, "/%s exists", name)
 		}
 	}
+
 	shadow, err := fs.ReadFile(p.root, "etc/shadow")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	const expiryField, day = 7, 24 * 60 * 60
+
+	const expiryField = 7 // in days since 1970; see shadow(5)
+	const day = 24 * 60 * 60
 	for line := range strings.Lines(string(shadow)) {
-		if f := strings.Split(line, ":"); len(f) > expiryField && f[0] == user {
-			if expiry, err := strconv.ParseInt(f[expiryField], 10, 64); err == nil && expiry >= 0 && expiry <= time.Now().Unix()/day {
-				return fleet.Errorf(fleet.Denied, "the account has expired")
-			}
+		fields := strings.Split(line, ":")
+		if len(fields) <= expiryField || fields[0] != user {
+			continue
+		}
+		expiry, err := strconv.ParseInt(fields[expiryField], 10, 64)
+		expires := err == nil && expiry >= 0
+		if expires && expiry <= time.Now().Unix()/day {
+			return fleet.Errorf(fleet.Denied, "the account has expired")
 		}
 	}
 	return nil

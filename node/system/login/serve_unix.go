@@ -29,14 +29,17 @@ func Serve() error {
 	if err := dropPrivileges(); err != nil {
 		return fmt.Errorf("switch to the account: %w", err)
 	}
+
 	control, err := unixConn(os.Stdin)
 	if err != nil {
 		return fmt.Errorf("not started by the agent: %w", err)
 	}
 	children := watchChildren(func() { _ = control.Close() })
+	// Tell the agent that the login is ready.
 	if _, err := control.Write([]byte{0}); err != nil {
 		return err
 	}
+
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -63,6 +66,7 @@ func dropPrivileges() error {
 	if _, err := fmt.Sscanf(account, "%d:%d", &uid, &gid); err != nil {
 		return err
 	}
+	// Set the group first, because that requires root.
 	return errors.Join(os.Unsetenv(accountVariable), syscall.Setgid(gid), syscall.Setuid(uid))
 }
 
@@ -73,11 +77,15 @@ func serveCall(ctx context.Context, children *children, files []*os.File) {
 		return
 	}
 	defer call.Close()
+
 	// Close only the read side on cancellation, so that signals that the agent has already sent
 	// can still be read.
-	defer context.AfterFunc(ctx, func() { _ = call.CloseRead() })()
+	stop := context.AfterFunc(ctx, func() { _ = call.CloseRead() })
+	defer stop()
+
 	var req request
-	switch err = wire.ReadMessage(call, maxRequest, &req); {
+	err = wire.ReadMessage(call, maxRequest, &req)
+	switch {
 	case err != nil:
 	case req.Command != nil:
 		err = children.run(call, req.Command, files[1:])
@@ -122,6 +130,7 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 		defer os.Remove(dir)
 		address = filepath.Join(dir, "agent")
 	}
+
 	// Linux gives a socket file the mode that the socket had before bind.
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) { _ = syscall.Fchmod(int(fd), 0o600) })
@@ -130,6 +139,7 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 	if err != nil {
 		return err
 	}
+
 	if unix, ok := l.(*net.UnixListener); ok {
 		unix.SetUnlinkOnClose(false)
 		created, err := os.Lstat(address)
@@ -145,6 +155,8 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 	if err := handOver(call, l.(socket)); err != nil {
 		return err
 	}
+
+	// Keep the socket file until the agent closes the call.
 	_, err = io.Copy(io.Discard, call)
 	return err
 }
