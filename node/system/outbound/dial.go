@@ -25,6 +25,7 @@ func (r Route) Dial(ctx context.Context, network, address string) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
+
 	if network == "tls" {
 		conn, err := r.Dial(ctx, "tcp", address)
 		if err != nil {
@@ -32,6 +33,7 @@ func (r Route) Dial(ctx context.Context, network, address string) (net.Conn, err
 		}
 		return r.handshake(ctx, conn, host)
 	}
+
 	proxy, err := r.proxy()
 	switch {
 	case err != nil:
@@ -62,7 +64,7 @@ func (r Route) handshake(ctx context.Context, conn net.Conn, serverName string) 
 
 // tunnel connects to an address with HTTP CONNECT.
 func (r Route) tunnel(ctx context.Context, proxy *url.URL, address string) (net.Conn, error) {
-	port := cmp.Or(proxy.Port(), map[string]string{"http": "80", "https": "443"}[proxy.Scheme])
+	port := cmp.Or(proxy.Port(), defaultPorts[proxy.Scheme])
 	conn, err := r.dialDirect(ctx, "tcp", net.JoinHostPort(proxy.Hostname(), port))
 	if err == nil && proxy.Scheme == "https" {
 		conn, err = r.handshake(ctx, conn, proxy.Hostname())
@@ -70,16 +72,25 @@ func (r Route) tunnel(ctx context.Context, proxy *url.URL, address string) (net.
 	if err != nil {
 		return nil, fmt.Errorf("connect to the proxy: %w", err)
 	}
-	request := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: http.Header{"User-Agent": {"fleet"}}}
+
+	request := &http.Request{
+		Method: http.MethodConnect,
+		URL:    &url.URL{Opaque: address},
+		Host:   address,
+		Header: http.Header{"User-Agent": {"fleet"}},
+	}
 	if proxy.User != nil {
 		password, _ := proxy.User.Password()
-		request.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(proxy.User.Username()+":"+password)))
+		credentials := proxy.User.Username() + ":" + password
+		request.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(credentials)))
 	}
+
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	var response *http.Response
 	if err = request.Write(conn); err == nil {
 		// An SMTP server speaks first, so nothing after the header may be consumed.
-		response, err = http.ReadResponse(bufio.NewReader(byteReader{bounded.Reader(conn, 64<<10)}), request) //nolint:bodyclose // the body is the tunnel
+		header := bufio.NewReader(byteReader{bounded.Reader(conn, maxHeaderBytes)})
+		response, err = http.ReadResponse(header, request) //nolint:bodyclose // the body is the tunnel
 	}
 	switch {
 	case !stop():

@@ -34,12 +34,19 @@ const (
 	// MaxSize is the largest file that is fetched, in bytes.
 	MaxSize = 1 << 30
 
-	maxRedirects = 5
-	headerTime   = 30 * time.Second // timeout for response headers
+	maxRedirects   = 5
+	maxHeaderBytes = 64 << 10
+	headerTime     = 30 * time.Second // timeout for response headers
 
 	maxAttempts   = 4
 	maxRetryDelay = 30 * time.Second
 )
+
+// defaultPorts maps a URL scheme to its default port.
+var defaultPorts = map[string]string{"http": "80", "https": "443"}
+
+// isHTTP reports whether a URL's scheme is http or https.
+func isHTTP(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" }
 
 // Request is a file to fetch.
 type Request struct {
@@ -53,7 +60,7 @@ type Request struct {
 func Fetch(ctx context.Context, r Request, w io.Writer) error {
 	u, err := url.Parse(r.URL)
 	switch {
-	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
+	case err != nil || u.Host == "" || !isHTTP(u):
 		return errors.New("the URL does not look like https://HOST/PATH")
 	case u.User != nil:
 		return errors.New("the URL contains a password, which would appear in logs: use the username and password fields instead")
@@ -63,17 +70,18 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 			return errors.New("sha256 is not 64 hex digits")
 		}
 	}
-	plain := r.SHA256 != "" || r.Insecure
-	if u.Scheme == "http" && !plain {
+	allowPlain := r.SHA256 != "" || r.Insecure
+	if u.Scheme == "http" && !allowPlain {
 		return errors.New("plain HTTP does not protect the content: use https, specify sha256, or set allowInsecureDownload")
 	}
+
 	client := http.Client{
 		Transport: &hops{request: r, origin: u},
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			switch {
 			case len(via) > maxRedirects:
 				return fmt.Errorf("more than %d redirects", maxRedirects)
-			case next.URL.Scheme != "https" && !plain:
+			case next.URL.Scheme != "https" && !allowPlain:
 				return errors.New("refusing a redirect to plain HTTP")
 			}
 			return nil
@@ -84,12 +92,15 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 		return err
 	}
 	defer response.Body.Close() //nolint:errcheck // only read from
+
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s answered %s", u.Host, response.Status)
 	}
 	if response.ContentLength > MaxSize {
 		return fmt.Errorf("the file has %d bytes, which exceeds the limit of %d", response.ContentLength, MaxSize)
 	}
+
+	// The server may omit Content-Length, so read one extra byte to detect an oversized file.
 	sum := sha256.New()
 	n, err := io.Copy(io.MultiWriter(w, sum), io.LimitReader(response.Body, MaxSize+1))
 	switch got := hex.EncodeToString(sum.Sum(nil)); {
@@ -155,9 +166,11 @@ type hops struct {
 func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 	request = request.Clone(request.Context())
 	request.Header = http.Header{"User-Agent": {"fleet"}}
-	if (h.request.User != "" || h.request.Password != "") && sharesCredentials(h.origin, request.URL) {
+	hasCredentials := h.request.User != "" || h.request.Password != ""
+	if hasCredentials && sharesCredentials(h.origin, request.URL) {
 		request.SetBasicAuth(h.request.User, h.request.Password)
 	}
+
 	proxy, err := proxyFor(request)
 	if err != nil {
 		return nil, errors.New("the agent's HTTP_PROXY or HTTPS_PROXY is invalid") // err may quote a password
@@ -165,6 +178,7 @@ func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 	dialer := net.Dialer{Timeout: headerTime}
 	switch host := request.URL.Hostname(); {
 	case strings.EqualFold(host, h.origin.Hostname()):
+		// The document names this host, so it may have any address.
 	case proxy == nil:
 		dialer.Control = func(_, resolved string, _ syscall.RawConn) error {
 			a, err := netip.ParseAddrPort(resolved)
@@ -182,12 +196,18 @@ func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
+
 	transport := &http.Transport{
-		Proxy: http.ProxyURL(proxy), DialContext: dialer.DialContext, ResponseHeaderTimeout: headerTime,
-		TLSHandshakeTimeout: headerTime, ForceAttemptHTTP2: true, DisableKeepAlives: true,
-		DisableCompression: true, // a .tar.gz served with Content-Encoding: gzip must stay compressed
+		Proxy:                 http.ProxyURL(proxy),
+		DialContext:           dialer.DialContext,
+		ResponseHeaderTimeout: headerTime,
+		TLSHandshakeTimeout:   headerTime,
+		ForceAttemptHTTP2:     true,
+		DisableKeepAlives:     true,
+		DisableCompression:    true, // a .tar.gz served with Content-Encoding: gzip must stay compressed
 	}
-	if request.URL.Scheme == "https" || proxy != nil && proxy.Scheme == "https" {
+	proxyUsesTLS := proxy != nil && proxy.Scheme == "https"
+	if request.URL.Scheme == "https" || proxyUsesTLS {
 		transport.TLSClientConfig = &tls.Config{RootCAs: currentRoots()}
 	}
 	return transport.RoundTrip(request)
@@ -202,7 +222,7 @@ func sharesCredentials(origin, target *url.URL) bool {
 	if origin.Scheme != target.Scheme {
 		return target.Scheme == "https"
 	}
-	standard := map[string]string{"http": "80", "https": "443"}[origin.Scheme]
+	standard := defaultPorts[origin.Scheme]
 	return cmp.Or(origin.Port(), standard) == cmp.Or(target.Port(), standard)
 }
 
@@ -216,12 +236,19 @@ func rejectLocal(addresses ...netip.Addr) error {
 // nat64 is the well-known NAT64 prefix, which embeds IPv4 addresses.
 var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
+// unwrapIPv4 returns the IPv4 address inside an IPv4-mapped or NAT64 address, or else a itself.
+func unwrapIPv4(a netip.Addr) netip.Addr {
+	a = a.Unmap()
+	if !nat64.Contains(a) {
+		return a
+	}
+	b := a.As16()
+	return netip.AddrFrom4([4]byte(b[12:]))
+}
+
 // isLocal reports whether an address is loopback, link-local, unspecified or multicast,
 // including IPv4-mapped and NAT64 forms.
 func isLocal(a netip.Addr) bool {
-	if a = a.Unmap(); nat64.Contains(a) {
-		b := a.As16()
-		a = netip.AddrFrom4([4]byte(b[12:]))
-	}
+	a = unwrapIPv4(a)
 	return a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsUnspecified() || a.IsMulticast()
 }

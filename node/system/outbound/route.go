@@ -52,18 +52,27 @@ func (r Route) HTTPClient() (*http.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := &routed{route: r, proxy: proxy}
 	transport := func(dial func(context.Context, string, string) (net.Conn, error)) *http.Transport {
 		return &http.Transport{
-			Proxy: t.proxyFor, OnProxyConnectResponse: checkTunnel, DialContext: dial,
-			TLSClientConfig: config.Clone(), TLSHandshakeTimeout: headerTime, ResponseHeaderTimeout: headerTime,
-			IdleConnTimeout: idleTime, MaxResponseHeaderBytes: 64 << 10, DisableCompression: true,
+			Proxy:                  t.proxyFor,
+			OnProxyConnectResponse: checkTunnel,
+			DialContext:            dial,
+			TLSClientConfig:        config.Clone(),
+			TLSHandshakeTimeout:    headerTime,
+			ResponseHeaderTimeout:  headerTime,
+			IdleConnTimeout:        idleTime,
+			MaxResponseHeaderBytes: maxHeaderBytes,
+			DisableCompression:     true,
 		}
 	}
 	t.checked = transport(r.dialDirect)
 	t.unchecked = transport((&net.Dialer{Timeout: headerTime}).DialContext)
+
 	return &http.Client{
-		Transport: t, Timeout: requestTime,
+		Transport:     t,
+		Timeout:       requestTime,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}, nil
 }
@@ -76,6 +85,7 @@ func (r Route) TLSConfig(serverName string) (*tls.Config, error) {
 	} else if !config.RootCAs.AppendCertsFromPEM([]byte(r.CA)) {
 		return nil, errors.New("the CA contains no PEM certificate")
 	}
+
 	if r.ClientCert != "" {
 		pair, err := tls.X509KeyPair([]byte(r.ClientCert), []byte(r.ClientKey))
 		if err != nil {
@@ -97,11 +107,19 @@ func (r Route) proxy() (*url.URL, error) {
 	if !strings.Contains(text, "://") {
 		text = "http://" + text
 	}
+
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
-		return nil, errors.New("the proxy must look like http://[USER:PASSWORD@]HOST:PORT, with special characters percent-encoded") // err may quote a password
+	if err != nil || !validProxyURL(u) {
+		// Omit err, which may quote a password.
+		return nil, errors.New("the proxy must look like http://[USER:PASSWORD@]HOST:PORT, with special characters percent-encoded")
 	}
 	return u, nil
+}
+
+func validProxyURL(u *url.URL) bool {
+	// An unescaped "/", "?" or "#" in a password ends the host early, before the "@".
+	misplacedPassword := strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")
+	return isHTTP(u) && u.Hostname() != "" && !misplacedPassword
 }
 
 // routed sends the requests of a Route's client.
@@ -134,6 +152,7 @@ func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
+
 	transport := t.checked
 	if proxy != nil && t.proxy == nil {
 		transport = t.unchecked
@@ -187,6 +206,7 @@ func (r Route) checkProxied(ctx context.Context, host string) error {
 	if numericHost.MatchString(host) {
 		return fmt.Errorf("%s is neither a host name nor an IP address in standard form", host)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	addresses, _ := lookup(ctx, "ip", host)
@@ -206,16 +226,14 @@ var (
 
 // check returns an error if the configured host must not resolve to address a.
 func (r Route) check(host string, a netip.Addr) error {
-	if a = a.WithZone("").Unmap(); nat64.Contains(a) {
-		b := a.As16()
-		a = netip.AddrFrom4([4]byte(b[12:]))
-	}
+	a = unwrapIPv4(a.WithZone(""))
 	if !r.Confined {
 		if _, err := netip.ParseAddr(host); err != nil && a.IsLinkLocalUnicast() {
 			return fmt.Errorf("%s resolves to the link-local address %s; if you intend that, specify the address", host, a)
 		}
 		return nil
 	}
+
 	own, err := ownAddresses()
 	if err != nil {
 		return fmt.Errorf("list this host's addresses: %w", err)

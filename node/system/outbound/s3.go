@@ -51,13 +51,19 @@ func NewS3(cfg S3Config, client *http.Client) (*S3, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys := credentials.Credentials{AccessKeyID: strings.TrimSpace(cfg.AccessKey), SecretAccessKey: strings.TrimSpace(cfg.SecretKey), SessionToken: cfg.SessionToken}
+
+	keys := credentials.Credentials{
+		AccessKeyID:     strings.TrimSpace(cfg.AccessKey),
+		SecretAccessKey: strings.TrimSpace(cfg.SecretKey),
+		SessionToken:    cfg.SessionToken,
+	}
 	switch {
 	case (keys.AccessKeyID == "") != (keys.SecretAccessKey == ""):
 		return nil, errors.New("specify both the access key and the secret key")
 	case strings.ContainsFunc(keys.AccessKeyID, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return nil, errors.New("the access key contains spaces or characters that are not ASCII")
 	}
+
 	s := &S3{Key: key, bucket: b, keys: keys, client: *client}
 	s.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return s, nil
@@ -79,10 +85,13 @@ type S3Object struct {
 // Put stores an object in one attempt, without holding it in memory.
 func (s *S3) Put(ctx context.Context, o S3Object) error {
 	// Buckets with Object Lock require Content-MD5. The signature covers the SHA-256.
-	weak, strong, size := md5.New(), sha256.New(), new(byteCounter)
+	weak := md5.New()
+	strong := sha256.New()
+	size := new(byteCounter)
 	if err := o.Write(io.MultiWriter(weak, strong, size)); err != nil {
 		return err
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodPut, s.bucket.url(o.Key, nil), nil)
 	if err != nil {
 		return err
@@ -92,6 +101,7 @@ func (s *S3) Put(ctx context.Context, o S3Object) error {
 	for name, value := range o.Metadata {
 		request.Header.Set("X-Amz-Meta-"+name, value)
 	}
+
 	if *size > 0 {
 		r, w := io.Pipe()
 		done := make(chan struct{})
@@ -103,8 +113,10 @@ func (s *S3) Put(ctx context.Context, o S3Object) error {
 			_ = r.Close()
 			<-done
 		}()
-		request.Body, request.ContentLength = r, int64(*size)
+		request.Body = r
+		request.ContentLength = int64(*size)
 	}
+
 	response, err := s.send(request, s.bucket, strong.Sum(nil))
 	if err != nil {
 		return err
@@ -131,6 +143,7 @@ func (s *S3) Get(ctx context.Context, key string, limit int64, w io.Writer) (int
 		return 0, err
 	}
 	defer response.Body.Close()
+
 	n := response.ContentLength
 	if n <= limit {
 		n, err = io.Copy(w, io.LimitReader(response.Body, limit+1))
@@ -184,9 +197,14 @@ func (s *S3) listPage(ctx context.Context, query url.Values) (*s3Page, error) {
 		return nil, err
 	}
 	defer response.Body.Close()
+
 	page, err := parseS3Page(response.Body)
-	if err == nil && page.IsTruncated && slices.Contains([]string{"", query.Get("continuation-token")}, page.NextContinuationToken) {
-		err = errors.New("it is truncated and has no new continuation token")
+	if err == nil && page.IsTruncated {
+		// Without a new token, List would never finish.
+		next := page.NextContinuationToken
+		if next == "" || next == query.Get("continuation-token") {
+			err = errors.New("it is truncated and has no new continuation token")
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("invalid S3 listing from %s: %w", s.bucket.base.Host, err)
@@ -197,16 +215,23 @@ func (s *S3) listPage(ctx context.Context, query url.Values) (*s3Page, error) {
 func parseS3Page(r io.Reader) (*s3Page, error) {
 	var page s3Page
 	err := xml.NewDecoder(bounded.Reader(r, maxS3Listing)).Decode(&page)
-	for i := 0; err == nil && page.EncodingType == "url" && i < len(page.Contents); i++ {
-		page.Contents[i].Key, err = url.QueryUnescape(page.Contents[i].Key)
+	if err != nil || page.EncodingType != "url" {
+		return &page, err
 	}
-	return &page, err
+	for i, entry := range page.Contents {
+		page.Contents[i].Key, err = url.QueryUnescape(entry.Key)
+		if err != nil {
+			return &page, err
+		}
+	}
+	return &page, nil
 }
 
 // get sends a GET request, and retries temporary errors as Fetch does. If no region was
 // specified, it retries in the region that AWS reports for the bucket, like SSM's agent.
 func (s *S3) get(ctx context.Context, key string, query url.Values) (*http.Response, error) {
-	b, empty := s.bucket, sha256.Sum256(nil)
+	b := s.bucket
+	empty := sha256.Sum256(nil)
 	for attempt := 1; ; attempt++ {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, b.url(key, query), nil)
 		if err != nil {
@@ -228,7 +253,8 @@ func (s *S3) get(ctx context.Context, key string, query url.Values) (*http.Respo
 }
 
 var s3Signer = sigv4.New(func(o *v4.SignerOptions) {
-	o.DisableDoublePathEscape, o.AddPayloadHashHeader = true, true
+	o.DisableDoublePathEscape = true
+	o.AddPayloadHashHeader = true
 })
 
 // send signs and sends a request. Any status but 200 is an *S3Error.
@@ -236,12 +262,18 @@ func (s *S3) send(request *http.Request, b bucket, payloadHash []byte) (*http.Re
 	request.Header.Set("User-Agent", "fleet")
 	request.Header.Set("Accept-Encoding", "identity") // an object with Content-Encoding: gzip stays compressed
 	if s.keys.AccessKeyID != "" {
-		if err := s3Signer.SignRequest(&sigv4.SignRequestInput{
-			Request: request, PayloadHash: payloadHash, Credentials: s.keys, Service: "s3", Region: cmp.Or(b.region, defaultS3Region),
-		}); err != nil {
+		err := s3Signer.SignRequest(&sigv4.SignRequestInput{
+			Request:     request,
+			PayloadHash: payloadHash,
+			Credentials: s.keys,
+			Service:     "s3",
+			Region:      cmp.Or(b.region, defaultS3Region),
+		})
+		if err != nil {
 			return nil, fmt.Errorf("sign the S3 request: %w", err)
 		}
 	}
+
 	response, err := s.client.Do(request)
 	if failure := new(url.Error); errors.As(err, &failure) {
 		err = failure.Err // without the URL

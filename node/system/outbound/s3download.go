@@ -41,46 +41,63 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 	}
 	// A Route's own client would limit the size of responses.
 	s, err := NewS3(r.S3Config, &http.Client{Transport: &http.Transport{
-		Proxy: new(routed).proxyFor, OnProxyConnectResponse: checkTunnel, DialContext: Route{}.dialDirect,
-		TLSClientConfig: config, TLSHandshakeTimeout: headerTime, ResponseHeaderTimeout: headerTime,
+		Proxy:                  new(routed).proxyFor,
+		OnProxyConnectResponse: checkTunnel,
+		DialContext:            Route{}.dialDirect,
+		TLSClientConfig:        config,
+		TLSHandshakeTimeout:    headerTime,
+		ResponseHeaderTimeout:  headerTime,
 	}})
 	if err != nil {
 		return err
 	}
 	defer s.Close()
+
 	folder := s.Key == "" || strings.HasSuffix(s.Key, "/")
-	switch digest, err := hex.DecodeString(r.SHA256); {
-	case r.SHA256 != "" && (err != nil || len(digest) != sha256.Size):
+	digest, err := hex.DecodeString(r.SHA256)
+	validDigest := err == nil && len(digest) == sha256.Size
+	switch {
+	case r.SHA256 != "" && !validDigest:
 		return errors.New("sha256 is not 64 hex digits")
 	case r.SHA256 != "" && folder:
 		return errors.New("sha256 applies to one object, but path is a folder")
 	case s.bucket.base.Scheme != "https" && r.SHA256 == "" && !r.Insecure:
 		return errors.New("plain HTTP does not protect the content: use https, specify sha256, or set allowInsecureDownload")
 	}
+
 	var files []S3File
 	if r.SHA256 == "" {
 		// If the listing is rejected and the key may be a single object, continue: reading an object
 		// does not require list permission.
 		files, err = s.listFolder(ctx)
-		if refusal := new(S3Error); err != nil && (folder || !errors.As(err, &refusal) || refusal.Status >= http.StatusInternalServerError) {
+		var refusal *S3Error
+		rejected := errors.As(err, &refusal) && refusal.Status < http.StatusInternalServerError
+		tryAsObject := rejected && !folder
+		if err != nil && !tryAsObject {
 			return err
 		}
 	}
-	if len(files) == 0 && folder {
-		return fmt.Errorf("bucket %s has no objects in folder %.200q", s.bucket.name, s.Key)
-	} else if len(files) == 0 {
+	if len(files) == 0 {
+		if folder {
+			return fmt.Errorf("bucket %s has no objects in folder %.200q", s.bucket.name, s.Key)
+		}
 		files = []S3File{{Key: s.Key}}
 	}
+
 	left := int64(MaxSize)
 	for _, file := range files {
 		file.Fetch = func(w io.Writer) error {
 			sum := sha256.New()
 			n, err := s.Get(ctx, file.Key, left, io.MultiWriter(w, sum))
 			left -= n
-			if got := hex.EncodeToString(sum.Sum(nil)); err == nil && r.SHA256 != "" && !strings.EqualFold(got, r.SHA256) {
+			if err != nil {
+				return err
+			}
+			got := hex.EncodeToString(sum.Sum(nil))
+			if r.SHA256 != "" && !strings.EqualFold(got, r.SHA256) {
 				return fmt.Errorf("its SHA-256 is %s, which does not match sha256", got)
 			}
-			return err
+			return nil
 		}
 		if err := save(file); err != nil {
 			return fmt.Errorf("%.100q: %w", file.Key, err)
@@ -95,10 +112,13 @@ func (s *S3) listFolder(ctx context.Context) ([]S3File, error) {
 	if prefix != "" && !strings.HasSuffix(prefix, "/") {
 		prefix += "/"
 	}
+
 	var files []S3File
-	objects, left := 0, int64(MaxSize)
+	objects := 0
+	left := int64(MaxSize)
 	for entry, err := range s.List(ctx, prefix) {
-		objects, left = objects+1, left-max(entry.Size, 0)
+		objects++
+		left -= max(entry.Size, 0)
 		path, below := strings.CutPrefix(entry.Key, prefix)
 		switch {
 		case err != nil:

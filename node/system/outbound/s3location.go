@@ -45,10 +45,13 @@ func awsBucket(name, region string) bucket {
 // parseS3Location returns the bucket and key of a location. In s3://BUCKET/KEY the key is
 // literal, as for the AWS CLI. In a URL it is escaped and "+" is a space, as for SSM.
 func parseS3Location(location, endpoint, region string) (b bucket, key string, err error) {
-	location, endpoint, region = strings.TrimSpace(location), strings.TrimSpace(endpoint), strings.TrimSpace(region)
+	location = strings.TrimSpace(location)
+	endpoint = strings.TrimSpace(endpoint)
+	region = strings.TrimSpace(region)
 	if region != "" && !regionName.MatchString(region) {
 		return b, "", fmt.Errorf("invalid region %.64q: expected a name such as eu-west-1", region)
 	}
+
 	if scheme, rest, _ := strings.Cut(location, "://"); strings.EqualFold(scheme, "s3") {
 		var name string
 		name, key, _ = strings.Cut(rest, "/")
@@ -62,6 +65,7 @@ func parseS3Location(location, endpoint, region string) (b bucket, key string, e
 	if endpoint == "" {
 		return b, key, nil
 	}
+
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "https://" + endpoint
 	}
@@ -69,7 +73,8 @@ func parseS3Location(location, endpoint, region string) (b bucket, key string, e
 	if !ok {
 		return b, "", errors.New("invalid S3 endpoint: expected https://HOST[:PORT], without credentials or a query")
 	}
-	b.base, b.anyRegion = url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/") + "/" + b.name}, false
+	b.base = url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/") + "/" + b.name}
+	b.anyRegion = false
 	if m := awsHost.FindStringSubmatch(u.Hostname()); m != nil {
 		b.region = cmp.Or(region, m[2], b.region)
 	}
@@ -87,16 +92,22 @@ func parseS3URL(location, region string) (b bucket, key string, err error) {
 	if !ok {
 		return b, "", errors.New("invalid S3 location: expected s3://BUCKET/KEY, or an https URL without credentials or a query; a presigned URL needs sourceType HTTP")
 	}
-	b, key = bucket{region: region, base: url.URL{Scheme: u.Scheme, Host: u.Host}}, strings.TrimPrefix(u.Path, "/")
-	m := awsHost.FindStringSubmatch(u.Hostname())
-	if m != nil {
-		b.name, b.region = m[1], cmp.Or(region, m[2])
+	b = bucket{region: region, base: url.URL{Scheme: u.Scheme, Host: u.Host}}
+	key = strings.TrimPrefix(u.Path, "/")
+
+	rebuildHost := false
+	if m := awsHost.FindStringSubmatch(u.Hostname()); m != nil {
+		hostBucket, hostRegion := m[1], m[2]
+		b.name = hostBucket
+		b.region = cmp.Or(region, hostRegion)
+		// Requests need a regional host, and AWS's certificates do not cover bucket names with dots.
+		rebuildHost = hostRegion == "" || strings.Contains(hostBucket, ".")
 	}
-	if b.name == "" {
+	if b.name == "" { // a path-style URL
 		b.name, key, _ = strings.Cut(key, "/")
 		b.base.Path = "/" + b.name
 	}
-	if m != nil && (m[2] == "" || strings.Contains(m[1], ".")) {
+	if rebuildHost {
 		b = awsBucket(b.name, b.region)
 	}
 	return b, key, nil
@@ -104,11 +115,15 @@ func parseS3URL(location, region string) (b bucket, key string, err error) {
 
 func parseServerURL(text string) (*url.URL, bool) {
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Hostname() == "" || !isHTTP(u) {
 		return nil, false
 	}
+	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		return nil, false
+	}
+
 	// Servers verify the signature against the host without its default port.
-	u.Host = strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
+	u.Host = strings.TrimSuffix(strings.ToLower(u.Host), ":"+defaultPorts[u.Scheme])
 	return u, true
 }
 
