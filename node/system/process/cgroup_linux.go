@@ -41,7 +41,11 @@ const (
 
 // controllers lists the controllers in use, with their display names. The freezer is built
 // into cgroup v2.
-var controllers = []struct{ name, label string }{{"pids", "processes"}, {"memory", "memory"}, {"cpu", "CPU"}}
+var controllers = []struct{ name, label string }{
+	{"pids", "processes"},
+	{"memory", "memory"},
+	{"cpu", "CPU"},
+}
 
 // files abstracts the cgroup file system for tests.
 type files interface {
@@ -103,6 +107,7 @@ func (osFiles) lock(name string, exclusive bool) (func(), error) {
 	if err != nil {
 		return nil, err
 	}
+
 	how := unix.LOCK_SH
 	if exclusive {
 		how = unix.LOCK_EX
@@ -162,9 +167,50 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 	c := &Cgroups{files: f, users: map[string]int{}}
 	ours := parseOwnGroups(own)
 	all := parseMounts(mounts)
-	// The delegation attribute is set only in the hierarchy that systemd uses for tracking.
-	delegated := ""
+	delegated := delegatedGroup(f, all, ours)
+
 	for _, m := range all {
+		if !m.wanted() {
+			continue
+		}
+		h := &hierarchy{v2: m.v2, base: path.Join(m.point, groupRoot), controllers: m.controllers}
+		err := c.prepare(h, m)
+
+		// If the root is not usable, fall back to the subtree that was delegated to this process.
+		ownDir := m.dirOf(ours[m.key()])
+		delegatedDir := path.Join(m.point, delegated)
+		inDelegated := ownDir == delegatedDir || ownDir == path.Join(delegatedDir, agentLeaf)
+		if err != nil && delegated != "" && inDelegated {
+			h.base = delegatedDir
+			h.controllers = m.controllers
+			c.inService = true
+			err = c.prepare(h, m)
+		}
+		if err != nil {
+			c.inService = c.inService || m.tracks()
+			c.problems = append(c.problems, err.Error())
+			continue
+		}
+
+		if slice := sliceOf(ownDir); slice != "" && m.tracks() && f.managed() {
+			h.slice = slice
+			c.scope = &scope{start: c.startScope}
+		}
+		c.hierarchies = append(c.hierarchies, h)
+	}
+	if len(all) == 0 {
+		c.problems = append(c.problems, "no control groups are mounted")
+	}
+
+	c.sweepAll()
+	return c
+}
+
+// delegatedGroup returns the group that the service manager delegated to this process, relative
+// to the mount point, or "". ours is the result of parseOwnGroups.
+func delegatedGroup(f files, mounts []mount, ours map[string]string) string {
+	for _, m := range mounts {
+		// The delegation attribute is set only in the hierarchy that systemd uses for tracking.
 		if !m.tracks() {
 			continue
 		}
@@ -173,36 +219,10 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 			dir = path.Dir(dir) // moved there by the service manager or an earlier run of the agent
 		}
 		if dir != m.point && f.delegated(dir) {
-			delegated = strings.TrimPrefix(dir, m.point)
-			break
+			return strings.TrimPrefix(dir, m.point)
 		}
 	}
-	for _, m := range all {
-		if !m.wanted() {
-			continue
-		}
-		h := &hierarchy{v2: m.v2, base: path.Join(m.point, groupRoot), controllers: m.controllers}
-		err := c.prepare(h, m)
-		inside, at := m.dirOf(ours[m.key()]), path.Join(m.point, delegated)
-		if err != nil && delegated != "" && (inside == at || inside == path.Join(at, agentLeaf)) {
-			h.base, h.controllers, c.inService = at, m.controllers, true
-			err = c.prepare(h, m)
-		}
-		if err != nil {
-			c.inService = c.inService || m.tracks()
-			c.problems = append(c.problems, err.Error())
-			continue
-		}
-		if slice := sliceOf(inside); slice != "" && m.tracks() && f.managed() {
-			h.slice, c.scope = slice, &scope{start: c.startScope}
-		}
-		c.hierarchies = append(c.hierarchies, h)
-	}
-	if len(all) == 0 {
-		c.problems = append(c.problems, "no control groups are mounted")
-	}
-	c.sweepAll()
-	return c
+	return ""
 }
 
 // prepare makes a hierarchy ready for groups below its base.
@@ -213,6 +233,7 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 	if h.v2 {
 		h.controllers = c.enableControllers(h, m)
 	}
+
 	// Create a probe group to test that the kernel permits it.
 	probe := path.Join(h.base, "probe-"+strconv.Itoa(os.Getpid()))
 	if err := c.files.mkdir(probe); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -226,8 +247,8 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 
 // enableControllers enables controllers for the groups below a v2 base, and returns the enabled ones.
 func (c *Cgroups) enableControllers(h *hierarchy, m mount) (have []string) {
-	own := h.base != path.Join(m.point, groupRoot)
-	if !own {
+	belowRoot := h.base == path.Join(m.point, groupRoot)
+	if belowRoot {
 		// systemd has already enabled them for a service with Delegate=yes.
 		if !c.files.managed() {
 			if err := c.enable(m.point); err != nil {
@@ -238,6 +259,7 @@ func (c *Cgroups) enableControllers(h *hierarchy, m mount) (have []string) {
 		c.problems = append(c.problems, err.Error())
 		return nil
 	}
+
 	if err := c.enable(h.base); err != nil {
 		c.problems = append(c.problems, err.Error())
 	}
@@ -280,8 +302,11 @@ func (c *Cgroups) enable(dir string) error {
 	if err != nil {
 		return err
 	}
+
+	available := strings.Fields(string(has))
+	enabled := strings.Fields(string(on))
 	for _, want := range controllers {
-		if slices.Contains(strings.Fields(string(has)), want.name) && !slices.Contains(strings.Fields(string(on)), want.name) {
+		if slices.Contains(available, want.name) && !slices.Contains(enabled, want.name) {
 			err = errors.Join(err, c.files.write(path.Join(dir, "cgroup.subtree_control"), "+"+want.name))
 		}
 	}
@@ -312,6 +337,7 @@ func (c *Cgroups) String() string {
 		}
 		return "process group only: " + why
 	}
+
 	version := "cgroup v1"
 	if slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.v2 }) {
 		version = "cgroup v2"
@@ -319,6 +345,7 @@ func (c *Cgroups) String() string {
 			version = "cgroup v1 and v2"
 		}
 	}
+
 	var has, lacks []string
 	for _, k := range controllers {
 		if c.hasController(k.name) {
@@ -327,6 +354,7 @@ func (c *Cgroups) String() string {
 			lacks = append(lacks, k.label)
 		}
 	}
+
 	s := version + " (limits: " + strings.Join(has, ", ") + ")"
 	if len(has) == 0 {
 		s = version + " (no limits)"
@@ -364,6 +392,7 @@ func (c *Cgroups) sweepAll() {
 			}
 		}
 	}
+
 	for name := range found {
 		if !c.remove(name) {
 			c.stale = append(c.stale, name)
@@ -398,6 +427,7 @@ func (c *Cgroups) remove(name string) bool {
 			release()
 			continue
 		}
+
 		dirs := c.subtree(top)
 		slices.Reverse(dirs) // the deepest first
 		for _, dir := range dirs {
@@ -457,7 +487,8 @@ func (m mount) key() string {
 // dirOf returns a group's directory, or the mount point if the group is outside the mount.
 func (m mount) dirOf(group string) string {
 	rest, ok := strings.CutPrefix(group, strings.TrimSuffix(m.root, "/"))
-	if !ok || rest != "" && rest[0] != '/' {
+	wholeElements := rest == "" || rest[0] == '/' // /ab is not inside /a
+	if !ok || !wholeElements {
 		return m.point
 	}
 	if slices.Contains(strings.Split(rest, "/"), "..") { // outside our namespace
@@ -500,22 +531,19 @@ func parseMounts(b []byte) (all []mount) {
 	seen := map[string]bool{}
 	for line := range strings.Lines(string(b)) {
 		info, ok := sysfile.ParseMount(line)
-		if !ok || info.SuperOptions == "" || (info.Type != "cgroup" && info.Type != "cgroup2") {
+		isCgroup := info.Type == "cgroup" || info.Type == "cgroup2"
+		if !ok || !isCgroup || info.SuperOptions == "" {
 			continue
 		}
+
 		m := mount{v2: info.Type == "cgroup2", root: info.Root, point: path.Clean(info.Path)}
 		if !m.v2 {
-			for _, opt := range strings.Split(info.SuperOptions, ",") {
-				name, value, _ := strings.Cut(opt, "=")
-				if name == "release_agent" || slices.Contains(mountFlags, name) || value != "" && name != "name" {
-					continue
-				}
-				m.controllers = append(m.controllers, opt)
-			}
+			m.controllers = parseControllers(info.SuperOptions)
 			if len(m.controllers) == 0 {
 				continue
 			}
 		}
+
 		if !path.IsAbs(m.root) || !path.IsAbs(m.point) || seen[m.key()] {
 			continue
 		}
@@ -523,6 +551,19 @@ func parseMounts(b []byte) (all []mount) {
 		all = append(all, m)
 	}
 	return all
+}
+
+// parseControllers returns the v1 mount options that name a controller or the hierarchy.
+func parseControllers(options string) (names []string) {
+	for _, opt := range strings.Split(options, ",") {
+		name, value, _ := strings.Cut(opt, "=")
+		isSetting := value != "" && name != "name"
+		if isSetting || name == "release_agent" || slices.Contains(mountFlags, name) {
+			continue
+		}
+		names = append(names, opt)
+	}
+	return names
 }
 
 // TotalMemory returns the host's memory in bytes, or 0 if it is unknown.

@@ -61,8 +61,10 @@ func isRefused(name string) bool {
 
 func matches(patterns []string, name string) bool {
 	for _, p := range patterns {
-		prefix, wild := strings.CutSuffix(p, "*")
-		if name == p || wild && strings.HasPrefix(name, prefix) {
+		if name == p {
+			return true
+		}
+		if prefix, wild := strings.CutSuffix(p, "*"); wild && strings.HasPrefix(name, prefix) {
 			return true
 		}
 	}

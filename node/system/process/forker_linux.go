@@ -43,12 +43,14 @@ func UseForker() (stop func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start the forker: %w", err)
 	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "forker"), os.NewFile(uintptr(pair[1]), "forker")
+	ours := os.NewFile(uintptr(pair[0]), "forker")
+	theirs := os.NewFile(uintptr(pair[1]), "forker")
 	defer ours.Close()
 	conn, err := net.FileConn(ours)
 	if err != nil {
 		return nil, errors.Join(err, theirs.Close())
 	}
+
 	p, err := Start(context.Background(), Spec{Args: []string{ownBinary(), KeeperCommand, forkerArgument}, Stdin: theirs})
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
@@ -65,13 +67,18 @@ func UseForker() (stop func(), err error) {
 // false and no error, nothing was started and the caller must fork.
 func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
 	conn := forker.Load()
-	if conn == nil || cmd.Stdin != nil || len(cmd.ExtraFiles) != 1 || cmd.SysProcAttr.Credential != nil {
+	if conn == nil {
+		return false, nil
+	}
+	// A request carries no input, no extra file other than the gate, and no user.
+	if cmd.Stdin != nil || len(cmd.ExtraFiles) != 1 || cmd.SysProcAttr.Credential != nil {
 		return false, nil
 	}
 	request := wire.MustMarshal(&forkRequest{Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir})
 	if len(request) > maxForkRequest {
 		return false, nil
 	}
+
 	reply, w, err := os.Pipe()
 	if err != nil {
 		return false, err
@@ -83,6 +90,7 @@ func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
 	if err != nil {
 		return false, nil //nolint:nilerr // the forker has exited
 	}
+
 	var pid int32
 	if err := binary.Read(reply, binary.NativeEndian, &pid); err != nil {
 		// Do not fall back to a local fork: the forker may already have started a child, and two
@@ -102,7 +110,9 @@ func serveForks() error {
 	if err != nil {
 		return err
 	}
-	b, control := make([]byte, maxForkRequest), make([]byte, syscall.CmsgSpace(4*forkFiles))
+
+	b := make([]byte, maxForkRequest)
+	control := make([]byte, syscall.CmsgSpace(4*forkFiles))
 	for {
 		n, controlLen, _, _, err := syscall.Recvmsg(syscall.Stdin, b, control, syscall.MSG_CMSG_CLOEXEC)
 		if errors.Is(err, syscall.EINTR) {
@@ -111,6 +121,7 @@ func serveForks() error {
 		if err != nil || n == 0 {
 			return err
 		}
+
 		messages, err := syscall.ParseSocketControlMessage(control[:controlLen])
 		if err != nil || len(messages) != 1 {
 			return errors.Join(io.ErrUnexpectedEOF, err)
@@ -123,12 +134,16 @@ func serveForks() error {
 		if err := wire.Unmarshal(b[:n], &r); err != nil {
 			return err
 		}
+
 		// On failure, send PID 0. The parent then forks the child itself and reports any error.
 		pid, _ := syscall.ForkExec(shell, r.Args, &syscall.ProcAttr{
-			Dir: r.Dir, Env: r.Env, Files: []uintptr{uintptr(null), uintptr(fds[0]), uintptr(fds[1]), uintptr(fds[2])},
-			Sys: &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_PARENT},
+			Dir:   r.Dir,
+			Env:   r.Env,
+			Files: []uintptr{uintptr(null), uintptr(fds[0]), uintptr(fds[1]), uintptr(fds[2])},
+			Sys:   &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_PARENT},
 		})
-		_, _ = syscall.Write(fds[3], binary.NativeEndian.AppendUint32(nil, uint32(pid))) // if the parent has died, the child exits without running the command
+		reply := binary.NativeEndian.AppendUint32(nil, uint32(pid))
+		_, _ = syscall.Write(fds[3], reply) // if the parent has died, the child exits without running the command
 		for _, fd := range fds {
 			_ = syscall.Close(fd) // the child has its own copy
 		}

@@ -50,16 +50,19 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 		_, _ = rand.Read(b[:]) // never fails
 		name = groupPrefix + hex.EncodeToString(b[:])
 	}
+
 	g := &group{c: c, name: name}
 	c.mu.Lock()
 	c.sweepLocked()
 	c.users[name]++
 	c.mu.Unlock()
+
 	if err := g.make(l); err != nil {
 		g.leave()
 		return nil, err
 	}
 	if g.reused {
+		// The kernel's counters include earlier children with the same mark.
 		g.before = g.pressure()
 	}
 	return g, nil
@@ -118,6 +121,7 @@ func (g *group) makeOnce(l Limits) error {
 			return err
 		}
 		g.held = append(g.held, release)
+
 		for _, s := range settings(h, l) {
 			if !g.reused && s.isDefault() {
 				continue
@@ -159,53 +163,58 @@ type setting struct {
 
 // isDefault reports whether a new group has this value already.
 func (s setting) isDefault() bool {
-	return s.value == "-1" || strings.HasPrefix(s.value, "max") || s.file == "cpu.cfs_period_us" && !s.wanted
+	if s.file == "cpu.cfs_period_us" && !s.wanted {
+		return true
+	}
+	return s.value == "-1" || strings.HasPrefix(s.value, "max")
 }
 
 // settings returns the control group files and values that apply l. Unset limits are included,
 // to reset any values that an earlier child left in the group.
 func settings(h *hierarchy, l Limits) (all []setting) {
-	add := func(controller, v1, v2, value string, wanted bool) {
-		switch {
-		case !h.has(controller):
-		case h.v2:
-			all = append(all, setting{v2, value, wanted})
-		default:
-			all = append(all, setting{v1, value, wanted})
+	add := func(controller, file, value string, wanted bool) {
+		if h.has(controller) {
+			all = append(all, setting{file: file, value: value, wanted: wanted})
 		}
 	}
+
 	tasks, memory, swap, quota := "max", "max", "max", "max"
 	if l.Tasks > 0 {
 		tasks = strconv.FormatUint(l.Tasks, 10)
 	}
 	if l.Memory > 0 {
-		memory, swap = strconv.FormatUint(l.Memory, 10), "0" // disable swap, which would bypass the limit
+		memory = strconv.FormatUint(l.Memory, 10)
+		swap = "0" // disable swap, which would bypass the limit
 	}
 	if l.CPU > 0 {
 		quota = strconv.FormatUint(uint64(max(1000, l.CPU*cpuPeriod)), 10)
 	}
-	add("pids", "pids.max", "pids.max", tasks, l.Tasks > 0)
-	if !h.v2 {
-		if memory == "max" {
-			memory = "-1"
-		}
-		if quota == "max" {
-			quota = "-1"
-		}
-		// The memory+swap limit must never be below the memory limit, so lift it first and set it
-		// last. Its file is missing without swap accounting, which is not an error.
-		add("memory", "memory.memsw.limit_in_bytes", "", "-1", false)
-		add("memory", "memory.limit_in_bytes", "", memory, l.Memory > 0)
-		if l.Memory > 0 {
-			add("memory", "memory.memsw.limit_in_bytes", "", memory, false)
-		}
-		add("cpu", "cpu.cfs_period_us", "", strconv.Itoa(cpuPeriod), l.CPU > 0)
-		add("cpu", "cpu.cfs_quota_us", "", quota, l.CPU > 0)
+
+	add("pids", "pids.max", tasks, l.Tasks > 0)
+	if h.v2 {
+		add("memory", "memory.max", memory, l.Memory > 0)
+		add("memory", "memory.swap.max", swap, false) // missing without swap accounting
+		add("cpu", "cpu.max", quota+" "+strconv.Itoa(cpuPeriod), l.CPU > 0)
 		return all
 	}
-	add("memory", "", "memory.max", memory, l.Memory > 0)
-	add("memory", "", "memory.swap.max", swap, false) // missing without swap accounting
-	add("cpu", "", "cpu.max", quota+" "+strconv.Itoa(cpuPeriod), l.CPU > 0)
+
+	// In cgroup v1, these controllers use -1 for no limit.
+	if memory == "max" {
+		memory = "-1"
+	}
+	if quota == "max" {
+		quota = "-1"
+	}
+
+	// The memory+swap limit must never be below the memory limit, so lift it first and set it
+	// last. Its file is missing without swap accounting, which is not an error.
+	add("memory", "memory.memsw.limit_in_bytes", "-1", false)
+	add("memory", "memory.limit_in_bytes", memory, l.Memory > 0)
+	if l.Memory > 0 {
+		add("memory", "memory.memsw.limit_in_bytes", memory, false)
+	}
+	add("cpu", "cpu.cfs_period_us", strconv.Itoa(cpuPeriod), l.CPU > 0)
+	add("cpu", "cpu.cfs_quota_us", quota, l.CPU > 0)
 	return all
 }
 
@@ -301,15 +310,23 @@ func (g *group) killEach(h *hierarchy, dir string) {
 
 // freezer returns a function that freezes or thaws a group, or nil if the hierarchy has no freezer.
 func freezer(h *hierarchy) func(f files, dir string, stop bool) {
-	var file, stopped, thawed, status, done string
+	var file, stopped, thawed string // the control file and its two values
+	var status, done string          // the status file, and its line once the group is frozen
 	switch {
 	case h.v2:
-		file, stopped, thawed, status, done = "cgroup.freeze", "1", "0", "cgroup.events", "frozen 1"
+		file = "cgroup.freeze"
+		stopped, thawed = "1", "0"
+		status = "cgroup.events"
+		done = "frozen 1"
 	case h.has("freezer"):
-		file, stopped, thawed, status, done = "freezer.state", "FROZEN", "THAWED", "freezer.state", "FROZEN"
+		file = "freezer.state"
+		stopped, thawed = "FROZEN", "THAWED"
+		status = "freezer.state"
+		done = "FROZEN"
 	default:
 		return nil
 	}
+
 	return func(f files, dir string, stop bool) {
 		if !stop {
 			_ = f.write(path.Join(dir, file), thawed) // retried by the next kill
@@ -318,11 +335,14 @@ func freezer(h *hierarchy) func(f files, dir string, stop bool) {
 		if f.write(path.Join(dir, file), stopped) != nil {
 			return // kill without freezing
 		}
-		for deadline := time.Now().Add(freezeTimeout); time.Now().Before(deadline); <-time.After(time.Millisecond) {
+
+		deadline := time.Now().Add(freezeTimeout)
+		for time.Now().Before(deadline) {
 			b, err := f.read(path.Join(dir, status))
 			if err != nil || strings.Contains("\n"+string(b), "\n"+done) {
 				return
 			}
+			<-time.After(time.Millisecond)
 		}
 	}
 }
@@ -379,6 +399,7 @@ func (g *group) leave() {
 		return
 	}
 	g.unlock()
+
 	g.c.mu.Lock()
 	g.c.users[g.name]--
 	last := g.c.users[g.name] == 0
@@ -386,6 +407,7 @@ func (g *group) leave() {
 		delete(g.c.users, g.name)
 	}
 	g.c.mu.Unlock()
+
 	if !last || g.removeSoon() {
 		return
 	}
@@ -399,13 +421,15 @@ func (g *group) leave() {
 // removeSoon removes the group unless it has live processes. It retries, because the kernel
 // releases a group shortly after its last process exits.
 func (g *group) removeSoon() bool {
-	for deadline := time.Now().Add(removeTimeout); ; <-time.After(time.Millisecond) {
+	deadline := time.Now().Add(removeTimeout)
+	for {
 		if g.c.remove(g.name) {
 			return true
 		}
 		if time.Now().After(deadline) || g.alive() {
 			return false
 		}
+		<-time.After(time.Millisecond)
 	}
 }
 
@@ -422,6 +446,7 @@ func (g *group) alive() bool {
 // createIn makes a new process start inside a v2 cgroup.
 func createIn(attr *syscall.SysProcAttr, dir *os.File) {
 	if dir != nil {
-		attr.UseCgroupFD, attr.CgroupFD = true, int(dir.Fd())
+		attr.UseCgroupFD = true
+		attr.CgroupFD = int(dir.Fd())
 	}
 }

@@ -92,7 +92,9 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	if err := ctx.Err(); err != nil {
 		return Exit{}, context.Cause(ctx)
 	}
-	k, exited := kept(spec.Kept), make(exitNotifier, 1)
+
+	k := kept(spec.Kept)
+	exited := make(exitNotifier, 1)
 	switch err := os.Mkdir(spec.Kept, 0o700); {
 	case errors.Is(err, fs.ErrExist): // started by an earlier agent process
 	case err != nil:
@@ -124,15 +126,26 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	if err != nil {
 		return err
 	}
+
 	order := keeperOrder{Spec: keptSpec{
-		Args: spec.Args, Env: spec.Env, Dir: spec.Dir, User: spec.User, Mark: spec.Mark,
-		Timeout: spec.Timeout, Grace: spec.Grace, Drain: spec.Drain, DrainLimit: spec.DrainLimit, Limits: spec.Limits, KeptOutput: spec.KeptOutput,
+		Args:        spec.Args,
+		Env:         spec.Env,
+		Dir:         spec.Dir,
+		User:        spec.User,
+		Mark:        spec.Mark,
+		Timeout:     spec.Timeout,
+		Grace:       spec.Grace,
+		Drain:       spec.Drain,
+		DrainLimit:  spec.DrainLimit,
+		Limits:      spec.Limits,
+		KeptOutput:  spec.KeptOutput,
 		StopsItself: spec.StopsItself,
 	}}
 	spec.Cgroups = spec.Cgroups.current()
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
 	}
+
 	// Send the keeper its instructions through a pipe instead of a file, because the environment
 	// may contain secrets.
 	stdin, w, err := os.Pipe()
@@ -140,9 +153,14 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 		return err
 	}
 	defer w.Close()
+
 	_, err = Start(context.Background(), Spec{
-		Args: []string{ownBinary(), KeeperCommand, string(k)},
-		Mark: spec.Mark + "/keeper", Cgroups: spec.Cgroups, Stdin: stdin, Stdout: exited, awaitsOrder: true,
+		Args:        []string{ownBinary(), KeeperCommand, string(k)},
+		Mark:        spec.Mark + "/keeper",
+		Cgroups:     spec.Cgroups,
+		Stdin:       stdin,
+		Stdout:      exited,
+		awaitsOrder: true,
 		Spawned: func(id Identity) error {
 			id.Mark = spec.Mark // the child's mark, which identifies its descendants
 			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
@@ -154,6 +172,7 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	if err != nil {
 		return err
 	}
+
 	// Write errors can be ignored: a keeper with incomplete instructions runs nothing, and is
 	// reported as lost.
 	_ = w.SetWriteDeadline(time.Now().Add(keeperStopTimeout))
@@ -169,7 +188,11 @@ func ownBinary() string {
 		return own
 	}
 	onDisk, err := os.Stat(path)
-	if running, err2 := os.Stat(own); err != nil || err2 != nil || !os.SameFile(onDisk, running) {
+	if err != nil {
+		return own
+	}
+	running, err := os.Stat(own)
+	if err != nil || !os.SameFile(onDisk, running) {
 		return own
 	}
 	return path
@@ -177,20 +200,27 @@ func ownBinary() string {
 
 // follow forwards the child's output until it exits.
 func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit, error) {
-	stdout, stderr := k.reader("stdout", spec.Stdout), k.reader("stderr", spec.Stderr)
+	stdout := k.reader("stdout", spec.Stdout)
 	defer stdout.close()
+	stderr := k.reader("stderr", spec.Stderr)
 	defer stderr.close()
+
 	done := ctx.Done()
 	var stopDeadline <-chan time.Time
 	ticker := time.NewTicker(keeperPollInterval)
 	defer ticker.Stop()
+
 	for {
 		r, err := k.record()
 		if err == nil && !r.Over && !alive(r.Keeper) {
-			if r, err = k.record(); !r.Over { // the keeper may have written the final record just before exiting
+			// The keeper may have written the final record just before exiting.
+			r, err = k.record()
+			if !r.Over {
 				err = ErrLost
 			}
 		}
+
+		// Read the output after the record, so that it is complete if the record is final.
 		stdout.forward()
 		stderr.forward()
 		switch {
@@ -206,6 +236,7 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 			}
 			return r.Exit, nil
 		}
+
 		select {
 		case <-ticker.C:
 		case <-exited:
@@ -272,6 +303,7 @@ func Keep(ctx context.Context, dir string) error {
 	if dir == forkerArgument {
 		return serveForks()
 	}
+
 	k := kept(dir)
 	b, err := io.ReadAll(os.Stdin)
 	if err != nil {
@@ -285,25 +317,50 @@ func Keep(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	c := &Cgroups{files: osFiles{}, users: map[string]int{}}
 	for _, g := range order.Groups {
 		c.hierarchies = append(c.hierarchies, &hierarchy{v2: g.V2, base: g.Base, controllers: g.Controllers})
 	}
+
 	s := order.Spec
-	stdout, stderr := k.keep("stdout", s.KeptOutput), k.keep("stderr", s.KeptOutput)
+	stdout := k.keep("stdout", s.KeptOutput)
+	stderr := k.keep("stderr", s.KeptOutput)
 	r.Exit, err = Run(ctx, Spec{
-		Args: s.Args, Env: s.Env, Dir: s.Dir, User: s.User, Mark: s.Mark, Timeout: s.Timeout, Grace: s.Grace, Drain: s.Drain,
-		DrainLimit: s.DrainLimit, Limits: s.Limits, Cgroups: c, Stdout: stdout, Stderr: stderr, StopsItself: s.StopsItself,
+		Args:        s.Args,
+		Env:         s.Env,
+		Dir:         s.Dir,
+		User:        s.User,
+		Mark:        s.Mark,
+		Timeout:     s.Timeout,
+		Grace:       s.Grace,
+		Drain:       s.Drain,
+		DrainLimit:  s.DrainLimit,
+		Limits:      s.Limits,
+		Cgroups:     c,
+		Stdout:      stdout,
+		Stderr:      stderr,
+		StopsItself: s.StopsItself,
 	})
 	if err != nil {
 		r.Failed = err.Error()
 	}
-	r.Over, r.Exit.Stdout, r.Exit.Stderr = true, stdout.printed(), stderr.printed()
+
+	r.Over = true
+	r.Exit.Stdout = stdout.printed()
+	r.Exit.Stderr = stderr.printed()
 	if err := errors.Join(stdout.err, stderr.err); err != nil {
 		r.Lost = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
-	for { // retry while the disk is full
-		if err = k.write(r); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+	return k.finish(r)
+}
+
+// finish writes the final record and notifies the agent. It retries while the disk is full.
+func (k kept) finish(r keptRecord) error {
+	for {
+		err := k.write(r)
+		diskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		if !diskFull {
 			_, _ = os.Stdout.WriteString("\n") // the agent may have exited
 			return err
 		}
@@ -330,7 +387,8 @@ func (s *outputFile) Write(b []byte) (int, error) {
 	_, _ = s.hash.Write(b) // a hash never fails
 	s.total += uint64(len(b))
 	n := min(int64(len(b)), s.left)
-	if s.left -= n; n > 0 && s.err == nil {
+	s.left -= n
+	if n > 0 && s.err == nil {
 		_, s.err = s.f.Write(b[:n])
 	}
 	_, _ = s.tail.Write(b[n:]) // it never fails

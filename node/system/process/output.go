@@ -14,8 +14,10 @@ type Capture struct {
 // Output is Run that also returns the child's output. Spec.Stdout and Spec.Stderr, if set,
 // receive all of it. Exceeding a limit is not an error and does not stop the child.
 func Output(ctx context.Context, spec Spec, c Capture) (stdout, stderr *Buffer, exit Exit, err error) {
-	stdout, stderr = &Buffer{Limit: c.Stdout}, &Buffer{Limit: c.Stderr, Tail: c.StderrTail}
-	spec.Stdout, spec.Stderr = stdout.tee(spec.Stdout), stderr.tee(spec.Stderr)
+	stdout = &Buffer{Limit: c.Stdout}
+	stderr = &Buffer{Limit: c.Stderr, Tail: c.StderrTail}
+	spec.Stdout = stdout.tee(spec.Stdout)
+	spec.Stderr = stderr.tee(spec.Stderr)
 	exit, err = Run(ctx, spec)
 	return stdout, stderr, exit, err
 }
@@ -31,7 +33,10 @@ type Buffer struct {
 
 func (b *Buffer) Write(p []byte) (int, error) {
 	over := max(0, len(b.Bytes)+len(p)-b.Limit)
-	if b.Truncated = b.Truncated || over > 0; b.Tail {
+	if over > 0 {
+		b.Truncated = true
+	}
+	if b.Tail {
 		b.Bytes = append(b.Bytes, p...)[over:]
 	} else {
 		b.Bytes = append(b.Bytes, p[:len(p)-over]...)

@@ -272,11 +272,14 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Process{spec: spec, done: make(chan struct{}), wrote: make(chan struct{}, 1)}
-	if p.group, err = spec.Cgroups.join(spec.Mark, spec.Limits); err != nil {
+	p.group, err = spec.Cgroups.join(spec.Mark, spec.Limits)
+	if err != nil {
 		// Commands must still run on a host with broken cgroups.
 		p.exit.Uncontained = err.Error()
 	}
+
 	g, err := p.spawn()
 	if err != nil {
 		p.closePipes()
@@ -284,6 +287,8 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 		return nil, err
 	}
 	p.exit.Unbound = p.group.failedLimits()
+
+	// Record the child before its gate opens, so that nothing runs that a later agent cannot find.
 	if spec.Spawned != nil {
 		if err := spec.Spawned(p.id); err != nil {
 			g.shut()
@@ -295,6 +300,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 		p.abandon()
 		return nil, fmt.Errorf("start %s: %w", spec.Args[0], err)
 	}
+
 	for _, pump := range p.pumps {
 		go pump.run(p.wrote)
 	}
@@ -332,6 +338,7 @@ func (s Spec) checked() (Spec, error) {
 	if slices.ContainsFunc(s.Args, hasNUL) {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: an argument contains a NUL byte", s.Args[0])
 	}
+
 	s.Dir = cmp.Or(s.Dir, rootDir)
 	if !filepath.IsAbs(s.Dir) || hasNUL(s.Dir) {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: working directory %.200q is not an absolute path", s.Args[0], s.Dir)
@@ -345,8 +352,10 @@ func (s Spec) checked() (Spec, error) {
 	if s.Timeout < 0 || s.Grace < 0 || s.Drain < 0 {
 		return s, fleet.Errorf(fleet.Invalid, "start %s: timeouts must not be negative", s.Args[0])
 	}
+
 	s.Grace = cmp.Or(s.Grace, DefaultGrace)
 	s.Drain = cmp.Or(s.Drain, DefaultDrain)
+
 	switch info, err := os.Stat(s.Dir); {
 	case errors.Is(err, os.ErrNotExist):
 		return s, fleet.Errorf(fleet.NotFound, "working directory %s does not exist", s.Dir)
@@ -378,13 +387,16 @@ func (p *Process) supervise(ctx context.Context) {
 	if p.spec.Timeout > 0 {
 		deadline = time.After(p.spec.Timeout)
 	}
+
 	select {
 	case <-w.ended:
 	case <-deadline:
 		p.exit.TimedOut = true
 	case <-ctx.Done():
-		p.exit.Cancelled, p.interrupted = true, errors.Is(context.Cause(ctx), ErrDetached)
+		p.exit.Cancelled = true
+		p.interrupted = errors.Is(context.Cause(ctx), ErrDetached)
 	}
+
 	var before pressure
 	select {
 	case <-w.ended:
@@ -399,6 +411,7 @@ func (p *Process) supervise(ctx context.Context) {
 		// Reap the child only after its tree is gone, so that its PID cannot be reused.
 		p.exit.Survivors = p.killTree(w.ended)
 	}
+
 	p.exit.Code = -1
 	close(w.reap)
 	select {
@@ -407,10 +420,16 @@ func (p *Process) supervise(ctx context.Context) {
 		p.exit.Code, p.exit.Signal = exitCode(p.cmd.ProcessState)
 	default: // in uninterruptible sleep; the watcher reaps it later
 	}
+
 	p.drain(ctx, deadline)
 	after := p.group.since()
-	p.exit.MemoryKills, p.exit.TasksRefused = max(after.kills, before.kills), max(after.refusals, before.refusals)
-	if after.refusals > 0 && !p.exit.TimedOut && !p.exit.Cancelled && !p.spec.SpareDaemons {
+	p.exit.MemoryKills = max(after.kills, before.kills)
+	p.exit.TasksRefused = max(after.refusals, before.refusals)
+
+	// A fork bomb's first process exits at once, so a child that reached the task limit may not
+	// leave daemons behind.
+	exitedByItself := !p.exit.TimedOut && !p.exit.Cancelled
+	if after.refusals > 0 && exitedByItself && !p.spec.SpareDaemons {
 		p.exit.Overrun, p.exit.Survivors = p.killLeft()
 	} else if p.spec.Attached != nil {
 		_, p.exit.Survivors = p.killLeft()
@@ -421,18 +440,24 @@ func (p *Process) supervise(ctx context.Context) {
 // awaitOutput returns when both outputs are closed or must be cut off.
 func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
 	idle := patienceOf(p.spec)
-	limit, stop := max(idle, p.spec.DrainLimit), ctx.Done()
+	limit := max(idle, p.spec.DrainLimit)
+	stop := ctx.Done()
 	if limit == idle || p.exit.TimedOut || p.exit.Cancelled {
-		limit, stop, deadline = idle, nil, nil
+		// Wait for one drain period, which is neither extended nor cut short.
+		limit = idle
+		stop = nil
+		deadline = nil
 	}
+
 	end := time.After(limit)
 	for open := p.pumps; len(open) > 0; {
 		select {
 		case <-open[0].done:
 			open = open[1:]
-		case <-p.wrote:
+		case <-p.wrote: // restarts the idle timer
 		case <-stop:
-			stop, end = nil, time.After(lastOutput)
+			stop = nil
+			end = time.After(lastOutput)
 		case <-deadline:
 			end = time.After(lastOutput)
 		case <-time.After(idle):
@@ -505,11 +530,14 @@ func (p *pump) run(wrote chan<- struct{}) {
 	defer close(p.done)
 	buf := make([]byte, firstPumpSize)
 	grow := sync.OnceFunc(func() { buf = make([]byte, pumpSize) })
-	for last := false; ; {
+
+	last := false // interrupt was called, so only buffered data is still read
+	for {
 		if last {
 			// Read the data still buffered in the pipe, even if a slow writer used up the drain period.
 			_ = p.r.SetReadDeadline(time.Now().Add(finalReadTimeout)) // deadlines already worked on this pipe
 		}
+
 		n, err := p.r.Read(buf)
 		if n > 0 && p.w != nil && p.err == nil {
 			_, p.err = p.w.Write(buf[:n])
@@ -520,6 +548,7 @@ func (p *pump) run(wrote chan<- struct{}) {
 			default:
 			}
 		}
+
 		switch {
 		case err != nil && !last && errors.Is(err, os.ErrDeadlineExceeded):
 			last = true
@@ -527,7 +556,8 @@ func (p *pump) run(wrote chan<- struct{}) {
 		case err != nil:
 			return
 		case last:
-			if buf = buf[n:]; len(buf) == 0 { // stop after one pipe buffer
+			buf = buf[n:]
+			if len(buf) == 0 { // stop after one pipe buffer
 				return
 			}
 		case n == len(buf):
@@ -543,7 +573,9 @@ func (p *pump) interrupt() {
 	}
 }
 
-func (p *pump) close() { p.once.Do(func() { _ = p.r.Close() }) }
+func (p *pump) close() {
+	p.once.Do(func() { _ = p.r.Close() })
+}
 
 func (p *Process) closePipes() {
 	for _, pump := range p.pumps {

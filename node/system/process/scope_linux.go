@@ -67,6 +67,7 @@ func (c *Cgroups) current() *Cgroups {
 	s := c.scope
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	select {
 	case <-s.ended:
 		s.groups = nil
@@ -74,12 +75,14 @@ func (c *Cgroups) current() *Cgroups {
 	}
 	if s.groups == nil && !time.Now().Before(s.retry) {
 		unit := scopePrefix + strings.ToLower(rand.Text()[:8]) + ".scope"
-		if s.ended, s.err = s.start(unit); s.err == nil {
+		s.ended, s.err = s.start(unit)
+		if s.err == nil {
 			s.groups = c.inScope(unit)
 		} else {
 			s.retry = time.Now().Add(scopeRetry)
 		}
 	}
+
 	if s.groups == nil {
 		return c
 	}
@@ -144,8 +147,10 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := Start(context.Background(), Spec{
-		Args: []string{ownBinary(), KeeperCommand, anchorArgument}, Stdin: stdin,
+		Args:  []string{ownBinary(), KeeperCommand, anchorArgument},
+		Stdin: stdin,
 		Spawned: func(id Identity) error {
 			ctx, cancel := context.WithTimeout(context.Background(), scopeTimeout)
 			defer cancel()
@@ -160,6 +165,8 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 		_ = hold.Close() // nothing was written
 		return nil, err
 	}
+
+	// The anchor exits at the end of its input, so hold the pipe open for as long as it runs.
 	go func() {
 		defer hold.Close()
 		p.Wait()
@@ -170,6 +177,7 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 // moveToScope creates the unit and waits until the process is in it.
 func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 	tracked := slices.DeleteFunc(slices.Clone(c.hierarchies), func(h *hierarchy) bool { return h.slice == "" })
+
 	// systemd's own socket works without a D-Bus daemon.
 	bus, err := dbus.Dial("unix:path=/run/systemd/private", dbus.WithContext(ctx))
 	if err != nil {
@@ -179,6 +187,7 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil {
 		return err
 	}
+
 	type property struct {
 		Name  string
 		Value any
@@ -197,10 +206,13 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 		Name       string
 		Properties []property
 	}
+
 	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
-	if err := manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager.StartTransientUnit", 0, unit, "fail", properties, auxiliary).Err; err != nil {
+	const method = "org.freedesktop.systemd1.Manager.StartTransientUnit"
+	if err := manager.CallWithContext(ctx, method, 0, unit, "fail", properties, auxiliary).Err; err != nil {
 		return err
 	}
+
 	for _, h := range tracked {
 		for !slices.Contains(c.procs(path.Join(h.slice, unit)), pid) {
 			if !sleep.For(ctx, time.Millisecond) {

@@ -85,11 +85,13 @@ func (p *Process) spawn() (*gate, error) {
 		return nil, err
 	}
 	defer stdout.Close()
+
 	stderr, err := p.pipe(p.spec.Stderr)
 	if err != nil {
 		return nil, err
 	}
 	defer stderr.Close()
+
 	held, opener, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("pipe for %s: %w", p.spec.Args[0], err)
@@ -111,6 +113,7 @@ func (p *Process) spawn() (*gate, error) {
 		_ = stdout.Chown(int(credential.Uid), -1)
 		_ = stderr.Chown(int(credential.Uid), -1)
 	}
+
 	closeOnExec()
 	resetIgnoredSignals()
 	command := func() *exec.Cmd {
@@ -136,6 +139,7 @@ func (p *Process) spawn() (*gate, error) {
 		}
 		return nil, startError(p.spec, err)
 	}
+
 	p.id = identify(p.cmd.Process.Pid, p.spec.Mark)
 	if p.spec.awaitsOrder {
 		_ = g.open() // Start opens the gate again and reports any error
@@ -187,7 +191,9 @@ func reader(f *os.File) io.Reader {
 // discardRest starts a process that outlives this one, and reads a pipe until its writers close it.
 func discardRest(pipe *os.File) {
 	cmd := exec.Command("/bin/cat") //nolint:noctx // it must outlive the caller
-	cmd.Stdin, cmd.Dir, cmd.SysProcAttr = pipe, "/", &syscall.SysProcAttr{Setsid: true}
+	cmd.Stdin = pipe
+	cmd.Dir = "/"
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if cmd.Start() == nil { // otherwise the writers get SIGPIPE
 		go cmd.Wait() //nolint:errcheck // it only reaps the process
 	}

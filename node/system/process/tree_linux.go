@@ -51,13 +51,16 @@ func parseStat(line string) (stat, error) {
 	if len(fields) < 20 || len(fields[0]) != 1 {
 		return stat{}, fmt.Errorf("stat of %d: %d fields after the name", pid, len(fields))
 	}
+
 	s := stat{pid: pid, state: fields[0][0]}
-	for i, to := range map[int]*int{1: &s.parent, 2: &s.group, 3: &s.session} {
-		if *to, err = strconv.Atoi(fields[i]); err != nil {
+	for i, to := range []*int{&s.parent, &s.group, &s.session} {
+		*to, err = strconv.Atoi(fields[1+i])
+		if err != nil {
 			return stat{}, fmt.Errorf("stat of %d: %w", pid, err)
 		}
 	}
-	if s.start, err = strconv.ParseUint(fields[19], 10, 64); err != nil {
+	s.start, err = strconv.ParseUint(fields[19], 10, 64)
+	if err != nil {
 		return stat{}, fmt.Errorf("stat of %d: %w", pid, err)
 	}
 	return s, nil
@@ -126,18 +129,10 @@ func (t tree) members() []stat {
 
 // walk returns the members, and whether spareOlder excluded any process.
 func (t tree) walk() (members []stat, spared bool) {
-	pids := map[int]bool{}
-	if dir, err := os.Open("/proc"); err == nil {
-		names, _ := dir.Readdirnames(-1) // use partial results after an error
-		_ = dir.Close()                  // opened read-only
-		for _, name := range names {
-			if pid, err := strconv.Atoi(name); err == nil {
-				pids[pid] = true
-			}
-		}
-	}
+	pids := listPIDs()
 	inside := t.group.processes()
 	maps.Copy(pids, inside) // may include processes started after /proc was listed
+
 	self := os.Getpid()
 	ours := t.ownsPID()
 	var all []stat
@@ -151,20 +146,25 @@ func (t tree) walk() (members []stat, spared bool) {
 			continue
 		}
 		all = append(all, s)
-		in[pid] = inside[pid] || ours && (pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID) || marked(pid, t.id.Mark)
+
+		relatedByID := pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID
+		related := ours && relatedByID
+		in[pid] = inside[pid] || related || marked(pid, t.id.Mark)
 		if start, ok := t.seen[pid]; ok && start == s.start {
 			in[pid] = true
 		}
 	}
 	addDescendants(in, all)
+
 	older := map[int]bool{}
 	for _, s := range all {
-		if t.spareOlder && in[s.pid] && (s.start < t.id.Start || s.start == t.id.Start && s.pid < t.id.PID) {
+		if t.spareOlder && in[s.pid] && s.predates(t.id) {
 			older[s.pid] = true
 		}
 	}
 	addDescendants(older, all)
 	all = slices.DeleteFunc(all, func(s stat) bool { return !in[s.pid] || older[s.pid] })
+
 	for _, s := range all {
 		if t.seen != nil {
 			t.seen[s.pid] = s.start
@@ -173,13 +173,40 @@ func (t tree) walk() (members []stat, spared bool) {
 	return all, len(older) > 0
 }
 
+// listPIDs returns the processes in /proc, as far as it can be read.
+func listPIDs() map[int]bool {
+	pids := map[int]bool{}
+	dir, err := os.Open("/proc")
+	if err != nil {
+		return pids
+	}
+	names, _ := dir.Readdirnames(-1) // use partial results after an error
+	_ = dir.Close()                  // opened read-only
+
+	for _, name := range names {
+		if pid, err := strconv.Atoi(name); err == nil {
+			pids[pid] = true
+		}
+	}
+	return pids
+}
+
+// predates reports whether s started before id. Within one clock tick, the lower PID is older.
+func (s stat) predates(id Identity) bool {
+	if s.start != id.Start {
+		return s.start < id.Start
+	}
+	return s.pid < id.PID
+}
+
 // addDescendants extends a set of process IDs by their descendants.
 func addDescendants(set map[int]bool, all []stat) {
 	for grown := true; grown; {
 		grown = false
 		for _, s := range all {
 			if !set[s.pid] && set[s.parent] {
-				set[s.pid], grown = true, true
+				set[s.pid] = true
+				grown = true
 			}
 		}
 	}
@@ -194,9 +221,14 @@ func (t tree) ownsPID() bool {
 	if s, err := readStat(t.id.PID); err == nil {
 		return s.start == t.id.Start
 	}
+
+	// The child is gone, but a known member may still hold its PID as a group or session ID.
 	for pid, start := range t.seen {
 		s, err := readStat(pid)
-		if err == nil && s.start == start && (s.group == t.id.PID || s.session == t.id.PID) {
+		if err != nil || s.start != start {
+			continue
+		}
+		if s.group == t.id.PID || s.session == t.id.PID {
 			return true
 		}
 	}
@@ -257,7 +289,8 @@ func (p *Process) killLeft() (any bool, survivors int) {
 	if p.group == nil || !p.group.alive() {
 		return false, 0
 	}
-	_, survivors = tree{id: p.id, group: p.group, seen: map[int]uint64{}}.kill(closed)
+	t := tree{id: p.id, group: p.group, seen: map[int]uint64{}}
+	_, survivors = t.kill(closed)
 	return true, survivors
 }
 
@@ -276,6 +309,7 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 		for _, s := range members {
 			signalOne(s, syscall.SIGKILL)
 		}
+
 		if t.waitGone(ended, 50*time.Millisecond) {
 			return len(t.seen), 0
 		}
@@ -341,6 +375,7 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	if id.PID <= 1 || id.Boot == "" || id.Boot != boot {
 		return 0, nil
 	}
+
 	// If the child is gone, a process group or session with its ID may belong to a later process.
 	// Only the cgroup and the mark are reliable then.
 	s, err := readStat(id.PID)
@@ -351,6 +386,7 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, spareOlder: spareOlder, seen: map[int]uint64{}}
 	defer t.group.leave()
 	killed, survivors := t.kill(closed)

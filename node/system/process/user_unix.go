@@ -43,6 +43,7 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 	if !safeName(name) {
 		return Account{}, false, nil
 	}
+
 	number := ""
 	if numberPattern.MatchString(name) {
 		// Digits can also be a user name, but getent always treats them as a UID. Reject UID 0, which
@@ -57,6 +58,7 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		number = strconv.FormatUint(n, 10)
 		name = number
 	}
+
 	out, err := runTool("getent", "passwd", name)
 	var exit *exec.ExitError
 	switch {
@@ -112,6 +114,7 @@ func groupsOf(runTool func(program string, args ...string) (string, error), name
 			ids = strings.Fields(out)
 		}
 	}
+
 	if len(ids) == 0 { // id is missing or does not know the user; fall back to /etc/group
 		u, err := user.Lookup(name)
 		if err == nil {
@@ -121,6 +124,7 @@ func groupsOf(runTool func(program string, args ...string) (string, error), name
 			return nil, fmt.Errorf("groups of user %.64q: %w", name, err)
 		}
 	}
+
 	groups := make([]uint32, 0, len(ids)+1)
 	for _, id := range append(ids, primary) {
 		n, err := strconv.ParseUint(id, 10, 32)
@@ -136,6 +140,7 @@ func groupsOf(runTool func(program string, args ...string) (string, error), name
 func runTool(program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), directoryTimeout)
 	defer cancel()
+
 	var path string
 	for _, dir := range []string{"/usr/bin", "/bin"} {
 		if p := filepath.Join(dir, program); isFile(p) {
@@ -145,6 +150,7 @@ func runTool(program string, args ...string) (string, error) {
 	if path == "" {
 		return "", os.ErrNotExist
 	}
+
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C"}
 	cmd.Dir = rootDir
