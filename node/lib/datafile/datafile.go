@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"fleet/node/lib/savedtext"
 )
@@ -128,6 +129,7 @@ func Parse(b []byte, o Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	o.MaxValues = cmp.Or(o.MaxValues, MaxValues)
 	root, err := parse(text, o)
 	if err != nil {
@@ -138,7 +140,13 @@ func Parse(b []byte, o Options) (*Node, error) {
 			return nil, err
 		}
 	}
-	r := resolver{budget: budget{max: o.MaxValues}, Options: o, bytes: len(text) + maxGrowth, anchors: map[string]*Node{}}
+
+	r := resolver{
+		budget:  budget{max: o.MaxValues},
+		Options: o,
+		bytes:   len(text) + maxGrowth,
+		anchors: map[string]*Node{},
+	}
 	return r.resolve(root, 0, 0)
 }
 
@@ -149,17 +157,21 @@ func bracketed(text []byte) bool {
 }
 
 func parse(text []byte, o Options) (*Node, error) {
-	if o.Format == YAML || o.Format == Detect && !bracketed(text) {
+	detectedYAML := o.Format == Detect && !bracketed(text)
+	if o.Format == YAML || detectedYAML {
 		return parseYAML(text, o)
 	}
+
 	root, err := parseJSON(text, o)
 	var asJSON, asYAML *Error
 	if o.Format == JSON || !errors.As(err, &asJSON) || asJSON.limit {
 		return root, err
 	}
-	// If both parsers fail, report the error of the one that got further.
-	if root, err = parseYAML(text, o); errors.As(err, &asYAML) &&
-		(asJSON.Line > asYAML.Line || asJSON.Line == asYAML.Line && asJSON.Column >= asYAML.Column) {
+
+	// YAML can start with a bracket too. If both parsers fail, report the error of the one that
+	// got further.
+	root, err = parseYAML(text, o)
+	if errors.As(err, &asYAML) && !asJSON.before(asYAML.Position) {
 		err = asJSON.Errorf("invalid JSON or YAML: %s", strings.TrimPrefix(asJSON.Text, "JSON: "))
 	}
 	return root, err
@@ -194,6 +206,7 @@ func ExplainSpace(b []byte, err error) error {
 	if errors.As(err, &e) && (e.limit || strings.Contains(e.Text, "no-break space")) {
 		return err
 	}
+
 	text, _ := savedtext.UTF8(b) // nil if it is not text
 	if !bytes.Contains(text, []byte(noBreakSpace)) {
 		return err
@@ -220,13 +233,21 @@ func explainStart(text []byte, err error) error {
 	return err
 }
 
+// before reports whether p is earlier in the file than q.
+func (p Position) before(q Position) bool {
+	if p.Line != q.Line {
+		return p.Line < q.Line
+	}
+	return p.Column < q.Column
+}
+
 // advance returns the position after text, which starts at p.
 func (p Position) advance(text []byte) Position {
 	for _, c := range text {
 		switch {
 		case c == '\n':
 			p = Position{p.Line + 1, 1}
-		case c&0xC0 != 0x80: // the first byte of a character
+		case utf8.RuneStart(c):
 			p.Column++
 		}
 	}

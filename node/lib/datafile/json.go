@@ -22,7 +22,12 @@ func parseJSON(text []byte, o Options) (*Node, error) {
 }
 
 func newJSONParser(text []byte, maxValues int) *jsonParser {
-	p := &jsonParser{budget: budget{max: maxValues}, dec: json.NewDecoder(bytes.NewReader(text)), text: text, at: Position{1, 1}}
+	p := &jsonParser{
+		budget: budget{max: maxValues},
+		dec:    json.NewDecoder(bytes.NewReader(text)),
+		text:   text,
+		at:     Position{1, 1},
+	}
 	p.dec.UseNumber()
 	return p
 }
@@ -45,7 +50,8 @@ func (p *jsonParser) position() Position {
 	for end < len(p.text) && strings.IndexByte(" \t\r\n,:", p.text[end]) >= 0 {
 		end++
 	}
-	p.at, p.offset = p.at.advance(p.text[p.offset:end]), end
+	p.at = p.at.advance(p.text[p.offset:end])
+	p.offset = end
 	return p.at
 }
 
@@ -69,6 +75,7 @@ func (p *jsonParser) value(depth int) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Node{Position: at}
 	switch t := t.(type) {
 	case string:
@@ -87,7 +94,7 @@ func (p *jsonParser) value(depth int) (*Node, error) {
 				return nil, err
 			}
 		}
-		_, _, err = p.token()
+		_, _, err = p.token() // the closing bracket
 	}
 	return n, err
 }
@@ -99,6 +106,7 @@ func (p *jsonParser) entry(n *Node, depth int) error {
 		n.Items = append(n.Items, item)
 		return err
 	}
+
 	t, at, err := p.token()
 	if err != nil {
 		return err

@@ -19,16 +19,19 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 	at := n.Position
 	if r.via != nil {
 		at = r.via.Position
-		if r.aliased++; r.aliased > maxAliased {
+		r.aliased++
+		if r.aliased > maxAliased {
 			return nil, at.overLimit("aliases expand to more than %d values", maxAliased)
 		}
 	}
 	if err := r.take(at, depth); err != nil {
 		return nil, err
 	}
-	if r.bytes -= path + len(n.Text); r.bytes < 0 {
+	r.bytes -= path + len(n.Text)
+	if r.bytes < 0 {
 		return nil, at.overLimit("aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
 	}
+
 	switch n.Kind {
 	case anchor:
 		r.keep++
@@ -50,7 +53,8 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		list := r.writable(n)
 		for i, item := range n.Items {
 			var err error
-			if list.Items[i], err = r.resolve(item, depth+1, path); err != nil {
+			list.Items[i], err = r.resolve(item, depth+1, path)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -70,8 +74,10 @@ func (r *resolver) writable(n *Node) *Node {
 }
 
 func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
-	m, pairs := r.writable(n), n.Pairs
+	pairs := n.Pairs // m may be n itself, whose pairs are then rewritten in place
+	m := r.writable(n)
 	m.Pairs = m.Pairs[:0]
+
 	seen := make(map[string]bool, len(pairs))
 	var merged []*Node
 	for _, p := range pairs {
@@ -79,14 +85,17 @@ func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
 			return nil, p.Errorf("duplicate key %.64q", p.Key)
 		}
 		seen[p.Key] = true
+
 		var err error
-		if p.Value, err = r.resolve(p.Value, depth+1, path+len(p.Key)); err != nil {
+		p.Value, err = r.resolve(p.Value, depth+1, path+len(p.Key))
+		if err != nil {
 			return nil, err
 		}
 		if p.KeyKind != mergeKey {
 			m.Pairs = append(m.Pairs, p)
 			continue
 		}
+
 		sources := []*Node{p.Value}
 		if p.Value.Kind == List {
 			sources = p.Value.Items
@@ -98,6 +107,7 @@ func (r *resolver) resolveMap(n *Node, depth, path int) (*Node, error) {
 		}
 		merged = append(merged, sources...)
 	}
+
 	for _, source := range merged { // the map's own keys win, then the earlier source
 		for _, p := range source.Pairs {
 			if !seen[p.Key] {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/goccy/go-yaml/scanner"
 	"github.com/goccy/go-yaml/token"
@@ -30,7 +31,9 @@ func scan(text []byte, emit func(*token.Token) error) error {
 	if err := checkScanCost(text); err != nil {
 		return err
 	}
-	for line := 0; len(text) > 0; {
+
+	line := 0 // lines before the window; the scanner counts from the window's start
+	for len(text) > 0 {
 		tokens, size, err := scanWindow(text)
 		var e *Error
 		if errors.As(err, &e) {
@@ -39,6 +42,7 @@ func scan(text []byte, emit func(*token.Token) error) error {
 		if err != nil {
 			return err
 		}
+
 		for _, t := range tokens {
 			if t.Type == token.CommentType {
 				continue
@@ -61,6 +65,7 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 			tokens, err = tokenize(string(text))
 			return tokens, len(text), err
 		}
+
 		// Try twice to find the end of the window. If the first attempt splits a value, the second
 		// ends the window just before the entry that contains the value.
 		end := limit
@@ -68,12 +73,16 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 			if size = lastEntry(text, end); size == 0 {
 				break
 			}
+
 			indent := len(text[size:]) - len(bytes.TrimLeft(text[size:], " "))
 			tokens, err = tokenize(string(text[:size+indent]) + sentinel + ":\n")
 			last := lastSeparator(tokens)
-			if err == nil && last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel {
+			endsWithSentinel := last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel
+			if err == nil && endsWithSentinel {
 				return tokens[:last-1], size, nil
 			}
+
+			// An unclosed quote may only mean that the window ends inside the value.
 			if err != nil && !strings.Contains(err.Error(), "could not find end character") {
 				return nil, 0, err
 			}
@@ -83,6 +92,7 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 			}
 		}
 	}
+
 	if err != nil {
 		return nil, 0, err
 	}
@@ -91,19 +101,22 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 
 // lastEntry returns the start of the last line at or before end that looks like an entry.
 func lastEntry(text []byte, end int) int {
-	for stop := min(len(text), end+window); end > 0; {
+	stop := min(len(text), end+window)
+	for end > 0 {
 		start := bytes.LastIndexByte(text[:end], '\n') + 1
 		if entryStart.Match(text[start:stop]) {
 			return start
 		}
-		end, stop = start-1, start
+		end = start - 1
+		stop = start
 	}
 	return 0
 }
 
 // lastSeparator returns the index of the last ":" or "-" outside brackets, or -1.
 func lastSeparator(tokens token.Tokens) int {
-	last, open := -1, 0
+	last := -1
+	open := 0
 	for i, t := range tokens {
 		switch t.Type {
 		case token.SequenceStartType, token.MappingStartType:
@@ -133,6 +146,7 @@ func tokenize(text string) (all token.Tokens, err error) {
 			all, err = nil, Position{1, 1}.Errorf("YAML: invalid syntax")
 		}
 	}()
+
 	var s scanner.Scanner
 	s.Init(text)
 	for {
@@ -166,15 +180,27 @@ const (
 
 // checkScanCost rejects text that would keep the scanner busy for more than a few seconds.
 func checkScanCost(text []byte) error {
-	var copied, reread, tabs, angles, blanks int64
-	at, blank := Position{1, 1}, true
+	var (
+		copied, reread int64 // estimated work; see maxCopied and maxReread
+		tabs           int64 // on this line
+		angles         int64 // consecutive < characters
+		blanks         int64 // consecutive blank lines
+	)
+	at := Position{1, 1}
+	blank := true // this line, so far
+
 	for _, c := range text {
-		if angles++; c != '<' {
+		if c == '<' {
+			angles++
+		} else {
 			angles = 0
 		}
+
 		switch c {
 		case '\n', '\r':
-			if blanks++; !blank {
+			if blank {
+				blanks++
+			} else {
 				blanks = 0
 			}
 			if blanks > freeBlanks {
@@ -184,13 +210,14 @@ func checkScanCost(text []byte) error {
 				return at.overLimit("YAML: too many consecutive blank lines")
 			}
 			at.Line++
-			tabs, blank = 0, true
+			tabs = 0
+			blank = true
 		case '\t':
 			reread += tabs
 			tabs++
 		default:
 			blank = blank && c == ' '
-			if c&0xC0 != 0x80 { // the first byte of a character
+			if utf8.RuneStart(c) {
 				reread += max(tabs, angles-1)
 			}
 		}

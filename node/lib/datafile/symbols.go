@@ -41,14 +41,33 @@ func (s *symbol) scalar() bool {
 
 var (
 	marks = map[token.Type]byte{
-		token.SequenceStartType: '[', token.SequenceEndType: ']', token.MappingStartType: '{', token.MappingEndType: '}',
-		token.CollectEntryType: ',', token.SequenceEntryType: '-', token.DocumentHeaderType: documentStart, token.DocumentEndType: documentEnd,
+		token.SequenceStartType:  '[',
+		token.SequenceEndType:    ']',
+		token.MappingStartType:   '{',
+		token.MappingEndType:     '}',
+		token.CollectEntryType:   ',',
+		token.SequenceEntryType:  '-',
+		token.DocumentHeaderType: documentStart,
+		token.DocumentEndType:    documentEnd,
 	}
 	kinds = map[token.Type]Kind{
-		token.NullType: Null, token.BoolType: Bool, token.FloatType: Number, token.InfinityType: Number, token.NanType: Number,
-		token.IntegerType: Integer, token.BinaryIntegerType: Integer, token.OctetIntegerType: Integer, token.HexIntegerType: Integer,
-		token.StringType: String, token.SingleQuoteType: String, token.DoubleQuoteType: String, token.MergeKeyType: mergeKey,
-		token.LiteralType: String, token.FoldedType: String, token.AnchorType: anchor, token.AliasType: alias,
+		token.NullType:          Null,
+		token.BoolType:          Bool,
+		token.FloatType:         Number,
+		token.InfinityType:      Number,
+		token.NanType:           Number,
+		token.IntegerType:       Integer,
+		token.BinaryIntegerType: Integer,
+		token.OctetIntegerType:  Integer,
+		token.HexIntegerType:    Integer,
+		token.StringType:        String,
+		token.SingleQuoteType:   String,
+		token.DoubleQuoteType:   String,
+		token.LiteralType:       String,
+		token.FoldedType:        String,
+		token.MergeKeyType:      mergeKey,
+		token.AnchorType:        anchor,
+		token.AliasType:         alias,
 	}
 
 	// failedEntry matches a map entry or list item that was scanned as plain text because it has a
@@ -65,21 +84,18 @@ type symbolizer struct {
 }
 
 func (z *symbolizer) add(t *token.Token) error {
-	if n := len(z.symbols); z.Frozen && n >= 2 && z.symbols[n-1].mark == documentStart && z.symbols[n-2].mark == documentStart {
+	if z.Frozen && z.afterEmptyDocument() {
 		return nil // the library ignores everything after an empty document
 	}
-	at, previous := positionOf(t), z.previous
+	at := positionOf(t)
+	previous := z.previous
 	z.previous = t
+
 	kind, known := kinds[t.Type]
 	tagged := previous != nil && previous.Type == token.TagType
 	switch {
 	case z.pending:
-		last := &z.symbols[len(z.symbols)-1]
-		if !known || kind == anchor || kind == alias || t.Indicator == token.BlockScalarIndicator || last.is(isBlock) && kind != String {
-			return last.Errorf("YAML: %s is not followed by a name or text", previous.Value)
-		}
-		last.text, z.pending = t.Value, false
-		return nil
+		return z.complete(t, previous)
 	case tagged && (!known || kind > String):
 		return at.Errorf("YAML: !!str is not followed by text")
 	case t.Type == token.MappingValueType:
@@ -93,19 +109,27 @@ func (z *symbolizer) add(t *token.Token) error {
 	case len(z.symbols) > 2*z.MaxValues+window:
 		return at.overLimit("more than %d values", z.MaxValues)
 	}
+
 	s := symbol{Position: at, text: t.Value, kind: kind, mark: marks[t.Type]}
 	if tagged {
 		s.kind = String
 	}
 	if t.Type == token.LiteralType || t.Type == token.FoldedType {
-		s.text, s.flags = "", isBlock
+		s.text = ""
+		s.flags = isBlock
 	}
 	z.pending = s.is(isBlock) || kind == anchor || kind == alias
-	if !z.Frozen && known && !z.pending && t.Indicator == token.NotIndicator {
+
+	// Correct the scanner's mistakes, except in stored content.
+	plain := known && !z.pending && t.Indicator == token.NotIndicator
+	if !z.Frozen && plain {
 		// The scanner drops the tabs inside plain text.
-		if written := strings.Trim(t.Origin, " \t\r\n"); written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
-			s.text, s.kind = written, String
+		written := strings.Trim(t.Origin, " \t\r\n")
+		if written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
+			s.text = written
+			s.kind = String
 		}
+
 		startsEntry := previous == nil || previous.Type == token.SequenceEntryType || previous.Position.Line < t.Position.Line
 		if startsEntry && strings.Contains(s.text, noBreakSpace) && failedEntry.MatchString(s.text) {
 			return at.Errorf(spaceAdvice, at.Line)
@@ -115,6 +139,27 @@ func (z *symbolizer) add(t *token.Token) error {
 		s.text = unquoteSingle(t)
 	}
 	z.symbols = append(z.symbols, s)
+	return nil
+}
+
+// afterEmptyDocument reports whether the last two symbols both start a document.
+func (z *symbolizer) afterEmptyDocument() bool {
+	n := len(z.symbols)
+	return n >= 2 && z.symbols[n-1].mark == documentStart && z.symbols[n-2].mark == documentStart
+}
+
+// complete takes the pending symbol's text from t. indicator is the &, *, | or > before t.
+func (z *symbolizer) complete(t, indicator *token.Token) error {
+	last := &z.symbols[len(z.symbols)-1]
+	kind, known := kinds[t.Type]
+	anotherIndicator := kind == anchor || kind == alias || t.Indicator == token.BlockScalarIndicator
+	blockWithoutText := last.is(isBlock) && kind != String
+	if !known || anotherIndicator || blockWithoutText {
+		return last.Errorf("YAML: %s is not followed by a name or text", indicator.Value)
+	}
+
+	last.text = t.Value
+	z.pending = false
 	return nil
 }
 
@@ -128,6 +173,7 @@ func unquoteSingle(t *token.Token) string {
 		return t.Value
 	}
 	folded := lineBreaks.ReplaceAllStringFunc(written[1:len(written)-1], func(breaks string) string {
+		// One line break folds into a space. Of several, the first is dropped.
 		return cmp.Or(strings.Repeat("\n", strings.Count(breaks, "\n")-1), " ")
 	})
 	return strings.ReplaceAll(folded, "''", "'")
@@ -143,13 +189,15 @@ func (z *symbolizer) colon(at Position, key *token.Token) error {
 	if s.mark != 0 || s.is(isKey|isBlock) || s.kind == anchor || s.kind == alias {
 		return at.Errorf("YAML: a key must be text; put a value that contains a colon in quotes")
 	}
+
 	s.flags |= isKey
 	written := strings.TrimLeft(key.Origin, " \r\n")
 	if s.kind == String && strings.ContainsAny(written, "\r\n") {
 		s.flags |= multiline
 	}
 	written = strings.TrimRight(written, " \r\n")
-	if key.Type == token.StringType && int(s.Line)+strings.Count(written, "\n")+strings.Count(written, "\r") != int(at.Line) {
+	lastLine := int(s.Line) + strings.Count(written, "\n") + strings.Count(written, "\r")
+	if key.Type == token.StringType && lastLine != int(at.Line) {
 		s.flags |= detached
 	}
 	return nil

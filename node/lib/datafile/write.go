@@ -35,6 +35,7 @@ func (w *writer) value(n *Node, indent string) {
 		w.WriteString("- ")
 		w.value(item, inner)
 	}
+
 	for i, p := range n.Pairs {
 		if i > 0 {
 			w.WriteString(indent)
@@ -52,6 +53,7 @@ func (w *writer) value(n *Node, indent string) {
 			w.value(p.Value, inner)
 		}
 	}
+
 	if len(n.Items)+len(n.Pairs) == 0 {
 		w.WriteString(leaf(n, indent) + "\n")
 	}
@@ -85,8 +87,14 @@ func leaf(n *Node, indent string) string {
 
 // fitsBlock reports whether s has several lines that a literal block keeps intact.
 func fitsBlock(s string) bool {
-	return strings.Contains(s, "\n") && s[0] != '\n' && !strings.Contains(s, " \n") && !strings.HasSuffix(s, "\n\n") &&
-		!token.IsNeedQuoted(s) && !strings.ContainsFunc(s, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
+	if !strings.Contains(s, "\n") {
+		return false
+	}
+	fragileSpace := s[0] == '\n' || strings.Contains(s, " \n") || strings.HasSuffix(s, "\n\n")
+	if fragileSpace || token.IsNeedQuoted(s) {
+		return false
+	}
+	return !strings.ContainsFunc(s, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
 }
 
 // ambiguous matches plain text that some reader takes for syntax, a number or a time.
@@ -95,7 +103,9 @@ var ambiguous = lazyregexp.New(`(?i)^(?:\? |---|\.\.\.|\d{4}-\d\d?-\d\d?(?:$|[t 
 
 func oneLine(s string) string {
 	_, err := strconv.ParseFloat(s, 64)
-	if err == nil || token.IsNeedQuoted(s) || ambiguous.MatchString(s) || strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
+	isNumber := err == nil
+	unprintable := strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
+	if isNumber || unprintable || token.IsNeedQuoted(s) || ambiguous.MatchString(s) {
 		return strconv.Quote(s)
 	}
 	return s

@@ -20,6 +20,7 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 			return nil, err
 		}
 	}
+
 	z := symbolizer{Options: o}
 	if err := scan(text, z.add); err != nil {
 		return nil, err
@@ -27,6 +28,7 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 	if z.pending && !z.symbols[len(z.symbols)-1].is(isBlock) {
 		return nil, positionOf(z.previous).Errorf("YAML: %s is not followed by a name", z.previous.Value)
 	}
+
 	p := yamlParser{budget: budget{max: o.MaxValues}, anchors: map[string]*Node{}}
 	var documents []*Node
 	for rest := z.symbols; len(rest) > 0; {
@@ -38,7 +40,9 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 			rest = rest[1:]
 			continue
 		}
-		p.rest, rest = rest[:end], rest[end:]
+		p.rest = rest[:end]
+		rest = rest[end:]
+
 		root, err := p.value(0)
 		if err != nil {
 			return nil, err
@@ -121,6 +125,7 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 	if err := p.take(s.Position, depth); err != nil {
 		return nil, err
 	}
+
 	n := &Node{Position: s.Position, Kind: s.kind}
 	switch {
 	case s.is(isKey):
@@ -132,6 +137,7 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 	case s.mark != 0, s.kind == mergeKey:
 		return nil, p.unexpected()
 	}
+
 	n.Text = p.next().text
 	switch s.kind {
 	case alias:
@@ -141,11 +147,14 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 		n.Items = []*Node{p.anchors[s.text]}
 	case anchor:
 		next := p.peek(0)
-		if next.mark == endOfInput || next.kind == anchor || next.Line == s.Line && (next.mark == '-' || next.is(isKey) && next.kind != mergeKey) {
+		startsMap := next.is(isKey) && next.kind != mergeKey
+		blockOnSameLine := next.Line == s.Line && (startsMap || next.mark == '-')
+		if next.mark == endOfInput || next.kind == anchor || blockOnSameLine {
 			return nil, s.Errorf("YAML: an anchor must be followed by a value; start a map or list on the next line")
 		}
 		v, err := p.value(depth)
-		n.Items, p.anchors[s.text] = []*Node{v}, v // defined only now, so no value contains itself
+		n.Items = []*Node{v}
+		p.anchors[s.text] = v // defined only now, so no value contains itself
 		return n, err
 	}
 	return n, nil
@@ -155,16 +164,21 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 // the next symbol is indented less than owner, or is a sibling of owner.
 func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
 	ends := func(s symbol) bool {
-		if owner.mark == '-' {
-			return s.Column < owner.Column || s.Column == owner.Column && s.mark == '-'
+		if s.Column != owner.Column {
+			return s.Column < owner.Column
 		}
-		return s.Column < owner.Column || s.Column == owner.Column && (s.is(isKey) || s.mark == '{' || s.mark == '}')
+		if owner.mark == '-' {
+			return s.mark == '-'
+		}
+		return s.is(isKey) || s.mark == '{' || s.mark == '}'
 	}
+
 	s := p.peek(0)
 	switch {
 	case s.mark == endOfInput || ends(s):
 		return &Node{Position: owner.Position}, p.take(owner.Position, depth)
 	case s.kind == anchor && s.Line == owner.Line && !p.inline(s.Line) && ends(p.peek(1)):
+		// An anchor without a value names a null.
 		null := &Node{Position: p.next().Position}
 		p.anchors[s.text] = null
 		return &Node{Position: s.Position, Kind: anchor, Text: s.text, Items: []*Node{null}}, p.take(s.Position, depth)
@@ -186,7 +200,13 @@ func (p *yamlParser) blockList(n *Node, depth int) error {
 
 func (p *yamlParser) blockMap(n *Node, depth int) error {
 	n.Kind = Map
-	for s := p.peek(0); s.mark != endOfInput && s.Column == n.Column && !(p.flow && s.mark == ']'); s = p.peek(0) {
+	for {
+		s := p.peek(0)
+		closesList := p.flow && s.mark == ']'
+		if s.mark == endOfInput || s.Column != n.Column || closesList {
+			return nil
+		}
+
 		if !s.is(isKey) {
 			return s.Errorf(`YAML: expected "key: value"`)
 		}
@@ -194,29 +214,47 @@ func (p *yamlParser) blockMap(n *Node, depth int) error {
 		if err != nil {
 			return err
 		}
-		var value *Node
-		switch next := p.peek(0); {
-		case p.inline(key.Line):
-			value, err = p.value(depth)
-			if after := p.peek(0); err == nil && after.Column > key.Column && !(p.flow && (after.mark == ',' || after.mark == ']')) {
-				err = p.unexpected()
-			}
-		case next.Line == key.Line && (next.mark == '-' || next.is(isKey) && next.Column != key.Column):
-			err = next.Errorf(`YAML: a map or list cannot start on the line of its key; put a value that contains ": " in quotes`)
-		default:
-			value, err = p.blockValue(key, depth)
-		}
+		value, err := p.mapValue(key, depth)
 		if err != nil {
 			return err
 		}
 		n.Pairs = append(n.Pairs, Pair{key.Position, key.text, key.kind, value})
 	}
-	return nil
+}
+
+// mapValue parses the value that follows a key of a block map.
+func (p *yamlParser) mapValue(key symbol, depth int) (*Node, error) {
+	if p.inline(key.Line) {
+		value, err := p.value(depth)
+		if err != nil {
+			return nil, err
+		}
+
+		// The scalar is the whole value, so nothing else may be indented below the key.
+		after := p.peek(0)
+		endsFlowItem := p.flow && (after.mark == ',' || after.mark == ']')
+		if after.Column > key.Column && !endsFlowItem {
+			return nil, p.unexpected()
+		}
+		return value, nil
+	}
+
+	next := p.peek(0)
+	startsMap := next.is(isKey) && next.Column != key.Column
+	startsList := next.mark == '-'
+	if next.Line == key.Line && (startsMap || startsList) {
+		return nil, next.Errorf(`YAML: a map or list cannot start on the line of its key; put a value that contains ": " in quotes`)
+	}
+	return p.blockValue(key, depth)
 }
 
 func (p *yamlParser) key() (symbol, error) {
 	key := p.next()
-	if p.flow && key.is(detached) || !p.flow && key.is(multiline) {
+	spansLines := key.is(multiline)
+	if p.flow {
+		spansLines = key.is(detached)
+	}
+	if spansLines {
 		return key, key.Errorf("YAML: a key must be on one line: check the indentation, and for a missing colon")
 	}
 	return key, nil
@@ -224,12 +262,17 @@ func (p *yamlParser) key() (symbol, error) {
 
 // brackets parses [a, b] or {a: b}.
 func (p *yamlParser) brackets(n *Node, depth int) error {
-	defer func(outer bool) { p.flow = outer }(p.flow)
-	p.flow, n.Kind = true, List
+	outer := p.flow
+	p.flow = true
+	defer func() { p.flow = outer }()
+
+	n.Kind = List
 	closing := byte(']')
 	if p.next().mark == '{' {
-		n.Kind, closing = Map, '}'
+		n.Kind = Map
+		closing = '}'
 	}
+
 	for first := true; ; first = false {
 		switch s := p.peek(0); {
 		case s.mark == ',' && (!first || n.Kind == Map):
@@ -237,6 +280,7 @@ func (p *yamlParser) brackets(n *Node, depth int) error {
 		case !first && s.mark != closing && s.mark != endOfInput:
 			return s.Errorf(`YAML: expected "," or "%c"`, closing)
 		}
+
 		switch p.peek(0).mark {
 		case closing:
 			p.next()
@@ -257,15 +301,18 @@ func (p *yamlParser) flowEntry(n *Node, depth int) error {
 		n.Items = append(n.Items, item)
 		return err
 	}
+
 	s, after := p.peek(0), p.peek(1)
 	empty := after.mark == ',' || after.mark == '}' || after.mark == endOfInput
-	if !s.is(isKey) && (!empty || !s.scalar() || s.kind == alias || s.is(isBlock)) {
+	bareKey := empty && s.scalar() && s.kind != alias && !s.is(isBlock) // as in {a, b}
+	if !s.is(isKey) && !bareKey {
 		return s.Errorf(`YAML: expected "key: value" inside { }; put a value that starts with { in quotes`)
 	}
 	key, err := p.key()
 	if err != nil {
 		return err
 	}
+
 	value := &Node{Position: key.Position}
 	if empty {
 		err = p.take(key.Position, depth)
