@@ -23,7 +23,13 @@ var onWindows = map[syscall.Errno][]syscall.Errno{
 // Is reports whether err is one of the targets, or the Windows equivalent of one.
 func Is(err error, targets ...syscall.Errno) bool {
 	is := func(code syscall.Errno) bool { return errors.Is(err, code) }
-	return slices.ContainsFunc(targets, func(target syscall.Errno) bool {
-		return is(target) || runtime.GOOS == "windows" && slices.ContainsFunc(onWindows[target], is)
-	})
+	for _, target := range targets {
+		if is(target) {
+			return true
+		}
+		if runtime.GOOS == "windows" && slices.ContainsFunc(onWindows[target], is) {
+			return true
+		}
+	}
+	return false
 }
