@@ -47,11 +47,13 @@ func Check(name, text string) error {
 func Render(ctx context.Context, name, text string, host Host, parameters map[string]any) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, maxTime, errLimit)
 	defer cancel()
+
 	v := &values{ctx: ctx, host: host, parameters: parameters}
 	t, err := v.parse(name, text)
 	if err != nil {
 		return "", err
 	}
+
 	out := &output{values: v}
 	if err := t.Execute(out, v); err != nil {
 		return "", errors.New(strings.Replace(err.Error(), fmt.Sprintf("executing %q ", name), "", 1))
@@ -84,11 +86,13 @@ func prepare(tree *parse.Tree, node parse.Node, atTop bool) (err error) {
 		at, _ := tree.ErrorContext(node)
 		return fmt.Errorf("template: %s: %s", at, fmt.Sprintf(format, args...))
 	}
+
 	switch n := node.(type) {
 	case *parse.ListNode:
 		for _, inner := range n.Nodes {
 			visit(inner, atTop)
 		}
+		// An empty text still calls output.Write, which enforces the limits.
 		n.Nodes = append([]parse.Node{&parse.TextNode{NodeType: parse.NodeText}}, n.Nodes...)
 	case *parse.IfNode:
 		branch(&n.BranchNode, true)
@@ -122,7 +126,8 @@ type output struct {
 }
 
 func (o *output) Write(b []byte) (int, error) {
-	if o.writes++; o.writes > maxWrites || o.text.Len()+len(b) > maxOutput {
+	o.writes++
+	if o.writes > maxWrites || o.text.Len()+len(b) > maxOutput {
 		return 0, errLimit
 	}
 	o.text.Write(b)

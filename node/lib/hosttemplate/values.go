@@ -88,11 +88,18 @@ func (v *values) functions() template.FuncMap {
 			return strings.Join(texts, separator), nil
 		},
 	}
-	for name, build := range map[string]func(...any) string{
-		"print": fmt.Sprint, "println": fmt.Sprintln, "html": template.HTMLEscaper, "js": template.JSEscaper, "urlquery": template.URLQueryEscaper,
-		"lower": func(a ...any) string { return strings.ToLower(fmt.Sprint(a...)) },
-		"upper": func(a ...any) string { return strings.ToUpper(fmt.Sprint(a...)) },
-	} {
+
+	// These functions build text, so they count toward the memory limit.
+	builders := map[string]func(...any) string{
+		"print":    fmt.Sprint,
+		"println":  fmt.Sprintln,
+		"html":     template.HTMLEscaper,
+		"js":       template.JSEscaper,
+		"urlquery": template.URLQueryEscaper,
+		"lower":    func(a ...any) string { return strings.ToLower(fmt.Sprint(a...)) },
+		"upper":    func(a ...any) string { return strings.ToUpper(fmt.Sprint(a...)) },
+	}
+	for name, build := range builders {
 		functions[name] = func(args ...any) (string, error) {
 			if err := v.reserve(1, args...); err != nil {
 				return "", err
@@ -110,7 +117,8 @@ func (v *values) reserve(factor int, args ...any) error {
 		if strings.Contains(text, "{{fleet-secret:") { // the function would get the placeholder
 			return errors.New("a secret can only be inserted as it is")
 		}
-		if v.built += factor * (len(text) + 1); v.built > maxBuilt {
+		v.built += factor * (len(text) + 1)
+		if v.built > maxBuilt {
 			return errLimit
 		}
 	}
@@ -123,9 +131,16 @@ func (v *values) printf(format string, args ...any) (string, error) {
 	if largeWidth.MatchString(format) {
 		return "", errors.New("a width must be a number below 100")
 	}
-	if err := errors.Join(v.reserve(25, format), v.reserve(strings.Count(format, "%")+1, args...)); err != nil {
+
+	// Reserve for the worst case: four bytes such as %99s pad to 99, and each verb can repeat any
+	// argument.
+	formatErr := v.reserve(25, format)
+	argsErr := v.reserve(strings.Count(format, "%")+1, args...)
+	if err := errors.Join(formatErr, argsErr); err != nil {
 		return "", err
 	}
+
+	// Sprintf reports a mismatch only by writing "%!" into its result.
 	text := fmt.Sprintf(format, args...)
 	if strings.Contains(text, "%!") && !strings.Contains(format+fmt.Sprint(args...), "%!") {
 		return "", fmt.Errorf("the format does not fit its arguments: %.80s", text)
@@ -138,7 +153,8 @@ func (v *values) label(key string, otherwise ...string) (string, error) {
 	labels, err := v.Labels()
 	if value, ok := labels[key]; ok || err != nil {
 		return value, err
-	} else if len(otherwise) != 1 {
+	}
+	if len(otherwise) != 1 {
 		return "", fmt.Errorf("the host has no label %.80q", key)
 	}
 	return otherwise[0], nil
