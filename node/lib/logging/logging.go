@@ -60,8 +60,12 @@ const maxComponents = 64
 // NewLevels returns Levels set to the configured level.
 func NewLevels(configured slog.Level) *Levels {
 	return &Levels{
-		configured: configured, all: configured, byComponent: map[string]slog.Level{}, until: map[string]*override{}, known: map[string]bool{},
-		after: func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop },
+		configured:  configured,
+		all:         configured,
+		byComponent: map[string]slog.Level{},
+		until:       map[string]*override{},
+		known:       map[string]bool{},
+		after:       func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop },
 	}
 }
 
@@ -92,6 +96,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 		return fleet.Errorf(fleet.NotFound, "component %.60q not found", component).
 			WithHint("use one of %s, or omit --component for all components", strings.Join(slices.Sorted(maps.Keys(l.known)), ", "))
 	}
+
 	if component == "" {
 		for name := range l.byComponent {
 			l.resetLocked(name)
@@ -103,6 +108,7 @@ func (l *Levels) Set(component string, level slog.Level, d time.Duration) error 
 	} else {
 		l.byComponent[component] = level
 	}
+
 	if d > 0 {
 		o := &override{end: time.Now().Add(d)}
 		l.until[component] = o
@@ -227,8 +233,10 @@ func newLineHandler(emit func(level slog.Level, line []byte) error) *lineHandler
 		Level: slog.Level(-128),
 		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
 			// Drop the built-in level and message, but keep attributes with the same keys.
-			_, level := a.Value.Any().(slog.Level)
-			if len(groups) == 0 && (a.Key == slog.LevelKey && level || a.Key == slog.MessageKey && a.Value.String() == messageMark) {
+			_, holdsLevel := a.Value.Any().(slog.Level)
+			isLevel := a.Key == slog.LevelKey && holdsLevel
+			isMessage := a.Key == slog.MessageKey && a.Value.String() == messageMark
+			if len(groups) == 0 && (isLevel || isMessage) {
 				return slog.Attr{}
 			}
 			return a
@@ -259,7 +267,9 @@ func (l *lineHandler) Handle(ctx context.Context, r slog.Record) error {
 	// Messages from Raft and memberlist can contain line breaks.
 	l.out.line.WriteString(strings.NewReplacer("\n", " ", "\r", " ").Replace(r.Message))
 	l.out.line.WriteByte(' ')
-	r.Message, r.Time = messageMark, time.Time{} // slog omits a zero time
+
+	r.Message = messageMark
+	r.Time = time.Time{} // slog omits a zero time
 	if err := l.attrs.Handle(ctx, r); err != nil {
 		return err
 	}
