@@ -44,7 +44,8 @@ func RPM(a, b string) int {
 func split(s string) [3]string {
 	epoch, release := "0", ""
 	if e, rest, ok := strings.Cut(s, ":"); ok && strings.Trim(e, "0123456789") == "" {
-		epoch, s = cmp.Or(e, "0"), rest
+		epoch = cmp.Or(e, "0")
+		s = rest
 	}
 	if i := strings.LastIndexByte(s, '-'); i >= 0 {
 		s, release = s[:i], s[i+1:]
@@ -57,11 +58,15 @@ func split(s string) [3]string {
 // a fleet's packages without it.
 func byLeadingNumbers(a, b string) int {
 	for {
-		restA, restB := strings.TrimLeft(a, "0123456789"), strings.TrimLeft(b, "0123456789")
+		restA := strings.TrimLeft(a, "0123456789")
+		restB := strings.TrimLeft(b, "0123456789")
 		if restA == a || restB == b {
 			return 0
 		}
-		c := byValue(strings.TrimLeft(a[:len(a)-len(restA)], "0"), strings.TrimLeft(b[:len(b)-len(restB)], "0"))
+
+		numberA := strings.TrimLeft(a[:len(a)-len(restA)], "0")
+		numberB := strings.TrimLeft(b[:len(b)-len(restB)], "0")
+		c := byValue(numberA, numberB)
 		if c != 0 || !strings.HasPrefix(restA, ".") || !strings.HasPrefix(restB, ".") {
 			return c
 		}
