@@ -47,35 +47,52 @@ func Parse(r *http.Request, now time.Time) (*Signature, error) {
 	if header == "" {
 		return nil, awsjson.Errorf(Missing, "the request is not signed")
 	}
+
 	list, known := strings.CutPrefix(header, algorithm+" ")
 	fields := map[string]string{}
 	for field := range strings.SplitSeq(list, ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(field), "=")
 		fields[name] = value
 	}
+
+	// The credential is KEY/DATE/REGION/SERVICE/aws4_request.
 	credential := strings.Split(fields["Credential"], "/")
+	validCredential := len(credential) == 5 && credential[4] == "aws4_request"
 	value, err := hex.DecodeString(fields["Signature"])
-	if !known || len(credential) != 5 || credential[4] != "aws4_request" || err != nil || len(value) != sha256.Size {
+	validValue := err == nil && len(value) == sha256.Size
+	if !known || !validCredential || !validValue {
 		return nil, awsjson.Errorf(Incomplete, "the Authorization header is not a signature of type %s", algorithm)
 	}
 	s := &Signature{
-		KeyID: credential[0], Region: credential[2], Service: credential[3],
-		time: r.Header.Get("X-Amz-Date"), scope: credential[1:], headers: strings.Split(fields["SignedHeaders"], ";"), value: value,
+		KeyID:   credential[0],
+		Region:  credential[2],
+		Service: credential[3],
+		time:    r.Header.Get("X-Amz-Date"),
+		scope:   credential[1:],
+		headers: strings.Split(fields["SignedHeaders"], ";"),
+		value:   value,
 	}
-	if !slices.Contains(s.headers, "host") || r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target") {
+
+	// X-Amz-Target selects the operation, so it must not be replaceable.
+	unsignedTarget := r.Header.Get("X-Amz-Target") != "" && !slices.Contains(s.headers, "x-amz-target")
+	if !slices.Contains(s.headers, "host") || unsignedTarget {
 		return nil, awsjson.Errorf(Incomplete, "the signature must cover the headers Host and X-Amz-Target")
 	}
-	if len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) != len(s.headers) {
+	distinct := slices.Compact(slices.Sorted(slices.Values(s.headers)))
+	if len(distinct) != len(s.headers) {
 		return nil, awsjson.Errorf(Incomplete, "SignedHeaders lists a header twice")
 	}
+
 	signed, err := time.Parse(timeLayout, s.time)
 	switch current := now.UTC().Format(timeLayout); {
 	case err != nil || s.scope[0] != s.time[:8]:
 		return nil, awsjson.Errorf(Incomplete, "X-Amz-Date must be a time such as %s, on the day of the credential's scope", current)
 	case now.Sub(signed) > MaxSkew:
-		return nil, awsjson.Errorf(Invalid, "Signature expired: %s is more than %.0f minutes before %s; check the clocks", s.time, MaxSkew.Minutes(), current)
+		return nil, awsjson.Errorf(Invalid, "Signature expired: %s is more than %.0f minutes before %s; check the clocks",
+			s.time, MaxSkew.Minutes(), current)
 	case signed.Sub(now) > MaxSkew:
-		return nil, awsjson.Errorf(Invalid, "Signature not yet current: %s is more than %.0f minutes after %s; check the clocks", s.time, MaxSkew.Minutes(), current)
+		return nil, awsjson.Errorf(Invalid, "Signature not yet current: %s is more than %.0f minutes after %s; check the clocks",
+			s.time, MaxSkew.Minutes(), current)
 	}
 	return s, nil
 }
@@ -89,6 +106,7 @@ func (s *Signature) Verify(r *http.Request, body []byte, secret string) error {
 	}
 	fmt.Fprintf(canonical, "\n%s\n%x", strings.Join(s.headers, ";"), sha256.Sum256(body))
 
+	// A chain of HMACs over the scope derives the signing key, and one more signs the text.
 	sum := []byte("AWS4" + secret)
 	text := fmt.Sprintf("%s\n%s\n%s\n%x", algorithm, s.time, strings.Join(s.scope, "/"), canonical.Sum(nil))
 	for _, part := range append(slices.Clone(s.scope), text) {
