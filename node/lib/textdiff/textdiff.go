@@ -25,33 +25,46 @@ func Unified(old, new string) []string {
 			i++
 			continue
 		}
-		// A hunk ends at the next run of more than 2*diffContext equal lines.
-		begin, end := max(0, i-diffContext), i
-		for j, equal := i, 0; j < len(ops) && equal <= 2*diffContext; j++ {
-			if ops[j].kind == ' ' {
-				equal++
-			} else {
-				equal, end = 0, j+1
-			}
-		}
-		end = min(len(ops), end+diffContext)
-		hunk := ops[begin:end]
-		var lines []string
-		oldLines, newLines := 0, 0
-		for _, op := range hunk {
-			if op.kind != '+' {
-				oldLines++
-			}
-			if op.kind != '-' {
-				newLines++
-			}
-			lines = append(lines, string(op.kind)+op.line)
-		}
-		out = append(out, fmt.Sprintf("@@ -%s +%s @@", lineSpan(hunk[0].a, oldLines), lineSpan(hunk[0].b, newLines)))
-		out = append(out, lines...)
+		begin := max(0, i-diffContext)
+		end := hunkEnd(ops, i)
+		out = append(out, formatHunk(ops[begin:end])...)
 		i = end
 	}
 	return out
+}
+
+// hunkEnd returns the end of the hunk whose first change is ops[first], including its context.
+// A hunk ends at the next run of more than 2*diffContext equal lines.
+func hunkEnd(ops []editOp, first int) int {
+	end := first
+	equal := 0
+	for i := first; i < len(ops) && equal <= 2*diffContext; i++ {
+		if ops[i].kind == ' ' {
+			equal++
+		} else {
+			equal = 0
+			end = i + 1
+		}
+	}
+	return min(len(ops), end+diffContext)
+}
+
+// formatHunk returns a hunk's header and lines.
+func formatHunk(hunk []editOp) []string {
+	var lines []string
+	var oldLines, newLines int
+	for _, op := range hunk {
+		if op.kind != '+' {
+			oldLines++
+		}
+		if op.kind != '-' {
+			newLines++
+		}
+		lines = append(lines, string(op.kind)+op.line)
+	}
+
+	header := fmt.Sprintf("@@ -%s +%s @@", lineSpan(hunk[0].a, oldLines), lineSpan(hunk[0].b, newLines))
+	return append([]string{header}, lines...)
 }
 
 func lineSpan(before, n int) string {
@@ -100,6 +113,7 @@ func editScript(a, b []string) []editOp {
 	for tail < len(a)-head && tail < len(b)-head && a[len(a)-1-tail] == b[len(b)-1-tail] {
 		tail++
 	}
+
 	var ops []editOp
 	x, y := 0, 0
 	add := func(kinds string) {
@@ -117,6 +131,7 @@ func editScript(a, b []string) []editOp {
 			ops = append(ops, op)
 		}
 	}
+
 	add(strings.Repeat(" ", head))
 	middleA, middleB := a[head:len(a)-tail], b[head:len(b)-tail]
 	kinds, ok := myers(middleA, middleB)
@@ -131,14 +146,18 @@ func editScript(a, b []string) []editOp {
 // myers finds a shortest edit script of at most maxEdits edits.
 func myers(a, b []string) (kinds string, ok bool) {
 	most := min(maxEdits, len(a)+len(b))
+
+	// As in Myers's paper, x and y are positions in a and b, d counts edits, and v holds the
+	// furthest x on each diagonal k = x - y.
 	v := make([]int, 2*most+3)
 	at := func(k int) *int { return &v[k+most+1] }
+
 	var trace [][]int
 	for d := 0; d <= most; d++ {
 		trace = append(trace, slices.Clone(v[most+1-d:most+2+d])) // diagonals -d to d
 		for k := -d; k <= d; k += 2 {
 			x := *at(k - 1) + 1
-			if k == -d || k != d && *at(k - 1) < *at(k + 1) {
+			if byInsertion(d, k, *at(k - 1), *at(k + 1)) {
 				x = *at(k + 1)
 			}
 			for x < len(a) && x-k < len(b) && a[x] == b[x-k] {
@@ -151,6 +170,15 @@ func myers(a, b []string) (kinds string, ok bool) {
 		}
 	}
 	return "", false
+}
+
+// byInsertion reports whether step d reaches diagonal k by an insertion from k+1, rather than by a
+// deletion from k-1. below and above are the furthest x on diagonals k-1 and k+1.
+func byInsertion(d, k, below, above int) bool {
+	if k == -d {
+		return true
+	}
+	return k != d && below < above
 }
 
 // backtrack reconstructs the edit script from the furthest-reaching points in trace, starting
@@ -166,9 +194,10 @@ func backtrack(trace [][]int, x, y int) string {
 		}
 		k := x - y
 		previous := k - 1
-		if k == -d || k != d && v(k-1) < v(k+1) {
+		if byInsertion(d, k, v(k-1), v(k+1)) {
 			previous = k + 1
 		}
+
 		px := v(previous)
 		py := px - previous
 		for x > px && y > py {
@@ -182,6 +211,7 @@ func backtrack(trace [][]int, x, y int) string {
 		}
 		x, y = px, py
 	}
+
 	for ; x > 0; x-- {
 		kinds = append(kinds, ' ')
 	}
