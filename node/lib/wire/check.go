@@ -39,6 +39,7 @@ func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 	}
 	c := b[0]
 	rest = b[1:]
+
 	sized := func(kind byte, width int) (byte, uint64, []byte, error) {
 		if len(rest) < width {
 			return 0, 0, nil, ErrTruncated
@@ -54,6 +55,8 @@ func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 		}
 		return kind, n, rest[width:], nil
 	}
+
+	// These codes hold a small value or length in their low bits.
 	switch {
 	case c <= 0x7f, c >= 0xe0: // small integers
 		return kindInt, 0, rest, nil
@@ -64,6 +67,8 @@ func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 	case c <= 0xbf:
 		return kindText, uint64(c & 0x1f), rest, nil
 	}
+
+	// The other codes imply the payload's length, or are followed by it.
 	switch c {
 	case 0xc0, 0xc2, 0xc3: // nil, false, true
 		return kindOther, 0, rest, nil
@@ -73,9 +78,9 @@ func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 		return sized(kindBytes, 2)
 	case 0xc6:
 		return sized(kindBytes, 4)
-	case 0xca:
+	case 0xca: // float32
 		return kindOther, 4, rest, nil
-	case 0xcb:
+	case 0xcb: // float64
 		return kindOther, 8, rest, nil
 	case 0xcc, 0xd0:
 		return kindInt, 1, rest, nil
@@ -157,6 +162,7 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 		if length > uint64(len(body)) {
 			return nil, ErrTruncated
 		}
+
 		// Strings and integers have several encodings, so compare decoded keys.
 		var key string
 		switch text := body[:length]; {
@@ -180,6 +186,7 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 			}
 			seen[key] = struct{}{}
 		}
+
 		if b, err = checkValue(body[length:], depth); err != nil {
 			return nil, err
 		}
@@ -187,6 +194,7 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 	return b, nil
 }
 
+// intKey returns the same text for every encoding of an integer.
 func intKey(code byte, payload []byte) string {
 	var v int64
 	unsigned := false
@@ -199,7 +207,7 @@ func intKey(code byte, payload []byte) string {
 		v = int64(binary.BigEndian.Uint32(payload))
 	case 0xcf:
 		v = int64(binary.BigEndian.Uint64(payload))
-		unsigned = v < 0
+		unsigned = v < 0 // too large for an int64
 	case 0xd0:
 		v = int64(int8(payload[0]))
 	case 0xd1:

@@ -77,43 +77,62 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) err
 	if depth >= MaxDepth {
 		return fmt.Errorf("JSON: nested deeper than %d", MaxDepth)
 	}
+
 	if delim == '[' {
-		var elem reflect.Type
-		if t != nil && (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) {
-			elem = t.Elem()
-		}
-		for i := 0; dec.More(); i++ {
-			if err := strictValue(dec, elem, &jsonPath{above: at, index: i}, depth+1); err != nil {
-				return err
-			}
-		}
+		err = strictItems(dec, t, at, depth+1)
 	} else {
-		seen := map[string]bool{}
-		for dec.More() {
-			tok, err := dec.Token()
-			if err != nil {
-				return fmt.Errorf("JSON: %w", err)
-			}
-			key, ok := tok.(string)
-			if !ok {
-				return fmt.Errorf("JSON: a key is not text")
-			}
-			here := &jsonPath{above: at, key: &key}
-			if seen[key] {
-				return fmt.Errorf("JSON: key %q occurs twice", here)
-			}
-			seen[key] = true
-			elem, known := keyType(t, key)
-			if !known {
-				return fmt.Errorf("JSON: unknown key %q", here)
-			}
-			if err := strictValue(dec, elem, here, depth+1); err != nil {
-				return err
-			}
-		}
+		err = strictMembers(dec, t, at, depth+1)
 	}
+	if err != nil {
+		return err
+	}
+
 	if _, err = dec.Token(); err != nil { // the closing bracket
 		return fmt.Errorf("JSON: %w", err)
+	}
+	return nil
+}
+
+// strictItems validates the items of an array, up to its closing bracket.
+func strictItems(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
+	var elem reflect.Type
+	if t != nil && (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) {
+		elem = t.Elem()
+	}
+	for i := 0; dec.More(); i++ {
+		if err := strictValue(dec, elem, &jsonPath{above: at, index: i}, depth); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// strictMembers validates the keys and values of an object, up to its closing bracket.
+func strictMembers(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
+	seen := map[string]bool{}
+	for dec.More() {
+		tok, err := dec.Token()
+		if err != nil {
+			return fmt.Errorf("JSON: %w", err)
+		}
+		key, ok := tok.(string)
+		if !ok {
+			return fmt.Errorf("JSON: a key is not text")
+		}
+
+		here := &jsonPath{above: at, key: &key}
+		if seen[key] {
+			return fmt.Errorf("JSON: key %q occurs twice", here)
+		}
+		seen[key] = true
+
+		elem, known := keyType(t, key)
+		if !known {
+			return fmt.Errorf("JSON: unknown key %q", here)
+		}
+		if err := strictValue(dec, elem, here, depth); err != nil {
+			return err
+		}
 	}
 	return nil
 }
