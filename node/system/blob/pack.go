@@ -71,6 +71,7 @@ func (s *Store) packable(now time.Time) []fleet.Digest {
 	if len(s.small) < minPackBlobs {
 		return nil
 	}
+
 	var digests []fleet.Digest
 	for d := range s.small {
 		if b := s.blobs[d]; b.pins == 0 && now.Sub(b.written) >= packAfter {
@@ -80,10 +81,12 @@ func (s *Store) packable(now time.Time) []fleet.Digest {
 	if len(digests) < minPackBlobs {
 		return nil
 	}
+
 	slices.SortFunc(digests, func(a, b fleet.Digest) int { return s.blobs[a].written.Compare(s.blobs[b].written) })
 	size := int64(0)
 	for i, d := range digests {
-		if size += s.blobs[d].size; size > packSize || i == maxPackBlobs {
+		size += s.blobs[d].size
+		if size > packSize || i == maxPackBlobs {
 			return digests[:i]
 		}
 	}
@@ -112,6 +115,7 @@ func (s *Store) pack(digests []fleet.Digest) error {
 func (s *Store) CacheAll(all [][]byte) error {
 	s.packing.Lock()
 	defer s.packing.Unlock()
+
 	var entries []packed
 	var content []byte
 	for i, b := range all {
@@ -120,9 +124,13 @@ func (s *Store) CacheAll(all [][]byte) error {
 				return err
 			}
 		} else if d := fleet.Sum(b); !s.touch(d) {
-			entries, content = append(entries, packed{d, uint32(len(b))}), append(content, b...)
+			entries = append(entries, packed{d, uint32(len(b))})
+			content = append(content, b...)
 		}
-		if len(entries) == maxPackBlobs || len(content) >= packSize || len(entries) > 0 && i == len(all)-1 {
+
+		full := len(entries) == maxPackBlobs || len(content) >= packSize
+		remainder := i == len(all)-1 && len(entries) > 0
+		if full || remainder {
 			if err := s.writePack(entries, content); err != nil {
 				return err
 			}
@@ -139,6 +147,8 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 	if err != nil {
 		return err
 	}
+
+	// Write errors are kept in w.err.
 	_, _ = w.Write(head)
 	_, _ = w.Write(content)
 	name := packPrefix + w.Digest().String()
@@ -149,6 +159,7 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 		return errors.Join(s.diskError("pack blobs", err), w.Abort())
 	}
 	err = errors.Join(w.f.Close(), private.SyncRoot(s.root))
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used -= w.reserved
@@ -162,6 +173,7 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 func (s *Store) adoptPackLocked(name string, size int64, entries []packed, written time.Time) error {
 	p := &pack{name: name, cost: max(size, int64(len(entries))*packedCost)}
 	s.used += p.cost
+
 	at := int64(len(packMagic) + 4 + len(entries)*packEntry)
 	var failures []error
 	for _, e := range entries {
@@ -178,10 +190,12 @@ func (s *Store) adoptPackLocked(name string, size int64, entries []packed, writt
 			s.used -= cost(b.size)
 			delete(s.small, e.digest)
 		}
-		b.pack, b.offset = p, at
+		b.pack = p
+		b.offset = at
 		at += int64(e.size)
 		p.blobs++
 	}
+
 	if p.blobs == 0 {
 		failures = append(failures, s.dropPackLocked(p))
 	}
@@ -203,7 +217,8 @@ func (s *Store) openPack(name string, size int64, written time.Time) error {
 		return err
 	}
 	entries, err := parsePackHead(f, size)
-	if err = errors.Join(err, f.Close()); fleet.KindOf(err) == fleet.Corrupt {
+	err = errors.Join(err, f.Close())
+	if fleet.KindOf(err) == fleet.Corrupt {
 		return nil
 	}
 	if err != nil {
@@ -226,7 +241,8 @@ func isPack(name string) bool {
 func encodePackHead(entries []packed) []byte {
 	b := binary.BigEndian.AppendUint32([]byte(packMagic), uint32(len(entries)))
 	for _, e := range entries {
-		b = binary.BigEndian.AppendUint32(append(b, e.digest[:]...), e.size)
+		b = append(b, e.digest[:]...)
+		b = binary.BigEndian.AppendUint32(b, e.size)
 	}
 	return b
 }
@@ -242,14 +258,17 @@ func parsePackHead(r io.Reader, size int64) ([]packed, error) {
 	if n > maxPackBlobs {
 		return nil, damaged
 	}
+
 	list := make([]byte, int(n)*packEntry)
 	if _, err := io.ReadFull(r, list); err != nil {
 		return nil, damaged
 	}
+
 	entries := make([]packed, 0, n)
 	size -= int64(len(head) + len(list))
 	for e := range slices.Chunk(list, packEntry) {
-		p := packed{fleet.Digest(e[:len(fleet.Digest{})]), binary.BigEndian.Uint32(e[len(fleet.Digest{}):])}
+		const digestSize = len(fleet.Digest{})
+		p := packed{digest: fleet.Digest(e[:digestSize]), size: binary.BigEndian.Uint32(e[digestSize:])}
 		entries = append(entries, p)
 		size -= int64(p.size)
 	}
