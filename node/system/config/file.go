@@ -32,6 +32,7 @@ func (c *Config) merge(b []byte, name string) error {
 	if err != nil {
 		return fleet.Errorf(fleet.Invalid, "configuration file %s: %w", name, err)
 	}
+
 	c.file = name
 	c.Version = Version       // version is optional, so a snippet from the docs is a valid file
 	first := map[string]int{} // key -> line
@@ -60,6 +61,7 @@ func (c *Config) applyEntry(e entry) {
 		c.Version = n
 		return
 	}
+
 	set := settingOf(e.key)
 	switch {
 	case set == nil && isGroup(e.key):
@@ -74,7 +76,8 @@ func (c *Config) applyEntry(e entry) {
 		c.addProblem(e.line, "%s is %s; expected %s", e.key, e.kind, set.allowed)
 	default:
 		*set.field(c) = e.value
-		c.sources[e.key], c.lines[e.key] = c.file, e.line
+		c.sources[e.key] = c.file
+		c.lines[e.key] = e.line
 	}
 }
 
@@ -102,6 +105,7 @@ func parseFile(b []byte) ([]entry, error) {
 		return nil, err
 	}
 	text = bytes.ToValidUTF8(text, []byte("\uFFFD"))
+
 	root, err := datafile.Parse(text, datafile.Options{Format: datafile.YAML, MaxSize: len(text), Repeats: true, Frozen: true})
 	switch {
 	case err != nil:
@@ -111,6 +115,7 @@ func parseFile(b []byte) ([]entry, error) {
 	case root.Kind != datafile.Map:
 		return nil, datafile.ExplainSpace(text, root.Errorf(`expected "key: value"`))
 	}
+
 	entries := flatten("", root)
 	if len(entries) > maxEntries {
 		return nil, fmt.Errorf("line %d: more than %d values", entries[maxEntries].line, maxEntries)
@@ -172,13 +177,17 @@ func isGroup(key string) bool { return len(keysBelow(key)) > 0 }
 
 // similar returns the closest valid key, or "".
 func similar(typed string) string {
-	best, distance := "", 3
+	best := ""
+	distance := 3 // suggest only keys that are closer than this
 	for _, k := range keys() {
-		_, last, _ := strings.Cut(k, ".")
-		switch {
-		case normalize(k) == normalize(typed), last != "" && normalize(last) == normalize(typed):
+		if normalize(k) == normalize(typed) {
 			return k
 		}
+		_, last, _ := strings.Cut(k, ".")
+		if last != "" && normalize(last) == normalize(typed) {
+			return k
+		}
+
 		for _, word := range []string{k, last} {
 			if d := fleet.Slips(normalize(word), normalize(typed)); word != "" && d < distance {
 				best, distance = k, d
@@ -202,9 +211,10 @@ func (c *Config) EncodeChanges() []byte {
 	group := ""
 	for _, set := range settings {
 		value := *set.field(c)
-		if value == *set.field(defaults) || set.key == "name" || set.key == "socket" && c.sources["socket"] == fromDataDir {
+		if value == *set.field(defaults) || c.omits(set.key) {
 			continue
 		}
+
 		head, rest, grouped := strings.Cut(set.key, ".")
 		if !grouped {
 			fmt.Fprintf(&b, "%s: %s\n", set.key, strconv.Quote(value))
@@ -216,10 +226,18 @@ func (c *Config) EncodeChanges() []byte {
 		}
 		fmt.Fprintf(&b, "  %s: %s\n", rest, strconv.Quote(value))
 	}
+
 	if b.Len() == 0 {
 		return nil
 	}
 	return []byte(fmt.Sprintf("# Written by fleet. \"fleet agent --help\" lists the settings.\nversion: %d\n", Version) + b.String())
+}
+
+// omits reports whether a setting is left out when c is saved or compared: the host name, and a
+// socket path that only follows from the data directory.
+func (c *Config) omits(key string) bool {
+	derivedSocket := key == "socket" && c.sources["socket"] == fromDataDir
+	return key == "name" || derivedSocket
 }
 
 // Difference is a setting that differs between two configurations.
@@ -235,11 +253,17 @@ func (c *Config) Differences(other *Config) []Difference {
 	var all []Difference
 	for _, set := range settings {
 		mine, theirs := *set.field(c), *set.field(other)
-		if mine == theirs || set.key == "name" || set.key == "socket" && c.sources["socket"] == fromDataDir {
+		if mine == theirs || c.omits(set.key) {
 			continue
 		}
 		_, declared := other.sources[set.key]
-		all = append(all, Difference{set.key, mine, theirs, c.Source(set.key), declared})
+		all = append(all, Difference{
+			Key:           set.key,
+			Mine:          mine,
+			Other:         theirs,
+			Source:        c.Source(set.key),
+			OtherDeclares: declared,
+		})
 	}
 	return all
 }
@@ -267,7 +291,15 @@ func (c *Config) Values() []Value {
 		if set.flag != "" {
 			flag = "--" + set.flag
 		}
-		all = append(all, Value{set.key, *set.field(c), c.Source(set.key), line, flag, set.env, set.allowed})
+		all = append(all, Value{
+			Key:     set.key,
+			Value:   *set.field(c),
+			Source:  c.Source(set.key),
+			Line:    line,
+			Flag:    flag,
+			Env:     set.env,
+			Allowed: set.allowed,
+		})
 	}
 	return all
 }
