@@ -67,20 +67,23 @@ func mayConfine(root fs.FS, account string, isMember func(group string) bool) bo
 	if name == nil {
 		return true
 	}
+
 	text, _ := fs.ReadFile(root, "etc/selinux/"+string(name[1])+"/seusers") // without it, no account is unconfined
-	fallback, group := true, false
+	byDefault := true
+	byGroup := false
 	for line := range strings.Lines(string(text)) {
 		login, user, _ := strings.Cut(strings.TrimSpace(line), ":")
-		switch confined := user != "unconfined_u" && !strings.HasPrefix(user, "unconfined_u:"); {
+		confined := user != "unconfined_u" && !strings.HasPrefix(user, "unconfined_u:")
+		switch {
 		case login == account:
 			return confined
 		case login == "__default__":
-			fallback = confined
+			byDefault = confined
 		case strings.HasPrefix(login, "%") && isMember(login[1:]):
-			group = group || confined
+			byGroup = byGroup || confined
 		}
 	}
-	return fallback || group
+	return byDefault || byGroup
 }
 
 // LabelNew gives new files and directories the policy's labels for their paths. Each directory
@@ -91,20 +94,24 @@ func LabelNew(paths ...string) error {
 	if _, err := os.Stat(restorecon); err != nil || !Enabled() {
 		return nil
 	}
+
 	var list []string
 	standard := map[string]bool{} // whether a directory has, or is about to get, the policy's label
 	for _, path := range paths {
 		dir := filepath.Dir(path)
 		if _, known := standard[dir]; !known {
 			var err error
-			if standard[dir], err = hasStandardType(dir); err != nil {
+			standard[dir], err = hasStandardType(dir)
+			if err != nil {
 				return fmt.Errorf("read the SELinux label: %w", err)
 			}
 		}
-		if standard[path] = standard[dir]; standard[path] {
+		standard[path] = standard[dir]
+		if standard[path] {
 			list = append(list, path)
 		}
 	}
+
 	for some := range slices.Chunk(list, 200) { // within the limit of a command line
 		if _, err := run(append([]string{restorecon, "-F", "-i", "--"}, some...)...); err != nil {
 			return fmt.Errorf("set the SELinux label: %w", err)
@@ -130,13 +137,15 @@ func hasStandardType(dir string) (bool, error) {
 
 // sameType reports whether two contexts of the form USER:ROLE:TYPE[:LEVEL] have one type.
 func sameType(a, b string) bool {
-	x, y := strings.Split(strings.TrimSpace(a), ":"), strings.Split(strings.TrimSpace(b), ":")
+	x := strings.Split(strings.TrimSpace(a), ":")
+	y := strings.Split(strings.TrimSpace(b), ":")
 	return len(x) > 2 && len(y) > 2 && x[2] == y[2]
 }
 
 // run returns the output of a program that succeeds.
 func run(args ...string) (string, error) {
-	stdout, stderr, exit, err := process.Output(context.Background(), process.Spec{Args: args, Timeout: time.Minute}, process.Capture{Stdout: 1 << 20, Stderr: 300})
+	spec := process.Spec{Args: args, Timeout: time.Minute}
+	stdout, stderr, exit, err := process.Output(context.Background(), spec, process.Capture{Stdout: 1 << 20, Stderr: 300})
 	if err == nil && exit.Code != 0 {
 		err = fmt.Errorf("%s exited with code %d: %s", args[0], exit.Code, strings.TrimSpace(stderr.String()))
 	}
