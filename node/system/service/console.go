@@ -79,7 +79,7 @@ func openForConsole() (*systemd, error) {
 // consoleUnit returns the console's systemd unit. If group is true, the service joins the
 // agent's Unix group, so that the console can query the local agent's role.
 func consoleUnit(c Console, group bool) (string, error) {
-	start, settings := "ExecStart="+ProgramPath+" console", []string{}
+	start := "ExecStart=" + ProgramPath + " console"
 	for _, arg := range c.Args {
 		word, err := unitWord(arg)
 		if err != nil {
@@ -87,6 +87,8 @@ func consoleUnit(c Console, group bool) (string, error) {
 		}
 		start += " " + word
 	}
+
+	var settings []string
 	for _, flag := range slices.Sorted(maps.Keys(c.Files)) {
 		path, err := filepath.Abs(c.Files[flag])
 		if err == nil {
@@ -102,6 +104,7 @@ func consoleUnit(c Console, group bool) (string, error) {
 		start += " --" + flag + " ${CREDENTIALS_DIRECTORY}/" + flag
 	}
 	settings = append(settings, start)
+
 	if c.LowPort {
 		settings = append(settings, "CapabilityBoundingSet=CAP_NET_BIND_SERVICE", "AmbientCapabilities=CAP_NET_BIND_SERVICE")
 	} else {
@@ -136,6 +139,7 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 	if _, err := s.hasConsole(); err != nil {
 		return err
 	}
+
 	out, err := s.ctl(ctx, "--version")
 	if err != nil {
 		return err
@@ -145,6 +149,7 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 		return fleet.Errorf(fleet.Unavailable, "the console's service requires systemd %d or later; this host has %d", credentialsVersion, version).
 			WithHint("write your own unit that runs fleet console --listen, with Type=notify")
 	}
+
 	if err := s.installConsoleBinary(ctx, Spec{Binary: c.Binary, Version: c.Version}); err != nil {
 		return err
 	}
@@ -156,21 +161,29 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 			return fmt.Errorf("restore SELinux contexts: %w", err)
 		}
 	}
+
 	for _, args := range [][]string{{"daemon-reload"}, {"enable", consoleUnitName}} {
 		if _, err := s.ctl(ctx, args...); err != nil {
 			return err
 		}
 	}
 	if _, err := s.ctl(ctx, "restart", consoleUnitName); err != nil {
-		lines, _ := s.run(ctx, s.path(journalctl), "--unit="+consoleUnitName, "--lines=10", "--no-pager", "--output=cat", "--quiet") // best effort: the hint points to the log
-		hint := "the service was stopped and disabled; see journalctl -u fleet-console, then repeat this command"
-		if _, err := s.ctl(context.WithoutCancel(ctx), "disable", "--now", consoleUnitName); err != nil {
-			hint = "systemd keeps retrying; see journalctl -u fleet-console, then repeat this command or run fleet console --uninstall"
-		}
-		return fleet.Errorf(fleet.Other, "%s did not start: %s", consoleUnitName, strings.TrimSpace(fmt.Sprintf("%s\n%s", err, lines))).
-			WithHint("%s", hint)
+		return s.consoleFailed(ctx, err)
 	}
 	return nil
+}
+
+// consoleFailed disables a console that did not start, and returns cause with the end of its log.
+func (s *systemd) consoleFailed(ctx context.Context, cause error) error {
+	// This is best effort: the hint points to the log.
+	lines, _ := s.run(ctx, s.path(journalctl), "--unit="+consoleUnitName, "--lines=10", "--no-pager", "--output=cat", "--quiet")
+	details := strings.TrimSpace(fmt.Sprintf("%s\n%s", cause, lines))
+
+	hint := "the service was stopped and disabled; see journalctl -u fleet-console, then repeat this command"
+	if _, err := s.ctl(context.WithoutCancel(ctx), "disable", "--now", consoleUnitName); err != nil {
+		hint = "systemd keeps retrying; see journalctl -u fleet-console, then repeat this command or run fleet console --uninstall"
+	}
+	return fleet.Errorf(fleet.Other, "%s did not start: %s", consoleUnitName, details).WithHint("%s", hint)
 }
 
 // installConsoleBinary never replaces the agent's binary: only an upgrade can roll that back.
@@ -184,6 +197,7 @@ func (s *systemd) installConsoleBinary(ctx context.Context, spec Spec) error {
 				WithHint("run this command with %s, or upgrade this host first", ProgramPath)
 		}
 	}
+
 	_, err := s.program().install(ctx, spec)
 	if fleet.KindOf(err) == fleet.Conflict {
 		return fleet.Errorf(fleet.Conflict, "%s", err).WithHint("run this command with %s", ProgramPath)

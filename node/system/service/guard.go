@@ -76,7 +76,8 @@ func (s *systemd) Guard(ctx context.Context, args []string) error {
 	words := make([]string, len(args))
 	for i, a := range args {
 		var err error
-		if words[i], err = plainWord(a); err != nil {
+		words[i], err = plainWord(a)
+		if err != nil {
 			return err
 		}
 	}
@@ -84,6 +85,7 @@ func (s *systemd) Guard(ctx context.Context, args []string) error {
 	if err := replaceFile(s.path(guardUnit), strings.NewReader(text), 0o644, nil); err != nil {
 		return fmt.Errorf("write the guard's service file: %w", err)
 	}
+
 	_, err := s.ctl(ctx, "daemon-reload")
 	if err == nil {
 		_, err = s.ctl(ctx, "enable", guardName)
@@ -116,9 +118,9 @@ func (s *systemd) Unguard(ctx context.Context) error {
 // plainWord is like unitWord but omits unneeded quotes, because old systemd versions reject a
 // quoted executable path.
 func plainWord(s string) (string, error) {
-	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("/._-", r)
-	}) {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-"
+	needsQuotes := func(r rune) bool { return !strings.ContainsRune(plain, r) }
+	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
 		return s, nil
 	}
 	return unitWord(s)

@@ -105,11 +105,15 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
+
 	copied, err := l.program().install(ctx, spec)
 	if err != nil {
 		return err
 	}
-	copied = copied || before.ours && before.copied // an earlier installation put it there
+	if before.ours && before.copied { // an earlier installation put it there
+		copied = true
+	}
+
 	text, err := plist(spec, config.DefaultFile, copied)
 	if err != nil {
 		return err
@@ -123,6 +127,7 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 			return fmt.Errorf("write service file: %w", err)
 		}
 	}
+
 	// An earlier "disable" persists across reboots.
 	_, err = l.ctl(ctx, "enable", launchdTarget)
 	return err
@@ -181,6 +186,7 @@ func (l *launchd) unload(ctx context.Context) error {
 		return nil
 	}
 	_, bootout := l.ctl(ctx, "bootout", launchdTarget)
+
 	ctx, cancel := context.WithTimeout(ctx, launchdStopTimeout)
 	defer cancel()
 	for {
@@ -188,7 +194,8 @@ func (l *launchd) unload(ctx context.Context) error {
 			return nil
 		}
 		if !sleep.For(ctx, launchdPoll) {
-			return errors.Join(fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdStopTimeout), bootout)
+			timedOut := fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdStopTimeout)
+			return errors.Join(timedOut, bootout)
 		}
 	}
 }
@@ -199,15 +206,22 @@ func (l *launchd) Status(ctx context.Context) (Status, error) {
 	if err != nil || content == nil {
 		return Status{}, err
 	}
+
 	st := Status{
-		Installed: true, File: launchdPlist, Foreign: !facts.ours, Copied: facts.copied,
-		Config: cmp.Or(facts.config, config.DefaultFile), State: "not loaded",
+		Installed: true,
+		File:      launchdPlist,
+		Foreign:   !facts.ours,
+		Copied:    facts.copied,
+		Config:    cmp.Or(facts.config, config.DefaultFile),
+		State:     "not loaded",
 	}
 	if l.exists(launchdProgram) {
 		st.Program = launchdProgram
 	}
 	if j, loaded := l.job(ctx); loaded {
-		st.Running, st.State, st.Result = j.running, j.state, j.result
+		st.Running = j.running
+		st.State = j.state
+		st.Result = j.result
 		st.Restarts = max(0, j.runs-1-l.base)
 	}
 	return st, nil
@@ -236,6 +250,7 @@ func (l *launchd) Uninstall(ctx context.Context) error {
 		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
 			WithHint("run launchctl bootout %s, then remove the file", launchdTarget)
 	}
+
 	removes, err := l.Removes(ctx)
 	if err != nil {
 		return err

@@ -92,8 +92,11 @@ func parsePlist(content []byte) unitFacts {
 		if !ok {
 			continue
 		}
-		switch name := start.Name.Local; {
-		case name == "key" || name == "string" && key == plistConfig:
+
+		name := start.Name.Local
+		isConfigValue := name == "string" && key == plistConfig
+		switch {
+		case name == "key" || isConfigValue:
 			var text string
 			if err := d.DecodeElement(&text, &start); err != nil {
 				return f
@@ -102,7 +105,8 @@ func parsePlist(content []byte) unitFacts {
 				key = text
 				continue
 			}
-			f.config, f.ours = text, true
+			f.config = text
+			f.ours = true
 		case key == plistCopied:
 			f.copied = name == "true"
 		}

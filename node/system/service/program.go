@@ -40,6 +40,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("inspect this binary: %w", err)
 	}
+
 	if os.SameFile(installed, running) {
 		return false, nil
 	}
@@ -50,6 +51,7 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 	if spec.Force {
 		return true, nil
 	}
+
 	other := p.installedVersion(ctx)
 	newer, known := NewerVersion(other, spec.Version)
 	if !known || other == spec.Version { // the versions are equal or not comparable, so use modification times
@@ -101,13 +103,15 @@ var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4
 // release parses a version into major, minor, patch, a flag that is 0 for a prerelease, and
 // the number of commits since the tag.
 func release(v string) (r [5]int, ok bool) {
-	v = cmp.Or(earlyReleases[v[:min(7, len(v))]], v)
+	commit := v[:min(7, len(v))]
+	v = cmp.Or(earlyReleases[commit], v)
 	v, _, _ = strings.Cut(strings.TrimPrefix(v, "v"), "+")
 	v = strings.TrimSuffix(v, "-dirty")
 	if after := described.FindStringSubmatch(v); after != nil {
 		r[4], _ = strconv.Atoi(after[1]) // the pattern matches only digits
 		v = strings.TrimSuffix(v, after[0])
 	}
+
 	v, _, early := strings.Cut(v, "-")
 	parts := strings.Split(v, ".")
 	if len(parts) != 3 {
@@ -176,6 +180,7 @@ func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileI
 			_ = os.Remove(tmp.Name())
 		}
 	}()
+
 	if _, err := io.Copy(tmp, content); err != nil {
 		return err
 	}
@@ -187,6 +192,7 @@ func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileI
 			return err
 		}
 	}
+
 	if err := swap(tmp.Name(), path); err != nil {
 		return err
 	}

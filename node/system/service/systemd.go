@@ -129,14 +129,19 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
+
 	copied, err := s.program().install(ctx, spec)
 	if err != nil {
 		return err
 	}
 	// A binary copied by an earlier installation still counts as copied.
-	copied = copied || found && before.ours && before.copied
-	written := s.packaged() == "" || spec.Config != config.DefaultFile || found
-	if written {
+	if found && before.ours && before.copied {
+		copied = true
+	}
+
+	// A package's unit is enough for the default configuration file, unless one in /etc overrides it.
+	needsOwnUnit := s.packaged() == "" || spec.Config != config.DefaultFile || found
+	if needsOwnUnit {
 		text, err := unit(spec, config.DefaultFile, copied)
 		if err != nil {
 			return err
@@ -145,6 +150,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 			return fmt.Errorf("write service file: %w", err)
 		}
 	}
+
 	if err := s.relabel(ctx, spec); err != nil {
 		return err
 	}
@@ -154,6 +160,7 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 			Remedy:  "fix the cause, then " + selinux.ModuleHint,
 		})
 	}
+
 	if _, err := s.ctl(ctx, "daemon-reload"); err != nil {
 		return err
 	}
@@ -216,28 +223,34 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
+
 	pkg := s.packaged()
 	st := Status{Installed: found || pkg != "", Config: config.DefaultFile}
 	switch {
 	case found:
-		st.File, st.Foreign, st.Copied = ownUnit, !facts.ours, facts.copied && pkg == "" // if a package is installed, it owns the binary
+		st.File = ownUnit
+		st.Foreign = !facts.ours
+		st.Copied = facts.copied && pkg == "" // if a package is installed, it owns the binary
 		st.Config = cmp.Or(facts.config, st.Config)
 	case pkg != "":
-		st.File, st.Packaged = pkg, true
+		st.File = pkg
+		st.Packaged = true
 	default:
 		return Status{}, nil
 	}
 	if s.exists(ProgramPath) {
 		st.Program = ProgramPath
 	}
+
 	out, err := s.ctl(ctx, "show", unitName, "--property=ActiveState,SubState,Result,NRestarts")
 	if err != nil {
 		return st, err
 	}
 	p := parseProperties(string(out))
-	st.Running = p["ActiveState"] == "active" || p["ActiveState"] == "activating" || p["ActiveState"] == "reloading"
-	if p["ActiveState"] != "" {
-		st.State = fmt.Sprintf("%s (%s)", p["ActiveState"], p["SubState"])
+	state := p["ActiveState"]
+	st.Running = state == "active" || state == "activating" || state == "reloading"
+	if state != "" {
+		st.State = fmt.Sprintf("%s (%s)", state, p["SubState"])
 	}
 	st.Result = p["Result"]
 	st.Restarts, _ = strconv.Atoi(p["NRestarts"]) // absent before systemd 235
@@ -274,12 +287,14 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := s.ctl(ctx, "disable", "--now", unitName); err != nil {
 		return err
 	}
 	if s.exists(semodule) && s.exists(selinuxMode) {
 		_, _ = s.run(ctx, s.path(semodule), "-r", selinux.ModuleName) // it may not be installed
 	}
+
 	if slices.Contains(removes, ProgramPath) {
 		if err := s.replaceLinks(); err != nil {
 			return err
@@ -322,7 +337,8 @@ func (s *systemd) Commands() (restart, logs string) {
 
 // Logs returns the service's last journal lines.
 func (s *systemd) Logs(ctx context.Context, lines int) ([]string, error) {
-	out, err := s.run(ctx, s.path(journalctl), "--unit="+unitName, "--lines="+strconv.Itoa(lines), "--no-pager", "--output=short-iso", "--quiet")
+	out, err := s.run(ctx, s.path(journalctl),
+		"--unit="+unitName, "--lines="+strconv.Itoa(lines), "--no-pager", "--output=short-iso", "--quiet")
 	if err != nil {
 		return nil, fmt.Errorf("read the service's log: %w", err)
 	}
