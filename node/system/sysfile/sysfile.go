@@ -42,11 +42,20 @@ type Mount struct {
 // ParseMount parses "36 35 98:0 /root /path options ... - type source options".
 func ParseMount(line string) (Mount, bool) {
 	before, after, _ := strings.Cut(line, " - ")
-	left, right := strings.Fields(before), append(strings.Fields(after), "")
+	left := strings.Fields(before)
+	right := append(strings.Fields(after), "") // SuperOptions may be missing
 	if len(left) < 6 || len(right) < 3 {
 		return Mount{}, false
 	}
-	return Mount{left[2], unescape(left[3]), unescape(left[4]), left[5], right[0], unescape(right[1]), right[2]}, true
+	return Mount{
+		Device:       left[2],
+		Root:         unescape(left[3]),
+		Path:         unescape(left[4]),
+		Options:      left[5],
+		Type:         right[0],
+		Source:       unescape(right[1]),
+		SuperOptions: right[2],
+	}, true
 }
 
 // unescape decodes the octal escapes of mountinfo.
@@ -86,8 +95,22 @@ func ParseSocket(table, line string) (Socket, bool) {
 	if err != nil || ip == nil {
 		return Socket{}, false
 	}
-	protocol := strings.TrimSuffix(table, "6")
-	return Socket{protocol, ip.String(), uint16(port), f[7], f[9], protocol == "tcp" && f[3] == listening || protocol == "udp" && f[3] == unconnected}, true
+
+	s := Socket{
+		Protocol: strings.TrimSuffix(table, "6"),
+		Address:  ip.String(),
+		Port:     uint16(port),
+		UID:      f[7],
+		Inode:    f[9],
+	}
+	state := f[3]
+	switch s.Protocol {
+	case "tcp":
+		s.Listening = state == listening
+	case "udp":
+		s.Listening = state == unconnected
+	}
+	return s, true
 }
 
 // KernelIP parses an address as /proc/net prints it: 32-bit words in hex, each in the
