@@ -24,6 +24,7 @@ func Page[T any](all []T, key func(*T) string, listing, token string, size, limi
 		return nil, "", Invalidf("MaxResults %d is not between 1 and %d", size, limit)
 	}
 	size = cmp.Or(size, limit)
+
 	if token != "" {
 		b, err := base64.StdEncoding.DecodeString(token)
 		if err != nil || len(b) < tokenSum || !bytes.Equal(b, nextToken(listing, b[tokenSum:])) {
@@ -32,10 +33,13 @@ func Page[T any](all []T, key func(*T) string, listing, token string, size, limi
 		last := string(b[tokenSum:])
 		all = slices.DeleteFunc(all, func(t T) bool { return key(&t) <= last })
 	}
+
 	if len(all) <= size {
 		return all, "", nil
 	}
-	return all[:size], base64.StdEncoding.EncodeToString(nextToken(listing, []byte(key(&all[size-1])))), nil
+	last := key(&all[size-1])
+	next := nextToken(listing, []byte(last))
+	return all[:size], base64.StdEncoding.EncodeToString(next), nil
 }
 
 // Position returns the key after which a token's page starts, so that a caller need not
