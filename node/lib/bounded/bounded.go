@@ -54,6 +54,7 @@ type reader struct {
 func (r *reader) Read(b []byte) (int, error) {
 	n, err := r.rest.Read(b)
 	if r.rest.N == 0 {
+		// The byte after the limit was read only to detect the excess.
 		return max(n-1, 0), &Error{Limit: r.limit}
 	}
 	return n, err
@@ -72,7 +73,8 @@ func Read(r io.Reader, limit int64) ([]byte, error) {
 func ReadInput(name string, r io.Reader, limit int64) ([]byte, error) {
 	b, err := Read(r, limit)
 	if e, ok := errors.AsType[*Error](err); ok {
-		e.Name, e.Size = name, measure(r, limit+1)
+		e.Name = name
+		e.Size = measure(r, limit+1)
 	}
 	return b, err
 }
@@ -100,6 +102,7 @@ func measure(r io.Reader, read int64) int64 {
 			return info.Size()
 		}
 	}
+
 	size := make(chan int64, 1)
 	go func() {
 		defer close(size)
