@@ -15,18 +15,24 @@ func appendJSON(b []byte, v *Node) []byte {
 	case Map:
 		b = append(b, '{')
 		for _, p := range v.Pairs {
-			b = append(appendJSON(append(appendQuoted(b, p.Key), ':'), p.Value), ',')
+			b = appendQuoted(b, p.Key)
+			b = append(b, ':')
+			b = appendJSON(b, p.Value)
+			b = append(b, ',')
 		}
 		return append(bytes.TrimSuffix(b, []byte(",")), '}')
 	case List:
 		b = append(b, '[')
 		for _, item := range v.Items {
-			b = append(appendJSON(b, item), ',')
+			b = appendJSON(b, item)
+			b = append(b, ',')
 		}
 		return append(bytes.TrimSuffix(b, []byte(",")), ']')
 	case Null:
 		return append(b, "null"...)
 	}
+
+	// YAML also accepts True and TRUE.
 	if text := strings.ToLower(v.Text); v.Kind != String && json.Valid([]byte(text)) {
 		return append(b, text...)
 	}
