@@ -53,8 +53,11 @@ const (
 
 // All are the points, in order.
 var All = []Point{
-	Propose, Committed, Dispatch, Relay, Relayed, Arrived, Accept, Accepted, Answer, Heard, Start, Started, Exec, Runs, Exited, Finish, Finished,
-	Forward, Send, Received, Decide, Decided, Acknowledge, Known, Forget, Forgotten, Cancel, Cancelled,
+	Propose, Committed, Dispatch, Relay, Relayed,
+	Arrived, Accept, Accepted, Answer, Heard,
+	Start, Started, Exec, Runs, Exited, Finish, Finished,
+	Forward, Send, Received, Decide, Decided,
+	Acknowledge, Known, Forget, Forgotten, Cancel, Cancelled,
 }
 
 // Hook is called when a host reaches a point. command is empty if the point is not specific to
