@@ -18,7 +18,8 @@ const large = 32 << 20
 // Trim collects garbage and releases the free memory, unless the heap is large.
 func Trim() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	if metrics.Read(live); live[0].Value.Uint64() < large {
+	metrics.Read(live)
+	if live[0].Value.Uint64() < large {
 		debug.FreeOSMemory()
 	}
 }
