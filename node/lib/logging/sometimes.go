@@ -25,7 +25,8 @@ func (s *Sometimes) Log(now time.Time, line func(suppressed int)) {
 		return
 	}
 	suppressed := s.suppressed
-	s.last, s.suppressed = now, 0
+	s.last = now
+	s.suppressed = 0
 	s.mu.Unlock()
 	line(suppressed)
 }
