@@ -34,7 +34,8 @@ const replyWindow = 30 * time.Second
 func (h *Host) Firewall(on bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	h.firewall, h.lastSent = on, map[netip.AddrPort]time.Time{}
+	h.firewall = on
+	h.lastSent = map[netip.AddrPort]time.Time{}
 	h.net.wakeAllLocked()
 }
 
@@ -55,15 +56,19 @@ func (h *Host) Move(ip string) {
 	if n.hosts[to] != nil {
 		panic("memnet: " + ip + " is already in use")
 	}
-	maps.DeleteFunc(n.cuts, func(p path, _ time.Time) bool { return p.from == to || p.to == to }) // left over from the address's previous host
+
+	// Remove the cuts that are left over from the address's previous host.
+	maps.DeleteFunc(n.cuts, func(p path, _ time.Time) bool { return p.from == to || p.to == to })
 	for c := range n.conns {
 		if c.host == h {
 			n.cutLocked(c.local.Addr(), c.remote.Addr())
 			n.cutLocked(c.remote.Addr(), c.local.Addr())
 		}
 	}
+
 	delete(n.hosts, h.addr)
-	n.hosts[to], h.addr = h, to
+	n.hosts[to] = h
+	h.addr = to
 	for port, l := range h.listeners {
 		l.addr = netip.AddrPortFrom(to, port)
 	}
@@ -148,6 +153,7 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	giveUp := time.Now().Add(synTimeout)
 	ready := time.Now().Add(2 * n.delayLocked(h.addr, to.Addr())) // SYN and SYN-ACK
 	for {
@@ -160,9 +166,13 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 		if passed(giveUp) {
 			return nil, os.ErrDeadlineExceeded
 		}
+
 		var wake time.Time
-		switch target := n.hosts[to.Addr()]; {
-		case !n.openLocked(h.addr, to.Addr()) || !n.openLocked(to.Addr(), h.addr) || target.firewall && target != h:
+		target := n.hosts[to.Addr()]
+		reachable := n.openLocked(h.addr, to.Addr()) && n.openLocked(to.Addr(), h.addr)
+		switch {
+		case !reachable: // wait for the network to change
+		case target.firewall && target != h: // the SYN is dropped
 		case time.Now().Before(ready):
 			wake = ready
 		case target.listeners[to.Port()] == nil:
@@ -181,11 +191,14 @@ func (n *Network) connectLocked(from *Host, l *listener) *conn {
 	if len(l.queue) >= backlog {
 		return nil
 	}
-	client := &conn{net: n, host: from, local: netip.AddrPortFrom(from.addr, from.portLocked()), remote: l.addr,
-		changed: make(chan struct{})}
+
+	clientAddr := netip.AddrPortFrom(from.addr, from.portLocked())
+	client := &conn{net: n, host: from, local: clientAddr, remote: l.addr, changed: make(chan struct{})}
 	server := &conn{net: n, host: l.host, local: l.addr, remote: client.local, changed: make(chan struct{})}
 	client.peer, server.peer = server, client
-	n.conns[client], n.conns[server] = struct{}{}, struct{}{}
+	n.conns[client] = struct{}{}
+	n.conns[server] = struct{}{}
+
 	n.stats.Dials++
 	l.queue = append(l.queue, server)
 	wakeLocked(&l.changed)

@@ -82,8 +82,12 @@ func (n *Network) Host(ip string) *Host {
 	h := n.hosts[addr]
 	if h == nil {
 		h = &Host{
-			net: n, addr: addr, up: true, nextPort: ephemeral,
-			listeners: make(map[uint16]*listener), sockets: make(map[uint16]*socket),
+			net:       n,
+			addr:      addr,
+			up:        true,
+			nextPort:  ephemeral,
+			listeners: make(map[uint16]*listener),
+			sockets:   make(map[uint16]*socket),
 		}
 		n.hosts[addr] = h
 	}
@@ -242,6 +246,7 @@ func (n *Network) waitLocked(changed, done <-chan struct{}, deadlines ...time.Ti
 			first = m
 		}
 	}
+
 	n.mu.Unlock()
 	defer n.mu.Lock()
 	var due <-chan time.Time

@@ -40,6 +40,7 @@ func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 		if passed(s.readDeadline) {
 			return 0, nil, s.opError("read", os.ErrDeadlineExceeded)
 		}
+
 		var due time.Time
 		if len(s.queue) > 0 {
 			p := s.queue[0]
@@ -75,6 +76,7 @@ func (s *socket) WriteTo(b []byte, addr net.Addr) (int, error) {
 	if err != nil {
 		return 0, s.opError("write", fmt.Errorf("send packet: %w", err))
 	}
+
 	n.stats.Packets++
 	n.stats.PacketBytes += len(b)
 	if !n.deliverLocked(s.addr, to, b) {
@@ -90,18 +92,23 @@ func (n *Network) deliverLocked(from, to netip.AddrPort, b []byte) bool {
 	if n.loss > 0 && n.rng.Float64() < n.loss {
 		return false
 	}
+
 	if sender := n.hosts[from.Addr()]; sender.firewall {
 		sender.lastSent[to] = time.Now()
 	}
 	receiver := n.hosts[to.Addr()]
-	if asked, ok := receiver.lastSent[from]; receiver.firewall && (!ok || time.Since(asked) > replyWindow) {
+	asked, ok := receiver.lastSent[from]
+	isReply := ok && time.Since(asked) <= replyWindow
+	if receiver.firewall && !isReply {
 		return false
 	}
+
 	s := receiver.sockets[to.Port()]
 	if s == nil || len(s.queue) >= packetQueue {
 		return false
 	}
-	s.queue = append(s.queue, packet{data: append([]byte(nil), b...), from: from, due: time.Now().Add(n.delayLocked(from.Addr(), to.Addr()))})
+	due := time.Now().Add(n.delayLocked(from.Addr(), to.Addr()))
+	s.queue = append(s.queue, packet{data: append([]byte(nil), b...), from: from, due: due})
 	wakeLocked(&s.changed)
 	return true
 }

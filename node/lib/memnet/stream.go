@@ -71,6 +71,7 @@ func (c *conn) read(b []byte) (int, error) {
 		if len(b) == 0 {
 			return 0, nil
 		}
+
 		var due time.Time
 		if len(c.in) > 0 {
 			var arrived bool
@@ -95,10 +96,12 @@ func (c *conn) takeLocked(b []byte) (int, error) {
 		}
 		n := copy(b[total:], c.in[0].data)
 		total += n
-		if c.in[0].data = c.in[0].data[n:]; len(c.in[0].data) == 0 {
+		c.in[0].data = c.in[0].data[n:]
+		if len(c.in[0].data) == 0 {
 			c.in = c.in[1:]
 		}
 	}
+
 	c.inSize -= total
 	wakeLocked(&c.peer.changed)
 	return total, nil
@@ -127,10 +130,12 @@ func (c *conn) write(b []byte) (int, error) {
 		if c.peer.err != nil && !c.peer.silent && c.pathOpenLocked() {
 			return written, syscall.EPIPE
 		}
+
 		if room := window - c.peer.inSize; room > 0 && len(b) > 0 {
 			k := min(room, len(b))
 			c.sendLocked(segment{data: append([]byte(nil), b[:k]...)})
-			b, written = b[k:], written+k
+			b = b[k:]
+			written += k
 		}
 		if len(b) == 0 {
 			return written, nil
@@ -166,6 +171,7 @@ func (c *conn) sendLocked(s segment) {
 	if k := len(c.peer.in); k > 0 && c.peer.in[k-1].due.After(s.due) {
 		s.due = c.peer.in[k-1].due // a stream keeps its order
 	}
+
 	c.peer.in = append(c.peer.in, s)
 	c.peer.inSize += len(s.data)
 	c.net.stats.StreamBytes += len(s.data)
@@ -193,7 +199,8 @@ func (c *conn) failLocked(err error) {
 	if c.err != nil {
 		return
 	}
-	c.err, c.failed = err, time.Now()
+	c.err = err
+	c.failed = time.Now()
 	delete(c.net.conns, c)
 	wakeLocked(&c.changed)
 	wakeLocked(&c.peer.changed)
