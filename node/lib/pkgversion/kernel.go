@@ -21,15 +21,25 @@ var (
 // any distribution; Deb also orders those of Debian and its derivatives.
 func Kernel(release string) (flavour, version string) {
 	if m := archSuffix.FindStringSubmatch(release); m != nil {
-		if v := releaseVariant.FindStringSubmatch(m[1]); v != nil {
-			return v[1] + "." + m[2], m[1]
+		version, arch := m[1], m[2]
+		if variant := releaseVariant.FindStringSubmatch(version); variant != nil {
+			return variant[1] + "." + arch, version
 		}
-		return m[2], m[1]
+		return arch, version
 	}
+
 	fields := strings.SplitN(release, "-", 5)
 	n := 1
-	for n < len(fields) && versionField.MatchString(fields[n]) && !numericFlavour.MatchString(strings.Join(fields[n:], "-")) {
+	for n < len(fields) {
+		rest := strings.Join(fields[n:], "-")
+		if !versionField.MatchString(fields[n]) || numericFlavour.MatchString(rest) {
+			break
+		}
 		n++
 	}
-	return strings.Join(fields[n:], "-"), strings.Replace(strings.Join(fields[:n], "-"), "-rc", "~rc", 1)
+	version = strings.Join(fields[:n], "-")
+	flavour = strings.Join(fields[n:], "-")
+
+	// A tilde sorts a release candidate before its release.
+	return flavour, strings.Replace(version, "-rc", "~rc", 1)
 }
