@@ -20,12 +20,14 @@ func CopyAttributes(from, to *os.File) error {
 	} else if err != nil {
 		return fmt.Errorf("list extended attributes: %w", err)
 	}
+
 	_ = unix.Fremovexattr(int(to.Fd()), aclAttribute) // drop any ACL inherited from the directory
 	for name := range strings.SplitSeq(string(buffer[:n]), "\x00") {
 		switch name {
 		case "", "security.capability", "security.ima", "security.evm":
 			continue
 		}
+
 		n, err := unix.Fgetxattr(int(from.Fd()), name, buffer)
 		if err == nil {
 			if name == aclAttribute {
@@ -46,7 +48,12 @@ const aclAttribute = "system.posix_acl_access"
 // more than the new file mode, so this keeps other users out until chmod sets both entries
 // again.
 func closeACL(acl []byte) {
-	const header, entrySize, tagMask, tagOther = 4, 8, 0x10, 0x20
+	const (
+		header    = 4
+		entrySize = 8 // a 16-bit tag, 16-bit permissions and a 32-bit ID, in little-endian order
+		tagMask   = 0x10
+		tagOther  = 0x20
+	)
 	for i := header; i+entrySize <= len(acl); i += entrySize {
 		if acl[i] == tagMask || acl[i] == tagOther {
 			acl[i+2] = 0

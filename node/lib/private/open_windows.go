@@ -21,6 +21,7 @@ func Create(path string) (*os.File, error) {
 	}
 	attributes := windows.SecurityAttributes{SecurityDescriptor: sd}
 	attributes.Length = uint32(unsafe.Sizeof(attributes))
+
 	var h windows.Handle
 	name, err := windows.UTF16PtrFromString(path)
 	if err == nil {
@@ -56,8 +57,13 @@ func flushDir(d *os.File, sync func(*os.File) error) error {
 	if err == nil {
 		err = errors.Join(sync(writable), writable.Close())
 	}
+
 	for _, unable := range []error{
-		fs.ErrPermission, windows.ERROR_SHARING_VIOLATION, errors.ErrUnsupported, windows.ERROR_INVALID_FUNCTION, windows.ERROR_INVALID_PARAMETER,
+		fs.ErrPermission,
+		windows.ERROR_SHARING_VIOLATION,
+		errors.ErrUnsupported,
+		windows.ERROR_INVALID_FUNCTION,
+		windows.ERROR_INVALID_PARAMETER,
 	} {
 		if errors.Is(err, unable) { // not every account and file system can flush a directory
 			return nil
@@ -72,8 +78,14 @@ func openAt(dir *os.File, name string, access, disposition uint32, sd *windows.S
 	if err != nil {
 		return nil, err
 	}
-	object := windows.OBJECT_ATTRIBUTES{RootDirectory: windows.Handle(dir.Fd()), ObjectName: text, SecurityDescriptor: sd, Attributes: windows.OBJ_CASE_INSENSITIVE}
+	object := windows.OBJECT_ATTRIBUTES{
+		RootDirectory:      windows.Handle(dir.Fd()),
+		ObjectName:         text,
+		SecurityDescriptor: sd,
+		Attributes:         windows.OBJ_CASE_INSENSITIVE,
+	}
 	object.Length = uint32(unsafe.Sizeof(object))
+
 	var h windows.Handle
 	path := filepath.Join(dir.Name(), name)
 	err = windows.NtCreateFile(&h, access|windows.SYNCHRONIZE, &object, new(windows.IO_STATUS_BLOCK), nil, windows.FILE_ATTRIBUTE_NORMAL,

@@ -52,6 +52,7 @@ func Restrict(path string) error {
 	if err != nil {
 		return err
 	}
+
 	inherit := ""
 	if info, err := os.Lstat(path); err != nil {
 		return err
@@ -66,6 +67,7 @@ func Restrict(path string) error {
 	if err != nil {
 		return fmt.Errorf("access list: %w", err)
 	}
+
 	err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT,
 		windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, dacl, nil)
 	if err == nil && inherit != "" && !needsUserEntry(path) {
@@ -153,19 +155,24 @@ func InsecureDir(path string) (why string, err error) {
 // account, or returns "".
 func untrustedAccess(sd *windows.SECURITY_DESCRIPTOR, rights windows.ACCESS_MASK) (why string, err error) {
 	dacl, _, err := sd.DACL()
-	if errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) || err == nil && dacl == nil {
+	nullList := err == nil && dacl == nil
+	if nullList || errors.Is(err, windows.ERROR_OBJECT_NOT_FOUND) {
 		return "it has no access list, so everyone has full access", nil
 	}
 	if err != nil {
 		return "", fmt.Errorf("access list: %w", err)
 	}
+
 	for i := range uint32(dacl.AceCount) {
 		var ace *windows.ACCESS_ALLOWED_ACE
 		if err := windows.GetAce(dacl, i, &ace); err != nil {
 			return "", fmt.Errorf("access list: %w", err)
 		}
+
+		denies := ace.Header.AceType == windows.ACCESS_DENIED_ACE_TYPE
+		onlyForChildren := ace.Header.AceFlags&windows.INHERIT_ONLY_ACE != 0
 		switch {
-		case ace.Header.AceType == windows.ACCESS_DENIED_ACE_TYPE, ace.Header.AceFlags&windows.INHERIT_ONLY_ACE != 0, ace.Mask&rights == 0:
+		case denies, onlyForChildren, ace.Mask&rights == 0:
 			continue
 		case ace.Header.AceType != windows.ACCESS_ALLOWED_ACE_TYPE:
 			return "its access list has entries of an unsupported type", nil
@@ -214,7 +221,8 @@ func accountName(sid *windows.SID) string {
 func rename(from, to string) error {
 	for try := 0; ; try++ {
 		err := os.Rename(from, to)
-		if try == 20 || !errors.Is(err, windows.ERROR_ACCESS_DENIED) && !errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
+		inUse := errors.Is(err, windows.ERROR_ACCESS_DENIED) || errors.Is(err, windows.ERROR_SHARING_VIOLATION)
+		if try == 20 || !inUse {
 			return err
 		}
 		sleep.For(context.Background(), 50*time.Millisecond)
