@@ -61,7 +61,8 @@ func (l *Limiter[K]) Known() int {
 func (l *Limiter[K]) take(b *bucket, now time.Time) time.Duration {
 	b.refill(l.rate, now)
 	if missing := b.spent + 1 - float64(l.rate.Burst); missing > 0 {
-		return max(time.Duration(missing/l.rate.PerSecond*float64(time.Second)), 1)
+		wait := time.Duration(missing / l.rate.PerSecond * float64(time.Second))
+		return max(wait, 1) // 0 would mean success
 	}
 	b.spent++
 	return 0
@@ -78,7 +79,8 @@ func (b *bucket) refill(rate Rate, now time.Time) {
 // evictFullLocked deletes full buckets and reports whether there is room for another.
 func (l *Limiter[K]) evictFullLocked(now time.Time) bool {
 	for id, b := range l.buckets {
-		if b.refill(l.rate, now); b.spent == 0 {
+		b.refill(l.rate, now)
+		if b.spent == 0 {
 			delete(l.buckets, id)
 		}
 	}

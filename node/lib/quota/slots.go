@@ -34,7 +34,8 @@ func (p *Slots[K]) Release(id K) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.taken--
-	if p.by[id]--; p.by[id] <= 0 {
+	p.by[id]--
+	if p.by[id] <= 0 {
 		delete(p.by, id)
 	}
 }
