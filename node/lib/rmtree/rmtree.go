@@ -18,9 +18,10 @@ func All(path string) error {
 	if runtime.GOOS == "windows" {
 		return os.RemoveAll(path) // a mount is a reparse point, which RemoveAll does not follow
 	}
-	if err := os.Remove(path); !errors.Is(err, fs.ErrExist) {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrExist) { // ErrExist includes ENOTEMPTY
 		return ignoreMissing(err)
 	}
+
 	path = filepath.Clean(path)
 	parent, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {
@@ -40,11 +41,15 @@ func In(parent *os.Root, name string) error {
 		return err
 	}
 	defer dir.Close()
+
+	// Remove as much as possible, and report the first error.
 	entries, err := fs.ReadDir(dir.FS(), ".")
 	for _, entry := range entries {
-		err = cmp.Or(err, In(dir, entry.Name()))
+		entryErr := In(dir, entry.Name())
+		err = cmp.Or(err, entryErr)
 	}
-	return cmp.Or(err, ignoreMissing(parent.Remove(name)))
+	dirErr := ignoreMissing(parent.Remove(name))
+	return cmp.Or(err, dirErr)
 }
 
 // Enter removes name and returns nil if name is a file or an empty directory. It opens and
@@ -55,11 +60,13 @@ func In(parent *os.Root, name string) error {
 func Enter(parent *os.Root, name string) (*os.Root, error) {
 	notEmpty := parent.Remove(name)
 	if failed, ok := errors.AsType[*fs.PathError](notEmpty); ok {
-		failed.Op, failed.Path = "remove", filepath.Join(parent.Name(), name)
+		failed.Op = "remove"
+		failed.Path = filepath.Join(parent.Name(), name)
 	}
 	if !errors.Is(notEmpty, fs.ErrExist) {
 		return nil, ignoreMissing(notEmpty)
 	}
+
 	dir, err := parent.OpenRoot(name)
 	if err != nil {
 		return nil, ignoreMissing(err)
