@@ -27,7 +27,8 @@ func Decode(b []byte) ([]byte, error) {
 		return nil, err
 	}
 	if i := badByte(text); i >= 0 {
-		return nil, fmt.Errorf("line %d is not UTF-8 text (byte 0x%02x): save the file as UTF-8", 1+bytes.Count(text[:i], []byte("\n")), text[i])
+		line := 1 + bytes.Count(text[:i], []byte("\n"))
+		return nil, fmt.Errorf("line %d is not UTF-8 text (byte 0x%02x): save the file as UTF-8", line, text[i])
 	}
 	if !bytes.Contains(text, []byte("\r\n")) {
 		return slices.Clip(text), nil
@@ -42,9 +43,11 @@ func UTF8(b []byte) ([]byte, error) {
 	case bytes.HasPrefix(b, markUTF8):
 		return b[len(markUTF8):], nil
 	case bytes.HasPrefix(b, markLE):
-		b, order = b[2:], binary.LittleEndian
+		b = b[len(markLE):]
+		order = binary.LittleEndian
 	case bytes.HasPrefix(b, markBE):
-		b, order = b[2:], binary.BigEndian
+		b = b[len(markBE):]
+		order = binary.BigEndian
 	case len(b) >= 2 && b[0] != 0 && b[1] == 0: // UTF-16 without a BOM; other text has no zero bytes
 		order = binary.LittleEndian
 	case len(b) >= 2 && b[0] == 0 && b[1] != 0:
@@ -52,6 +55,7 @@ func UTF8(b []byte) ([]byte, error) {
 	default:
 		return b, nil
 	}
+
 	if len(b)%2 != 0 {
 		return nil, errors.New("the UTF-16 text is truncated in the middle of a character")
 	}
