@@ -23,12 +23,19 @@ func First[T any](ctx context.Context, n int, delay time.Duration,
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var none T
 	errs := make([]error, n)
-	outcomes, begun := make(chan outcome), make(chan int)
+	outcomes := make(chan outcome)
+	begun := make(chan int)
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
-	asked, pending, answering := 0, 0, 0
+
+	var (
+		asked     int // attempts started
+		pending   int // attempts that have not returned
+		answering int // pending attempts whose response has started to arrive
+	)
 	next := func() {
 		if asked == n || ctx.Err() != nil {
 			return
@@ -47,10 +54,12 @@ func First[T any](ctx context.Context, n int, delay time.Duration,
 			outcomes <- outcome{i, answer, err}
 		}()
 	}
+
 	begins := make([]bool, n)
 	won := false
 	answer := none
-	for next(); pending > 0; {
+	next()
+	for pending > 0 {
 		select {
 		case i := <-begun:
 			if !begins[i] {
@@ -67,9 +76,10 @@ func First[T any](ctx context.Context, n int, delay time.Duration,
 				answering--
 			}
 			switch {
-			case won:
+			case won: // only waiting for the canceled attempts
 			case o.err == nil:
-				won, answer = true, o.answer
+				won = true
+				answer = o.answer
 				cancel()
 			default:
 				errs[o.i] = o.err
@@ -79,6 +89,7 @@ func First[T any](ctx context.Context, n int, delay time.Duration,
 			}
 		}
 	}
+
 	if won {
 		return answer, nil
 	}
