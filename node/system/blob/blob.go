@@ -129,6 +129,7 @@ func (s *Store) scan() error {
 			}
 			continue
 		}
+
 		d, ok := parseName(e.Name())
 		info, err := e.Info()
 		if err != nil {
@@ -143,6 +144,7 @@ func (s *Store) scan() error {
 		}
 		s.addLocked(d, &blob{size: info.Size(), written: info.ModTime()})
 	}
+
 	for _, p := range packs { // packs come last, to supersede files left by a crash during packing
 		if err := s.openPack(p.Name(), p.Size(), p.ModTime()); err != nil {
 			return err
@@ -282,11 +284,13 @@ func (s *Store) removeLocked(d fleet.Digest) error {
 	}
 	if b.pack != nil {
 		delete(s.blobs, d)
-		if b.pack.blobs--; b.pack.blobs > 0 {
+		b.pack.blobs--
+		if b.pack.blobs > 0 {
 			return nil // the space is freed with the pack's last blob
 		}
 		return s.dropPackLocked(b.pack)
 	}
+
 	if err := s.root.Remove(d.String()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove blob: %w", err)
 	}
@@ -304,6 +308,7 @@ func (s *Store) Get(d fleet.Digest) (*Reader, error) {
 	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "blob %s is not on this host", d)
 	}
+
 	name := d.String()
 	if b.pack != nil {
 		name = b.pack.name
@@ -312,6 +317,7 @@ func (s *Store) Get(d fleet.Digest) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open blob: %w", err)
 	}
+
 	r := &Reader{store: s, f: f, from: f, size: b.size, want: d, hash: sha256.New()}
 	if b.pack != nil {
 		r.from = io.NewSectionReader(f, b.offset, b.size)
@@ -390,7 +396,8 @@ func (s *Store) reserve(n int64) error {
 	}
 	if s.used+n > room {
 		return fleet.Errorf(fleet.TooLarge, "the output store %s is full (%d of %d bytes in use, and nothing can be evicted)",
-			s.dir, s.used, room).WithHint("results are kept until the quorum receives them; check this host's connection to the voters and its free disk space")
+			s.dir, s.used, room).
+			WithHint("results are kept until the quorum receives them; check this host's connection to the voters and its free disk space")
 	}
 	s.used += n
 	return nil
@@ -435,6 +442,7 @@ func (s *Store) evictableLocked() []evictable {
 			pinned[b.pack] = pinned[b.pack] || b.pins > 0
 		}
 	}
+
 	for p, e := range packs {
 		if !pinned[p] {
 			all = append(all, *e)
@@ -559,9 +567,15 @@ func (w *Writer) reserve(n int64) error {
 	if n <= w.reserved {
 		return nil
 	}
-	step := max(n-w.reserved, min(w.reserved, 1<<20, max(w.cap-w.reserved, 0)))
+
+	// Double the reservation, by at most 1 MiB and not beyond the cap.
+	needed := n - w.reserved
+	ahead := min(w.reserved, 1<<20, max(w.cap-w.reserved, 0))
+	step := max(needed, ahead)
 	if err := w.store.reserve(step); err != nil {
-		if step = n - w.reserved; w.store.reserve(step) != nil {
+		// The store may still have room for the exact amount.
+		step = needed
+		if w.store.reserve(step) != nil {
 			return err
 		}
 	}
@@ -613,13 +627,20 @@ func (w *Writer) Abort() error {
 // Ref are still valid.
 func (w *Writer) Commit() (Ref, error) {
 	ref := Ref{
-		Digest: w.Digest(), Size: min(w.total, w.cap), Total: w.total, TotalDigest: w.TotalDigest(), Truncated: w.total > w.cap,
+		Digest:      w.Digest(),
+		Size:        min(w.total, w.cap),
+		Total:       w.total,
+		TotalDigest: w.TotalDigest(),
+		Truncated:   w.total > w.cap,
 	}
 	fail := func(err error) (Ref, error) {
 		_ = w.Abort() // report the original error
-		ref.Digest, ref.Size, ref.Truncated = fleet.Digest{}, 0, ref.Total > 0
+		ref.Digest = fleet.Digest{}
+		ref.Size = 0
+		ref.Truncated = ref.Total > 0
 		return ref, err
 	}
+
 	switch {
 	case w.f == nil:
 		return fail(errors.New("the blob was already committed or aborted"))
@@ -634,6 +655,7 @@ func (w *Writer) Commit() (Ref, error) {
 	if err := w.store.adopt(w, ref); err != nil {
 		return fail(err)
 	}
+
 	err := w.f.Close()
 	w.f = nil
 	if err == nil && w.durable {
@@ -663,6 +685,7 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 	if err != nil {
 		return s.diskError("store a blob", err)
 	}
+
 	s.used -= w.reserved
 	if !exists {
 		b = &blob{size: ref.Size}
