@@ -28,6 +28,7 @@ func OpenSecret(ctx context.Context, getenv func(string) string, link string, do
 	if _, err := browserCommand(getenv); err != nil {
 		return err
 	}
+
 	parent := ""
 	if _, err := os.Stat("/snap/bin"); err == nil {
 		parent = getenv("HOME") // a browser in a snap can read neither /tmp nor hidden directories
@@ -37,12 +38,14 @@ func OpenSecret(ctx context.Context, getenv func(string) string, link string, do
 		return err
 	}
 	defer rmtree.All(dir) //nolint:errcheck // the link is useless by then
+
 	file := filepath.Join(dir, "login.html")
 	page := fmt.Sprintf(`<!doctype html><meta charset="utf-8"><title>fleet</title><meta http-equiv="refresh" content="0;url=%[1]s"><a href="%[1]s">Log in to fleet</a>`,
 		html.EscapeString(link))
 	if err := os.WriteFile(file, []byte(page), 0o600); err != nil {
 		return err
 	}
+
 	address := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(file), "/")}
 	return Open(ctx, getenv, address.String(), done)
 }
@@ -58,6 +61,7 @@ func Open(ctx context.Context, getenv func(string) string, link string, done <-c
 	if err := browser.Start(); err != nil {
 		return err
 	}
+
 	failed := make(chan error, 1)
 	go func() {
 		if err := browser.Wait(); err != nil {
@@ -87,6 +91,7 @@ func browserCommand(getenv func(string) string) ([]string, error) {
 		}
 		return nil, fmt.Errorf("BROWSER is %q, which is not installed", browser)
 	}
+
 	switch {
 	case runtime.GOOS == "darwin":
 		return []string{"open"}, nil

@@ -36,6 +36,7 @@ func Listen(redirectURL, state string) (*Callback, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	queries := make(chan url.Values, 1)
 	c := &Callback{Query: queries, done: make(chan struct{})}
 	serve := func(w http.ResponseWriter, r *http.Request) {
@@ -47,17 +48,25 @@ func Listen(redirectURL, state string) (*Callback, error) {
 				"or use the newest link there.", http.StatusBadRequest)
 			return
 		}
+
 		select {
 		case queries <- r.URL.Query():
 		default: // the page was reloaded
 		}
+
+		// Hold the response until Close provides the outcome of the login.
 		select {
 		case <-c.done:
 			fmt.Fprintln(w, c.outcome)
 		case <-r.Context().Done():
 		}
 	}
-	c.server = &http.Server{Handler: http.HandlerFunc(serve), ReadHeaderTimeout: 10 * time.Second, ErrorLog: log.New(io.Discard, "", 0)}
+
+	c.server = &http.Server{
+		Handler:           http.HandlerFunc(serve),
+		ReadHeaderTimeout: 10 * time.Second,
+		ErrorLog:          log.New(io.Discard, "", 0),
+	}
 	c.server.SetKeepAlivesEnabled(false)
 	for _, l := range listeners {
 		go c.server.Serve(l) //nolint:errcheck // it ends with Close
@@ -74,6 +83,7 @@ func listen(host, port string) ([]net.Listener, error) {
 		l, err := net.Listen("tcp", net.JoinHostPort(host, port))
 		return []net.Listener{l}, err
 	}
+
 	v4, err := listen("127.0.0.1", port)
 	if err != nil {
 		return nil, err
