@@ -91,10 +91,12 @@ func (a *apartment) take(v *ole.VARIANT) any {
 
 // Items enumerates a collection of objects.
 func (c *Calls) Items(collection Object) (items []Object) {
-	count, d := Value[int32](c, collection, "Count"), as[dispatch](c, "enumerate", collection)
+	count := Value[int32](c, collection, "Count")
+	d := as[dispatch](c, "enumerate", collection)
 	if c.Err != nil {
 		return nil
 	}
+
 	err := oleutil.ForEach(d.raw, func(v *ole.VARIANT) error {
 		items = append(items, as[Object](c, "item", d.owner.take(v)))
 		return c.Err
