@@ -107,6 +107,7 @@ func parseMemory(v string, total uint64) (uint64, error) {
 		}
 		return total / 100 * n, nil
 	}
+
 	number, shift := v, 0
 	for i, unit := range "KMGT" {
 		if s, ok := strings.CutSuffix(v, string(unit)); ok {
@@ -117,7 +118,8 @@ func parseMemory(v string, total uint64) (uint64, error) {
 	if err != nil || n > math.MaxInt64>>shift {
 		return 0, fmt.Errorf("%.40q is not \"none\", a percentage such as 80%%, or a size such as 512M or 2G", v)
 	}
-	if n <<= shift; n < minMemory {
+	n <<= shift
+	if n < minMemory {
 		return 0, fmt.Errorf("%.40q is less than 16M", v)
 	}
 	return n, nil
@@ -128,7 +130,8 @@ func parseCPU(v string) (float64, error) {
 		return 0, nil
 	}
 	n, err := strconv.ParseFloat(v, 64)
-	if err != nil || !(n >= minCPU && n <= 100_000) {
+	inRange := n >= minCPU && n <= 100_000 // false for NaN
+	if err != nil || !inRange {
 		return 0, fmt.Errorf("%.40q is not \"none\" or a number of CPUs such as 0.5 or 4", v)
 	}
 	return n, nil

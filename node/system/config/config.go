@@ -8,7 +8,6 @@
 package config
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -112,7 +111,8 @@ func Default() *Config {
 		Commands:   Commands{MaxProcesses: "4096", MaxMemory: "80%", MaxCPU: None},
 		DiskBudget: "1GiB",
 		Parameters: defaultParameters(),
-		sources:    map[string]string{}, lines: map[string]int{},
+		sources:    map[string]string{},
+		lines:      map[string]int{},
 	}
 }
 
@@ -127,48 +127,168 @@ type setting struct {
 }
 
 var settings = []setting{
-	{"name", "node-name", "FLEET_NAME", func(c *Config) *string { return &c.Name }, optional(fleet.CheckNodeName),
-		"a host name of at most 253 characters"},
-	{"listen", "listen", "FLEET_LISTEN", func(c *Config) *string { return &c.Listen }, checkListen,
-		"IP:PORT, or :PORT for all addresses"},
-	{"advertise", "advertise", "FLEET_ADVERTISE", func(c *Config) *string { return &c.Advertise }, optional(checkAdvertise),
-		"the IP:PORT at which other hosts reach this host"},
-	{"data-dir", "data-dir", "FLEET_DATA_DIR", func(c *Config) *string { return &c.DataDir }, checkPath, "an absolute path"},
-	{"socket", "socket", "FLEET_SOCKET", func(c *Config) *string { return &c.Socket }, optional(checkSocket),
-		"an absolute path of at most 107 bytes"},
-	{"log.level", "log-level", "FLEET_LOG_LEVEL", func(c *Config) *string { return &c.Log.Level },
-		oneOf("debug", "info", "warn", "error"), "debug, info, warn or error"},
-	{"log.format", "log-format", "FLEET_LOG_FORMAT", func(c *Config) *string { return &c.Log.Format }, oneOf("text", "json"),
-		"text or json"},
-	{"commands.max-processes", "", "FLEET_COMMANDS_MAX_PROCESSES", func(c *Config) *string { return &c.Commands.MaxProcesses },
-		checked(parseProcesses), "a number of processes, or none"},
-	{"commands.max-memory", "", "FLEET_COMMANDS_MAX_MEMORY", func(c *Config) *string { return &c.Commands.MaxMemory },
-		checked(func(v string) (uint64, error) { return parseMemory(v, 1<<40) }), "a size, a percentage of the host's memory such as 80%, or none"},
-	{"commands.max-cpu", "", "FLEET_COMMANDS_MAX_CPU", func(c *Config) *string { return &c.Commands.MaxCPU }, checked(parseCPU),
-		"a number of CPUs such as 1.5, or none"},
-	{"upgrade.signers", "", "FLEET_UPGRADE_SIGNERS", func(c *Config) *string { return &c.Upgrade.Signers }, checked(parseSigners),
-		"comma-separated operator public keys (ed25519:...)"},
-	{"sessions.auditors", "", "FLEET_SESSIONS_AUDITORS", func(c *Config) *string { return &c.Sessions.Auditors }, checked(parseAuditors),
-		"comma-separated age public keys (age1...)"},
-	{"sessions.recording", "", "FLEET_SESSIONS_RECORDING", func(c *Config) *string { return &c.Sessions.Recording }, optional(oneOf(recordingRequired)),
-		"\"required\" or no value"},
-	{"sessions.syslog", "", "FLEET_SESSIONS_SYSLOG", func(c *Config) *string { return &c.Sessions.Syslog }, checked(parseSwitch), switchValues},
-	{"sessions.remote-forwarding", "", "FLEET_SESSIONS_REMOTE_FORWARDING", func(c *Config) *string { return &c.Sessions.RemoteForwarding },
-		checked(parseSwitch), switchValues},
-	{"sessions.agent-forwarding", "", "FLEET_SESSIONS_AGENT_FORWARDING", func(c *Config) *string { return &c.Sessions.AgentForwarding },
-		checked(parseSwitch), switchValues},
-	{"metrics", "", "FLEET_METRICS", func(c *Config) *string { return &c.Metrics }, optional(checkListen),
-		"IP:PORT for Prometheus, such as 127.0.0.1:7791"},
-	{"parameters", "", "FLEET_PARAMETERS", func(c *Config) *string { return &c.Parameters }, checkParameterEndpoint,
-		"IP:PORT on loopback with a port below 1024, or none"},
-	{"disk-budget", "disk-budget", "FLEET_DISK_BUDGET", func(c *Config) *string { return &c.DiskBudget }, checkBudget,
-		"64MiB to 16TiB"},
-	{"audit-retention", "", "FLEET_AUDIT_RETENTION", func(c *Config) *string { return &c.AuditRetention }, optional(checked(parseRetention)),
-		"1d to 36500d"},
-	{"inhibitor-wait", "", "FLEET_INHIBITOR_WAIT", func(c *Config) *string { return &c.InhibitorWait }, optional(checked(parseInhibitorWait)),
-		"0s to 24h"},
-	{"ask-from", "", "FLEET_ASK_FROM", func(c *Config) *string { return &c.AskFrom }, optional(checked(parseAskFrom)),
-		"a number of hosts (1 or more), or none"},
+	{
+		key:     "name",
+		flag:    "node-name",
+		env:     "FLEET_NAME",
+		field:   func(c *Config) *string { return &c.Name },
+		check:   optional(fleet.CheckNodeName),
+		allowed: "a host name of at most 253 characters",
+	},
+	{
+		key:     "listen",
+		flag:    "listen",
+		env:     "FLEET_LISTEN",
+		field:   func(c *Config) *string { return &c.Listen },
+		check:   checkListen,
+		allowed: "IP:PORT, or :PORT for all addresses",
+	},
+	{
+		key:     "advertise",
+		flag:    "advertise",
+		env:     "FLEET_ADVERTISE",
+		field:   func(c *Config) *string { return &c.Advertise },
+		check:   optional(checkAdvertise),
+		allowed: "the IP:PORT at which other hosts reach this host",
+	},
+	{
+		key:     "data-dir",
+		flag:    "data-dir",
+		env:     "FLEET_DATA_DIR",
+		field:   func(c *Config) *string { return &c.DataDir },
+		check:   checkPath,
+		allowed: "an absolute path",
+	},
+	{
+		key:     "socket",
+		flag:    "socket",
+		env:     "FLEET_SOCKET",
+		field:   func(c *Config) *string { return &c.Socket },
+		check:   optional(checkSocket),
+		allowed: "an absolute path of at most 107 bytes",
+	},
+	{
+		key:     "log.level",
+		flag:    "log-level",
+		env:     "FLEET_LOG_LEVEL",
+		field:   func(c *Config) *string { return &c.Log.Level },
+		check:   oneOf("debug", "info", "warn", "error"),
+		allowed: "debug, info, warn or error",
+	},
+	{
+		key:     "log.format",
+		flag:    "log-format",
+		env:     "FLEET_LOG_FORMAT",
+		field:   func(c *Config) *string { return &c.Log.Format },
+		check:   oneOf("text", "json"),
+		allowed: "text or json",
+	},
+	{
+		key:     "commands.max-processes",
+		env:     "FLEET_COMMANDS_MAX_PROCESSES",
+		field:   func(c *Config) *string { return &c.Commands.MaxProcesses },
+		check:   checked(parseProcesses),
+		allowed: "a number of processes, or none",
+	},
+	{
+		key:     "commands.max-memory",
+		env:     "FLEET_COMMANDS_MAX_MEMORY",
+		field:   func(c *Config) *string { return &c.Commands.MaxMemory },
+		check:   checked(func(v string) (uint64, error) { return parseMemory(v, 1<<40) }),
+		allowed: "a size, a percentage of the host's memory such as 80%, or none",
+	},
+	{
+		key:     "commands.max-cpu",
+		env:     "FLEET_COMMANDS_MAX_CPU",
+		field:   func(c *Config) *string { return &c.Commands.MaxCPU },
+		check:   checked(parseCPU),
+		allowed: "a number of CPUs such as 1.5, or none",
+	},
+	{
+		key:     "upgrade.signers",
+		env:     "FLEET_UPGRADE_SIGNERS",
+		field:   func(c *Config) *string { return &c.Upgrade.Signers },
+		check:   checked(parseSigners),
+		allowed: "comma-separated operator public keys (ed25519:...)",
+	},
+	{
+		key:     "sessions.auditors",
+		env:     "FLEET_SESSIONS_AUDITORS",
+		field:   func(c *Config) *string { return &c.Sessions.Auditors },
+		check:   checked(parseAuditors),
+		allowed: "comma-separated age public keys (age1...)",
+	},
+	{
+		key:     "sessions.recording",
+		env:     "FLEET_SESSIONS_RECORDING",
+		field:   func(c *Config) *string { return &c.Sessions.Recording },
+		check:   optional(oneOf(recordingRequired)),
+		allowed: "\"required\" or no value",
+	},
+	{
+		key:     "sessions.syslog",
+		env:     "FLEET_SESSIONS_SYSLOG",
+		field:   func(c *Config) *string { return &c.Sessions.Syslog },
+		check:   checked(parseSwitch),
+		allowed: switchValues,
+	},
+	{
+		key:     "sessions.remote-forwarding",
+		env:     "FLEET_SESSIONS_REMOTE_FORWARDING",
+		field:   func(c *Config) *string { return &c.Sessions.RemoteForwarding },
+		check:   checked(parseSwitch),
+		allowed: switchValues,
+	},
+	{
+		key:     "sessions.agent-forwarding",
+		env:     "FLEET_SESSIONS_AGENT_FORWARDING",
+		field:   func(c *Config) *string { return &c.Sessions.AgentForwarding },
+		check:   checked(parseSwitch),
+		allowed: switchValues,
+	},
+	{
+		key:     "metrics",
+		env:     "FLEET_METRICS",
+		field:   func(c *Config) *string { return &c.Metrics },
+		check:   optional(checkListen),
+		allowed: "IP:PORT for Prometheus, such as 127.0.0.1:7791",
+	},
+	{
+		key:     "parameters",
+		env:     "FLEET_PARAMETERS",
+		field:   func(c *Config) *string { return &c.Parameters },
+		check:   checkParameterEndpoint,
+		allowed: "IP:PORT on loopback with a port below 1024, or none",
+	},
+	{
+		key:     "disk-budget",
+		flag:    "disk-budget",
+		env:     "FLEET_DISK_BUDGET",
+		field:   func(c *Config) *string { return &c.DiskBudget },
+		check:   checkBudget,
+		allowed: "64MiB to 16TiB",
+	},
+	{
+		key:     "audit-retention",
+		env:     "FLEET_AUDIT_RETENTION",
+		field:   func(c *Config) *string { return &c.AuditRetention },
+		check:   optional(checked(parseRetention)),
+		allowed: "1d to 36500d",
+	},
+	{
+		key:     "inhibitor-wait",
+		env:     "FLEET_INHIBITOR_WAIT",
+		field:   func(c *Config) *string { return &c.InhibitorWait },
+		check:   optional(checked(parseInhibitorWait)),
+		allowed: "0s to 24h",
+	},
+	{
+		key:     "ask-from",
+		env:     "FLEET_ASK_FROM",
+		field:   func(c *Config) *string { return &c.AskFrom },
+		check:   optional(checked(parseAskFrom)),
+		allowed: "a number of hosts (1 or more), or none",
+	},
 }
 
 // fromDataDir is the source reported for a socket path derived from the data directory.
@@ -215,6 +335,7 @@ func Read(s Sources) (*Config, error) {
 			}
 		}
 	}
+
 	for _, set := range settings {
 		if s.Getenv != nil {
 			if v := s.Getenv(set.env); v != "" {
@@ -227,6 +348,7 @@ func Read(s Sources) (*Config, error) {
 			c.sources[set.key] = "--" + set.flag
 		}
 	}
+
 	if c.Socket == "" {
 		c.Socket = DefaultSocket
 		if filepath.Clean(c.DataDir) != DefaultDataDir {
@@ -248,9 +370,15 @@ func readFile(path string) ([]byte, error) {
 	if info.Size() > maxFile {
 		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", info.Size(), maxFile)
 	}
+
 	if path == DefaultFile { // on Windows, any user can create its directory first
-		if why, err := private.InsecureDir(filepath.Dir(path)); why != "" || err != nil {
-			return nil, cmp.Or(err, fmt.Errorf("its directory is insecure: %s; if you trust its contents, run: %s", why, private.RepairCommand(filepath.Dir(path))))
+		dir := filepath.Dir(path)
+		why, err := private.InsecureDir(dir)
+		if err != nil {
+			return nil, err
+		}
+		if why != "" {
+			return nil, fmt.Errorf("its directory is insecure: %s; if you trust its contents, run: %s", why, private.RepairCommand(dir))
 		}
 	}
 	return os.ReadFile(path)
@@ -270,12 +398,14 @@ func (c *Config) Validate() error {
 	if len(problems) == 0 {
 		return nil
 	}
+
 	var texts []string
 	elsewhere := false
 	for _, p := range problems {
 		texts = append(texts, p.text)
 		elsewhere = elsewhere || p.line == 0
 	}
+
 	where := "configuration"
 	if !elsewhere || len(c.problems) > 0 {
 		where = "configuration file " + c.file
@@ -348,7 +478,8 @@ func checkListen(v string) error {
 	if err != nil {
 		return err
 	}
-	if host != "" && net.ParseIP(strings.SplitN(host, "%", 2)[0]) == nil {
+	ip, _, _ := strings.Cut(host, "%") // without an IPv6 zone
+	if host != "" && net.ParseIP(ip) == nil {
 		return fmt.Errorf("%.80q: the host is not an IP address; leave it empty for all addresses", v)
 	}
 	return nil

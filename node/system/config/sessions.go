@@ -58,7 +58,13 @@ func (c *Config) Forwarding() (remote, agent bool) {
 // that takes them. The socket is empty on a platform without one.
 func (c *Config) Syslog() (on bool, socket string) {
 	on, _ = parseSwitch(c.Sessions.Syslog) // Validate reports an invalid value
-	return on, map[string]string{"linux": "/dev/log", "darwin": "/var/run/syslog"}[runtime.GOOS]
+	switch runtime.GOOS {
+	case "linux":
+		socket = "/dev/log"
+	case "darwin":
+		socket = "/var/run/syslog"
+	}
+	return on, socket
 }
 
 const switchValues = "true or false (also yes, no, on, off)"
