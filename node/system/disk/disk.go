@@ -97,6 +97,7 @@ func (b *Budget) others(except string) map[string]int64 {
 	b.mu.Lock()
 	parts := maps.Clone(b.parts)
 	b.mu.Unlock()
+
 	all := map[string]int64{}
 	for name, used := range parts {
 		if name != except { // the calling part may hold its own lock
@@ -122,10 +123,12 @@ func (b *Budget) Check() error {
 	case err != nil:
 		return nil // the next write will report the problem
 	case s.Free < Floor:
-		return fleet.Errorf(fleet.Unavailable, "DiskFull: %s are free on the file system of %s, at least %s are needed", size(s.Free), b.dir, size(Floor)).
+		return fleet.Errorf(fleet.Unavailable, "DiskFull: %s are free on the file system of %s, at least %s are needed",
+			size(s.Free), b.dir, size(Floor)).
 			WithHint("free some space on that file system")
 	case s.Files > 0 && s.FreeFiles < floorFiles:
-		return fleet.Errorf(fleet.Unavailable, "DiskFull: %d inodes are free on the file system of %s, at least %d are needed", s.FreeFiles, b.dir, floorFiles).
+		return fleet.Errorf(fleet.Unavailable, "DiskFull: %d inodes are free on the file system of %s, at least %d are needed",
+			s.FreeFiles, b.dir, floorFiles).
 			WithHint("remove files from that file system")
 	}
 	return nil
@@ -142,11 +145,13 @@ func (b *Budget) Warnings() []fleet.Warning {
 			all = append(all, warning.DiskLow.With(size(s.Free), size(s.Total), b.dir, size(Floor)))
 		}
 	}
+
 	b.mu.Lock()
 	d := b.dropped
 	b.mu.Unlock()
 	if d.Number > 0 {
-		all = append(all, warning.DiskBudget.With(d.Number, size(d.Bytes), time.Unix(0, d.Last.Nanos()).UTC().Format(time.RFC3339), size(b.limit)))
+		last := time.Unix(0, d.Last.Nanos()).UTC().Format(time.RFC3339)
+		all = append(all, warning.DiskBudget.With(d.Number, size(d.Bytes), last, size(b.limit)))
 	}
 	return all
 }
@@ -162,6 +167,7 @@ func (b *Budget) State() fleet.DiskState {
 	if s, err := b.space(b.dir); err == nil {
 		st.Free, st.Total = s.Free, s.Total
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	st.Dropped = b.dropped
@@ -170,10 +176,12 @@ func (b *Budget) State() fleet.DiskState {
 
 // size formats a byte count for messages.
 func size(n int64) string {
-	for _, u := range []struct {
+	units := []struct {
 		name string
 		size int64
-	}{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}} {
+	}{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
+
+	for _, u := range units {
 		switch {
 		case n >= 10*u.size:
 			return fmt.Sprintf("%d %s", n/u.size, u.name)
