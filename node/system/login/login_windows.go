@@ -81,14 +81,18 @@ func (l *Login) Start(_ context.Context, c Command) (_ *Process, err error) {
 			return nil, err
 		}
 	}
+
 	started := make(chan struct{})
 	spec := process.Spec{
-		Args: slices.Concat([]string{c.Path}, c.Args[1:]), AccountEnv: true, Limits: process.Limits{NoCore: true},
-		Attached: &process.Attachment{Line: c.Line, Env: c.Env, Console: c.Console, Stdio: c.Stdio, Started: started},
+		Args:       slices.Concat([]string{c.Path}, c.Args[1:]),
+		AccountEnv: true,
+		Limits:     process.Limits{NoCore: true},
+		Attached:   &process.Attachment{Line: c.Line, Env: c.Env, Console: c.Console, Stdio: c.Stdio, Started: started},
 	}
 	if info, err := os.Stat(c.Home); err == nil && info.IsDir() && filepath.IsAbs(c.Home) {
 		spec.Dir = c.Home
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ctx, kill := context.WithCancelCause(l.ctx)
@@ -100,8 +104,10 @@ func (l *Login) Start(_ context.Context, c Command) (_ *Process, err error) {
 		if exit.Cancelled && errors.Is(context.Cause(ctx), errReleased) {
 			err = errReleased
 		}
-		p.exit, p.err = Exit{Code: exit.Code}, err
+		p.exit = Exit{Code: exit.Code}
+		p.err = err
 	})
+
 	select {
 	case <-started:
 	case <-p.done:

@@ -20,7 +20,10 @@ import (
 var pamScript string
 
 // Exit codes of pam.py.
-const exitUnavailable, exitDenied = 69, 77
+const (
+	exitUnavailable = 69
+	exitDenied      = 77
+)
 
 // errUnavailable means that this host lacks what a method needs.
 var errUnavailable = errors.New("login method not available")
@@ -37,6 +40,7 @@ func methods() (all []method) {
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 || hostPolicy.service() == "" {
 		return []method{withoutPAM}
 	}
+
 	contexts := []string{""}
 	if selinux.Enabled() {
 		contexts = []string{sshdContext, ""}
@@ -57,10 +61,12 @@ func withLibpam(python, context string) method {
 			return "", errUnavailable
 		}
 		if context == "" {
-			if warning, err = withAgentContext(c, "fleet's policy module is missing or does not work; "+selinux.ModuleHint); err != nil {
+			warning, err = withAgentContext(c, "fleet's policy module is missing or does not work; "+selinux.ModuleHint)
+			if err != nil {
 				return "", err
 			}
 		}
+
 		// A pipe keeps the script out of the process list and works on a full disk.
 		script, w, err := os.Pipe()
 		if err != nil {
@@ -70,8 +76,11 @@ func withLibpam(python, context string) method {
 			defer w.Close()
 			_, _ = w.WriteString(pamScript) // fails only if Python does not start
 		}()
+
 		a := c.Account
-		spec.Args = slices.Concat([]string{python, "-EsSBc", runScript, inherit(spec, script), hostPolicy.service(), context, a.Name, a.UID, a.GID, c.From}, spec.Args)
+		interpreter := []string{python, "-EsSBc", runScript, inherit(spec, script)}
+		scriptArgs := []string{hostPolicy.service(), context, a.Name, a.UID, a.GID, c.From}
+		spec.Args = slices.Concat(interpreter, scriptArgs, spec.Args)
 		spec.Env = []string{accountVariable + "=" + a.UID + ":" + a.GID}
 		spec.SwitchesUser = true
 		return warning, nil
@@ -102,15 +111,22 @@ func withSu(c Config, spec *process.Spec) (warning string, err error) {
 	if warning, err = withAgentContext(c, "install python3 on this host"); err != nil {
 		return "", err
 	}
+
 	if rule, decides := hostPolicy.skippedBySu(); rule != "" && c.Account.UID != rootUID {
-		if warning = fmt.Sprintf("install python3 on this host to apply %s of the PAM service %s", rule, hostPolicy.service()); decides {
+		warning = fmt.Sprintf("install python3 on this host to apply %s of the PAM service %s", rule, hostPolicy.service())
+		if decides {
 			return "", errors.New(warning)
 		}
 	}
+
 	// Set the audit login UID, because su does not. Ignore failures: containers and some kernels
 	// forbid the write. su gets no input, so that a prompt for a new password fails.
 	const script = `{ echo "$0" >/proc/self/loginuid; } 2>/dev/null; exec "$@" 9<&0 </dev/null`
-	spec.Args = []string{"/bin/sh", "-c", script, c.Account.UID, su, "-s", "/bin/sh", "-c", "exec " + strings.Join(spec.Args, " ") + " <&9 9<&-", "--", c.Account.Name}
+	command := "exec " + strings.Join(spec.Args, " ") + " <&9 9<&-" // descriptor 9 carries the input past su
+	spec.Args = []string{
+		"/bin/sh", "-c", script, c.Account.UID,
+		su, "-s", "/bin/sh", "-c", command, "--", c.Account.Name,
+	}
 	spec.SwitchesUser = true
 	return warning, nil
 }

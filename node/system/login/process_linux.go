@@ -19,7 +19,10 @@ func prepareProcess() error {
 			unix.CloseOnExec(fd)
 		}
 	}
-	return errors.Join(err, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0), unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0))
+
+	adoptErr := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	dumpErr := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0)
+	return errors.Join(err, adoptErr, dumpErr)
 }
 
 func executable() (string, error) { return "/proc/self/exe", nil }
