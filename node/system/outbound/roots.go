@@ -22,11 +22,13 @@ func currentRoots() *x509.CertPool {
 	if runtime.GOOS != "linux" {
 		return nil
 	}
+
 	pool := x509.NewCertPool()
 	add := func(path string) bool {
 		pem, err := os.ReadFile(path)
 		return err == nil && pool.AppendCertsFromPEM(pem)
 	}
+
 	bundles, dirs := rootBundles, rootDirs
 	if file := os.Getenv("SSL_CERT_FILE"); file != "" {
 		bundles = []string{file}
@@ -34,6 +36,7 @@ func currentRoots() *x509.CertPool {
 	if list := os.Getenv("SSL_CERT_DIR"); list != "" {
 		dirs = filepath.SplitList(list)
 	}
+
 	for _, bundle := range bundles {
 		if add(bundle) {
 			break

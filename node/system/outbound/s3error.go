@@ -42,20 +42,26 @@ var s3Hints = map[string]string{
 func (s *S3) readError(response *http.Response, b bucket) *S3Error {
 	var body struct{ Code, Message, Region string }
 	_ = xml.NewDecoder(bounded.Reader(response.Body, 64<<10)).Decode(&body) // a proxy's error is not XML
+
 	e := &S3Error{Status: response.StatusCode, Code: body.Code, retryAfter: response.Header.Get("Retry-After")}
-	e.text = fmt.Sprintf("bucket %s at %s: %s", b.name, b.base.Host,
-		s.printable(cmp.Or(body.Code, fmt.Sprint("status ", e.Status, " ", http.StatusText(e.Status)))))
+	code := cmp.Or(body.Code, fmt.Sprint("status ", e.Status, " ", http.StatusText(e.Status)))
+	e.text = fmt.Sprintf("bucket %s at %s: %s", b.name, b.base.Host, s.printable(code))
 	if body.Message != "" {
 		e.text += ": " + s.printable(strings.TrimSuffix(body.Message, "."))
 	}
+
 	hint := s3Hints[e.Code]
 	date, err := http.ParseTime(response.Header.Get("Date"))
 	if err == nil && e.Code == "AccessDenied" && time.Since(date).Abs() > maxS3Skew {
 		hint = s3Hints["RequestTimeTooSkewed"] // some servers report it as AccessDenied
 	}
-	switch region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region); {
-	case e.Status <= http.StatusBadRequest && regionName.MatchString(region) && region != cmp.Or(b.region, defaultS3Region):
-		e.region, hint = region, "set the region to "+s.printable(region)
+
+	region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region)
+	otherRegion := regionName.MatchString(region) && region != cmp.Or(b.region, defaultS3Region)
+	switch {
+	case e.Status <= http.StatusBadRequest && otherRegion:
+		e.region = region
+		hint = "set the region to " + s.printable(region)
 	case e.Status < http.StatusBadRequest:
 		hint = "check the endpoint and the region; redirects are not followed"
 	case e.Status < http.StatusNotFound && s.keys.AccessKeyID == "":
