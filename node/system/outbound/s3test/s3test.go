@@ -44,24 +44,29 @@ func StartPublic(t testing.TB) *Server {
 
 func start(t testing.TB, flags ...string) *Server {
 	t.Helper()
-	rclone, root := findRclone(t), t.TempDir()
-	s, log := &Server{Dir: filepath.Join(root, Bucket)}, filepath.Join(t.TempDir(), "log")
+	rclone := findRclone(t)
+	root := t.TempDir()
+	log := filepath.Join(t.TempDir(), "log")
+	s := &Server{Dir: filepath.Join(root, Bucket)}
 	if err := os.Mkdir(s.Dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
+	args := []string{rclone, "serve", "s3", root, "--addr", "127.0.0.1:0", "--config", "", "--log-file", log}
+	spec := process.Spec{Args: append(args, flags...), Dir: root, Env: []string{"HOME=" + filepath.Dir(log)}}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	var failure error
 	go func() {
 		defer close(done)
-		_, failure = process.Run(ctx, process.Spec{Dir: root, Env: []string{"HOME=" + filepath.Dir(log)}, Args: append([]string{
-			rclone, "serve", "s3", root, "--addr", "127.0.0.1:0", "--config", "", "--log-file", log,
-		}, flags...)})
+		_, failure = process.Run(ctx, spec)
 	}()
 	t.Cleanup(func() {
 		cancel()
 		<-done
 	})
+
+	// rclone logs the port that it chose.
 	for {
 		text, _ := os.ReadFile(log) // missing until rclone has started
 		if m := listening.FindSubmatch(text); m != nil {
@@ -106,7 +111,8 @@ func (s *Server) Put(t testing.TB, key, content string) {
 // Objects returns the content of all objects by key. One that is being uploaded may be incomplete.
 func (s *Server) Objects(t testing.TB) map[string]string {
 	t.Helper()
-	objects, files := map[string]string{}, os.DirFS(s.Dir)
+	objects := map[string]string{}
+	files := os.DirFS(s.Dir)
 	err := fs.WalkDir(files, ".", func(key string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
