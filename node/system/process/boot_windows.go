@@ -24,11 +24,13 @@ var regCreateKeyEx = windows.NewLazySystemDLL("advapi32.dll").NewProc("RegCreate
 func volatileID(root registry.Key, path string) string {
 	const optionVolatile = 1 // REG_OPTION_VOLATILE
 	var key registry.Key
-	if status, _, _ := regCreateKeyEx.Call(uintptr(root), uintptr(unsafe.Pointer(windows.StringToUTF16Ptr(path))), 0, 0,
-		optionVolatile, registry.QUERY_VALUE|registry.SET_VALUE, 0, uintptr(unsafe.Pointer(&key)), 0); uint32(status) != 0 {
+	status, _, _ := regCreateKeyEx.Call(uintptr(root), uintptr(unsafe.Pointer(windows.StringToUTF16Ptr(path))), 0, 0,
+		optionVolatile, registry.QUERY_VALUE|registry.SET_VALUE, 0, uintptr(unsafe.Pointer(&key)), 0)
+	if uint32(status) != 0 {
 		return ""
 	}
 	defer key.Close()
+
 	id, _, err := key.GetStringValue("ID")
 	if errors.Is(err, registry.ErrNotExist) {
 		id = rand.Text()

@@ -43,9 +43,11 @@ func OpenConsole(columns, rows uint32) (*Console, error) {
 		return nil, fmt.Errorf("open a terminal: %w", err)
 	}
 	defer in.Close() // the console duplicates its ends
+
 	c := &Console{Input: keyboard}
 	var out *os.File
-	if c.Output, out, err = outputPipe(); err == nil {
+	c.Output, out, err = outputPipe()
+	if err == nil {
 		defer out.Close()
 		err = windows.CreatePseudoConsole(consoleSize(columns, rows), windows.Handle(in.Fd()), windows.Handle(out.Fd()), 0, &c.handle)
 	}
@@ -98,6 +100,7 @@ func (c *Console) start(cmd *exec.Cmd) error {
 	if c.handle == 0 {
 		return os.ErrClosed
 	}
+
 	attributes, err := windows.NewProcThreadAttributeList(1)
 	if err != nil {
 		return err
@@ -107,6 +110,7 @@ func (c *Console) start(cmd *exec.Cmd) error {
 		windows.PROC_THREAD_ATTRIBUTE_PSEUDOCONSOLE, uintptr(c.handle), unsafe.Sizeof(c.handle), 0, 0); ok == 0 {
 		return err
 	}
+
 	startup := windows.StartupInfoEx{ProcThreadAttributeList: attributes.List()}
 	startup.Cb = uint32(unsafe.Sizeof(startup))
 	// STARTF_USESTDHANDLES with null handles makes the child use the pseudoconsole. Without the
@@ -119,16 +123,19 @@ func (c *Console) start(cmd *exec.Cmd) error {
 	if err := cmp.Or(pathErr, lineErr, dirErr); err != nil {
 		return err
 	}
+
 	// If this process was started with Ctrl-C ignored, the child would inherit that.
 	_, _, _ = setConsoleCtrlHandler.Call(0, 0)
 
 	const flags = windows.CREATE_SUSPENDED | windows.CREATE_UNICODE_ENVIRONMENT | windows.EXTENDED_STARTUPINFO_PRESENT
 	var child windows.ProcessInformation
-	if err := windows.CreateProcess(path, line, nil, nil, false, flags, environmentBlock(cmd.Environ()), dir, &startup.StartupInfo, &child); err != nil {
+	env := environmentBlock(cmd.Environ())
+	if err := windows.CreateProcess(path, line, nil, nil, false, flags, env, dir, &startup.StartupInfo, &child); err != nil {
 		return err
 	}
 	defer windows.CloseHandle(child.Process)
 	defer windows.CloseHandle(child.Thread)
+
 	if cmd.Process, err = os.FindProcess(int(child.ProcessId)); err != nil {
 		return errors.Join(err, windows.TerminateProcess(child.Process, killedCode))
 	}
@@ -142,5 +149,6 @@ func environmentBlock(env []string) *uint16 {
 		return strings.ToUpper(name)
 	}
 	slices.SortFunc(env, func(a, b string) int { return cmp.Compare(key(a), key(b)) })
-	return &utf16.Encode([]rune(strings.Join(env, "\x00") + "\x00\x00"))[0]
+	block := utf16.Encode([]rune(strings.Join(env, "\x00") + "\x00\x00"))
+	return &block[0]
 }

@@ -31,16 +31,24 @@ func lookupID(noun, database, name string) (int, error) {
 	if name == "" {
 		return -1, nil
 	}
+
 	number := name
 	if !numberPattern.MatchString(name) {
 		out, err := runTool("getent", database, "--", name)
-		if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && !errors.Is(err, os.ErrNotExist) && !(ok && exit.ExitCode() == noSuchKey) {
+		exit, exited := errors.AsType[*exec.ExitError](err)
+		unknownName := exited && exit.ExitCode() == noSuchKey
+		noGetent := errors.Is(err, os.ErrNotExist)
+		if err != nil && !unknownName && !noGetent {
 			return 0, fmt.Errorf("look up %s %.64q: %w", noun, name, err)
 		}
-		number = strings.Split(out+"::", ":")[2]
+
+		// The ID is the third field in both databases. The padding makes it empty if there is no entry.
+		fields := strings.Split(out+"::", ":")
+		number = fields[2]
 	}
+
 	id, err := strconv.ParseUint(number, 10, 32)
-	if err != nil || id == 1<<32-1 {
+	if err != nil || id == 1<<32-1 { // -1 would leave the owner unchanged
 		return 0, fmt.Errorf("%s %.64q does not exist on this host", noun, name)
 	}
 	return int(id), nil

@@ -37,7 +37,8 @@ const (
 func PowerShellArgs(shell, command string, terminal bool) []string {
 	args := []string{shell, "-NoLogo", "-NoProfile", "-ExecutionPolicy", "Bypass"}
 	if !terminal {
-		args, command = append(args, "-NonInteractive"), plainOutput+command
+		args = append(args, "-NonInteractive")
+		command = plainOutput + command
 	}
 	return append(args, "-Command", command+passExitCode)
 }

@@ -34,6 +34,7 @@ func (p *Process) spawn() (gate, error) {
 	if _, err := LookupUser(p.spec.User); err != nil {
 		return gate{}, err
 	}
+
 	stdout, err := p.pipe(p.spec.Stdout)
 	if err != nil {
 		return gate{}, err
@@ -44,8 +45,14 @@ func (p *Process) spawn() (gate, error) {
 		return gate{}, err
 	}
 	defer stderr.Close()
+
 	p.cmd = &exec.Cmd{
-		Path: p.spec.Args[0], Args: p.spec.Args, Dir: p.spec.Dir, Env: p.spec.environment(), Stdout: stdout, Stderr: stderr,
+		Path:   p.spec.Args[0],
+		Args:   p.spec.Args,
+		Dir:    p.spec.Dir,
+		Env:    p.spec.environment(),
+		Stdout: stdout,
+		Stderr: stderr,
 		SysProcAttr: &syscall.SysProcAttr{
 			// Do not share the console, whose Ctrl-C would reach the child.
 			CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW,
@@ -57,6 +64,7 @@ func (p *Process) spawn() (gate, error) {
 	if err := p.create(); err != nil {
 		return gate{}, startError(p.spec, err)
 	}
+
 	p.id = identify(p.cmd.Process.Pid, p.spec.Mark)
 	if p.group != nil {
 		if err := p.group.place(p.cmd.Process.Pid); err != nil {
@@ -65,8 +73,10 @@ func (p *Process) spawn() (gate, error) {
 			p.group = nil
 		}
 	}
+
 	thread, err := threadOf(p.cmd.Process.Pid)
-	if err == nil && p.spec.Attached != nil && p.exit.Uncontained != "" { // without a job object, the child could outlive its session
+	if err == nil && p.spec.Attached != nil && p.exit.Uncontained != "" {
+		// Without a job object, the child could outlive its session.
 		gate{thread}.shut()
 		err = errors.New(p.exit.Uncontained)
 	}
@@ -87,8 +97,10 @@ func (p *Process) create() error {
 		}
 		p.cmd.Env = append(env, p.cmd.Env...) // the last value of a name wins
 	}
+
 	if a := p.spec.Attached; a != nil {
-		p.cmd.SysProcAttr.CmdLine, p.cmd.Env = a.Line, append(p.cmd.Env, a.Env...)
+		p.cmd.SysProcAttr.CmdLine = a.Line
+		p.cmd.Env = append(p.cmd.Env, a.Env...)
 		if a.Console != nil {
 			return a.Console.start(p.cmd)
 		}
@@ -100,7 +112,8 @@ func (p *Process) create() error {
 // accountEnvironment is what a new logon would get, without this process's variables.
 func accountEnvironment() ([]string, error) {
 	var token windows.Token
-	if err := windows.OpenProcessToken(windows.CurrentProcess(), windows.TOKEN_QUERY|windows.TOKEN_DUPLICATE|windows.TOKEN_IMPERSONATE, &token); err != nil {
+	const access = windows.TOKEN_QUERY | windows.TOKEN_DUPLICATE | windows.TOKEN_IMPERSONATE
+	if err := windows.OpenProcessToken(windows.CurrentProcess(), access, &token); err != nil {
 		return nil, err
 	}
 	defer token.Close()
@@ -115,6 +128,7 @@ func threadOf(pid int) (windows.Handle, error) {
 		return 0, fmt.Errorf("list threads: %w", err)
 	}
 	defer func() { _ = windows.CloseHandle(threads) }()
+
 	entry := windows.ThreadEntry32{Size: uint32(unsafe.Sizeof(windows.ThreadEntry32{}))}
 	for err = windows.Thread32First(threads, &entry); err == nil; err = windows.Thread32Next(threads, &entry) {
 		if entry.OwnerProcessID == uint32(pid) {
@@ -168,8 +182,10 @@ func outputPipe() (r, w *os.File, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	// A child needs FILE_READ_ATTRIBUTES to query the pipe.
-	writing, err := windows.CreateFile(name, windows.GENERIC_WRITE|windows.FILE_READ_ATTRIBUTES, 0, nil, windows.OPEN_EXISTING, windows.FILE_ATTRIBUTE_NORMAL, 0)
+	writing, err := windows.CreateFile(name, windows.GENERIC_WRITE|windows.FILE_READ_ATTRIBUTES, 0, nil,
+		windows.OPEN_EXISTING, windows.FILE_ATTRIBUTE_NORMAL, 0)
 	if err != nil {
 		_ = windows.CloseHandle(reading) // report the original error
 		return nil, nil, err

@@ -30,31 +30,47 @@ func LookupUser(name string) (Account, error) {
 		}
 		name = ""
 	}
+
 	own, err := user.Current()
 	if err != nil {
 		return Account{}, fleet.Errorf(fleet.Other, "find the user of this process: %w", err)
 	}
-	a := Account{Name: own.Username, UID: own.Uid, GID: own.Gid, Home: own.HomeDir, Shell: loginShell(own.Username)}
+	a := accountOf(own)
 	if name != "" {
-		switch u, err := user.Lookup(name); {
-		case err == nil:
-			a = Account{Name: u.Username, UID: u.Uid, GID: u.Gid, Home: u.HomeDir, Shell: loginShell(u.Username)}
-		case isUnknownUser(err):
-			// Without cgo, os/user reads only /etc/passwd, so try directory services too.
-			var ok bool
-			switch a, ok, err = directoryUser(runTool, name); {
-			case err != nil:
-				return Account{}, fleet.Errorf(fleet.Unavailable, "user %.64q cannot be looked up now: %w", name, err)
-			case !ok:
-				return Account{}, fleet.Errorf(fleet.NotFound, "user %.64q does not exist on this host", name)
-			}
-		default:
-			return Account{}, fleet.Errorf(fleet.Other, "find user %.64q: %w", name, err)
+		a, err = findAccount(name)
+		if err != nil {
+			return Account{}, err
 		}
 	}
+
 	a.Own = a.UID == own.Uid
 	if !a.Own && os.Geteuid() != 0 {
 		return Account{}, fleet.Errorf(fleet.Denied, "run as user %.64q: the agent of this host is not root", name)
 	}
 	return a, nil
+}
+
+// findAccount returns a local or directory service user, without setting Own.
+func findAccount(name string) (Account, error) {
+	u, err := user.Lookup(name)
+	if err == nil {
+		return accountOf(u), nil
+	}
+	if !isUnknownUser(err) {
+		return Account{}, fleet.Errorf(fleet.Other, "find user %.64q: %w", name, err)
+	}
+
+	// Without cgo, os/user reads only /etc/passwd, so try directory services too.
+	a, ok, err := directoryUser(runTool, name)
+	switch {
+	case err != nil:
+		return Account{}, fleet.Errorf(fleet.Unavailable, "user %.64q cannot be looked up now: %w", name, err)
+	case !ok:
+		return Account{}, fleet.Errorf(fleet.NotFound, "user %.64q does not exist on this host", name)
+	}
+	return a, nil
+}
+
+func accountOf(u *user.User) Account {
+	return Account{Name: u.Username, UID: u.Uid, GID: u.Gid, Home: u.HomeDir, Shell: loginShell(u.Username)}
 }
