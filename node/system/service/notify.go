@@ -29,8 +29,10 @@ type Notifier struct {
 func NewNotifier(getenv func(string) string) *Notifier {
 	n := &Notifier{socket: getenv("NOTIFY_SOCKET")}
 	usec, err := strconv.ParseInt(getenv("WATCHDOG_USEC"), 10, 64)
+	hasWatchdog := err == nil && usec > 0 && n.socket != ""
 	pid := getenv("WATCHDOG_PID")
-	if err == nil && usec > 0 && n.socket != "" && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
+	forThisProcess := pid == "" || pid == strconv.Itoa(os.Getpid())
+	if hasWatchdog && forThisProcess {
 		n.every = time.Duration(usec) * time.Microsecond / 3
 	}
 	return n

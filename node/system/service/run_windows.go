@@ -32,6 +32,7 @@ func Supervised(ctx context.Context, getenv func(string) string, agent func(cont
 	if !service {
 		return agent(ctx, NewNotifier(getenv))
 	}
+
 	events := &lazyEventLog{open: func() (logging.Events, error) { return eventlog.Open(scmName) }}
 	h := &scmHandler{ctx: ctx, agent: agent, events: events}
 	if err := svc.Run(scmName, h); err != nil {
@@ -53,12 +54,16 @@ type scmHandler struct {
 func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, changes chan<- svc.Status) (specific bool, code uint32) {
 	ctx, stop := context.WithCancel(h.ctx)
 	defer stop()
-	ready, ended := make(chan struct{}), make(chan error, 1)
+
+	ready := make(chan struct{})
+	ended := make(chan error, 1)
 	var once sync.Once
 	notify := &Notifier{events: h.events, ready: func() { once.Do(func() { close(ready) }) }}
+
 	status := svc.Status{State: svc.StartPending, WaitHint: uint32(scmWaitHint.Milliseconds())}
 	changes <- status
 	go func() { ended <- h.agent(ctx, notify) }()
+
 	checkpoint := time.NewTicker(scmCheckpoint)
 	defer checkpoint.Stop()
 	stopRequested := false

@@ -79,6 +79,7 @@ func (scm) with(access uint32, do func(*mgr.Service) error) (exists bool, err er
 		return false, err
 	}
 	defer func() { err = errors.Join(err, m.Disconnect()) }()
+
 	name, err := windows.UTF16PtrFromString(scmName)
 	if err != nil {
 		return false, err
@@ -90,6 +91,7 @@ func (scm) with(access uint32, do func(*mgr.Service) error) (exists bool, err er
 	if err != nil {
 		return false, scmError("open the service "+scmName, err)
 	}
+
 	s := &mgr.Service{Name: scmName, Handle: h}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	return true, do(s)
@@ -177,10 +179,12 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
+
 	copied, err := s.program().install(ctx, spec)
 	if err != nil {
 		return err
 	}
+
 	// Register the event source first, or the service's events would be unreadable.
 	if err := addEventSource(); err != nil {
 		return fmt.Errorf("register the event log source: %w", err)
@@ -190,18 +194,23 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 			return scmError("create the service", err)
 		}
 	}
-	if _, err := s.with(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
+	_, err = s.with(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
 		if exists { // a new service already has these settings
 			if err := update(service, spec); err != nil {
 				return err
 			}
 		}
 		return configure(service)
-	}); err != nil {
+	})
+	if err != nil {
 		return scmError("configure the service", err)
 	}
+
 	// A binary copied by an earlier installation still counts as copied.
-	if err := writeFacts(unitFacts{config: spec.Config, copied: copied || before.ours && before.copied}); err != nil {
+	if before.ours && before.copied {
+		copied = true
+	}
+	if err := writeFacts(unitFacts{config: spec.Config, copied: copied}); err != nil {
 		return fmt.Errorf("write the service's parameters: %w", err)
 	}
 	return nil
@@ -209,8 +218,12 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 
 func scmConfig() mgr.Config {
 	return mgr.Config{
-		ServiceType: windows.SERVICE_WIN32_OWN_PROCESS, StartType: mgr.StartAutomatic, ErrorControl: mgr.ErrorNormal,
-		DisplayName: scmDisplayName, Description: scmDescription, Dependencies: []string{"Tcpip"},
+		ServiceType:      windows.SERVICE_WIN32_OWN_PROCESS,
+		StartType:        mgr.StartAutomatic,
+		ErrorControl:     mgr.ErrorNormal,
+		DisplayName:      scmDisplayName,
+		Description:      scmDescription,
+		Dependencies:     []string{"Tcpip"},
 		ServiceStartName: "LocalSystem",
 	}
 }
@@ -246,8 +259,10 @@ func configure(s *mgr.Service) error {
 	if err := ignoreUnsupported(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
 		return fmt.Errorf("set recovery actions: %w", err)
 	}
+
 	wait := struct{ milliseconds uint32 }{uint32(scmPreShutdown.Milliseconds())}
-	if err := ignoreUnsupported(windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))); err != nil {
+	err := windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))
+	if ignoreUnsupported(err) != nil {
 		return fmt.Errorf("set the preshutdown timeout: %w", err)
 	}
 	return nil
@@ -306,6 +321,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 	defer cancel()
 	ticker := time.NewTicker(scmPoll)
 	defer ticker.Stop()
+
 	for {
 		now, err := s.Query()
 		if err != nil {
@@ -318,11 +334,14 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 		default:
 			// A starting service rejects the request, which is retried on the next poll.
 			_, err := s.Control(svc.Stop)
-			if err != nil && !errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) && !errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) &&
-				!errors.Is(err, windows.ERROR_INVALID_SERVICE_CONTROL) {
+			pollAgain := errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) ||
+				errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) ||
+				errors.Is(err, windows.ERROR_INVALID_SERVICE_CONTROL)
+			if err != nil && !pollAgain {
 				return scmError("stop the service", err)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return fleet.Errorf(fleet.Unavailable, "the service has not stopped within %s", scmStopTimeout).
@@ -348,18 +367,28 @@ func (s scm) Status(context.Context) (Status, error) {
 		if err != nil {
 			return scmError("query the service status", err)
 		}
-		scmFacts{state: uint32(now.State), pid: now.ProcessId, exit: now.Win32ExitCode, specific: now.ServiceSpecificExitCode}.describe(&st)
+		reported := scmFacts{
+			state:    uint32(now.State),
+			pid:      now.ProcessId,
+			exit:     now.Win32ExitCode,
+			specific: now.ServiceSpecificExitCode,
+		}
+		reported.describe(&st)
 		return nil
 	})
 	if err != nil || !exists {
 		return Status{}, err
 	}
+
 	facts, err := s.facts()
 	if err != nil {
 		return Status{}, err
 	}
-	st.Installed, st.Foreign, st.Copied = true, !facts.ours, facts.copied
-	st.File, st.Config = `HKLM\`+scmKey, cmp.Or(facts.config, config.DefaultFile)
+	st.Installed = true
+	st.Foreign = !facts.ours
+	st.Copied = facts.copied
+	st.File = `HKLM\` + scmKey
+	st.Config = cmp.Or(facts.config, config.DefaultFile)
 	if _, err := os.Stat(InstallPath); err == nil {
 		st.Program = InstallPath
 	}
@@ -386,8 +415,10 @@ func (s scm) Uninstall(ctx context.Context) error {
 		return err
 	}
 	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "the service %q was not installed by fleet", scmName).WithHint("remove it with: sc.exe delete %s", scmName)
+		return fleet.Errorf(fleet.Conflict, "the service %q was not installed by fleet", scmName).
+			WithHint("remove it with: sc.exe delete %s", scmName)
 	}
+
 	_, err = s.with(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS|windows.DELETE, func(service *mgr.Service) error {
 		if err := stopService(ctx, service); err != nil {
 			return err
@@ -400,6 +431,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	// The key is deleted with the service, but an open handle can delay that.
 	if err := registry.DeleteKey(registry.LOCAL_MACHINE, scmParameters); err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return fmt.Errorf("remove the service's parameters: %w", err)
@@ -407,6 +439,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 	if err := eventlog.Remove(scmName); err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return fmt.Errorf("remove the event log source: %w", err)
 	}
+
 	if !st.Copied {
 		return nil
 	}
@@ -419,7 +452,8 @@ func (s scm) Uninstall(ctx context.Context) error {
 // removeProgram removes a binary and its directory. A running binary is renamed, and deleted
 // at the next boot.
 func removeProgram(path string) error {
-	dir, aside := filepath.Dir(path), path+asideSuffix
+	dir := filepath.Dir(path)
+	aside := path + asideSuffix
 	err := os.Remove(path)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -433,6 +467,7 @@ func removeProgram(path string) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
+
 	if err := os.Remove(aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(removeAtBoot(aside), removeAtBoot(dir))
 	}

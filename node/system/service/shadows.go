@@ -19,11 +19,15 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 	if !ok || !s.exists(ProgramPath) {
 		return nil
 	}
+
 	for _, path := range localBinaries {
 		if same, err := sameContent(s.path(path), s.path(ProgramPath)); err != nil || same {
 			continue
 		}
-		typed, served := program{path: s.path(path), run: s.run}.installedVersion(ctx), s.program().installedVersion(ctx)
+
+		shadow := program{path: s.path(path), run: s.run}
+		typed := shadow.installedVersion(ctx)
+		served := s.program().installedVersion(ctx)
 		w := fleet.Warning{
 			Message: fmt.Sprintf("your shell runs %s (%s), but the service runs a different binary, %s (%s)",
 				path, cmp.Or(typed, "unknown version"), ProgramPath, cmp.Or(served, "unknown version")),
@@ -34,7 +38,10 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 		}
 		all = append(all, w)
 	}
-	if own, there, _ := s.readUnit(); there && own.ours && own.config == config.DefaultFile && s.packaged() != "" {
+
+	own, found, _ := s.readUnit()
+	hasDefaultUnit := found && own.ours && own.config == config.DefaultFile
+	if hasDefaultUnit && s.packaged() != "" {
 		all = append(all, fleet.Warning{
 			Message: ownUnit + " is from an earlier installation, and overrides the package's service file",
 			Remedy:  "rm " + ownUnit + " && systemctl reenable fleet",
