@@ -42,18 +42,22 @@ func (a Agent) call(ctx context.Context, f func(agent.Agent) error) error {
 		return fleet.Errorf(fleet.Denied, "cannot use ssh-agent: %s is not set", SocketVariable).
 			WithHint("start an agent and add your key with ssh-add; with sudo, use --preserve-env=%s", SocketVariable)
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	conn, err := dial(ctx, socket)
 	if err == nil {
 		defer conn.Close()
-		defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // interrupts f
+		stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts f
+		defer stop()
 		if a.Waiting != nil {
-			defer time.AfterFunc(waitingAfter, a.Waiting).Stop()
+			timer := time.AfterFunc(waitingAfter, a.Waiting)
+			defer timer.Stop()
 		}
 		err = f(agent.NewClient(conn))
 	}
+
 	switch {
 	case err == nil:
 		return nil
@@ -94,7 +98,8 @@ func (a Agent) Check(ctx context.Context, key fleet.PublicKey) error {
 
 func holds(client agent.Agent, key fleet.PublicKey) error {
 	keys, err := list(client)
-	if err == nil && !slices.ContainsFunc(keys, func(k *agent.Key) bool { return ssh.FingerprintSHA256(k) == Fingerprint(key) }) {
+	isKey := func(k *agent.Key) bool { return ssh.FingerprintSHA256(k) == Fingerprint(key) }
+	if err == nil && !slices.ContainsFunc(keys, isKey) {
 		return fleet.Errorf(fleet.Denied, "ssh-agent does not hold key %s", Fingerprint(key)).
 			WithHint("add it with ssh-add, or insert its device; list the agent's keys with: ssh-add -l")
 	}
@@ -122,13 +127,16 @@ func (a Agent) Select(ctx context.Context, name string) (fleet.PublicKey, error)
 	if err != nil {
 		return fleet.PublicKey{}, err
 	}
+
 	var listing strings.Builder
 	var found []fleet.PublicKey
 	var unusable error
 	for _, k := range keys {
 		fingerprint := ssh.FingerprintSHA256(k)
 		fmt.Fprintf(&listing, "\n%s %.40s %.80q", fingerprint, k.Type(), k.Comment)
-		if name != "" && name != k.Comment && name != fingerprint && "SHA256:"+name != fingerprint {
+
+		named := name == k.Comment || name == fingerprint || "SHA256:"+name == fingerprint
+		if name != "" && !named {
 			continue
 		}
 		if name == "" && strings.HasPrefix(k.Comment, RootKeyComment) {
@@ -139,6 +147,7 @@ func (a Agent) Select(ctx context.Context, name string) (fleet.PublicKey, error)
 			found = append(found, public)
 		}
 	}
+
 	const hint = "select one by its fingerprint, comment or .pub file with --ssh-key"
 	switch {
 	case len(found) == 1:
