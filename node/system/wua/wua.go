@@ -45,14 +45,17 @@ func New(apartment com.Apartment, source Source) (*Agent, error) {
 	a := &Agent{apartment: apartment, session: c.Create(apartment, "Microsoft.Update.Session")}
 	c.Invoke(a.session, com.Put, "ClientApplicationID", "fleet")
 	a.searcher = c.Object(a.session, com.Method, "CreateUpdateSearcher")
+
 	switch {
 	case source.Catalogue != "":
-		service := c.Object(c.Create(apartment, "Microsoft.Update.ServiceManager"), com.Method, "AddScanPackageService", "fleet", source.Catalogue, volatileService)
+		manager := c.Create(apartment, "Microsoft.Update.ServiceManager")
+		service := c.Object(manager, com.Method, "AddScanPackageService", "fleet", source.Catalogue, volatileService)
 		c.Invoke(a.searcher, com.Put, "ServerSelection", ssOthers)
 		c.Invoke(a.searcher, com.Put, "ServiceID", com.Value[string](c, service, "ServiceID"))
 	case source.WSUS:
 		c.Invoke(a.searcher, com.Put, "ServerSelection", ssManagedServer)
 	}
+
 	// Include superseded updates. Otherwise a newer, unapproved update would hide the approved one
 	// that it supersedes.
 	c.Invoke(a.searcher, com.Put, "IncludePotentiallySupersededUpdates", true)
@@ -67,9 +70,11 @@ type Result struct {
 
 // Search lists the updates that apply to the host, including installed and hidden ones.
 func (a *Agent) Search() (*Result, error) {
-	c, r := newCalls(), new(Result)
+	c := newCalls()
 	found := c.Object(a.searcher, com.Method, "Search", "IsInstalled=0 or IsInstalled=1")
 	code := com.Value[int32](c, found, "ResultCode")
+
+	r := new(Result)
 	for _, warning := range list[com.Object](c, found, "Warnings") {
 		if hr := HRESULT(com.Value[int32](c, warning, "HResult")); hr.failed() && r.Incomplete == nil {
 			r.Incomplete = hr
@@ -81,6 +86,7 @@ func (a *Agent) Search() (*Result, error) {
 			return nil, cmp.Or(c.Err, r.Incomplete)
 		}
 	}
+
 	for _, o := range list[com.Object](c, found, "Updates") {
 		r.Updates = append(r.Updates, readUpdate(c, o))
 	}
@@ -125,11 +131,13 @@ func (a *Agent) install(u *Update) (reboot bool, err error) {
 	if com.Value[bool](c, installer, "IsBusy") {
 		return false, ErrBusy
 	}
+
 	c.Invoke(installer, com.Put, "AllowSourcePrompts", false)
 	if u.interactive {
 		c.Invoke(installer, com.Put, "ForceQuiet", true)
 	}
-	reboot = com.Value[bool](c, run(c, installer, "Install"), "RebootRequired")
+	result := run(c, installer, "Install")
+	reboot = com.Value[bool](c, result, "RebootRequired")
 	return reboot, c.Err
 }
 
@@ -149,7 +157,9 @@ func run(c *com.Calls, operation com.Object, method string) (result com.Object) 
 	own := c.Object(result, com.Method, "GetUpdateResult", int32(0))
 	if code := com.Value[int32](c, own, "ResultCode"); code != orcSucceeded {
 		err := resultError(code)
-		if hr := HRESULT(cmp.Or(com.Value[int32](c, own, "HResult"), com.Value[int32](c, result, "HResult"))); hr != 0 {
+		ofUpdate := com.Value[int32](c, own, "HResult")
+		ofOperation := com.Value[int32](c, result, "HResult")
+		if hr := HRESULT(cmp.Or(ofUpdate, ofOperation)); hr != 0 {
 			err = hr
 		}
 		c.Err = cmp.Or(c.Err, fmt.Errorf("%s: %w", method, err))
