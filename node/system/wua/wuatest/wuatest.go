@@ -55,7 +55,8 @@ func (h *Host) Reboot() {
 	h.PendingReboot = false
 	for _, u := range h.Updates {
 		if u.pending {
-			u.pending, u.Installed = false, !u.RollsBack
+			u.pending = false
+			u.Installed = !u.RollsBack
 		}
 	}
 }
@@ -83,18 +84,23 @@ func (o *object) String() string {
 	return strings.Join(ids, ",")
 }
 
+// memberForms has the format of a key in members for each kind of invocation.
+var memberForms = map[com.Kind]string{com.Get: "%s[%s]", com.Put: "%s=(%s)", com.Method: "%s(%s)"}
+
 func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
 	var types []string
 	for _, arg := range args {
 		types = append(types, strings.TrimPrefix(fmt.Sprintf("%T", arg), "*wuatest."))
 	}
-	form := map[com.Kind]string{com.Get: "%s[%s]", com.Put: "%s=(%s)", com.Method: "%s(%s)"}[kind]
+	form := memberForms[kind]
 	if kind != com.Get {
 		o.host.Calls = append(o.host.Calls, fmt.Sprintf(form, name, strings.TrimSpace(fmt.Sprintln(args...))))
 	}
-	v, ok := o.members[strings.TrimSuffix(fmt.Sprintf(form, name, strings.Join(types, ",")), "[]")]
+
+	signature := fmt.Sprintf(form, name, strings.Join(types, ","))
+	v, ok := o.members[strings.TrimSuffix(signature, "[]")]
 	if !ok {
-		return nil, com.HRESULT(0x80020006)
+		return nil, com.HRESULT(0x80020006) // DISP_E_UNKNOWNNAME
 	}
 	if hr, fails := o.host.Fail[name]; fails {
 		return nil, com.HRESULT(hr)
@@ -106,7 +112,10 @@ func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
 }
 
 func collection[T any](h *Host, items ...T) *object {
-	return h.object(members{"Count": int32(len(items)), "Item[int32]": func(args []any) any { return items[args[0].(int32)] }})
+	return h.object(members{
+		"Count":       int32(len(items)),
+		"Item[int32]": func(args []any) any { return items[args[0].(int32)] },
+	})
 }
 
 // Close only records the call.
@@ -120,7 +129,10 @@ func (h *Host) Create(progID string) (com.Object, error) {
 		o.members = members{
 			"ClientApplicationID=(string)": nil,
 			"CreateUpdateSearcher()": h.object(members{
-				"ServerSelection=(int32)": nil, "ServiceID=(string)": nil, "IncludePotentiallySupersededUpdates=(bool)": nil, "Search(string)": h.search,
+				"ServerSelection=(int32)":                    nil,
+				"ServiceID=(string)":                         nil,
+				"IncludePotentiallySupersededUpdates=(bool)": nil,
+				"Search(string)":                             h.search,
 			}),
 			"CreateUpdateDownloader()": func([]any) any { return h.operation("Download()", download, members{}) },
 			"CreateUpdateInstaller()": func([]any) any {
@@ -137,7 +149,7 @@ func (h *Host) Create(progID string) (com.Object, error) {
 			return int32(len(o.updates) - 1)
 		}}
 	default:
-		return nil, com.HRESULT(0x800401F3)
+		return nil, com.HRESULT(0x800401F3) // CO_E_CLASSSTRING
 	}
 	return o, nil
 }
@@ -152,46 +164,79 @@ func choose[T any](condition bool, yes, no T) T {
 func (h *Host) search([]any) any {
 	var updates, warnings []*object
 	for _, u := range h.Updates {
-		if (u.Requires == nil || u.Requires.Installed) && !(u.Vanishes && u.Installed) {
+		applicable := u.Requires == nil || u.Requires.Installed
+		vanished := u.Vanishes && u.Installed
+		if applicable && !vanished {
 			updates = append(updates, h.update(u))
 		}
 	}
 	for _, hr := range h.Warnings {
 		warnings = append(warnings, h.object(members{"HResult": int32(hr)}))
 	}
-	return h.object(members{"ResultCode": choose(h.SearchCode == 0, 2, h.SearchCode), "Updates": collection(h, updates...), "Warnings": collection(h, warnings...)})
+
+	return h.object(members{
+		"ResultCode": choose(h.SearchCode == 0, 2, h.SearchCode),
+		"Updates":    collection(h, updates...),
+		"Warnings":   collection(h, warnings...),
+	})
 }
 
 func (h *Host) update(u *Update) *object {
 	category := func(kind, id, name string, parent any) *object {
 		return h.object(members{"Type": kind, "CategoryID": id, "Name": name, "Parent": parent})
 	}
-	categories := []*object{choose(u.Office,
-		category("Product", "office", "Office 2016", category("ProductFamily", "477b856e-65c4-4473-b621-a8b230bb70d9", "Office", nil)),
-		category("Product", "server", "Microsoft Server operating system-21H2", category("ProductFamily", "6964aab4-c5b5-43bd-a17d-ffb4346a8e1d", "Windows", nil)))}
+	var categories []*object
+	if u.Office {
+		family := category("ProductFamily", "477b856e-65c4-4473-b621-a8b230bb70d9", "Office", nil)
+		categories = append(categories, category("Product", "office", "Office 2016", family))
+	} else {
+		family := category("ProductFamily", "6964aab4-c5b5-43bd-a17d-ffb4346a8e1d", "Windows", nil)
+		categories = append(categories, category("Product", "server", "Microsoft Server operating system-21H2", family))
+	}
 	if u.Class != "" {
 		categories = append(categories, category("UpdateClassification", u.Class, "übersetzt", nil))
 	}
-	behavior := h.object(members{"RebootBehavior": choose[int32](u.Reboots, 2, 0), "Impact": choose[int32](u.Exclusive, 2, 0), "CanRequestUserInput": u.Interactive})
+
+	behavior := h.object(members{
+		"RebootBehavior":      choose[int32](u.Reboots, 2, 0),
+		"Impact":              choose[int32](u.Exclusive, 2, 0),
+		"CanRequestUserInput": u.Interactive,
+	})
 	return h.object(members{
-		"Identity": h.object(members{"UpdateID": u.ID}), "Title": "Update" + choose(u.KB == "", "", " (KB"+u.KB+")"),
-		"KBArticleIDs": collection(h, strings.Fields(u.KB)...), "SecurityBulletinIDs": collection[string](h), "CveIDs": nil,
-		"MsrcSeverity": u.Severity, "LastDeploymentChangeTime": u.Published, "SupersededUpdateIDs": collection(h, u.Supersedes...),
-		"IsInstalled": u.Installed, "RebootRequired": u.pending, "IsHidden": u.Hidden, "EulaAccepted": !u.EULA,
-		"Categories": collection(h, categories...), "InstallationBehavior": choose[any](u.Installed, nil, behavior),
-		"AcceptEula()": func([]any) any { u.EULA = false; return nil },
+		"Identity":                 h.object(members{"UpdateID": u.ID}),
+		"Title":                    "Update" + choose(u.KB == "", "", " (KB"+u.KB+")"),
+		"KBArticleIDs":             collection(h, strings.Fields(u.KB)...),
+		"SecurityBulletinIDs":      collection[string](h),
+		"CveIDs":                   nil,
+		"MsrcSeverity":             u.Severity,
+		"LastDeploymentChangeTime": u.Published,
+		"SupersededUpdateIDs":      collection(h, u.Supersedes...),
+		"IsInstalled":              u.Installed,
+		"RebootRequired":           u.pending,
+		"IsHidden":                 u.Hidden,
+		"EulaAccepted":             !u.EULA,
+		"Categories":               collection(h, categories...),
+		"InstallationBehavior":     choose[any](u.Installed, nil, behavior),
+		"AcceptEula()": func([]any) any {
+			u.EULA = false
+			return nil
+		},
 	}, u)
 }
 
 // operation is a downloader or an installer.
 func (h *Host) operation(name string, do func(*Update) wua.HRESULT, m members) *object {
 	o := h.object(m)
-	m["Updates=(object)"] = func(args []any) any { o.updates = slices.Clone(args[0].(*object).updates); return nil }
+	m["Updates=(object)"] = func(args []any) any {
+		o.updates = slices.Clone(args[0].(*object).updates)
+		return nil
+	}
 	m[name] = func([]any) any {
 		u := o.updates[0]
 		hr := do(u)
 		return h.object(members{
-			"HResult": int32(choose[wua.HRESULT](hr == 0, 0, 0x80240022)), "RebootRequired": u.pending,
+			"HResult":                int32(choose[wua.HRESULT](hr == 0, 0, 0x80240022)), // WU_E_ALL_UPDATES_FAILED
+			"RebootRequired":         u.pending,
 			"GetUpdateResult(int32)": h.object(members{"ResultCode": choose[int32](hr == 0, 2, 4), "HResult": int32(hr)}),
 		})
 	}
@@ -211,7 +256,8 @@ func (h *Host) install(u *Update) (hr wua.HRESULT) {
 	case len(u.InstallErrors) > 0:
 		hr, u.InstallErrors = u.InstallErrors[0], u.InstallErrors[1:]
 	case u.Reboots:
-		u.pending, h.PendingReboot = true, true
+		u.pending = true
+		h.PendingReboot = true
 	default:
 		u.Installed = true
 	}
