@@ -56,15 +56,18 @@ func (w Witnesses) Measure(ctx context.Context, r Report, enough func() bool) {
 	var mu sync.Mutex
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	for _, id := range w.Hosts {
 		probes.Go(func() {
 			found := w.Probe(ctx, id)
+
 			mu.Lock()
 			defer mu.Unlock()
 			for kind, worked := range r[id] {
 				found[kind] = found[kind] || worked
 			}
-			if r[id] = found; enough() {
+			r[id] = found
+			if enough() {
 				cancel()
 			}
 		})

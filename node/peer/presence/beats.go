@@ -88,6 +88,7 @@ func (b *Beats) Run(ctx context.Context) error {
 		case <-b.kick:
 			timer.Stop()
 		}
+
 		if b.round(ctx) {
 			failures = 0
 			wait = jitter(b.cfg.Interval)
@@ -111,10 +112,12 @@ func (b *Beats) round(ctx context.Context) bool {
 	if wanted == 0 {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, maxRoundTrip)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	answered := make(chan bool, 2*len(order)) // each voter can produce a timeout and then a late response
 	next := 0
 	start := func() {
@@ -128,6 +131,7 @@ func (b *Beats) round(ctx context.Context) bool {
 			}
 		})
 	}
+
 	good, open := 0, 0
 	for next < wanted {
 		start()
@@ -142,6 +146,8 @@ func (b *Beats) round(ctx context.Context) bool {
 		}
 		open--
 	}
+
+	// If the voters' times do not agree yet, ask the remaining voters one at a time.
 	for !b.cfg.Clock.lasting() && next < len(order) {
 		start()
 		if <-answered {
@@ -172,7 +178,15 @@ func (b *Beats) heard() {
 
 // excused reports whether a round can be omitted.
 func (b *Beats) excused() bool {
-	return b.cfg.Excused != nil && b.cfg.Clock.lasting() && !slices.ContainsFunc(b.Regular(), func(v fleet.NodeID) bool { return !b.cfg.Excused(v) })
+	if b.cfg.Excused == nil || !b.cfg.Clock.lasting() {
+		return false
+	}
+	for _, voter := range b.Regular() {
+		if !b.cfg.Excused(voter) {
+			return false
+		}
+	}
+	return true
 }
 
 // Regular returns the voters that get this host's heartbeats while all of them answer.

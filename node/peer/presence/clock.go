@@ -45,6 +45,7 @@ func (c *Clock) Heard(voter fleet.NodeID, voterTime, sent time.Time) {
 	if at.Sub(sent) > maxRoundTrip {
 		return
 	}
+
 	ids, _ := c.voters()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,6 +75,7 @@ func (c *Clock) lasting() bool {
 func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 	ids, k := c.voters()
 	now := c.now()
+
 	var answers []time.Time
 	c.mu.Lock()
 	for _, id := range ids {
@@ -94,6 +96,8 @@ func (c *Clock) fleetTime(maxAge time.Duration) (time.Time, bool) {
 	if k < 1 || len(answers) < k {
 		return time.Time{}, false
 	}
+
+	// Find the latest k consecutive times that agree.
 	sort.Slice(answers, func(i, j int) bool { return answers[i].Before(answers[j]) })
 	for last := len(answers) - 1; last >= k-1; last-- {
 		if answers[last].Sub(answers[last-k+1]) <= MaxSpread {

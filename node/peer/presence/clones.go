@@ -69,10 +69,14 @@ func (t *instanceHistory) observe(boot, source string, now time.Time, window tim
 		t.count = 0
 	}
 	t.known = slices.DeleteFunc(t.known, func(i instance) bool { return now.Sub(i.lastSeen) > window })
+
 	at := slices.IndexFunc(t.known, func(i instance) bool { return i.boot == boot })
 	if at >= 0 && at < len(t.known)-1 {
-		t.count, t.last = t.count+1, now
+		// Another instance has sent a heartbeat since this one last did.
+		t.count++
+		t.last = now
 	}
+
 	if at >= 0 {
 		t.known = slices.Delete(t.known, at, at+1)
 	} else if len(t.known) == maxInstances {

@@ -22,26 +22,49 @@ func (t *Table) Export(now time.Time, connected []fleet.NodeID, reach func(fleet
 		reach                     Reach
 		associations              bool
 	}
-	resp, groups := &rpc.PresenceResponse{}, map[likeness]int{}
+
+	resp := &rpc.PresenceResponse{}
+	groups := map[likeness]int{} // index into resp.Groups
 	add := func(id fleet.NodeID, s *Seen, lastSeen int64) {
-		like := likeness{s.Version, strings.Join(s.Warnings, "\n"), strings.Join(s.Clones, "\n"), s.Program, s.Keys, uint32(s.Starts), reach(id), s.Associations}
+		like := likeness{
+			version:      s.Version,
+			warnings:     strings.Join(s.Warnings, "\n"),
+			clones:       strings.Join(s.Clones, "\n"),
+			program:      s.Program,
+			keys:         s.Keys,
+			starts:       uint32(s.Starts),
+			reach:        reach(id),
+			associations: s.Associations,
+		}
 		i, ok := groups[like]
 		if !ok {
-			i, groups[like] = len(resp.Groups), len(resp.Groups)
+			i = len(resp.Groups)
+			groups[like] = i
 			resp.Groups = append(resp.Groups, rpc.PresenceGroup{Row: rpc.PresenceRow{
-				Version: s.Version, Warnings: s.Warnings, Clones: s.Clones, Program: s.Program, Keys: s.Keys, Starts: like.starts,
-				Reverse: like.reach.Reverse, Dial: uint8(like.reach.Dial), Associations: s.Associations,
+				Version:      s.Version,
+				Warnings:     s.Warnings,
+				Clones:       s.Clones,
+				Program:      s.Program,
+				Keys:         s.Keys,
+				Starts:       like.starts,
+				Reverse:      like.reach.Reverse,
+				Dial:         uint8(like.reach.Dial),
+				Associations: s.Associations,
 			}})
 		}
+
 		g := &resp.Groups[i]
-		g.IDs, g.LastSeen = append(g.IDs, string(id)), append(g.LastSeen, lastSeen)
+		g.IDs = append(g.IDs, string(id))
+		g.LastSeen = append(g.LastSeen, lastSeen)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, s := range t.rows {
 		if h := t.instances[id]; h != nil {
 			h.forgetStarts(now)
-			s.Starts, s.Clones = len(h.starts), h.clones(now, t.window)
+			s.Starts = len(h.starts)
+			s.Clones = h.clones(now, t.window)
 		}
 		add(id, &s, s.LastSeen.UnixNano())
 	}
@@ -77,11 +100,15 @@ func (m *Merger) Add(voter fleet.NodeID, table *rpc.PresenceResponse) {
 		}
 		m.hosts = make(map[fleet.NodeID]merged, size)
 	}
+
+	// Hosts share their Reach maps, so a map is never changed. It is copied once for each way in
+	// which this voter reaches those hosts.
 	type step struct {
 		from *map[fleet.NodeID]Reach
 		by   Reach
 	}
 	extended := map[step]*map[fleet.NodeID]Reach{}
+
 	for i := range groups {
 		row := &groups[i].Row
 		for j, id := range groups[i].IDs {
@@ -92,13 +119,17 @@ func (m *Merger) Add(voter fleet.NodeID, table *rpc.PresenceResponse) {
 			if h.clones == nil && row.Clones != nil {
 				h.clones = &row.Clones
 			}
+
 			s := step{h.reach, Reach{row.Reverse, Dial(row.Dial)}}
-			if h.reach = extended[s]; h.reach == nil {
+			h.reach = extended[s]
+			if h.reach == nil {
 				h.reach = &map[fleet.NodeID]Reach{voter: s.by}
-				if extended[s] = h.reach; s.from != nil {
+				extended[s] = h.reach
+				if s.from != nil {
 					maps.Copy(*h.reach, *s.from)
 				}
 			}
+
 			h.starts = max(h.starts, row.Starts)
 			m.hosts[fleet.NodeID(id)] = h
 		}
@@ -111,9 +142,18 @@ func (m *Merger) Result() map[fleet.NodeID]Seen {
 	for id, h := range m.hosts {
 		var s Seen
 		if r := h.newest; r != nil {
-			s = Seen{LastSeen: time.Unix(0, h.lastSeen), Version: r.Version, Program: r.Program, Warnings: r.Warnings, Keys: r.Keys, Associations: r.Associations}
+			s = Seen{
+				LastSeen:     time.Unix(0, h.lastSeen),
+				Version:      r.Version,
+				Program:      r.Program,
+				Warnings:     r.Warnings,
+				Keys:         r.Keys,
+				Associations: r.Associations,
+			}
 		}
-		if s.Reach, s.Starts = *h.reach, int(h.starts); h.clones != nil {
+		s.Reach = *h.reach
+		s.Starts = int(h.starts)
+		if h.clones != nil {
 			s.Clones = *h.clones
 		}
 		all[id] = s

@@ -31,20 +31,25 @@ func reportOf(req *rpc.HeartbeatRequest) fleet.Digest {
 
 // Send sends a heartbeat.
 func (s *Sender) Send(ctx context.Context, c *rpc.Client, voter fleet.NodeID, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
-	link, sent := c.Uplink(voter), time.Now()
+	link := c.Uplink(voter)
+	sent := time.Now()
 	wakes := link.Wakes()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, c, rpc.QuorumHost(voter), req)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.excuses, voter); err != nil || !req.Regular {
+	delete(s.excuses, voter)
+	if err != nil || !req.Regular {
 		return resp, err
 	}
+
 	period := min(time.Duration(resp.Quiet)*time.Second, rpc.MaxQuiet)
-	if c.QuietUplinks(period); resp.Excused {
+	c.QuietUplinks(period)
+	if resp.Excused {
 		if s.excuses == nil {
 			s.excuses = map[fleet.NodeID]excuse{}
 		}
-		s.excuses[voter] = excuse{link, wakes, reportOf(req), sent.Add(period)}
+		s.excuses[voter] = excuse{link: link, wakes: wakes, report: reportOf(req), until: sent.Add(period)}
 	}
 	return resp, nil
 }
@@ -54,9 +59,15 @@ func (s *Sender) Excused(c *rpc.Client, voter fleet.NodeID, request func(fleet.N
 	s.mu.Lock()
 	e, ok := s.excuses[voter]
 	s.mu.Unlock()
-	if !ok || !time.Now().Before(e.until) || c.Uplink(voter) != e.link || e.link.Wakes() != e.wakes {
+	if !ok || !time.Now().Before(e.until) {
 		return false
 	}
+
+	// An excuse ends when the host reconnects or the voter wakes it.
+	if c.Uplink(voter) != e.link || e.link.Wakes() != e.wakes {
+		return false
+	}
+
 	_, reachable := e.link.Check()
 	return reachable && reportOf(request(voter)) == e.report
 }

@@ -77,6 +77,7 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 	defer v.mu.Unlock()
 	delete(v.excused, host)
 	era := v.era
+
 	return func(resp *rpc.HeartbeatResponse, upToDate bool) {
 		intervals := v.cfg.Hosts() / cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat)
 		if !req.Regular || intervals < 2 {
@@ -86,10 +87,13 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 		if _, watchable := link.Check(); !watchable {
 			return
 		}
+
 		period := min(time.Duration(intervals)*presence.DefaultInterval, rpc.MaxQuiet)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		resp.Quiet, resp.Excused = uint32(period/time.Second), upToDate && link.Quiet() && era == v.era
+		resp.Quiet = uint32(period / time.Second)
+		// If the era has changed since Begin, the response may lack the latest news.
+		resp.Excused = upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
 			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + presence.DefaultInterval)}
 		}
@@ -100,7 +104,8 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 func (v *Voter) Run(ctx context.Context) error {
 	var news any
 	next := map[rpc.Link]time.Time{}
-	for checked := time.Now(); sleep.For(ctx, newsEvery); {
+	checked := time.Now()
+	for sleep.For(ctx, newsEvery) {
 		if now := v.news(); now != news {
 			news = now
 			for links := range slices.Chunk(v.recall(), wakeBatch) {
@@ -110,6 +115,7 @@ func (v *Voter) Run(ctx context.Context) error {
 				sleep.For(ctx, wakePause)
 			}
 		}
+
 		if time.Since(checked) >= checkEvery {
 			checked = time.Now()
 			v.check(next)
@@ -134,7 +140,8 @@ func (v *Voter) recall() (links []rpc.Link) {
 	due := time.Now().Add(presence.DefaultInterval)
 	for _, a := range v.excused {
 		if !a.woken {
-			a.woken, links = true, append(links, a.link)
+			a.woken = true
+			links = append(links, a.link)
 		}
 		if due.Before(a.until) {
 			a.until = due
@@ -153,15 +160,20 @@ func (v *Voter) check(next map[rpc.Link]time.Time) {
 		if _, waiting := next[link]; waiting {
 			continue
 		}
+
 		now := v.cfg.Now()
 		silence, ok := link.Check()
 		next[link] = began.Add(transport.KeepAliveIdle - silence)
+
 		v.mu.Lock()
-		if a := v.excused[host]; ok && a != nil && a.link == link && time.Now().Before(a.until) {
+		record := v.excused[host]
+		excused := record != nil && record.link == link && time.Now().Before(record.until)
+		if ok && excused {
 			v.cfg.Seen.Touch(host, now.Add(-silence-tick))
 		}
 		v.mu.Unlock()
 	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *excuseRecord) bool { return began.After(a.until) })

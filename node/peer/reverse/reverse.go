@@ -93,6 +93,7 @@ func (k *Connections) keep(ctx context.Context, to queues) {
 				delete(running, id)
 			}
 		}
+
 		for _, id := range voters {
 			if running[id] != nil || id == k.host.ID() {
 				continue
@@ -101,6 +102,7 @@ func (k *Connections) keep(ctx context.Context, to queues) {
 			running[id] = stop
 			wg.Go(func() { k.keepTo(keeping, id, to) })
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -126,10 +128,12 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues)
 			return
 		case <-timer.C:
 		}
+
 		began := time.Now() // for measuring a duration, so not fleet time
 		if err := k.open(ctx, voter, to); err != nil && ctx.Err() == nil {
 			k.host.Log("reverse").Debug("reverse connection failed", "peer", voter, "err", err)
 		}
+
 		if time.Since(began) >= steady {
 			pause = 0
 		}
@@ -147,6 +151,8 @@ func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) e
 	if err == nil && conn.Proto == transport.Duplex {
 		c = k.host.RPC().UseDuplex(voter, conn)
 	}
+
+	// Signal AwaitFirst only after UseDuplex, so that the first heartbeat uses this connection.
 	select {
 	case k.tried <- struct{}{}:
 	default:
@@ -154,6 +160,7 @@ func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) e
 	if err != nil {
 		return err
 	}
+
 	if !to[conn.Proto].Offer(ctx, c) {
 		return c.Close()
 	}

@@ -16,23 +16,15 @@ import (
 // with the voter that last responded, and tries the next after a failure or after hedgeDelay,
 // so an offline voter causes that delay only once. A fleet.Denied error is final.
 func CallAnyVoter[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, hedgeDelay time.Duration, req *Req) (*Resp, error) {
-	return CallAnyVoterUntil(ctx, op, c, voters, hedgeDelay, req, func(err error) bool { return fleet.KindOf(err) == fleet.Denied })
+	denied := func(err error) bool { return fleet.KindOf(err) == fleet.Denied }
+	return CallAnyVoterUntil(ctx, op, c, voters, hedgeDelay, req, denied)
 }
 
 // CallAnyVoterUntil is like CallAnyVoter, with a function that selects the errors that are final.
 func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *Client, voters []fleet.NodeID, hedgeDelay time.Duration, req *Req,
 	final func(error) bool) (*Resp, error) {
-	voters = slices.Clone(voters)
-	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] }) // balance the load across voters
-	c.mu.Lock()
-	i := slices.Index(voters, c.lastVoter)
-	if i < 0 { // prefer a voter that is already connected
-		i = slices.IndexFunc(voters, func(id fleet.NodeID) bool { return c.uplinks[QuorumHost(id)] != nil || c.conns[QuorumHost(id)] != nil })
-	}
-	if i > 0 {
-		voters[0], voters[i] = voters[i], voters[0]
-	}
-	c.mu.Unlock()
+	voters = c.voterOrder(voters)
+
 	type answer struct {
 		voter   fleet.NodeID
 		resp    *Resp
@@ -51,8 +43,29 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 		}
 		return nil, fleet.Errorf(fleet.Unavailable, "no voter is available")
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lastVoter = a.voter
 	return a.resp, a.refusal
+}
+
+// voterOrder returns a copy of voters in the order in which to call them.
+func (c *Client) voterOrder(voters []fleet.NodeID) []fleet.NodeID {
+	// Shuffle to balance the load across voters.
+	voters = slices.Clone(voters)
+	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	first := slices.Index(voters, c.lastVoter)
+	if first < 0 { // prefer a voter that is already connected
+		first = slices.IndexFunc(voters, func(id fleet.NodeID) bool {
+			return c.uplinks[QuorumHost(id)] != nil || c.conns[QuorumHost(id)] != nil
+		})
+	}
+	if first > 0 {
+		voters[0], voters[first] = voters[first], voters[0]
+	}
+	return voters
 }

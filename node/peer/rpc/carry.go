@@ -70,13 +70,19 @@ func (o *CarryOrder) Validate() error {
 	if int(o.Items[0].Below) != len(o.Items)-1 {
 		return fleet.Errorf(fleet.Invalid, "cannot forward the command: the request has %d more hosts, but its first entry says %d", len(o.Items)-1, o.Items[0].Below)
 	}
+
 	if err := errors.Join(checkText("document name", o.DocumentName, 256), checkText("operator", string(o.Operator), 128)); err != nil {
 		return err
 	}
-	if err := checkSizes(size{"ticket", len(o.Ticket), 8 << 10}, size{"document", len(o.Document), 64 << 10},
-		size{"parameters", len(o.Parameters), 192 << 10}); err != nil {
+	err := checkSizes(
+		size{"ticket", len(o.Ticket), 8 << 10},
+		size{"document", len(o.Document), 64 << 10},
+		size{"parameters", len(o.Parameters), 192 << 10},
+	)
+	if err != nil {
 		return err
 	}
+
 	var ends []int // end indexes of the enclosing subtrees
 	for i := range o.Items {
 		item := &o.Items[i]
@@ -86,11 +92,13 @@ func (o *CarryOrder) Validate() error {
 		if err := checkSizes(size{"path", len(item.Path), 32}); err != nil {
 			return err
 		}
+
 		for len(ends) > 0 && i == ends[len(ends)-1] {
 			ends = ends[:len(ends)-1]
 		}
 		end := i + 1 + int(item.Below)
-		if int64(item.Below) >= MaxCarried || len(ends) > 0 && end > ends[len(ends)-1] || end > len(o.Items) {
+		exceedsParent := len(ends) > 0 && end > ends[len(ends)-1]
+		if int64(item.Below) >= MaxCarried || exceedsParent || end > len(o.Items) {
 			return fleet.Errorf(fleet.Invalid, "invalid relay order: the subtree of target %d is out of bounds", i)
 		}
 		ends = append(ends, end)
@@ -144,7 +152,12 @@ func (u *CarryUp) Validate() error {
 			return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", s.State)
 		}
 		s.Reason = clean(s.Reason, MaxWarningText)
-		if err := checkSizes(size{"receipt", len(s.Receipt), 256}, size{"result", len(s.Result), 1 << 10}, size{"detail", len(s.Detail), MaxCarriedDetail}); err != nil {
+		err := checkSizes(
+			size{"receipt", len(s.Receipt), 256},
+			size{"result", len(s.Result), 1 << 10},
+			size{"detail", len(s.Detail), MaxCarriedDetail},
+		)
+		if err != nil {
 			return err
 		}
 	}
@@ -191,6 +204,7 @@ func OpenCarry(ctx context.Context, c *Client, to Target, order *CarryOrder) (*C
 	if len(frame)-frameHeader > maxCarryOrder {
 		return nil, fleet.Errorf(fleet.TooLarge, "relay order has %d bytes, expected at most %d", len(frame)-frameHeader, maxCarryOrder)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	first := &orderReader{frame: frame, more: r}
@@ -267,17 +281,20 @@ func HandleCarry(s *Server, f CarryHandler) {
 	MethodCarry.Handle(s, func(ctx context.Context, peer identity.Peer, _ []byte, body io.Reader, w io.Writer) error {
 		answer := w.(*answerWriter)
 		control := http.NewResponseController(answer.w)
+
 		// Set deadlines only when the parent is late, because each call goes through the connection's
 		// single serve loop.
-		late := after(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
+		stopOrderTimer := after(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
 		order := new(CarryOrder)
 		err := recvFrame(body, maxCarryOrder, order)
-		if !late() && err == nil {
+		inTime := stopOrderTimer()
+		if !inTime && err == nil {
 			err = fleet.Errorf(fleet.Invalid, "the order did not arrive within %s", orderTime)
 		}
 		if err != nil {
 			return err
 		}
+
 		recv := func() (*CarryDown, error) {
 			m := new(CarryDown)
 			if err := recvFrame(body, maxCarryDown, m); err != nil {
@@ -285,12 +302,14 @@ func HandleCarry(s *Server, f CarryHandler) {
 			}
 			return m, nil
 		}
-		return f(ctx, peer, order, recv, func(up *CarryUp) error {
-			defer after(reportTime, func() { _ = control.SetWriteDeadline(time.Now()) })()
+		send := func(up *CarryUp) error {
+			stopReportTimer := after(reportTime, func() { _ = control.SetWriteDeadline(time.Now()) })
+			defer stopReportTimer()
 			if err := sendFrame(answer, up, maxCarryUp); err != nil {
 				return err
 			}
 			return answer.flush()
-		})
+		}
+		return f(ctx, peer, order, recv, send)
 	})
 }

@@ -103,9 +103,17 @@ func NewClient(dial func(ctx context.Context, node fleet.NodeID, role fleet.Role
 }
 
 func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.Role) (net.Conn, error)) *Client {
-	c := &Client{table: byName(methods), dial: dial, conns: map[Target]*peerConn{}, all: map[*peerConn]struct{}{},
-		reverse: map[fleet.NodeID]*peerConn{}, routes: map[fleet.NodeID]routeState{}, uplinks: map[Target]*uplink{}}
+	c := &Client{
+		table:   byName(methods),
+		dial:    dial,
+		conns:   map[Target]*peerConn{},
+		all:     map[*peerConn]struct{}{},
+		reverse: map[fleet.NodeID]*peerConn{},
+		routes:  map[fleet.NodeID]routeState{},
+		uplinks: map[Target]*uplink{},
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+
 	c.transport = newTransport(connIdle, func(ctx context.Context) (net.Conn, error) {
 		t := ctx.Value(targetKey{}).(Target)
 		return dial(ctx, t.Node, t.Role)
@@ -180,6 +188,7 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 	if !ok || m.Stream {
 		panic("rpc: " + name + " is not a unary method")
 	}
+
 	frame, err := encodeFrame(req)
 	if err != nil {
 		return err
@@ -187,6 +196,7 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 	if len(frame)-frameHeader > m.MaxRequest {
 		return fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", name, len(frame)-frameHeader, m.MaxRequest)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
 	var answer []byte
@@ -198,6 +208,7 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 	if err != nil {
 		return err
 	}
+
 	if err := decodeBody(answer, resp); err != nil {
 		return fmt.Errorf("response from %s to %s: %w", to, name, err)
 	}
@@ -217,7 +228,8 @@ func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []by
 		if answered {
 			return answer, true, err
 		}
-		if !again || !kept || pc.takesCalls() || ctx.Err() != nil {
+		stale := kept && !pc.takesCalls()
+		if !again || !stale || ctx.Err() != nil {
 			return nil, false, noAnswer(to, m.Name, err)
 		}
 	}
@@ -264,6 +276,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 	if !ok || !m.Stream {
 		panic("rpc: " + name + " is not a stream")
 	}
+
 	frame, err := encodeFrame(head)
 	if err != nil {
 		return nil, err
@@ -271,6 +284,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 	if len(frame)-frameHeader > maxHead {
 		return nil, fleet.Errorf(fleet.TooLarge, "%s stream header has %d bytes, expected at most %d", name, len(frame)-frameHeader, maxHead)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	pc, err := c.streamConn(ctx, to)
 	if err != nil {
@@ -281,6 +295,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		cancel() // cancel first, or closing the response would wait for a pending Read of body
 		c.release(pc)
 	})
+
 	content, length := io.Reader(bytes.NewReader(frame)), int64(len(frame))
 	if body != nil {
 		content, length = io.MultiReader(content, body), -1
@@ -296,8 +311,13 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		_ = resp.Body.Close() // the error frame was all we wanted
 		return nil, err
 	}
-	return &answerReader{body: resp.Body, limit: bodyReader{r: resp.Body, left: m.MaxResponse}, end: end,
-		fail: func(err error) error { return noAnswer(to, name, err) }}, nil
+
+	return &answerReader{
+		body:  resp.Body,
+		limit: bodyReader{r: resp.Body, left: m.MaxResponse},
+		end:   end,
+		fail:  func(err error) error { return noAnswer(to, name, err) },
+	}, nil
 }
 
 // answerReader is the response body of a stream.
@@ -360,6 +380,7 @@ func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, 
 		c.mu.Unlock()
 		return nil, false, fleet.Errorf(fleet.Unavailable, "call to %s: the client is closed", to)
 	}
+
 	pc = c.conns[to]
 	kept = pc != nil
 	if kept && pc.isReady() && !pc.takesCalls() {
@@ -377,6 +398,7 @@ func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, 
 		c.work.Add(1)
 		go c.open(pc)
 	}
+
 	c.clock++
 	pc.used = c.clock
 	pc.calls++
@@ -402,6 +424,7 @@ func (c *Client) open(pc *peerConn) {
 	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, targetKey{}, pc.target), dialTimeout)
 	defer cancel()
 	conn, err := c.transport.NewClientConn(ctx, "http", "peer:1") // the dial looks at the target in ctx
+
 	c.mu.Lock()
 	pc.conn, pc.err = conn, err
 	close(pc.ready)
@@ -412,6 +435,7 @@ func (c *Client) open(pc *peerConn) {
 	c.noteDialLocked(pc.target, err)
 	c.closeIfDoneLocked(pc, c.ctx.Err() != nil)
 	c.mu.Unlock()
+
 	if err == nil {
 		c.watch(pc)
 	}
@@ -465,9 +489,14 @@ func (c *Client) retireLocked(pc *peerConn, now bool) {
 // set. It does so in the background, because closing TLS writes to the peer and can take
 // seconds.
 func (c *Client) closeIfDoneLocked(pc *peerConn, now bool) {
-	if pc.closed || !pc.isReady() || pc.conn == nil || !now && (!pc.retired || pc.calls > 0) {
+	if pc.closed || !pc.isReady() || pc.conn == nil {
 		return
 	}
+	drained := pc.retired && pc.calls <= 0
+	if !now && !drained {
+		return
+	}
+
 	pc.closed = true
 	delete(c.all, pc)
 	c.work.Go(func() { _ = pc.conn.Close() }) // the connection is broken or unused, so the error is irrelevant
@@ -513,5 +542,8 @@ func (pc *peerConn) broken() bool {
 	if !pc.isReady() {
 		return false
 	}
-	return pc.err != nil || pc.conn.Err() != nil || pc.conn.Available() == 0 && pc.conn.InFlight() == 0
+	if pc.err != nil || pc.conn.Err() != nil {
+		return true
+	}
+	return pc.conn.Available() == 0 && pc.conn.InFlight() == 0
 }

@@ -85,14 +85,19 @@ func (d *duplex) readSegment() error {
 	if _, err := io.ReadFull(d.Conn, d.header[:]); err != nil {
 		return err
 	}
-	kind, call, size := segmentKind(d.header[0]), binary.BigEndian.Uint32(d.header[1:]), binary.BigEndian.Uint32(d.header[5:])
+
+	kind := segmentKind(d.header[0])
+	call := binary.BigEndian.Uint32(d.header[1:])
+	size := binary.BigEndian.Uint32(d.header[5:])
 	if size > maxSegment {
 		return errSegment
 	}
 	if kind == segmentHTTP {
+		// Read passes these bytes straight to the HTTP/2 session.
 		d.unread = int(size)
 		return nil
 	}
+
 	payload := make([]byte, size)
 	if _, err := io.ReadFull(d.Conn, payload); err != nil {
 		return err
@@ -114,6 +119,7 @@ func (d *duplex) Write(p []byte) (n int, err error) {
 func (d *duplex) send(kind segmentKind, call uint32, payload []byte) error {
 	d.writing <- struct{}{}
 	defer func() { <-d.writing }()
+
 	err := d.Conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if err == nil {
 		buf := segmentBuffers.Get().(*[]byte)
@@ -130,7 +136,8 @@ func (d *duplex) send(kind segmentKind, call uint32, payload []byte) error {
 var segmentBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 func appendSegment(b []byte, kind segmentKind, call uint32, payload []byte) []byte {
-	b = binary.BigEndian.AppendUint32(append(b, byte(kind)), call)
+	b = append(b, byte(kind))
+	b = binary.BigEndian.AppendUint32(b, call)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(payload)))
 	return append(b, payload...)
 }

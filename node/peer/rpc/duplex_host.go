@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,7 +36,11 @@ type pendingCall struct {
 // The caller must pass the result to Server.ServeUplinks, which also reads the replies.
 func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 	to := QuorumHost(voter)
-	u := &uplink{closed: make(chan struct{}), slots: make(chan struct{}, maxConcurrentStreams), pending: map[uint32]*pendingCall{}}
+	u := &uplink{
+		closed:  make(chan struct{}),
+		slots:   make(chan struct{}, maxConcurrentStreams),
+		pending: map[uint32]*pendingCall{},
+	}
 	u.duplex = newDuplex(conn, u.takeReply, sync.OnceFunc(func() {
 		close(u.closed)
 		u.ping.Stop()
@@ -45,8 +50,10 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 			delete(c.uplinks, to)
 		}
 	}))
+
 	u.ping = time.AfterFunc(time.Hour, u.sendPing)
 	u.ping.Reset(duplexPing) // set the real interval only now, because the callback reads u.ping
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.uplinks[to] = u
@@ -57,7 +64,8 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 }
 
 func (u *uplink) sendPing() {
-	if extra := u.quietFor(); u.send(segmentPing, uint32(extra/time.Second), nil) == nil {
+	extra := u.quietFor()
+	if err := u.send(segmentPing, uint32(extra/time.Second), nil); err == nil {
 		u.ping.Reset(duplexPing + extra)
 	}
 }
@@ -74,10 +82,12 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 		case err == nil:
 			return readFrame(bytes.NewBuffer(p.frame), m.MaxResponse)
 		}
-		if lost = noAnswer(to, m.Name, err); ctx.Err() != nil {
+		lost = noAnswer(to, m.Name, err)
+		if ctx.Err() != nil {
 			return nil, lost
 		}
 	}
+
 	answer, answered, err := c.callDirect(ctx, to, m, frame)
 	if !answered && lost != nil {
 		return nil, lost // the voter may have received the first attempt
@@ -107,6 +117,7 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	p := &pendingCall{limit: frameHeader + max(m.MaxResponse, maxErrorBody), done: make(chan struct{})}
 	u.mu.Lock()
 	u.last++
@@ -115,18 +126,22 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	u.mu.Unlock()
 
 	// Send in a goroutine, because a write can block past the caller's deadline.
-	began, returned := time.Now(), make(chan struct{})
+	began := time.Now()
+	returned := make(chan struct{})
 	defer close(returned)
 	go func() {
 		defer func() { <-u.slots }()
-		_ = u.send(segmentCall, id, append(append([]byte(m.Name), 0), frame...)) // a failure closes the connection
+		payload := slices.Concat([]byte(m.Name), []byte{0}, frame)
+		_ = u.send(segmentCall, id, payload) // a failure closes the connection
 		<-returned
 		if u.abandon(id) {
 			_ = u.send(segmentCancel, id, nil) // a failure closes the connection
 		}
 	}()
+
 	select {
 	case <-p.done:
+		// An answered call counts as a keepalive.
 		u.ping.Reset(duplexPing + u.quietFor() - time.Since(began))
 		return p, nil
 	case <-u.closed:
@@ -159,6 +174,7 @@ func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 	default:
 		return errSegment
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.pending[id]
@@ -168,10 +184,12 @@ func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 	if len(p.frame)+len(payload) > p.limit {
 		return errSegment
 	}
+
 	if p.frame != nil {
 		payload = append(p.frame, payload...)
 	}
-	if p.frame = payload; kind != segmentPart {
+	p.frame = payload
+	if kind != segmentPart {
 		p.failed = kind == segmentError
 		delete(u.pending, id)
 		close(p.done)

@@ -24,11 +24,15 @@ type watchable interface {
 // setQuiet lengthens the silence that this end tolerates, and reports whether that changed. It
 // does nothing if the kernel cannot watch the connection instead.
 func (d *duplex) setQuiet(extra time.Duration) bool {
-	if extra = min(extra, MaxQuiet).Truncate(time.Second); extra == d.quietFor() {
+	extra = min(extra, MaxQuiet).Truncate(time.Second)
+	if extra == d.quietFor() {
 		return false
 	}
-	if conn, ok := d.Conn.(watchable); extra > 0 && (!ok || !conn.KeepAlive()) {
-		return false
+	if extra > 0 {
+		conn, ok := d.Conn.(watchable)
+		if !ok || !conn.KeepAlive() {
+			return false
+		}
 	}
 	d.quiet.Store(int64(extra))
 	return true

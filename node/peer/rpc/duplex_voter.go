@@ -23,7 +23,9 @@ const maxDuplexCalls = 2 * maxConcurrentStreams
 func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	defer work.wait()
-	return c.serveOpened(ctx, l, s.peer, func(conn net.Conn, peer identity.Peer) net.Conn { return work.newDownlink(ctx, conn, peer) })
+	return c.serveOpened(ctx, l, s.peer, func(conn net.Conn, peer identity.Peer) net.Conn {
+		return work.newDownlink(ctx, conn, peer)
+	})
 }
 
 // downlink answers the calls of one host.
@@ -41,16 +43,21 @@ type downlink struct {
 func (s *service) newDownlink(ctx context.Context, conn net.Conn, peer identity.Peer) net.Conn {
 	ctx, cancel := context.WithCancel(ctx)
 	d := &downlink{work: s, peer: peer, running: map[uint32]context.CancelFunc{}}
-	d.duplex = newDuplex(conn, func(kind segmentKind, id uint32, payload []byte) error { return d.takeCall(ctx, kind, id, payload) }, cancel)
+	receive := func(kind segmentKind, id uint32, payload []byte) error {
+		return d.takeCall(ctx, kind, id, payload)
+	}
+	d.duplex = newDuplex(conn, receive, cancel)
 	return d.duplex
 }
 
 func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, payload []byte) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	cancel, running := d.running[id]
 	switch {
 	case kind == segmentPing:
+		// In a ping, the call number holds the host's quiet period.
 		d.setQuiet(time.Duration(id) * time.Second)
 		if !d.pinged.Swap(true) {
 			go func() {
@@ -69,6 +76,8 @@ func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, pa
 	case !d.work.begin():
 		return net.ErrClosed
 	}
+
+	// Answer in a goroutine, because the connection's reader must not block.
 	ctx, cancel = context.WithCancel(ctx)
 	d.running[id] = cancel
 	go func() {
@@ -92,6 +101,7 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 		}
 		return reply, nil
 	})
+
 	kind, rest := segmentReply, reply.rest
 	if err != nil {
 		if ctx.Err() == nil {
@@ -119,7 +129,9 @@ func (w *replyWriter) Write(frame []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if w.rest = rest; len(frame) > maxSegment {
+
+	w.rest = rest
+	if len(frame) > maxSegment {
 		w.rest = bytes.Clone(rest) // copy, so that the large frame can be garbage collected
 	}
 	return len(frame), nil

@@ -43,8 +43,14 @@ func toBody(err error) errorBody {
 		}
 		return errorBody{Kind: uint8(fleet.Other), Message: "internal error; see the peer's log for details"}
 	}
-	b := errorBody{Kind: uint8(e.Kind), Code: clean(e.Code, maxErrorCode), Message: clean(e.Message, maxErrorText),
-		Hint: clean(fleet.HintOf(err), maxErrorText), Cause: clean(string(fleet.CauseOf(err)), maxErrorText)}
+
+	b := errorBody{
+		Kind:    uint8(e.Kind),
+		Code:    clean(e.Code, maxErrorCode),
+		Message: clean(e.Message, maxErrorText),
+		Hint:    clean(fleet.HintOf(err), maxErrorText),
+		Cause:   clean(string(fleet.CauseOf(err)), maxErrorText),
+	}
 	if e.RetryAfter > 0 {
 		b.After = uint32(min(max(e.RetryAfter.Milliseconds(), 1), maxAfter))
 	}
@@ -59,8 +65,14 @@ func (b errorBody) toError() *fleet.Error {
 	if b.Kind > uint8(fleet.Unknown) { // an unknown kind from a newer release
 		kind = fleet.Other
 	}
-	e := &fleet.Error{Kind: kind, Code: clean(b.Code, maxErrorCode), Message: clean(b.Message, maxErrorText),
-		Hint: clean(b.Hint, maxErrorText), RetryAfter: time.Duration(min(b.After, maxAfter)) * time.Millisecond}
+
+	e := &fleet.Error{
+		Kind:       kind,
+		Code:       clean(b.Code, maxErrorCode),
+		Message:    clean(b.Message, maxErrorText),
+		Hint:       clean(b.Hint, maxErrorText),
+		RetryAfter: time.Duration(min(b.After, maxAfter)) * time.Millisecond,
+	}
 	e.Message = cmp.Or(e.Message, kind.String())
 	return e.Because(fleet.Cause(clean(b.Cause, maxErrorText)))
 }

@@ -80,38 +80,45 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 	if c.ctx.Err() != nil {
 		return false
 	}
+
 	pc := &peerConn{target: Target{Node: node, Role: fleet.RoleAgent}, ready: make(chan struct{})}
 	pc.duplex, _ = conn.(*duplex)
 	c.all[pc] = struct{}{}
-	c.work.Go(func() {
-		ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
-		defer cancel()
-		back := c.back
-		if pc.duplex != nil {
-			back = c.backDuplex
-		}
-		cc, err := back.NewClientConn(ctx, "http", "peer:1")
-		if err != nil {
-			_ = conn.Close() // lets the peer see that setup failed
-		}
-		c.mu.Lock()
-		pc.conn, pc.err = cc, err
-		close(pc.ready)
-		if err != nil {
-			delete(c.all, pc)
-		} else if c.ctx.Err() == nil {
-			if old := c.reverse[node]; old != nil {
-				c.retireLocked(old, false) // let its running calls finish
-			}
-			c.reverse[node] = pc
-		}
-		c.closeIfDoneLocked(pc, c.ctx.Err() != nil)
-		c.mu.Unlock()
-		if err == nil {
-			c.watch(pc)
-		}
-	})
+	c.work.Go(func() { c.openReverse(pc, conn) })
 	return true
+}
+
+// openReverse starts HTTP/2 on a connection that a host opened, and makes it the route to that host.
+func (c *Client) openReverse(pc *peerConn, conn net.Conn) {
+	node := pc.target.Node
+	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
+	defer cancel()
+	back := c.back
+	if pc.duplex != nil {
+		back = c.backDuplex
+	}
+	cc, err := back.NewClientConn(ctx, "http", "peer:1")
+	if err != nil {
+		_ = conn.Close() // lets the peer see that setup failed
+	}
+
+	c.mu.Lock()
+	pc.conn, pc.err = cc, err
+	close(pc.ready)
+	if err != nil {
+		delete(c.all, pc)
+	} else if c.ctx.Err() == nil {
+		if old := c.reverse[node]; old != nil {
+			c.retireLocked(old, false) // let its running calls finish
+		}
+		c.reverse[node] = pc
+	}
+	c.closeIfDoneLocked(pc, c.ctx.Err() != nil)
+	c.mu.Unlock()
+
+	if err == nil {
+		c.watch(pc)
+	}
 }
 
 // reverseTo acquires the connection that a host opened, or returns nil if there is none. A
@@ -121,7 +128,9 @@ func (c *Client) reverseTo(node fleet.NodeID, allowSuspect bool) *peerConn {
 	defer c.mu.Unlock()
 	pc := c.reverse[node]
 	switch {
-	case pc == nil || pc.suspect && !allowSuspect:
+	case pc == nil:
+		return nil
+	case pc.suspect && !allowSuspect:
 		return nil
 	case pc.broken():
 		c.retireLocked(pc, false)
@@ -170,7 +179,9 @@ func (c *Client) noteDialLocked(to Target, err error) {
 	if to.Role == fleet.RoleAgent {
 		c.updateRouteLocked(to.Node, func(w *routeState) {
 			w.dialled = time.Now()
-			if w.fails++; err == nil {
+			if err != nil {
+				w.fails++
+			} else {
 				w.fails = 0
 			}
 		})
@@ -195,14 +206,8 @@ type hostCall struct {
 // that sent the request, because the host may have executed it.
 func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	t := &hostCall{c: c, ctx: ctx, to: to, m: m, frame: frame}
-	known := c.routeTo(to.Node)
-	done := t.overReverse(false)
-	// If a dial is likely to hang, try the other voters first; they respond immediately if they
-	// cannot reach the host either.
-	last := t.reversed || known.dialFails()
-	done = done || !last && t.dial() || t.relay(known.via) || t.overReverse(true) || last && t.dial()
 	switch {
-	case done:
+	case t.tryRoutes(c.routeTo(to.Node)):
 		return t.answer, t.err
 	case t.sent != nil:
 		return nil, t.sent
@@ -210,6 +215,29 @@ func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) 
 		return nil, t.unsent
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "reach %s: %w", to, context.Cause(ctx))
+}
+
+// tryRoutes tries each route in turn, and reports whether the host responded on one.
+func (t *hostCall) tryRoutes(known routeState) bool {
+	if t.overReverse(false) {
+		return true
+	}
+
+	// If a dial is likely to hang, try the other voters first; they respond immediately if they
+	// cannot reach the host either.
+	dialLast := t.reversed || known.dialFails()
+	if !dialLast && t.dial() {
+		return true
+	}
+	if t.relay(known.via) {
+		return true
+	}
+
+	// A suspect connection was skipped above, but may still work.
+	if t.overReverse(true) {
+		return true
+	}
+	return dialLast && t.dial()
 }
 
 // record stores the outcome of one route and reports whether the host responded.
@@ -242,6 +270,7 @@ func (t *hostCall) overReverse(allowSuspect bool) bool {
 	if pc == nil {
 		return false
 	}
+
 	t.reversed = true
 	ctx, cancel := partOfTime(t.ctx, 2)
 	defer cancel()
@@ -268,6 +297,7 @@ func (t *hostCall) relay(first fleet.NodeID) bool {
 	if t.c.relays == nil || !relayable(t.m) {
 		return false
 	}
+
 	relays := slices.Clone(t.c.relays())
 	AskFirst(relays, first)
 	for i, by := range relays {
@@ -293,11 +323,16 @@ func (t *hostCall) relay(first fleet.NodeID) bool {
 // relayable reports whether a method can be relayed: it must be unary, restricted to quorum
 // members, and not Relay itself.
 func relayable(m Method) bool {
-	return !m.Stream && m.Name != MethodRelay.Name && len(m.Roles) == 1 && m.Roles[0] == fleet.RoleQuorum && m.MaxRequest <= maxRelayed
+	if m.Stream || m.Name == MethodRelay.Name {
+		return false
+	}
+	quorumOnly := len(m.Roles) == 1 && m.Roles[0] == fleet.RoleQuorum
+	return quorumOnly && m.MaxRequest <= maxRelayed
 }
 
 func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Method, frame []byte) (answer []byte, answered bool, err error) {
-	resp, err := MethodRelay.Call(ctx, c, Target{Node: by, Role: fleet.RoleQuorum}, &RelayRequest{Node: node, Method: m.Name, Body: frame[frameHeader:]})
+	req := &RelayRequest{Node: node, Method: m.Name, Body: frame[frameHeader:]}
+	resp, err := MethodRelay.Call(ctx, c, QuorumHost(by), req)
 	switch {
 	case err != nil:
 		return nil, false, err
@@ -308,6 +343,7 @@ func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Meth
 	case len(resp.Body) > m.MaxResponse:
 		return nil, true, fleet.Errorf(fleet.TooLarge, "response from %s: %d bytes exceed the limit of %d", node, len(resp.Body), m.MaxResponse)
 	}
+
 	if err := wire.Check(resp.Body); err != nil {
 		return nil, true, fleet.Errorf(fleet.Invalid, "response from %s: %w", node, err)
 	}
@@ -325,6 +361,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 	if len(req.Body) > m.MaxRequest {
 		return nil, fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", m.Name, len(req.Body), m.MaxRequest)
 	}
+
 	pc := c.reverseTo(req.Node, true)
 	if pc == nil {
 		return &RelayResponse{}, nil
@@ -370,6 +407,7 @@ func (c *Client) Probe(ctx context.Context, node fleet.NodeID) error {
 	if err != nil && errors.Is(context.Cause(ctx), context.Canceled) {
 		return err // a canceled probe is not a dial failure
 	}
+
 	c.mu.Lock()
 	c.noteDialLocked(to, err)
 	c.mu.Unlock()

@@ -77,8 +77,14 @@ type streamHandler func(ctx context.Context, peer identity.Peer, head []byte, bo
 // the peer of a connection; unidentified connections are closed. It panics if the table is
 // invalid.
 func NewServer(log *slog.Logger, methods []Method, peer func(net.Conn) (identity.Peer, bool)) *Server {
-	return &Server{log: log, table: byName(methods), peer: peer, handlers: map[string]streamHandler{},
-		quotas: newQuotas(methods), inFlight: map[callerKey]int{}}
+	return &Server{
+		log:      log,
+		table:    byName(methods),
+		peer:     peer,
+		handlers: map[string]streamHandler{},
+		quotas:   newQuotas(methods),
+		inFlight: map[callerKey]int{},
+	}
 }
 
 // IgnorePeer adapts a handler that does not need the caller's identity.
@@ -108,6 +114,7 @@ func (s *Server) handle(name string, f func(ctx context.Context, peer identity.P
 		if err != nil {
 			return err
 		}
+
 		frame, err := encodeFrame(resp)
 		if err != nil {
 			return err
@@ -234,6 +241,7 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Dura
 		stop()
 		<-stopped
 	}
+
 	cancel()
 	_ = server.Close() // only repeats what the listener reported, if anything
 	work.wait()
@@ -254,7 +262,8 @@ func (s *service) begin() bool {
 func (s *service) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running--; s.ending && s.running == 0 {
+	s.running--
+	if s.ending && s.running == 0 {
 		close(s.ended)
 	}
 }
@@ -310,6 +319,7 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	defer s.end()
+
 	peer, _ := r.Context().Value(peerKey{}).(identity.Peer) // the zero value has RoleNone, which no method allows
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
 	answer := &answerWriter{w: w}
@@ -325,6 +335,7 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
+
 	if r.Context().Err() == nil { // do not log if the caller has disconnected
 		s.logError(name, peer, err)
 	}
@@ -355,6 +366,7 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 	if handler == nil {
 		return notServed(name)
 	}
+
 	if err := s.quotas.take(m, peer, time.Now()); err != nil {
 		return err
 	}
@@ -370,6 +382,7 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 	if err != nil {
 		return err
 	}
+
 	maxHeadSize, maxBody := m.MaxRequest, 0
 	if m.Stream {
 		maxHeadSize, maxBody = maxHead, m.MaxRequest
@@ -378,6 +391,7 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 	if err != nil {
 		return err
 	}
+
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
@@ -416,11 +430,13 @@ func (s *Server) enter(m Method, peer identity.Peer) (leave func(), err error) {
 		return nil, fleet.Errorf(fleet.Throttled, "this peer has reached the limit of %d concurrent %s calls", m.InFlightPerPeer, m.Name).
 			WithHint("wait for one of them to finish").RetryIn(time.Second)
 	}
+
 	s.inFlight[key]++
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.inFlight[key]--; s.inFlight[key] == 0 {
+		s.inFlight[key]--
+		if s.inFlight[key] == 0 {
 			delete(s.inFlight, key)
 		}
 	}, nil
@@ -436,11 +452,16 @@ type answerWriter struct {
 
 // open sets the method's deadlines and limit.
 func (a *answerWriter) open(m Method) (io.Writer, error) {
-	if a.left = m.MaxResponse; !m.Stream {
+	a.left = m.MaxResponse
+	if !m.Stream {
 		a.left += frameHeader
 	}
-	deadline, control := time.Now().Add(m.Timeout), http.NewResponseController(a.w)
-	if err := errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline.Add(errorGrace))); err != nil {
+
+	deadline := time.Now().Add(m.Timeout)
+	control := http.NewResponseController(a.w)
+	readErr := control.SetReadDeadline(deadline)
+	writeErr := control.SetWriteDeadline(deadline.Add(errorGrace))
+	if err := errors.Join(readErr, writeErr); err != nil {
 		return nil, fmt.Errorf("set deadlines of %s: %w", m.Name, err)
 	}
 	return a, nil
@@ -475,7 +496,8 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	}
 	n, err := b.r.Read(p)
 	if n > b.left {
-		n, b.left = b.left, 0
+		n = b.left
+		b.left = 0
 		return n, fleet.Errorf(fleet.TooLarge, "the body exceeds the method's size limit")
 	}
 	b.left -= n
