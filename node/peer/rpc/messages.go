@@ -372,8 +372,13 @@ func (r *DeliverRequest) Validate() error {
 	if err := checkText("document name", r.DocumentName, 256); err != nil {
 		return err
 	}
-	return checkSizes(size{"ticket", len(r.Ticket), 8 << 10}, size{"path", len(r.Path), 32},
-		size{"document", len(r.Document), 64 << 10}, size{"parameters", len(r.Parameters), 192 << 10}, size{"trust", len(r.Trust), 64 << 10})
+	return checkSizes(
+		size{"ticket", len(r.Ticket), 8 << 10},
+		size{"path", len(r.Path), 32},
+		size{"document", len(r.Document), 64 << 10},
+		size{"parameters", len(r.Parameters), 192 << 10},
+		size{"trust", len(r.Trust), 64 << 10},
+	)
 }
 
 // MeetRequest asks a host to open a connection (transport.Return) to a quorum member, which

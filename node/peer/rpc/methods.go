@@ -185,8 +185,9 @@ func byName(methods []Method) map[string]Method {
 		if _, twice := m[row.Name]; twice {
 			panic("rpc: method " + row.Name + " is declared twice")
 		}
-		if row.Name == "" || len(row.Roles) == 0 || row.InFlightPerPeer <= 0 || row.Timeout <= 0 ||
-			(!row.Stream && (row.MaxRequest <= 0 || row.MaxResponse <= 0)) {
+		missingSizes := !row.Stream && (row.MaxRequest <= 0 || row.MaxResponse <= 0)
+		missingLimits := missingSizes || row.InFlightPerPeer <= 0 || row.Timeout <= 0
+		if row.Name == "" || len(row.Roles) == 0 || missingLimits {
 			panic("rpc: method " + row.Name + " has no role, limit or timeout")
 		}
 		if allowed(row, fleet.RoleAgent) && row.Quota == unmetered {

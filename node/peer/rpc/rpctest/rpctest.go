@@ -31,6 +31,7 @@ func (n *Net) Serve(t *testing.T, node fleet.NodeID, register func(*rpc.Server))
 		return known.peer, ok
 	})
 	register(s)
+
 	l := listeners.NewQueue(&net.TCPAddr{}, 0)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -38,6 +39,7 @@ func (n *Net) Serve(t *testing.T, node fleet.NodeID, register func(*rpc.Server))
 		n.hosts = map[fleet.NodeID]*listeners.Queue{}
 	}
 	n.hosts[node] = l
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(ctx, l) }()
@@ -66,6 +68,7 @@ func (n *Net) Client(t *testing.T, as identity.Peer) *rpc.Client {
 		}
 		return ours, nil
 	})
+
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Errorf("close the client of %s: %v", as.Node, err)
