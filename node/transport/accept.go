@@ -36,6 +36,7 @@ func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) 
 			continue
 		}
 		pause = firstPause
+
 		slot := t.limits.enter(raw.RemoteAddr())
 		if slot == nil {
 			t.refused.Add(1)
@@ -60,9 +61,10 @@ func (t *Transport) Take(ctx context.Context, raw net.Conn) error {
 
 // serve performs the handshake and passes the connection to its protocol's listener.
 func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
-	running := ctx
+	running := ctx // a proxied connection outlives the handshake timeout
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.Limits.Handshake)
 	defer cancel()
+
 	hello := &helloConn{Conn: raw}
 	h := &handshake{t: t, hello: hello}
 	conn := tls.Server(hello, &tls.Config{
@@ -73,6 +75,7 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 	})
 	err := conn.HandshakeContext(ctx)
 	if hello.mute {
+		// configure stopped the handshake, because the connection is for another host.
 		t.proxy(running, hello, slot)
 		return
 	}
@@ -83,11 +86,16 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		_ = raw.Close() // the handshake error is already logged
 		return
 	}
+
 	// Free the chain, which is a quarter of an idle connection's memory. Peer has everything
 	// needed from it.
 	clear(conn.ConnectionState().PeerCertificates)
+
 	c := newConn(conn, h.peer, h.proto)
-	c.release = func() { t.untrack(c); slot.leave() }
+	c.release = func() {
+		t.untrack(c)
+		slot.leave()
+	}
 	t.track(c)
 	if !slot.identify(c.Proto, c.Peer) || !t.yield(c) {
 		t.refused.Add(1)
@@ -120,6 +128,7 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, errPassOn
 	}
 	h.hello.answer()
+
 	if len(hello.SupportedProtos) != 1 {
 		return nil, errProtocols
 	}
@@ -132,6 +141,7 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if cert == nil {
 		return refuseProtocol(h.t.cfg.Now), nil
 	}
+
 	h.proto = p
 	cfg := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -172,6 +182,7 @@ func (h *handshake) verify(r rule, cs tls.ConnectionState) error {
 		}
 		return nil
 	}
+
 	peer, err := identity.VerifyChain(cs.PeerCertificates, h.t.cfg.Fleet, h.t.cfg.Now())
 	if err != nil {
 		return err

@@ -34,12 +34,16 @@ func (t *batch) write(to net.Conn, record []byte) (int, error) {
 	if due == 0 && len(t.held) == 0 {
 		return to.Write(record)
 	}
-	if t.held = append(t.held, record...); len(t.held) < due {
+
+	t.held = append(t.held, record...)
+	if len(t.held) < due {
 		return len(record), nil
 	}
+
 	t.due.Store(0)
 	_, err := to.Write(t.held)
-	if t.held = t.held[:0]; err != nil {
+	t.held = t.held[:0]
+	if err != nil {
 		return 0, err
 	}
 	return len(record), nil

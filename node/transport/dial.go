@@ -31,13 +31,15 @@ type DialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 func (t *Transport) DialPeer(ctx context.Context, p Proto, as fleet.Role, addr string, want fleet.Role,
 	node fleet.NodeID) (*Conn, error) {
 	r, known := table[p]
-	if !known || !r.byID || !slices.Contains(r.servers, want) || !slices.Contains(r.clients, as) {
+	rolesAllowed := slices.Contains(r.servers, want) && slices.Contains(r.clients, as)
+	if !known || !r.byID || !rolesAllowed {
 		return nil, fleet.Errorf(fleet.Invalid, "protocol %s does not allow connections from role %s to role %s", p, as, want)
 	}
 	cert := t.certificate(as)
 	if cert == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has no %s certificate", as)
 	}
+
 	c, err := dial(ctx, t.cfg.Dial, addr, target{
 		proto: p,
 		name:  serverName(want, node),
@@ -54,6 +56,7 @@ func (t *Transport) DialPeer(ctx context.Context, p Proto, as fleet.Role, addr s
 	if err != nil {
 		return nil, err
 	}
+
 	c.release = func() { t.untrack(c) }
 	t.track(c)
 	return c, nil
@@ -129,14 +132,16 @@ func Peek(ctx context.Context, dialer DialFunc, addr string, now func() time.Tim
 	var seen Seen
 	conn, err := dial(ctx, dialer, addr, target{
 		proto: API, name: nameQuorum, now: now,
-		verify: func(chain []*x509.Certificate, now time.Time) (peer identity.Peer, err error) {
-			if seen.Root, err = rootKey(chain); err != nil {
+		verify: func(chain []*x509.Certificate, now time.Time) (identity.Peer, error) {
+			root, err := rootKey(chain)
+			if err != nil {
 				return identity.Peer{}, err
 			}
-			if peer, err = verifyServer(chain, fleet.IDOf(seen.Root), fleet.RoleQuorum, "", now); err != nil {
+			peer, err := verifyServer(chain, fleet.IDOf(root), fleet.RoleQuorum, "", now)
+			if err != nil {
 				return identity.Peer{}, err
 			}
-			seen.Name, seen.Node = identity.RootName(chain[len(chain)-1]), peer.Node
+			seen = Seen{Root: root, Name: identity.RootName(chain[len(chain)-1]), Node: peer.Node}
 			return peer, nil
 		},
 	})
@@ -201,6 +206,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	if to.now == nil {
 		to.now = time.Now
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := dialer(ctx, "tcp", addr)
@@ -210,6 +216,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	if to.proto == Session {
 		raw = readAheadConn{raw, bufio.NewReaderSize(raw, readAhead)}
 	}
+
 	var peer identity.Peer
 	cfg := &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -231,6 +238,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	if to.own != nil {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return to.own, nil }
 	}
+
 	conn := tls.Client(raw, cfg)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close() // return the handshake error instead
@@ -280,6 +288,7 @@ func verifyServer(chain []*x509.Certificate, id fleet.ID, want fleet.Role, node 
 		return identity.Peer{}, fleet.Errorf(fleet.Unauthenticated, "it belongs to another fleet (root fingerprint %s)",
 			root.Fingerprint()).WithHint("the address may be wrong, or your credential may be for another fleet: check it with fleet context ls")
 	}
+
 	peer, err := identity.VerifyChain(chain, id, now)
 	if err != nil {
 		return identity.Peer{}, err

@@ -93,7 +93,10 @@ type peerKey struct {
 
 func newLimiter(l Limits) *limiter {
 	return &limiter{
-		limits: l, sources: make(map[netip.Addr]int), peers: make(map[peerKey]int), protos: make(map[Proto]int),
+		limits:  l,
+		sources: make(map[netip.Addr]int),
+		peers:   make(map[peerKey]int),
+		protos:  make(map[Proto]int),
 	}
 }
 
@@ -123,6 +126,7 @@ func (l *limiter) enter(from net.Addr) *slot {
 	if l.total >= l.limits.Total || l.handshaking >= l.limits.Handshakes || l.sources[source] >= l.limits.PerSource {
 		return nil
 	}
+
 	l.total++
 	l.handshaking++
 	l.sources[source]++
@@ -137,16 +141,23 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 	defer s.l.mu.Unlock()
 	s.l.handshaking--
 	s.handshaking = false
+
 	if most, limited := s.l.limits.PerProto[p]; limited && s.l.protos[p] >= most {
 		return false
 	}
-	if total := s.l.limits.Total; peer.Role == fleet.RoleAgent && s.l.total-s.l.handshaking > total-total/16 {
-		return false // the last slots are reserved for voters and operators
+
+	// The last slots are reserved for voters and operators.
+	reserved := s.l.limits.Total / 16
+	established := s.l.total - s.l.handshaking
+	if peer.Role == fleet.RoleAgent && established > s.l.limits.Total-reserved {
+		return false
 	}
+
 	if peer.Role != fleet.RoleNone {
 		all, here := peerKeys(p, peer)
 		most, limited := s.l.limits.PerPeerProto[p]
-		if s.l.peers[all] >= s.l.limits.PerPeer || (limited && s.l.peers[here] >= most) {
+		protoFull := limited && s.l.peers[here] >= most
+		if s.l.peers[all] >= s.l.limits.PerPeer || protoFull {
 			return false
 		}
 		s.l.peers[all]++
@@ -155,6 +166,7 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 		s.anonymous = false
 		drop(s.l.sources, s.source)
 	}
+
 	s.l.protos[p]++
 	s.proto = p
 	return true
@@ -176,6 +188,7 @@ func (s *slot) leave() {
 		return
 	}
 	s.left = true
+
 	s.l.total--
 	if s.handshaking {
 		s.l.handshaking--
@@ -195,7 +208,8 @@ func (s *slot) leave() {
 
 // drop decrements a count and deletes it at zero, so that the maps hold only open connections.
 func drop[K comparable](counts map[K]int, key K) {
-	if counts[key]--; counts[key] <= 0 {
+	counts[key]--
+	if counts[key] <= 0 {
 		delete(counts, key)
 	}
 }

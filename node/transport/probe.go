@@ -31,6 +31,11 @@ const (
 	probeVersion    = 1
 	probesPerSecond = 50
 
+	// Offsets of the fields that follow the magic bytes.
+	probeVersionAt = 3
+	probeKindAt    = 4
+	probeNonceAt   = 5
+
 	probeAsk      = 1 // reply from the probed port
 	probeAskFresh = 2 // reply from a new port that the sender has not contacted
 	probeAnswer   = 3
@@ -48,15 +53,11 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 	if size < probeHead || size > MaxProbe {
 		return 0, fleet.Errorf(fleet.Invalid, "probe size must be %d to %d bytes, not %d", probeHead, MaxProbe, size)
 	}
-	ask := make([]byte, size)
-	copy(ask, probeMagic)
-	ask[3], ask[4] = probeVersion, probeAsk
-	if fresh {
-		ask[4] = probeAskFresh
-	}
-	_, _ = rand.Read(ask[5:probeHead])                                                   // never returns an error
+
+	ask := newProbeRequest(size, fresh)
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) }) // interrupts the read below
 	defer stop()
+
 	const tries, timeout = 3, 700 * time.Millisecond
 	buf := make([]byte, maxDatagram)
 	for range tries {
@@ -67,6 +68,7 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 		if err := conn.SetReadDeadline(sent.Add(timeout)); err != nil {
 			return 0, fmt.Errorf("wait for the answer to a probe: %w", err)
 		}
+
 		for ctx.Err() == nil {
 			n, _, err := conn.ReadFrom(buf)
 			if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -76,15 +78,38 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 				// An ICMP port unreachable message surfaces as a read error.
 				return 0, fleet.Errorf(fleet.Unavailable, "%s did not answer a UDP probe: %w", to, err)
 			}
-			if n == size && buf[4] == probeAnswer && bytes.Equal(buf[5:probeHead], ask[5:probeHead]) && bytes.HasPrefix(buf[:n], probeMagic) {
+			if answersProbe(buf[:n], ask) {
 				return time.Since(sent), nil
 			}
 		}
 	}
+
 	if err := ctx.Err(); err != nil {
 		return 0, context.Cause(ctx)
 	}
 	return 0, fleet.Errorf(fleet.Unavailable, "no answer from %s to %d packets of %d bytes", to, tries, size)
+}
+
+// newProbeRequest returns a probe of size bytes with a random nonce.
+func newProbeRequest(size int, fresh bool) []byte {
+	ask := make([]byte, size)
+	copy(ask, probeMagic)
+	ask[probeVersionAt] = probeVersion
+	ask[probeKindAt] = probeAsk
+	if fresh {
+		ask[probeKindAt] = probeAskFresh
+	}
+	_, _ = rand.Read(ask[probeNonceAt:probeHead]) // never returns an error
+	return ask
+}
+
+// answersProbe reports whether a datagram is the reply to ask.
+func answersProbe(b, ask []byte) bool {
+	if len(b) != len(ask) || !bytes.HasPrefix(b, probeMagic) {
+		return false
+	}
+	sameNonce := bytes.Equal(b[probeNonceAt:probeHead], ask[probeNonceAt:probeHead])
+	return b[probeKindAt] == probeAnswer && sameNonce
 }
 
 // maxDatagram is larger than any valid datagram.
@@ -92,8 +117,13 @@ const maxDatagram = 9217
 
 // isProbe reports whether a datagram is a probe request.
 func isProbe(b []byte) bool {
-	return len(b) >= probeHead && len(b) <= MaxProbe && bytes.HasPrefix(b, probeMagic) &&
-		b[3] == probeVersion && (b[4] == probeAsk || b[4] == probeAskFresh)
+	if len(b) < probeHead || len(b) > MaxProbe {
+		return false
+	}
+	if !bytes.HasPrefix(b, probeMagic) || b[probeVersionAt] != probeVersion {
+		return false
+	}
+	return b[probeKindAt] == probeAsk || b[probeKindAt] == probeAskFresh
 }
 
 // probedPacket wraps the UDP socket, answering probes and hiding them from the reader.
@@ -124,8 +154,9 @@ func (p *probedPacket) answer(probe []byte, from net.Addr) {
 	if !p.budget.take(time.Now()) {
 		return
 	}
+
 	conn := p.PacketConn
-	if probe[4] == probeAskFresh {
+	if probe[probeKindAt] == probeAskFresh {
 		fresh, err := p.fresh()
 		if err != nil {
 			return // the sender will report a timeout
@@ -133,7 +164,7 @@ func (p *probedPacket) answer(probe []byte, from net.Addr) {
 		defer fresh.Close() //nolint:errcheck // the reply has been sent
 		conn = fresh
 	}
-	probe[4] = probeAnswer
+	probe[probeKindAt] = probeAnswer
 	_, _ = conn.WriteTo(probe, from) // a send error is equivalent to packet loss
 }
 

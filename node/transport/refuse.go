@@ -34,15 +34,18 @@ func (l *RefusalLog) Connection(now time.Time, from net.Addr, p Proto, err error
 		l.log.Debug("handshake failed", "addr", from.String(), "proto", string(p), "err", err)
 		return
 	}
+
 	l.mu.Lock()
 	quiet := !l.last.IsZero() && now.Sub(l.last) < refusalInterval
 	skipped := l.skipped
 	if quiet {
 		l.skipped++
 	} else {
-		l.last, l.skipped = now, 0
+		l.last = now
+		l.skipped = 0
 	}
 	l.mu.Unlock()
+
 	if quiet {
 		l.log.Debug("connection refused", "addr", from.String(), "proto", string(p), "err", err)
 		return

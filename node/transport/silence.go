@@ -14,8 +14,10 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: KeepAliveIdle, Interval:
 // KeepAlive turns on TCP keepalive, so that Silence stays short while the peer's machine is
 // reachable. It reports whether Silence works on this connection.
 func (c *Conn) KeepAlive() bool {
-	if tcp, ok := c.raw().(*net.TCPConn); ok && tcp.SetKeepAliveConfig(keepAlive) != nil {
-		return false
+	if tcp, ok := c.raw().(*net.TCPConn); ok {
+		if err := tcp.SetKeepAliveConfig(keepAlive); err != nil {
+			return false
+		}
 	}
 	_, ok := c.Silence()
 	return ok

@@ -55,7 +55,10 @@ func (c *helloConn) Write(b []byte) (int, error) {
 }
 
 // answer stops buffering once the handshake decides to serve the client locally.
-func (c *helloConn) answer() { c.chosen, c.kept = true, nil }
+func (c *helloConn) answer() {
+	c.chosen = true
+	c.kept = nil
+}
 
 // shouldProxy reports whether a client wants a voter and this host, not being one, should proxy it.
 func (t *Transport) shouldProxy(p Proto, name string) bool {
@@ -72,6 +75,7 @@ func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 		t.refused.Add(1)
 		t.refuse.Connection(t.cfg.Now(), hello.RemoteAddr(), API, err)
 	}
+
 	if !t.proxied.Acquire(slot.source) {
 		refused(errOverLimit)
 		return
@@ -81,6 +85,7 @@ func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 		refused(errOverLimit)
 		return
 	}
+
 	dialling, cancel := context.WithTimeout(ctx, t.cfg.Limits.Handshake)
 	quorum, err := t.cfg.Splice(dialling)
 	cancel()
@@ -89,6 +94,8 @@ func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 		return
 	}
 	defer quorum.Close() //nolint:errcheck // nothing to flush
+
+	// Replay the ClientHello that this host consumed, so that the voter sees the whole handshake.
 	if err := quorum.SetWriteDeadline(time.Now().Add(t.cfg.Limits.Handshake)); err != nil {
 		return // the connection is already closed
 	}
@@ -98,6 +105,7 @@ func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 	if err := quorum.SetWriteDeadline(time.Time{}); err != nil {
 		return
 	}
+
 	t.accepted.Add(1)
 	Splice(ctx, hello.Conn, quorum, SpliceIdle)
 }
@@ -127,6 +135,7 @@ func Splice(ctx context.Context, a, b net.Conn, idle time.Duration) {
 	defer stop()
 	quiet := time.AfterFunc(idle, end)
 	defer quiet.Stop()
+
 	var wg sync.WaitGroup
 	pass := func(to, from net.Conn) {
 		defer end()

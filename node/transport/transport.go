@@ -127,6 +127,7 @@ func New(cfg Config) (*Transport, error) {
 	case (cfg.Listener == nil) != (cfg.Packet == nil):
 		return nil, errors.New("transport: set both Listener and Packet, or neither")
 	}
+
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -135,14 +136,17 @@ func New(cfg Config) (*Transport, error) {
 	}
 	if cfg.Listener == nil {
 		var err error
-		if cfg.Listener, cfg.Packet, err = Listen(cfg.Listen); err != nil {
+		cfg.Listener, cfg.Packet, err = Listen(cfg.Listen)
+		if err != nil {
 			return nil, err
 		}
 	}
 	cfg.Limits = cfg.Limits.withDefaults()
+
+	fresh := func() (net.PacketConn, error) { return openFresh(cfg.Packet.LocalAddr()) }
 	return &Transport{
 		cfg:       cfg,
-		packet:    &probedPacket{PacketConn: cfg.Packet, fresh: func() (net.PacketConn, error) { return openFresh(cfg.Packet.LocalAddr()) }},
+		packet:    &probedPacket{PacketConn: cfg.Packet, fresh: fresh},
 		limits:    newLimiter(cfg.Limits),
 		refuse:    NewRefusalLog(cfg.Logger),
 		proxied:   quota.NewSlots[netip.Addr](maxProxied, maxProxiedPerSource),
@@ -158,6 +162,7 @@ func Listen(addr string) (net.Listener, net.PacketConn, error) {
 	if err != nil {
 		return nil, nil, fleet.Errorf(fleet.Invalid, "invalid listen address %q: expected host:port", addr)
 	}
+
 	const attempts = 16 // a free TCP port may be taken on UDP
 	for attempt := 1; ; attempt++ {
 		l, err := net.Listen("tcp", addr)
@@ -192,6 +197,7 @@ func (t *Transport) Run(ctx context.Context) error {
 	var handshakes sync.WaitGroup
 	stopped := context.AfterFunc(ctx, func() { _ = t.Close() })
 	err := t.acceptLoop(ctx, &handshakes)
+
 	cancel() // ends the handshakes
 	handshakes.Wait()
 	stopped()
@@ -227,6 +233,7 @@ func (t *Transport) Recheck() {
 	t.mu.Lock()
 	open := slices.Collect(maps.Keys(t.open))
 	t.mu.Unlock()
+
 	for _, c := range open {
 		if c.Peer.Role == fleet.RoleNone {
 			continue
@@ -264,8 +271,11 @@ func (t *Transport) Open() []*Conn {
 func (t *Transport) Stats() Stats {
 	open, handshaking := t.limits.counts()
 	return Stats{
-		Open: open, Handshaking: handshaking,
-		Accepted: t.accepted.Load(), Failed: t.failed.Load(), Refused: t.refused.Load(),
+		Open:        open,
+		Handshaking: handshaking,
+		Accepted:    t.accepted.Load(),
+		Failed:      t.failed.Load(),
+		Refused:     t.refused.Load(),
 	}
 }
 
