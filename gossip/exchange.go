@@ -26,10 +26,17 @@ func exchangeInterval(base time.Duration, n int) time.Duration {
 // An exchange in progress ends when the port stops, not with ctx.
 func (r *Ring) exchangeStates(ctx context.Context, list *memberlist.Memberlist, base time.Duration) {
 	sleep.For(ctx, rand.N(base))
-	// The jitter keeps hosts that started together from exchanging together.
-	for sleep.For(ctx, time.Duration(float64(exchangeInterval(base, r.Alive()))*(0.75+rand.Float64()/2))) {
+	for {
+		// The jitter keeps hosts that started together from exchanging together.
+		interval := exchangeInterval(base, r.Alive())
+		jitter := 0.75 + rand.Float64()/2
+		if !sleep.For(ctx, time.Duration(float64(interval)*jitter)) {
+			return
+		}
+
 		for _, peer := range r.members.sample(1) {
-			if _, err := list.Join([]string{string(peer.Node) + "/" + peer.Address}); err != nil && ctx.Err() == nil {
+			_, err := list.Join([]string{string(peer.Node) + "/" + peer.Address})
+			if err != nil && ctx.Err() == nil {
 				r.cfg.Logger.Debug("state exchange failed", "peer", peer.Node, "err", err)
 			}
 		}

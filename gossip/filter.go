@@ -66,8 +66,8 @@ type messageFilter struct {
 // packet filters a decrypted packet and returns the messages to pass to memberlist, or nil if
 // none remain. It may modify b.
 func (f *messageFilter) packet(b []byte) ([]byte, error) {
-	if len(b) > 5 && b[0] == msgCRC {
-		b = b[5:] // the packet is already authenticated, so skip the checksum
+	if len(b) > crcHeaderSize && b[0] == msgCRC {
+		b = b[crcHeaderSize:] // the packet is already authenticated, so skip the checksum
 	}
 	if len(b) < 2 {
 		return nil, errMalformed
@@ -75,6 +75,7 @@ func (f *messageFilter) packet(b []byte) ([]byte, error) {
 	if b[0] != msgCompound {
 		return f.message(b)
 	}
+
 	parts, err := splitCompound(b)
 	if err != nil {
 		return nil, err
@@ -101,6 +102,7 @@ func splitCompound(b []byte) ([][]byte, error) {
 	if len(lengths) < 2*n {
 		return nil, errMalformed
 	}
+
 	rest := lengths[2*n:]
 	parts := make([][]byte, 0, n)
 	for i := range n {
@@ -144,6 +146,7 @@ func (f *messageFilter) message(b []byte) ([]byte, error) {
 	if len(rest) != 0 {
 		return nil, errMalformed
 	}
+
 	switch b[0] {
 	case msgSuspect, msgDead:
 		if c.incarnation > f.maxSuspectIncarnation(c.node) {
@@ -173,6 +176,7 @@ func (f *messageFilter) stream(b []byte) ([]byte, error) {
 	if b[0] == msgPushPull {
 		return f.pushPull(b[1:])
 	}
+
 	s, known := streamShapes[b[0]]
 	if !known {
 		return nil, errUnknown
@@ -204,6 +208,7 @@ func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
 	if head.nodes > maxNodes {
 		return nil, fmt.Errorf("gossip message: header declares too many members (%d)", head.nodes)
 	}
+
 	kept := make([]byte, 0, len(rest))
 	n := 0
 	for range head.nodes {
@@ -223,6 +228,8 @@ func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
 	if uint64(len(rest)) != head.userState {
 		return nil, errMalformed
 	}
+
+	// Write a new header, because members and user state may have been dropped.
 	header, err := wire.Marshal(pushPullHeader{Nodes: n, Join: head.join})
 	if err != nil {
 		return nil, err
@@ -244,6 +251,7 @@ func (f *messageFilter) state(c *claims) error {
 	case !c.compatibleVersions():
 		return errUnknown
 	}
+
 	if c.state == stateLeft {
 		if len(c.stateAt) != 1 {
 			return errMalformed
@@ -285,8 +293,13 @@ func (c *claims) alive() error {
 // compatible later one. memberlist rejects a whole state exchange, even a join, if a single
 // member has incompatible versions.
 func (c *claims) compatibleVersions() bool {
-	v := c.vsn
-	return len(v) == 6 &&
-		v[0] == 1 && v[1] >= protocolVersion && v[2] == protocolVersion &&
-		v[3] == 1 && v[4] >= 1 && v[5] == 1
+	if len(c.vsn) != 6 {
+		return false
+	}
+
+	// Each half holds the minimum, maximum and current version.
+	protocol, delegate := c.vsn[:3], c.vsn[3:]
+	protocolOK := protocol[0] == 1 && protocol[1] >= protocolVersion && protocol[2] == protocolVersion
+	delegateOK := delegate[0] == 1 && delegate[1] >= 1 && delegate[2] == 1
+	return protocolOK && delegateOK
 }

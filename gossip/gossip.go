@@ -190,12 +190,15 @@ func New(cfg Config) (*Ring, error) {
 	if len(problems) > 0 {
 		return nil, fmt.Errorf("gossip: %w", errors.Join(problems...))
 	}
+
 	cfg.MaxMembers = cmp.Or(cfg.MaxMembers, DefaultMaxMembers)
 	cfg.Advertise = netip.AddrPortFrom(cfg.Advertise.Addr().Unmap(), cfg.Advertise.Port())
 	r := &Ring{
-		cfg: cfg, counts: new(counters),
-		changed: make(chan struct{}, 1),
-		joining: make(chan struct{}, 1), unlisted: make(chan struct{}),
+		cfg:      cfg,
+		counts:   new(counters),
+		changed:  make(chan struct{}, 1),
+		joining:  make(chan struct{}, 1),
+		unlisted: make(chan struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.members = newMembers(cfg, r.counts, r.notify)
@@ -214,11 +217,13 @@ func (r *Ring) Start() error {
 	if err := r.loadRecordLocked(); err != nil {
 		return err
 	}
+
 	settings := r.settings()
 	exchangeBase := settings.PushPullInterval
 	settings.PushPullInterval = 0 // see exchangeStates
 	list, err := memberlist.Create(settings)
-	if err == nil && !slices.ContainsFunc(list.Members(), func(n *memberlist.Node) bool { return n.Name == string(r.cfg.Self) }) {
+	isSelf := func(n *memberlist.Node) bool { return n.Name == string(r.cfg.Self) }
+	if err == nil && !slices.ContainsFunc(list.Members(), isSelf) {
 		// Our delegate rejected the local record, which became invalid after the check above.
 		// memberlist would run without a local node and panic in UpdateNode or Leave.
 		err = errors.Join(errors.New("own node record: no longer valid"), list.Shutdown())
@@ -228,11 +233,13 @@ func (r *Ring) Start() error {
 		r.ended = true
 		return fmt.Errorf("start gossip: %w", err)
 	}
+
 	// Start receiving only after Create. If memberlist refutes a message about a previous run of
 	// this host while it is adding itself, it discards its own, older claim and never becomes a
 	// member.
 	r.port.start()
 	r.list = list
+
 	r.exchanging.Go(func() { r.exchangeStates(r.ctx, list, exchangeBase) })
 	if r.cfg.Seeds != nil {
 		r.loop.Go(func() { r.rejoin(r.ctx) })
@@ -273,7 +280,10 @@ func (r *Ring) settings() *memberlist.Config {
 	c.Transport = r.port
 	c.ProtocolVersion = protocolVersion
 	c.DelegateProtocolMin, c.DelegateProtocolVersion, c.DelegateProtocolMax = 1, 1, 1
-	c.UDPBufferSize, c.RetransmitMult = batchSize, 0 // the outbox builds packets and retransmits
+
+	// The outbox builds packets and retransmits.
+	c.UDPBufferSize = batchSize
+	c.RetransmitMult = 0
 
 	c.EnableCompression = false         // records are mostly signatures, which LZW makes larger
 	c.DeadNodeReclaimTime = time.Second // safe because members.admit prevents impersonation
@@ -281,8 +291,10 @@ func (r *Ring) settings() *memberlist.Config {
 	c.Delegate = delegate{r.members, r.port.outbox}
 	c.Alive, c.Events, c.Conflict = r.members, r.members, r.members
 	c.Logger = log.New(newLogBridge(r.cfg.Logger), "", 0)
+
 	if r.cfg.Fast {
-		c.ProbeInterval, c.ProbeTimeout = 500*time.Millisecond, 200*time.Millisecond
+		c.ProbeInterval = 500 * time.Millisecond
+		c.ProbeTimeout = 200 * time.Millisecond
 		c.GossipInterval = 100 * time.Millisecond
 		c.PushPullInterval = 10 * time.Second
 		c.GossipToTheDeadTime = 10 * time.Second
@@ -301,6 +313,7 @@ func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
+
 	candidates := make([]Seed, 0, len(seeds))
 	for _, s := range seeds {
 		if s.Node != r.cfg.Self {
@@ -308,8 +321,9 @@ func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 		}
 	}
 	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
-	var failures []error
 	candidates = candidates[:min(seedsPerJoin, len(candidates))]
+
+	var failures []error
 	for i, s := range candidates {
 		list := r.running()
 		if list == nil {
@@ -325,6 +339,7 @@ func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 		}
 		failures = append(failures, fmt.Errorf("join through %s at %s: %w", s.Node, s.Address, err))
 	}
+
 	if len(failures) == 0 {
 		return 0, errors.New("join gossip: no other hosts to contact")
 	}
@@ -392,6 +407,7 @@ func (r *Ring) UpdateRecord() error {
 	if err != nil {
 		return err
 	}
+
 	// The error is a timeout: memberlist loses the completion notice when one broadcast replaces
 	// another. The next state exchange carries the record anyway.
 	if err := list.UpdateNode(updateTimeout); err != nil {
@@ -435,6 +451,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 	if timeout <= 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	r.cancel() // stop the rejoin loop first
 	r.loop.Wait()
 	r.ending.Lock()
@@ -444,6 +461,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 		return nil
 	}
 	r.left = list
+
 	expired := time.After(timeout)
 	if err := list.Leave(timeout); err != nil {
 		return fmt.Errorf("leave gossip: %w", err)
@@ -451,6 +469,8 @@ func (r *Ring) Leave(ctx context.Context) error {
 	if r.Alive() == 0 {
 		return nil
 	}
+
+	// memberlist has only passed the message to the outbox, which still has to retransmit it.
 	select {
 	case <-r.port.outbox.left:
 		return nil
@@ -475,6 +495,7 @@ func (r *Ring) end() *memberlist.Memberlist {
 func (r *Ring) Close() error {
 	r.cancel()
 	r.loop.Wait()
+
 	r.ending.Lock()
 	defer r.ending.Unlock()
 	list := r.end()

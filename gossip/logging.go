@@ -57,6 +57,7 @@ func (b *logBridge) Write(line []byte) (int, error) {
 			level = slog.LevelDebug
 		}
 	}
+
 	if !b.log.Enabled(context.Background(), level) {
 		return len(line), nil
 	}
@@ -73,6 +74,7 @@ func (b *logBridge) Write(line []byte) (int, error) {
 func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	words := bytes.Fields(text)
 	kind := string(bytes.Join(words[:min(len(words), 5)], []byte(" ")))
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if at, ok := b.lastLogged[kind]; ok && now.Sub(at) < repeatInterval {
@@ -91,8 +93,10 @@ func (b *logBridge) count(now time.Time) (suppressed int, quiet bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if now.Sub(b.since) >= logInterval {
-		suppressed, b.suppressed = b.suppressed, 0
-		b.since, b.lines = now, 0
+		suppressed = b.suppressed
+		b.suppressed = 0
+		b.since = now
+		b.lines = 0
 	}
 	b.lines++
 	if b.lines > logBurst {

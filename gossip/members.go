@@ -79,8 +79,14 @@ type row struct {
 }
 
 func newMembers(cfg Config, counts *counters, notify func()) *members {
-	return &members{cfg: cfg, counts: counts, notify: notify,
-		churn: make(chan struct{}, 1), rows: make(map[fleet.NodeID]*row), hosts: make(map[netip.AddrPort]fleet.NodeID)}
+	return &members{
+		cfg:    cfg,
+		counts: counts,
+		notify: notify,
+		churn:  make(chan struct{}, 1),
+		rows:   make(map[fleet.NodeID]*row),
+		hosts:  make(map[netip.AddrPort]fleet.NodeID),
+	}
 }
 
 // dropLocked removes a member.
@@ -137,7 +143,10 @@ func (m *members) countAlive() int {
 func (m *members) sample(k int) []Seed {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	drawn, seen := make([]Seed, k), 0
+
+	// Reservoir sampling, which also shuffles the first k members as it draws them.
+	drawn := make([]Seed, k)
+	seen := 0
 	for id, r := range m.rows {
 		if r.state != Alive || id == m.cfg.Self {
 			continue
@@ -199,10 +208,13 @@ func (m *members) recheck() {
 		all = append(all, held{id, r.raw})
 	}
 	m.mu.Unlock()
+
 	gone := slices.DeleteFunc(all, func(h held) bool {
 		_, err := m.cfg.Verify(h.raw)
 		return err == nil
 	})
+
+	// The lock was released for verification, so keep a member whose record has changed since.
 	m.mu.Lock()
 	for _, h := range gone {
 		if r := m.rows[h.id]; r != nil && bytes.Equal(r.raw, h.raw) {
@@ -210,6 +222,7 @@ func (m *members) recheck() {
 		}
 	}
 	m.mu.Unlock()
+
 	if len(gone) > 0 {
 		m.notify()
 	}
@@ -234,6 +247,7 @@ func (m *members) admit(n *memberlist.Node) error {
 	if err != nil {
 		return err
 	}
+
 	switch addr := addrOf(n.Addr, n.Port); {
 	case record.Node != id:
 		return fleet.Errorf(fleet.Denied, "the node record is for %s", record.Node)
@@ -257,6 +271,7 @@ func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, e
 		record = identity.NodeRecord{Role: r.role, Node: id, Addr: r.addr, Epoch: r.epoch, Expiry: r.expiry, Cell: m.cfg.Cell}
 	}
 	m.mu.Unlock()
+
 	if known {
 		return record, nil
 	}
@@ -267,6 +282,7 @@ func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, e
 func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	r := m.rows[id]
 	stillValid := func() bool { // false if, for example, the issuer's clock was ahead
 		_, err := m.cfg.Verify(r.raw)
@@ -277,15 +293,21 @@ func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord)
 		return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
 	case r != nil && bytes.Equal(r.raw, raw):
 		return nil
-	case r == nil && len(m.rows) >= m.cfg.MaxMembers && !m.evictLocked():
-		return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
 	case r == nil:
+		if len(m.rows) >= m.cfg.MaxMembers && !m.evictLocked() {
+			return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
+		}
 		r = &row{since: time.Now()}
 		m.rows[id] = r
 	case m.hosts[r.addr] == id:
 		delete(m.hosts, r.addr)
 	}
-	r.raw, r.addr, r.role, r.epoch, r.expiry = raw, record.Addr, record.Role, record.Epoch, record.Expiry
+
+	r.raw = raw
+	r.addr = record.Addr
+	r.role = record.Role
+	r.epoch = record.Epoch
+	r.expiry = record.Expiry
 	m.hosts[record.Addr] = id
 	if r.state != 0 {
 		m.notify()
@@ -313,7 +335,8 @@ func (m *members) setState(n *memberlist.Node, s State) {
 	r := m.rows[fleet.NodeID(n.Name)]
 	changed := r != nil && r.state != s
 	if changed {
-		r.state, r.since = s, time.Now()
+		r.state = s
+		r.since = time.Now()
 		m.stateChanges++
 		if m.stateChanges == churnThreshold(len(m.rows)) {
 			select {
@@ -323,6 +346,7 @@ func (m *members) setState(n *memberlist.Node, s State) {
 		}
 	}
 	m.mu.Unlock()
+
 	if changed {
 		m.notify()
 	}

@@ -11,6 +11,9 @@ import (
 )
 
 const (
+	crcHeaderSize  = 5 // message type and checksum
+	partLengthSize = 2 // what a compound packet adds for each message
+
 	// packetRoom is the space for messages in a compound packet, including their lengths.
 	packetRoom = PacketSize - sealOverhead - 2
 
@@ -42,16 +45,21 @@ type outbox struct {
 }
 
 func newOutbox(self fleet.NodeID, members func() int) *outbox {
-	return &outbox{self: self, left: make(chan struct{}, 1), queue: &memberlist.TransmitLimitedQueue{
-		NumNodes: members, RetransmitMult: memberlist.DefaultLANConfig().RetransmitMult,
-	}}
+	return &outbox{
+		self: self,
+		left: make(chan struct{}, 1),
+		queue: &memberlist.TransmitLimitedQueue{
+			NumNodes:       members,
+			RetransmitMult: memberlist.DefaultLANConfig().RetransmitMult,
+		},
+	}
 }
 
 // packet queues the broadcasts in a packet from memberlist. It returns the packet to send
 // instead, with the other messages and as many broadcasts as fit, or nil if there are none.
 func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
 	if b[0] == msgCRC {
-		b = b[5:] // encryption makes the checksum redundant
+		b = b[crcHeaderSize:] // encryption makes the checksum redundant
 	}
 	parts := [][]byte{b}
 	if b[0] == msgCompound {
@@ -60,30 +68,38 @@ func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if len(parts) == 2 && parts[0][0] == msgPing && parts[1][0] == msgSuspect && subject(parts[1]) == to {
+
+	pingWithSuspicion := len(parts) == 2 && parts[0][0] == msgPing && parts[1][0] == msgSuspect
+	if pingWithSuspicion && subject(parts[1]) == to {
 		return b, nil // a probe that notifies its target of a suspicion, not a broadcast
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var send [][]byte
-	room, announced := packetRoom, 0
+	room := packetRoom
+	announced := 0 // bytes of alive messages
 	for _, part := range parts {
 		switch part[0] {
 		case msgAlive:
-			announced += 2 + len(part)
+			announced += partLengthSize + len(part)
 			o.addLocked(part)
 		case msgSuspect, msgDead:
 			o.addLocked(part)
 		case msgUser: // see GetBroadcasts
 		default:
-			send, room = append(send, part), room-2-len(part)
+			send = append(send, part)
+			room -= partLengthSize + len(part)
 		}
 	}
+
 	if announced > bulkSize || o.bulk { // the batch after a full one has the rest of the exchange
 		o.discardLocked()
 	}
 	o.bulk = announced > bulkSize
-	switch send = append(send, o.queue.GetBroadcasts(2, room)...); len(send) {
+
+	send = append(send, o.queue.GetBroadcasts(partLengthSize, room)...)
+	switch len(send) {
 	case 0:
 		return nil, nil
 	case 1:

@@ -99,12 +99,15 @@ func (t *joinTarget) dialError() error {
 
 func newPort(cfg Config, keys *keyring, counts *counters, members *members) *port {
 	p := &port{
-		cfg: cfg, counts: counts, memberAt: members.byAddr, outbox: newOutbox(cfg.Self, members.count),
-		filter:  messageFilter{self: cfg.Self, refuse: func() { counts.claimsRefused.Add(1) }},
-		packets: make(chan *memberlist.Packet, packetBacklog),
-		inbound: make(chan net.Conn),
-		slots:   make(chan struct{}, maxOutbound),
-		streams: make(map[*stream]struct{}),
+		cfg:      cfg,
+		counts:   counts,
+		memberAt: members.byAddr,
+		outbox:   newOutbox(cfg.Self, members.count),
+		filter:   messageFilter{self: cfg.Self, refuse: func() { counts.claimsRefused.Add(1) }},
+		packets:  make(chan *memberlist.Packet, packetBacklog),
+		inbound:  make(chan net.Conn),
+		slots:    make(chan struct{}, maxOutbound),
+		streams:  make(map[*stream]struct{}),
 	}
 	p.keys.Store(keys)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -121,12 +124,15 @@ func (p *port) stop() {
 	p.cancel()
 	_ = p.cfg.Packet.SetReadDeadline(time.Unix(1, 0)) // unblocks readPackets; fails only if the socket is closed
 	_ = p.cfg.Listener.Close()                        // unblocks acceptStreams
+
+	// Close the streams outside the lock, because onClose takes it.
 	p.mu.Lock()
 	open := slices.Collect(maps.Keys(p.streams))
 	p.mu.Unlock()
 	for _, s := range open {
 		_ = s.Close() // shutting down
 	}
+
 	p.readers.Wait()
 	_ = p.cfg.Packet.SetReadDeadline(time.Time{}) // clear the deadline so that the socket can be reused
 }
@@ -135,7 +141,11 @@ func (p *port) readPackets() {
 	buf := make([]byte, maxPacketSize+1)
 	var sources budget
 	refused := 0 // claims rejected in the current packet
-	filter := messageFilter{self: p.filter.self, refuse: func() { p.filter.refuse(); refused++ }}
+	filter := messageFilter{self: p.filter.self, refuse: func() {
+		p.filter.refuse()
+		refused++
+	}}
+
 	for {
 		n, from, err := p.cfg.Packet.ReadFrom(buf)
 		if p.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
@@ -146,6 +156,7 @@ func (p *port) readPackets() {
 			p.pause()
 			continue
 		}
+
 		source := sourceOf(from)
 		sender, member := p.memberAt(source)
 		blame := func() {
@@ -153,6 +164,8 @@ func (p *port) readPackets() {
 				p.offenders.note(sender, time.Now())
 			}
 		}
+
+		// Apply the rate limit first, so that excess packets are not decrypted.
 		if !sources.take(source, member, time.Now()) {
 			p.counts.packetsOver.Add(1)
 			blame()
@@ -164,6 +177,7 @@ func (p *port) readPackets() {
 			continue
 		}
 		p.counts.packetsOpened.Add(1)
+
 		refused = 0
 		plain, err = filter.packet(plain)
 		if err != nil {
@@ -175,6 +189,7 @@ func (p *port) readPackets() {
 		if err != nil || plain == nil {
 			continue
 		}
+
 		select {
 		case p.packets <- &memberlist.Packet{Buf: plain, From: from, Timestamp: time.Now()}:
 		default:
@@ -197,6 +212,7 @@ func (p *port) acceptStreams() {
 			p.pause()
 			continue
 		}
+
 		s := p.track(conn, true)
 		if s == nil {
 			p.counts.streamsRefused.Add(1)
@@ -219,7 +235,9 @@ func (p *port) pause() {
 // port has stopped.
 func (p *port) track(conn net.Conn, inbound bool) *stream {
 	s := &stream{
-		Conn: conn, label: label(p.cfg.Fleet, p.cfg.Cell), limit: bytesPerMember * p.cfg.MaxMembers,
+		Conn:  conn,
+		label: label(p.cfg.Fleet, p.cfg.Cell),
+		limit: bytesPerMember * p.cfg.MaxMembers,
 		filter: func(message []byte) ([]byte, error) {
 			message, err := p.filter.stream(message)
 			if err != nil {
@@ -238,6 +256,7 @@ func (p *port) track(conn net.Conn, inbound bool) *stream {
 			<-p.slots
 		}
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() != nil || (inbound && p.inboundCount >= maxInbound) {
@@ -258,6 +277,7 @@ func (p *port) joinThrough(ctx context.Context, seed Seed, join func(addr string
 	defer p.join.Store(nil)
 	stop := context.AfterFunc(ctx, t.end)
 	defer stop()
+
 	err := join(string(seed.Node) + "/" + placeholder)
 	if err == nil {
 		return nil
@@ -315,6 +335,7 @@ func (p *port) DialAddressTimeout(addr memberlist.Address, timeout time.Duration
 	if addr.Addr != placeholder || joining == nil || joining.seed.Node != seed.Node {
 		return p.dial(ctx, seed)
 	}
+
 	stop := context.AfterFunc(joining.ctx, cancel)
 	defer stop()
 	return joining.opened(p.dial(ctx, joining.seed))
@@ -330,6 +351,7 @@ func (p *port) dial(ctx context.Context, to Seed) (net.Conn, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("dial %s: too many streams are open: %w", to.Node, ctx.Err())
 	}
+
 	conn, err := p.cfg.Dial(ctx, to.Node, to.Address)
 	if err != nil {
 		<-p.slots

@@ -67,17 +67,19 @@ func startDelay(n int, roll float64) time.Duration {
 // rejoin contacts missing hosts until ctx is done. It heals partitions, since memberlist never
 // contacts a member again after declaring it dead.
 func (r *Ring) rejoin(ctx context.Context) {
-	p := rejoinBackoff{first: rejoinFirst, steady: rejoinSteady}
+	backoff := rejoinBackoff{first: rejoinFirst, steady: rejoinSteady}
 	if r.cfg.Fast {
-		p = rejoinBackoff{first: fastFirst, steady: fastSteady}
+		backoff = rejoinBackoff{first: fastFirst, steady: fastSteady}
 	}
-	p.next = p.first
+	backoff.next = backoff.first
+
 	unsettled := time.Now()
 	wait := startDelay(len(r.cfg.Seeds()), rand.Float64())
 	if r.cfg.Fast {
 		wait = 0
 	}
 	due := time.Now().Add(wait)
+
 	for {
 		timer := time.NewTimer(time.Until(due))
 		select {
@@ -89,12 +91,14 @@ func (r *Ring) rejoin(ctx context.Context) {
 			// short delay, because more changes are likely to follow.
 			timer.Stop()
 			if time.Since(unsettled) >= settling {
-				unsettled, p.next = time.Now(), p.first
-				due = unsettled.Add(p.first + startDelay(len(r.cfg.Seeds()), rand.Float64()))
+				unsettled = time.Now()
+				backoff.next = backoff.first
+				due = unsettled.Add(backoff.first + startDelay(len(r.cfg.Seeds()), rand.Float64()))
 			}
 			continue
 		case <-timer.C:
 		}
+
 		missing, alive := r.missing(r.cfg.Seeds())
 		if r.members.changes() >= churnThreshold(alive) {
 			unsettled = time.Now()
@@ -111,9 +115,11 @@ func (r *Ring) rejoin(ctx context.Context) {
 				_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
 			}
 		}
+
 		// A host that is alone keeps retrying even if no seed is missing, because it may not have
 		// received the registry yet.
-		due = time.Now().Add(p.after(len(missing) == 0 && alive > 1, rand.Float64()))
+		complete := len(missing) == 0 && alive > 1
+		due = time.Now().Add(backoff.after(complete, rand.Float64()))
 	}
 }
 

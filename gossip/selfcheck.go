@@ -51,17 +51,20 @@ type checkState struct {
 // step returns the next state and remedy, given how many peers list this host (yes) and how
 // many do not (no). A single no fails the check only if there is no other peer to ask.
 func (s checkState) step(yes, no, others int, now time.Time) (checkState, remedy) {
+	loneNo := no == 1 && others > 1
 	switch {
 	case yes+no == 0:
 		return s, nothing // no replies, so the check is inconclusive
-	case no <= yes || no == 1 && others > 1:
+	case no <= yes, loneNo:
 		s.misses = 0
 		return s, nothing
 	}
+
 	s.misses++
 	switch {
 	case s.misses >= remakeAt && now.Sub(s.remade) >= remedyCooldown:
-		s.misses, s.remade = 0, now
+		s.misses = 0
+		s.remade = now
 		return s, remake
 	case s.misses >= renewAt && now.Sub(s.renewed) >= remedyCooldown:
 		s.renewed = now
@@ -81,9 +84,12 @@ func (r *Ring) selfCheck(ctx context.Context) {
 	case r.cfg.Crowded:
 		every = crowdedCheckEvery
 	}
-	s, wait := checkState{remade: time.Now()}, every
+
+	state := checkState{remade: time.Now()}
+	wait := every
 	for {
-		if !sleep.For(ctx, time.Duration(float64(wait)*(0.75+rand.Float64()/2))) {
+		jitter := 0.75 + rand.Float64()/2
+		if !sleep.For(ctx, time.Duration(float64(wait)*jitter)) {
 			return
 		}
 		peers := r.members.sample(checkAsks)
@@ -91,16 +97,20 @@ func (r *Ring) selfCheck(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		var do remedy
-		s, do = s.step(yes, len(unlisted), len(peers), time.Now())
-		if wait = every; yes > 0 && s.misses == 0 {
+		state, do = state.step(yes, len(unlisted), len(peers), time.Now())
+		wait = every
+		if yes > 0 && state.misses == 0 {
 			wait = 2 * every
 		}
 		if do == nothing {
 			continue
 		}
+
 		r.counts.unlisted.Add(1)
-		r.cfg.Logger.Warn("other hosts do not list this host as a gossip member", "asked", yes+len(unlisted), "missing", len(unlisted), "times", s.misses)
+		r.cfg.Logger.Warn("other hosts do not list this host as a gossip member",
+			"asked", yes+len(unlisted), "missing", len(unlisted), "times", state.misses)
 		if do == remake {
 			close(r.unlisted)
 			return

@@ -9,6 +9,29 @@ import (
 // duplicate fields, nested values and wrong types, so that memberlist's decoder only sees
 // input that memberlist could have written.
 
+// Type bytes from the msgpack specification. The "fix" types hold a value or length in their low bits.
+const (
+	packMaxFixInt = 0x7f
+	packFixMap    = 0x80
+	packFixStr    = 0xa0
+	packNil       = 0xc0
+	packFalse     = 0xc2
+	packTrue      = 0xc3
+	packBin8      = 0xc4
+	packBin16     = 0xc5
+	packUint8     = 0xcc
+	packUint16    = 0xcd
+	packUint32    = 0xce
+	packUint64    = 0xcf
+	packInt8      = 0xd0
+	packInt16     = 0xd1
+	packInt32     = 0xd2
+	packInt64     = 0xd3
+	packStr8      = 0xd9
+	packStr16     = 0xda
+	packMap16     = 0xde
+)
+
 // kind is a field's type. Any field may also be nil.
 type kind uint8
 
@@ -94,6 +117,7 @@ func (s shape) read(b []byte) (claims, []byte, error) {
 	if !ok || n > len(s) {
 		return c, nil, errMalformed
 	}
+
 	seen := 0 // a bit per field
 	for range n {
 		key, rest, ok := readRaw(b)
@@ -105,6 +129,7 @@ func (s shape) read(b []byte) (claims, []byte, error) {
 			return c, nil, errMalformed
 		}
 		seen |= 1 << i
+
 		var v value
 		f := fields[s[i]]
 		if v, b, ok = f.readValue(rest); !ok {
@@ -121,9 +146,10 @@ func (f field) readValue(b []byte) (value, []byte, bool) {
 	if len(b) == 0 {
 		return value{}, nil, false
 	}
-	if b[0] == 0xc0 {
+	if b[0] == packNil {
 		return value{}, b[1:], true
 	}
+
 	var v value
 	var rest []byte
 	ok := false
@@ -138,20 +164,23 @@ func (f field) readValue(b []byte) (value, []byte, bool) {
 		v.raw, rest, ok = readRaw(b)
 		ok = ok && (len(v.raw) == 0 || len(v.raw) == 4 || len(v.raw) == 16)
 	case boolean:
-		v.truth, rest, ok = b[0] == 0xc3, b[1:], b[0] == 0xc2 || b[0] == 0xc3
+		v.truth = b[0] == packTrue
+		rest = b[1:]
+		ok = b[0] == packFalse || b[0] == packTrue
 	}
 	if !ok {
 		return value{}, nil, false
 	}
+
 	v.at = b[:len(b)-len(rest)]
 	return v, rest, true
 }
 
 func mapHeader(b []byte) (int, []byte, bool) {
 	switch {
-	case len(b) >= 1 && b[0]&0xf0 == 0x80:
+	case len(b) >= 1 && b[0]&0xf0 == packFixMap:
 		return int(b[0] & 0x0f), b[1:], true
-	case len(b) >= 3 && b[0] == 0xde:
+	case len(b) >= 3 && b[0] == packMap16:
 		return int(binary.BigEndian.Uint16(b[1:])), b[3:], true
 	}
 	return 0, nil, false
@@ -161,17 +190,19 @@ func readRaw(b []byte) (data, rest []byte, ok bool) {
 	if len(b) == 0 {
 		return nil, nil, false
 	}
+
 	var size, head int
 	switch c := b[0]; {
-	case c&0xe0 == 0xa0:
+	case c&0xe0 == packFixStr:
 		size, head = int(c&0x1f), 1
-	case (c == 0xd9 || c == 0xc4) && len(b) >= 2:
+	case (c == packStr8 || c == packBin8) && len(b) >= 2:
 		size, head = int(b[1]), 2
-	case (c == 0xda || c == 0xc5) && len(b) >= 3:
+	case (c == packStr16 || c == packBin16) && len(b) >= 3:
 		size, head = int(binary.BigEndian.Uint16(b[1:])), 3
 	default: // no valid field needs a 32-bit length
 		return nil, nil, false
 	}
+
 	if size > len(b)-head {
 		return nil, nil, false
 	}
@@ -179,18 +210,19 @@ func readRaw(b []byte) (data, rest []byte, ok bool) {
 }
 
 func readNumber(b []byte) (uint64, []byte, bool) {
-	if b[0] <= 0x7f {
+	if b[0] <= packMaxFixInt {
 		return uint64(b[0]), b[1:], true
 	}
+
 	var width int
 	switch b[0] {
-	case 0xcc, 0xd0:
+	case packUint8, packInt8:
 		width = 1
-	case 0xcd, 0xd1:
+	case packUint16, packInt16:
 		width = 2
-	case 0xce, 0xd2:
+	case packUint32, packInt32:
 		width = 4
-	case 0xcf, 0xd3:
+	case packUint64, packInt64:
 		width = 8
 	default:
 		return 0, nil, false
@@ -198,11 +230,12 @@ func readNumber(b []byte) (uint64, []byte, bool) {
 	if len(b) < 1+width {
 		return 0, nil, false
 	}
+
 	var n uint64
 	for _, c := range b[1 : 1+width] {
 		n = n<<8 | uint64(c)
 	}
-	if signed := b[0] >= 0xd0; signed && n>>(8*width-1) != 0 {
+	if signed := b[0] >= packInt8; signed && n>>(8*width-1) != 0 {
 		return 0, nil, false // negative
 	}
 	return n, b[1+width:], true

@@ -32,7 +32,7 @@ type budget struct {
 // take counts a packet and reports whether its source is within the limit.
 func (b *budget) take(from netip.AddrPort, member bool, now time.Time) bool {
 	if second := now.Unix(); second != b.second || b.members == nil {
-		b.second, b.members, b.strangers = second, make(map[netip.AddrPort]int), 0
+		*b = budget{second: second, members: make(map[netip.AddrPort]int)}
 	}
 	if !member {
 		b.strangers++
@@ -87,9 +87,11 @@ func (l *offenders) note(node fleet.NodeID, now time.Time) {
 func (l *offenders) rotateLocked(now time.Time) {
 	switch age := now.Sub(l.since); {
 	case age >= 2*offenderWindow:
-		l.last, l.this, l.since = nil, nil, now
+		l.last, l.this = nil, nil
+		l.since = now
 	case age >= offenderWindow:
-		l.last, l.this, l.since = l.this, nil, now
+		l.last, l.this = l.this, nil
+		l.since = now
 	}
 }
 
@@ -98,6 +100,7 @@ func (l *offenders) worst(now time.Time) []Offender {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rotateLocked(now)
+
 	var out []Offender
 	for _, counts := range []map[fleet.NodeID]int{l.this, l.last} {
 		for node, n := range counts {
@@ -106,6 +109,7 @@ func (l *offenders) worst(now time.Time) []Offender {
 			}
 		}
 	}
+
 	slices.SortFunc(out, func(a, b Offender) int {
 		return cmp.Or(cmp.Compare(b.Refused, a.Refused), cmp.Compare(a.Node, b.Node))
 	})

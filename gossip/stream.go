@@ -45,6 +45,7 @@ func (s *stream) Write(message []byte) (int, error) {
 	if len(message) > s.limit {
 		return 0, fmt.Errorf("gossip stream: a message of %d bytes is over the limit of %d", len(message), s.limit)
 	}
+
 	frame := make([]byte, 0, 2+len(s.label)+4+len(message))
 	frame = append(frame, streamVersion, byte(len(s.label)))
 	frame = append(frame, s.label...)
@@ -82,6 +83,7 @@ func readMessage(r io.Reader, label string, limit int) ([]byte, error) {
 	if head[0] != streamVersion {
 		return nil, fmt.Errorf("gossip stream: unsupported version %d", head[0])
 	}
+
 	theirs := make([]byte, head[1])
 	if _, err := io.ReadFull(r, theirs); err != nil {
 		return nil, err
@@ -89,6 +91,7 @@ func readMessage(r io.Reader, label string, limit int) ([]byte, error) {
 	if string(theirs) != label {
 		return nil, fmt.Errorf("gossip stream: wrong fleet or cell: label is %q, expected %q", theirs, label)
 	}
+
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return nil, err
@@ -97,6 +100,7 @@ func readMessage(r io.Reader, label string, limit int) ([]byte, error) {
 	if int64(n) > int64(limit) {
 		return nil, fmt.Errorf("gossip stream: a message of %d bytes is over the limit of %d", n, limit)
 	}
+
 	var message bytes.Buffer
 	if _, err := io.CopyN(&message, r, int64(n)); err != nil {
 		return nil, fmt.Errorf("gossip stream: %w", err)
