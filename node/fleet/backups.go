@@ -52,7 +52,15 @@ type VoterBackup struct {
 // BackupScheduleOf returns the API view of a schedule.
 func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 	return BackupScheduleView{
-		Name: s.Name, Schedule: s.Schedule, Timezone: s.Timezone, Directory: s.Directory, Keep: s.Keep, Audit: s.Audit, Recipients: s.Recipients,
-		Operator: s.Operator, Modified: InstantOf(s.Modified), Owner: s.Owner,
+		Name:       s.Name,
+		Schedule:   s.Schedule,
+		Timezone:   s.Timezone,
+		Directory:  s.Directory,
+		Keep:       s.Keep,
+		Audit:      s.Audit,
+		Recipients: s.Recipients,
+		Operator:   s.Operator,
+		Modified:   InstantOf(s.Modified),
+		Owner:      s.Owner,
 	}
 }

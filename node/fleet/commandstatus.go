@@ -4,7 +4,8 @@ package fleet
 // states of its targets (semantics of SSM's user guide, "command status").
 // Audit lines hold the result, so a change to it needs a new feature level.
 func (c *Command) Status() (status, details string) {
-	count, total := c.Count, len(c.Targets)
+	count := c.Count
+	total := len(c.Targets)
 	switch {
 	case c.Cancelled():
 		return "Cancelling", "Cancelling"
@@ -15,6 +16,7 @@ func (c *Command) Status() (status, details string) {
 	case total == 0:
 		return "Failed", "NoInstancesInTag"
 	}
+
 	// The limit must be exceeded, not just reached: a limit of 0 tolerates no errors.
 	_, limit := c.Limits()
 	refused := count(Undeliverable, InvalidPlatform)

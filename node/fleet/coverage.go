@@ -115,10 +115,13 @@ type WarningList struct {
 // AddOwn adds one host's own warnings to the fleet's list, which has only their codes.
 func (l *WarningList) AddOwn(own []Warning) {
 	own = slices.DeleteFunc(slices.Clone(own), func(w Warning) bool {
-		return slices.Contains(l.Warnings, w) || slices.ContainsFunc(l.Silences, func(s Silence) bool { return s.Hides(w) })
+		silenced := slices.ContainsFunc(l.Silences, func(s Silence) bool { return s.Hides(w) })
+		return silenced || slices.Contains(l.Warnings, w)
 	})
+
 	others := slices.DeleteFunc(l.Warnings, func(w Warning) bool {
-		return w.Subject != "" && slices.ContainsFunc(own, func(o Warning) bool { return o.Code == w.Code && o.Subject == w.Subject })
+		replaces := func(o Warning) bool { return o.Code == w.Code && o.Subject == w.Subject }
+		return w.Subject != "" && slices.ContainsFunc(own, replaces)
 	})
 	l.Warnings = append(append([]Warning{}, own...), others...)
 }

@@ -73,7 +73,13 @@ type Execution struct {
 // Personal reports whether an execution runs with the permissions of the operator who started
 // it, rather than an owner's.
 func (e *Execution) Personal() bool {
-	return e.Type == RolloutType || e.Type == AccessType || e.Type == RunbookType && (e.Run == nil || !e.Run.Delegated)
+	switch e.Type {
+	case RolloutType, AccessType:
+		return true
+	case RunbookType:
+		return e.Run == nil || !e.Run.Delegated
+	}
+	return false
 }
 
 // Parent returns the ID of the execution that started a child run, or "".
@@ -185,7 +191,8 @@ type HostOutcomes struct {
 // DerivedID returns a deterministic UUID (version 8) derived from parts.
 func DerivedID(parts ...string) string {
 	b := Sum([]byte(strings.Join(parts, "\x00")))
-	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
+	b[6] = b[6]&0x0f | 0x80 // UUID version 8
+	b[8] = b[8]&0x3f | 0x80 // standard variant
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
@@ -193,7 +200,8 @@ func DerivedID(parts ...string) string {
 func RandomID() string {
 	var b [16]byte
 	rand.Read(b[:])
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	b[6] = b[6]&0x0f | 0x40 // UUID version 4
+	b[8] = b[8]&0x3f | 0x80 // standard variant
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[0:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 

@@ -28,14 +28,23 @@ type Health struct {
 // HealthOf computes the health from the number of reachable voters and whether there is a leader.
 // Monitoring systems match the message, so it stays as released; see PlainReason.
 func HealthOf(voters, answering int, leader bool) Health {
-	h := Health{Status: HealthOK, Message: fmt.Sprintf("%d of %d voters answer", answering, voters), Voters: voters, Answering: answering}
+	h := Health{
+		Status:    HealthOK,
+		Message:   fmt.Sprintf("%d of %d voters answer", answering, voters),
+		Voters:    voters,
+		Answering: answering,
+	}
+
 	switch majority := voters/2 + 1; {
 	case answering < majority:
-		h.Status, h.Message = HealthCritical, h.Message+": nothing can be decided"
+		h.Status = HealthCritical
+		h.Message += ": nothing can be decided"
 	case !leader:
-		h.Status, h.Message = HealthCritical, h.Message+", and none leads: nothing can be decided now"
+		h.Status = HealthCritical
+		h.Message += ", and none leads: nothing can be decided now"
 	case answering == majority:
-		h.Status, h.Message = HealthWarning, h.Message+": one less and nothing can be decided"
+		h.Status = HealthWarning
+		h.Message += ": one less and nothing can be decided"
 	}
 	return h
 }
@@ -50,7 +59,9 @@ func (h Health) Strict(warnings []Warning) Health {
 		codes = append(codes, w.Code)
 	}
 	slices.Sort(codes)
-	if h.Message += "; warnings: " + strings.Join(slices.Compact(codes), ", "); h.Status == HealthOK {
+
+	h.Message += "; warnings: " + strings.Join(slices.Compact(codes), ", ")
+	if h.Status == HealthOK {
 		h.Status = HealthWarning
 	}
 	return h

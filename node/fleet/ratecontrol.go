@@ -57,7 +57,8 @@ func (c *Command) Limits() (concurrency, errors int) {
 func (c *Command) Staged() bool {
 	n := len(c.Targets)
 	concurrency, errors := c.Limits()
-	return c.Turns || n > 1 && (concurrency < n || errors < n-1)
+	limited := n > 1 && (concurrency < n || errors < n-1)
+	return c.Turns || limited
 }
 
 // Failures returns how many targets count toward MaxErrors: those that SSM counts, plus

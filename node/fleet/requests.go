@@ -72,10 +72,16 @@ type LabelFilter struct {
 
 // HasLabels reports whether labels match all filters.
 func HasLabels(labels map[string]string, filters []LabelFilter) bool {
-	return !slices.ContainsFunc(filters, func(f LabelFilter) bool {
-		value, ok := labels[f.Key]
-		return !ok || len(f.Values) > 0 && !slices.Contains(f.Values, value)
-	})
+	for _, filter := range filters {
+		value, ok := labels[filter.Key]
+		if !ok {
+			return false
+		}
+		if len(filter.Values) > 0 && !slices.Contains(filter.Values, value) {
+			return false
+		}
+	}
+	return true
 }
 
 // DescribeNodesRequest asks for a page of nodes, by ID. Filters are joined by

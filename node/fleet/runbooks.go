@@ -95,7 +95,10 @@ func (l *Lock) Conflicts(other *Lock) bool {
 	if other == nil || l.Name != other.Name {
 		return false
 	}
-	return len(l.Hosts) == 0 || len(other.Hosts) == 0 || slices.ContainsFunc(l.Hosts, func(id NodeID) bool {
+	if len(l.Hosts) == 0 || len(other.Hosts) == 0 {
+		return true
+	}
+	return slices.ContainsFunc(l.Hosts, func(id NodeID) bool {
 		_, shared := slices.BinarySearch(other.Hosts, id)
 		return shared
 	})

@@ -56,12 +56,15 @@ func (s *SessionSummary) Validate() error {
 	if _, err := ParseCommandID(string(s.CommandId)); err != nil {
 		return err
 	}
+
 	const maxSeconds = 1 << 32 // twice this still fits into a time.Duration
 	if valid := s.Began >= 0 && s.Began < maxSeconds && s.Seconds >= 0 && s.Seconds < maxSeconds; !valid {
 		return Errorf(Invalid, "session summary has an invalid time")
 	}
-	if max(len(s.Name), len(s.User), len(s.Operator), len(s.Person), len(s.Source), len(s.ClaimedAddress)) > 256 || len(s.Reason) > MaxSessionReason ||
-		max(len(s.InstanceId), len(s.Recorded), len(s.Ending), len(s.Signal)) > 32 || len(s.Events) > MaxSessionEvents {
+
+	longestName := max(len(s.Name), len(s.User), len(s.Operator), len(s.Person), len(s.Source), len(s.ClaimedAddress))
+	longestCode := max(len(s.InstanceId), len(s.Recorded), len(s.Ending), len(s.Signal))
+	if longestName > 256 || longestCode > 32 || len(s.Reason) > MaxSessionReason || len(s.Events) > MaxSessionEvents {
 		return Errorf(TooLarge, "session summary has a field that is too long")
 	}
 	return nil
