@@ -104,11 +104,13 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
+
 	// Commands that run as other users must traverse the directory. Secret files have their own
 	// restrictive modes.
 	if err := errors.Join(os.MkdirAll(o.Dir, 0o711), os.Chmod(o.Dir, 0o711)); err != nil {
 		return nil, fmt.Errorf("create %s: %w", o.Dir, err)
 	}
+
 	f := &Fleet{opts: o, root: filepath.Join(o.Dir, "root.key"), cgroups: process.OpenCgroups(), undo: func() {}}
 	defer func() {
 		if err != nil {
@@ -121,6 +123,7 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 			return nil, err
 		}
 	}
+
 	if err := f.bootstrap(ctx); err != nil {
 		return nil, fmt.Errorf("first node: %w", err)
 	}
@@ -129,6 +132,7 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 		return nil, err
 	}
 	defer c.Close()
+
 	if o.Nodes > 1 {
 		if err := f.joinAll(ctx, c); err != nil {
 			return nil, err
@@ -183,10 +187,12 @@ func (o *Options) check() error {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
+
 	if o.Nodes < 1 || o.Nodes > MaxNodes {
 		return fleet.Errorf(fleet.Invalid, "invalid node count %d: must be between 1 and %d", o.Nodes, MaxNodes)
 	}
-	if o.Quorum != 1 && o.Quorum != 3 && o.Quorum != 5 || o.Quorum > o.Nodes {
+	validQuorum := o.Quorum == 1 || o.Quorum == 3 || o.Quorum == 5
+	if !validQuorum || o.Quorum > o.Nodes {
 		return fleet.Errorf(fleet.Invalid, "cannot run %d voters on %d nodes: the voter count must be 1, 3 or 5, and at most the node count", o.Quorum, o.Nodes)
 	}
 	entries, err := os.ReadDir(o.Dir)
@@ -207,13 +213,20 @@ func (f *Fleet) bootstrap(ctx context.Context) error {
 		return err
 	}
 	result, err := enrol.Init(ctx, enrol.InitOptions{
-		DataDir: f.dataDir(1), Name: f.opts.Name, RootKeyPath: f.root, NodeName: nodeName(1), Advertise: port.addr(),
-		Operator: "dev", CredentialPath: filepath.Join(f.opts.Dir, "credential"), Now: time.Now,
+		DataDir:        f.dataDir(1),
+		Name:           f.opts.Name,
+		RootKeyPath:    f.root,
+		NodeName:       nodeName(1),
+		Advertise:      port.addr(),
+		Operator:       "dev",
+		CredentialPath: filepath.Join(f.opts.Dir, "credential"),
+		Now:            time.Now,
 	})
 	if err != nil {
 		return errors.Join(err, port.close())
 	}
 	f.cred = result.Credential
+
 	n, err := f.start(ctx, 1, port)
 	if err != nil {
 		return err
@@ -235,17 +248,32 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 	if i == 1 {
 		parameters = f.opts.Parameters
 	}
+
 	n, err := node.New(node.Config{
-		Parameters: parameters,
-		DataDir:    f.dataDir(i), Inventory: inventory, Advertise: port.addr(), Listener: port.tcp, Packet: port.udp,
-		Socket: filepath.Join(f.dataDir(i), "fleet.sock"), Version: f.opts.Version, Starter: f.opts.Starter,
-		Logger: f.opts.Logger.With("host", nodeName(i)), Timing: *f.opts.Timing, AskFrom: f.opts.AskFrom,
-		Cgroups: f.cgroups, Limits: process.Limits{Tasks: maxTasks}, Sessions: rendezvous.Policy{Auditors: f.opts.Auditors},
-		InventoryTypes: f.opts.InventoryTypes, PatchRoot: f.opts.PatchRoot, Program: f.opts.Program,
+		Parameters:     parameters,
+		DataDir:        f.dataDir(i),
+		Inventory:      inventory,
+		Advertise:      port.addr(),
+		Listener:       port.tcp,
+		Packet:         port.udp,
+		Socket:         filepath.Join(f.dataDir(i), "fleet.sock"),
+		Version:        f.opts.Version,
+		Starter:        f.opts.Starter,
+		Logger:         f.opts.Logger.With("host", nodeName(i)),
+		Timing:         *f.opts.Timing,
+		AskFrom:        f.opts.AskFrom,
+		Cgroups:        f.cgroups,
+		Limits:         process.Limits{Tasks: maxTasks},
+		Sessions:       rendezvous.Policy{Auditors: f.opts.Auditors},
+		InventoryTypes: f.opts.InventoryTypes,
+		PatchRoot:      f.opts.PatchRoot,
+		Program:        f.opts.Program,
 	})
 	if err != nil {
 		return nil, errors.Join(err, port.close())
 	}
+
+	// Register the node first, so that Stop also covers one that fails to start.
 	f.mu.Lock()
 	f.nodes = append(f.nodes, n)
 	f.mu.Unlock()
@@ -271,6 +299,7 @@ func (f *Fleet) joinAll(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return fmt.Errorf("activation: %w", err)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -280,13 +309,14 @@ func (f *Fleet) joinAll(ctx context.Context, c *client.Client) error {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			if failures[i] = f.join(ctx, i, token); failures[i] != nil {
-				failures[i] = fmt.Errorf("%s: %w", nodeName(i), failures[i])
+			if err := f.join(ctx, i, token); err != nil {
+				failures[i] = fmt.Errorf("%s: %w", nodeName(i), err)
 				cancel()
 			}
 		})
 	}
 	wg.Wait()
+
 	if err := errors.Join(failures...); err != nil {
 		return err
 	}
@@ -308,6 +338,7 @@ func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identit
 	if err != nil {
 		return identity.JoinToken{}, err
 	}
+
 	key := code.Key().Public()
 	var result ssm.CreateActivationResult
 	err = ops.CreateActivation.Call(ctx, c, ssm.CreateActivationRequest{
@@ -316,6 +347,7 @@ func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identit
 	if err != nil {
 		return identity.JoinToken{}, err
 	}
+
 	id, err := fleet.ParseActivationID(result.ActivationId)
 	return identity.JoinToken{Root: fleet.Sum(root[:]), Activation: id, Code: code, Addresses: f.cred.Addresses}, err
 }
@@ -334,6 +366,7 @@ func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error
 	if err != nil {
 		return errors.Join(err, port.close())
 	}
+
 	n, err := f.start(ctx, i, port)
 	if err != nil {
 		return err
@@ -346,7 +379,12 @@ func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error
 func retry(ctx context.Context, try func() error) error {
 	for tries := 1; ; tries++ {
 		err := try()
-		if kind := fleet.KindOf(err); err == nil || kind != fleet.Unavailable && kind != fleet.NoQuorum || tries == maxTries || ctx.Err() != nil {
+		if err == nil {
+			return nil
+		}
+		kind := fleet.KindOf(err)
+		temporary := kind == fleet.Unavailable || kind == fleet.NoQuorum
+		if !temporary || tries == maxTries || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -366,6 +404,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	keys := map[fleet.NodeID]fleet.PublicKey{}
 	var candidates [][]byte
 	for i := 2; i <= f.opts.Quorum; i++ {
@@ -374,15 +413,17 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 			return err
 		}
 		n := described.Nodes[0]
-		copyKey := fleet.PublicKey{}
-		copy(copyKey[:], n.PublicKey)
-		keys[n.InstanceId] = copyKey
+		var key fleet.PublicKey
+		copy(key[:], n.PublicKey)
+		keys[n.InstanceId] = key
+
 		var cand fleet.GetCandidateResult
 		if err := ops.GetCandidate.Call(ctx, c, fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
 			return err
 		}
 		candidates = append(candidates, cand.Candidate)
 	}
+
 	plan, err := enrol.PlanVoters(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		return err
@@ -391,15 +432,17 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	var result fleet.ChangeQuorumResult
 	err = retry(ctx, func() error { return ops.ChangeQuorum.Call(ctx, c, *req, &result) })
 	if err != nil {
 		return err
 	}
 	f.opts.Progress(fmt.Sprintf("%d voters", len(result.Voters)))
+
 	f.cred.Addresses = nil
-	for _, n := range f.Nodes()[:] {
-		if i := index(n.Name()); i <= f.opts.Quorum {
+	for _, n := range f.Nodes() {
+		if index(n.Name()) <= f.opts.Quorum {
 			f.cred.Addresses = append(f.cred.Addresses, n.Address())
 		}
 	}
@@ -442,8 +485,11 @@ func (f *Fleet) Leader() *node.Node {
 // AwaitLeader is Leader, but waits for an election to end. It returns nil if ctx ends first.
 func (f *Fleet) AwaitLeader(ctx context.Context) *node.Node {
 	for {
-		if n := f.Leader(); n != nil || !sleep.For(ctx, 10*time.Millisecond) {
+		if n := f.Leader(); n != nil {
 			return n
+		}
+		if !sleep.For(ctx, 10*time.Millisecond) {
+			return nil
 		}
 	}
 }
