@@ -30,37 +30,50 @@ type answer struct {
 
 // ask queries hosts in parallel for their patch state and that of their command, if any.
 func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
-	answers, slots := make([]answer, len(hosts)), make(chan struct{}, maxAsked)
+	answers := make([]answer, len(hosts))
+	slots := make(chan struct{}, maxAsked)
 	var all sync.WaitGroup
 	for i, t := range hosts {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			ctx, cancel := context.WithTimeout(ctx, askTime)
-			defer cancel()
-			resp, err := g.host.PatchState(ctx, t.node, &rpc.PatchStateRequest{Command: t.command})
-			if err == nil {
-				answers[i] = answer{PatchStateResponse: *resp, up: true}
-			} else if fleet.KindOf(err) == fleet.NotFound {
-				answers[i] = g.fromInventory(ctx, t.node)
-			}
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			if delete(g.unreachable, t.node); !answers[i].up {
-				g.unreachable[t.node] = time.Now()
-			} else if answers[i].legacy && t.command != "" {
-				g.started[t.node] = time.Now() // an older agent's inventory can arrive after its command result
-			}
+			answers[i] = g.askOne(ctx, t)
 		})
 	}
 	all.Wait()
 	return answers
 }
 
+// askOne queries one host, and records whether it was reachable.
+func (g *Gate) askOne(ctx context.Context, t target) (a answer) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	resp, err := g.host.PatchState(ctx, t.node, &rpc.PatchStateRequest{Command: t.command})
+	if err == nil {
+		a = answer{PatchStateResponse: *resp, up: true}
+	} else if fleet.KindOf(err) == fleet.NotFound {
+		a = g.fromInventory(ctx, t.node)
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !a.up {
+		g.unreachable[t.node] = time.Now()
+		return a
+	}
+	delete(g.unreachable, t.node)
+	if a.legacy && t.command != "" {
+		g.started[t.node] = time.Now() // an older agent's inventory can arrive after its command result
+	}
+	return a
+}
+
 // fromInventory derives the state of an online host whose release is too old to report it.
 func (g *Gate) fromInventory(ctx context.Context, id fleet.NodeID) answer {
 	drained, stopped, err := g.host.PatchHarm(ctx, id)
-	a := answer{rpc.PatchStateResponse{Drained: drained != "", Trouble: drained}, err == nil, true}
+	a := answer{up: err == nil, legacy: true}
+	a.Drained = drained != ""
+	a.Trouble = drained
 	if stopped != "" {
 		a.Trouble = "services that ran before do not run: " + stopped
 	}
@@ -77,13 +90,15 @@ type survey struct {
 }
 
 func (g *Gate) survey(v state.View, c *fleet.Command) *survey {
-	return &survey{g, v, c, sync.OnceValue(func() map[string][]*fleet.Node {
+	byCluster := func() map[string][]*fleet.Node {
 		members := map[string][]*fleet.Node{}
 		for _, n := range v.Nodes() {
-			members[n.Labels[fleet.ClusterLabel]] = append(members[n.Labels[fleet.ClusterLabel]], n)
+			cluster := n.Labels[fleet.ClusterLabel]
+			members[cluster] = append(members[cluster], n)
 		}
 		return members
-	}), map[fleet.NodeID]answer{}}
+	}
+	return &survey{Gate: g, v: v, c: c, members: sync.OnceValue(byCluster), answers: map[fleet.NodeID]answer{}}
 }
 
 func clusterOf(v state.View, id fleet.NodeID) string {
@@ -93,15 +108,22 @@ func clusterOf(v state.View, id fleet.NodeID) string {
 	return ""
 }
 
+// askMembers fills s.answers. A member that was just unreachable is not asked, and counts as down.
 func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	var hosts []target
 	s.mu.Lock()
 	for _, n := range members {
-		if _, asked := s.answers[n.ID]; !asked && (time.Since(s.unreachable[n.ID]) > unreachableBackoff || s.v.PatchHost(n.ID).Kind == state.PatchInstalling) {
+		if _, asked := s.answers[n.ID]; asked {
+			continue
+		}
+		retryDue := time.Since(s.unreachable[n.ID]) > unreachableBackoff
+		mayBeRebooting := s.v.PatchHost(n.ID).Kind == state.PatchInstalling
+		if retryDue || mayBeRebooting {
 			hosts = append(hosts, target{node: n.ID})
 		}
 	}
 	s.mu.Unlock()
+
 	for i, a := range s.ask(ctx, hosts) {
 		s.answers[hosts[i].node] = a
 	}
@@ -109,13 +131,16 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 
 // harm describes the problem that patching or a reboot caused on a cluster member, or returns "".
 func (s *survey) harm(id fleet.NodeID) string {
-	a, row, recorded := s.answers[id], target{s.c.ID, id}.row(s.v), s.v.PatchHost(id)
+	a := s.answers[id]
+	conclusive := !a.legacy || a.Trouble != "" // an older agent's inventory may lag behind a failure
+	recorded := s.v.PatchHost(id)
+	row := target{s.c.ID, id}.row(s.v)
 	failed := row != nil && derive.PatchOutcome(row) == fleet.PatchFailed
 
 	switch {
 	case failed && reboots(s.c): // the host's patch state does not record this
 		return "its reboot failed"
-	case a.up && (!a.legacy || a.Trouble != ""):
+	case a.up && conclusive:
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
 	case !a.up && recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
@@ -138,29 +163,49 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {
 	}
 	members := s.members()[cluster]
 	s.askMembers(ctx, members)
-	repair := s.harm(id) != ""
-	if own := s.answers[id]; repair && (own.Drained || own.ServiceDown && len(derive.Parameter(s.c, "Undo")) > 0) {
-		return v // it is out of service already
+
+	needsRepair := s.harm(id) != ""
+	if needsRepair && s.outOfService(id) {
+		return v // patching it takes nothing more from the cluster
 	}
+
 	var down []fleet.NodeID
 	for _, n := range members {
-		switch harm, up := s.harm(n.ID), s.answers[n.ID].up; {
-		case n.ID == id:
-		case harm != "" && (!repair || !up): // avoid a deadlock between two members that both need repair
+		if n.ID == id {
+			continue
+		}
+
+		// Two running members that both need repair must not wait for each other.
+		up := s.answers[n.ID].up
+		wouldDeadlock := needsRepair && up
+		if harm := s.harm(n.ID); harm != "" && !wouldDeadlock {
 			v.wait = fmt.Sprintf("%s: %s", n.ID, harm)
 			return v
-		case !up:
+		}
+		if !up {
 			down = append(down, n.ID)
 		}
 	}
-	switch limit, binding := maxDown(members); {
-	case len(down) == 0:
-	case !binding:
+	if len(down) == 0 {
+		return v
+	}
+
+	limit, binding := maxDown(members)
+	if !binding {
 		v.risk = fmt.Sprintf("patched while %s of its cluster was down; the label %s=1 prevents that", down[0], fleet.MaxDownLabel)
-	case len(down) >= limit:
+	} else if len(down) >= limit {
 		v.wait = fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)
 	}
 	return v
+}
+
+// outOfService reports whether a host is drained. For an undo, a stopped service is enough.
+func (s *survey) outOfService(id fleet.NodeID) bool {
+	a := s.answers[id]
+	if a.Drained {
+		return true
+	}
+	return a.ServiceDown && len(derive.Parameter(s.c, "Undo")) > 0
 }
 
 // maxDown returns the lowest limit that any member has. Anything but a positive number counts as 1.
@@ -169,7 +214,8 @@ func maxDown(members []*fleet.Node) (limit int, binding bool) {
 	for _, n := range members {
 		if text, ok := n.Labels[fleet.MaxDownLabel]; ok {
 			number, _ := strconv.Atoi(text) //nolint:errcheck // see above
-			limit, binding = min(limit, max(1, number)), true
+			limit = min(limit, max(1, number))
+			binding = true
 		}
 	}
 	return limit, binding

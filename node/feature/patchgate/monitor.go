@@ -38,11 +38,16 @@ type monitor struct {
 
 // Lead keeps the conditions up to date until ctx is done.
 func (g *Gate) Lead(ctx context.Context) {
-	m := &monitor{g, map[fleet.NodeID]time.Time{}}
+	m := &monitor{Gate: g, offlineSince: map[fleet.NodeID]time.Time{}}
 	var executions <-chan struct{}
-	for busy := true; sleep.For(ctx, busyPoll); {
-		began, store := time.Now(), g.host.Store().Snapshot()
-		notes := slices.Concat(m.follow(ctx, store.View), obsolete(store.View), upcoming(store.View, g.host.Now()))
+	busy := true // a run may be open, or not yet announced
+	for sleep.For(ctx, busyPoll) {
+		began := time.Now()
+		store := g.host.Store().Snapshot()
+
+		notes := m.follow(ctx, store.View)
+		notes = append(notes, obsolete(store.View)...)
+		notes = append(notes, upcoming(store.View, g.host.Now())...)
 		if busy {
 			var ended []entry.Note
 			executions = store.WatchExecutions()
@@ -53,7 +58,10 @@ func (g *Gate) Lead(ctx context.Context) {
 			busy = true
 			g.host.Log("patch").Warn("cannot record the state of patching", "err", err)
 		}
-		if sleep.For(ctx, min(time.Since(began), idlePoll)); busy {
+
+		// Pause for as long as the pass took, to limit the load on the leader.
+		sleep.For(ctx, min(time.Since(began), idlePoll))
+		if busy {
 			continue
 		}
 		select {
@@ -69,31 +77,26 @@ func (g *Gate) Lead(ctx context.Context) {
 
 // follow returns the conditions of all hosts that wait, install, or were left out of service.
 func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note) {
-	running, harmed := map[fleet.NodeID]fleet.CommandID{}, map[string]string{} // harmed is keyed by cluster
+	followed := map[fleet.NodeID]fleet.CommandID{} // the hosts to query, with their running command, if any
+	harmed := map[string]string{}                  // by cluster, a member's problem
 	for _, c := range v.Conditions(state.PatchHostPrefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, state.PatchHostPrefix))
-		if running[id] = ""; clusterOf(v, id) != "" && v.PatchHost(id).Problem() != "" {
-			harmed[clusterOf(v, id)] = fmt.Sprintf("%s: %s", id, v.PatchHost(id).Problem())
+		followed[id] = ""
+		cluster := clusterOf(v, id)
+		if problem := v.PatchHost(id).Problem(); cluster != "" && problem != "" {
+			harmed[cluster] = fmt.Sprintf("%s: %s", id, problem)
 		}
 	}
-	m.mu.Lock()
-	maps.DeleteFunc(m.waits, func(t target, _ string) bool { row := t.row(v); return row == nil || row.State.Final() })
-	maps.DeleteFunc(m.blocked, func(t target, _ bool) bool { return m.waits[t] == "" })
-	maps.DeleteFunc(m.started, func(id fleet.NodeID, at time.Time) bool { running[id] = ""; return time.Since(at) > idlePoll })
-	maps.DeleteFunc(m.unreachable, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > unreachableBackoff })
-	waits := maps.Clone(m.waits)
-	m.mu.Unlock()
-	delay := func(t target, text, blocker string) {
-		if text == "" && blocker != "" {
-			text = "waiting for " + blocker
-		}
-		notes = append(notes, note(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text))
+
+	waits, started := m.prune(v)
+	for _, id := range started {
+		followed[id] = ""
 	}
+
 	for _, c := range v.OpenCommands() {
 		if reboots(c) {
-			obstacles := m.rebootObstacles(ctx, v, c)
-			for t, obstacle := range obstacles {
-				delay(t, obstacle, waits[t])
+			for t, obstacle := range m.rebootObstacles(ctx, v, c) {
+				notes = append(notes, delayNote(t, obstacle, waits[t]))
 			}
 			continue
 		}
@@ -103,61 +106,122 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 			continue
 		}
 		for _, row := range v.Invocations(c.ID) {
-			switch t := (target{c.ID, c.Targets[row.Index]}); {
-			case row.State.Final():
-			case !installs:
-				delay(t, "", waits[t])
-			case row.State.Holds():
-				running[t.node] = c.ID
-			case v.PatchHost(t.node).Problem() != "":
-				delay(t, "", waits[t])
-			default:
-				delay(t, "", cmp.Or(harmed[clusterOf(v, t.node)], waits[t]))
+			if row.State.Final() {
+				continue
 			}
+			t := target{c.ID, c.Targets[row.Index]}
+			if installs && row.State.Holds() {
+				followed[t.node] = c.ID
+				continue
+			}
+
+			// A host with a problem of its own may be the harmed member, and does not wait for itself.
+			blocker := waits[t]
+			if installs && v.PatchHost(t.node).Problem() == "" {
+				blocker = cmp.Or(harmed[clusterOf(v, t.node)], blocker)
+			}
+			notes = append(notes, delayNote(t, "", blocker))
 		}
 	}
+	return append(notes, m.poll(ctx, v, followed, waits)...)
+}
+
+// prune drops the gate's outdated entries. It returns what each target waits for, and the hosts
+// that recently got a turn.
+func (m *monitor) prune(v state.View) (waits map[target]string, started []fleet.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	maps.DeleteFunc(m.waits, func(t target, _ string) bool {
+		row := t.row(v)
+		return row == nil || row.State.Final()
+	})
+	maps.DeleteFunc(m.blocked, func(t target, _ bool) bool { return m.waits[t] == "" })
+	maps.DeleteFunc(m.unreachable, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > unreachableBackoff })
+
+	// List the hosts before dropping any, so that each is queried at least once.
+	started = slices.Collect(maps.Keys(m.started))
+	maps.DeleteFunc(m.started, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > idlePoll })
+	return maps.Clone(m.waits), started
+}
+
+// poll queries the followed hosts, and returns their conditions.
+func (m *monitor) poll(
+	ctx context.Context, v state.View, followed map[fleet.NodeID]fleet.CommandID, waits map[target]string,
+) (notes []entry.Note) {
+	for id := range m.offlineSince {
+		if _, ok := followed[id]; !ok {
+			delete(m.offlineSince, id)
+		}
+	}
+
 	var hosts []target
-	for id, command := range running {
+	for id, command := range followed {
 		if v.Node(id) != nil {
 			hosts = append(hosts, target{command, id})
 		}
 	}
-	maps.DeleteFunc(m.offlineSince, func(id fleet.NodeID, _ time.Time) bool { _, followed := running[id]; return !followed })
+
 	for i, a := range m.ask(ctx, hosts) {
-		t, h := hosts[i], m.assess(v, hosts[i], a)
-		if h != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.begin
-			notes = append(notes, note(state.PatchHostPrefix+string(t.node), h.Value()))
+		t := hosts[i]
+		status := m.assess(v, t, a)
+		if status != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.begin
+			notes = append(notes, note(state.PatchHostPrefix+string(t.node), status.Value()))
 		}
 		if t.command != "" {
-			delay(t, cmp.Or(h.Text, a.Waiting), waits[t])
+			notes = append(notes, delayNote(t, cmp.Or(status.Text, a.Waiting), waits[t]))
 		}
 	}
 	return notes
 }
 
+// delayNote records why a target has no result yet: text, or else its wait for blocker.
+func delayNote(t target, text, blocker string) entry.Note {
+	if text == "" && blocker != "" {
+		text = "waiting for " + blocker
+	}
+	return note(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text)
+}
+
 // assess returns the condition of a host. t has no command unless the host is running one.
 func (m *monitor) assess(v state.View, t target, a answer) state.PatchHost {
-	was, limit := v.PatchHost(t.node), overdueAfter
-	if c := v.Command(t.command); c != nil {
-		limit = min(limit, time.Duration(c.ExecutionSeconds)*time.Second)
+	if !a.up {
+		return m.assessOffline(v, t)
 	}
-	since := cmp.Or(m.offlineSince[t.node], time.Now())
-	if m.offlineSince[t.node] = since; a.up {
-		delete(m.offlineSince, t.node)
-	}
+	delete(m.offlineSince, t.node)
+
 	switch {
-	case !a.up && (was.Kind == state.PatchInstalling || was.Kind == state.PatchStalled) && time.Since(since) >= limit:
-		return state.PatchHost{Kind: state.PatchRebootOverdue, Drained: was.Drained, Text: "it has not returned from its reboot or installation"}
-	case !a.up:
-		return was
 	case a.Stalled != "":
 		return state.PatchHost{Kind: state.PatchStalled, Drained: a.Drained, Text: "the installation hangs at: " + a.Stalled}
 	case t.command != "":
-		return state.PatchHost{Kind: state.PatchInstalling, Drained: a.Drained || was.Drained}
+		// Gate.begin records the drain before the host itself does.
+		return state.PatchHost{Kind: state.PatchInstalling, Drained: a.Drained || v.PatchHost(t.node).Drained}
 	case a.Trouble != "":
 		return state.PatchHost{Kind: state.PatchHostFailed, Drained: a.Drained, Text: a.Trouble}
 	}
 	return state.PatchHost{}
+}
+
+// assessOffline keeps the condition of an unreachable host, until its installation is overdue.
+func (m *monitor) assessOffline(v state.View, t target) state.PatchHost {
+	if m.offlineSince[t.node].IsZero() {
+		m.offlineSince[t.node] = time.Now()
+	}
+	limit := overdueAfter
+	if c := v.Command(t.command); c != nil {
+		limit = min(limit, time.Duration(c.ExecutionSeconds)*time.Second)
+	}
+
+	was := v.PatchHost(t.node)
+	installing := was.Kind == state.PatchInstalling || was.Kind == state.PatchStalled
+	if !installing || time.Since(m.offlineSince[t.node]) < limit {
+		return was
+	}
+	return state.PatchHost{
+		Kind:    state.PatchRebootOverdue,
+		Drained: was.Drained,
+		Text:    "it has not returned from its reboot or installation",
+	}
 }
 
 // obsolete ends the conditions of removed hosts and commands, and delays that are over.
@@ -167,9 +231,12 @@ func obsolete(v state.View) (notes []entry.Note) {
 			notes = append(notes, note(c.Key, ""))
 		}
 	}
+
 	for _, c := range slices.Concat(v.Conditions(state.PatchDelayPrefix), v.Conditions(state.PatchRiskPrefix)) {
 		t := targetOf(c)
-		if row := t.row(v); v.Command(t.command) == nil || row != nil && !patchrun.Delayed(row) && strings.HasPrefix(c.Key, state.PatchDelayPrefix) {
+		row := t.row(v)
+		delayOver := strings.HasPrefix(c.Key, state.PatchDelayPrefix) && row != nil && !patchrun.Delayed(row)
+		if delayOver || v.Command(t.command) == nil {
 			notes = append(notes, note(c.Key, ""))
 		}
 	}
@@ -186,8 +253,10 @@ func (g *Gate) FleetWarnings() (all []fleet.Warning) {
 	hosts := map[string][]fleet.NodeID{}
 	for _, c := range v.Conditions(state.PatchHostPrefix) {
 		id := targetOf(c).node
-		hosts[v.PatchHost(id).Kind] = append(hosts[v.PatchHost(id).Kind], id)
+		kind := v.PatchHost(id).Kind
+		hosts[kind] = append(hosts[kind], id)
 	}
+
 	for _, kind := range []warning.Kind{warning.PatchFailed, warning.PatchRebootOverdue, warning.PatchStalled} {
 		for i, id := range hosts[kind.Code] {
 			if i == maxWarnings {
@@ -197,9 +266,12 @@ func (g *Gate) FleetWarnings() (all []fleet.Warning) {
 			all = append(all, kind.With(v.NodeName(id), v.PatchHost(id).Problem()))
 		}
 	}
+
 	for _, c := range v.Conditions(state.PatchRiskPrefix) {
-		if t := targetOf(c); v.Command(t.command) != nil && v.Command(t.command).Open() {
-			return append(all, warning.PatchClusterIncomplete.With(withNames(v, string(t.node)+" was "+c.Value), string(t.command)))
+		t := targetOf(c)
+		if command := v.Command(t.command); command != nil && command.Open() {
+			risk := withNames(v, string(t.node)+" was "+c.Value)
+			return append(all, warning.PatchClusterIncomplete.With(risk, string(t.command)))
 		}
 	}
 	return all

@@ -32,7 +32,10 @@ const turnKnown = time.Minute
 
 // has returns the turn's host while its invocation may not show the start yet, or "".
 func (t turn) has(store state.View) fleet.NodeID {
-	if row := t.row(store); time.Since(t.at) > turnKnown || row == nil || row.State.Final() {
+	if time.Since(t.at) > turnKnown {
+		return ""
+	}
+	if row := t.row(store); row == nil || row.State.Final() {
 		return ""
 	}
 	return t.node
@@ -45,16 +48,21 @@ func openTargets(store state.View, c *fleet.Command, voters []fleet.NodeID, lead
 	return func(yield func(fleet.NodeID, bool) bool) {
 		var followers, last []fleet.Invocation
 		for row := range store.EachInvocation(c.ID) {
+			if row.State.Final() {
+				continue
+			}
 			switch id := c.Targets[row.Index]; {
-			case row.State.Final():
 			case id == leader:
 				last = append(last, *row)
 			case slices.Contains(voters, id):
 				followers = append(followers, *row)
-			case !yield(id, row.State.Holds()):
-				return
+			default:
+				if !yield(id, row.State.Holds()) {
+					return
+				}
 			}
 		}
+
 		for _, row := range append(followers, last...) {
 			if !yield(c.Targets[row.Index], row.State.Holds()) {
 				return
@@ -87,10 +95,12 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	if !disrupts && !c.Turns {
 		return nil
 	}
+
 	select {
 	case g.wake <- struct{}{}:
-	default:
+	default: // the monitor has been woken already
 	}
+
 	d := g.decide(v, c)
 	return func(id fleet.NodeID) (held bool) {
 		blocker := ""
@@ -99,7 +109,8 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 			if reboots(v.Command(other)) {
 				activity = "rebooting this host"
 			}
-			held, blocker = true, fmt.Sprintf("command %s, which is %s", other, activity)
+			held = true
+			blocker = fmt.Sprintf("command %s, which is %s", other, activity)
 		} else if disrupts {
 			held, blocker = d.holds(ctx, id)
 		}
@@ -109,44 +120,64 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 }
 
 func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
-	d := &decision{survey: g.survey(v, c), installing: map[fleet.NodeID]fleet.CommandID{}, busy: map[string]fleet.NodeID{}, first: map[string]fleet.NodeID{}}
+	d := &decision{
+		survey:     g.survey(v, c),
+		installing: map[fleet.NodeID]fleet.CommandID{},
+		busy:       map[string]fleet.NodeID{},
+		first:      map[string]fleet.NodeID{},
+	}
 	if trust := v.Trust(); trust != nil {
 		d.voters = trust.VoterIDs()
 	}
 	d.free = freeSlots(c, d.voters)
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, o := range v.OpenCommands() {
-		if !g.disrupts(v, o) {
-			continue
-		}
-		before := cmp.Or(cmp.Compare(o.Created, c.Created), cmp.Compare(o.ID, c.ID)) < 0
-		for id, begun := range openTargets(v, o, d.voters, g.host.ID()) {
-			switch {
-			case o.ID != c.ID || !begun && g.blocked[target{o.ID, id}]:
-			case slices.Contains(d.voters, id):
-				d.openVoters++
-			default:
-				d.openOthers++
-			}
-			if begun {
-				d.installing[id] = o.ID
-			} else if o.Staged() {
-				continue // it waits for its turn
-			}
-			for _, cluster := range d.clusters(id) {
-				switch {
-				case begun:
-					d.busy[cluster] = id
-				case (before || o.ID == c.ID || c.Staged()) && d.first[cluster] == "" && !g.blocked[target{o.ID, id}]:
-					d.first[cluster] = id
-				}
-			}
+	for _, open := range v.OpenCommands() {
+		if g.disrupts(v, open) {
+			d.addTargets(open)
 		}
 	}
 	return d
 }
 
+// addTargets records the unfinished targets of an open command. The caller holds d.mu.
+func (d *decision) addTargets(open *fleet.Command) {
+	own := open.ID == d.c.ID
+	older := cmp.Or(cmp.Compare(open.Created, d.c.Created), cmp.Compare(open.ID, d.c.ID)) < 0
+
+	// The targets of a command that is not staged may have started without a record of it, so they
+	// take precedence. Of two such commands, the older one does.
+	precedes := !open.Staged() && (own || older || d.c.Staged())
+
+	for id, begun := range openTargets(d.v, open, d.voters, d.host.ID()) {
+		if !begun && d.blocked[target{open.ID, id}] {
+			continue // it waits for a broken cluster, and must not delay others
+		}
+
+		if own {
+			if slices.Contains(d.voters, id) {
+				d.openVoters++
+			} else {
+				d.openOthers++
+			}
+		}
+
+		switch {
+		case begun:
+			d.installing[id] = open.ID
+			for _, cluster := range d.clusters(id) {
+				d.busy[cluster] = id
+			}
+		case precedes:
+			for _, cluster := range d.clusters(id) {
+				d.first[cluster] = cmp.Or(d.first[cluster], id)
+			}
+		}
+	}
+}
+
+// clusters returns the clusters in which a host needs a turn.
 func (d *decision) clusters(id fleet.NodeID) (all []string) {
 	if cluster := clusterOf(d.v, id); cluster != "" {
 		all = append(all, cluster)
@@ -161,22 +192,22 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 // the command's normal order. Voters go one at a time after all other hosts, and the leader
 // last.
 func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
-	for _, cluster := range d.clusters(id) {
-		switch by := cmp.Or(d.busy[cluster], d.first[cluster]); {
-		case by == "" || by == id:
-		case d.installing[by] == "" || d.installing[by] == d.c.ID:
-			return true, ""
-		case reboots(d.v.Command(d.installing[by])):
-			return true, fmt.Sprintf("%s: command %s is rebooting it", by, d.installing[by])
-		default:
-			return true, fmt.Sprintf("%s: command %s is patching it", by, d.installing[by])
-		}
+	if held, blocker := d.behindMember(id); held {
+		return true, blocker
 	}
-	t, votes := target{d.c.ID, id}, slices.Contains(d.voters, id)
-	if d.free <= 0 || votes && (d.openOthers > 0 || id == d.host.ID() && d.openVoters > 1) {
+	if d.free <= 0 {
 		return true, ""
 	}
 
+	votes := slices.Contains(d.voters, id)
+	if votes && d.openOthers > 0 {
+		return true, ""
+	}
+	if votes && id == d.host.ID() && d.openVoters > 1 {
+		return true, ""
+	}
+
+	// These checks query other hosts, so they come last, and run without the lock.
 	blocker = d.judge(ctx, id).wait
 	if !reboots(d.c) && d.ignoresSnapshot(ctx, id) {
 		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
@@ -187,20 +218,60 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 			blocker = fmt.Sprintf("%s: that voter is down", absent)
 		}
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if delete(d.blocked, t); blocked {
+	t := target{d.c.ID, id}
+	if blocked {
 		d.blocked[t] = true
+	} else {
+		delete(d.blocked, t)
 	}
-	if blocker != "" || slices.ContainsFunc(d.clusters(id), func(cluster string) bool { return cmp.Or(d.given[cluster].has(d.v), id) != id }) {
+	if blocker != "" {
 		return true, blocker
 	}
+
+	given := d.giveTurn(t)
+	return !given, ""
+}
+
+// behindMember is the part of holds for a host that waits for another member of its cluster.
+func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
-		d.given[cluster] = turn{t, time.Now()}
+		member := cmp.Or(d.busy[cluster], d.first[cluster])
+		if member == "" || member == id {
+			continue
+		}
+
+		command := d.installing[member]
+		switch {
+		case command == "" || command == d.c.ID:
+			return true, ""
+		case reboots(d.v.Command(command)):
+			return true, fmt.Sprintf("%s: command %s is rebooting it", member, command)
+		default:
+			return true, fmt.Sprintf("%s: command %s is patching it", member, command)
+		}
 	}
-	d.started[id] = time.Now()
-	d.free--
 	return false, ""
+}
+
+// giveTurn lets a target start, unless another member of its cluster has just got the turn.
+// The caller holds d.mu.
+func (d *decision) giveTurn(t target) bool {
+	clusters := d.clusters(t.node)
+	for _, cluster := range clusters {
+		if holder := d.given[cluster].has(d.v); holder != "" && holder != t.node {
+			return false
+		}
+	}
+
+	for _, cluster := range clusters {
+		d.given[cluster] = turn{target: t, at: time.Now()}
+	}
+	d.started[t.node] = time.Now()
+	d.free--
+	return true
 }
 
 // freeSlots is how many more hosts may start. Voters go last and alone, so a percentage does
@@ -209,6 +280,7 @@ func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
 	if !c.Staged() || !strings.HasSuffix(c.MaxConcurrency, "%") {
 		return math.MaxInt
 	}
+
 	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
 	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
 	if len(others.Targets) == len(c.Targets) {
