@@ -23,7 +23,7 @@ import (
 )
 
 func (e *CLI) CpCommand() *cli.Command {
-	e.Offer(kit.CompleteFiles, "cp *")
+	e.Offer(kit.CompleteCopyPath, "cp *")
 	return kit.Leaf(&cli.Command{
 		Name: "cp", Category: kit.CategoryDaily, Usage: "copy files and folders to hosts, or collect them", ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
 		Description: `Hosts pass the data to each other, so you send it once. Unchanged files are skipped,

@@ -79,6 +79,9 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	}
 	switch len(found) {
 	case 0:
+		if len(text) >= listedPrefix && len(newest.Commands) == prefixSearchLimit {
+			return findOlder(ctx, api, text, of)
+		}
 		return "", fleet.Errorf(fleet.NotFound, "none of the newest %d %ss has an ID that starts with %s", len(newest.Commands), of.noun, text).
 			WithHint("list them with: fleet %s ls", of.noun)
 	case 1:
