@@ -3,6 +3,7 @@ package inventory
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 
 	"fleet/node/fleet"
@@ -147,7 +148,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	}
 
 	contents := map[fleet.Digest][]byte{}
-	for {
+	for round := 0; ; round++ {
 		missing := Missing(list, contents, p.index.Has)
 		if len(missing) == 0 {
 			err = p.index.Take(ctx, list, contents)
@@ -160,6 +161,11 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 			}
 		}
 
+		// An honest host sends at least one part in each round, unless its report has just changed.
+		if round == maxParts {
+			return nil, fleet.Errorf(fleet.Invalid, "%s did not send its whole inventory in %d responses", row.Name, round)
+		}
+
 		again, packed, err := ask(&rpc.InventoryRequest{Contents: missing})
 		if err != nil {
 			return nil, err
@@ -168,10 +174,22 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		for _, b := range packed {
 			contents[fleet.Sum(b)] = b
 		}
+		dropUnlisted(contents, again)
 		if len(contents) == before && again.Digest == list.Digest {
 			return nil, fleet.Errorf(fleet.Invalid, "%s did not send the data that its inventory report lists", row.Name)
 		}
 		list = again // the host may have a newer report by now
+	}
+}
+
+// dropUnlisted deletes the contents that cannot be a part of the report, so that a host cannot
+// fill the voter's memory.
+func dropUnlisted(contents map[fleet.Digest][]byte, list *Signed) {
+	for digest, content := range contents {
+		listed := slices.ContainsFunc(list.Parts, func(part Part) bool { return part.Digest == digest })
+		if !listed || len(content) > MaxPacked {
+			delete(contents, digest)
+		}
 	}
 }
 

@@ -3,6 +3,8 @@ package inventory
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"fleet/node/fleet"
@@ -32,22 +34,62 @@ func (f *forgetful) Take(_ context.Context, list *Signed, contents map[fleet.Dig
 	return nil
 }
 
-func TestPullFetchesContentThatWasJustDeleted(t *testing.T) {
+// pullFrom pulls the inventory of a host. For each request, respond returns the one content that
+// the host's report lists, and the contents that it sends.
+func pullFrom(t *testing.T, respond func(*rpc.InventoryRequest) (listed []byte, sent [][]byte)) (*forgetful, error) {
 	key, err := identity.GenerateKey()
 	testcheck.NoError(t, err)
+	h := &fakeHost{key: key}
+
 	var net rpctest.Net
-	h, content := &fakeHost{key: key}, []byte("shared")
-	report := Report{Fleet: h.Fleet(), Node: h.ID(), Made: 1, Parts: []Part{{Type: ComponentType, Digest: fleet.Sum(content), Size: uint32(len(content)), Captured: 1}}}
 	net.Serve(t, h.ID(), func(s *rpc.Server) {
 		rpc.MethodInventory.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
-			return &rpc.InventoryResponse{Signed: report.Sign(key), Contents: [][]byte{content}[:len(req.Contents)]}, nil
+			listed, sent := respond(req)
+			part := Part{Type: ComponentType, Digest: fleet.Sum(listed), Size: uint32(len(listed)), Captured: 1}
+			report := Report{Fleet: h.Fleet(), Node: h.ID(), Made: 1, Parts: []Part{part}}
+			return &rpc.InventoryResponse{Signed: report.Sign(key), Contents: sent}, nil
 		}))
 	})
+
 	voter := &forgetful{fakeHost: h, store: state.New(), client: net.Client(t, identity.Peer{Role: fleet.RoleQuorum, Node: h.ID()})}
 	tx := voter.store.Write()
 	tx.PutNode(&fleet.Node{ID: h.ID(), Name: "web1", Key: key.Public()})
 	tx.Commit()
-	if _, err := NewPuller(voter, voter).Pull(t.Context(), h.ID(), false); err != nil || voter.takes != 2 {
+
+	_, err = NewPuller(voter, voter).Pull(t.Context(), h.ID(), false)
+	return voter, err
+}
+
+func TestPullFetchesContentThatWasJustDeleted(t *testing.T) {
+	content := []byte("shared")
+	voter, err := pullFrom(t, func(req *rpc.InventoryRequest) ([]byte, [][]byte) {
+		return content, [][]byte{content}[:len(req.Contents)]
+	})
+	if err != nil || voter.takes != 2 {
 		t.Errorf("got %v after %d attempts", err, voter.takes)
+	}
+}
+
+func TestPullIsBounded(t *testing.T) {
+	for _, test := range []struct {
+		name         string
+		newReports   bool
+		wantRequests int32
+	}{
+		{"unlisted contents", false, 2},
+		{"a new report every time", true, 1 + maxParts},
+	} {
+		var requests atomic.Int32
+		_, err := pullFrom(t, func(*rpc.InventoryRequest) ([]byte, [][]byte) {
+			n := min(requests.Add(1), 2*maxParts) // so that a failing test ends
+			listed := []byte("listed")
+			if test.newReports {
+				listed = fmt.Append(listed, n)
+			}
+			return listed, [][]byte{fmt.Append(nil, "junk", n)}
+		})
+		if fleet.KindOf(err) != fleet.Invalid || requests.Load() != test.wantRequests {
+			t.Errorf("%s: got %v after %d requests, want %d", test.name, err, requests.Load(), test.wantRequests)
+		}
 	}
 }
