@@ -81,8 +81,11 @@ func (s *S3) printable(text string) string {
 		}
 		return ' '
 	}, text)
-	if s.keys.AccessKeyID != "" {
-		text = strings.NewReplacer(s.keys.SecretAccessKey, "***", s.keys.AccessKeyID, "***").Replace(text)
+
+	for _, credential := range []string{s.keys.SessionToken, s.keys.SecretAccessKey, s.keys.AccessKeyID} {
+		if credential != "" {
+			text = strings.ReplaceAll(text, credential, "***")
+		}
 	}
 	return fmt.Sprintf("%.200s", text)
 }
