@@ -238,7 +238,7 @@ var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
 // unwrapIPv4 returns the IPv4 address inside an IPv4-mapped or NAT64 address, or else a itself.
 func unwrapIPv4(a netip.Addr) netip.Addr {
-	a = a.Unmap()
+	a = a.WithZone("").Unmap() // an address with a zone matches no prefix
 	if !nat64.Contains(a) {
 		return a
 	}

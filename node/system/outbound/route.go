@@ -226,7 +226,7 @@ var (
 
 // check returns an error if the configured host must not resolve to address a.
 func (r Route) check(host string, a netip.Addr) error {
-	a = unwrapIPv4(a.WithZone(""))
+	a = unwrapIPv4(a)
 	if !r.Confined {
 		if _, err := netip.ParseAddr(host); err != nil && a.IsLinkLocalUnicast() {
 			return fmt.Errorf("%s resolves to the link-local address %s; if you intend that, specify the address", host, a)
