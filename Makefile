@@ -21,7 +21,7 @@ export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
 # These front ends are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
 # So does less padding between functions.
-SMALL := $(foreach package,cli/...cmd cli/stored console gateway,-gcflags=fleet/node/$(package)=-l)
+SMALL := $(foreach package,cli/... operator/... console gateway,-gcflags=fleet/node/$(package)=-l)
 GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -funcalign=16 -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build
@@ -269,7 +269,7 @@ test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual m
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
 # and starts at once. The others cover what needs such a host and is not in the manual.
-LAB_CI_TESTS := SystemDebian13|Readme|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|Resources|RecoveryEmptyMachine|NightUndoRestore
+LAB_CI_TESTS := SystemDebian13|Readme|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|OneLiners|Resources|RecoveryEmptyMachine|NightUndoRestore
 LAB_CI_RUN    = LAB_HOSTS=8 $(LAB_TEST) -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci
