@@ -36,13 +36,22 @@ func NewAnswers(command fleet.CommandID) *Answers {
 	return &Answers{Answers: run.NewAnswers(command), written: map[fleet.NodeID]bool{}}
 }
 
+// expectHosts records the hosts from which a result is due.
+func (a *Answers) expectHosts(nodes []fleet.NodeView) {
+	a.Expected = map[fleet.NodeID]string{}
+	for _, n := range nodes {
+		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
+	}
+}
+
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
 // cannot spoof another host's heading.
 func (e *CLI) WriteFolded(w io.Writer, a *Answers, raw bool) {
 	for _, f := range a.Groups(a.written, a.fetchFull != nil) {
 		i := f.Example
-		if i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0 && i.Status != "Success" {
-			continue // no output; WriteFailures prints the reason
+		noOutput := i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0
+		if noOutput && i.Status != "Success" {
+			continue // WriteFailures prints the reason
 		}
 		e.writeFold(w, a, f, raw)
 	}
@@ -64,6 +73,7 @@ func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
 	if i.OutputError != "" {
 		fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodeset.Fold(f.Hosts)), kit.EscapeCell(i.OutputError))
 	}
+
 	e.writeStream(w, "  ", a, i, fleet.StreamStdout, raw)
 	if i.Stderr.Total > 0 {
 		fmt.Fprintln(w, "  stderr:")
@@ -73,7 +83,8 @@ func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
 
 // full returns i with its full output, if it is truncated and fetchFull is set.
 func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
-	if a.fetchFull == nil || !i.Stdout.Truncated && !i.Stderr.Truncated {
+	truncated := i.Stdout.Truncated || i.Stderr.Truncated
+	if a.fetchFull == nil || !truncated {
 		return i
 	}
 	return a.fetchFull(i)
@@ -109,6 +120,7 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 	if len(folds) == 0 {
 		return
 	}
+
 	e.writeFold(w, a, folds[0], raw)
 	most := folds[0].Example
 	for _, f := range folds[1:] {
@@ -117,12 +129,18 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 			e.writeFold(w, a, f, raw)
 			continue
 		}
+
 		e.writeHead(w, f, "  differs from "+nodeset.Fold(folds[0].Hosts))
-		same := true
-		for _, s := range []struct {
+		streams := []struct {
 			name     string
 			old, new fleet.OutputText
-		}{{"stdout", most.Stdout, i.Stdout}, {"stderr", most.Stderr, i.Stderr}} {
+		}{
+			{"stdout", most.Stdout, i.Stdout},
+			{"stderr", most.Stderr, i.Stderr},
+		}
+
+		same := true
+		for _, s := range streams {
 			lines := textdiff.Unified(run.Text(s.old), run.Text(s.new))
 			if len(lines) > 0 {
 				same = false
@@ -173,15 +191,19 @@ func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.Inv
 	if !o.Truncated {
 		return
 	}
+
 	name := kit.EscapeCell(a.Argument(i))
 	more := fmt.Sprintf("fleet command output %s %s", a.Command, name)
 	if stream == fleet.StreamStderr {
 		more += " --stderr"
 	}
+
 	if a.fetchFull != nil {
 		a.incomplete = true
-		w, indent = e.Err, name+": "+stream+" "
+		w = e.Err
+		indent = name + ": " + stream + " "
 	}
+
 	defer ShowEnd(e.Err, name, stream, o.End)
 	switch {
 	case o.Kept == 0:
@@ -200,10 +222,16 @@ func ShowEnd(w io.Writer, host, stream, end string) {
 	if end == "" || IsBinary(end) {
 		return
 	}
+
+	const maxLines = 10
+	const maxLineBytes = 500
 	lines := strings.Split(strings.TrimSuffix(end, "\n"), "\n")
+	lastLines := lines[max(0, len(lines)-maxLines):]
+
 	fmt.Fprintf(w, "%s: %s ends with:\n", host, stream)
-	for _, line := range lines[max(0, len(lines)-10):] {
-		fmt.Fprintln(w, "  "+kit.EscapeCell(line[max(0, len(line)-500):]))
+	for _, line := range lastLines {
+		tail := line[max(0, len(line)-maxLineBytes):]
+		fmt.Fprintln(w, "  "+kit.EscapeCell(tail))
 	}
 }
 
@@ -222,6 +250,7 @@ func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
 			fmt.Fprintf(w, "    %s\n", kit.EscapeCell(f.Remedy))
 		}
 	}
+
 	remarks := a.Remarks()
 	if len(remarks) > 0 {
 		fmt.Fprintln(w, "\nsuccessful, with warnings:")

@@ -33,7 +33,7 @@ type Exporter struct {
 func (x *Exporter) full(ctx context.Context, i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	return run.Whole(ctx, x.API, x.Answers.Command, i, func(stream string, err error) {
 		x.Incomplete = true
-		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId))), stream, kit.EscapeCell(err.Error()))
+		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", kit.EscapeCell(nameOf(i)), stream, kit.EscapeCell(err.Error()))
 	})
 }
 
@@ -82,11 +82,14 @@ func (x *Exporter) File(path, form string) error {
 	if path == "-" {
 		return write(x.Env.Out)
 	}
+
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	if err = errors.Join(write(f), f.Close()); err != nil {
+	writeErr := write(f)
+	closeErr := f.Close()
+	if err := errors.Join(writeErr, closeErr); err != nil {
 		return errors.Join(err, os.Remove(path)) // a partial file could be mistaken for a complete one
 	}
 	return nil
@@ -100,6 +103,7 @@ func (x *Exporter) json(w io.Writer) error {
 	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", kit.EscapeJSON(string(cmd))); err != nil {
 		return err
 	}
+
 	separator := "\n"
 	for _, i := range x.Answers.Sorted() {
 		i, err := x.exported(i)
@@ -115,6 +119,7 @@ func (x *Exporter) json(w io.Writer) error {
 		}
 		separator = ",\n"
 	}
+
 	_, err = io.WriteString(w, "\n]}\n")
 	return err
 }
@@ -163,26 +168,33 @@ func (x *Exporter) Directory(path string) error {
 
 	taken := map[string]bool{}
 	for _, i := range x.Answers.Sorted() {
+		// Names that differ only in case are the same file on some systems.
 		name := FileName(i.Name)
 		if lower := strings.ToLower(name); name == "" || taken[lower] {
 			name += "." + FileName(string(i.InstanceId))
 		}
 		taken[strings.ToLower(name)] = true
+
 		i, err := x.exported(i)
 		if err != nil {
 			return err
 		}
 		en := entry{InvocationEvent: i, OutFile: name + ".out"}
-		err = writeNew(root, en.OutFile, run.Text(i.Stdout))
-		if text := run.Text(i.Stderr); err == nil && text != "" {
-			en.ErrFile = name + ".err"
-			err = writeNew(root, en.ErrFile, text)
-		}
-		if err != nil {
+		if err := writeNew(root, en.OutFile, run.Text(i.Stdout)); err != nil {
 			return err
 		}
+		if text := run.Text(i.Stderr); text != "" {
+			en.ErrFile = name + ".err"
+			if err := writeNew(root, en.ErrFile, text); err != nil {
+				return err
+			}
+		}
+
+		// The index refers to the files instead of repeating their content.
 		for _, o := range []*fleet.OutputText{&en.Stdout, &en.Stderr} {
-			o.Text, o.Bytes, o.Truncated = "", nil, false
+			o.Text = ""
+			o.Bytes = nil
+			o.Truncated = false
 		}
 		index.Invocations = append(index.Invocations, en)
 	}

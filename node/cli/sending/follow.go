@@ -31,17 +31,21 @@ func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) err
 	if err != nil {
 		return err
 	}
+
 	if Opt.Detach.Get(c) {
-		return e.Print(c, kit.Result{Value: ssm.SendCommandResult{Command: sent}, Names: []string{sent.CommandId}, Table: func(w io.Writer) {
-			fmt.Fprintln(w, sent.CommandId)
-			fmt.Fprintf(e.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
-		}})
+		return e.Print(c, kit.Result{
+			Value: ssm.SendCommandResult{Command: sent},
+			Names: []string{sent.CommandId},
+			Table: func(w io.Writer) {
+				fmt.Fprintln(w, sent.CommandId)
+				fmt.Fprintf(e.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
+			},
+		})
 	}
+
 	a := NewAnswers(fleet.CommandID(sent.CommandId))
-	a.sent, a.Expected = true, map[fleet.NodeID]string{}
-	for _, n := range command.Nodes {
-		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
-	}
+	a.sent = true
+	a.expectHosts(command.Nodes)
 
 	a.expectReboot(sent.DocumentName, command.Parameters())
 	if a.Reboot == run.ManagedReboot && !kit.Opt.Quiet.Get(c) {
@@ -104,7 +108,16 @@ type viewer struct {
 // Follow waits for a command's results and prints them. If the wait ends early, it prints the
 // results so far.
 func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
-	v := &viewer{CLI: e, c: c, api: api, a: a, raw: Opt.Raw.Get(c) && !e.OutTTY, table: kit.Opt.Output.Get(c) == kit.FormTable, stream: Opt.NoFold.Get(c), quiet: kit.Opt.Quiet.Get(c)}
+	v := &viewer{
+		CLI:    e,
+		c:      c,
+		api:    api,
+		a:      a,
+		raw:    Opt.Raw.Get(c) && !e.OutTTY,
+		table:  kit.Opt.Output.Get(c) == kit.FormTable,
+		stream: Opt.NoFold.Get(c),
+		quiet:  kit.Opt.Quiet.Get(c),
+	}
 	rebooting := a.Reboot == run.ManagedReboot
 	if rebooting && !Opt.Diff.Get(c) {
 		v.stream = true // hosts finish minutes apart
@@ -115,7 +128,8 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
 		v.live = newLiveOutput(e.Out, v.raw, &a.altered)
-		req.Live, req.Output = &fleet.LiveOutput{}, false
+		req.Live = &fleet.LiveOutput{}
+		req.Output = false
 	} else if v.progress.W != nil {
 		req.Live = &fleet.LiveOutput{Newest: true}
 	}
@@ -123,15 +137,17 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 		a.fetchFull = v.fetchFull
 	}
 
+	err := v.collect(req, rebooting)
+	return v.finish(began, err)
+}
+
+// collect watches the command until it ends or the wait is abandoned. When it returns, no
+// background check writes to the screen any more.
+func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 	// Detach from the command's context, because Ctrl-C prompts before it stops the watch.
-	ctx, stop := context.WithCancelCause(context.WithoutCancel(c.Context))
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(v.c.Context))
 	defer stop(nil)
-	ended := make(chan error, 1)
-	older := func() {
-		if v.live != nil {
-			fmt.Fprintln(e.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
-		}
-	}
+
 	switch {
 	case v.quiet:
 	case rebooting:
@@ -140,56 +156,77 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	default:
 		v.checks.Go(func() { v.explainWait(ctx) })
 	}
+
+	older := func() {
+		if v.live != nil {
+			fmt.Fprintln(v.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
+		}
+	}
+	ended := make(chan error, 1)
 	go func() { ended <- v.watch(ctx, req, older) }()
 
 	err := v.await(ctx, ended, stop)
 	stop(nil)
 	v.checks.Wait()
+	return err
+}
+
+// finish prints the remaining results and returns the exit status. err is why the wait ended early.
+func (v *viewer) finish(began time.Time, err error) error {
+	a := v.a
 	late := errors.Is(err, errNotReached)
 	if late {
 		err = nil
 	}
 	v.progress.Clear()
 	if err != nil && a.Counts.TargetCount == 0 {
-		return e.reportDetached(a, err) // no events were received
+		return v.reportDetached(a, err) // no events were received
 	}
+
 	if !v.table {
 		for id, i := range a.Final {
-			a.Final[id] = a.full(i)
-			a.incomplete = a.incomplete || a.Final[id].Stdout.Truncated || a.Final[id].Stderr.Truncated
+			full := a.full(i)
+			a.Final[id] = full
+			if full.Stdout.Truncated || full.Stderr.Truncated {
+				a.incomplete = true
+			}
 		}
 	}
 	if v.quiet && err == nil && a.Counts.SuccessCount == a.Counts.TargetCount {
 		return nil
 	}
+
 	for id, i := range a.Final {
-		a.written[id] = a.written[id] || v.quiet && i.Status == "Success"
-		a.incomplete = a.incomplete || i.OutputError != ""
+		if v.quiet && i.Status == "Success" {
+			a.written[id] = true
+		}
+		if i.OutputError != "" {
+			a.incomplete = true
+		}
 	}
-	printErr := e.Print(c, kit.Result{
-		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()}, Names: []string{string(a.Command)},
-		Table: func(w io.Writer) {
+
+	printErr := v.Print(v.c, kit.Result{
+		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()},
+		Names: []string{string(a.Command)},
+		Table: func(io.Writer) {
 			v.write()
-			fmt.Fprintf(e.Err, "%s, %s\n", a.Totals(), kit.Short(e.Now().Sub(began)))
+			fmt.Fprintf(v.Err, "%s, %s\n", a.Totals(), kit.Short(v.Now().Sub(began)))
 			if late {
-				fmt.Fprintf(e.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n", kit.EscapeCell(v.offlineNames), a.Command)
-			} else if missing := a.Missing(); err != nil && len(missing) > 0 {
-				text := nodeset.Fold(missing)
-				if others := a.Counts.TargetCount - len(a.Final) - len(missing); others > 0 {
-					text += fmt.Sprintf(" and %d that did not start", others)
-				}
-				fmt.Fprintf(e.Err, "no result yet: %s\n", kit.EscapeCell(text))
+				fmt.Fprintf(v.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
+					kit.EscapeCell(v.offlineNames), a.Command)
+			} else if err != nil {
+				v.reportMissing()
 			}
-			e.WriteFailures(e.Err, a.Answers)
+			v.WriteFailures(v.Err, a.Answers)
 		},
 	})
-	corrupted := e.ReportAlterations(&a.altered, a.Command)
+	corrupted := v.ReportAlterations(&a.altered, a.Command)
 
 	switch {
 	case printErr != nil:
 		return printErr
 	case err != nil:
-		return e.reportDetached(a, err)
+		return v.reportDetached(a, err)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return kit.ExitError(kit.ExitSome)
 	case a.incomplete, corrupted:
@@ -198,16 +235,33 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 	return nil
 }
 
+// reportMissing lists the hosts that have no result yet.
+func (v *viewer) reportMissing() {
+	missing := v.a.Missing()
+	if len(missing) == 0 {
+		return
+	}
+
+	text := nodeset.Fold(missing)
+	if others := v.a.Counts.TargetCount - len(v.a.Final) - len(missing); others > 0 {
+		text += fmt.Sprintf(" and %d that did not start", others)
+	}
+	fmt.Fprintf(v.Err, "no result yet: %s\n", kit.EscapeCell(text))
+}
+
 // event handles one watch event.
 func (v *viewer) event(ev fleet.WatchEvent) error {
 	v.screen.Lock()
 	defer v.screen.Unlock()
+
 	v.a.Add(ev)
 	if ev.Output != nil || ev.Invocation != nil {
 		v.lastEvent = v.Now()
 	}
+
 	i := ev.Invocation
 	done := i != nil && i.Final
+	waiting := i != nil && !i.Final && i.Reason != ""
 	switch {
 	case v.live != nil && ev.Output != nil && ev.Output.Older:
 		v.progress.Clear()
@@ -220,36 +274,42 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	case v.live != nil && done:
 		v.progress.Clear()
 		v.live.end(i)
-		if v.a.written[i.InstanceId] = true; i.OutputError != "" {
+		v.a.written[i.InstanceId] = true
+		if i.OutputError != "" {
 			fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
 		}
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 			v.noteTruncation(v.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
 		}
-	case v.stream && v.table && done && v.quiet && i.Status == "Success":
 	case v.stream && v.table && done:
+		if v.quiet && i.Status == "Success" {
+			break
+		}
 		v.progress.Clear()
 		v.writeStreamed(v.a, *i, v.raw)
 		v.a.written[i.InstanceId] = true
-	case i != nil && !done && i.Reason != "" && !v.waitReported:
+	case waiting && !v.waitReported:
 		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
 		fmt.Fprintf(v.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
 	}
+
 	v.progress.Show(v.a, v.Now())
 	return nil
 }
 
 // write prints the results that have not been printed yet.
 func (v *viewer) write() {
+	linesArePrefixed := v.stream || v.live != nil
 	switch {
 	case Opt.Diff.Get(v.c):
 		v.writeDiff(v.Out, v.a, v.raw)
-	case !v.OutTTY && !v.stream && v.live == nil && v.a.Counts.TargetCount == 1:
+	case !v.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
 		v.writePlain(v.a, v.raw, Opt.Canary.Get(v.c) == "")
 	default:
 		v.WriteFolded(v.Out, v.a, v.raw)
 	}
+
 	for id := range v.a.Final {
 		v.a.written[id] = true
 	}
@@ -265,7 +325,11 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 
 	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
 	full, err := x.full(ctx, i)
-	if v.a.incomplete = v.a.incomplete || x.Incomplete || err != nil; err != nil {
+	if x.Incomplete {
+		v.a.incomplete = true
+	}
+	if err != nil {
+		v.a.incomplete = true
 		fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
 	}
 	return full
@@ -285,8 +349,10 @@ func (v *viewer) allAnswered() bool {
 func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.CancelCauseFunc) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
+
 	interrupt := v.c.Context
 	offlineHosts := make(chan map[fleet.NodeID]fleet.NodeView, 1)
+
 	for {
 		select {
 		case err := <-ended:
@@ -295,7 +361,9 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.screen.Lock()
 			v.progress.Show(v.a, v.Now())
 			v.checkOffline(ctx, offlineHosts)
-			if left := v.a.Counts.TargetCount - v.a.Counts.CompletedCount; v.offlineCount > 0 && left == v.offlineCount && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
+			pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
+			onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
+			if onlyOffline && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
 				stop(errNotReached)
 			}
 			v.screen.Unlock()
@@ -311,12 +379,14 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 				case <-time.After(totalsWait):
 				}
 			}
+
 			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
 			next := v.PromptOnInterrupt(v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
 				return run.Cancel(ctx, v.api, v.a.Command, nil)
 			})
 			v.screen.Unlock()
+
 			if next == nil {
 				stop(context.Cause(interrupt))
 				return <-ended
@@ -340,6 +410,7 @@ const offlineCheckInterval = 5 * time.Second
 // check makes the voters exchange heartbeat data for all hosts.
 const busyFrom = 100
 
+// busy reports whether more than busyFrom hosts have completed since *last, which it updates.
 func busy(last *int, completed int) bool {
 	since := completed - *last
 	*last = completed
@@ -350,30 +421,43 @@ func busy(last *int, completed int) bool {
 // command. If a pending host is online, the wait continues until its result is committed with
 // a reason.
 func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
-	now, n := v.Now(), v.a.Counts
-	pending := n.TargetCount - n.CompletedCount
-	if n.TargetCount == 0 || pending == 0 || n.InProgressCount+n.CancellingCount+n.StagedCount+n.ReleasedCount > 0 ||
-		len(v.a.Final) < n.CompletedCount || !v.lastCheck.IsZero() && now.Sub(v.lastCheck) < offlineCheckInterval {
+	now := v.Now()
+	counts := v.a.Counts
+	pending := counts.TargetCount - counts.CompletedCount
+	if counts.TargetCount == 0 || pending == 0 {
 		return
 	}
+
+	active := counts.InProgressCount + counts.CancellingCount + counts.StagedCount + counts.ReleasedCount
+	resultsInFlight := len(v.a.Final) < counts.CompletedCount
+	checkedRecently := !v.lastCheck.IsZero() && now.Sub(v.lastCheck) < offlineCheckInterval
+	if active > 0 || resultsInFlight || checkedRecently {
+		return
+	}
+
 	v.lastCheck = now
-	if busy(&v.resultsAtCheck, n.CompletedCount) && pending > busyFrom {
+	if busy(&v.resultsAtCheck, counts.CompletedCount) && pending > busyFrom {
 		return
 	}
-	late := v.api.Time().After(run.ReachBy(n))
+
+	late := v.api.Time().After(run.ReachBy(counts))
 	var names map[fleet.NodeID]string
 	if v.a.Expected != nil {
 		names = v.a.Undelivered()
 	}
+
+	// The caller holds the screen lock, so the requests run in the background.
 	v.checks.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, offlineCheckInterval)
 		defer cancel()
+
 		if names == nil {
 			names = run.Pending(ctx, v.api, v.a.Command)
 		}
 		if len(names) != pending {
 			return
 		}
+
 		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == pending {
 			select {
 			case found <- all:
@@ -393,14 +477,18 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 		}
 		names = append(names, kit.FirstOf(n.Name, string(id)))
 	}
+
 	text := nodeset.Fold(names)
 	v.offlineCount = len(lost)
 	known := text == v.offlineNames
+	v.offlineNames = text
+
 	until := run.ReachBy(v.a.Counts)
 	left := until.Sub(v.api.Time())
-	if v.offlineNames = text; known || left <= 0 || !v.table || v.quiet {
+	if known || left <= 0 || !v.table || v.quiet {
 		return
 	}
+
 	v.progress.Clear()
 	if !Opt.Diff.Get(v.c) {
 		v.write()
@@ -422,8 +510,10 @@ func offlineAdvice(hosts string, online bool) string {
 // cancellation, the wait continues until all hosts have confirmed.
 func (e *CLI) PromptOnInterrupt(a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
-	var s kit.Interrupted
-	if !errors.As(cause, &s) || s.Signal != os.Interrupt || !e.InTTY || !e.ErrTTY || e.NewSignalContext == nil {
+	var interrupted kit.Interrupted
+	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
+	canPrompt := e.InTTY && e.ErrTTY && e.NewSignalContext != nil
+	if !ctrlC || !canPrompt {
 		return nil
 	}
 
@@ -489,7 +579,7 @@ func (e *CLI) reportDetached(a *Answers, err error) error {
 // writeStreamed writes one result, prefixing each line with the host name.
 func (e *CLI) writeStreamed(a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.full(i)
-	name := kit.EscapeCell(kit.FirstOf(i.Name, string(i.InstanceId)))
+	name := kit.EscapeCell(nameOf(i))
 	e.writeStream(e.Out, name+": ", a, i, fleet.StreamStdout, raw)
 	e.writeStream(e.Out, name+"! ", a, i, fleet.StreamStderr, raw)
 	if i.OutputError != "" {
@@ -514,6 +604,7 @@ func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
 	if !wanted || !e.ErrTTY || e.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
+
 	width := 0
 	if e.OutTTY && e.Width > 1 {
 		width = e.Width - 1
@@ -522,15 +613,18 @@ func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
 }
 
 func (p *Progress) Show(a *Answers, now time.Time) {
-	if p.W == nil || p.rows > 0 && now.Sub(p.last) < minRedrawInterval {
+	drawnRecently := p.rows > 0 && now.Sub(p.last) < minRedrawInterval
+	if p.W == nil || drawnRecently {
 		return
 	}
+
 	lines := append([]string{progressText(a, now.Sub(p.Began), now)}, a.running(now)...)
 	for i, line := range lines {
 		lines[i] = kit.CutWidth(kit.EscapeCell(line), cmp.Or(p.width, progressWidth))
 	}
 	_, _ = io.WriteString(p.W, p.wipe()+strings.Join(lines, "\n"))
-	p.last, p.rows = now, len(lines)
+	p.last = now
+	p.rows = len(lines)
 }
 
 // wipe returns the escape sequences that erase the display.
@@ -540,6 +634,9 @@ func (p *Progress) wipe() string {
 
 // explainAfter is how long a wait lasts before its cause is shown.
 const explainAfter = 5 * time.Second
+
+// minDoneForEstimate is how many hosts must finish before the time left is estimated.
+const minDoneForEstimate = 5
 
 // progressText returns the counts and the elapsed time and, once a few hosts have finished,
 // the rate and the estimated time left.
@@ -551,17 +648,21 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	if a.Counts.TerminatedCount > 0 {
 		text += ", stopped after too many errors"
 	}
+
 	text += ", " + kit.Short(elapsed)
-	if done >= 5 && done < all && elapsed >= time.Second {
+	if done >= minDoneForEstimate && done < all && elapsed >= time.Second {
 		rate := float64(done) / elapsed.Seconds()
-		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, kit.Short(time.Duration(float64(all-done)/rate*float64(time.Second))))
+		left := time.Duration(float64(all-done) / rate * float64(time.Second))
+		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, kit.Short(left))
 	}
+
 	// An offline host is awaited until the delivery deadline. Show the deadline so that the
 	// command does not appear to hang.
 	pending := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
 	if left := run.ReachBy(a.Counts).Sub(now); pending > 0 && elapsed >= explainAfter && left > 0 {
 		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, kit.Short(left))
 	}
+
 	// A host can be counted as done before its result arrives. Name the remaining hosts only if
 	// the list agrees with the counts.
 	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
@@ -584,13 +685,16 @@ const maxChecked = 1000
 func (v *viewer) explainWait(ctx context.Context) {
 	reported := map[fleet.NodeID]bool{}
 	explainPause := v.live != nil && v.progress.W == nil // a progress line would already name the remaining hosts
-	for completed := 0; sleep.For(ctx, offlineCheckInterval); {
+	completed := 0
+
+	for sleep.For(ctx, offlineCheckInterval) {
 		open := map[fleet.NodeID]string{}
 		v.screen.Lock()
 		if busy(&completed, len(v.a.Final)) {
 			v.screen.Unlock()
 			continue
 		}
+
 		for id, i := range v.a.Open {
 			if !reported[id] && len(open) < maxChecked {
 				open[id] = kit.FirstOf(i.Name, string(id))
@@ -610,7 +714,8 @@ func (v *viewer) explainWait(ctx context.Context) {
 		var names []string
 		for id := range offline {
 			if _, waiting := v.a.Open[id]; waiting {
-				reported[id], names = true, append(names, open[id])
+				reported[id] = true
+				names = append(names, open[id])
 			}
 		}
 		if len(names) > 0 {

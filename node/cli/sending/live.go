@@ -93,6 +93,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 		line = &bytes.Buffer{}
 		l.partial[key] = line
 	}
+
 	line.Write(b)
 	whole := bytes.LastIndexByte(line.Bytes(), '\n') + 1
 	if end || line.Len()-whole > maxLine {
@@ -127,10 +128,12 @@ func (a *Answers) running(now time.Time) (lines []string) {
 		return cmp.Or(x.Started.Compare(y.Started), nodeset.Compare(x.Name, y.Name))
 	})
 	all = all[:min(len(all), shownHosts)]
+
 	width := 0
 	for _, n := range all {
 		width = max(width, kit.TextWidth(n.Name))
 	}
+
 	for _, n := range all {
 		since := ""
 		if !n.Started.IsZero() {

@@ -80,7 +80,10 @@ func NotifyOption(c *cli.Context) (names []string, _ error) {
 			names = append(names, name)
 		}
 	}
-	if names = slices.Compact(slices.Sorted(slices.Values(names))); len(names) > entry.MaxNotify {
+
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if len(names) > entry.MaxNotify {
 		return nil, kit.Usagef("--notify takes at most %d notifications", entry.MaxNotify)
 	}
 	return names, nil

@@ -39,11 +39,13 @@ func RateControlText(concurrency, maxErrors string, hosts int) string {
 	if !c.Staged() {
 		return ""
 	}
+
 	atOnce, errors := c.Limits()
 	text := fmt.Sprintf("at most %d at once", atOnce)
 	if atOnce == hosts {
 		text = "all at once when the first ones have begun"
 	}
+
 	switch {
 	case errors >= hosts-1:
 		return text + ", whatever fails"

@@ -46,7 +46,8 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 	case kit.Opt.Output.Get(c) != kit.FormTable:
 		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", kit.Opt.Output.Get(c))
 	case pause == 0 && !e.InTTY && !kit.Opt.Yes.Get(c) && !kit.Opt.DryRun.Get(c):
-		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
+		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").
+			WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
 	return nil
 }
@@ -54,10 +55,13 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 // ReadCanary parses --canary, which is either a node set or a number in the range [least, most].
 func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
 	text := Opt.Canary.Get(c)
-	if o.Canary, err = strconv.Atoi(text); err == nil && (o.Canary < least || o.Canary > most) {
+	o.Canary, err = strconv.Atoi(text)
+	isNumber := err == nil
+
+	if isNumber && (o.Canary < least || o.Canary > most) {
 		return kit.Usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
 	}
-	if err != nil && text != "" {
+	if !isNumber && text != "" {
 		o.CanarySets, err = kit.HostSets([]string{text})
 		return err
 	}
@@ -74,21 +78,26 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 	if Opt.Canary.Get(c) != "" {
 		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
 		err := ReadCanary(c, &o, 1, math.MaxInt, "of 1 or more")
-		if err == nil {
-			plan, err = rollout.New(c.Context, api, command.Nodes, o)
+		if err != nil {
+			return err
 		}
+		plan, err = rollout.New(c.Context, api, command.Nodes, o)
 		if err != nil {
 			return err
 		}
 	}
+
 	var others string
 	if len(plan.Phases) == 2 {
-		if err := command.On(rollout.Nodes(plan.Phases[1].Hosts, command.Nodes)).CheckSize(); err != nil {
+		// Find out now if the second command is too large, before the canaries have run.
+		second := command.On(rollout.Nodes(plan.Phases[1].Hosts, command.Nodes))
+		if err := second.CheckSize(); err != nil {
 			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
 		}
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
 		fmt.Fprintf(e.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
+
 	if kit.Opt.DryRun.Get(c) {
 		return e.dryRun(c, command)
 	}
@@ -98,6 +107,12 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 	if others == "" {
 		return e.send(c, api, command)
 	}
+	return e.sendCanariesFirst(c, api, command, plan, others)
+}
+
+// sendCanariesFirst sends the command once for each of the plan's two phases. others describes
+// the hosts of the second phase in messages.
+func (e *CLI) sendCanariesFirst(c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
 	var incomplete error // the canaries succeeded, but some of their output is missing
 	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		part := command.On(rollout.Nodes(hosts, command.Nodes))
@@ -105,12 +120,16 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 			if err := e.proceedAfterCanaries(c, others); err != nil {
 				return 0, err
 			}
-			return 0, errors.Join(e.send(c, api, part), incomplete)
+			err := e.send(c, api, part)
+			return 0, errors.Join(err, incomplete)
 		}
+
 		err := e.send(c, api, part)
 		if errors.Is(err, kit.ExitError(kit.ExitPart)) {
-			incomplete, err = err, nil
-		} else if err != nil {
+			incomplete = err
+			return 0, nil
+		}
+		if err != nil {
 			fmt.Fprintf(e.Err, "not started on %s: %s\n", others, kit.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
 		}
 		return 0, err
@@ -140,7 +159,8 @@ func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 // Phases prints the hosts of each rollout phase to stderr.
 func (e *CLI) Phases(p rollout.Plan) {
 	for _, phase := range p.Phases {
-		fmt.Fprintf(e.Err, "%-9s %s, %d at a time: %s\n", phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
+		fmt.Fprintf(e.Err, "%-9s %s, %d at a time: %s\n",
+			phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
 	}
 	if len(p.Done) > 0 {
 		fmt.Fprintf(e.Err, "%-9s %s already up to date\n", "done", kit.Count(len(p.Done), "host"))
@@ -197,17 +217,24 @@ func CountIfAny(n int, text string) string {
 // dryRun lists the hosts that would run a command.
 func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
-	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: func(w io.Writer) {
+	table := func(w io.Writer) {
 		slices.SortFunc(nodes, targets.ByName)
 		kit.WriteHosts(w, nodes)
+
 		text := kit.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if pace := RateControlText(concurrency, maxErrors, len(nodes)); pace != "" {
 			// The wording of RateControlText is fixed because "command show" prints it on stdout.
-			text += ": " + strings.NewReplacer("all at once when the first ones have begun", "no concurrency limit",
-				", whatever fails", "; continues after failures", ", until one fails", "; stops after the first failure",
-				", until ", "; stops after ", " fail", " failures").Replace(pace)
+			reword := strings.NewReplacer(
+				"all at once when the first ones have begun", "no concurrency limit",
+				", whatever fails", "; continues after failures",
+				", until one fails", "; stops after the first failure",
+				", until ", "; stops after ",
+				" fail", " failures",
+			)
+			text += ": " + reword.Replace(pace)
 		}
 		fmt.Fprintln(e.Err, text)
-	}})
+	}
+	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
 }

@@ -30,6 +30,7 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 		return err
 	}
 	log.progress(r, nil)
+
 	err = e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
 			kit.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
@@ -38,14 +39,19 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 	if err != nil {
 		return err
 	}
+
 	if r.Status == fleet.ExecutionSuccess {
-		if e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended))); r.LeftOutCount > 0 {
+		e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		if r.LeftOutCount > 0 {
 			e.Notes([]string{windows.Summary(r)})
 		}
 		return nil
 	}
-	err = fleet.Errorf(fleet.Other, "the run ended as %s", kit.JoinSet(": ", string(r.Status), r.Reason)).WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
-	if r.Status == fleet.ExecutionIncomplete || r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts) {
+
+	err = fleet.Errorf(fleet.Other, "the run ended as %s", kit.JoinSet(": ", string(r.Status), r.Reason)).
+		WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
+	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
+	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
 		e.Fail(err)
 		return kit.ExitError(kit.ExitSome)
 	}
@@ -53,7 +59,8 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 }
 
 func failedOnHosts(s fleet.StepView) bool {
-	return s.Status.Final() && s.Status != fleet.ExecutionSuccess && s.Status != fleet.ExecutionCancelled && s.Hosts.Failed+s.Hosts.Offline > 0
+	failed := s.Status.Final() && s.Status != fleet.ExecutionSuccess && s.Status != fleet.ExecutionCancelled
+	return failed && s.Hosts.Failed+s.Hosts.Offline > 0
 }
 
 // stepLog writes a line to stderr whenever a step of a run, or of a child run, changes.
@@ -66,7 +73,13 @@ type stepLog struct {
 }
 
 func (e *CLI) newStepLog(c *cli.Context, api *client.Client) *stepLog {
-	return &stepLog{ProgressLog{Env: e, Last: map[string]string{}}, c, api, HostNamer(c, api), map[string]bool{}}
+	return &stepLog{
+		ProgressLog: ProgressLog{Env: e, Last: map[string]string{}},
+		c:           c,
+		api:         api,
+		hostName:    HostNamer(c, api),
+		ended:       map[string]bool{},
+	}
 }
 
 // HostNamer returns a function that replaces the ID of a host with its name, if the caller can read it.
@@ -79,6 +92,7 @@ func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
 		}
 		return byID
 	})
+
 	return func(text string) string {
 		id, err := fleet.ParseNodeID(text)
 		if err != nil {
@@ -97,15 +111,23 @@ func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
 func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
 	l.reportAs(r.ExecutionId+"/role", prefix+"role "+r.Role, roleWaitText(r))
 	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+kit.ShortRunID(r), runbooks.Stopping(r))
+
 	var loops []int // ended loops, which are reported after their steps; the innermost is last
 	endLoops := func(within int) {
-		for ; len(loops) > 0 && loops[len(loops)-1] >= within; loops = loops[:len(loops)-1] {
-			l.step(prefix, r, loops[len(loops)-1])
+		for len(loops) > 0 {
+			innermost := loops[len(loops)-1]
+			if innermost < within {
+				return
+			}
+			l.step(prefix, r, innermost)
+			loops = loops[:len(loops)-1]
 		}
 	}
+
 	for i := range r.Steps {
 		s := &r.Steps[i]
-		if endLoops(s.Loop); s.Action == runbook.ActionLoop && s.Status.Final() {
+		endLoops(s.Loop)
+		if s.Action == runbook.ActionLoop && s.Status.Final() {
 			loops = append(loops, i)
 		} else {
 			l.step(prefix, r, i)
@@ -115,13 +137,16 @@ func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
 }
 
 func (l *stepLog) step(prefix string, r *fleet.ExecutionView, i int) {
-	s, key := &r.Steps[i], fmt.Sprint(r.ExecutionId, "/", i)
+	s := &r.Steps[i]
+	key := fmt.Sprint(r.ExecutionId, "/", i)
 	if l.ended[key] {
 		return
 	}
+
 	l.children(prefix, r, i)
 	l.reportAs(key, prefix+runbooks.StepName(s), stepProgress(r, i))
-	if l.ended[key] = s.Status.Final(); failedOnHosts(*s) && s.CommandId != "" {
+	l.ended[key] = s.Status.Final()
+	if failedOnHosts(*s) && s.CommandId != "" {
 		l.failures(s)
 	}
 }
@@ -140,7 +165,9 @@ func (l *stepLog) children(prefix string, r *fleet.ExecutionView, step int) {
 	if r.Steps[step].Runbook == "" {
 		return
 	}
-	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId) // best effort: the step's summary still shows the number of child runs
+
+	// Best effort: the step's summary still shows the number of child runs.
+	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId)
 	for _, child := range runbooks.StartedBy(r, step, all) {
 		l.child(prefix, &child)
 	}
@@ -150,12 +177,15 @@ func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
 	if l.ended[r.ExecutionId] {
 		return
 	}
+
 	name := prefix + r.Name
 	if r.Run != nil && r.Run.Target != "" {
 		name = prefix + l.hostName(r.Run.Target)
 	}
 	l.steps(name+" > ", r)
-	if l.ended[r.ExecutionId] = r.Status.Final(); r.Status.Final() {
+
+	l.ended[r.ExecutionId] = r.Status.Final()
+	if r.Status.Final() {
 		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, kit.ShortRunID(r), kit.JoinSet(": ", string(r.Status), r.Reason)))
 	}
 }
@@ -167,6 +197,7 @@ func (l *stepLog) failures(s *fleet.StepView) {
 		l.Env.Notes([]string{hiddenOutputText(s)})
 		return
 	}
+
 	e := *l.Env
 	e.OutTTY = e.ErrTTY // all of this goes to stderr
 	if present, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
@@ -176,11 +207,13 @@ func (l *stepLog) failures(s *fleet.StepView) {
 			if s.Status == fleet.ExecutionCutOff && g.Example.Status == "Cancelled" { // the timeout cancelled it
 				g.Example.StatusDetails = string(s.Status)
 			}
-			if e.writeFold(e.Err, a, g, false); g.Example.Reason != "" && g.Example.ResponseCode <= 0 {
+			e.writeFold(e.Err, a, g, false)
+			if g.Example.Reason != "" && g.Example.ResponseCode <= 0 {
 				e.Say("  " + g.Example.Reason)
 			}
 		}
 	}
+
 	e.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
 }
 

@@ -4,7 +4,6 @@ package sending
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -34,11 +33,13 @@ func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, 
 		}
 		return "", "", err
 	}
+
 	for _, flag := range unsupported {
 		if c.IsSet(flag) {
 			return "", "", kit.Usagef("--%s cannot be used with --request", flag).WithHint("ask for a lease instead: fleet access request ROLE")
 		}
 	}
+
 	if err := policy.CheckName(Opt.Request.Get(c)); err != nil {
 		return "", "", err
 	}
@@ -56,6 +57,7 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 		within, _ := Opt.DeliverWithin.Duration(c) // runOptions has checked it
 		task.DeliverWithin = within.String()
 	}
+
 	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
 		return err
 	}
@@ -67,6 +69,7 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 		e.Say(fmt.Sprintf("wait for the results: fleet window attach %.8s", id))
 		return e.PrintRequestID(c, id)
 	}
+
 	if _, err := e.AwaitApproval(c, api, id); err != nil {
 		return err
 	}
@@ -75,11 +78,9 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 		e.Say(fmt.Sprintf("request %.8s was approved; see its state with: fleet window show %.8[1]s", id))
 		return err
 	}
+
 	a := NewAnswers(sent)
-	a.Expected = map[fleet.NodeID]string{}
-	for _, n := range command.Nodes {
-		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
-	}
+	a.expectHosts(command.Nodes)
 	return e.Follow(c, api, a)
 }
 
@@ -97,28 +98,24 @@ func RequestReason(c *cli.Context) (string, error) {
 
 func (e *CLI) PrintRequestID(c *cli.Context, id string) error {
 	e.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
-	return e.Print(c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) }})
+	return e.PrintStarted(c, id)
 }
 
 // AwaitApproval waits for a request's approvers and shows the progress. If the request is
 // refused, it returns both the execution and an error. If the wait is interrupted, the
 // execution is nil.
 func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
-	p, request := ProgressLog{Env: e, Last: map[string]string{}}, fmt.Sprintf("request %.8s", id)
+	log := ProgressLog{Env: e, Last: map[string]string{}}
+	request := fmt.Sprintf("request %.8s", id)
+
 	v, err := approvals.Wait(c.Context, api, id, func(v *fleet.ExecutionView, err error) {
 		if err != nil {
-			p.Run(nil, err, nil)
-		} else if a := v.Approval; a != nil && a.Waiting && approvals.Missing(a) > 0 {
-			text := "waiting for the approval of " + approvals.Who(&a.Approvers)
-			for _, answer := range a.Answers {
-				if answer.Lapsed != "" {
-					text += fmt.Sprintf("; the answer of %s lapsed (%s)", answer.Person, answer.Lapsed)
-				} else if answer.Approved {
-					text += fmt.Sprintf("; %s approved", answer.Person)
-				}
-			}
-			p.Report(request, text)
-			p.Report("approvers answer with", fmt.Sprintf("fleet approve %.8s", id))
+			log.Run(nil, err, nil)
+			return
+		}
+		if a := v.Approval; a != nil && a.Waiting && approvals.Missing(a) > 0 {
+			log.Report(request, approvalProgress(a))
+			log.Report("approvers answer with", fmt.Sprintf("fleet approve %.8s", id))
 		}
 	})
 	if err != nil {
@@ -126,4 +123,17 @@ func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fle
 		return nil, err
 	}
 	return v, approvals.Refusal(v)
+}
+
+// approvalProgress describes who can approve a request, and the answers so far.
+func approvalProgress(a *fleet.ApprovalView) string {
+	text := "waiting for the approval of " + approvals.Who(&a.Approvers)
+	for _, answer := range a.Answers {
+		if answer.Lapsed != "" {
+			text += fmt.Sprintf("; the answer of %s lapsed (%s)", answer.Person, answer.Lapsed)
+		} else if answer.Approved {
+			text += fmt.Sprintf("; %s approved", answer.Person)
+		}
+	}
+	return text
 }

@@ -16,7 +16,11 @@ import (
 
 // PrintStarted prints the ID of a run that the client does not wait for.
 func (e *CLI) PrintStarted(c *cli.Context, id string) error {
-	return e.Print(c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) }})
+	return e.Print(c, kit.Result{
+		Value: fleet.SignalExecutionResult{ExecutionId: id},
+		Names: []string{id},
+		Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) },
+	})
 }
 
 // ProgressLog writes a line to stderr whenever the state of a subject changes.
@@ -60,7 +64,8 @@ func (p ProgressLog) Run(r *fleet.ExecutionView, err error, name func(*fleet.Ste
 func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
 	log := e.newStepLog(c, api)
 	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
-		if log.Run(r, err, windows.StepName); err == nil {
+		log.Run(r, err, windows.StepName)
+		if err == nil {
 			log.tasks(r)
 		}
 	})
@@ -68,13 +73,20 @@ func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
 		fmt.Fprintf(e.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", kit.EscapeCell(id))
 		return err
 	}
+
 	log.tasks(run)
-	if err := e.PrintRun(c, api, run); err != nil || run.Status == fleet.ExecutionSuccess {
+	if err := e.PrintRun(c, api, run); err != nil {
 		return err
 	}
-	if n := run.Hosts; n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || run.Status == fleet.ExecutionIncomplete || fleet.PatchesUnmatched.In(run.Reason) {
+	if run.Status == fleet.ExecutionSuccess {
+		return nil
+	}
+
+	unsuccessful := run.Hosts.Failed + run.Hosts.Offline + run.Hosts.Partial + run.Hosts.NotStarted
+	if unsuccessful > 0 || run.Status == fleet.ExecutionIncomplete || fleet.PatchesUnmatched.In(run.Reason) {
 		return kit.ExitError(kit.ExitSome)
 	}
+
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))
 	if run.Status == fleet.ExecutionSkipped && fleet.RunFrozen.In(run.Reason) {
 		return failure.WithHint("to start it anyway: fleet window run %s --ignore-freeze", run.Name)

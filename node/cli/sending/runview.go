@@ -31,13 +31,18 @@ func tookText(started, ended fleet.Instant) string {
 // contains prefix+name.
 func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]string) (pairs []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		key, text := kit.EscapeCell(label+name), strings.Join(values[name], ", ")
+		key := kit.EscapeCell(label + name)
+		text := strings.Join(values[name], ", ")
 		if slices.Contains(run.Lists, prefix+name) {
 			pairs = append(pairs, key, "["+text+"]")
 			continue
 		}
-		for line := range strings.SplitSeq(kit.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)"), "\n") {
-			pairs, key = append(pairs, key, kit.FirstOf(strings.TrimSuffix(line, "\r"), " ")), " "
+
+		text = kit.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)")
+		for line := range strings.SplitSeq(text, "\n") {
+			line = strings.TrimSuffix(line, "\r")
+			pairs = append(pairs, key, kit.FirstOf(line, " "))
+			key = " " // only the first line shows the key
 		}
 	}
 	return pairs
@@ -49,18 +54,33 @@ func (e *CLI) PrintRunbookRun(c *cli.Context, api *client.Client, r *fleet.Execu
 		if details == nil {
 			details = new(fleet.RunView)
 		}
-		kit.Properties(w, slices.Concat([]string{
-			"run", r.ExecutionId, "runbook", fmt.Sprintf("%s version %d", r.Name, r.Version), "target", HostNamer(c, api)(details.Target),
-			"started by", runbooks.Starter(r), "runs as", string(r.Owner), "role", r.Role, "stopped by", string(r.StoppedBy),
-			"time", kit.Date(r.Due), "took", tookText(r.Started, r.Ended), "status", string(r.Status), "reason", kit.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
+
+		pairs := []string{
+			"run", r.ExecutionId,
+			"runbook", fmt.Sprintf("%s version %d", r.Name, r.Version),
+			"target", HostNamer(c, api)(details.Target),
+			"started by", runbooks.Starter(r),
+			"runs as", string(r.Owner),
+			"role", r.Role,
+			"stopped by", string(r.StoppedBy),
+			"time", kit.Date(r.Due),
+			"took", tookText(r.Started, r.Ended),
+			"status", string(r.Status),
+			"reason", kit.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
 			"person", string(r.Person),
-		}, valuePairs(details, "parameter ", "", details.Parameters), valuePairs(details, "variable ", "variable:", details.Variables),
-			valuePairs(details, "output ", "", details.Outputs))...)
-		steps, outputs := kit.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT"), kit.NewTable("STEP OUTPUT", "VALUE")
+		}
+		pairs = append(pairs, valuePairs(details, "parameter ", "", details.Parameters)...)
+		pairs = append(pairs, valuePairs(details, "variable ", "variable:", details.Variables)...)
+		pairs = append(pairs, valuePairs(details, "output ", "", details.Outputs)...)
+		kit.Properties(w, pairs...)
+
+		steps := kit.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT")
+		outputs := kit.NewTable("STEP OUTPUT", "VALUE")
 		var notes []string
 		for i := range r.Steps {
 			s := &r.Steps[i]
-			steps.Add(runbooks.StepName(s), s.Action, string(s.Status), tookText(s.Started, s.Ended), string(s.CommandId), runbooks.StepSummary(r, i))
+			took := tookText(s.Started, s.Ended)
+			steps.Add(runbooks.StepName(s), s.Action, string(s.Status), took, string(s.CommandId), runbooks.StepSummary(r, i))
 			for pair := range slices.Chunk(valuePairs(details, s.Task+".", s.Task+".", s.Outputs), 2) {
 				outputs.Add(pair...)
 			}
@@ -68,6 +88,7 @@ func (e *CLI) PrintRunbookRun(c *cli.Context, api *client.Client, r *fleet.Execu
 				notes = append(notes, next)
 			}
 		}
+
 		kit.WriteTables(w, steps, outputs, e.childRuns(c, api, r), answersTable(r.Approval))
 		e.noteOutput(r)
 		e.Notes(notes)
@@ -80,10 +101,12 @@ func (e *CLI) childRuns(c *cli.Context, api *client.Client, r *fleet.ExecutionVi
 	if !slices.ContainsFunc(r.Steps, func(s fleet.StepView) bool { return s.Runbook != "" }) {
 		return t
 	}
+
 	all, err := runbooks.Children(c.Context, api, r.ExecutionId)
 	if err != nil {
 		e.Notes([]string{"cannot list the child runs: " + err.Error()})
 	}
+
 	hostName := HostNamer(c, api)
 	for i := range r.Steps {
 		for _, child := range runbooks.StartedBy(r, i, all) {
@@ -102,6 +125,7 @@ func answersTable(a *fleet.ApprovalView) *kit.Table {
 	if a == nil {
 		return t
 	}
+
 	for _, answer := range a.Answers {
 		verdict := "denied"
 		if answer.Lapsed != "" {
@@ -133,8 +157,11 @@ func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 	if r.Type == fleet.RunbookType {
 		return e.PrintRunbookRun(c, api, r)
 	}
+
 	return e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
-		zone, kind, source := RunZones(c, api, r.Name)(r), strings.ToLower(r.Type), r.Name
+		zone := RunZones(c, api, r.Name)(r)
+		kind := strings.ToLower(r.Type)
+		source := r.Name
 		if r.Type == fleet.RolloutType {
 			kind, source = "type", "rollout"
 		} else if r.Version > 0 {
@@ -144,9 +171,23 @@ func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 		if r.Type == fleet.AssociationType {
 			trigger = "a change"
 		}
-		kit.Properties(w, "run", r.ExecutionId, kind, source, "owner", string(r.Owner), "started by", kit.FirstOf(string(r.StartedBy), trigger),
-			"stopped by", string(r.StoppedBy), "time", RunTime(r.Due, zone), "cutoff", RunTime(r.StartBy, zone), "took", tookText(r.Started, r.Ended),
-			"role", r.Role, "status", string(r.Status), "reason", kit.FirstOf(r.Reason, roleWaitText(r)), "hosts", windows.HostSummary(r), "person", string(r.Person))
+
+		kit.Properties(w,
+			"run", r.ExecutionId,
+			kind, source,
+			"owner", string(r.Owner),
+			"started by", kit.FirstOf(string(r.StartedBy), trigger),
+			"stopped by", string(r.StoppedBy),
+			"time", RunTime(r.Due, zone),
+			"cutoff", RunTime(r.StartBy, zone),
+			"took", tookText(r.Started, r.Ended),
+			"role", r.Role,
+			"status", string(r.Status),
+			"reason", kit.FirstOf(r.Reason, roleWaitText(r)),
+			"hosts", windows.HostSummary(r),
+			"person", string(r.Person),
+		)
+
 		t := kit.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
 		for i := range r.Steps {
 			s := &r.Steps[i]
@@ -161,17 +202,29 @@ func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 func (e *CLI) noteOutput(r *fleet.ExecutionView) {
 	var example *fleet.StepView
 	for i := range r.Steps {
-		if s := &r.Steps[i]; s.CommandId != "" && (example == nil || example.Status != fleet.ExecutionFailed) {
-			example = s
+		if r.Steps[i].CommandId == "" {
+			continue
+		}
+		example = &r.Steps[i]
+		if example.Status == fleet.ExecutionFailed {
+			break
 		}
 	}
-	if example != nil && example.CommandHidden {
-		e.Notes([]string{hiddenOutputText(example)})
-	} else if example != nil && !example.Status.Final() { // "fleet command output" would block until all hosts finish
-		e.Notes([]string{fmt.Sprintf("see each host of step %q with: fleet command show %s", windows.StepName(example), example.CommandId)})
-	} else if example != nil {
-		e.Notes([]string{fmt.Sprintf("see the output of step %q with: fleet command output %s", windows.StepName(example), example.CommandId)})
+	if example == nil {
+		return
 	}
+
+	var note string
+	switch {
+	case example.CommandHidden:
+		note = hiddenOutputText(example)
+	case !example.Status.Final():
+		// "fleet command output" would block until all hosts finish.
+		note = fmt.Sprintf("see each host of step %q with: fleet command show %s", windows.StepName(example), example.CommandId)
+	default:
+		note = fmt.Sprintf("see the output of step %q with: fleet command output %s", windows.StepName(example), example.CommandId)
+	}
+	e.Notes([]string{note})
 }
 
 func WindowZone(w *fleet.WindowView) *time.Location {

@@ -23,17 +23,21 @@ const (
 // command line, a file, or what is piped in.
 func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 	words := c.Args().Slice()
-	path, what, shell := Opt.Script.Get(c), "--script", Opt.Shell.Get(c)
+	path := Opt.Script.Get(c)
+	what := "--script" // names the script's source in errors
+	shell := Opt.Shell.Get(c)
 	mode, err := e.ArgsMode(c)
 	if err != nil {
 		return s, err
 	}
+
 	var text string
 	switch {
 	case path != "" && len(words) > 0 && kit.Opt.Args.Get(c) == kit.ArgsJoin:
 		return s, kit.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
 	case path == "" && len(words) == 1 && words[0] == "-":
-		path, what, words = "-", "stdin", nil
+		path, what = "-", "stdin"
+		words = nil
 	case path == "" && len(words) > 0:
 		if text, shell, err = e.CommandLine(words, mode, shell); err != nil {
 			return s, err
@@ -41,12 +45,13 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 		if err := e.checkUnsentInput(c, text); err != nil {
 			return s, err
 		}
-		words = nil
+		words = nil // they are the script, so it has no arguments
 	case path == "" && (e.InTTY || Opt.Stdin.Get(c)):
 		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
 	case path == "":
 		path, what = "-", "stdin"
 	}
+
 	if path == "-" && Opt.Stdin.Get(c) {
 		return s, kit.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
@@ -55,6 +60,7 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 			return s, err
 		}
 	}
+
 	if shell == run.PowerShell && (Opt.Stdin.Get(c) || len(words) > 0) {
 		return s, kit.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
@@ -98,6 +104,7 @@ func (e *CLI) scriptFile(path, what string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	text, err := run.ScriptText(b, what)
 	switch {
 	case err != nil:
@@ -122,6 +129,7 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 		return nil, kit.Usagef("invalid --shell %q: expected one of %s", s, strings.Join(Shells, ", ")).
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
+
 	variables, err := e.variables(c)
 	if err != nil {
 		return nil, err
@@ -130,7 +138,10 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 	if err != nil {
 		return nil, err
 	}
-	s.Env, s.Workdir, s.Timeout = variables, Opt.Workdir.Get(c), timeout
+
+	s.Env = variables
+	s.Workdir = Opt.Workdir.Get(c)
+	s.Timeout = timeout
 	return run.Shell(s, options)
 }
 
@@ -154,6 +165,7 @@ func (e *CLI) variables(c *cli.Context) ([]string, error) {
 			return nil, kit.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
 		}
 	}
+
 	if err := runcmd.CheckEnvironment(all); err != nil {
 		return nil, kit.Usagef("--env: %s", err)
 	}
