@@ -25,7 +25,9 @@ import (
 
 func (e *CLI) commandCancelCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "cancel", ArgsUsage: "COMMAND", Usage: "cancel a command on all or some hosts",
+		Name:      "cancel",
+		ArgsUsage: "COMMAND",
+		Usage:     "cancel a command on all or some hosts",
 		Description: `Cancels a command. Running processes get SIGTERM, then SIGKILL a few seconds later,
 and their output is kept. Hosts that have not started never will. Cancelling twice or
 too late is not an error. Patching stops after the running package transaction.
@@ -58,12 +60,14 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 			return kit.Usagef("--node is empty") // an empty value must not select all hosts
 		}
 	}
-	unbounded := c.Context
+
+	unbounded := c.Context // resolveCommand limits c.Context to --timeout
 	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}
 	defer end()
+
 	named, err := kit.NodesOf(c, api, kit.Opt.Node.Get(c))
 	if err != nil {
 		return err
@@ -93,11 +97,11 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 		d.Keep(named)
 	}
 	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { e.writeStates(w, d) }})
-	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
 	if err != nil {
 		return err
 	}
 
+	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
 	if len(open) == 0 {
 		anyCancelled := slices.ContainsFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
 		if hadFinished || !anyCancelled {
@@ -139,9 +143,15 @@ func (e *CLI) writeStates(w io.Writer, d *run.Detail) {
 		f := outcome{kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
 		hosts[f] = append(hosts[f], kit.FirstOf(i.InstanceName, i.InstanceId))
 	}
+
 	outcomes := slices.SortedFunc(maps.Keys(hosts), func(a, b outcome) int {
-		return cmp.Or(cmp.Compare(len(hosts[b]), len(hosts[a])), strings.Compare(a.state, b.state), strings.Compare(a.why, b.why))
+		return cmp.Or(
+			cmp.Compare(len(hosts[b]), len(hosts[a])), // the largest group first
+			strings.Compare(a.state, b.state),
+			strings.Compare(a.why, b.why),
+		)
 	})
+
 	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, f := range outcomes {
 		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), e.ReasonText(f.why))

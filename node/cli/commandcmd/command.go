@@ -24,11 +24,17 @@ import (
 func (e *CLI) CommandCommand() *cli.Command {
 	e.Offer(RecentCommands("commands", nil), "COMMAND")
 	e.Offer(kit.OneOf(run.Statuses...), "command --status")
+
 	return &cli.Command{
-		Name: "command", Aliases: []string{"commands"}, Category: kit.CategoryNouns, Usage: "inspect, cancel and rerun commands",
+		Name:     "command",
+		Aliases:  []string{"commands"},
+		Category: kit.CategoryNouns,
+		Usage:    "inspect, cancel and rerun commands",
 		Subcommands: []*cli.Command{
 			kit.Leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list commands, newest first",
+				Name:    "ls",
+				Aliases: []string{"list"},
+				Usage:   "list commands, newest first",
 				Description: `Lists commands. --since and --until take a duration (90s, 2h, 7d) or a time:
 yesterday, monday 9:30, 14:00, 2026-07-07, 2026-07-07T09:30Z (default zone: local).
 
@@ -52,7 +58,10 @@ Examples:
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.commandLs),
 			kit.Leaf(&cli.Command{
-				Name: "show", Aliases: []string{"get"}, ArgsUsage: "COMMAND", Usage: "show a command, its status on each host and how to fix failures",
+				Name:      "show",
+				Aliases:   []string{"get"},
+				ArgsUsage: "COMMAND",
+				Usage:     "show a command, its status on each host and how to fix failures",
 				Description: commandArgHelp + `
 
 Examples:
@@ -63,7 +72,9 @@ Examples:
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.commandShow),
 			kit.Leaf(&cli.Command{
-				Name: "attach", ArgsUsage: "COMMAND", Usage: "wait for a command and show its results",
+				Name:      "attach",
+				ArgsUsage: "COMMAND",
+				Usage:     "wait for a command and show its results",
 				Description: `Shows the results so far and waits for the rest. Ctrl-C works as in "fleet run".
 
 ` + commandArgHelp + `
@@ -77,7 +88,9 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 				Flags: kit.Flags(sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, 1, e.commandOutput),
 			kit.Leaf(&cli.Command{
-				Name: "output", ArgsUsage: "COMMAND [NODE...]", Usage: "show the output of a command",
+				Name:      "output",
+				ArgsUsage: "COMMAND [NODE...]",
+				Usage:     "show the output of a command",
 				Description: `Shows the results of all hosts, like "fleet run", and waits for missing ones until
 --timeout.
 
@@ -99,16 +112,24 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
 				}, sending.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, -1, e.commandOutput),
-			e.grepCommand(), e.exportCommand(), e.commandCancelCommand(), e.rerunCommand(),
+			e.grepCommand(),
+			e.exportCommand(),
+			e.commandCancelCommand(),
+			e.rerunCommand(),
 		},
 	}
 }
 
 // commandFilters converts the flags of "command ls" to SSM filters.
 func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
-	return run.Filter{
-		Status: opt.Status.Get(c), Operator: opt.Operator.Get(c), Document: sending.Opt.Document.Get(c), Since: opt.Since.Get(c), Until: kit.Opt.Until.Get(c),
-	}.Parse(e.Now())
+	filter := run.Filter{
+		Status:   opt.Status.Get(c),
+		Operator: opt.Operator.Get(c),
+		Document: sending.Opt.Document.Get(c),
+		Since:    opt.Since.Get(c),
+		Until:    kit.Opt.Until.Get(c),
+	}
+	return filter.Parse(e.Now())
 }
 
 func (e *CLI) commandLs(c *cli.Context) error {
@@ -120,6 +141,7 @@ func (e *CLI) commandLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -142,11 +164,24 @@ func (e *CLI) commandLs(c *cli.Context) error {
 	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
 	t := kit.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
 	for _, cmd := range all.Commands {
-		t.Add(cmd.CommandId, kit.Date(fleet.Instant(cmd.RequestedDateTime)), cmd.Operator, kit.StatusText(cmd.Status, cmd.StatusDetails),
-			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount), strconv.Itoa(cmd.ErrorCount), kit.Cut(run.Summary(cmd), 60), cmd.Comment, kit.PersonCell(cmd.Person, cmd.Operator))
+		t.Add(
+			cmd.CommandId,
+			kit.Date(fleet.Instant(cmd.RequestedDateTime)),
+			cmd.Operator,
+			kit.StatusText(cmd.Status, cmd.StatusDetails),
+			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
+			strconv.Itoa(cmd.ErrorCount),
+			kit.Cut(run.Summary(cmd), 60),
+			cmd.Comment,
+			kit.PersonCell(cmd.Person, cmd.Operator),
+		)
 	}
-	if t.DropEmpty(1); !e.OutTTY && !opt.Operator.IsSet(c) { // scripts read the comment up to the end of the line
-		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:8] })
+	t.DropEmpty(1)
+
+	// Scripts read the comment up to the end of the line, so no column may follow it.
+	if !e.OutTTY && !opt.Operator.IsSet(c) {
+		const personColumn = 8
+		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:personColumn] })
 	}
 
 	err = e.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
@@ -163,11 +198,13 @@ func (e *CLI) commandShow(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
 	id, err := e.findCommand(c, api, c.Args().First())
 	if err != nil {
 		return err
@@ -176,28 +213,44 @@ func (e *CLI) commandShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if sets := kit.Opt.Node.Get(c); len(sets) > 0 {
 		nodes, err := kit.NodesOf(c, api, sets)
 		if err != nil {
 			return err
 		}
-		if d.Keep(nodes); len(d.CommandInvocations) == 0 {
+		d.Keep(nodes)
+		if len(d.CommandInvocations) == 0 {
 			fmt.Fprintf(e.Err, "the command was not sent to %s\n", kit.EscapeCell(strings.Join(sets, ",")))
 		}
 	}
+
 	return e.Print(c, kit.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { e.commandText(w, d) }})
 }
 
 func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 	cmd := d.Command
-	kit.Properties(w, "command", cmd.CommandId, "document", cmd.DocumentName+" "+cmd.DocumentVersion, "what", run.Summary(cmd), "comment", cmd.Comment,
-		"requested", kit.Date(fleet.Instant(cmd.RequestedDateTime)), "by", cmd.Operator, "as user", cmd.RunAs, "status", kit.StatusText(cmd.Status, cmd.StatusDetails),
-		"cancelled by", strings.Join(cmd.CancelledBy, " "), "targets", fmt.Sprintf(e.Wording("%d, %d done, %d with errors, %d not heard of in time",
-			"%d, %d done, %d with errors, %d not delivered in time"), cmd.TargetCount, cmd.CompletedCount,
-			cmd.ErrorCount, cmd.DeliveryTimedOutCount),
+	countsFormat := e.Wording(
+		"%d, %d done, %d with errors, %d not heard of in time",
+		"%d, %d done, %d with errors, %d not delivered in time",
+	)
+	kit.Properties(w,
+		"command", cmd.CommandId,
+		"document", cmd.DocumentName+" "+cmd.DocumentVersion,
+		"what", run.Summary(cmd),
+		"comment", cmd.Comment,
+		"requested", kit.Date(fleet.Instant(cmd.RequestedDateTime)),
+		"by", cmd.Operator,
+		"as user", cmd.RunAs,
+		"status", kit.StatusText(cmd.Status, cmd.StatusDetails),
+		"cancelled by", strings.Join(cmd.CancelledBy, " "),
+		"targets", fmt.Sprintf(countsFormat, cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),
 		"pace", sending.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
-		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)), "person", cmd.Person)
+		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)),
+		"person", cmd.Person,
+	)
 	fmt.Fprintln(w)
+
 	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
 		return nodeset.Compare(a.InstanceName, b.InstanceName)
 	})
@@ -206,6 +259,7 @@ func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), e.ReasonText(i.TraceOutput))
 	}
 	t.Write(w)
+
 	switch {
 	case cmd.CompletedCount < cmd.TargetCount:
 		fmt.Fprintf(e.Err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
@@ -222,6 +276,7 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
+
 	names := c.Args().Tail()
 	switch {
 	case len(names) == 0 && (opt.Stderr.Get(c) || opt.Step.Get(c) != ""):
@@ -231,6 +286,7 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 	case len(names) > 0 && (sending.Opt.Diff.Get(c) || sending.Opt.NoFold.Get(c)):
 		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
+
 	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
@@ -262,12 +318,13 @@ func (e *CLI) resolveCommand(c *cli.Context) (api *client.Client, id fleet.Comma
 
 // RecentCommands completes command IDs.
 func RecentCommands(key string, filters []ssm.CommandFilter) kit.CompleteFunc {
-	return kit.Source{Key: key, Valid: kit.Parses(fleet.ParseCommandID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+	ask := func(ctx context.Context, api *client.Client) (all []string, _ error) {
 		var r ssm.ListCommandsResult
 		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
 		for _, v := range r.Commands {
 			all = append(all, kit.Described(v.CommandId, v.Status+" "+run.Summary(v)))
 		}
 		return all, err
-	}}.Complete
+	}
+	return kit.Source{Key: key, Valid: kit.Parses(fleet.ParseCommandID), Ask: ask}.Complete
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/feature/transfer"
@@ -25,7 +26,10 @@ import (
 func (e *CLI) CpCommand() *cli.Command {
 	e.Offer(kit.CompleteCopyPath, "cp *")
 	return kit.Leaf(&cli.Command{
-		Name: "cp", Category: kit.CategoryDaily, Usage: "copy files and folders to hosts, or collect them", ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
+		Name:      "cp",
+		Category:  kit.CategoryDaily,
+		Usage:     "copy files and folders to hosts, or collect them",
+		ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
 		Description: `Hosts pass the data to each other, so you send it once. Unchanged files are skipped,
 and old files are replaced only when all new ones are complete. To resume an
 interrupted copy, repeat the command.
@@ -62,25 +66,40 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 
 func (e *CLI) cp(c *cli.Context) error {
 	job := &copying.Copy{Options: copying.Options{Dial: e.Dial, Now: e.Now}}
-	if err := cmp.Or(kit.CheckForm(c), readCopyPaths(c, &job.Options), readCopyFlags(c, &job.Options)); err != nil {
+	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
+	if err := readCopyPaths(c, &job.Options); err != nil {
+		return err
+	}
+	if err := readCopyFlags(c, &job.Options); err != nil {
+		return err
+	}
+
+	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
 	sets, fileLike := splitExclude(c)
-	selector, err := kit.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
-	if err := cmp.Or(e.noteHostSets(c, sets...), err); err != nil {
+	selector, selectionErr := kit.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
+	if err := e.noteHostSets(c, sets...); err != nil {
 		return err
 	}
+	if selectionErr != nil {
+		return selectionErr
+	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	if err = e.assignExclude(c, api, fileLike, &selector, &job.Options); err == nil {
-		selector.For, err = job.Permission()
+
+	if err := e.assignExclude(c, api, fileLike, &selector, &job.Options); err != nil {
+		return err
 	}
+	selector.For, err = job.Permission()
 	if err != nil {
 		return err
 	}
+
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if fleet.KindOf(err) == fleet.Denied && (job.Delete || job.DryRun) {
 		return fleet.Errorf(fleet.Denied, "%v", err).
@@ -89,10 +108,14 @@ func (e *CLI) cp(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	e.Notes(hosts.Notes)
-	if err := cmp.Or(hosts.Require(), e.OnlyOnline(c, api, hosts)); err != nil {
+	selectionErr = hosts.Require()
+	onlineErr := e.OnlyOnline(c, api, hosts)
+	if err := cmp.Or(selectionErr, onlineErr); err != nil {
 		return err
 	}
+
 	if job.Delete {
 		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopyV2))
 	} else if !job.Collect {
@@ -103,23 +126,38 @@ func (e *CLI) cp(c *cli.Context) error {
 			return err
 		}
 	}
+	return e.runCopy(c, api, job, hosts.Nodes)
+}
+
+// runCopy runs a copy and prints its outcome, even a partial one.
+func (e *CLI) runCopy(c *cli.Context, api *client.Client, job *copying.Copy, nodes []fleet.NodeView) error {
 	e.IgnoreBrokenPipe()
-	stop, began := e.showCopyProgress(c, job), e.Now()
-	outcome, err := job.Run(c.Context, api, hosts.Nodes)
-	if stop(); err != nil && len(outcome.Commands) == 0 {
+
+	stopProgress := e.showCopyProgress(c, job)
+	began := e.Now()
+	outcome, err := job.Run(c.Context, api, nodes)
+	stopProgress()
+	if err != nil && len(outcome.Commands) == 0 {
 		return err
 	}
+
+	status := e.printCopy(c, job, outcome, e.Now().Sub(began))
 	if err != nil {
-		defer fmt.Fprintln(e.Err, "repeat the command to resume")
+		fmt.Fprintln(e.Err, "repeat the command to resume")
+		return err
 	}
-	return cmp.Or(err, e.printCopy(c, job, outcome, e.Now().Sub(began)))
+	return status
 }
 
 // cutRemote splits SET:PATH. As in scp, a slash before the colon makes a local path.
 func cutRemote(arg string) (set, path string, remote bool) {
 	set, path, remote = strings.Cut(arg, ":")
-	local := set != "" && set[0] != '@' && strings.Contains(nodeRange().ReplaceAllString(set, ""), "/")
-	return set, path, remote && !local && filepath.VolumeName(arg) == ""
+	savedTarget := strings.HasPrefix(set, "@")
+	hasSlash := strings.Contains(nodeRange().ReplaceAllString(set, ""), "/")
+	hasDrive := filepath.VolumeName(arg) != ""
+
+	local := hasDrive || (hasSlash && !savedTarget)
+	return set, path, remote && !local
 }
 
 var (
@@ -134,71 +172,101 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 	args := c.Args().Slice()
 	last := len(args) - 1
 	_, _, o.Collect = cutRemote(args[0])
+
 	var sets, paths []string
 	for i, arg := range args {
 		set, path, remote := cutRemote(arg)
+		isDestination := i == last
+		mustBeRemote := isDestination
+		if o.Collect {
+			mustBeRemote = !isDestination
+		}
+
 		switch {
 		case arg == "":
 			return kit.Usagef("argument %d is empty", i+1)
 		case arg == "-":
 			return kit.Usagef("fleet cp does not read stdin or write stdout").WithHint("use a file, or: fleet exec HOST -- cat FILE")
-		case remote != (o.Collect != (i == last)):
+		case remote != mustBeRemote:
 			return kit.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(forms)
 		case !remote:
 			paths = append(paths, arg)
 			continue
 		case !absolutePath().MatchString(path):
 			return kit.Usagef("the path in %q must be absolute", arg).WithHint(forms)
-		case i == last && strings.Contains(path, "*"):
+		case isDestination && strings.Contains(path, "*"):
 			return kit.Usagef("the destination %q cannot be a pattern", path)
 		case operator.CheckText(path) != nil || strings.ContainsAny(path, "\r\n"):
 			return kit.Usagef("the path in %q has a line break or is not UTF-8", arg)
 		case strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ "):
-			return kit.Usagef("%q names a user, but files are always copied as root", arg).WithHint("remove the user, and use --owner if needed")
+			return kit.Usagef("%q names a user, but files are always copied as root", arg).
+				WithHint("remove the user, and use --owner if needed")
 		}
-		sets, paths = append(sets, set), append(paths, path)
+		sets = append(sets, set)
+		paths = append(paths, path)
 	}
-	o.Sources, o.Destination = paths[:last], paths[last]
+
+	o.Sources = paths[:last]
+	o.Destination = paths[last]
 	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", kit.EscapeCell(strings.Join(args, " "))))
+
 	switch {
 	case len(slices.Compact(sets)) > 1:
 		return kit.Usagef("all sources must name the same hosts")
 	case sets[0] == "":
 		return nil
 	case kit.Opt.All.IsSet(c) || kit.Opt.Node.IsSet(c) || kit.Opt.Target.IsSet(c):
-		return kit.Usagef("the hosts are given both before the colon and with a flag").WithHint("with --all, --node or --target, write only :PATH")
+		return kit.Usagef("the hosts are given both before the colon and with a flag").
+			WithHint("with --all, --node or --target, write only :PATH")
 	}
 	return c.Set(kit.Opt.Node.Name, sets[0])
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
 	o.Rules = transfer.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
-	o.Owner, o.Mode = strings.TrimSpace(kit.Opt.Owner.Get(c)), strings.TrimSpace(opt.Mode.Get(c))
+	o.Owner = strings.TrimSpace(kit.Opt.Owner.Get(c))
+	o.Mode = strings.TrimSpace(opt.Mode.Get(c))
+
 	for _, flag := range kit.FlagNames(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
 		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
 			return kit.Usagef("--%s is empty", flag)
 		}
 	}
-	if o.Collect && o.Owner+o.Mode != "" {
+	if o.Collect && (o.Owner != "" || o.Mode != "") {
 		return kit.Usagef("--owner and --mode apply only to files that you copy to hosts")
-	} else if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
+	}
+	if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
 		return kit.Usagef("%s", err)
 	}
-	if o.Rate, err = parseByteRate(opt.Bwlimit.Get(c)); err == nil && kit.Opt.Timeout.IsSet(c) {
-		o.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
+
+	o.Rate, err = parseByteRate(opt.Bwlimit.Get(c))
+	if err != nil {
+		return err
 	}
-	return cmp.Or(err, checkCopyRules(o))
+	if kit.Opt.Timeout.IsSet(c) {
+		o.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
+		if err != nil {
+			return err
+		}
+	}
+	return checkCopyRules(o)
 }
 
 // parseByteRate requires a unit, because a bare number means KiB to rsync and kilobits to scp.
 func parseByteRate(text string) (int64, error) {
-	if text = strings.TrimSpace(text); text == "" || text == "0" {
+	const minRate, maxRate = 1 << 10, 1 << 40
+
+	text = strings.TrimSpace(text)
+	if text == "" || text == "0" {
 		return 0, nil
 	}
+
 	if m := byteRate().FindStringSubmatch(text); m != nil {
 		n, _ := strconv.ParseFloat(m[1], 64) // overflow returns infinity, which the range check rejects
-		if n = math.Ldexp(n, 10*strings.Index(" KMG", strings.ToUpper(m[2]))); n >= 1<<10 && n <= 1<<40 {
-			return int64(n), nil
+		power := 1 + strings.Index("KMG", strings.ToUpper(m[2]))
+		rate := n * math.Pow(1024, float64(power))
+		if rate >= minRate && rate <= maxRate {
+			return int64(rate), nil
 		}
 	}
 	return 0, kit.Usagef("invalid --bwlimit %.40q: expected bytes per second with a unit, from 1K to 1024G, such as 500K or 1.5M", text)

@@ -18,7 +18,8 @@ import (
 )
 
 func copySelectFlags() []cli.Flag {
-	return append(slices.DeleteFunc(kit.SelectFlags(), func(f cli.Flag) bool { return f.Names()[0] == kit.Opt.Exclude.Name }),
+	shared := slices.DeleteFunc(kit.SelectFlags(), func(f cli.Flag) bool { return f.Names()[0] == kit.Opt.Exclude.Name })
+	return append(shared,
 		opt.ExcludeHosts.Define("exclude the hosts in `SET` from the selection", "x"),
 		opt.ExcludeFiles.Define("neither copy nor delete files that match `PATTERN`, as in rsync; repeatable"),
 		kit.Opt.Exclude.Define("exclude the hosts in `SET`, or files if it is clearly a file pattern, such as '*.log', .git or tmp/"))
@@ -29,7 +30,10 @@ var fileSign = kit.OnFirstUse(`^\*?\.|[/_~]`)
 // splitExclude separates the values of --exclude that look like file patterns from node sets.
 func splitExclude(c *cli.Context) (sets, fileLike []string) {
 	for _, value := range kit.Opt.Exclude.Get(c) {
-		if bare := nodeRange().ReplaceAllString(value, "0"); fileSign().MatchString(bare) && !strings.ContainsAny(bare, "@,\r\n\ufeff") {
+		// The slash in a range such as web[1-9/2] is not a path separator.
+		bare := nodeRange().ReplaceAllString(value, "0")
+		looksLikeHosts := strings.ContainsAny(bare, "@,\r\n\ufeff")
+		if fileSign().MatchString(bare) && !looksLikeHosts {
 			fileLike = append(fileLike, value)
 		} else {
 			sets = append(sets, value)
@@ -42,8 +46,10 @@ func splitExclude(c *cli.Context) (sets, fileLike []string) {
 func (e *CLI) noteHostSets(c *cli.Context, sets ...string) error {
 	for _, set := range sets {
 		if opt.Delete.Get(c) { // if it was meant to protect files, they would be deleted
-			return kit.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).WithHint("use --exclude-hosts or --exclude-files")
-		} else if !kit.Opt.Quiet.Get(c) {
+			return kit.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).
+				WithHint("use --exclude-hosts or --exclude-files")
+		}
+		if !kit.Opt.Quiet.Get(c) {
 			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-hosts; for files, use --exclude-files", set)})
 		}
 	}
@@ -60,15 +66,17 @@ func (e *CLI) assignExclude(c *cli.Context, api *client.Client, values []string,
 	if err != nil {
 		return err
 	}
+
 	for _, value := range values {
 		if !hosts.Resembles(value) {
 			o.Exclude = append(o.Exclude, value)
 			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-files, because it matches no hosts", value)})
-		} else if err := e.noteHostSets(c, value); err != nil {
-			return err
-		} else {
-			s.Exclude = append(s.Exclude, value)
+			continue
 		}
+		if err := e.noteHostSets(c, value); err != nil {
+			return err
+		}
+		s.Exclude = append(s.Exclude, value)
 	}
 	return checkCopyRules(o)
 }
@@ -77,14 +85,23 @@ func checkCopyRules(o *copying.Options) error {
 	if o.Collect && (o.Delete || o.DryRun || len(o.Exclude) > 0) {
 		return kit.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
 			WithHint("to collect only some files, use a pattern such as 'web1:/var/log/*.log'")
-	} else if err := transfer.CheckExclude(o.Exclude); err != nil {
+	}
+	if err := transfer.CheckExclude(o.Exclude); err != nil {
 		return kit.Usagef("%s", err)
 	}
-	for _, pattern := range o.Exclude { // rsync accepts these mistakes, and deletes the files
-		if rest, absolute := strings.CutPrefix(pattern, path.Clean(o.Destination)+"/"); o.Delete && absolute {
-			return kit.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).WithHint("use /%s", rest)
-		} else if o.Delete && strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",") {
-			return kit.Usagef("%.200q is one pattern, not a list", pattern).WithHint("repeat --exclude-files for each pattern, or write a comma as [,]")
+	if !o.Delete {
+		return nil
+	}
+
+	// rsync accepts these mistakes, and deletes the files.
+	for _, pattern := range o.Exclude {
+		if rest, absolute := strings.CutPrefix(pattern, path.Clean(o.Destination)+"/"); absolute {
+			return kit.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).
+				WithHint("use /%s", rest)
+		}
+		if strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",") {
+			return kit.Usagef("%.200q is one pattern, not a list", pattern).
+				WithHint("repeat --exclude-files for each pattern, or write a comma as [,]")
 		}
 	}
 	return nil

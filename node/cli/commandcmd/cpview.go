@@ -21,30 +21,42 @@ import (
 
 // showCopyProgress keeps one line on the terminal current, until stop is called.
 func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) {
-	const every, samples, clearLine = 250 * time.Millisecond, 12, "\r\x1b[K"
+	const (
+		every     = 250 * time.Millisecond
+		samples   = 12 // the rate is averaged over this many intervals
+		clearLine = "\r\x1b[K"
+	)
 	if !e.ErrTTY || kit.Opt.Quiet.Get(c) {
 		return func() {}
 	}
+
 	ctx, cancel := context.WithCancel(c.Context)
 	var showing sync.WaitGroup
 	showing.Go(func() {
 		defer fmt.Fprint(e.Err, clearLine)
-		for recent := []int64{}; sleep.For(ctx, every); {
+
+		var recent []int64 // the latest byte counts, oldest first
+		for sleep.For(ctx, every) {
 			p := job.Progress()
 			line := fmt.Sprintf("%d/%d hosts", p.Finished, p.Hosts)
 			if p.Reading {
 				line = "reading"
 			}
+
 			if p.Total > 0 {
 				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, kit.Size(uint64(p.Total)))
 				recent = append(recent[max(0, len(recent)-samples):], p.Present)
-				if rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1); rate > 0 && len(recent) > samples/3 {
-					line += fmt.Sprintf("  %s/s  %s left", kit.Size(uint64(rate)), time.Duration(float64(p.Total-p.Present)/rate)*time.Second)
+
+				rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1)
+				if rate > 0 && len(recent) > samples/3 {
+					left := time.Duration(float64(p.Total-p.Present)/rate) * time.Second
+					line += fmt.Sprintf("  %s/s  %s left", kit.Size(uint64(rate)), left)
 				}
 			}
 			fmt.Fprint(e.Err, clearLine+line)
 		}
 	})
+
 	return func() {
 		cancel()
 		showing.Wait()
@@ -53,9 +65,13 @@ func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) 
 
 // printCopy prints the hosts grouped by outcome, and returns the exit code.
 func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
-	outcomes, rejected, statuses := map[string][]string{}, map[string][]string{}, map[string]int{}
+	quiet := kit.Opt.Quiet.Get(c)
+	outcomes := map[string][]string{} // host names by printed outcome
+	rejected := map[string][]string{} // host names by the peer whose data they rejected
+	statuses := map[string]int{}
 	var names, isolated []string
 	var received int64
+
 	for _, h := range r.Hosts {
 		outcome := h.Status
 		if h.Reason != "" {
@@ -66,10 +82,11 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		} else if kit.Opt.Output.Get(c) == kit.FormName {
 			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
 		}
+
 		if len(h.Unreachable) > 0 {
 			isolated = append(isolated, h.Name)
 		}
-		if h.Reason != "" || !kit.Opt.Quiet.Get(c) {
+		if h.Reason != "" || !quiet {
 			outcome = kit.EscapeCell(outcome) + listChanges(h, job.DryRun)
 			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
@@ -80,7 +97,8 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		received += h.Received
 	}
 
-	if e.Notes(r.Notes); len(isolated) > 0 && !kit.Opt.Quiet.Get(c) {
+	e.Notes(r.Notes)
+	if len(isolated) > 0 && !quiet {
 		e.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
 	}
 	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
@@ -92,20 +110,24 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
-		if !kit.Opt.Quiet.Get(c) {
-			e.showSavedPaths(job.Destination, r.Hosts)
+		if quiet {
+			return
+		}
+
+		e.showSavedPaths(job.Destination, r.Hosts)
+		if job.DryRun {
+			fmt.Fprintf(e.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n",
+				statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
+			return
 		}
 
 		traffic := "sent " + kit.Size(uint64(r.Sent))
 		if job.Collect {
 			traffic = "received " + kit.Size(uint64(received))
 		}
-		if job.DryRun && !kit.Opt.Quiet.Get(c) {
-			fmt.Fprintf(e.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n", statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
-		} else if !kit.Opt.Quiet.Get(c) {
-			fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n", statuses[copying.Copied], statuses[copying.Unchanged],
-				statuses[copying.Failed], kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
-		}
+		fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
+			statuses[copying.Copied], statuses[copying.Unchanged], statuses[copying.Failed],
+			kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
 	}})
 	if err == nil && statuses[copying.Failed] > 0 {
 		return kit.ExitError(kit.ExitSome)
@@ -136,6 +158,7 @@ func listChanges(h *copying.Host, dryRun bool) string {
 	for _, change := range h.Changes {
 		b.WriteString("\n  " + kit.EscapeCell(change))
 	}
+
 	total := h.Deleted
 	if dryRun {
 		total = h.Changed

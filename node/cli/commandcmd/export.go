@@ -19,7 +19,9 @@ import (
 
 func (e *CLI) exportCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "export", ArgsUsage: "COMMAND FILE", Usage: "export a command and its stored output to files",
+		Name:      "export",
+		ArgsUsage: "COMMAND FILE",
+		Usage:     "export a command and its stored output to files",
 		Description: `Writes the command to FILE, which must not exist. For json and csv, - is stdout.
 
 json  {Command, Invocations}, each with its full output: as text, or as base64 in
@@ -47,12 +49,24 @@ Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and alte
 	}, 2, 2, e.export)
 }
 
+// formOfPath returns the export format that a path's extension implies.
+func formOfPath(path string) string {
+	switch filepath.Ext(path) {
+	case ".json":
+		return kit.FormJSON
+	case ".csv":
+		return kit.FormCSV
+	}
+	return kit.FormDir
+}
+
 func (e *CLI) export(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
+
 	path := c.Args().Get(1)
-	form := cmp.Or(opt.Format.Get(c), map[string]string{".json": kit.FormJSON, ".csv": kit.FormCSV}[filepath.Ext(path)], kit.FormDir)
+	form := cmp.Or(opt.Format.Get(c), formOfPath(path))
 	switch {
 	case !slices.Contains([]string{kit.FormJSON, kit.FormCSV, kit.FormDir}, form):
 		return kit.UnknownValue("--format", form, "json", "csv", "dir")
@@ -64,20 +78,23 @@ func (e *CLI) export(c *cli.Context) error {
 	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
 	}
+
 	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	d, err := run.Describe(c.Context, api, id)
+
+	detail, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}
-	a, err := run.Present(c.Context, api, id)
+	answers, err := run.Present(c.Context, api, id)
 	if err != nil {
 		return err
 	}
-	x := &sending.Exporter{Env: sending.On(e.Env), C: c, API: api, Detail: d, Answers: a}
+
+	x := &sending.Exporter{Env: sending.On(e.Env), C: c, API: api, Detail: detail, Answers: answers}
 	if form == kit.FormDir {
 		err = x.Directory(path)
 	} else {
@@ -86,8 +103,9 @@ func (e *CLI) export(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if path != "-" {
-		fmt.Fprintf(e.Err, "%s: %s of %d\n", path, kit.Count(len(a.Final), "host"), a.Counts.TargetCount)
+		fmt.Fprintf(e.Err, "%s: %s of %d\n", path, kit.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
 	}
 	if x.Incomplete {
 		return kit.ExitError(kit.ExitSome)

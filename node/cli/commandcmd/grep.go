@@ -18,7 +18,9 @@ import (
 
 func (e *CLI) grepCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "grep", ArgsUsage: "PATTERN [COMMAND...]", Usage: "search the output of commands",
+		Name:      "grep",
+		ArgsUsage: "PATTERN [COMMAND...]",
+		Usage:     "search the output of commands",
 		Description: `Searches the stored stdout and stderr of every host for PATTERN, an RE2 regular
 expression. "web1:12:text" is line 12 of stdout, "web1!3:text" line 3 of stderr.
 Lines over 64 KiB are searched in parts.
@@ -55,10 +57,10 @@ func (e *CLI) grep(c *cli.Context) error {
 		return kit.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
 			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
 	}
+
 	if opt.Hosts.Get(c) && opt.Count.Get(c) {
 		return kit.Usagef("--hosts cannot be used with --count")
 	}
-	var ids []fleet.CommandID
 	for _, text := range c.Args().Tail() {
 		if err := run.CheckID(text); err != nil {
 			return err
@@ -71,48 +73,68 @@ func (e *CLI) grep(c *cli.Context) error {
 	case c.Args().Len() > 1 && opt.Last.IsSet(c):
 		return kit.Usagef("--last cannot be used with a COMMAND")
 	}
+
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	for _, text := range c.Args().Tail() {
-		id, err := e.findCommand(c, api, text)
-		if err != nil {
-			return err
-		}
-		ids = append(ids, id)
-	}
-	if len(ids) == 0 {
-		newest, err := run.Newest(c.Context, api, ssm.ListCommandsRequest{}, last)
-		if err != nil {
-			return err
-		}
-		ids = operator.Map(newest.Commands, func(cmd ssm.Command) fleet.CommandID { return fleet.CommandID(cmd.CommandId) })
-		if len(ids) == 0 {
-			return fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
-		}
-		if len(ids) == 1 { // otherwise each line names its command
-			e.Say("searching command " + e.commandLine(newest.Commands[0]))
-		}
+
+	ids, err := e.commandsToSearch(c, api, last)
+	if err != nil {
+		return err
 	}
 	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
 }
 
+// commandsToSearch returns the commands in the arguments, or else up to last of the newest ones.
+func (e *CLI) commandsToSearch(c *cli.Context, api *client.Client, last int) ([]fleet.CommandID, error) {
+	var ids []fleet.CommandID
+	for _, text := range c.Args().Tail() {
+		id, err := e.findCommand(c, api, text)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	if len(ids) > 0 {
+		return ids, nil
+	}
+
+	newest, err := run.Newest(c.Context, api, ssm.ListCommandsRequest{}, last)
+	if err != nil {
+		return nil, err
+	}
+	ids = operator.Map(newest.Commands, func(cmd ssm.Command) fleet.CommandID { return fleet.CommandID(cmd.CommandId) })
+	if len(ids) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "no command has run yet").WithHint(run.SendHint)
+	}
+
+	if len(ids) == 1 { // otherwise each line names its command
+		e.Say("searching command " + e.commandLine(newest.Commands[0]))
+	}
+	return ids, nil
+}
+
 // search searches the output that the commands have so far, and prints the matches.
 func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
-	table, onlyHosts, onlyCounts := kit.Opt.Output.Get(c) == kit.FormTable, opt.Hosts.Get(c), opt.Count.Get(c)
+	table := kit.Opt.Output.Get(c) == kit.FormTable
+	onlyHosts := opt.Hosts.Get(c)
+	onlyCounts := opt.Count.Get(c)
+
 	var head string // line prefix for the current host
 	printedBinary := false
 	if table {
-		s.Each = func(m run.Match) (err error) {
-			if !onlyHosts && !onlyCounts {
-				printedBinary = printedBinary || sending.IsBinary(m.Text)
-				_, err = fmt.Fprintf(e.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
+		s.Each = func(m run.Match) error {
+			if onlyHosts || onlyCounts {
+				return nil
 			}
+			printedBinary = printedBinary || sending.IsBinary(m.Text)
+			_, err := fmt.Fprintf(e.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
 			return err
 		}
 	}
+
 	var found []string
 	incomplete := false
 	for _, id := range ids {
@@ -123,12 +145,15 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
 			fmt.Fprintf(e.Err, "%s: %s with no result yet\n", id, kit.Count(missing, "host"))
 		}
+
 		labels := a.Labels()
 		for _, i := range a.Sorted() {
 			name := kit.EscapeCell(labels[i.InstanceId])
-			if head = name; len(ids) > 1 {
+			head = name
+			if len(ids) > 1 {
 				head = string(id)[:8] + " " + name
 			}
+
 			n, err := s.Host(c.Context, api, id, i, func(err error) {
 				incomplete = true
 				fmt.Fprintf(e.Err, "%s: not searched: %s\n", name, kit.EscapeCell(err.Error()))
@@ -155,6 +180,7 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 			return err
 		}
 	}
+
 	switch {
 	case incomplete:
 		return kit.ExitError(kit.ExitSome)

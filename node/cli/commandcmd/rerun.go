@@ -12,7 +12,9 @@ import (
 
 func (e *CLI) rerunCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "rerun", ArgsUsage: "COMMAND", Usage: "run a command again",
+		Name:      "rerun",
+		ArgsUsage: "COMMAND",
+		Usage:     "run a command again",
 		Description: `Sends a new command with the same document, parameters, user, --concurrency,
 --max-errors, --notify and targets. Label selectors are evaluated again; named hosts
 stay the same. Output and prompts are as in "fleet run".
@@ -43,32 +45,42 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
+
 	r := run.Rerun{Failed: opt.Failed.Get(c)}
 	var err error
-	if r.Options, err = runOptions(c); err != nil {
+	r.Options, err = runOptions(c)
+	if err != nil {
 		return err
 	}
-	if r.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c)); err != nil {
+	r.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
+	if err != nil {
 		return err
 	}
+
 	api, id, end, err := e.resolveCommand(c)
 	if err != nil {
 		return err
 	}
 	defer end()
+
 	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
 	}
-	if r.Sets, err = kit.HostSets(kit.Opt.Node.Get(c)); err != nil {
+	r.Sets, err = kit.HostSets(kit.Opt.Node.Get(c))
+	if err != nil {
 		return err
 	}
 	command, notes, err := run.Again(c.Context, api, d.Command, d.CommandInvocations, r)
-	if e.Notes(notes); err != nil {
+	e.Notes(notes)
+	if err != nil {
 		return err
 	}
+
 	if !kit.Opt.DryRun.Get(c) {
-		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", kit.EscapeCell(kit.FoldViews(command.Nodes)), len(command.Nodes), kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100)))
+		names := kit.EscapeCell(kit.FoldViews(command.Nodes))
+		summary := kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100))
+		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}
 	return sending.On(e.Env).Launch(c, api, command)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/operator/run"
@@ -15,8 +16,12 @@ func (e *CLI) RunCommand() *cli.Command {
 	e.Offer(kit.OneOf(), "run *")
 	e.Offer(kit.OneOf(sending.Shells...), "SHELL")
 	e.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
+
 	return kit.Leaf(&cli.Command{
-		Name: "run", Category: kit.CategoryDaily, ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...", Usage: "run a command on hosts and show the results",
+		Name:      "run",
+		Category:  kit.CategoryDaily,
+		ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...",
+		Usage:     "run a command on hosts and show the results",
 		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.
 If flags select the hosts, it may also start at the first word that is not a flag.
 All later words, including flags, belong to the command.
@@ -85,7 +90,17 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			opt.Comment.Define("`TEXT` to store with the command"),
 			sending.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
 			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
-		}, kit.ArgsFlag(), sending.DocumentFlags(), sending.RateControlFlags("all"), sendFlags(), sending.RolloutFlags(), sending.RequestRoleFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		},
+			kit.ArgsFlag(),
+			sending.DocumentFlags(),
+			sending.RateControlFlags("all"),
+			sendFlags(),
+			sending.RolloutFlags(),
+			sending.RequestRoleFlags(),
+			sending.AnswerFlags(),
+			kit.OutputFlag(),
+			kit.ClientFlags(),
+		),
 	}, 0, -1, e.run)
 }
 
@@ -107,8 +122,10 @@ func (e *CLI) run(c *cli.Context) error {
 	if err := errors.Join(sending.CheckAnswerFlags(c), sending.On(e.Env).CheckCanary(c)); err != nil {
 		return err
 	}
+
 	build := sending.On(e.Env).ScriptToRun
 	if sending.Opt.Document.IsSet(c) {
+		// This adds hosts to --node, so it precedes reading the selection.
 		if err := sending.DocumentWords(c); err != nil {
 			return err
 		}
@@ -116,6 +133,7 @@ func (e *CLI) run(c *cli.Context) error {
 	} else if sending.Opt.ParamFrom.IsSet(c) {
 		return kit.Usagef("--param-from requires --document")
 	}
+
 	selector, err := kit.ReadSelection(c)
 	if err != nil {
 		return err
@@ -128,16 +146,36 @@ func (e *CLI) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	notes, err := command.BindDocument(c.Context, api)
-	if e.Notes(notes); err != nil {
+
+	selector.Role = role
+	if err := e.bindCommand(c, api, command, selector); err != nil {
 		return err
 	}
-	selector.For, selector.Role = command.Permission(), role
+	if !sending.Opt.Stdin.Get(c) && kit.HasPendingInput(e.In) {
+		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
+	}
+
+	if role != "" && !kit.Opt.DryRun.Get(c) {
+		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
+	}
+	return sending.On(e.Env).Launch(c, api, command)
+}
+
+// bindCommand resolves a command's document and its hosts, and prints the notes about them.
+func (e *CLI) bindCommand(c *cli.Context, api *client.Client, command *run.Command, selector targets.Selector) error {
+	notes, err := command.BindDocument(c.Context, api)
+	e.Notes(notes)
+	if err != nil {
+		return err
+	}
+
+	selector.For = command.Permission()
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {
 		return err
@@ -146,23 +184,17 @@ func (e *CLI) run(c *cli.Context) error {
 	if e.ErrTTY {
 		e.Notes(e.Store().ChangedTargets(api, hosts.Saved))
 	}
+
 	if err := e.Where(c, api, hosts); err != nil {
 		return err
 	}
 	if err := e.OnlyOnline(c, api, hosts); err != nil {
 		return err
 	}
+
 	notes, err = command.Bind(c.Context, api, hosts)
-	if e.Notes(notes); err != nil {
-		return err
-	}
-	if !sending.Opt.Stdin.Get(c) && kit.HasPendingInput(e.In) {
-		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
-	}
-	if role != "" && !kit.Opt.DryRun.Get(c) {
-		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
-	}
-	return sending.On(e.Env).Launch(c, api, command)
+	e.Notes(notes)
+	return err
 }
 
 // documentToRun returns the command for --document.
@@ -172,26 +204,37 @@ func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
 	}
 	for _, flag := range kit.FlagNames(sending.Opt.Script, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Timeout) {
 		if c.IsSet(flag) {
-			return nil, kit.Usagef("--%s cannot be used with --document", flag).WithHint("list its parameters with: fleet document show %s", sending.Opt.Document.Get(c))
+			return nil, kit.Usagef("--%s cannot be used with --document", flag).
+				WithHint("list its parameters with: fleet document show %s", sending.Opt.Document.Get(c))
 		}
 	}
+
 	parameters, err := sending.DocumentParameters(c)
 	return run.Document(sending.Opt.Document.Get(c), parameters, options), err
 }
 
 // runOptions reads the flags that scripts, documents and reruns share.
 func runOptions(c *cli.Context) (o run.Options, err error) {
-	o = run.Options{User: opt.User.Get(c), Comment: opt.Comment.Get(c), Concurrency: sending.Opt.Concurrency.Get(c), MaxErrors: sending.Opt.MaxErrors.Get(c)}
-	if o.Notify, err = sending.NotifyOption(c); err != nil {
+	o = run.Options{
+		User:        opt.User.Get(c),
+		Comment:     opt.Comment.Get(c),
+		Concurrency: sending.Opt.Concurrency.Get(c),
+		MaxErrors:   sending.Opt.MaxErrors.Get(c),
+	}
+	o.Notify, err = sending.NotifyOption(c)
+	if err != nil {
 		return o, err
 	}
+
 	if sending.Opt.DeliverWithin.IsSet(c) {
-		if o.DeliverWithin, err = sending.Opt.DeliverWithin.Duration(c); err != nil {
+		o.DeliverWithin, err = sending.Opt.DeliverWithin.Duration(c)
+		if err != nil {
 			return o, err
 		}
 	}
 	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
-		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).WithHint("to skip offline hosts, use --online")
+		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).
+			WithHint("to skip offline hosts, use --online")
 	}
 	return o, sending.CheckRateControl(c)
 }
