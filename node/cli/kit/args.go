@@ -55,13 +55,16 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 	if strings.TrimSpace(line) == "" {
 		return "", "", Usagef("the command is empty").WithHint(run.SendHint)
 	}
+
 	if mode == ArgsExact {
 		if shell == run.PowerShell {
-			return "", "", Usagef("exact arguments are not supported with PowerShell").WithHint("use --args join and PowerShell's own quoting")
+			return "", "", Usagef("exact arguments are not supported with PowerShell").
+				WithHint("use --args join and PowerShell's own quoting")
 		}
 		if err := operator.CheckText(line); err != nil {
 			return "", "", Usagef("invalid command: %s", err).WithHint("send binary data with --stdin")
 		}
+
 		exact := ExactLine(words)
 		if exact != line && shell == run.Auto {
 			return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
@@ -71,7 +74,8 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 
 	posixQuotes := false
 	if mode == ArgsAuto {
-		guess := guessLine(quoteCode(words, shell), shell != run.PowerShell && !strings.HasPrefix(line, "#!"))
+		posix := shell != run.PowerShell && !strings.HasPrefix(line, "#!")
+		guess := guessLine(quoteCode(words, shell), posix)
 		posixQuotes = strings.Count(guess, escapedQuote) > strings.Count(line, escapedQuote)
 		line = guess
 	}
@@ -110,10 +114,13 @@ func Ambiguous(words []string) bool {
 func guessLine(words []string, posix bool) string {
 	parts := slices.Clone(words)
 	for i, w := range words {
-		if i > 0 && (w == "" || strings.ContainsAny(w, " \t\n")) && !strings.ContainsAny(w, "|&;<>$`\\\"'*?") {
+		needsQuotes := w == "" || strings.ContainsAny(w, " \t\n")
+		hasSyntax := strings.ContainsAny(w, "|&;<>$`\\\"'*?")
+		if i > 0 && needsQuotes && !hasSyntax {
 			parts[i] = run.Quote(w)
 		}
 	}
+
 	for posix && !slices.Equal(parts, words) {
 		script, err := parseShell(parts)
 		if err != nil {
@@ -137,23 +144,28 @@ func parseShell(parts []string) (*syntax.File, error) {
 // but that the shell would treat as a program name, as in: true && 'uname -s'. It reports
 // whether it changed any part.
 func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) {
-	quotedAt, offset := map[uint]int{}, 0
+	quotedAt := map[uint]int{} // the index of each quoted part, by its offset in the script
+	offset := 0
 	for i, part := range parts {
 		if part != words[i] {
 			quotedAt[uint(offset)] = i
 		}
 		offset += len(part) + 1
 	}
+
 	syntax.Walk(script, func(node syntax.Node) bool {
 		call, ok := node.(*syntax.CallExpr)
 		if !ok {
 			return true
 		}
+
+		// The program is the first word that is not a wrapper.
 		for n, arg := range call.Args {
 			if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
 				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
 				if !wrapperArgument && !mayBeProgram(words[i]) {
-					parts[i], changed = words[i], true
+					parts[i] = words[i]
+					changed = true
 				}
 				break
 			}

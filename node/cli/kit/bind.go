@@ -18,7 +18,8 @@ import (
 // Bind returns a struct of flags, each named after its field (DryRun is --dry-run) or its tag "flag".
 func Bind[Flags any]() (flags Flags) {
 	for field, value := range reflect.ValueOf(&flags).Elem().Fields() {
-		value.FieldByName("Name").SetString(cmp.Or(field.Tag.Get("flag"), flagName(field.Name)))
+		name := cmp.Or(field.Tag.Get("flag"), flagName(field.Name))
+		value.FieldByName("Name").SetString(name)
 	}
 	return flags
 }
@@ -26,8 +27,13 @@ func Bind[Flags any]() (flags Flags) {
 func flagName(field string) string {
 	var name []rune
 	for i, r := range field {
-		if i > 0 && unicode.IsUpper(r) && (!unicode.IsUpper(rune(field[i-1])) || i+1 < len(field) && unicode.IsLower(rune(field[i+1]))) {
-			name = append(name, '-')
+		if i > 0 && unicode.IsUpper(r) {
+			// An acronym is one word: SSHKey is --ssh-key.
+			followsUpper := unicode.IsUpper(rune(field[i-1]))
+			precedesLower := i+1 < len(field) && unicode.IsLower(rune(field[i+1]))
+			if !followsUpper || precedesLower {
+				name = append(name, '-')
+			}
 		}
 		name = append(name, unicode.ToLower(r))
 	}

@@ -75,10 +75,12 @@ func Leaf(c *cli.Command, minArgs, maxArgs int, action func(c *cli.Context) erro
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
 		text := err.Error()
 		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
-			text = "--" + strings.TrimSuffix(flag, ": parse error") + " takes no value" // omit the value, which may be a secret: --secret=...
+			// Omit the value, which may be a secret: --secret=...
+			text = "--" + strings.TrimSuffix(flag, ": parse error") + " takes no value"
 		}
 		return Usagef("%s: %s", c.HelpName, text)
 	}
+
 	c.HideHelp = true
 	c.Action = func(ctx *cli.Context) error {
 		n := ctx.Args().Len()
@@ -89,7 +91,9 @@ func Leaf(c *cli.Command, minArgs, maxArgs int, action func(c *cli.Context) erro
 			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(maxArgs)).
 				WithHint("fleet %s --help", CommandName(ctx))
 		}
-		return offerStale(ctx, action(ctx))
+
+		err := action(ctx)
+		return offerStale(ctx, err)
 	}
 	return c
 }
@@ -103,8 +107,9 @@ func offerStale(ctx *cli.Context, err error) error {
 	if !errors.As(err, &e) || strings.Contains(fleet.HintOf(err), "--stale") {
 		return err
 	}
-	offered := fleet.Errorf(e.Kind, "%w", err)
-	return offered.WithHint("%s", strings.TrimPrefix(fleet.HintOf(err)+"; to read one host's possibly outdated copy, use --stale", "; "))
+
+	hint := strings.TrimPrefix(fleet.HintOf(err)+"; to read one host's possibly outdated copy, use --stale", "; ")
+	return fleet.Errorf(e.Kind, "%w", err).WithHint("%s", hint)
 }
 
 // CommandName is the path of the running command: "node ls".
@@ -134,6 +139,7 @@ func FlagRow(f cli.Flag) [2]string {
 	if _, isBool := f.(*cli.BoolFlag); !isBool {
 		value = " " + FirstOf(ValueName(usage), "VALUE")
 	}
+
 	long := f.Names()[0]
 	text := "    --" + long + value
 	for _, n := range f.Names()[1:] {

@@ -75,7 +75,8 @@ func (e *Env) OfferCommon() {
 func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
 	for _, key := range keys {
 		for n := len(path); n >= 0; n-- {
-			if f := e.offers[strings.Join(append(Names(path[:n]), key), " ")]; f != nil {
+			scoped := strings.Join(append(Names(path[:n]), key), " ")
+			if f := e.offers[scoped]; f != nil {
 				return f(e, typed)
 			}
 		}
@@ -124,6 +125,7 @@ func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) 
 	if len(words) == 0 {
 		words = []string{""}
 	}
+
 	r := e.NewCompleter(ctx).Completions(tree, words)
 	last := words[len(words)-1]
 	fmt.Fprintln(e.Out, FirstOf(r.Mode, ModeValues))
@@ -134,67 +136,111 @@ func (e *Env) Complete(ctx context.Context, tree []*cli.Command, args []string) 
 	}
 }
 
-// Completions returns the candidates for the last word.
-func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
-	var path []*cli.Command
-	below := tree
+// cursor describes the position of the last word in a command line.
+type cursor struct {
+	path          []*cli.Command // the commands named so far
+	below         []*cli.Command // the subcommands that can follow
+	waiting       cli.Flag       // the flag whose value comes next
+	onlyArguments bool           // no more flags can follow
+}
+
+// inRun reports whether the command is "fleet run".
+func (at cursor) inRun() bool { return at.path[0].Name == "run" }
+
+// scan reads the words before the cursor, and records their flags and arguments in e. It returns
+// false if they name an unknown command.
+func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok bool) {
+	at.below = tree
 	e.arguments = nil
-	var waiting cli.Flag // the flag whose value comes next
-	onlyArguments := false
-	for _, word := range words[:len(words)-1] {
+
+	for _, word := range words {
 		switch {
-		case waiting != nil:
-			e.Given[waiting.Names()[0]] = word
-			waiting = nil
-		case !onlyArguments && word == "--":
-			onlyArguments = true
-		case !onlyArguments && len(word) > 1 && word[0] == '-':
+		case at.waiting != nil:
+			e.Given[at.waiting.Names()[0]] = word
+			at.waiting = nil
+
+		case !at.onlyArguments && word == "--":
+			at.onlyArguments = true
+
+		case !at.onlyArguments && len(word) > 1 && word[0] == '-':
 			name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-			if flag := FindFlag(path, below, name); flag != nil {
-				e.Given[flag.Names()[0]] = value
-				if _, isBool := flag.(*cli.BoolFlag); !isBool && !hasValue {
-					waiting = flag
-				}
-			}
-		case len(below) > 0:
-			if word == "help" && len(path) == 0 {
+			flag := FindFlag(at.path, at.below, name)
+			if flag == nil {
 				continue
 			}
-			c := Find(below, word)
-			if c == nil {
-				return Completion{}
+			e.Given[flag.Names()[0]] = value
+			if _, isBool := flag.(*cli.BoolFlag); !isBool && !hasValue {
+				at.waiting = flag
 			}
-			path, below = append(path, c), c.Subcommands
-		case path[0].Name == "run" && !onlyArguments && !e.selected():
+
+		case len(at.below) > 0:
+			if word == "help" && len(at.path) == 0 {
+				continue
+			}
+			command := Find(at.below, word)
+			if command == nil {
+				return at, false
+			}
+			at.path = append(at.path, command)
+			at.below = command.Subcommands
+
+		case e.expectsHosts(at):
 			e.Given["node"] = word
+
 		default:
-			if path[0].Name == "runbook" && path[len(path)-1].Name == "run" && len(e.arguments) == 0 {
+			startsRunbook := at.path[0].Name == "runbook" && at.path[len(at.path)-1].Name == "run"
+			if startsRunbook && len(e.arguments) == 0 {
 				e.Given["runbook"] = word
 			}
 			e.arguments = append(e.arguments, word)
-			onlyArguments = onlyArguments || path[0].Name == "run" && e.Given["document"] == "" // the rest is the remote command
+			if at.inRun() && e.Given["document"] == "" {
+				at.onlyArguments = true // the rest is the remote command
+			}
 		}
 	}
+	return at, true
+}
+
+// Completions returns the candidates for the last word.
+func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
+	at, ok := e.scan(tree, words[:len(words)-1])
+	if !ok {
+		return Completion{}
+	}
+
 	last := words[len(words)-1]
 	switch {
-	case waiting != nil:
-		return e.FlagValues(path, waiting, "", last)
-	case !onlyArguments && strings.HasPrefix(last, "-"):
-		if name, value, ok := strings.Cut(last, "="); ok {
-			if flag := FindFlag(path, below, strings.TrimLeft(name, "-")); flag != nil {
-				return e.FlagValues(path, flag, name+"=", value)
-			}
-			return Completion{}
-		}
-		return e.flagNames(path)
-	case len(below) > 0:
-		return commandNames(below)
-	case len(path) == 0:
+	case at.waiting != nil:
+		return e.FlagValues(at.path, at.waiting, "", last)
+	case !at.onlyArguments && strings.HasPrefix(last, "-"):
+		return e.completeFlag(at, last)
+	case len(at.below) > 0:
+		return commandNames(at.below)
+	case len(at.path) == 0:
 		return Completion{}
-	case path[0].Name == "run" && !onlyArguments && !e.selected() && e.Given["document"] == "":
-		return e.valuesOf(path, last, "SET")
+	case e.expectsHosts(at) && e.Given["document"] == "":
+		return e.valuesOf(at.path, last, "SET")
 	}
-	return e.ArgumentValues(path, len(e.arguments), last)
+	return e.ArgumentValues(at.path, len(e.arguments), last)
+}
+
+// completeFlag completes the name of a flag, or the value in --name=value.
+func (e *Completer) completeFlag(at cursor, typed string) Completion {
+	name, value, hasValue := strings.Cut(typed, "=")
+	if !hasValue {
+		return e.flagNames(at.path)
+	}
+
+	flag := FindFlag(at.path, at.below, strings.TrimLeft(name, "-"))
+	if flag == nil {
+		return Completion{}
+	}
+	return e.FlagValues(at.path, flag, name+"=", value)
+}
+
+// expectsHosts reports whether the next argument is the SET of "fleet run SET".
+func (e *Completer) expectsHosts(at cursor) bool {
+	return at.inRun() && !at.onlyArguments && !e.selected()
 }
 
 // selected reports whether the "fleet run" command line already selects hosts.
@@ -224,11 +270,15 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 		r.Values = append(r.Values, candidate{"--version", "print the version"})
 		return r
 	}
+
 	for _, f := range path[len(path)-1].Flags {
 		name := f.Names()[0]
 		_, repeated := f.(*cli.StringSliceFlag)
 		_, given := e.Given[name]
-		if v, ok := f.(cli.VisibleFlag); ok && !v.IsVisible() || given && !repeated {
+		if given && !repeated {
+			continue
+		}
+		if v, ok := f.(cli.VisibleFlag); ok && !v.IsVisible() {
 			continue
 		}
 		r.Values = append(r.Values, candidate{"--" + name, FlagRow(f)[1]})
@@ -238,7 +288,8 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 
 // FlagValues returns the candidate values of a flag, each preceded by prefix.
 func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
-	name, kind := f.Names()[0], Placeholder(f)
+	name := f.Names()[0]
+	kind := Placeholder(f)
 	if kind == "NAME" {
 		kind = "" // NAME refers to the command's resource type only as a positional argument
 	}
@@ -270,7 +321,11 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 	if n == 0 && strings.HasPrefix(c.ArgsUsage, OptionalUser) {
 		return e.completeLogin(typed)
 	}
-	if (c.Name == "run" || c.Name == "put" && n > 0) && e.Given["document"]+e.Given["runbook"] != "" {
+
+	// The first argument of "put" is the name to store.
+	takesParameters := c.Name == "run" || (c.Name == "put" && n > 0)
+	hasParameters := e.Given["document"] != "" || e.Given["runbook"] != ""
+	if takesParameters && hasParameters {
 		return e.valuesOf(path, typed, "--param")
 	}
 
@@ -292,6 +347,7 @@ func (e *Completer) labelValues(typed string) Completion {
 	if strings.Contains(typed, "=") {
 		return Completion{Values: all}
 	}
+
 	r := Completion{Mode: ModeNoSpace}
 	for _, label := range all {
 		key, _, _ := strings.Cut(label.Value, "=")
@@ -326,13 +382,15 @@ func ShellWords(line string) []string {
 	began := false
 	quote := rune(0)
 	escaped := false
+
 	for _, r := range line {
 		switch {
 		case escaped:
 			word.WriteRune(r)
 			escaped = false
 		case r == '\\' && quote != '\'':
-			escaped, began = true, true
+			escaped = true
+			began = true
 		case quote != 0:
 			if r == quote {
 				quote = 0
@@ -340,7 +398,8 @@ func ShellWords(line string) []string {
 				word.WriteRune(r)
 			}
 		case r == '\'' || r == '"':
-			quote, began = r, true
+			quote = r
+			began = true
 		case unicode.IsSpace(r):
 			if began {
 				words = append(words, word.String())

@@ -77,7 +77,8 @@ func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.Act
 		defer api.Close()
 
 		err = e.withOmissions(c, func() error { return action(c, api) })
-		if e.afterAction != nil && (err == nil || errors.As(err, new(ExitError))) {
+		ranToEnd := err == nil || errors.As(err, new(ExitError))
+		if e.afterAction != nil && ranToEnd {
 			e.afterAction(api)
 		}
 		return err
@@ -94,6 +95,7 @@ func (e *Env) ConnectWith(c *cli.Context, prepare func(identity.Credential, *cli
 	if err := CheckForm(c); err != nil && Opt.Output.IsSet(c) {
 		return nil, err
 	}
+
 	cred, path, opts, err := e.ClientOptions(c)
 	if err != nil {
 		return nil, err
@@ -103,6 +105,7 @@ func (e *Env) ConnectWith(c *cli.Context, prepare func(identity.Credential, *cli
 	if err != nil {
 		return nil, err
 	}
+
 	e.askFrom = api.AskFrom()
 	if err := e.checkLabels(c, api); err != nil {
 		api.Close()
@@ -117,15 +120,33 @@ func (e *Env) ClientOptions(c *cli.Context) (cred identity.Credential, path stri
 	if cred, path, err = e.Credential(c); err != nil {
 		return cred, path, opts, e.NameFleet(c, err)
 	}
-	opts = client.Options{Dial: e.Dial, Now: e.Now, Stale: Opt.Stale.Get(c), Command: RunningCommand(c), Agent: e.Local(c)}
-	if opts.Addresses, err = e.Addresses(c); err == nil && c.Command.Name != "run" && c.Command.Name != "cp" {
+
+	opts = client.Options{
+		Dial:    e.Dial,
+		Now:     e.Now,
+		Stale:   Opt.Stale.Get(c),
+		Command: RunningCommand(c),
+		Agent:   e.Local(c),
+	}
+	opts.Addresses, err = e.Addresses(c)
+	if err != nil {
+		return cred, path, opts, err
+	}
+
+	// The --timeout of "fleet run" and "fleet cp" applies to the hosts, not to each request.
+	if c.Command.Name != "run" && c.Command.Name != "cp" {
 		opts.Timeout, err = Opt.Timeout.Duration(c)
+		if err != nil {
+			return cred, path, opts, err
+		}
 	}
-	if err == nil {
-		err = e.Unlock(c.Context, &cred)
+
+	// Unlock last, so that a mistake in a flag is reported before the prompt for a passphrase.
+	if err := e.Unlock(c.Context, &cred); err != nil {
+		return cred, path, opts, err
 	}
-	e.Sent = e.Sent || err == nil
-	return cred, path, opts, err
+	e.Sent = true
+	return cred, path, opts, nil
 }
 
 // RunningCommand returns the name of the running command, such as "param get".
@@ -145,17 +166,23 @@ func (e *Env) ConnectWithin(c *cli.Context) (_ *client.Client, end func(), err e
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cancel := func() {}
 	if d > 0 {
-		c.Context, cancel = context.WithTimeoutCause(c.Context, d,
-			fleet.Errorf(fleet.Unknown, "timed out after %s", d).WithHint("allow more time with --timeout DURATION"))
+		timedOut := fleet.Errorf(fleet.Unknown, "timed out after %s", d).WithHint("allow more time with --timeout DURATION")
+		c.Context, cancel = context.WithTimeoutCause(c.Context, d, timedOut)
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		cancel()
 		return nil, nil, err
 	}
-	return api, func() { api.Close(); cancel() }, nil
+	end = func() {
+		api.Close()
+		cancel()
+	}
+	return api, end, nil
 }
 
 // Addresses returns the addresses from --connect or FLEET_ADDRESS, if any.
@@ -198,13 +225,16 @@ func RemoveEach[Name, Req, Resp any](e *Env, parse func(string) (Name, error), o
 			}
 			names = append(names, name)
 		}
+
 		api, err := e.Connect(c)
 		if err != nil {
 			return err
 		}
 		defer api.Close()
+
 		for _, name := range names {
-			if err := e.IgnoreNotFound(op.Call(c.Context, api, request(name), nil)); err != nil {
+			err := op.Call(c.Context, api, request(name), nil)
+			if err := e.IgnoreNotFound(err); err != nil {
 				return err
 			}
 		}
@@ -224,5 +254,8 @@ func FormChecked(action cli.ActionFunc) cli.ActionFunc {
 
 // CallOnce connects for a single operation.
 func CallOnce[Req, Resp any](e *Env, c *cli.Context, op ops.Op[Req, Resp], req Req, resp *Resp) error {
-	return e.Connected(func(c *cli.Context, api *client.Client) error { return op.Call(c.Context, api, req, resp) })(c)
+	call := e.Connected(func(c *cli.Context, api *client.Client) error {
+		return op.Call(c.Context, api, req, resp)
+	})
+	return call(c)
 }

@@ -34,6 +34,7 @@ func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
 		return nil, Usagef("the backup requires a key or a passphrase").
 			WithHint("use %s, or put the passphrase in a file and set %s to its path", flag, BackupPassphraseFile)
 	}
+
 	if fresh {
 		return e.NewPassphraseOf("the backup", BackupPassphraseFile)
 	}
@@ -60,18 +61,24 @@ func (e *Env) Choose(c *cli.Context) (credentials.Choice, error) {
 
 // ChooseNamed is like Choose, with explicit values for --credential and --context.
 func (e *Env) ChooseNamed(path, name string) (credentials.Choice, error) {
-	reason := "--credential"
 	if path != "" && name != "" {
 		return credentials.Choice{}, Usagef("--credential cannot be used with --context: both select a credential")
 	}
-	if path == "" && name == "" {
-		path, name, reason = e.Getenv("FLEET_CREDENTIAL"), e.Getenv("FLEET_CONTEXT"), "FLEET_CREDENTIAL"
-		if path == "" {
-			reason = "FLEET_CONTEXT"
-		}
-	} else if path == "" {
+
+	var reason string // the flag or variable that made the choice
+	switch {
+	case path != "":
+		reason = "--credential"
+	case name != "":
 		reason = "--context"
+	case e.Getenv("FLEET_CREDENTIAL") != "":
+		reason = "FLEET_CREDENTIAL"
+		path = e.Getenv(reason)
+	default:
+		reason = "FLEET_CONTEXT"
+		name = e.Getenv(reason)
 	}
+
 	isKey := strings.HasPrefix(strings.TrimSpace(path), "{") // CI systems store secrets as values, not files
 	switch {
 	case isKey && reason == "--credential":
@@ -102,6 +109,7 @@ func OperatorName(host string) fleet.OperatorName {
 	if u, err := user.Current(); err == nil {
 		who = u.Username
 	}
+
 	short, _, _ := strings.Cut(host, ".")
 	name := fleet.OperatorName(who + "@" + short)
 	if _, err := fleet.ParseOperatorName(string(name)); err != nil {
@@ -120,22 +128,28 @@ func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.Priva
 	if err != nil || !file.InAgent {
 		return e.OpenRootKeyWith(c, e.RootPassphrase)
 	}
-	return file, identity.AgentKey(file.Public(), e.SSHAgent()), e.SSHAgent().Check(c.Context, file.Public())
+
+	agent := e.SSHAgent()
+	key := identity.AgentKey(file.Public(), agent)
+	return file, key, agent.Check(c.Context, file.Public())
 }
 
 // OpenRootKeyWith reads the root key from the file named by --root-key, and rejects an agent
 // file. A command that decrypts with the key must use it instead of OpenRootKey.
 func (e *Env) OpenRootKeyWith(c *cli.Context, passphrase func() ([]byte, error)) (*identity.RootKeyFile, identity.PrivateKey, error) {
 	if Opt.RootKey.Get(c) == "" {
-		return nil, identity.PrivateKey{}, Usagef("--root-key is required").WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
+		return nil, identity.PrivateKey{}, Usagef("--root-key is required").
+			WithHint("use --root-key FILE with the file that \"fleet init\" wrote")
 	}
 	if path := Opt.RootKey.Get(c); identity.IsJoinToken(path) && len(path) > 100 {
 		return nil, identity.PrivateKey{}, fleet.Errorf(fleet.NotFound, "--root-key takes a file, but this is a join token").
 			WithHint("specify the file that \"fleet init --root-key\" created")
 	}
+
 	file, root, err := identity.OpenRootKeyFile(Opt.RootKey.Get(c), passphrase)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
-		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
+		err = fleet.Errorf(fleet.NotFound, "--root-key: %w", path).
+			WithHint("specify the file that \"fleet init\" wrote, and check that its storage is mounted")
 	}
 	return file, root, err
 }

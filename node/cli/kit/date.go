@@ -14,7 +14,9 @@ var timeForms = []string{"2006-1-2 15:04", "2006-1-2T15:04", "2006-1-2 15:04:05"
 // parseEnd parses an expiry time. A date without a time means the end of that day in the local
 // time zone.
 func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
-	text = strings.Join(strings.Fields(strings.ReplaceAll(text, ",", " ")), " ")
+	text = strings.ReplaceAll(text, ",", " ")
+	text = strings.Join(strings.Fields(text), " ")
+
 	if d, err := operator.ParseDuration(text); err == nil && d > 0 {
 		return now.Add(d), true
 	}
@@ -26,23 +28,26 @@ func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
 			return t, true
 		}
 	}
-	days := func(y int, m time.Month, d int) (time.Time, bool) {
-		return time.Date(y, m, d+1, 0, 0, 0, 0, now.Location()), true
+
+	endOfDay := func(y int, m time.Month, d int) time.Time {
+		return time.Date(y, m, d+1, 0, 0, 0, 0, now.Location())
 	}
 	for _, form := range operator.DayForms {
 		if t, err := time.ParseInLocation(form, text, now.Location()); err == nil {
-			return days(t.Date())
+			return endOfDay(t.Date()), true
 		}
 	}
+
 	y, m, d := now.Date()
 	for ahead, word := range []string{"today", "tomorrow"} {
 		if strings.EqualFold(text, word) {
-			return days(y, m, d+ahead)
+			return endOfDay(y, m, d+ahead), true
 		}
 	}
 	for ahead := range 7 {
-		if name := now.AddDate(0, 0, ahead).Weekday().String(); strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
-			return days(y, m, d+ahead)
+		weekday := now.AddDate(0, 0, ahead).Weekday().String()
+		if strings.EqualFold(text, weekday) || strings.EqualFold(text, weekday[:3]) {
+			return endOfDay(y, m, d+ahead), true
 		}
 	}
 	return time.Time{}, false
@@ -54,9 +59,11 @@ func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
 	if !Opt.Until.IsSet(c) {
 		return 0, nil
 	}
+
 	end, ok := parseEnd(text, now)
 	if !ok {
-		return 0, Usagef("invalid --until %q: expected a date or time", text).WithHint("for example 2027-03-31, friday, 30d or \"2027-03-31 18:00\"")
+		return 0, Usagef("invalid --until %q: expected a date or time", text).
+			WithHint("for example 2027-03-31, friday, 30d or \"2027-03-31 18:00\"")
 	}
 	if !end.After(now) {
 		return 0, Usagef("--until %q is in the past", text)
@@ -68,8 +75,12 @@ func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
 func (f String) Days(c *cli.Context, limit int) (int, error) {
 	const day = 24 * time.Hour
 	age, err := f.Duration(c)
-	if f.IsSet(c) && (err != nil || age%day != 0 || age < day || int(age/day) > limit) {
+	days := int(age / day)
+
+	wholeDays := err == nil && age%day == 0
+	inRange := days >= 1 && days <= limit
+	if f.IsSet(c) && (!wholeDays || !inRange) {
 		return 0, Usagef("invalid --%s %.40q: expected whole days, from 1d to %dd", f.Name, f.Get(c), limit)
 	}
-	return int(age / day), nil
+	return days, nil
 }

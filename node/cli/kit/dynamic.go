@@ -41,24 +41,31 @@ type Source struct {
 	Ask   func(context.Context, *client.Client) ([]string, error) // returns values in the format of Described
 }
 
-const dynamicNodes, dynamicLabels = "nodes", "labels"
+const (
+	dynamicNodes  = "nodes"
+	dynamicLabels = "labels"
+)
 
 var (
-	HostSource  = Source{dynamicNodes, validHost, askNodes(dynamicNodes)}
-	labelSource = Source{dynamicLabels, validLabel, askNodes(dynamicLabels)}
+	HostSource  = Source{Key: dynamicNodes, Valid: validHost, Ask: askNodes(dynamicNodes)}
+	labelSource = Source{Key: dynamicLabels, Valid: validLabel, Ask: askNodes(dynamicLabels)}
 )
 
 // Described joins a candidate and its description.
-func Described(value, about string) string { return value + "	" + oneLine.Replace(about) }
+func Described(value, about string) string { return value + "\t" + oneLine.Replace(about) }
 
 // Parses returns a predicate that reports whether parse accepts a string.
 func Parses[T any](parse func(string) (T, error)) func(string) bool {
-	return func(value string) bool { _, err := parse(value); return err == nil }
+	return func(value string) bool {
+		_, err := parse(value)
+		return err == nil
+	}
 }
 
 func validHost(value string) bool {
 	return Parses(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
 }
+
 func ValidName(value string) bool {
 	return entry.CheckDefinitionName(strings.TrimSuffix(value, "=")) == nil
 }
@@ -70,13 +77,14 @@ func validLabel(value string) bool {
 
 // StoredNames completes the names of a definition type.
 func StoredNames(typ string) CompleteFunc {
-	return Source{typ, ValidName, func(ctx context.Context, api *client.Client) ([]string, error) {
+	ask := func(ctx context.Context, api *client.Client) ([]string, error) {
 		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
 		if err != nil {
 			return nil, err
 		}
 		return definitions.Names(found.Definitions), nil
-	}}.Complete
+	}
+	return Source{Key: typ, Valid: ValidName, Ask: ask}.Complete
 }
 
 // CompleteWithin is the completion timeout. It is short because the user waits at each Tab.
@@ -123,7 +131,9 @@ func (s Source) Filter(all []string, typed string) Completion {
 	var r []candidate
 	for _, v := range all {
 		value, about, _ := strings.Cut(v, "\t")
-		if s.Key == dynamicNodes && strings.HasPrefix(value, "mi-") != strings.HasPrefix(typed, "mi-") {
+		isID := strings.HasPrefix(value, "mi-")
+		wantsID := strings.HasPrefix(typed, "mi-")
+		if s.Key == dynamicNodes && isID != wantsID {
 			continue // offer names, unless the user started typing an ID
 		}
 		if safeWord().MatchString(value) && s.Valid(value) && strings.HasPrefix(value, typed) {
@@ -136,12 +146,14 @@ func (s Source) Filter(all []string, typed string) Completion {
 	return Completion{Values: r}
 }
 
+// lookup returns the values of a source from the local agent, the cache or the voters.
 func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	kind := s.Key
 	c, err := e.lineContext(ctx)
 	if err != nil {
 		return nil
 	}
+
 	var local []string
 	if kind == dynamicNodes || kind == dynamicLabels {
 		if nodes, err := e.Local(c).Nodes(ctx); err == nil {
@@ -151,36 +163,41 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 			})
 		}
 	}
+
 	cred, path, err := e.Credential(c)
 	if err != nil {
 		return local
 	}
 	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
-	o := e.readCompletionCache(file)
+	cache := e.readCompletionCache(file)
 	if cred.Key.Protection() == identity.BySSHAgent && e.Getenv("FLEET_COMPLETE_WITH_AGENT") == "1" {
 		cred.Key = identity.AgentKey(cred.Key.Public(), sshagent.Agent{Socket: e.Getenv(sshagent.SocketVariable)})
 	}
+
 	// A locked key would prompt: for its passphrase, or in ssh-agent for a confirmation.
-	if _, fresh := o.Values[kind]; !fresh && !cred.Key.Locked() {
+	if _, fresh := cache.Values[kind]; !fresh && !cred.Key.Locked() {
 		api, err := e.openStale(ctx, c, cred, path)
 		if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
 			return nil
 		}
 		if err == nil {
 			defer api.Close()
-			o.Limited, o.Values = api.Limited(), nil
-			if local == nil || o.Limited {
+			cache.Limited = api.Limited()
+			cache.Values = nil
+			if local == nil || cache.Limited {
 				if values, err := s.Ask(ctx, api); err == nil {
-					o.Values = map[string][]string{kind: values}
+					cache.Values = map[string][]string{kind: values}
 				}
 			}
-			e.writeCompletionCache(file, o)
+			e.writeCompletionCache(file, cache)
 		}
 	}
-	if local != nil && !o.Limited {
+
+	// The local agent lists hosts regardless of the credential's roles.
+	if local != nil && !cache.Limited {
 		return local
 	}
-	return o.Values[kind]
+	return cache.Values[kind]
 }
 
 // lineContext returns a context with the connection flags typed so far.
@@ -198,11 +215,13 @@ func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 			}
 		}
 	}
+
 	c := cli.NewContext(cli.NewApp(), set, nil)
 	c.Context = ctx
 	return c, nil
 }
 
+// ofNodes returns the sorted candidates of a kind for n hosts. get returns a host's name, ID and labels.
 func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[string]string)) []string {
 	var all []string
 	for i := range n {
@@ -219,6 +238,7 @@ func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[stri
 			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
 		}
 	}
+
 	slices.SortFunc(all, nodeset.Compare)
 	return slices.Compact(all)
 }
@@ -245,6 +265,7 @@ func askNodes(kind string) func(context.Context, *client.Client) ([]string, erro
 			more, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: r.NextToken})
 			r.Nodes = append(r.Nodes, more...)
 		}
+
 		return ofNodes(kind, len(r.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
 			n := r.Nodes[i]
 			return n.Name, n.InstanceId, n.Labels
@@ -258,13 +279,13 @@ var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
 // directory.
 func (e *Env) completeFile(credential string) string {
 	dir := e.Getenv("XDG_CACHE_HOME")
-	switch {
-	case filepath.IsAbs(dir):
-	case e.Home != "":
+	if !filepath.IsAbs(dir) {
+		if e.Home == "" {
+			return ""
+		}
 		dir = filepath.Join(e.Home, ".cache")
-	default:
-		return ""
 	}
+
 	sum := fleet.Sum([]byte(credential))
 	return filepath.Join(dir, "fleet", "complete-"+sum.String()[:16])
 }
@@ -283,6 +304,7 @@ func (e *Env) readCompletionCache(path string) completionCache {
 	if err != nil {
 		return completionCache{}
 	}
+
 	if e.Now().Sub(info.ModTime()).Abs() > completeCacheTTL {
 		o.Values = nil
 	}
@@ -306,9 +328,13 @@ func parseCompletionCache(b []byte) (*completionCache, error) {
 // writeCompletionCache caches completions. Errors are ignored, because the next completion can
 // query the fleet again.
 func (e *Env) writeCompletionCache(path string, o completionCache) {
-	if path == "" || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
+	if path == "" {
 		return
 	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return
+	}
+
 	o.Version = 1
 	b, err := json.Marshal(o)
 	if err != nil || len(b) > maxCompleteFile {

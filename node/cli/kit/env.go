@@ -113,6 +113,7 @@ func (r *Results) Write(b []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	n, err := r.W.Write(b)
 	if err != nil {
 		if path, ok := errors.AsType[*fs.PathError](err); ok {
@@ -153,10 +154,13 @@ func (e *Env) Fail(err error) int {
 	if silent, ok := errors.AsType[ExitError](err); ok {
 		return int(silent)
 	}
-	fmt.Fprintf(e.Err, "%s %s\n", e.Paint(e.ErrTTY, Red, "error:"), indentRest(Escape(WithoutSecrets(errorText(err)))))
+
+	text := Escape(WithoutSecrets(errorText(err)))
+	fmt.Fprintf(e.Err, "%s %s\n", e.Paint(e.ErrTTY, Red, "error:"), indentRest(text))
 	if hint := HintOf(err); hint != "" {
 		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Bold, "hint:"), indentRest(Escape(WithoutSecrets(hint))))
 	}
+
 	if !e.Sent && fleet.KindOf(err) == fleet.Invalid {
 		return ExitUsage
 	}
@@ -212,6 +216,7 @@ func UnavailableAsNoQuorum(err error) error {
 	return fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
 }
 
+// Styles for Paint, as ANSI SGR codes.
 const (
 	Red    = "31"
 	Green  = "32"

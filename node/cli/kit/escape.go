@@ -8,7 +8,10 @@ import (
 	"fleet/node/operator/doctor"
 )
 
-var Escape, escapeWith = operator.Escape, operator.EscapeExcept
+var (
+	Escape     = operator.Escape
+	escapeWith = operator.EscapeExcept
+)
 
 // EscapeCell is like Escape, for text that must stay on one line.
 func EscapeCell(s string) string {
@@ -37,6 +40,8 @@ type EscapeWriter struct {
 
 func (e *EscapeWriter) Write(b []byte) (int, error) {
 	all := append(e.rest, b...)
+
+	// Hold back an incomplete last character, which Escape would treat as invalid UTF-8.
 	whole := len(all)
 	for i := 1; i < utf8.UTFMax && i <= len(all); i++ {
 		if start := len(all) - i; utf8.RuneStart(all[start]) {
@@ -47,6 +52,7 @@ func (e *EscapeWriter) Write(b []byte) (int, error) {
 		}
 	}
 	e.rest = append([]byte(nil), all[whole:]...)
+
 	if _, err := io.WriteString(e.W, Escape(string(all[:whole]))); err != nil {
 		return 0, err
 	}

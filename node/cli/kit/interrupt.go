@@ -25,14 +25,18 @@ func Interruptible(cmd *cli.Command) *cli.Command {
 	if action == nil {
 		return cmd
 	}
+
 	cmd.Action = func(c *cli.Context) error {
-		ctx, done := c.Context, make(chan error, 1)
+		ctx := c.Context // the action may replace c.Context
+		done := make(chan error, 1)
 		go func() { done <- action(c) }()
+
 		select {
 		case err := <-done:
 			return err
 		case <-ctx.Done():
 		}
+
 		if !errors.As(context.Cause(ctx), new(Interrupted)) {
 			return <-done
 		}
@@ -59,6 +63,7 @@ func UntilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -70,6 +75,7 @@ func UntilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 			signal.Stop(signals)
 		}
 	}()
+
 	return ctx, func() {
 		cancel(context.Canceled)
 		<-stopped

@@ -66,11 +66,20 @@ func (e *Env) Print(c *cli.Context, r Result) error {
 // CheckForm rejects an unknown output format before the command does any work.
 func CheckForm(c *cli.Context) error {
 	forms := []string{FormTable, FormJSON, FormYAML, FormName}
-	for _, f := range c.Command.Flags {
-		if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" {
-			forms = append(forms, slices.DeleteFunc([]string{FormCSV, FormHTML}, func(form string) bool { return !strings.Contains(f.Usage, form) })...)
+	for _, flag := range c.Command.Flags {
+		output, ok := flag.(*cli.StringFlag)
+		if !ok || output.Name != "output" {
+			continue
+		}
+
+		// A command supports these formats only if its help lists them.
+		for _, form := range []string{FormCSV, FormHTML} {
+			if strings.Contains(output.Usage, form) {
+				forms = append(forms, form)
+			}
 		}
 	}
+
 	if slices.Contains(forms, Opt.Output.Get(c)) {
 		return nil
 	}
@@ -115,7 +124,11 @@ func (t *Table) Add(cells ...string) {
 // DropEmpty removes up to n trailing columns that have no values. New columns that are rarely
 // needed then leave a released table as it was.
 func (t *Table) DropEmpty(n int) *Table {
-	for ; n > 0 && !slices.ContainsFunc(t.Rows[1:], func(row []string) bool { return row[len(row)-1] != "-" }); n-- {
+	endsWithValue := func(row []string) bool { return row[len(row)-1] != "-" }
+	for range n {
+		if slices.ContainsFunc(t.Rows[1:], endsWithValue) {
+			break
+		}
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-1] })
 	}
 	return t
@@ -163,13 +176,15 @@ func (t *Table) writeRows(w io.Writer, maxWidth int) {
 	width := t.columnWidths()
 	out := bufio.NewWriterSize(w, 32<<10)
 	defer out.Flush() //nolint:errcheck // Results keeps the error
+
 	var b bytes.Buffer
 	for _, row := range t.Rows {
 		b.Reset()
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", max(0, width[i]-TextWidth(cell))+columnGap))
+				padding := max(0, width[i]-TextWidth(cell))
+				b.WriteString(strings.Repeat(" ", padding+columnGap))
 			}
 		}
 		fmt.Fprintln(out, CutWidth(b.String(), maxWidth))
@@ -182,6 +197,7 @@ func Properties(w io.Writer, pairs ...string) {
 	for i := 0; i < len(pairs); i += 2 {
 		width = max(width, len(pairs[i]))
 	}
+
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
 			fmt.Fprintf(w, "%-*s  %s\n", width, pairs[i], EscapeCell(pairs[i+1]))
@@ -222,8 +238,10 @@ func (e *Env) WarningLines(warnings []fleet.Warning) {
 }
 
 var (
-	Short, Date         = operator.Duration, operator.Date
-	TextWidth, CutWidth = operator.TextWidth, operator.CutWidth
+	Short     = operator.Duration
+	Date      = operator.Date
+	TextWidth = operator.TextWidth
+	CutWidth  = operator.CutWidth
 )
 
 // Export formats other than FormJSON.

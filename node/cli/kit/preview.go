@@ -23,15 +23,20 @@ var errDryRun = errors.New("dry run")
 // first. It must not change anything else before its first request.
 func (e *Env) Previewed(cmd *cli.Command) {
 	if FlagOf(cmd, Opt.DryRun.Name) == nil {
-		at := max(0, slices.IndexFunc(cmd.Flags, func(f cli.Flag) bool { return hasName(f, Opt.Credential.Name) }))
-		cmd.Flags = slices.Insert(slices.Clip(cmd.Flags), at, Opt.DryRun.Define("only show the standing work that this would stop or narrow"))
+		// In the help, the flag precedes the connection flags.
+		isCredential := func(f cli.Flag) bool { return hasName(f, Opt.Credential.Name) }
+		at := max(0, slices.IndexFunc(cmd.Flags, isCredential))
+		dryRun := Opt.DryRun.Define("only show the standing work that this would stop or narrow")
+		cmd.Flags = slices.Insert(slices.Clip(cmd.Flags), at, dryRun)
 	}
+
 	action := cmd.Action
 	cmd.Action = func(c *cli.Context) error {
 		if !Opt.DryRun.Get(c) {
 			c.Context = client.WithReviewer(c.Context, e.WarnOfConsequences)
 			return action(c)
 		}
+
 		var preview *fleet.PreviewChangesResult
 		c.Context = client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 			result, err := standing.Preview(ctx, api, changes, true)
@@ -41,8 +46,10 @@ func (e *Env) Previewed(cmd *cli.Command) {
 			preview = result
 			return errDryRun
 		})
+
 		err := action(c)
 		if preview != nil {
+			// The action's error is only the result of errDryRun.
 			err = e.printPreview(c, preview)
 		}
 		if err == nil {
@@ -74,7 +81,8 @@ func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, change
 func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) error {
 	write := func(w io.Writer) {
 		for _, one := range preview.Consequences {
-			if fmt.Fprintln(w, EscapeCell(one.Message)); one.Remedy != "" {
+			fmt.Fprintln(w, EscapeCell(one.Message))
+			if one.Remedy != "" {
 				fmt.Fprintln(w, "  "+EscapeCell(one.Remedy))
 			}
 		}
@@ -82,11 +90,13 @@ func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) 
 			e.Say("found no standing work that this change stops or narrows")
 		}
 	}
+
 	if Opt.Output.Get(c) == "" { // the command has no --output
 		write(e.Out)
 		return nil
 	}
-	return e.Print(c, Result{Value: preview, Names: slices.Compact(operator.Map(preview.Consequences, func(one fleet.Consequence) string { return one.Name })), Table: write})
+	names := operator.Map(preview.Consequences, func(one fleet.Consequence) string { return one.Name })
+	return e.Print(c, Result{Value: preview, Names: slices.Compact(names), Table: write})
 }
 
 // WithCoverage makes a listing of one type of standing work warn about the hosts that are left
@@ -94,7 +104,9 @@ func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) 
 func (e *Env) WithCoverage(cmd *cli.Command, typ string) {
 	action := cmd.Action
 	cmd.Action = func(c *cli.Context) error {
-		e.afterAction = func(api *client.Client) { e.WarningLines(standing.Remarks(c.Context, api, typ, c.Args().First())) }
+		e.afterAction = func(api *client.Client) {
+			e.WarningLines(standing.Remarks(c.Context, api, typ, c.Args().First()))
+		}
 		return action(c)
 	}
 }

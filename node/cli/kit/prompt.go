@@ -54,12 +54,14 @@ func (e *Env) Secret(prompt string) ([]byte, error) {
 	if !e.InTTY {
 		return nil, errors.New("cannot prompt: stdin is not a terminal")
 	}
+
 	fmt.Fprint(e.Err, prompt)
 	b, err := e.Password()
 	fmt.Fprintln(e.Err)
 	if err != nil {
 		return nil, fmt.Errorf("read from the terminal: %w", err)
 	}
+
 	if len(b) >= maxTerminalLine {
 		return nil, fleet.Errorf(fleet.TooLarge, "the line reached the terminal's limit of %d bytes, and may have been cut", maxTerminalLine).
 			WithHint("pass the value in a file or through a pipe")
@@ -93,6 +95,7 @@ func (e *Env) NewPassphraseOf(what, variable string) ([]byte, error) {
 	if path := e.Getenv(variable); path != "" {
 		return e.ReadPassphrase(variable, path)
 	}
+
 	first, err := e.Secret("New passphrase for " + what + ": ")
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot read a new passphrase for %s: %w", what, err).
@@ -102,6 +105,7 @@ func (e *Env) NewPassphraseOf(what, variable string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if len(first) == 0 || !bytes.Equal(first, again) {
 		return nil, fleet.Errorf(fleet.Invalid, "the passphrases are empty or do not match")
 	}
@@ -121,8 +125,10 @@ func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {
 		}
 		return nil, fleet.Errorf(fleet.Invalid, "cannot read the file named by %s: %w", variable, err)
 	}
+
 	if len(b) > passphraseBytes {
-		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s has %d bytes; only the first %d form the passphrase", path, len(b), passphraseBytes)}})
+		message := fmt.Sprintf("%s has %d bytes; only the first %d form the passphrase", path, len(b), passphraseBytes)
+		e.WarningLines([]fleet.Warning{{Message: message}})
 		b = b[:passphraseBytes]
 	}
 	b = bytes.TrimRight(b, "\r\n")

@@ -55,9 +55,11 @@ func AllExceptExcluded(c *cli.Context) (s targets.Selector, err error) {
 // ReadSelectionExcept is ReadSelection with other values in place of those of --exclude.
 func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, err error) {
 	s.All = Opt.All.Get(c)
-	if s.Labels, s.Without, err = LabelFilters(c); err != nil {
+	s.Labels, s.Without, err = LabelFilters(c)
+	if err != nil {
 		return s, err
 	}
+
 	s.Sets, err = readHostSets(Opt.Node.Get(c), &s.Origin)
 	if err != nil {
 		return s, err
@@ -73,8 +75,6 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 		s.Sets = append(s.Sets, "@"+name)
 	}
 
-	labels := len(s.Labels) + len(s.Without)
-	none := !s.All && len(s.Sets) == 0 && labels == 0
 	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
 		for _, set := range sets {
 			if strings.TrimSpace(set) == "" {
@@ -82,15 +82,20 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 			}
 		}
 	}
+
+	labels := len(s.Labels) + len(s.Without)
+	none := !s.All && len(s.Sets) == 0 && labels == 0
 	switch {
 	case s.All && (len(s.Sets) > 0 || labels > 0):
-		return s, Usagef("--all cannot be used with --node, --target or --label").WithHint("to leave out some hosts, use --all --exclude SET")
+		return s, Usagef("--all cannot be used with --node, --target or --label").
+			WithHint("to leave out some hosts, use --all --exclude SET")
 	case none && len(s.Exclude) > 0:
 		return s, Usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
 	case none && c.Command.Name != "run":
 		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint)
 	case none:
-		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
+		return s, Usagef("no target hosts specified").
+			WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
 
 	// Report syntax errors before connecting.
@@ -115,6 +120,7 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 	if !Opt.Label.IsSet(c) || !ActsOnLabels(RunningCommand(c)) {
 		return nil
 	}
+
 	with, without, err := LabelFilters(c)
 	if err != nil {
 		return err
@@ -122,12 +128,14 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 	if command := RunningCommand(c); command == "window put" || command == "state put" {
 		without = nil // windows.Resolve checks excluded labels later, for both flags and files
 	}
+
 	notes, err := targets.CheckLabels(c.Context, api, with, without)
 	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // only warn: a stored label may be meant for future hosts
 		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
 			notes = []string{"a label matches no host; " + suggestion}
 		}
 	}
+
 	if !Opt.Quiet.Get(c) { // otherwise cron would mail these notes on every run
 		e.Notes(notes)
 	}
@@ -142,9 +150,11 @@ func Selects(arg string) bool {
 
 // NodesOf resolves names, IDs and node sets to hosts, without duplicates.
 func NodesOf(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
-	if slices.ContainsFunc(args, func(a string) bool { return nodeset.IsExpression(a) || strings.Contains(a, "\n") }) {
+	isSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
+	if slices.ContainsFunc(args, isSet) {
 		return ExpandSets(c, api, args)
 	}
+
 	var nodes []fleet.NodeView
 	for _, name := range args {
 		n, err := targets.One(c.Context, api, strings.TrimSpace(name), true)
@@ -206,12 +216,14 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 	if api.Limited() && len(s.Nodes) == 0 {
 		return s.Require()
 	}
+
 	a, err := s.Where(c.Context, api, Opt.Where.Get(c))
 	if err != nil {
 		return err
 	}
 	e.QueryWarnings(a.Warnings...)
 	e.UnknownHosts(a)
+
 	if len(s.Nodes) == 0 {
 		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", Count(a.Hosts, "host"))
 	}
@@ -224,12 +236,14 @@ func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 	if !Opt.Online.Get(c) {
 		return nil
 	}
+
 	offline, err := s.KeepOnline(c.Context, api)
 	switch {
 	case err != nil || len(offline) == 0:
 		return err
 	case len(s.Nodes) == 0:
-		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", FoldViews(offline)).WithHint("see when they were last online: fleet node ls")
+		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", FoldViews(offline)).
+			WithHint("see when they were last online: fleet node ls")
 	case !Opt.Quiet.Get(c):
 		e.Notes([]string{"skipping offline hosts: " + FoldViews(offline)})
 	}

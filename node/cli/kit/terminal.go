@@ -25,6 +25,7 @@ func (e *Env) RequestTerminal(ctx context.Context, s *ssh.Session, modes ssh.Ter
 	if err := s.RequestPty(FirstOf(e.Getenv("TERM"), "xterm"), height, width, modes); err != nil {
 		return fmt.Errorf("request a terminal: %w", err)
 	}
+
 	go func() {
 		for sleep.For(ctx, resizeEvery) {
 			if w, h := terminalSize(); w != width || h != height {
@@ -50,6 +51,7 @@ func terminalSize() (width, height int) {
 func RawTerminal(ctx context.Context, abort func(error)) (restore func(), err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
 	context.AfterFunc(signalled, func() { abort(ExitError(ExitSession)) })
+
 	in := int(os.Stdin.Fd())
 	before, err := term.MakeRaw(in)
 	if err != nil {
@@ -68,11 +70,16 @@ var errEscaped = errors.New("disconnected by the escape sequence")
 // It reads up to 16 MiB ahead, so that it sees the sequence while the host accepts no
 // input. Beyond that it waits and drops nothing.
 func WatchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reader {
-	queue := make(chan []byte, 16<<10)
+	const chunkSize = 1 << 10
+	const readAhead = 16 << 20
+
+	queue := make(chan []byte, readAhead/chunkSize)
 	go func() {
 		defer close(queue)
 		var filter escapeFilter
-		for buffer := make([]byte, 1<<10); ; {
+		buffer := make([]byte, chunkSize)
+
+		for {
 			n, err := in.Read(buffer)
 			send, quit := filter.next(buffer[:n])
 			if quit {
@@ -80,8 +87,9 @@ func WatchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reade
 				return
 			}
 			if err != nil && filter.held {
-				send = append(send, '~')
+				send = append(send, '~') // the input has ended, so this tilde starts no sequence
 			}
+
 			select {
 			case queue <- send:
 			case <-ctx.Done():
@@ -92,6 +100,7 @@ func WatchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reade
 			}
 		}
 	}()
+
 	r, w := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = w.Close() })
 	go func() {
@@ -118,8 +127,10 @@ func (f *escapeFilter) next(typed []byte) (send []byte, quit bool) {
 			f.held = true
 			continue
 		}
+
 		send = append(send, c)
-		f.held, f.midLine = false, c != '\r' && c != '\n'
+		f.held = false
+		f.midLine = c != '\r' && c != '\n'
 	}
 	return send, false
 }

@@ -18,6 +18,7 @@ import (
 // StatusText returns details, or status if details is empty.
 func StatusText(status, details string) string { return cmp.Or(details, status) }
 
+// Cut shortens s to at most n characters, including a final "...".
 func Cut(s string, n int) string {
 	r := []rune(s)
 	if len(r) <= n {
@@ -84,9 +85,16 @@ var reserved = strings.Fields("if then else elif fi for while until do done case
 // ShellWord is like run.Quote, but for readability quotes only words that need it.
 func ShellWord(w string) string {
 	special := func(r rune) bool {
-		return !(r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("/.-_:%@,+", r) ||
-			r == '=' && w[0] == '-') // outside a flag, the shell could read "=" as a variable assignment
+		switch {
+		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
+			return false
+		case r == '=':
+			// Outside a flag, the shell could read "=" as a variable assignment.
+			return w[0] != '-'
+		}
+		return !strings.ContainsRune("/.-_:%@,+", r)
 	}
+
 	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
 		return run.Quote(w)
 	}

@@ -28,9 +28,11 @@ func (e *Env) SSHAgent() sshagent.Agent {
 
 // UnlockedCredential is Credential for a command that signs.
 func (e *Env) UnlockedCredential(c *cli.Context) (cred identity.Credential, path string, err error) {
-	if cred, path, err = e.Credential(c); err == nil {
-		err = e.Unlock(c.Context, &cred)
+	cred, path, err = e.Credential(c)
+	if err != nil {
+		return cred, path, err
 	}
+	err = e.Unlock(c.Context, &cred)
 	return cred, path, err
 }
 
@@ -48,7 +50,8 @@ func (e *Env) Unlock(ctx context.Context, cred *identity.Credential) error {
 		if err != nil {
 			return err
 		}
-		if e.unlocked, err = cred.Key.Unlock(passphrase); err != nil {
+		e.unlocked, err = cred.Key.Unlock(passphrase)
+		if err != nil {
 			return fleet.Errorf(fleet.KindOf(err), "cannot unlock %s: %w", what, err)
 		}
 		cred.Key = e.unlocked
@@ -62,13 +65,21 @@ func (e *Env) OnTerminal(ctx context.Context, ask func(e *Env, what, variable st
 	if e.Getenv(variable) != "" || e.OpenTerminal == nil {
 		return ask(e, what, variable)
 	}
+
 	in, out, err := e.OpenTerminal()
 	if err != nil {
 		return ask(e, what, variable)
 	}
 	defer in.Close()
 	defer out.Close()
-	passphrase, err := ask(&Env{Getenv: e.Getenv, InTTY: true, Err: out, Password: func() ([]byte, error) { return ReadHidden(ctx, in) }}, what, variable)
+
+	terminal := &Env{
+		Getenv:   e.Getenv,
+		InTTY:    true,
+		Err:      out,
+		Password: func() ([]byte, error) { return ReadHidden(ctx, in) },
+	}
+	passphrase, err := ask(terminal, what, variable)
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -83,6 +94,7 @@ func ReadHidden(ctx context.Context, terminal *os.File) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var line []byte
 	done := make(chan error, 1)
 	go func() {
@@ -90,6 +102,7 @@ func ReadHidden(ctx context.Context, terminal *os.File) ([]byte, error) {
 		line, err = term.ReadPassword(fd)
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return line, err
@@ -106,6 +119,7 @@ func OpenTerminal() (in, out *os.File, err error) {
 	if runtime.GOOS == "windows" {
 		input, output = "CONIN$", "CONOUT$"
 	}
+
 	if in, err = os.OpenFile(input, os.O_RDWR, 0); err != nil {
 		return nil, nil, err
 	}

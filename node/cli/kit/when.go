@@ -2,4 +2,7 @@ package kit
 
 import "fleet/node/operator"
 
-var ParseWhen, parseInstant = operator.ParseWhen, operator.ParseInstant
+var (
+	ParseWhen    = operator.ParseWhen
+	parseInstant = operator.ParseInstant
+)
