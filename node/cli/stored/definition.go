@@ -47,29 +47,39 @@ func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
 	help := func(text string) string {
 		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + kit.RequestExits
 	}
-	ls, most := &cli.Command{
-		Name: "ls", Aliases: []string{"list"}, Usage: "list " + n.Name + "s",
-		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"), Flags: append(kit.ReadFlags(), n.LsFlags...),
-	}, 0
-	if n.Paths {
-		ls.ArgsUsage, most = "[PATH]", 1
-	}
 	ofNoun := func(verb func(*cli.Context, *client.Client, *Noun) error) cli.ActionFunc {
 		return e.Connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
+	}
+
+	ls := &cli.Command{
+		Name:        "ls",
+		Aliases:     []string{"list"},
+		Usage:       "list " + n.Name + "s",
+		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"),
+		Flags:       append(kit.ReadFlags(), n.LsFlags...),
+	}
+	maxLsArgs := 0
+	if n.Paths {
+		ls.ArgsUsage = "[PATH]"
+		maxLsArgs = 1
 	}
 	if n.BuiltIn != nil {
 		ls.Description = help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name\n  fleet NOUN ls --built-in")
 		ls.Flags = append(ls.Flags, Opt.BuiltIn.Define("list the built-in "+n.Name+"s instead of the stored ones"))
 	}
+
 	return []*cli.Command{
-		kit.Leaf(ls, 0, most, func(c *cli.Context) error {
+		kit.Leaf(ls, 0, maxLsArgs, func(c *cli.Context) error {
 			if Opt.BuiltIn.Get(c) {
 				return e.builtInLs(c, n)
 			}
 			return ofNoun(e.definitionLs)(c)
 		}),
 		kit.Leaf(&cli.Command{
-			Name: "show", Aliases: n.ShowAliases, ArgsUsage: "NAME[:VERSION]", Usage: "show one version of a " + n.Name,
+			Name:      "show",
+			Aliases:   n.ShowAliases,
+			ArgsUsage: "NAME[:VERSION]",
+			Usage:     "show one version of a " + n.Name,
 			Description: help(`Shows the given VERSION, which is a number or a label. Without one, shows the version
 labeled "default", or else the newest.
 
@@ -79,20 +89,29 @@ Examples:
 			Flags: append(kit.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
 		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
 		kit.Leaf(&cli.Command{
-			Name: "versions", Aliases: []string{"history"}, ArgsUsage: "NAME", Usage: "list the versions of a " + n.Name + " and their authors",
-			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"), Flags: kit.ReadFlags(),
+			Name:        "versions",
+			Aliases:     []string{"history"},
+			ArgsUsage:   "NAME",
+			Usage:       "list the versions of a " + n.Name + " and their authors",
+			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"),
+			Flags:       kit.ReadFlags(),
 		}, 1, 1, ofNoun(e.definitionVersions)),
 		kit.Leaf(&cli.Command{
-			Name: "diff", ArgsUsage: "NAME [VERSION [VERSION]]", Usage: "compare two versions of a " + n.Name,
+			Name:      "diff",
+			ArgsUsage: "NAME [VERSION [VERSION]]",
+			Usage:     "compare two versions of a " + n.Name,
 			Description: help(`Compares the newest version with the previous one, or with VERSION. With two
 VERSIONs, compares those. A VERSION is a number or a label.
 
 Examples:
   fleet NOUN diff EXAMPLE
-  fleet NOUN diff EXAMPLE prod`), Flags: kit.ReadFlags(),
+  fleet NOUN diff EXAMPLE prod`),
+			Flags: kit.ReadFlags(),
 		}, 1, 3, ofNoun(e.definitionDiff)),
 		kit.Leaf(&cli.Command{
-			Name: "label", ArgsUsage: "NAME[:VERSION] LABEL...", Usage: "label a version of a " + n.Name,
+			Name:      "label",
+			ArgsUsage: "NAME[:VERSION] LABEL...",
+			Usage:     "label a version of a " + n.Name,
 			Description: help(`Adds labels to VERSION, or to the newest version. A label that is already on another
 version is moved. The version labeled "default" is used when no version is specified.
 
@@ -101,27 +120,30 @@ Examples:
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
 			Flags: kit.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 2, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-			changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), Opt.Remove.Get(c))
-			if name, _ := fleet.CutSelector(c.Args().First()); changed && err == nil && n.Type == folder.Document {
-				e.NoteStaleRoles(c, api, []string{name}, nil)
-			}
-			return e.IfUnchanged(changed, err)
-		})),
+		}, 2, -1, ofNoun(e.definitionLabel)),
 		kit.Leaf(&cli.Command{
-			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete " + n.Name + "s and all their versions",
-			Description: help("Example:\n  fleet NOUN rm EXAMPLE"), Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			Name:        "rm",
+			Aliases:     []string{"delete"},
+			ArgsUsage:   "NAME...",
+			Usage:       "delete " + n.Name + "s and all their versions",
+			Description: help("Example:\n  fleet NOUN rm EXAMPLE"),
+			Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, -1, ofNoun(e.DefinitionRm)),
 	}
 }
 
 func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: n.Type, Path: c.Args().First(), Contents: n.Cells != nil && kit.Opt.Output.Get(c) == kit.FormTable})
+	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{
+		Type:     n.Type,
+		Path:     c.Args().First(),
+		Contents: n.Cells != nil && kit.Opt.Output.Get(c) == kit.FormTable,
+	})
 	if err != nil {
 		return err
 	}
 	if n.Only != nil {
-		if all.Definitions, err = n.Only(e.Env, c, api, all.Definitions); err != nil {
+		all.Definitions, err = n.Only(e.Env, c, api, all.Definitions)
+		if err != nil {
 			return err
 		}
 	}
@@ -182,13 +204,21 @@ func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if Opt.Content.Get(c) {
 		_, err := e.Out.Write(v.Bytes())
 		return err
 	}
+
 	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", v.Name, "version", VersionText(v), "labels", strings.Join(v.Labels, " "), "changed", kit.Date(v.Modified),
-			"by", string(v.Operator), "sha256", v.SHA256)
+		kit.Properties(w,
+			"name", v.Name,
+			"version", VersionText(v),
+			"labels", strings.Join(v.Labels, " "),
+			"changed", kit.Date(v.Modified),
+			"by", string(v.Operator),
+			"sha256", v.SHA256,
+		)
 		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
 			kit.Properties(w, k, v.Attributes[k])
 		}
@@ -201,6 +231,7 @@ func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) er
 	if err != nil {
 		return err
 	}
+
 	slices.Reverse(all)
 	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
 	return e.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
@@ -214,7 +245,9 @@ func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) er
 			case n.Cells != nil:
 				row = append(row, n.Cells(v)...)
 			}
-			t.Add(append(row, kit.Date(v.Modified), string(v.Operator), v.SHA256[:min(12, len(v.SHA256))])...)
+			shortDigest := v.SHA256[:min(12, len(v.SHA256))]
+			row = append(row, kit.Date(v.Modified), string(v.Operator), shortDigest)
+			t.Add(row...)
 		}
 		t.Write(w)
 	}})
@@ -225,8 +258,14 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 	if err != nil {
 		return err
 	}
-	a, b := definitions.DiffTexts(from), definitions.DiffTexts(to)
-	lines := slices.Concat(textdiff.Unified(document.Readable(a[0]), document.Readable(b[0])), textdiff.Unified(a[1], b[1]))
+
+	before := definitions.DiffTexts(from)
+	after := definitions.DiffTexts(to)
+	lines := slices.Concat(
+		textdiff.Unified(document.Readable(before[0]), document.Readable(after[0])),
+		textdiff.Unified(before[1], after[1]),
+	)
+
 	return e.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
 		if len(lines) == 0 {
 			fmt.Fprintf(e.Err, "versions %d and %d are identical\n", from.Version, to.Version)
@@ -237,6 +276,15 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 			fmt.Fprintln(w, kit.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}})
+}
+
+func (e *CLI) definitionLabel(c *cli.Context, api *client.Client, n *Noun) error {
+	changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), Opt.Remove.Get(c))
+	if changed && err == nil && n.Type == folder.Document {
+		name, _ := fleet.CutSelector(c.Args().First())
+		e.NoteStaleRoles(c, api, []string{name}, nil)
+	}
+	return e.IfUnchanged(changed, err)
 }
 
 func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
@@ -256,6 +304,7 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 	if Opt.Name.IsSet(c) && c.NArg() > 1 {
 		return kit.Usagef("--name requires a single file, got %d", c.NArg())
 	}
+
 	var items []client.Change
 	summaries := map[string]string{}
 	for _, path := range c.Args().Slice() {
@@ -263,7 +312,9 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 		if err != nil {
 			return err
 		}
-		if name = kit.FirstOf(Opt.Name.Get(c), name); name == "" {
+
+		name = kit.FirstOf(Opt.Name.Get(c), name)
+		if name == "" {
 			return kit.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
 		}
 		if err := checkName(name); err != nil {
@@ -272,11 +323,14 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 		if _, twice := summaries[name]; twice {
 			return kit.Usagef("two files define the %s %s", n.Name, name)
 		}
-		if summaries[name], err = check(path, content); err != nil {
+
+		summaries[name], err = check(path, content)
+		if err != nil {
 			return err
 		}
 		items = append(items, definitions.NewVersion(name, content, nil))
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := definitions.Put(c.Context, api, n.Type, items, nil)
 		if err != nil {

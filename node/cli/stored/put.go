@@ -26,11 +26,14 @@ func (e *CLI) PrintPut(c *cli.Context, done []definitions.PutResult, about func(
 			if d.Unchanged {
 				text = "unchanged"
 			}
-			fmt.Fprintln(w, kit.EscapeCell(strings.TrimRight(fmt.Sprintf("%s version %d, %s", d.Name, d.Version, text), ", ")))
+			line := fmt.Sprintf("%s version %d, %s", d.Name, d.Version, text)
+			line = strings.TrimRight(line, ", ") // text may be empty
+			fmt.Fprintln(w, kit.EscapeCell(line))
 		}
 	}})
 }
 
+// ByFieldFlag attributes an error about a field to the flag that sets it. flagOf maps fields to flags.
 func ByFieldFlag(flagOf map[string]string, err error) error {
 	field, ok := errors.AsType[*window.FieldError](err)
 	switch {
@@ -72,6 +75,7 @@ func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[
 	if in, err = parse(content); err != nil {
 		return in, fleet.Errorf(fleet.Invalid, "%s: %w", l.Path, err)
 	}
+
 	in.File = definitions.File{Path: l.Path, Content: content}
 	locate := in.Explain
 	in.Explain = func(err error) error {
@@ -80,7 +84,9 @@ func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[
 		}
 		return fmt.Errorf("%s: %w", l.Path, err)
 	}
-	if in.Name = kit.FirstOf(l.Name, in.Name, base); in.Name == "" {
+
+	in.Name = kit.FirstOf(l.Name, in.Name, base)
+	if in.Name == "" {
 		return in, kit.Usagef("the %s on stdin has no name", l.Noun).WithHint("fleet %s put NAME --file -", l.Noun)
 	}
 	return in, nil
@@ -100,6 +106,7 @@ func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
 			return kit.Usagef("--%s is empty", name)
 		}
 	}
+
 	for _, group := range groups {
 		for _, name := range group.flags {
 			if c.IsSet(name) && !group.met {
@@ -125,5 +132,5 @@ func (e *CLI) ForNames(action func(*cli.Context, *client.Client) error) cli.Acti
 
 // Require returns flags that can be given only if a condition is met.
 func Require(requires string, met bool, flags ...kit.Flag) FlagGroup {
-	return FlagGroup{kit.FlagNames(flags...), requires, met}
+	return FlagGroup{flags: kit.FlagNames(flags...), requires: requires, met: met}
 }
