@@ -40,42 +40,30 @@ func (l *line) args() []string {
 func arrange(tree []*cli.Command, args []string) (*line, error) {
 	l := &line{}
 	below := tree // subcommands that the next word can name; nil after a leaf command
+
 	for i := 0; i < len(args); i++ {
 		arg := args[i]
 		switch {
 		case arg == "--":
-			l.joinPaths(args[i+1:])
-			if name := l.name(); name == "fleet window put" || name == "fleet state put" { // these take arguments before and after "--", so keep it
-				l.rest = append(l.rest, arg)
-			}
-			l.rest = append(l.rest, args[i+1:]...)
-			l.dashes, i = true, len(args)
+			l.addAfterDashes(args[i+1:])
+			i = len(args)
+
 		case arg == "-h" || arg == "--help":
 			l.help = true
+
 		case arg == "--version" && len(l.path) == 0:
-			l.path, below = append(l.path, kit.Find(tree, "version")), nil
+			l.path = append(l.path, kit.Find(tree, "version"))
+			below = nil
+
 		case len(arg) > 1 && arg[0] == '-':
-			name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-			flag := kit.FindFlag(l.path, below, name)
-			if flag == nil || strings.HasPrefix(arg, "---") || len(name) > 1 != strings.HasPrefix(arg, "--") {
-				return nil, unknownFlag(l, arg, name)
+			tookNext, err := l.addFlag(below, args[i:])
+			if err != nil {
+				return nil, err
 			}
-			name = "--" + flag.Names()[0]
-			if _, isBool := flag.(*cli.BoolFlag); isBool {
-				if hasValue {
-					name += "=" + value
-				}
-				l.flags = append(l.flags, name)
-				continue
-			}
-			if !hasValue {
+			if tookNext {
 				i++
-				if i == len(args) {
-					return nil, kit.Usagef("%s requires a value", arg)
-				}
-				value = args[i]
 			}
-			l.flags = append(l.flags, name+"="+value)
+
 		case below != nil:
 			if arg == "help" && len(l.path) == 0 {
 				l.help = true
@@ -85,9 +73,14 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				l.helpAll = true
 				continue
 			}
+
 			c := kit.Find(below, arg)
-			if c == nil && strings.HasPrefix(arg, "/") && len(l.path) > 0 && l.path[len(l.path)-1].Name == documentcmd.GrantVerb { // "param grant /app/" is short for "param grant put /app/"
-				l.path, below, l.rest = append(l.path, kit.Find(below, "put")), nil, append(l.rest, arg)
+			inGrant := len(l.path) > 0 && l.leaf().Name == documentcmd.GrantVerb
+			if c == nil && inGrant && strings.HasPrefix(arg, "/") {
+				// "param grant /app/" is short for "param grant put /app/".
+				l.path = append(l.path, kit.Find(below, "put"))
+				l.rest = append(l.rest, arg)
+				below = nil
 				continue
 			}
 			if c == nil {
@@ -95,21 +88,25 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 			}
 			l.path = append(l.path, c)
 			below = c.Subcommands
+
 		case l.path[0].Name == "run" && !runsDocument(l.flags, args[i:]):
-			ours, err := l.runWord(args[i:])
+			consumed, err := l.runWord(args[i:])
 			if err != nil {
 				return nil, err
 			}
-			if !ours {
+			if !consumed {
 				l.rest = append(l.rest, args[i:]...)
 				i = len(args)
 			}
+
 		case l.path[0].Name == "aws":
 			return nil, kit.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
+
 		default:
 			l.rest = append(l.rest, arg)
 		}
 	}
+
 	if l.help {
 		return l, nil
 	}
@@ -117,14 +114,59 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 		l.help = true // top-level help
 		return l, nil
 	}
+
 	if len(below) > 0 {
-		return nil, kit.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(kit.Names(below), ", ")).WithHint("%s --help", l.name())
+		return nil, kit.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(kit.Names(below), ", ")).
+			WithHint("%s --help", l.name())
 	}
 	if slices.Contains(l.overridden(), "where") {
 		return nil, kit.Usagef("--where is given more than once, but only one would narrow the selection").
 			WithHint("combine the conditions in one query, with AND or INTERSECT")
 	}
 	return l, l.checkFlags()
+}
+
+// addAfterDashes adds the arguments that follow a double dash.
+func (l *line) addAfterDashes(args []string) {
+	l.dashes = true
+	l.joinPaths(args)
+
+	// These commands take arguments before and after "--", so keep it.
+	if name := l.name(); name == "fleet window put" || name == "fleet state put" {
+		l.rest = append(l.rest, "--")
+	}
+	l.rest = append(l.rest, args...)
+}
+
+// addFlag adds the flag args[0] under its long name. It reports whether args[1] was its value.
+func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err error) {
+	arg := args[0]
+	bare := strings.TrimLeft(arg, "-")
+	name, value, hasValue := strings.Cut(bare, "=")
+
+	dashes := "-"
+	if len(name) > 1 {
+		dashes = "--"
+	}
+	flag := kit.FindFlag(l.path, below, name)
+	if flag == nil || arg != dashes+bare {
+		return false, unknownFlag(l, arg, name)
+	}
+
+	given := "--" + flag.Names()[0]
+	_, isBool := flag.(*cli.BoolFlag)
+	if hasValue {
+		given += "=" + value
+	} else if !isBool {
+		if len(args) == 1 {
+			return false, kit.Usagef("%s requires a value", arg)
+		}
+		given += "=" + args[1]
+		tookNext = true
+	}
+
+	l.flags = append(l.flags, given)
+	return tookNext, nil
 }
 
 func (l *line) name() string {
@@ -168,7 +210,7 @@ func (l *line) enabled(name string) bool {
 func (l *line) checkFlags() error {
 	for _, f := range l.flags {
 		name, _, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		if kit.FlagOf(l.path[len(l.path)-1], name) == nil {
+		if kit.FlagOf(l.leaf(), name) == nil {
 			return unknownFlag(l, "--"+name, name)
 		}
 	}
@@ -176,23 +218,29 @@ func (l *line) checkFlags() error {
 }
 
 func unknownFlag(l *line, arg, name string) error {
-	err := kit.Usagef("%s has no flag %q", l.name(), strings.SplitN(arg, "=", 2)[0])
+	typed, _, _ := strings.Cut(arg, "=") // the value may be a secret
+	err := kit.Usagef("%s has no flag %q", l.name(), typed)
+
 	var known []string
 	if len(l.path) > 0 {
-		c := l.path[len(l.path)-1]
+		c := l.leaf()
 		for _, f := range c.Flags {
 			known = append(known, f.Names()[0])
 		}
+
 		if c.Name == "exec" && len(l.rest) > 1 {
-			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...", kit.ShellWord(l.rest[0]), kit.ShellWord(l.rest[1]), strings.SplitN(arg, "=", 2)[0])
+			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...",
+				kit.ShellWord(l.rest[0]), kit.ShellWord(l.rest[1]), typed)
 		}
-		if strings.Trim(name, "0123456789.") == "" && c.Name != "run" {
+		isNumber := strings.Trim(name, "0123456789.") == ""
+		if isNumber && c.Name != "run" {
 			return err.WithHint("put -- before an argument that starts with a dash")
 		}
 		if c.Name == "run" && len(l.path) == 1 && nodeset.Nearest(known, name) == "" {
 			return err.WithHint("put the remote command after --: fleet run --all -- uname -r")
 		}
 	}
+
 	if s := nodeset.Nearest(known, name); s != "" {
 		return err.WithHint("did you mean --%s?", s)
 	}
@@ -217,10 +265,14 @@ func dashNotes(args []string) (notes []string) {
 func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
-		if split := targets.SplitLabels(text); ok && split != text && !kit.ActsOnLabels(l.command()) {
+		if !ok || kit.ActsOnLabels(l.command()) {
+			continue
+		}
+		if split := targets.SplitLabels(text); split != text {
 			notes = append(notes, fmt.Sprintf("--label %s is read as one label; for several labels, use --label %s", text, split))
 		}
 	}
+
 	for _, name := range l.overridden() {
 		notes = append(notes, fmt.Sprintf("--%s is given more than once; only the last value is used", name))
 	}
@@ -233,7 +285,9 @@ func (l *line) overridden() (flags []string) {
 	for _, f := range l.flags {
 		name, value, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
 		_, single := kit.FindFlag(l.path, nil, name).(*cli.StringFlag)
-		if old, seen := values[name]; single && seen && old != value && !slices.Contains(flags, name) {
+		old, seen := values[name]
+		changed := seen && old != value
+		if single && changed && !slices.Contains(flags, name) {
 			flags = append(flags, name)
 		}
 		values[name] = value

@@ -46,16 +46,33 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	// The first signal starts a graceful shutdown; the second kills the process.
 	ctx, stop := kit.UntilSignal(context.Background())
 	defer stop()
+
 	// Make a closed pipe (fleet node ls | head -1) fail the write instead of killing the process.
 	// SIGPIPE is caught rather than ignored, because the agent's child processes would inherit an
 	// ignored signal.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+
 	prompted := false
 	e := &env{&kit.Env{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
-		InTTY: kit.IsTerminal(os.Stdin), OutTTY: kit.IsTerminal(os.Stdout), ErrTTY: kit.IsTerminal(os.Stderr),
-		Getenv: os.Getenv, Home: homeDir(), Hostname: os.Hostname, Now: time.Now, Version: version, Commit: commit,
-		Manager: manager, Program: kit.ProgramPath, ReadyTimeout: setup.ReadyTimeout, HasKeeper: true,
+		In:     os.Stdin,
+		Out:    os.Stdout,
+		Err:    os.Stderr,
+		InTTY:  kit.IsTerminal(os.Stdin),
+		OutTTY: kit.IsTerminal(os.Stdout),
+		ErrTTY: kit.IsTerminal(os.Stderr),
+
+		Getenv:   os.Getenv,
+		Home:     homeDir(),
+		Hostname: os.Hostname,
+		Now:      time.Now,
+		Version:  version,
+		Commit:   commit,
+
+		Manager:      manager,
+		Program:      kit.ProgramPath,
+		ReadyTimeout: setup.ReadyTimeout,
+		HasKeeper:    true,
+
 		NewSignalContext: func() (context.Context, context.CancelFunc) { return kit.UntilSignal(context.Background()) },
 		OpenTerminal:     kit.OpenTerminal,
 		Password: func() ([]byte, error) {
@@ -66,6 +83,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	if e.OutTTY {
 		e.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
+
 	code := e.main(ctx, args)
 	if prompted && code != kit.ExitDone {
 		kit.DiscardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
@@ -91,6 +109,8 @@ func (e *env) main(ctx context.Context, args []string) int {
 		e.Complete(ctx, e.commands(), args[2:])
 		return kit.ExitDone
 	}
+
+	// fleet starts these internal commands itself. They are not in the command tree.
 	if len(args) == 3 && args[1] == upgrade.GuardCommand {
 		return e.Fail(hostcmd.On(e.Env).Guard(ctx, args[2]))
 	}
@@ -114,13 +134,18 @@ func (e *env) main(ctx context.Context, args []string) int {
 		signal.Reset(syscall.SIGTERM) // session.Child ignores ctx, so let SIGTERM kill the process
 		return e.Fail(session.Child(args[2]))
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out := &kit.Results{W: e.Out, Width: e.Width, OnBrokenPipe: cancel}
-	one := &env{new(*e.Env)}
-	one.Out = out
-	err := one.CheckComplete(one.invoke(ctx, args))
-	return one.Fail(out.Outcome(err))
+
+	// A command records state in its environment, so it gets a copy.
+	current := &env{new(*e.Env)}
+	current.Out = out
+
+	err := current.invoke(ctx, args)
+	err = current.CheckComplete(err)
+	return current.Fail(out.Outcome(err))
 }
 
 func (e *env) invoke(ctx context.Context, args []string) error {
@@ -149,9 +174,14 @@ func (e *env) invoke(ctx context.Context, args []string) error {
 	}
 
 	app := &cli.App{
-		Name: "fleet", Commands: tree, Writer: io.Discard, ErrWriter: io.Discard,
-		HideHelp: true, HideVersion: true, DisableSliceFlagSeparator: true,
-		ExitErrHandler: func(*cli.Context, error) {}, // the default handler exits the process
+		Name:                      "fleet",
+		Commands:                  tree,
+		Writer:                    io.Discard,
+		ErrWriter:                 io.Discard,
+		HideHelp:                  true,
+		HideVersion:               true,
+		DisableSliceFlagSeparator: true,
+		ExitErrHandler:            func(*cli.Context, error) {}, // the default handler exits the process
 	}
 	return app.RunContext(ctx, line.args())
 }

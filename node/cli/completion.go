@@ -31,8 +31,12 @@ var fishCompletion string
 func (e *env) completionCommand() *cli.Command {
 	scripts := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}
 	shells := []string{"bash", "zsh", "fish"}
+
 	return kit.Leaf(&cli.Command{
-		Name: "completion", Category: kit.CategoryMe, ArgsUsage: "bash|zsh|fish", Usage: "print a shell completion script",
+		Name:      "completion",
+		Category:  kit.CategoryMe,
+		ArgsUsage: "bash|zsh|fish",
+		Usage:     "print a shell completion script",
 		Description: `Completes commands, flags, host names and labels. Names and labels come from the
 local agent or, with a credential, from the fleet, if either responds quickly. With
 roles, only what they let you read is offered.
@@ -54,6 +58,7 @@ Exit codes: 0 success, 64 usage error`,
 			}
 			return err
 		}
+
 		_, err := io.WriteString(e.Out, script)
 		return err
 	})

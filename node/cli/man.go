@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -20,7 +21,10 @@ import (
 // manCommand returns the hidden "man" command, which is for packagers.
 func (e *env) manCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "man", Hidden: true, ArgsUsage: "DIR", Usage: "write the manual pages to a directory",
+		Name:      "man",
+		Hidden:    true,
+		ArgsUsage: "DIR",
+		Usage:     "write the manual pages to a directory",
 		Description: `Creates the directory if necessary and overwrites existing pages.
 
 Example:
@@ -32,14 +36,17 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
 		}
+
 		pages := manPages(e.commands(), e.Version)
 		var failures []error
 		for name, page := range pages {
-			failures = append(failures, os.WriteFile(filepath.Join(dir, name), page, 0o644))
+			err := os.WriteFile(filepath.Join(dir, name), page, 0o644)
+			failures = append(failures, err)
 		}
 		if err := errors.Join(failures...); err != nil {
 			return err
 		}
+
 		fmt.Fprintf(e.Err, "%s in %s\n", kit.Count(len(pages), "page"), dir)
 		return nil
 	})
@@ -49,57 +56,67 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 func manPages(tree []*cli.Command, version string) map[string][]byte {
 	pages := map[string][]byte{}
 	var all []string // references to the pages
+
 	var walk func(tree, path []*cli.Command)
 	walk = func(tree, path []*cli.Command) {
 		for _, c := range tree {
 			if c.Hidden {
 				continue
 			}
-			here := append(path[:len(path):len(path)], c)
+			here := append(slices.Clone(path), c)
 			if len(c.Subcommands) > 0 {
 				walk(c.Subcommands, here)
 				continue
 			}
+
 			name := "fleet-" + strings.Join(kit.Names(here), "-")
 			all = append(all, ".BR "+roff(name)+" (1)")
 			pages[name+".1"] = manPage(here, version)
 		}
 	}
 	walk(tree, nil)
+
+	var help bytes.Buffer
+	programHelp(&help, tree)
+
 	var b bytes.Buffer
 	roffHead(&b, "fleet", version, "manage your hosts without a central server")
 	fmt.Fprint(&b, ".SH SYNOPSIS\n.B fleet\n.I COMMAND\n[\\,\\fIARGUMENTS\\fR] [\\fIFLAGS\\fR]\n.SH DESCRIPTION\n.nf\n")
-	var help bytes.Buffer
-	programHelp(&help, tree)
 	fmt.Fprint(&b, roffLines(help.String()))
 	fmt.Fprint(&b, ".fi\n.SH SEE ALSO\n")
 	fmt.Fprintln(&b, strings.Join(all, ",\n"))
+
 	pages["fleet.1"] = b.Bytes()
 	return pages
 }
 
 func manPage(path []*cli.Command, version string) []byte {
-	c := path[len(path)-1]
+	l := &line{path: path}
+	c := l.leaf()
+
 	var b bytes.Buffer
 	roffHead(&b, "fleet-"+strings.Join(kit.Names(path), "-"), version, c.Usage)
-	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", roff((&line{path: path}).name()), roff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", roff(l.name()), roff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
 	if c.Description != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))
 	}
+
 	if len(c.Flags) > 0 {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
 		for _, f := range c.Flags {
-			row := flagHelp((&line{path: path}).command(), f)
+			row := flagHelp(l.command(), f)
 			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(strings.TrimSpace(row[0])), roff(row[1]))
 		}
 	}
+
 	fmt.Fprint(&b, ".SH SEE ALSO\n.BR fleet (1)\n")
 	return b.Bytes()
 }
 
 // roffHead writes a page header. It omits the date to keep builds reproducible.
 func roffHead(b *bytes.Buffer, name, version, usage string) {
-	fmt.Fprintf(b, ".TH %s 1 \"\" \"fleet %s\" \"fleet\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(roff(name)), roff(version), roff(name), roff(usage))
+	fmt.Fprintf(b, ".TH %s 1 \"\" \"fleet %s\" \"fleet\"\n.SH NAME\n%s \\- %s\n",
+		strings.ToUpper(roff(name)), roff(version), roff(name), roff(usage))
 }
 
 // roff escapes one line of text: backslashes, hyphens (which would render as typographic

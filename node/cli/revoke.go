@@ -17,8 +17,10 @@ import (
 
 func (e *env) revokeCommand() *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "revoke", Category: kit.CategoryNouns, ArgsUsage: "node|operator|activation|lease NAME...",
-		Usage: "revoke a node, operator, activation or lease",
+		Name:      "revoke",
+		Category:  kit.CategoryNouns,
+		ArgsUsage: "node|operator|activation|lease NAME...",
+		Usage:     "revoke a node, operator, activation or lease",
 		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm",
 "fleet activation rm" and "fleet lease rm" do. Open connections and streams close
 within 30 seconds on every host, including a host's Raft and inbound connections and
@@ -49,6 +51,7 @@ func (e *env) revoke(c *cli.Context) error {
 	if c.NArg() == 1 {
 		return e.revokeByName(c, kind)
 	}
+
 	switch strings.ToLower(kind) {
 	case "lease":
 		return e.Connected(accesscmd.On(e.Env).LeaseRm)(withoutFirst(c))
@@ -59,8 +62,10 @@ func (e *env) revoke(c *cli.Context) error {
 	case "activation":
 		return nodecmd.On(e.Env).ActivationRm(withoutFirst(c))
 	}
+
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
-		return kit.Usagef("to revoke a voter, remove it from the quorum with the root key").WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
+		return kit.Usagef("to revoke a voter, remove it from the quorum with the root key").
+			WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
 	return kit.Usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
 }
@@ -69,9 +74,11 @@ func (e *env) revoke(c *cli.Context) error {
 // usage error, so that forgetting the word "node" or "operator" neither removes anything nor
 // appears to succeed.
 func (e *env) revokeByName(c *cli.Context, name string) error {
-	if slices.Contains([]string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}, strings.ToLower(name)) {
+	kinds := []string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}
+	if slices.Contains(kinds, strings.ToLower(name)) {
 		return kit.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		err := access.RevokeLease(c.Context, api, name, e.Say)
 		if fleet.KindOf(err) == fleet.NotFound {

@@ -14,15 +14,19 @@ import (
 // runsDocument reports whether a "fleet run" command line runs a document, in which case flags
 // may follow the hosts. rest holds the arguments not yet parsed.
 func runsDocument(flags, rest []string) bool {
-	is := func(arg string) bool {
+	isDocumentFlag := func(arg string) bool {
 		name, _, _ := strings.Cut(arg, "=")
 		return name == "--document" || name == "-d"
 	}
-	if slices.ContainsFunc(flags, is) {
+	if slices.ContainsFunc(flags, isDocumentFlag) {
 		return true
 	}
-	end := slices.Index(rest, "--")
-	return end < 0 && !slices.ContainsFunc(flags, kit.Selects) && slices.ContainsFunc(rest, is)
+
+	// In these cases, a later --document may belong to the remote command.
+	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, kit.Selects) {
+		return false
+	}
+	return slices.ContainsFunc(rest, isDocumentFlag)
 }
 
 // joinPaths joins the parameter paths of "param exec" into one argument. It runs when the
@@ -32,10 +36,14 @@ func runsDocument(flags, rest []string) bool {
 // The "--" is optional and may belong to the program, as in "param exec /app /usr/bin/server
 // -- --port 80". So nothing is joined if the second argument is an executable file.
 func (l *line) joinPaths(command []string) {
-	if l.name() != "fleet param exec" || len(l.rest) < 2 || len(command) == 0 || !strings.HasPrefix(l.rest[1], "/") {
+	severalPaths := len(l.rest) >= 2 && strings.HasPrefix(l.rest[1], "/")
+	if l.name() != "fleet param exec" || !severalPaths || len(command) == 0 {
 		return
 	}
-	if info, err := os.Stat(l.rest[1]); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
+
+	info, err := os.Stat(l.rest[1])
+	executable := err == nil && !info.IsDir() && info.Mode()&0o111 != 0
+	if !executable {
 		l.rest = []string{strings.Join(l.rest, documentcmd.PathSeparator)}
 	}
 }
@@ -43,10 +51,13 @@ func (l *line) joinPaths(command []string) {
 // runWord handles args[0], a positional argument of "fleet run". If no flag has selected
 // hosts, it is consumed as the value of --node. Otherwise it starts the remote command.
 func (l *line) runWord(args []string) (consumed bool, err error) {
-	word, dashes := args[0], slices.Contains(args, "--")
+	word := args[0]
+	dashes := slices.Contains(args, "--")
+
 	switch {
 	case l.hosts != "" && dashes:
-		return false, kit.Usagef("%s %s: separate hosts with a comma", l.hosts, word).WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
+		return false, kit.Usagef("%s %s: separate hosts with a comma", l.hosts, word).
+			WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
 	case l.hosts != "":
 		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
 		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
@@ -54,7 +65,8 @@ func (l *line) runWord(args []string) (consumed bool, err error) {
 		}
 		return false, kit.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
 	case !slices.ContainsFunc(l.flags, kit.Selects):
-		l.hosts, l.flags = word, append(l.flags, "--node="+word)
+		l.hosts = word
+		l.flags = append(l.flags, "--node="+word)
 		return true, nil
 	case len(args) > 1 && args[1] == "--":
 		return false, kit.Usagef("ambiguous argument %s before --: the flags already select hosts", word).

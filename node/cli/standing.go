@@ -9,14 +9,34 @@ import (
 
 // previewed lists the commands that can stop or narrow standing work, by noun.
 var previewed = map[string]string{
-	"": "apply revoke", "role": "put rm", "operator": "put rm", "lease": "create rm", "gateway key": "rm", "sso": "put rm", "node": "label rename rm",
-	"document": "put label rm", "baseline": "put label rm", "param": "label rm", "param grant": "put rm", "freeze": "put rm", "package": "default rm",
-	"window": "put pause rm", "state": "put pause rm", "runbook": "put label pause rm", "notify": "put rm", "session recording": "put rm",
+	"":                  "apply revoke",
+	"role":              "put rm",
+	"operator":          "put rm",
+	"lease":             "create rm",
+	"gateway key":       "rm",
+	"sso":               "put rm",
+	"node":              "label rename rm",
+	"document":          "put label rm",
+	"baseline":          "put label rm",
+	"param":             "label rm",
+	"param grant":       "put rm",
+	"freeze":            "put rm",
+	"package":           "default rm",
+	"window":            "put pause rm",
+	"state":             "put pause rm",
+	"runbook":           "put label pause rm",
+	"notify":            "put rm",
+	"session recording": "put rm",
 }
 
 // covering maps the nouns whose listings show coverage to their type of standing work.
 var covering = map[string]string{
-	"window": "window", "state": "association", "runbook": "runbook", "param grant": "grant", "notify": "notification", "session recording": "recording policy",
+	"window":            "window",
+	"state":             "association",
+	"runbook":           "runbook",
+	"param grant":       "grant",
+	"notify":            "notification",
+	"session recording": "recording policy",
 }
 
 // withStandingWork adds previews and coverage to the commands of a noun, and to those below them.
