@@ -16,13 +16,18 @@ var stillOpen = ssm.CommandFilter{Key: "ExecutionStage", Value: "Executing"}
 // Active returns the open sessions in no particular order, without reading the history. Only
 // emergency sessions include their summaries. The arguments are as for List, but q.Host is an ID.
 func (r Reader) Active(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter) ([]View, error) {
-	all, err := r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: append(slices.Clip(filters), stillOpen)}, q.User, math.MaxInt)
+	req := ssm.ListCommandsRequest{InstanceId: q.Host, Filters: append(slices.Clip(filters), stillOpen)}
+	all, err := r.commands(ctx, req, q.User, math.MaxInt)
 	if err != nil {
 		return nil, err
 	}
+
 	if q.Operator == "" || q.Operator == recordings.RootOperator {
 		// No session lasts longer than a day. Search two days to allow for clock skew.
-		q.Operator, q.Since = recordings.RootOperator, max(q.Since, fleet.InstantOf(r.Now().AddDate(0, 0, -2).UnixNano()))
+		twoDaysAgo := fleet.InstantOf(r.Now().AddDate(0, 0, -2).UnixNano())
+		q.Since = max(q.Since, twoDaysAgo)
+		q.Operator = recordings.RootOperator
+
 		emergencies, err := r.summaries(ctx, q, math.MaxInt)
 		if err != nil {
 			return nil, err
@@ -31,5 +36,6 @@ func (r Reader) Active(ctx context.Context, q fleet.ListSessionSummariesRequest,
 			all = append(all, viewOfSummary(m))
 		}
 	}
+
 	return slices.DeleteFunc(all, func(v View) bool { return v.Ended != 0 }), nil
 }

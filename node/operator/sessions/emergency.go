@@ -21,7 +21,8 @@ import (
 // OpenEmergency connects directly to a host and authenticates with the root key. If
 // node is not empty, the host must have that ID. The peer is the host as its
 // certificate describes it; the certificate may have expired.
-func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identity.PrivateKey, address string, node fleet.NodeID, o Options) (_ *Session, _ *identity.Peer, err error) {
+func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identity.PrivateKey, address string,
+	node fleet.NodeID, o Options) (_ *Session, _ *identity.Peer, err error) {
 	conn, err := transport.DialEmergency(ctx, o.Dial, address, file.Fleet, node)
 	switch {
 	case errors.Is(err, transport.ErrOtherProtocol):
@@ -33,6 +34,8 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 	case err != nil:
 		return nil, nil, err
 	}
+
+	// The handshake takes no context, so closing the connection is how to interrupt it.
 	abort := func() { _ = conn.Close() }
 	defer context.AfterFunc(ctx, abort)()
 	defer func() {
@@ -40,18 +43,22 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 			abort()
 		}
 	}()
+
 	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
 	opened, reply, err := rendezvous.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
 	if err != nil {
 		return nil, nil, err
 	}
-	if s.HostKey, err = ssh.ParsePublicKey(reply.HostKey); err != nil {
+	s.HostKey, err = ssh.ParsePublicKey(reply.HostKey)
+	if err != nil {
 		return nil, nil, fmt.Errorf("invalid SSH host key: %w", err)
 	}
 	if err := fleet.CheckNodeName(reply.Name); err != nil {
 		return nil, nil, err
 	}
-	s.ID, s.Host = opened, reply.Name
+
+	s.ID = opened
+	s.Host = reply.Name
 	return s, &conn.Peer, nil
 }
 
@@ -60,6 +67,7 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 func Locate(ctx context.Context, local *client.Local, file *identity.RootKeyFile, host string) (address string, _ fleet.NodeID, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	var nodes []fleet.LocalNode
 	if status, err := local.Status(ctx); err == nil && status.FleetId == file.Fleet {
 		if list, err := local.Nodes(ctx); err == nil {
@@ -67,8 +75,10 @@ func Locate(ctx context.Context, local *client.Local, file *identity.RootKeyFile
 		}
 		nodes = append(nodes, fleet.LocalNode{InstanceId: status.InstanceId, Name: status.Name, Address: status.Address})
 	}
+
+	unqualified := strings.TrimSuffix(host, "."+file.Name)
 	nodes = slices.DeleteFunc(nodes, func(n fleet.LocalNode) bool {
-		return n.Name != host && n.Name != strings.TrimSuffix(host, "."+file.Name) && string(n.InstanceId) != host
+		return n.Name != host && n.Name != unqualified && string(n.InstanceId) != host
 	})
 	switch len(nodes) {
 	case 0:

@@ -25,10 +25,15 @@ func (f Filter) Query(now time.Time) (q fleet.ListSessionSummariesRequest, filte
 		}
 		q.Operator = recordings.RootOperator
 	}
-	for _, bound := range []struct {
+
+	bounds := []struct {
 		flag, text, key string
 		to              *fleet.Instant
-	}{{"since", f.Since, "InvokedAfter", &q.Since}, {"until", f.Until, "InvokedBefore", &q.Until}} {
+	}{
+		{flag: "since", text: f.Since, key: "InvokedAfter", to: &q.Since},
+		{flag: "until", text: f.Until, key: "InvokedBefore", to: &q.Until},
+	}
+	for _, bound := range bounds {
 		if bound.text == "" {
 			continue
 		}
@@ -36,9 +41,12 @@ func (f Filter) Query(now time.Time) (q fleet.ListSessionSummariesRequest, filte
 		if err != nil {
 			return q, nil, err
 		}
+
+		// An instant of zero would mean that there is no bound.
 		*bound.to = fleet.Instant(min(max(at.Unix(), 1), 1<<32))
 		filters = append(filters, ssm.CommandFilter{Key: bound.key, Value: at.UTC().Format(time.RFC3339)})
 	}
+
 	if f.Operator != "" {
 		filters = append(filters, ssm.CommandFilter{Key: ssm.PersonFilter, Value: f.Operator})
 	}

@@ -74,9 +74,18 @@ func (s *View) Failed() bool {
 // viewOfSummary describes a session that has no command.
 func viewOfSummary(m fleet.SessionSummary) View {
 	s := View{
-		CommandId: string(m.CommandId), InstanceId: string(m.InstanceId), Name: m.Name, User: m.User, Operator: m.Operator,
-		Reason: m.Reason, Began: m.Began, Status: sessionArchived, Did: events(m.Events), Emergency: m.Emergency,
-		Person: m.Person, ClaimedAddress: m.ClaimedAddress,
+		CommandId:      string(m.CommandId),
+		InstanceId:     string(m.InstanceId),
+		Name:           m.Name,
+		User:           m.User,
+		Operator:       m.Operator,
+		Reason:         m.Reason,
+		Began:          m.Began,
+		Status:         sessionArchived,
+		Did:            events(m.Events),
+		Emergency:      m.Emergency,
+		Person:         m.Person,
+		ClaimedAddress: m.ClaimedAddress,
 	}
 	if m.Emergency {
 		s.Status = sessionEmergency
@@ -88,10 +97,33 @@ func viewOfSummary(m fleet.SessionSummary) View {
 	return s
 }
 
+// viewOfCommand describes a session as far as its command does. See addInvocations for the rest.
+func viewOfCommand(cmd *ssm.Command) View {
+	s := View{
+		CommandId:      cmd.CommandId,
+		User:           cmp.Or(cmd.RunAs, "root"),
+		Operator:       cmd.Operator,
+		Person:         cmd.Person,
+		ClaimedAddress: clientaddr.InComment(cmd.Comment),
+		Reason:         strings.Join(cmd.Parameters["reason"], " "),
+		Began:          fleet.InstantOf(cmd.RequestedDateTime.Nanos()),
+		Status:         cmp.Or(cmd.StatusDetails, cmd.Status),
+	}
+	if run.IsFinal(cmd.Status) {
+		s.Ended = s.Began // fallback if the host reports no end time; the session may never have started
+	}
+	return s
+}
+
 // addSummary adds what the host reported; m is zero if it reported nothing.
 func (s *View) addSummary(m fleet.SessionSummary) {
-	s.Seconds, s.ExitCode, s.Signal = cmp.Or(m.Seconds, s.Seconds), m.ExitCode, m.Signal
-	s.Ending, s.Source, s.Recorded = cmp.Or(m.Ending, Unknown), cmp.Or(m.Source, Unknown), cmp.Or(m.Recorded, Unknown)
+	s.Seconds = cmp.Or(m.Seconds, s.Seconds)
+	s.ExitCode = m.ExitCode
+	s.Signal = m.Signal
+	s.Source = cmp.Or(m.Source, Unknown)
+	s.Recorded = cmp.Or(m.Recorded, Unknown)
+
+	s.Ending = cmp.Or(m.Ending, Unknown)
 	if m.Ending == "" && s.Ended == 0 {
 		s.Ending = EndingOpen
 	}
@@ -110,58 +142,81 @@ type Reader struct {
 func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
 	asked := of
 	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
-	index, n := map[string]int{}, 0
-	all, err := operator.List(ctx, r.API, ops.ListCommands, &of, &of.NextToken, func(page *ssm.ListCommandsResult) (found []View, next string) {
+
+	count := 0
+	readPage := func(page *ssm.ListCommandsResult) (found []View, next string) {
 		for _, cmd := range page.Commands {
-			s := View{
-				CommandId: cmd.CommandId, User: cmp.Or(cmd.RunAs, "root"), Operator: cmd.Operator, Person: cmd.Person, ClaimedAddress: clientaddr.InComment(cmd.Comment),
-				Reason: strings.Join(cmd.Parameters["reason"], " "), Began: fleet.InstantOf(cmd.RequestedDateTime.Nanos()), Status: cmp.Or(cmd.StatusDetails, cmd.Status),
-			}
+			s := viewOfCommand(&cmd)
 			if user != "" && user != s.User {
 				continue
 			}
-			if run.IsFinal(cmd.Status) {
-				s.Ended = s.Began // fallback if the host reports no end time; the session may never have started
-			}
-			index[cmd.CommandId] = n
-			if found, n = append(found, s), n+1; n == limit {
+
+			found = append(found, s)
+			count++
+			if count == limit {
 				return found, ""
 			}
 		}
 		return found, page.NextToken
-	})
+	}
+	all, err := operator.List(ctx, r.API, ops.ListCommands, &of, &of.NextToken, readPage)
 	if run.UseOperatorFilter(&asked, err) {
 		return r.commands(ctx, asked, user, limit)
 	}
 	if err != nil {
 		return nil, err
 	}
+
+	if err := r.addInvocations(ctx, of, all); err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+// addInvocations adds the host, duration and events to the sessions that a request has listed.
+func (r Reader) addInvocations(ctx context.Context, of ssm.ListCommandsRequest, all []View) error {
+	index := map[string]int{}
+	for i := range all {
+		index[all[i].CommandId] = i
+	}
+
+	// Invocations cannot be filtered by their stage.
+	filters := slices.DeleteFunc(of.Filters, func(f ssm.CommandFilter) bool { return f == stillOpen })
+	req := ssm.ListCommandInvocationsRequest{CommandId: of.CommandId, InstanceId: of.InstanceId, Filters: filters, Details: true}
+
 	missing := len(all)
-	of.Filters = slices.DeleteFunc(of.Filters, func(f ssm.CommandFilter) bool { return f == stillOpen }) // invocations have no such filter
-	for req := (ssm.ListCommandInvocationsRequest{CommandId: of.CommandId, InstanceId: of.InstanceId, Filters: of.Filters, Details: true}); missing > 0; {
+	for missing > 0 {
 		var page ssm.ListCommandInvocationsResult
 		if err := ops.ListCommandInvocations.Call(ctx, r.API, req, &page); err != nil {
-			return nil, err
+			return err
 		}
+
 		for _, inv := range page.CommandInvocations {
 			i, ok := index[inv.CommandId]
 			if !ok {
 				continue
 			}
 			missing--
+
 			s := &all[i]
-			s.InstanceId, s.Name, s.Why = inv.InstanceId, cmp.Or(inv.InstanceName, inv.InstanceId), inv.TraceOutput
+			s.InstanceId = inv.InstanceId
+			s.Name = cmp.Or(inv.InstanceName, inv.InstanceId)
+			s.Why = inv.TraceOutput
 			for _, step := range inv.CommandPlugins {
-				s.Ended = max(s.Ended, fleet.InstantOf(step.ResponseFinishDateTime.Nanos()))
-				s.Seconds = max(0, time.Duration(step.ResponseFinishDateTime.Nanos()-step.ResponseStartDateTime.Nanos()).Seconds())
+				started := step.ResponseStartDateTime.Nanos()
+				finished := step.ResponseFinishDateTime.Nanos()
+				s.Ended = max(s.Ended, fleet.InstantOf(finished))
+				s.Seconds = max(0, time.Duration(finished-started).Seconds())
 				s.Did = events(step.Output)
 			}
 		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
+
+		req.NextToken = page.NextToken
+		if req.NextToken == "" {
 			break
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // summaries reads the newest summaries that match req, by session ID.
@@ -181,6 +236,7 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 		} else if err != nil {
 			return nil, err
 		}
+
 		for _, m := range page.Sessions {
 			if err := m.Validate(); err != nil {
 				return nil, err
@@ -188,11 +244,15 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 			all[string(m.CommandId)] = m
 		}
 		unanswered = append(unanswered, page.Unanswered...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
+
+		req.NextToken = page.NextToken
+		if req.NextToken == "" {
 			break
 		}
 	}
-	if slices.Sort(unanswered); len(unanswered) > 0 && r.Incomplete != nil {
+
+	if len(unanswered) > 0 && r.Incomplete != nil {
+		slices.Sort(unanswered)
 		r.Incomplete(slices.Compact(unanswered))
 	}
 	return all, nil
@@ -204,14 +264,20 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 	var noHost error // not fatal yet: a removed host's summaries outlive its registry record
 	if q.Host != "" {
 		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, true)
-		if noHost = err; err == nil {
+		switch {
+		case err == nil:
 			q.Host = string(n.InstanceId)
-		} else if !targets.IsMissing(err) {
+		case targets.IsMissing(err):
+			noHost = err
+		default:
 			return nil, err
 		}
 	}
+
+	// The root key opens only emergency sessions, which have no commands.
 	if noHost == nil && q.Operator != recordings.RootOperator {
-		if all, err = r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit); err != nil {
+		all, err = r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -219,12 +285,14 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 	if err != nil {
 		return nil, err
 	}
+
 	var newest fleet.Instant
 	for i := range all {
 		all[i].addSummary(summaries[all[i].CommandId])
 		delete(summaries, all[i].CommandId)
 		newest = max(newest, all[i].Began)
 	}
+
 	for id, m := range summaries {
 		s := viewOfSummary(m)
 		if !m.Emergency && m.Began >= newest && r.Now().Sub(time.Unix(0, m.Began.Nanos())) < 24*time.Hour {
@@ -241,6 +309,7 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 		}
 		all = append(all, s)
 	}
+
 	if len(all) == 0 {
 		return nil, noHost
 	}
@@ -254,9 +323,11 @@ func (r Reader) FindID(ctx context.Context, text string) (fleet.CommandID, error
 	if fleet.KindOf(noCommand) != fleet.NotFound || !run.IDPrefix.MatchString(text) {
 		return id, noCommand
 	}
+
 	found, err := r.summaries(ctx, fleet.ListSessionSummariesRequest{Prefix: text}, 2)
 	if len(found) > 1 {
-		return "", fleet.Errorf(fleet.Conflict, "several sessions have an ID that starts with %s", text).WithHint("list the full IDs: fleet session ls -o name")
+		return "", fleet.Errorf(fleet.Conflict, "several sessions have an ID that starts with %s", text).
+			WithHint("list the full IDs: fleet session ls -o name")
 	}
 	for _, m := range found {
 		return m.CommandId, nil
@@ -271,19 +342,23 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	if err != nil {
 		return nil, err
 	}
+
 	q := fleet.ListSessionSummariesRequest{Prefix: string(id)}
 	all, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: string(id)}, "", 1)
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound:
+		// An archived or emergency session has only a summary.
 	case err != nil:
 		return nil, err
 	case len(all) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "%s is not a session", id).WithHint("list sessions with: fleet session ls; for a command, use: fleet command show %s", id)
+		return nil, fleet.Errorf(fleet.NotFound, "%s is not a session", id).
+			WithHint("list sessions with: fleet session ls; for a command, use: fleet command show %s", id)
 	case !details:
 		return &all[0], nil
 	default:
 		q.Since, q.Until = all[0].Began-1, all[0].Began+1
 	}
+
 	summaries, err := r.summaries(ctx, q, 2) // with a limit of 1, the search would stop at the first version of the summary
 	if err != nil {
 		return nil, err
@@ -311,6 +386,7 @@ func liveEvents(ctx context.Context, api *client.Client, id fleet.CommandID) str
 	defer cancel()
 	late := time.AfterFunc(first, cancel)
 	defer late.Stop()
+
 	var did strings.Builder
 	_ = api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Live: &fleet.LiveOutput{}}, func(ev fleet.WatchEvent) error {
 		if ev.Output != nil {
@@ -328,6 +404,7 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case s.Emergency || s.Status == sessionArchived: // no command output
 	case s.Ended == 0:
@@ -337,7 +414,11 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 		}
 	default:
 		// Fetch the full event log; a listing has only its start.
-		out, err := r.API.Output(ctx, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(s.CommandId), InstanceId: fleet.NodeID(s.InstanceId), Stream: "stdout"})
+		out, err := r.API.Output(ctx, fleet.GetCommandOutputRequest{
+			CommandId:  fleet.CommandID(s.CommandId),
+			InstanceId: fleet.NodeID(s.InstanceId),
+			Stream:     "stdout",
+		})
 		if err == nil {
 			b, readErr := io.ReadAll(out)
 			if err := errors.Join(readErr, out.Close()); err != nil {

@@ -25,21 +25,29 @@ type Policy struct {
 func PolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *Policy {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	a, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{
-		Query: "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = " + query.Literal(string(id)),
+
+	const sql = "SELECT Recording, RecordingRequired, RemoteForwarding, AgentForwarding FROM session_policy WHERE node_id = "
+	result, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{
+		Query: sql + query.Literal(string(id)),
 		Only:  []fleet.NodeID{id},
 	})
-	if err != nil || len(a.Rows) != 1 || len(a.Rows[0]) != 4 || slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }) {
+	if err != nil || len(result.Rows) != 1 || len(result.Rows[0]) != 4 {
 		return nil
 	}
-	on := func(column int) bool { return operator.CellText(a.Rows[0][column]) == "1" }
-	return &Policy{on(0), on(1), on(2), on(3)}
+	stale := slices.ContainsFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id })
+	if stale {
+		return nil
+	}
+
+	on := func(column int) bool { return operator.CellText(result.Rows[0][column]) == "1" }
+	return &Policy{Recording: on(0), RecordingRequired: on(1), RemoteForwarding: on(2), AgentForwarding: on(3)}
 }
 
 func (p *Policy) String() string {
 	if p == nil {
 		return "unknown"
 	}
+
 	state := map[bool]string{true: "on", false: "off"}
 	recording := state[p.Recording]
 	if p.RecordingRequired {
@@ -48,5 +56,6 @@ func (p *Policy) String() string {
 		}
 		recording = "required"
 	}
-	return fmt.Sprintf("recording %s, remote forwarding %s, agent forwarding %s", recording, state[p.RemoteForwarding], state[p.AgentForwarding])
+	return fmt.Sprintf("recording %s, remote forwarding %s, agent forwarding %s",
+		recording, state[p.RemoteForwarding], state[p.AgentForwarding])
 }

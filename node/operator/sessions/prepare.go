@@ -36,23 +36,27 @@ func (o *Options) Prepare(ctx context.Context, cred identity.Credential, opts *c
 	if dir == "" {
 		return
 	}
+
 	sum := fleet.Sum(fmt.Appendf(nil, "%s %s", cred.Fleet, host))
 	e := &earlyDial{file: filepath.Join(dir, ".hosts", fmt.Sprintf("%x", sum[:16])), conn: make(chan *transport.Conn)}
 	if info, err := os.Stat(e.file); err == nil && !info.Mode().IsRegular() { // a FIFO would block
 		return
 	}
 	o.early = e
+
 	cached, _ := os.ReadFile(e.file) // missing before the first session
 	if _, err := fmt.Sscan(string(cached), &e.node, &e.address); err != nil {
 		close(e.conn)
 		return
 	}
+
 	go func() {
 		defer close(e.conn)
 		conn, err := transport.DialSession(ctx, o.Dial, e.address, cred.Fleet, e.node, o.Now)
 		if err != nil {
 			return
 		}
+
 		select {
 		case e.conn <- conn:
 			return

@@ -30,8 +30,11 @@ func RecordingPolicies(ctx context.Context, api *client.Client) ([]*RecordingPol
 	if err != nil {
 		return nil, err
 	}
-	if len(found.Definitions) == 0 && api.Limited() { // the list is also empty without permission; a lookup by name reveals the denial
-		if _, err = definitions.Newest(ctx, api, fleet.RecordingPolicyType, false, "any"); fleet.KindOf(err) == fleet.Denied {
+
+	// The list is also empty without permission. A lookup by name reveals the denial.
+	if len(found.Definitions) == 0 && api.Limited() {
+		_, err = definitions.Newest(ctx, api, fleet.RecordingPolicyType, false, "any")
+		if fleet.KindOf(err) == fleet.Denied {
 			err = fleet.Errorf(fleet.Denied, "reading recording policies requires Read or Define%s, without limits", fleet.RecordingPolicyType)
 		}
 		return []*RecordingPolicy{}, err
@@ -68,12 +71,15 @@ func FindRecordingPolicy(ctx context.Context, api *client.Client, name string) (
 
 // PutRecordingPolicy creates or replaces a policy. newKey, if not nil, generates an auditor
 // key to add to the policy. It is called only if the rest of the policy is valid.
-func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p fleet.RecordingPolicy, newKey func() (string, error)) (none definitions.PutResult, _ error) {
+func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p fleet.RecordingPolicy,
+	newKey func() (string, error)) (none definitions.PutResult, _ error) {
 	if err := window.CheckName(name); err != nil {
 		return none, operator.Usagef("%v", err)
 	}
+
 	content, err := recording.Encode(p)
-	if newKey != nil && (err == nil || len(p.Auditors) == 0) {
+	mayBeValid := err == nil || len(p.Auditors) == 0 // the new key may be all that is missing
+	if newKey != nil && mayBeValid {
 		key, failure := newKey()
 		if failure != nil {
 			return none, failure
@@ -84,6 +90,7 @@ func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p 
 	if err != nil {
 		return none, operator.Usagef("%v", err)
 	}
+
 	done, err := definitions.Put(ctx, api, fleet.RecordingPolicyType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
 	if err != nil {
 		return none, err

@@ -64,26 +64,37 @@ func RecordingStatus(ctx context.Context, api *client.Client, req fleet.Describe
 	if err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(nodes, targets.ByName)
 	return assessRecording(policies, nodes, reports, policy), nil
 }
 
 func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, reports *fleet.QueryInventoryResult, only string) []HostRecording {
-	rows, gaps := map[fleet.NodeID][]string{}, map[fleet.NodeID]string{}
+	rows := map[fleet.NodeID][]string{}
 	for _, row := range query.Texts(reports) {
 		rows[fleet.NodeID(row[0])] = row
 	}
+	gaps := map[fleet.NodeID]string{}
 	for _, u := range reports.Unknown {
 		gaps[u.InstanceId] = cmp.Or(u.Problem, "the host has no current inventory report")
 	}
+
 	hosts := []HostRecording{}
 	for i := range nodes {
 		n := &nodes[i]
-		h := HostRecording{InstanceId: n.InstanceId, Name: n.Name, Expected: []string{}, Policies: []string{}, online: n.PingStatus == fleet.PingOnline}
+		h := HostRecording{
+			InstanceId: n.InstanceId,
+			Name:       n.Name,
+			Expected:   []string{},
+			Policies:   []string{},
+			online:     n.PingStatus == fleet.PingOnline,
+		}
+
 		selected := only == ""
 		for _, p := range policies {
 			if recording.Covers(&p.RecordingPolicy, n.Labels) {
-				h.Expected, selected = append(h.Expected, association.Recording{Name: p.Name, Version: p.Version}.String()), selected || p.Name == only
+				h.Expected = append(h.Expected, association.Recording{Name: p.Name, Version: p.Version}.String())
+				selected = selected || p.Name == only
 			}
 		}
 		if selected {
@@ -99,16 +110,22 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 func (h *HostRecording) assess(row []string, gap string) {
 	var on, required bool
 	if len(row) == 6 {
-		on, required, h.Syslog, h.HostAuditors = row[1] == "1", row[2] == "1", row[3] == "1", row[4] != "" && row[4] != "0"
+		// The columns are those of the query in RecordingStatus.
+		on = row[1] == "1"
+		required = row[2] == "1"
+		h.Syslog = row[3] == "1"
+		h.HostAuditors = row[4] != "" && row[4] != "0"
 		h.Policies = append(h.Policies, strings.FieldsFunc(row[5], func(r rune) bool { return r == ',' })...)
 	}
+
 	confirmed := row != nil && slices.Equal(h.Policies, h.Expected)
+	stale := h.online && gap != ""
 	switch {
 	case !h.online && !confirmed:
 		h.Status, h.Reason = RecordingUnknown, "the host is offline"
 	case h.online && strings.HasSuffix(gap, "upgrade it"): // the agent does not report this table
 		h.Status, h.Reason = RecordingNeedsUpgrade, "the agent ignores recording policies: only its fleet.yaml can turn on recording"
-	case h.online && gap != "" || row == nil:
+	case stale || row == nil:
 		h.Status, h.Reason = RecordingUnknown, gap
 	case !confirmed:
 		h.Status, h.Reason = RecordingPending, "the host has not confirmed the current policies"
@@ -119,6 +136,7 @@ func (h *HostRecording) assess(row []string, gap string) {
 	default:
 		h.Status = RecordingOff
 	}
+
 	if !h.online && confirmed {
 		h.Reason = "as last reported; the host is offline"
 	}
@@ -126,7 +144,8 @@ func (h *HostRecording) assess(row []string, gap string) {
 
 // AwaitRecording returns the state of a policy's hosts once the online ones have confirmed it, or after wait.
 func AwaitRecording(ctx context.Context, api *client.Client, policy string, wait time.Duration) ([]HostRecording, error) {
-	for began, pause := time.Now(), 100*time.Millisecond; ; pause = min(2*pause, time.Second) {
+	began := time.Now()
+	for pause := 100 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		hosts, err := RecordingStatus(ctx, api, fleet.DescribeNodesRequest{}, policy)
 		waiting := slices.ContainsFunc(hosts, func(h HostRecording) bool {
 			return h.online && (h.Status == RecordingPending || h.Status == RecordingUnknown)

@@ -55,10 +55,13 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Replay{Frames: []Frame{sizeFrame(0, recording.Size)}}
 	var text strings.Builder
 	screen := session.NewScreen(&text, 0)
-	for at := 0.0; ; text.Reset() {
+	at := 0.0
+	for {
+		text.Reset()
 		e, err := recording.Next()
 		if err == nil {
 			err = screen.Show(e)
@@ -69,18 +72,23 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 			}
 			return r, nil
 		}
+
 		at = max(at, e.At)
 		frame := Frame{At: at, Text: text.String()}
 		switch {
 		case e.Kind == "resize" && e.Channel == 0:
 			frame = sizeFrame(at, e.Text)
 		case frame.Text == "":
-			r.OtherTerminals = r.OtherTerminals || e.Kind == "shown" && e.Channel != 0
+			if e.Kind == "shown" && e.Channel != 0 {
+				r.OtherTerminals = true
+			}
 			continue
 		case e.Kind != "shown": // no terminal driver has added carriage returns
 			frame.Text = strings.ReplaceAll(frame.Text, "\n", "\r\n")
 		}
-		if limit -= frameCost + len(frame.Text); limit < 0 {
+
+		limit -= frameCost + len(frame.Text)
+		if limit < 0 {
 			r.Cut = true
 			return r, nil
 		}

@@ -96,12 +96,14 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 	if o.Notes != nil {
 		o.Notes(platforms.OfAction([]fleet.NodeView{*node}, rendezvous.Action))
 	}
+
 	access, err := targets.AccessOf(ctx, api)
 	if err != nil {
 		return nil, err
 	}
 	need := policy.Request{Operation: policy.StartSession, Account: policy.Account(o.User)}
 	need.Tunnels = access.Tunnels(need.Account, node)
+
 	s, err := o.open(ctx, api, node, need.Tunnels)
 	switch {
 	case fleet.KindOf(err) == fleet.Denied:
@@ -109,8 +111,10 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		// and also lists the accounts that are allowed.
 		err = cmp.Or(access.Check(need, node), err)
 	case err != nil && strings.Contains(err.Error(), policy.TunnelsParameter):
-		err = fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).WithHint("upgrade it: fleet upgrade --help")
+		err = fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
+			WithHint("upgrade it: fleet upgrade --help")
 	}
+
 	if err == nil {
 		o.early.remember(node)
 	}
@@ -149,50 +153,76 @@ func sessionDenied(err error, who fleet.OperatorName, user string) error {
 		WithHint("ask for the permission StartSession:%s, or StartSession for all accounts", user)
 }
 
-// open requests a session on a host and connects to it. The quorum checks that the host's name
-// matches its ID. With tunnels, the session can only forward connections to those.
-func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView, tunnels []string) (_ *Session, err error) {
+// request builds the command that starts a session, and the matching handshake for the host.
+func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.NodeView,
+	tunnels []string) (*ssm.SendCommandRequest, *rendezvous.Handshake, error) {
 	key, err := identity.GenerateKey()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	user := o.User
 	if user == "root" {
 		user = ""
 	}
+
 	parameters := map[string][]string{"clientKey": {key.Public().Text()}}
 	if o.Reason != "" {
 		parameters["reason"] = []string{o.Reason}
 	}
-	for name, limit := range map[string]time.Duration{"idleTimeout": o.Idle, "executionTimeout": o.MaxDuration} {
-		if limit > 0 {
-			parameters[name] = []string{strconv.Itoa(int(limit / time.Second))}
-		}
+	if o.Idle > 0 {
+		parameters["idleTimeout"] = []string{strconv.Itoa(int(o.Idle / time.Second))}
 	}
+	if o.MaxDuration > 0 {
+		parameters["executionTimeout"] = []string{strconv.Itoa(int(o.MaxDuration / time.Second))}
+	}
+
 	req := &ssm.SendCommandRequest{
-		DocumentName: rendezvous.Document, InstanceIds: []string{string(node.InstanceId)}, InstanceName: node.Name, Parameters: parameters,
-		TimeoutSeconds: int(sessionDelivery / time.Second), RunAs: user, Comment: clientaddr.Comment(ctx),
+		DocumentName:   rendezvous.Document,
+		InstanceIds:    []string{string(node.InstanceId)},
+		InstanceName:   node.Name,
+		Parameters:     parameters,
+		TimeoutSeconds: int(sessionDelivery / time.Second),
+		RunAs:          user,
+		Comment:        clientaddr.Comment(ctx),
 	}
 	if err := bind.BuiltIn(req); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(tunnels) > 0 {
 		parameters[policy.TunnelsParameter] = tunnels
 	}
+
 	document, err := fleet.ParseDigest(req.DocumentHash)
+	if err != nil {
+		return nil, nil, err
+	}
+	return req, &rendezvous.Handshake{
+		Key:        key,
+		Node:       node.InstanceId,
+		Document:   document,
+		Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
+		Account:    user,
+		Trust:      api.Trust(),
+		Framed:     o.OneProgram,
+	}, nil
+}
+
+// open requests a session on a host and connects to it. The quorum checks that the host's name
+// matches its ID. With tunnels, the session can only forward connections to those.
+func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView, tunnels []string) (_ *Session, err error) {
+	req, handshake, err := o.request(ctx, api, node, tunnels)
 	if err != nil {
 		return nil, err
 	}
-	v := &rendezvous.Handshake{
-		Key: key, Node: node.InstanceId, Document: document, Parameters: fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))),
-		Account: user, Trust: api.Trust(), Framed: o.OneProgram,
-	}
+	user := cmp.Or(o.User, "root")
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching, dialling sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() { o.watchHost(ctx, api, node, cancel) })
+
+	// Connect while the quorum commits the command, so that the two delays overlap.
 	var conn *transport.Conn
 	defer func() {
 		if err != nil && conn != nil {
@@ -201,15 +231,18 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	}()
 	var dialErr error
 	dialling.Go(func() {
-		if conn, dialErr = o.Connect(ctx, api, node); dialErr == nil {
-			dialErr = v.SendHello(conn)
+		conn, dialErr = o.Connect(ctx, api, node)
+		if dialErr == nil {
+			dialErr = handshake.SendHello(conn)
 		}
 	})
+
 	var sent ssm.SendCommandResult
 	err = ops.SendCommand.Call(ctx, api, *req, &sent)
 	if err != nil {
-		cancel(sessionDenied(err, api.Operator(), cmp.Or(user, "root")))
+		cancel(sessionDenied(err, api.Operator(), user))
 	}
+
 	dialling.Wait()
 	if err == nil { // otherwise dialErr only reflects the cancellation
 		err = dialErr
@@ -220,16 +253,17 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	if err != nil {
 		return nil, err
 	}
+
 	id := fleet.CommandID(sent.Command.CommandId)
-	w, err := enter(ctx, api, id, v, conn)
+	welcome, err := enter(ctx, api, id, handshake, conn)
 	if err != nil {
 		return nil, err
 	}
-	hostKey, err := ssh.ParsePublicKey(w.HostKey)
+	hostKey, err := ssh.ParsePublicKey(welcome.HostKey)
 	if err != nil {
 		return nil, fmt.Errorf("invalid SSH host key: %w", err)
 	}
-	return &Session{ID: id, Host: node.Name, User: cmp.Or(user, "root"), Conn: conn, HostKey: hostKey, framed: w.Framed && o.OneProgram}, nil
+	return &Session{ID: id, Host: node.Name, User: user, Conn: conn, HostKey: hostKey, framed: welcome.Framed && o.OneProgram}, nil
 }
 
 // watchHost runs while a session is starting. It calls o.Waiting if the start is slow, and
@@ -240,11 +274,15 @@ func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet
 		if ctx.Err() != nil {
 			return
 		}
-		if host, ok := offline[node.InstanceId]; ok && err == nil && host.LastPing != 0 { // LastPing is 0 if this voter has only just started
+
+		// LastPing is 0 if this voter has only just started.
+		host, isOffline := offline[node.InstanceId]
+		if err == nil && isOffline && host.LastPing != 0 {
 			end(fleet.Errorf(fleet.Unavailable, "%s is not responding; its last heartbeat was at %s", node.Name, operator.Date(host.LastPing)).
 				WithHint("check that the host is up and its agent is running: fleet node show %s", node.Name))
 			return
 		}
+
 		if n == 2 && o.Waiting != nil {
 			o.Waiting(node.Name, sessionDelivery)
 		}
@@ -269,19 +307,25 @@ func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.Nod
 func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
 	defer cancel()
-	routes := []transport.DialFunc{o.Dial, func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }}
-	conn, err := dialAnyRoute(ctx, len(routes), func(ctx context.Context, i int) (*transport.Conn, error) {
+
+	throughQuorum := func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }
+	routes := []transport.DialFunc{o.Dial, throughQuorum}
+	dial := func(ctx context.Context, i int) (*transport.Conn, error) {
+		// Prepare may already have dialed the direct route.
 		if i == 0 {
 			if conn := o.early.take(ctx, node); conn != nil {
 				return conn, nil
 			}
 		}
 		return transport.DialSession(ctx, routes[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
-	}, func(ctx context.Context) bool {
+	}
+	isOnline := func(ctx context.Context) bool {
 		var now fleet.DescribeNodesResult
 		err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
 		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
-	})
+	}
+
+	conn, err := dialAnyRoute(ctx, len(routes), dial, isOnline)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot connect to %s: %w", node.Name, err).
 			WithHint("check its address and connectivity: fleet node show %s", node.Name)
@@ -292,12 +336,15 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 // dialAnyRoute tries all routes until one connects, and retries while the host is online.
 // After a firewall closes the host's port, it takes a few seconds for the quorum to notice and
 // for the host to connect outbound instead.
-func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.Context, i int) (T, error), isOnline func(context.Context) bool) (T, error) {
+func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.Context, i int) (T, error),
+	isOnline func(context.Context) bool) (T, error) {
+	try := func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) }
 	for {
-		conn, failures := stagger.First(ctx, routes, directHeadStart, func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) })
+		conn, failures := stagger.First(ctx, routes, directHeadStart, try)
 		if failures == nil {
 			return conn, nil
 		}
+
 		err := errors.Join(failures...)
 		if err == nil {
 			err = context.Cause(ctx) // canceled before any route was tried
@@ -310,23 +357,27 @@ func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.
 
 // enter waits for the host's welcome message. If that is delayed, it watches the session's
 // command to find out whether it failed.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Handshake, conn *transport.Conn) (*rendezvous.Welcome, error) {
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Handshake,
+	conn *transport.Conn) (*rendezvous.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()
 	defer cancel(nil)
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks v.Enter
+
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks AwaitWelcome
 	listening.Go(func() {
 		if !sleep.For(ctx, statusInterval) {
 			return
 		}
-		cancel(api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
+		err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
 			if i := ev.Invocation; i != nil && i.Final {
 				return fleet.Errorf(fleet.Unavailable, "the session did not start: %s", cmp.Or(i.Reason, i.StatusDetails))
 			}
 			return nil
-		}))
+		})
+		cancel(err)
 	})
+
 	w, err := v.AwaitWelcome(conn)
 	if !stop() && context.Cause(ctx) != nil {
 		return nil, context.Cause(ctx)

@@ -94,6 +94,7 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_ = remote.Setenv("LANG", "C.UTF-8") // best effort: the host may reject it
 	if p.Terminal {
 		if err := remote.RequestPty("xterm-256color", p.Rows, p.Columns, ssh.TerminalModes{ssh.IUTF8: 1}); err != nil {
@@ -103,6 +104,7 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 	if p.Plain {
 		_, _ = remote.SendRequest(session.PlainShellRequest, false, nil) // if the connection is lost, starting fails too
 	}
+
 	if p.Command == "" {
 		err = remote.Shell()
 	} else {
@@ -111,6 +113,7 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start the shell: %w", err)
 	}
+
 	if !p.Terminal {
 		_ = keyboard.Close() // it fails only if the program has already exited
 	}
@@ -146,6 +149,7 @@ func Explain(err error) error {
 func (r Reader) Await(ctx context.Context, id fleet.CommandID, limit time.Duration, ready func(*View) bool) *View {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	for pause := 100 * time.Millisecond; sleep.For(ctx, pause); pause = min(2*pause, 2*time.Second) {
 		s, err := r.Find(ctx, string(id), true)
 		if err == nil && ready(s) {

@@ -38,15 +38,18 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 	go func() {
 		// Count intervals instead of elapsed time, so that suspending this machine does not cause a timeout.
 		for sleep.For(ctx, KeepaliveInterval) && !watched.ended.Load() {
-			if time.Duration(watched.silent.Add(1))*KeepaliveInterval > KeepaliveTimeout {
+			silence := time.Duration(watched.silent.Add(1)) * KeepaliveInterval
+			if silence > KeepaliveTimeout {
 				abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", s.Host, KeepaliveTimeout.Seconds()))
 			}
 		}
 	}()
+
 	conn, channels, requests, err := s.handshake(watched)
 	if err != nil {
 		return nil, fmt.Errorf("SSH handshake with the host: %w", err)
 	}
+
 	go func() {
 		for sleep.For(ctx, KeepaliveInterval) {
 			if _, _, err := conn.SendRequest("keepalive@openssh.com", true, nil); err != nil {
@@ -62,9 +65,15 @@ func (s *Session) handshake(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-c
 		c, channels, requests := session.NewFramedClient(conn)
 		return c, channels, requests, nil
 	}
+
 	return ssh.NewClientConn(conn, s.Host, &ssh.ClientConfig{
-		User: s.User, HostKeyCallback: ssh.FixedHostKey(s.HostKey), ClientVersion: session.ClientVersion,
-		Config: ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}, Ciphers: []string{ssh.CipherAES128GCM}}, // SSH runs inside TLS
+		User:            s.User,
+		HostKeyCallback: ssh.FixedHostKey(s.HostKey),
+		ClientVersion:   session.ClientVersion,
+		Config: ssh.Config{ // SSH runs inside TLS
+			KeyExchanges: []string{ssh.KeyExchangeCurve25519},
+			Ciphers:      []string{ssh.CipherAES128GCM},
+		},
 	})
 }
 
@@ -86,10 +95,13 @@ func (c *watchedConn) Read(b []byte) (int, error) {
 }
 
 func (c *watchedConn) reportSilence(ctx context.Context, report func(bool)) {
-	for was := false; sleep.For(ctx, time.Second); {
-		if is := time.Duration(c.quiet.Add(1))*time.Second > silenceWarning && !c.ended.Load(); is != was {
-			was = is
-			report(is)
+	wasSilent := false
+	for sleep.For(ctx, time.Second) {
+		silence := time.Duration(c.quiet.Add(1)) * time.Second
+		silent := silence > silenceWarning && !c.ended.Load()
+		if silent != wasSilent {
+			wasSilent = silent
+			report(silent)
 		}
 	}
 }
@@ -99,9 +111,13 @@ func (c *watchedConn) reportSilence(ctx context.Context, report func(bool)) {
 func (s *Session) KeepHostKey(file, host string) error {
 	line := fmt.Sprintf("%[1]s,[%[1]s]:* %[2]s", strings.ToLower(host), ssh.MarshalAuthorizedKey(s.HostKey))
 	old, err := os.ReadFile(file)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || strings.Contains("\n"+string(old), "\n"+line) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	if strings.Contains("\n"+string(old), "\n"+line) {
+		return nil
+	}
+
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
