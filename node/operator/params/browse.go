@@ -46,6 +46,7 @@ func WithValues(ctx context.Context, api *client.Client, versions []fleet.Defini
 
 // Remove deletes a parameter with all its versions, unless its newest version is not the given one.
 func Remove(ctx context.Context, api *client.Client, name string, newest uint32) error {
-	_, err := api.Define(ctx, definition.Parameter, []client.Change{{DefineItem: fleet.DefineItem{Name: name, Expect: newest, Remove: true}}})
+	change := client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: newest, Remove: true}}
+	_, err := api.Define(ctx, definition.Parameter, []client.Change{change})
 	return err
 }

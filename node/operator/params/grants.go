@@ -46,15 +46,22 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 		if !ok || key == "" || strings.HasSuffix(key, "!") {
 			return reader, operator.Usagef("invalid --label %q: expected KEY=VALUE", l)
 		}
-		if old, twice := reader.Labels[key]; twice && old != value || strings.Contains(value, ",") {
-			return reader, operator.Usagef("label %s has more than one value", key).WithHint("run the command once for each value; grants on the same path are cumulative")
+
+		old, repeated := reader.Labels[key]
+		conflicts := repeated && old != value
+		if conflicts || strings.Contains(value, ",") {
+			return reader, operator.Usagef("label %s has more than one value", key).
+				WithHint("run the command once for each value; grants on the same path are cumulative")
 		}
+
 		if reader.Labels == nil {
 			reader.Labels = map[string]string{}
 		}
 		reader.Labels[key] = value
 	}
-	if (len(reader.Labels) > 0) == all {
+
+	byLabel := len(reader.Labels) > 0
+	if byLabel == all { // both or neither
 		return reader, operator.Usagef("specify the hosts with --label KEY=VALUE or --all")
 	}
 	return reader, nil
@@ -71,30 +78,40 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		return none, err
 	}
 	warn(warnings)
+
 	for try := 1; ; try++ {
 		newest, err := definitions.Newest(ctx, api, fleet.GrantType, true, name)
 		if err != nil {
 			return none, err
 		}
-		g, v := new(fleet.ReadGrant), newest[name]
-		if v.Version > 0 && !v.Removed {
-			if g, err = parseForEdit(&v); err != nil {
+		stored := newest[name]
+		grant := new(fleet.ReadGrant)
+		if stored.Version > 0 && !stored.Removed {
+			grant, err = parseForEdit(&stored)
+			if err != nil {
 				return none, err
 			}
 		} else if reader == nil {
 			return none, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("to create it, add --label KEY=VALUE or --all")
 		}
-		before := string(g.Encode())
+
+		before := string(grant.Encode())
 		if reader != nil {
-			g.Readers = append(slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() }), *reader)
+			others := slices.DeleteFunc(grant.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() })
+			grant.Readers = append(others, *reader)
 		}
-		after, item := g.Encode(), fleet.DefineItem{Name: name, Expect: v.Version}
-		next := cmp.Or(owner, ServiceOwner(&v), api.Operator())
-		if next != api.Operator() {
-			item.Attributes = map[string]string{fleet.OwnerAttribute: string(next)}
+		after := grant.Encode()
+		nextOwner := cmp.Or(owner, ServiceOwner(&stored), api.Operator())
+
+		// Storing a dormant grant again can restore it, even without a change.
+		unchanged := string(after) == before && nextOwner == ownerOf(&stored)
+		if unchanged && stored.GrantStatus != fleet.GrantDormant {
+			return definitions.PutResult{Name: name, Version: stored.Version, Unchanged: true}, nil
 		}
-		if string(after) == before && next == ownerOf(&v) && v.GrantStatus != fleet.GrantDormant {
-			return definitions.PutResult{Name: name, Version: v.Version, Unchanged: true}, nil
+
+		item := fleet.DefineItem{Name: name, Expect: stored.Version}
+		if nextOwner != api.Operator() {
+			item.Attributes = map[string]string{fleet.OwnerAttribute: string(nextOwner)}
 		}
 		done, err := api.Define(ctx, fleet.GrantType, []client.Change{{DefineItem: item, Content: after}})
 		switch {
@@ -104,7 +121,8 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
 				WithHint("upgrade the voters, then repeat the command")
 		case item.Attributes != nil && fleet.OwnersUnsupported.In(err):
-			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").WithHint("upgrade the voters, then repeat the command")
+			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
+				WithHint("upgrade the voters, then repeat the command")
 		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
 			return none, err
 		}
@@ -136,16 +154,21 @@ func RemoveGrants(ctx context.Context, api *client.Client, paths []string, reade
 		if err != nil {
 			return false, err
 		}
-		if v, ok := newest[name]; !ok {
+		v, ok := newest[name]
+		if !ok {
 			return false, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("list them with: fleet param grant ls")
-		} else if !v.Removed {
-			change, err := removal(&v, reader)
-			if err != nil {
-				return false, err
-			}
-			changes = append(changes, change)
 		}
+		if v.Removed {
+			continue
+		}
+
+		change, err := removal(&v, reader)
+		if err != nil {
+			return false, err
+		}
+		changes = append(changes, change)
 	}
+
 	_, err = api.Define(ctx, fleet.GrantType, changes)
 	return len(changes) > 0, err
 }
@@ -156,6 +179,7 @@ func removal(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, erro
 	if reader == nil {
 		return change, nil
 	}
+
 	g, err := parseForEdit(v)
 	if err != nil {
 		return change, err
@@ -164,14 +188,17 @@ func removal(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, erro
 	g.Readers = slices.DeleteFunc(g.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() })
 	switch {
 	case len(g.Readers) == had:
-		return change, fleet.Errorf(fleet.NotFound, "the grant for %s has no entry for %s", v.Name, reader.Hosts()).WithHint("list them with: fleet param grant ls")
+		return change, fleet.Errorf(fleet.NotFound, "the grant for %s has no entry for %s", v.Name, reader.Hosts()).
+			WithHint("list them with: fleet param grant ls")
 	case len(g.Readers) == 0:
 		return change, nil
 	case v.GrantStatus == fleet.GrantDormant:
 		return change, fleet.Errorf(fleet.Conflict, "the grant for %s has no effect now, and changing it would restore access for its other hosts", v.Name).
 			WithHint("revoke the whole grant, or first change its owner with: fleet param grant put %s --owner NAME", v.Name)
 	}
-	change.Remove, change.Content = false, g.Encode()
+
+	change.Remove = false
+	change.Content = g.Encode()
 	if owner := ServiceOwner(v); owner != "" {
 		change.Attributes = map[string]string{fleet.OwnerAttribute: string(owner)}
 	}
@@ -185,15 +212,18 @@ func spellingWarnings(ctx context.Context, api *client.Client, name string) ([]f
 	if other == "" {
 		return nil, nil
 	}
+
 	covers := func(grant string) (bool, error) {
 		req := fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{grant}}
 		found, err := api.Definitions(ctx, req)
 		if err == nil && len(found.Definitions) == 0 && grant[0] == '/' {
-			req.Names, req.Path = nil, grant+"/"
+			req.Names = nil
+			req.Path = grant + "/"
 			found, err = api.Definitions(ctx, req)
 		}
 		return err == nil && len(found.Definitions) > 0, err
 	}
+
 	if some, err := covers(other); err != nil || !some {
 		return nil, err
 	}
@@ -232,6 +262,7 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var access []Access
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
@@ -255,19 +286,26 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 // support neither roles nor service accounts.
 func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
-	if err != nil || !slices.ContainsFunc(all.Definitions, func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }) {
+	if err != nil {
 		return all, err
 	}
+	lacksStatus := func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }
+	if !slices.ContainsFunc(all.Definitions, lacksStatus) {
+		return all, nil
+	}
+
 	var operators fleet.DescribeOperatorsResult
 	if err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &operators); err != nil {
 		return nil, err
 	}
 	status := map[fleet.OperatorName]string{}
 	for _, o := range operators.Operators {
-		if (o.Until == 0 || o.Until.Nanos() > now.UnixNano()) && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil {
+		current := o.Until == 0 || o.Until.Nanos() > now.UnixNano()
+		if current && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil {
 			status[o.Name] = fleet.GrantActive
 		}
 	}
+
 	for i := range all.Definitions {
 		v := &all.Definitions[i]
 		v.GrantStatus = cmp.Or(v.GrantStatus, status[v.Operator], fleet.GrantDormant)
@@ -289,6 +327,7 @@ func describeAccess(path string, r *fleet.Reader, params []fleet.DefinitionView,
 			below++
 		}
 	}
+
 	switch {
 	case below == 0:
 		return "nothing: no parameter is there"

@@ -30,6 +30,7 @@ func Prepare(items []client.Change, attributes map[string]string) error {
 			attributes[definition.ParameterType] = typ
 		}
 	}
+
 	for n := range items {
 		items[n].Attributes = attributes
 		if err := entry.CheckDefinitionName(items[n].Name); err != nil {
@@ -66,6 +67,7 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 	if err != nil {
 		return nil, err
 	}
+
 	for n, i := range items {
 		merged := inherit(newest[i.Name].Attributes, i.Attributes)
 		if definitions.IsSecret(merged) && opts.FromArguments {
@@ -74,11 +76,14 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 		}
 		items[n].Attributes = merged
 	}
+
+	// Version 0 means "must not exist", but a deleted parameter's tombstone has a version.
 	if opts.IfVersion != nil && *opts.IfVersion == 0 && len(items) == 1 {
-		if v := newest[items[0].Name]; v.Removed { // version 0 means "must not exist", but a deleted parameter's tombstone has a version
+		if v := newest[items[0].Name]; v.Removed {
 			opts.IfVersion = &v.Version
 		}
 	}
+
 	for try := 1; ; try++ {
 		sealed := slices.Clone(items) // items keeps the plaintext
 		for n := range sealed {
@@ -86,6 +91,7 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 				return nil, err
 			}
 		}
+
 		done, err := definitions.Put(ctx, api, definition.Parameter, sealed, opts.IfVersion)
 		if !isOldKey(err) || try == definitions.MaxTries {
 			return done, err
@@ -98,7 +104,10 @@ func inherit(old, given map[string]string) map[string]string {
 	merged := map[string]string{}
 	maps.Copy(merged, old)
 	maps.Copy(merged, given)
-	maps.DeleteFunc(merged, func(k, v string) bool { return v == "" || k == definition.ParameterType && v == definition.TypeString })
+	maps.DeleteFunc(merged, func(key, value string) bool {
+		defaultType := key == definition.ParameterType && value == definition.TypeString
+		return value == "" || defaultType
+	})
 	return merged
 }
 
@@ -108,6 +117,7 @@ func Get(ctx context.Context, api *client.Client, path string, names []string, o
 	if err != nil {
 		return nil, err
 	}
+
 	if len(all.Missing) > 0 {
 		all.Definitions = nil
 		for _, name := range names {
@@ -118,6 +128,7 @@ func Get(ctx context.Context, api *client.Client, path string, names []string, o
 			all.Definitions = append(all.Definitions, *v)
 		}
 	}
+
 	if open {
 		err = Decrypt(ctx, api, all.Definitions)
 	}
@@ -144,9 +155,14 @@ func FromHost(all []ssm.Parameter, path string) []fleet.DefinitionView {
 	views := make([]fleet.DefinitionView, 0, len(all))
 	for _, p := range all {
 		views = append(views, fleet.DefinitionView{
-			Name: p.Name, Version: uint32(p.Version), Newest: uint32(p.Version), Content: p.Value, Modified: fleet.InstantOf(p.LastModifiedDate.Nanos()),
+			Name:     p.Name,
+			Version:  uint32(p.Version),
+			Newest:   uint32(p.Version),
+			Content:  p.Value,
+			Modified: fleet.InstantOf(p.LastModifiedDate.Nanos()),
 		})
 	}
+
 	// For the path "/", a host also lists names without a leading slash. Drop them to match Get.
 	return slices.DeleteFunc(views, func(v fleet.DefinitionView) bool { return !strings.HasPrefix(v.Name, path) })
 }

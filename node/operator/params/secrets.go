@@ -27,22 +27,30 @@ func seal(ctx context.Context, api *client.Client, i *client.Change) error {
 	if err := checkPlaintext(i); err != nil {
 		return err
 	}
+
 	newest, err := definitions.Newest(ctx, api, definition.Parameter, true, i.Name)
 	if err != nil {
 		return err
 	}
-	if v := newest[i.Name]; !v.Removed && definitions.IsSecret(v.Attributes) {
-		same, err := hasValue(ctx, api, &v, i.Content)
-		i.Attributes[definition.ParameterKey] = v.Attributes[definition.ParameterKey]
-		if same {
-			if keep, err := keepsCiphertext(ctx, api, &v, i.Attributes); keep || err != nil {
-				i.Content = v.Bytes()
-				return err
-			}
-		}
-		if kind := fleet.KindOf(err); err != nil && kind != fleet.Denied && kind != fleet.NotFound {
+	stored := newest[i.Name]
+	if stored.Removed || !definitions.IsSecret(stored.Attributes) {
+		return Encrypt(ctx, api, i)
+	}
+
+	same, err := hasValue(ctx, api, &stored, i.Content)
+	i.Attributes[definition.ParameterKey] = stored.Attributes[definition.ParameterKey]
+	if same {
+		keep, err := keepsCiphertext(ctx, api, &stored, i.Attributes)
+		if keep || err != nil {
+			i.Content = stored.Bytes()
 			return err
 		}
+	}
+
+	// An operator who cannot read the old value can still replace it.
+	unreadable := fleet.KindOf(err) == fleet.Denied || fleet.KindOf(err) == fleet.NotFound
+	if err != nil && !unreadable {
+		return err
 	}
 	return Encrypt(ctx, api, i)
 }
@@ -54,6 +62,7 @@ func keepsCiphertext(ctx context.Context, api *client.Client, v *fleet.Definitio
 	if maps.Equal(attributes, v.Attributes) { // there is nothing to store
 		return true, nil
 	}
+
 	var key fleet.DescribeSecretKeyResult
 	if err := ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key); err != nil {
 		return false, err
@@ -73,10 +82,12 @@ func keyNumber(secret *fleet.DefinitionView) int {
 // hasValue asks a voter whether a version of a secret has a value.
 func hasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, value []byte) (bool, error) {
 	var result fleet.CompareSecretResult
-	err := ops.CompareSecret.Call(ctx, api, fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, SHA256: fleet.Sum(value).String()}, &result)
+	req := fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, SHA256: fleet.Sum(value).String()}
+	err := ops.CompareSecret.Call(ctx, api, req, &result)
 	if !fleet.UnknownOperation.In(err) {
 		return result.Equal, err
 	}
+
 	known, err := api.Secrets(ctx, []string{fmt.Sprintf("%s:%d", v.Name, v.Version)}) // the voter runs an older release
 	return err == nil && known[0] == string(value), err
 }
@@ -84,25 +95,33 @@ func hasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, 
 // PutSecretAttributes stores a secret with another description and pattern, and the value of
 // version, which must be the newest. It reads the value only to check it against a new pattern,
 // or to encrypt it to the current key.
-func PutSecretAttributes(ctx context.Context, api *client.Client, name string, version uint32, description, pattern string) ([]definitions.PutResult, error) {
+func PutSecretAttributes(ctx context.Context, api *client.Client, name string, version uint32,
+	description, pattern string) ([]definitions.PutResult, error) {
 	found, err := Get(ctx, api, "", []string{fmt.Sprintf("%s:%d", name, version)}, false)
 	if err != nil {
 		return nil, err
 	}
 	v := &found[0]
 	attributes := map[string]string{
-		definition.ParameterType: definition.TypeSecureString, definition.ParameterDescription: description, definition.ParameterPattern: pattern,
+		definition.ParameterType:        definition.TypeSecureString,
+		definition.ParameterDescription: description,
+		definition.ParameterPattern:     pattern,
 	}
+
 	if definitions.IsSecret(v.Attributes) {
 		merged := inherit(v.Attributes, attributes)
 		keep, err := keepsCiphertext(ctx, api, v, merged)
 		if err != nil {
 			return nil, err
 		}
-		if keep && (pattern == "" || pattern == v.Attributes[definition.ParameterPattern]) {
-			return definitions.Put(ctx, api, definition.Parameter, []client.Change{definitions.NewVersion(name, v.Bytes(), merged)}, &version)
+		newPattern := pattern != "" && pattern != v.Attributes[definition.ParameterPattern]
+		if keep && !newPattern {
+			change := definitions.NewVersion(name, v.Bytes(), merged)
+			return definitions.Put(ctx, api, definition.Parameter, []client.Change{change}, &version)
 		}
 	}
+
+	// v points into found, so this gives it the plaintext.
 	if err := Decrypt(ctx, api, found); err != nil {
 		return nil, fmt.Errorf("cannot keep the current value: %w", err)
 	}
@@ -132,9 +151,11 @@ func Decrypt(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 	var at []int
 	for i := range all {
 		if definitions.IsSecret(all[i].Attributes) && !all[i].Removed {
-			names, at = append(names, fmt.Sprintf("%s:%d", all[i].Name, all[i].Version)), append(at, i)
+			names = append(names, fmt.Sprintf("%s:%d", all[i].Name, all[i].Version))
+			at = append(at, i)
 		}
 	}
+
 	values, err := api.Secrets(ctx, names)
 	if err != nil {
 		return err
@@ -153,7 +174,9 @@ func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []f
 			Message: fmt.Sprintf("cannot check %s for earlier plaintext versions: %v", name, err), Remedy: "fleet param versions " + name,
 		}}
 	}
-	plain, pinned := 0, ""
+
+	plain := 0
+	pinned := ""
 	for _, v := range found.Definitions {
 		if v.Removed || definitions.IsSecret(v.Attributes) {
 			continue
@@ -163,6 +186,7 @@ func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []f
 			pinned = fmt.Sprintf(`; plaintext version %d has the label "default" and is still in use`, v.Version)
 		}
 	}
+
 	if plain > 0 {
 		return []fleet.Warning{{
 			Message: fmt.Sprintf("%s still has %s, readable by every operator%s", name, operator.Count(plain, "plaintext version"), pinned),
@@ -176,8 +200,9 @@ func PlaintextWarnings(ctx context.Context, api *client.Client, name string) []f
 // RotateSecretKey replaces the key that new secrets are encrypted to.
 func RotateSecretKey(ctx context.Context, api *client.Client) (made fleet.RotateSecretKeyResult, err error) {
 	var key fleet.DescribeSecretKeyResult
-	if err = ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key); err == nil {
-		err = ops.RotateSecretKey.Call(ctx, api, fleet.RotateSecretKeyRequest{After: key.Number}, &made)
+	if err := ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &key); err != nil {
+		return made, err
 	}
+	err = ops.RotateSecretKey.Call(ctx, api, fleet.RotateSecretKeyRequest{After: key.Number}, &made)
 	return made, err
 }

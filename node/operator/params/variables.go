@@ -33,24 +33,30 @@ func Variables(paths []string, below func(path string) (all []fleet.DefinitionVi
 	var warnings []fleet.Warning
 	index := map[string]int{}
 	underscores := strings.NewReplacer("/", "_", "-", "_", ".", "_")
+
 	for _, path := range paths {
 		all, prefix, err := below(path)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		from := map[string]string{}
 		for _, p := range all {
-			v := Variable{underscores.Replace(strings.ToUpper(strings.TrimPrefix(p.Name, prefix))), p.Content, p.Name}
+			relative := strings.TrimPrefix(p.Name, prefix)
+			v := Variable{Name: underscores.Replace(strings.ToUpper(relative)), Value: p.Content, Parameter: p.Name}
 			if v.Name[0] >= '0' && v.Name[0] <= '9' {
 				return nil, nil, fleet.Errorf(fleet.Invalid, "%s maps to the invalid variable name %s: names cannot begin with a digit", p.Name, v.Name)
 			}
 			if other, twice := from[v.Name]; twice {
-				return nil, nil, fleet.Errorf(fleet.Invalid, "%s and %s both map to the variable %s", other, p.Name, v.Name).WithHint("rename or remove one of them")
+				return nil, nil, fleet.Errorf(fleet.Invalid, "%s and %s both map to the variable %s", other, p.Name, v.Name).
+					WithHint("rename or remove one of them")
 			}
 			from[v.Name] = p.Name
+
 			i, twice := index[v.Name]
 			if !twice {
-				index[v.Name], vars = len(vars), append(vars, v)
+				index[v.Name] = len(vars)
+				vars = append(vars, v)
 				continue
 			}
 			if vars[i].Parameter != p.Name {
@@ -59,6 +65,7 @@ func Variables(paths []string, below func(path string) (all []fleet.DefinitionVi
 			vars[i] = v
 		}
 	}
+
 	for _, v := range vars {
 		if slices.Contains(systemVariables, v.Name) {
 			warnings = append(warnings, fleet.Warning{Message: v.Parameter + " replaces the system variable " + v.Name, Remedy: renameRemedy})
