@@ -28,10 +28,13 @@ func (b *Binaries) Add(ctx context.Context, path string) error {
 	if other, duplicate := b.Order.For(p.Platform); duplicate {
 		return operator.Usagef("%s and %s are both for %s", b.Paths[other.Digest], path, p.Platform)
 	}
+
 	if b.Paths == nil {
 		b.Paths = map[fleet.Digest]string{}
 	}
-	b.Order.Programs, b.Paths[p.Digest] = append(b.Order.Programs, p), path
+	b.Paths[p.Digest] = path
+	b.Order.Programs = append(b.Order.Programs, p)
+
 	if p.Platform == upgrade.ThisPlatform() {
 		b.Order.Version, err = queryVersion(ctx, path)
 	}
@@ -55,6 +58,7 @@ func queryVersion(ctx context.Context, path string) (string, error) {
 	if abs, err = filepath.EvalSymlinks(abs); err != nil {
 		return "", err
 	}
+
 	queryCtx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	out, err := service.Output(queryCtx, abs, "version", "-o", "json")
@@ -65,6 +69,7 @@ func queryVersion(ctx context.Context, path string) (string, error) {
 		return "", fleet.Errorf(fleet.Invalid, "the binary does not report its version, so hosts would reject it: %w", err).
 			WithHint("check that it is executable (chmod +x)")
 	}
+
 	var f upgrade.Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
 		return "", fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)

@@ -10,12 +10,15 @@ const maxCanaries = 1000
 
 // ParseOptions reads the values of --canary, --concurrency and --max-errors.
 func ParseOptions(canary, concurrency, maxErrors string) (o Options, err error) {
-	if o.AtOnce, err = ParsePortion(concurrency, 1); err != nil {
+	o.AtOnce, err = ParsePortion(concurrency, 1)
+	if err != nil {
 		return o, operator.Usagef("--concurrency: %s", err)
 	}
-	if o.MaxErrors, err = ParsePortion(maxErrors, 0); err != nil {
+	o.MaxErrors, err = ParsePortion(maxErrors, 0)
+	if err != nil {
 		return o, operator.Usagef("--max-errors: %s", err)
 	}
+
 	switch n, err := strconv.Atoi(canary); {
 	case err == nil && (n < 0 || n > maxCanaries):
 		return o, operator.Usagef("invalid --canary %s: expected a number from 0 to %d, or host names", canary, maxCanaries)

@@ -57,8 +57,14 @@ type Portion struct {
 // ParsePortion parses "5" or "10%". least is the minimum, 0 or 1.
 func ParsePortion(s string, least int) (Portion, error) {
 	text, percent := strings.CutSuffix(s, "%")
+	most := 1 << 20
+	if percent {
+		most = 100
+	}
+
 	n, err := strconv.Atoi(text)
-	if err != nil || n < least || percent && n > 100 || n > 1<<20 || text != strconv.Itoa(n) {
+	canonical := err == nil && text == strconv.Itoa(n) // not +5 or 05
+	if !canonical || n < least || n > most {
 		return Portion{}, fleet.Errorf(fleet.Invalid, "invalid value %.20q: expected a number of hosts (at least %d) or a percentage such as 10%%", s, least)
 	}
 	return Portion{n, percent}, nil
@@ -160,10 +166,12 @@ func makePlan(hosts []Host, c Options) Plan {
 		}
 		return -1
 	})
-	online := func(h Host) bool { return h.Online }
-	if i := slices.IndexFunc(voters, online); c.VoterCanary && c.Canary > 0 && len(canaries) == 0 && len(voters) > 1 && i >= 0 {
-		canaries = []Host{voters[i]}
-		voters = slices.Delete(voters, i, i+1)
+
+	firstOnline := slices.IndexFunc(voters, func(h Host) bool { return h.Online })
+	lacksCanary := c.Canary > 0 && len(canaries) == 0
+	if c.VoterCanary && lacksCanary && len(voters) > 1 && firstOnline >= 0 {
+		canaries = []Host{voters[firstOnline]}
+		voters = slices.Delete(voters, firstOnline, firstOnline+1)
 	}
 
 	add := func(name string, all []Host, atOnce, maxErrors int) {
@@ -179,7 +187,8 @@ func makePlan(hosts []Host, c Options) Plan {
 			}
 		}
 		if len(todo) > 0 {
-			p.Phases = append(p.Phases, Phase{name, todo, max(1, min(atOnce, len(todo))), maxErrors})
+			atOnce = max(1, min(atOnce, len(todo)))
+			p.Phases = append(p.Phases, Phase{Name: name, Hosts: todo, AtOnce: atOnce, MaxErrors: maxErrors})
 		}
 	}
 
@@ -189,7 +198,14 @@ func makePlan(hosts []Host, c Options) Plan {
 		atOnce = 1
 	}
 	add(Canaries, canaries, atOnce, 0)
-	counted := len(slices.DeleteFunc(slices.Clone(rest), func(h Host) bool { return !h.Online && !c.Plain }))
+
+	// A percentage of concurrency does not count the offline hosts that are left out.
+	counted := 0
+	for _, h := range rest {
+		if h.Online || c.Plain {
+			counted++
+		}
+	}
 	add(Rest, rest, c.AtOnce.of(counted, 1), c.MaxErrors.of(len(rest), 0))
 	add(Voters, voters, 1, 0)
 	return p

@@ -18,7 +18,15 @@ func Request(ctx context.Context, api *client.Client, task fleet.WindowTask, rol
 	}
 	if len(content) > document.MaxContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the command, its input and the IDs of its hosts total %s; the limit of a request is %s",
-			operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).WithHint("select fewer hosts, or ask for a lease with: fleet access request")
+			operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).
+			WithHint("select fewer hosts, or ask for a lease with: fleet access request")
 	}
-	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(content), Role: role, Comment: reason})
+
+	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
+		Action:  fleet.SignalStart,
+		Type:    fleet.RolloutType,
+		Content: string(content),
+		Role:    role,
+		Comment: reason,
+	})
 }

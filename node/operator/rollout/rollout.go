@@ -26,8 +26,12 @@ func Hosts(ctx context.Context, api *client.Client) ([]Host, error) {
 	hosts := make([]Host, len(nodes))
 	for i, n := range nodes {
 		hosts[i] = Host{
-			ID: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), Version: n.AgentVersion,
-			Voter: n.Role == fleet.RoleNameVoter, Leader: n.Leader, Online: n.PingStatus == fleet.PingOnline,
+			ID:      n.InstanceId,
+			Name:    cmp.Or(n.Name, string(n.InstanceId)),
+			Version: n.AgentVersion,
+			Voter:   n.Role == fleet.RoleNameVoter,
+			Leader:  n.Leader,
+			Online:  n.PingStatus == fleet.PingOnline,
 		}
 		if d, err := fleet.ParseDigest(n.AgentDigest); err == nil {
 			hosts[i].Digest = d
@@ -43,6 +47,7 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 		_, ok := selected[id]
 		return nodes != nil && !ok
 	}
+
 	if len(o.CanarySets) > 0 {
 		named, err := targets.Expand(ctx, api, "canary", o.CanarySets, o.For...)
 		if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
@@ -51,6 +56,7 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 		if err != nil {
 			return Plan{}, err
 		}
+
 		for _, n := range named.Nodes {
 			if o.Plain && excluded(n.InstanceId) {
 				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is not one of the target hosts",
@@ -59,6 +65,7 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 			o.named = append(o.named, n.InstanceId)
 		}
 	}
+
 	hosts, err := Hosts(ctx, api)
 	if err != nil {
 		return Plan{}, err
@@ -73,6 +80,7 @@ func (p Plan) requireCanary(o Options) error {
 	if len(p.Phases) == 0 || p.Phases[0].Name == Canaries {
 		return nil
 	}
+
 	named := func(h Host) bool { return slices.Contains(o.named, h.ID) }
 	switch {
 	case o.Plain && o.Canary > 0 && o.Canary < p.Hosts():
@@ -119,7 +127,7 @@ func (p Plan) LeaderOrdered() Plan {
 			to = &phases[0]
 		}
 		for _, h := range phase.Hosts {
-			h.Voter = false
+			h.Voter = false // otherwise Phase.Next would return one host at a time
 			to.Hosts = append(to.Hosts, h)
 		}
 	}
@@ -144,20 +152,24 @@ func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Ho
 		for next := phase.Next(0, 0); next != nil; next = phase.Next(done, failed) {
 			if next[0].Voter {
 				if err := awaitVoters(ctx, api, next[0]); err != nil {
-					return &Stopped{phase.Name, 0, err.Error()}
+					return &Stopped{Phase: phase.Name, Reason: err.Error()}
 				}
 			}
 			if p.round > 0 {
 				next = next[:min(len(next), p.round)]
 			}
+
+			// The error limit applies to the whole phase, so each step gets what is left of it.
 			rest := phase
 			rest.MaxErrors -= failed
 			n, err := step(rest, next)
 			if err != nil {
 				return err
 			}
-			done, failed = done+len(next), failed+n
+			done += len(next)
+			failed += n
 		}
+
 		if failed > phase.MaxErrors {
 			return &Stopped{phase.Name, failed, operator.Count(failed, "host") + " failed"}
 		}
@@ -170,6 +182,7 @@ func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Ho
 func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	for {
 		var q fleet.DescribeQuorumResult
 		err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q)
@@ -182,6 +195,7 @@ func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 		if err == nil && len(unreachable) == 0 {
 			return nil
 		}
+
 		if !sleep.For(ctx, time.Second) {
 			if err == nil {
 				err = fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(unreachable))

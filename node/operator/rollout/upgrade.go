@@ -67,7 +67,8 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	u := &Upgrade{Version: b.Order.Version, binaries: b}
 	o.installed = map[fleet.Digest]bool{}
 	for _, p := range b.Order.Programs {
-		u.Programs, o.installed[p.Digest] = append(u.Programs, p.String()), true
+		u.Programs = append(u.Programs, p.String())
+		o.installed[p.Digest] = true
 	}
 
 	nodes, err := u.selected(ctx, api, &o, selector)
@@ -75,7 +76,8 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 		return nil, err
 	}
 	o.obstacles = readObstacles(ctx, api, b.Order)
-	if u.Plan, err = New(ctx, api, nodes, o); err != nil {
+	u.Plan, err = New(ctx, api, nodes, o)
+	if err != nil {
 		return nil, err
 	}
 	u.reportObstacles(o.obstacles)
@@ -87,7 +89,9 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 		}
 		return all
 	}
-	u.Done, u.Away, u.sources = results(u.Plan.Done), results(u.Plan.Away), slices.Clone(u.Plan.Done)
+	u.Done = results(u.Plan.Done)
+	u.Away = results(u.Plan.Away)
+	u.sources = slices.Clone(u.Plan.Done)
 	for _, p := range u.Plan.Phases {
 		u.Phases = append(u.Phases, UpgradePhase{p.Name, p.AtOnce, p.MaxErrors, results(p.Hosts)})
 	}
@@ -123,47 +127,56 @@ func (u *Upgrade) Run(ctx context.Context, api *client.Client, progress Progress
 			results[p.Hosts[i].InstanceId] = &p.Hosts[i]
 		}
 	}
+
 	err := u.Plan.Run(ctx, api, func(phase Phase, hosts []Host) (failed int, err error) {
-		id, err := u.send(ctx, api, phase, hosts)
-		if err != nil {
-			return 0, err
-		}
-		u.Commands = append(u.Commands, PhaseCommand{id, phase.Name})
-		for _, h := range hosts {
-			results[h.ID].CommandId = id
-		}
-		progress.Sent(phase.Name, hosts, id)
-		patience := time.Duration(phase.rounds(len(hosts)))*u.deliverTime() + time.Hour
-		err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, patience, func(ev *fleet.InvocationEvent) error {
-			switch r := results[ev.InstanceId]; {
-			case r == nil:
-			case ev.StatusDetails == fleet.Terminated.Details():
-				r.CommandId = "" // not started, because too many hosts had failed
-			default:
-				r.Status, r.Reason = ev.StatusDetails, ev.Reason
-				if fleet.BinaryTooLarge.In(r.Reason) {
-					r.Reason = "this host " + oldLimit
-				}
-				progress.Finished(r)
-			}
-			return nil
-		})
-		if err != nil {
-			return 0, &Detached{id, err}
-		}
-		for _, h := range hosts {
-			if status := results[h.ID].Status; status == "Success" {
-				u.sources = append(u.sources, h)
-			} else if status != "" {
-				failed++
-			}
-		}
-		return failed, nil
+		return u.runStep(ctx, api, phase, hosts, results, progress)
 	})
 	if stopped, ok := errors.AsType[*Stopped](err); ok && stopped.Failed > 0 {
 		stopped.Reason = fmt.Sprintf("%s failed to upgrade to %s", operator.Count(stopped.Failed, "host"), u.binaries.Name())
 	}
 	return err
+}
+
+// runStep upgrades some hosts of a phase with one command, and fills in their results.
+func (u *Upgrade) runStep(ctx context.Context, api *client.Client, phase Phase, hosts []Host,
+	results map[fleet.NodeID]*UpgradedHost, progress Progress[UpgradedHost]) (failed int, _ error) {
+	id, err := u.send(ctx, api, phase, hosts)
+	if err != nil {
+		return 0, err
+	}
+	u.Commands = append(u.Commands, PhaseCommand{id, phase.Name})
+	for _, h := range hosts {
+		results[h.ID].CommandId = id
+	}
+	progress.Sent(phase.Name, hosts, id)
+
+	patience := time.Duration(phase.rounds(len(hosts)))*u.deliverTime() + time.Hour
+	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, patience, func(ev *fleet.InvocationEvent) error {
+		switch r := results[ev.InstanceId]; {
+		case r == nil:
+		case ev.StatusDetails == fleet.Terminated.Details():
+			r.CommandId = "" // not started, because too many hosts had failed
+		default:
+			r.Status, r.Reason = ev.StatusDetails, ev.Reason
+			if fleet.BinaryTooLarge.In(r.Reason) {
+				r.Reason = "this host " + oldLimit
+			}
+			progress.Finished(r)
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, &Detached{id, err}
+	}
+
+	for _, h := range hosts {
+		if status := results[h.ID].Status; status == "Success" {
+			u.sources = append(u.sources, h)
+		} else if status != "" {
+			failed++
+		}
+	}
+	return failed, nil
 }
 
 const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
@@ -185,13 +198,15 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	order := u.binaries.Order
 	for _, p := range order.Programs {
 		path := u.binaries.Paths[p.Digest]
-		if err := api.PutProgram(ctx, p.Digest, p.Size, func() (io.ReadCloser, error) { return os.Open(path) }); err != nil {
+		open := func() (io.ReadCloser, error) { return os.Open(path) }
+		if err := api.PutProgram(ctx, p.Digest, p.Size, open); err != nil {
 			if fleet.BinaryTooLarge.In(err.Error()) {
 				err = fleet.Errorf(fleet.TooLarge, "a voter %s", oldLimit)
 			}
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)
 		}
 	}
+
 	order.Sources = downloadSources(u.sources)
 	o := run.Options{DeliverWithin: u.deliverTime(), Comment: "upgrade to " + u.binaries.Name() + ": " + phase.Name}
 	o.Concurrency, o.MaxErrors = phase.RateControl(len(hosts))
@@ -199,6 +214,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	if err != nil {
 		return "", err
 	}
+
 	nodes := operator.Map(hosts, func(h Host) fleet.NodeView { return fleet.NodeView{InstanceId: h.ID} })
 	if _, err := command.Bind(ctx, api, targets.Listed(nodes)); err != nil {
 		return "", err
