@@ -54,10 +54,12 @@ func (a *attempt) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	a.running = map[fleet.NodeID]func(){}
 	for _, h := range a.hosts {
 		a.running[h.InstanceId] = func() {}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var connections sync.WaitGroup
@@ -69,15 +71,20 @@ func (a *attempt) run(ctx context.Context) error {
 			time.AfterFunc(drainTimeout, stopReading)
 		}
 		connections.Go(func() {
-			if conn := a.connect(connecting, visit, h); conn == nil {
+			conn := a.connect(connecting, visit, h)
+			if conn == nil {
 				return
-			} else if a.Collect {
+			}
+
+			if a.Collect {
+				// The host's result can arrive before the last of its data.
 				a.connected(reading, h, conn)
 			} else {
 				a.connected(connecting, h, conn)
 			}
 		})
 	}
+
 	abandoned, err := a.wait(ctx)
 	if abandoned || err != nil {
 		// A host that comes back online must not change its files after it was reported as failed.
@@ -89,6 +96,7 @@ func (a *attempt) run(ctx context.Context) error {
 		}
 		stop()
 	}
+
 	if err != nil {
 		cancel()
 	}
@@ -100,39 +108,49 @@ func (a *attempt) send(ctx context.Context) (v rendezvous.Handshake, err error) 
 	if a.api.Trust() == nil {
 		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
 	}
-	if v.Key, err = identity.GenerateKey(); err != nil {
+	v.Key, err = identity.GenerateKey()
+	if err != nil {
 		return v, err
 	}
 	a.order.ClientKey = v.Key.Public()
+
 	name, parameters := a.order.Command()
 	command, err := run.BuiltIn(name, parameters, run.Options{Comment: a.Comment})
 	if err != nil {
 		return v, err
 	}
-	if _, err := command.Bind(ctx, a.api, targets.Named(operator.Map(a.hosts, func(h *Host) fleet.NodeView { return h.node }))); err != nil {
+	nodes := operator.Map(a.hosts, func(h *Host) fleet.NodeView { return h.node })
+	if _, err := command.Bind(ctx, a.api, targets.Named(nodes)); err != nil {
 		return v, err
 	}
-	if v.Document, err = fleet.ParseDigest(command.Permission().SHA256); err != nil {
+	v.Document, err = fleet.ParseDigest(command.Permission().SHA256)
+	if err != nil {
 		return v, err
 	}
+
 	sent, err := command.Send(ctx, a.api)
 	if err != nil {
 		return v, err
 	}
-	a.id, a.result.Commands = fleet.CommandID(sent.CommandId), append(a.result.Commands, sent.CommandId)
+	a.id = fleet.CommandID(sent.CommandId)
+	a.result.Commands = append(a.result.Commands, sent.CommandId)
+
 	ids := operator.Map(a.hosts, func(h *Host) fleet.NodeID { return h.InstanceId })
 	slices.Sort(ids)
-	v.Parameters, v.Targets, v.Trust = fleet.Sum(wire.MustMarshal(wire.StringMap(parameters))), ticket.Root(ids), a.api.Trust()
+	v.Parameters = fleet.Sum(wire.MustMarshal(wire.StringMap(parameters)))
+	v.Targets = ticket.Root(ids)
+	v.Trust = a.api.Trust()
 	return v, nil
 }
 
 // connect connects to h. It retries until ctx is done, because a busy host may start the command late.
 func (a *attempt) connect(ctx context.Context, v rendezvous.Handshake, h *Host) net.Conn {
 	v.Node = h.InstanceId
+	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
 	for {
-		conn, err := (&sessions.Options{Dial: a.Dial, Now: a.Now}).Connect(ctx, a.api, &h.node)
+		conn, err := dialer.Connect(ctx, a.api, &h.node)
 		if err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks Enter
+			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 			if err = v.SendHello(conn); err == nil {
 				_, err = v.AwaitWelcome(conn)
 			}
@@ -142,6 +160,7 @@ func (a *attempt) connect(ctx context.Context, v rendezvous.Handshake, h *Host) 
 			}
 			_ = conn.Close() // nothing was sent
 		}
+
 		if ctx.Err() == nil {
 			a.locked(func() { h.dialErr = err })
 		}
@@ -162,37 +181,49 @@ func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
 		if stop := a.running[result.InstanceId]; stop != nil {
 			stop()
 			a.finished(a.byID[result.InstanceId], result)
-			if delete(a.running, result.InstanceId); len(a.running) == 0 {
+			delete(a.running, result.InstanceId)
+			if len(a.running) == 0 {
 				end(errAllFinished)
 			}
 		}
 		return nil
 	}
+	abandon := func(id fleet.NodeID, reason string) {
+		abandoned = true
+		_ = finish(&fleet.InvocationEvent{InstanceId: id, Reason: reason}) // it never fails
+	}
+
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for began, answered := time.Now(), time.Now(); sleep.For(ctx, offlineEvery); {
+		began := time.Now()
+		answered := began
+		for sleep.For(ctx, offlineEvery) {
 			names := map[fleet.NodeID]string{}
 			a.locked(func() {
 				for id := range a.running {
 					names[id] = a.byID[id].Name
 				}
 			})
+
 			offline, err := targets.Offline(ctx, a.api, names, false)
 			if err == nil {
 				answered = time.Now()
 			} else if time.Since(answered) > voterTimeout {
 				end(err)
 			}
+
 			for id := range names {
 				if a.Timeout > 0 && time.Since(began) > a.Timeout+offlineEvery {
-					abandoned, _ = true, finish(&fleet.InvocationEvent{InstanceId: id, Reason: "timed out before the host reported, so its result is unknown"})
+					abandon(id, "timed out before the host reported, so its result is unknown")
 				} else if offline[id].PingStatus == fleet.PingConnectionLost {
-					abandoned, _ = true, finish(&fleet.InvocationEvent{InstanceId: id, Reason: "the host went offline, so its result is unknown"})
+					abandon(id, "the host went offline, so its result is unknown")
 				}
 			}
 		}
 	})
-	end(cmp.Or(run.Wait(ctx, a.api, fleet.WatchCommandRequest{CommandId: a.id, Output: true}, 72*time.Hour, finish), errAllFinished))
+
+	err := run.Wait(ctx, a.api, fleet.WatchCommandRequest{CommandId: a.id, Output: true}, 72*time.Hour, finish)
+	end(cmp.Or(err, errAllFinished))
 	watching.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, errAllFinished) {
 		return abandoned, err

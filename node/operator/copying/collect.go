@@ -29,8 +29,11 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	folders := folderNames(c.result.Hosts)
 	return c.repeat(func(pending []*Host) ([]*Host, error) {
 		batch := pending[:min(len(pending), maxAttached)]
-		results, errs := map[*Host]*fleet.InvocationEvent{}, map[*Host]error{}
+		results := map[*Host]*fleet.InvocationEvent{}
+		errs := map[*Host]error{}
+
 		a := &attempt{Copy: c, order: c.order(), hosts: batch, attached: batch}
+		// The hosts share the rate. Round up, because 0 would mean no limit.
 		a.order.Rate = (c.Rate + int64(len(batch)) - 1) / int64(len(batch))
 		a.finished = func(h *Host, result *fleet.InvocationEvent) { results[h] = result }
 		a.connected = func(ctx context.Context, h *Host, conn net.Conn) {
@@ -48,7 +51,8 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 				h.succeed()
 			}
 			if !transfer.Retryable(err) {
-				c.result.Files, c.result.Size = c.result.Files+got.Files, c.result.Size+got.Size
+				c.result.Files += got.Files
+				c.result.Size += got.Size
 				for _, note := range got.Notes {
 					c.result.Notes = append(c.result.Notes, h.Name+": "+note)
 				}
@@ -59,35 +63,49 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for h, result := range results {
-			reason, retry := h.failure(result)
-			switch local := errs[h]; {
-			case h.Status != "":
-			case errors.Is(local, context.Canceled):
-				h.fail(reason, false)
-			case local != nil && (!transfer.Retryable(local) || errors.As(local, new(transfer.Refusal))):
-				h.fail(local.Error(), false)
-			case local != nil && result.ResponseCode > 0: // the host only saw the connection close
-				h.fail(local.Error(), true)
-			case result.StatusDetails == fleet.Success.Details():
-				h.fail("the host reported success without sending the files", false)
-			default:
-				h.fail(reason, retry)
-			}
+			h.settleCollection(result, errs[h])
 		}
 		return batch, err
 	})
 }
 
+// settleCollection records why collecting from h failed, if it did. local is the client's own error.
+func (h *Host) settleCollection(result *fleet.InvocationEvent, local error) {
+	if h.Status != "" {
+		return
+	}
+
+	reason, retry := h.failure(result)
+	switch {
+	case errors.Is(local, context.Canceled):
+		h.fail(reason, false)
+	case local != nil && (!transfer.Retryable(local) || errors.As(local, new(transfer.Refusal))):
+		h.fail(local.Error(), false)
+	case local != nil && result.ResponseCode > 0: // the host only saw the connection close
+		h.fail(local.Error(), true)
+	case result.StatusDetails == fleet.Success.Details():
+		h.fail("the host reported success without sending the files", false)
+	default:
+		h.fail(reason, retry)
+	}
+}
+
 // folderNames gives each host its name, or its ID if that name is unsafe or not unique. Case is
 // ignored, as some file systems do.
 func folderNames(hosts []*Host) map[*Host]string {
-	uses, folders := map[string]int{}, map[*Host]string{}
+	uses := map[string]int{}
 	for _, h := range hosts {
 		uses[strings.ToLower(h.Name)]++
 		uses[string(h.InstanceId)]++
 	}
+
+	folders := map[*Host]string{}
 	for _, h := range hosts {
-		if folders[h] = h.Name; uses[strings.ToLower(h.Name)] > 1 || !filepath.IsLocal(h.Name) || strings.ContainsAny(h.Name, `/\`) || strings.HasSuffix(h.Name, ".") {
+		unique := uses[strings.ToLower(h.Name)] == 1
+		safe := filepath.IsLocal(h.Name) && !strings.ContainsAny(h.Name, `/\`) && !strings.HasSuffix(h.Name, ".")
+		if unique && safe {
+			folders[h] = h.Name
+		} else {
 			folders[h] = string(h.InstanceId)
 		}
 	}

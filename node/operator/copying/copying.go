@@ -87,14 +87,17 @@ type Host struct {
 }
 
 func (h *Host) succeed() {
-	if h.Status, h.Reason = Unchanged, ""; h.Changed > 0 || h.unreported {
+	h.Reason = ""
+	h.Status = Unchanged
+	if h.Changed > 0 || h.unreported {
 		h.Status = Copied
 	}
 }
 
 // fail records an attempt. A host that is to be retried keeps an empty status.
 func (h *Host) fail(reason string, retry bool) {
-	if h.Reason = reason; !retry {
+	h.Reason = reason
+	if !retry {
 		h.Status = Failed
 	}
 }
@@ -122,7 +125,15 @@ func (o *Options) order() *transfer.Order {
 	if o.Collect {
 		return &transfer.Order{Sources: o.Sources, Rate: o.Rate, Timeout: o.Timeout}
 	}
-	return &transfer.Order{Store: o.Store, Destination: o.Destination, Owner: o.Owner, Mode: o.Mode, Rules: o.Rules, Rate: o.Rate, Timeout: o.Timeout}
+	return &transfer.Order{
+		Store:       o.Store,
+		Destination: o.Destination,
+		Owner:       o.Owner,
+		Mode:        o.Mode,
+		Rules:       o.Rules,
+		Rate:        o.Rate,
+		Timeout:     o.Timeout,
+	}
 }
 
 // Permission returns what the copy needs on each host.
@@ -142,17 +153,23 @@ func (c *Copy) Progress() Progress {
 	if c.reading.Present < c.reading.Total {
 		return c.reading
 	}
-	p, connected := Progress{Hosts: len(c.result.Hosts)}, int64(0)
+
+	p := Progress{Hosts: len(c.result.Hosts)}
+	var connected int64
 	for _, h := range c.result.Hosts {
 		if h.Status != "" {
 			p.Finished++
 		}
 		if h.total > 0 && h.Status != Failed {
-			p.Present, p.Total, connected = p.Present+h.present, p.Total+h.total, connected+1
+			p.Present += h.present
+			p.Total += h.total
+			connected++
 		}
 	}
+
 	if !c.Collect && connected > 0 {
-		p.Present, p.Total = p.Present/connected, p.Total/connected
+		p.Present /= connected
+		p.Total /= connected
 	}
 	return p
 }
@@ -166,12 +183,15 @@ func (c *Copy) locked(change func()) {
 // Run copies to or from the hosts. Their failures are in the result. After an error, the result
 // says what is known so far.
 func (c *Copy) Run(ctx context.Context, api *client.Client, nodes []fleet.NodeView) (*Result, error) {
-	c.api, c.result.Commands = api, []string{}
+	c.api = api
+	c.result.Commands = []string{}
+
 	work := c.distribute
 	if c.Collect {
 		work = c.collect
 	}
 	err := work(ctx, nodes)
+
 	c.locked(func() {
 		for _, h := range c.pending() {
 			h.fail(cmp.Or(h.Reason, "the copy stopped before this host reported a result"), false)
@@ -190,16 +210,20 @@ func (c *Copy) load(ctx context.Context, nodes []fleet.NodeView) error {
 	if err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.byID = map[fleet.NodeID]*Host{}
 	for _, n := range slices.SortedFunc(slices.Values(nodes), targets.ByName) {
 		h := &Host{InstanceId: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), node: n}
-		c.result.Hosts, c.byID[n.InstanceId] = append(c.result.Hosts, h), h
+		c.result.Hosts = append(c.result.Hosts, h)
+		c.byID[n.InstanceId] = h
 	}
+
 	for _, n := range current {
 		if h := c.byID[n.InstanceId]; h != nil {
-			if h.node = n; n.PingStatus == fleet.PingConnectionLost {
+			h.node = n
+			if n.PingStatus == fleet.PingConnectionLost {
 				h.fail("the host is offline", false)
 			}
 		}
@@ -213,14 +237,20 @@ func (c *Copy) pending() []*Host {
 
 // repeat calls attempt until each host has a status. attempt returns the hosts that it tried.
 func (c *Copy) repeat(attempt func(pending []*Host) ([]*Host, error)) error {
-	for pending, stalls := c.pending(), 0; len(pending) > 0; pending = c.pending() {
+	stalls := 0
+	for pending := c.pending(); len(pending) > 0; pending = c.pending() {
 		tried, err := attempt(pending)
 		if err != nil {
 			return err
 		}
-		if stalls++; len(c.pending()) < len(pending) {
+		if len(c.pending()) < len(pending) {
 			stalls = 0
-		} else if stalls == maxStalls {
+			continue
+		}
+
+		// Give up only on the hosts that were tried. Others may still be waiting for their turn.
+		stalls++
+		if stalls == maxStalls {
 			stalls = 0
 			for _, h := range tried {
 				c.locked(func() { h.Status = cmp.Or(h.Status, Failed) })
