@@ -37,6 +37,8 @@ const (
 	permanentLock   = "000001010000Z"   // in pwdAccountLockedTime
 	kerberosNever   = "19700101000000Z" // in krbPrincipalExpiration and krbPasswordExpiration
 	windowsEpoch    = 11644473600       // seconds from 1601 to 1970
+	ticksPerSecond  = 1e7               // in accountExpires
+	secondsPerDay   = 86400
 )
 
 var accountAttributes = []string{
@@ -52,6 +54,7 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 	if c.domain != "" && c.bindName == "" {
 		return c.authenticateFirst(n, password)
 	}
+
 	a, err := c.bindAndFind(n)
 	if err != nil {
 		return nil, err
@@ -62,6 +65,7 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 	if c.bindName != "" {
 		return a, c.bindReader()
 	}
+
 	own, err := c.find(n) // the user may see more of the entry than an anonymous client
 	if err == nil && own.DN != a.DN {
 		return nil, rejected("the user name matches several entries: %.200q and %.200q", a.DN, own.DN)
@@ -81,6 +85,7 @@ func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sids, err := c.rootValues("tokenGroups")
 	if err == nil && !slices.Contains(sids, a.value("objectSid")) {
 		return nil, rejected("cannot confirm that the password belongs to %.200q", a.DN)
@@ -94,6 +99,7 @@ func (c *conn) lookUp(n name) (*account, error) {
 	if c.domain != "" && c.bindName == "" {
 		return nil, fleet.Errorf(fleet.Invalid, "without a bind account, Active Directory can be searched only with the user's password")
 	}
+
 	a, err := c.bindAndFind(n)
 	switch {
 	case err != nil:
@@ -120,6 +126,7 @@ func (c *conn) find(n name) (*account, error) {
 	if own, err := c.isOwnDomain(n.domain); !own {
 		return nil, cmp.Or(err, rejected("the user name has a domain other than %s", c.domain))
 	}
+
 	attributes := slices.Concat(c.idAttributes, accountAttributes)
 	if !slices.Contains(attributes, c.userAttribute) {
 		attributes = append(attributes, c.userAttribute)
@@ -137,13 +144,17 @@ func (c *conn) find(n name) (*account, error) {
 	}
 	a := &account{entries[0]}
 	c.found = true
+
 	// Require the typed name to match one of the entry's names. A server may ignore characters
 	// that Limiter does not, so an attacker could otherwise evade the rate limit by varying the
 	// spelling.
-	names := append([]string{a.value("sAMAccountName"), a.value("userPrincipalName")}, a.GetEqualFoldAttributeValues(c.userAttribute)...)
-	if !slices.ContainsFunc(names, func(known string) bool { return known != "" && accountKey(known) == accountKey(n.text) }) {
+	names := []string{a.value("sAMAccountName"), a.value("userPrincipalName")}
+	names = append(names, a.GetEqualFoldAttributeValues(c.userAttribute)...)
+	isTyped := func(known string) bool { return known != "" && accountKey(known) == accountKey(n.text) }
+	if !slices.ContainsFunc(names, isTyped) {
 		return nil, rejected("the user name is not spelled like the %s of %.200q", c.userAttribute, a.DN)
 	}
+
 	if reason := a.obstacle(time.Now()); reason != "" {
 		return nil, rejected("%s", reason)
 	}
@@ -154,7 +165,11 @@ func (c *conn) find(n name) (*account, error) {
 func (a *account) obstacle(now time.Time) string {
 	malformed := ""
 	number := func(attribute string, absent int64) int64 {
-		n, err := strconv.ParseInt(cmp.Or(a.value(attribute), strconv.FormatInt(absent, 10)), 10, 64)
+		text := a.value(attribute)
+		if text == "" {
+			return absent
+		}
+		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
 			malformed = "the account's " + attribute + " is not a number"
 		}
@@ -167,20 +182,31 @@ func (a *account) obstacle(now time.Time) string {
 		}
 		return at.Unix() != 0 && !at.After(now)
 	}
+
 	// FreeIPA lets an expired password bind, and expires a password that an administrator sets.
-	principalEnded, passwordEnded := passed("krbPrincipalExpiration"), passed("krbPasswordExpiration")
+	principalEnded := passed("krbPrincipalExpiration")
+	passwordEnded := passed("krbPasswordExpiration")
+
 	flags := number("userAccountControl", 0) | number(computedControl, 0)
-	ticks, days, set := number("accountExpires", 0), number("shadowExpire", -1), number("pwdLastSet", -1)
-	switch {
-	case malformed != "":
+	expiryTicks := number("accountExpires", 0)
+	expiryDay := number("shadowExpire", -1)
+	passwordSet := number("pwdLastSet", -1)
+	if malformed != "" {
 		return malformed
-	case flags&flagDisabled != 0, strings.EqualFold(a.value("nsAccountLock"), "true"), a.value("pwdAccountLockedTime") == permanentLock:
+	}
+
+	windowsExpired := expiryTicks > 0 && expiryTicks/ticksPerSecond-windowsEpoch <= now.Unix()
+	shadowExpired := expiryDay >= 0 && expiryDay <= now.Unix()/secondsPerDay
+	switch {
+	case flags&flagDisabled != 0,
+		strings.EqualFold(a.value("nsAccountLock"), "true"),
+		a.value("pwdAccountLockedTime") == permanentLock:
 		return accountDisabled
-	case ticks > 0 && ticks/1e7-windowsEpoch <= now.Unix(), days >= 0 && days <= now.Unix()/86400, principalEnded:
+	case windowsExpired, shadowExpired, principalEnded:
 		return accountExpired
 	case flags&flagLocked != 0:
 		return accountLocked
-	case flags&flagPasswordExpired != 0 && set == 0:
+	case flags&flagPasswordExpired != 0 && passwordSet == 0:
 		return passwordReset
 	case flags&flagPasswordExpired != 0, passwordEnded:
 		return passwordExpired
@@ -227,13 +253,18 @@ func (s *schema) stableID(e *ldap.Entry) string {
 
 // person returns an account's identity and groups.
 func (c *conn) person(a *account) (*fleet.Person, error) {
-	p := &fleet.Person{Subject: c.stableID(a.Entry), User: cmp.Or(spelling(a.Entry, c.userAttribute), a.value("sAMAccountName"))}
+	p := &fleet.Person{
+		Subject: c.stableID(a.Entry),
+		User:    cmp.Or(spelling(a.Entry, c.userAttribute), a.value("sAMAccountName")),
+	}
 	switch {
 	case p.Subject == "":
-		return nil, fleet.Errorf(fleet.Unavailable, "%.200q has no stable ID", a.DN).WithHint("permit reading its %s", strings.Join(c.idAttributes, " or "))
+		return nil, fleet.Errorf(fleet.Unavailable, "%.200q has no stable ID", a.DN).
+			WithHint("permit reading its %s", strings.Join(c.idAttributes, " or "))
 	case p.User == "":
 		return nil, fleet.Errorf(fleet.Unavailable, "cannot read the %s of %.200q", c.userAttribute, a.DN)
 	}
+
 	groups, err := c.groupsOf(a)
 	if err != nil {
 		return nil, err
@@ -250,7 +281,9 @@ func (c *conn) person(a *account) (*fleet.Person, error) {
 		p.Groups = append(p.Groups, name)
 	}
 	slices.Sort(p.Groups)
-	if p.Matched, err = c.match(groups); err != nil {
+
+	p.Matched, err = c.match(groups)
+	if err != nil {
 		return nil, err
 	}
 	return p, nil

@@ -23,7 +23,9 @@ func (d Directory) Check(ctx context.Context) (servers []ServerCheck, warnings [
 	}
 	ctx, cancel := context.WithTimeout(ctx, totalTimeout)
 	defer cancel()
-	refused, checked := false, false
+
+	refused := false // a server rejected the bind account
+	checked := false // the groups are checked on only one server
 	for _, server := range s.servers {
 		err := s.connect(ctx, server, func(c *conn) (err error) {
 			if refused {
@@ -33,12 +35,17 @@ func (d Directory) Check(ctx context.Context) (servers []ServerCheck, warnings [
 				refused = isFinal(err)
 				return err
 			}
-			if err = c.checkBases(); err == nil && !checked {
+			if err = c.checkBases(); err != nil {
+				return err
+			}
+
+			if !checked {
 				warnings, err = c.checkGroups()
 				checked = err == nil
 			}
 			return err
 		})
+
 		result := ServerCheck{Server: server}
 		if err != nil {
 			result.Problem = describe(err)
@@ -59,6 +66,7 @@ func (c *conn) checkBases() error {
 	default:
 		bases = bases[:1]
 	}
+
 	for _, base := range bases {
 		switch _, err := c.search(base, ldap.ScopeBaseObject, "(objectClass=*)", 1, "objectClass"); {
 		case ldap.IsErrorWithCode(err, ldap.LDAPResultNoSuchObject):
@@ -74,6 +82,7 @@ func (c *conn) checkGroups() (warnings []string, _ error) {
 	if c.bindName == "" && len(c.mappings) > 0 {
 		return []string{"the mapped groups cannot be checked without a bind account"}, nil
 	}
+
 	kind := "group"
 	if c.domain != "" {
 		kind = "security group"
@@ -83,14 +92,17 @@ func (c *conn) checkGroups() (warnings []string, _ error) {
 		if m.dn != nil {
 			base = c.walkBase
 		}
+
 		entries, err := c.resolve(m)
+		outsideBase := m.dn != nil && !base.AncestorOfFold(m.dn) && !base.EqualFold(m.dn)
 		switch {
 		case err != nil:
 			return nil, err
-		case len(entries) == 0 || m.dn != nil && !base.AncestorOfFold(m.dn) && !base.EqualFold(m.dn):
+		case len(entries) == 0 || outsideBase:
 			warnings = append(warnings, fmt.Sprintf("there is no %s %q under %s", kind, m.text, base))
 		case len(entries) > 1:
-			warnings = append(warnings, fmt.Sprintf("group %q is ambiguous and grants nothing: specify a DN, such as %.200q or %.200q", m.text, entries[0].DN, entries[1].DN))
+			warnings = append(warnings, fmt.Sprintf("group %q is ambiguous and grants nothing: specify a DN, such as %.200q or %.200q",
+				m.text, entries[0].DN, entries[1].DN))
 		}
 	}
 	return warnings, nil

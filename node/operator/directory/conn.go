@@ -61,7 +61,8 @@ type socket struct {
 
 func (s *socket) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
-	if s.received += n; s.received > maxReceived {
+	s.received += n
+	if s.received > maxReceived {
 		s.exceeded.Store(&errTooLarge)
 		return 0, errTooLarge
 	}
@@ -85,6 +86,7 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	if u.Scheme == "ldaps" {
 		port = "636"
 	}
+
 	deadline := time.Now().Add(connectTimeout)
 	dialing, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -99,11 +101,13 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	if err = c.startTLS(ctx, config, u.Scheme == "ldaps"); err == nil {
 		err = use(c)
 	}
+
 	exceeded := c.socket.exceeded.Load()
 	raw.Close() // close the socket first, so that shutdown does not block on the server
 	if c.client != nil {
 		_ = c.client.Close()
 	}
+
 	switch {
 	case err == nil || isFinal(err):
 		return err
@@ -124,6 +128,7 @@ func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) 
 		}
 		return during("StartTLS", err)
 	}
+
 	secure := tls.Client(c.socket, config)
 	switch err := secure.HandshakeContext(ctx); {
 	case errors.Is(err, io.EOF), errno.Is(err, syscall.ECONNRESET), errors.As(err, new(tls.RecordHeaderError)):
@@ -141,7 +146,12 @@ func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) 
 func (c *conn) search(base string, scope int, filter string, limit int, attributes ...string) ([]*ldap.Entry, error) {
 	c.socket.SetDeadline(time.Now().Add(requestTimeout))
 	result, err := c.client.Search(&ldap.SearchRequest{
-		BaseDN: base, Scope: scope, Filter: filter, Attributes: attributes, SizeLimit: limit, EnforceSizeLimit: true,
+		BaseDN:           base,
+		Scope:            scope,
+		Filter:           filter,
+		Attributes:       attributes,
+		SizeLimit:        limit,
+		EnforceSizeLimit: true,
 	})
 	if result == nil {
 		result = new(ldap.SearchResult)
@@ -185,12 +195,15 @@ func (c *conn) isOwnDomain(domain string) (bool, error) {
 	if domain == "" || strings.EqualFold(domain, c.domain) {
 		return true, nil
 	}
+
 	if c.netBIOS == "" {
 		contexts, err := c.rootValues("configurationNamingContext")
 		if err != nil || len(contexts) == 0 {
 			return false, cmp.Or(err, errors.New("the server is not a domain controller"))
 		}
-		entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, "(&(nETBIOSName=*)"+equal("dnsRoot", c.domain)+")", 1, "nETBIOSName")
+
+		filter := "(&(nETBIOSName=*)" + equal("dnsRoot", c.domain) + ")"
+		entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, 1, "nETBIOSName")
 		if err != nil || len(entries) == 0 {
 			return false, cmp.Or(err, fmt.Errorf("cannot find the NetBIOS name of %s", c.domain))
 		}
@@ -206,10 +219,16 @@ var (
 		"525": "the account does not exist",
 		"530": "the account cannot log in at this time of day",
 		"531": "the account is restricted to certain workstations",
-		"532": passwordExpired, "533": accountDisabled, "701": accountExpired, "773": passwordReset, "775": accountLocked,
+		"532": passwordExpired,
+		"533": accountDisabled,
+		"701": accountExpired,
+		"773": passwordReset,
+		"775": accountLocked,
 	}
 	policyReasons = map[int8]string{
-		ldap.BeheraPasswordExpired: passwordExpired, ldap.BeheraAccountLocked: accountLocked, ldap.BeheraChangeAfterReset: passwordReset,
+		ldap.BeheraPasswordExpired:  passwordExpired,
+		ldap.BeheraAccountLocked:    accountLocked,
+		ldap.BeheraChangeAfterReset: passwordReset,
 	}
 )
 
@@ -218,15 +237,18 @@ var (
 // because each rejection counts toward a lockout.
 func (c *conn) bind(who, password string) (reason string, _ error) {
 	c.socket.SetDeadline(time.Now().Add(requestTimeout))
-	result, err := c.client.SimpleBind(ldap.NewSimpleBindRequest(who, password, []ldap.Control{ldap.NewControlBeheraPasswordPolicy()}))
-	switch {
-	case result != nil:
-	case strings.Contains(err.Error(), "decode"): // do not retry: the LDAP client discarded the result, which may have been a rejection
-		return "", fleet.Errorf(fleet.Unavailable, "the directory answered a bind with a malformed control")
-	default:
+	controls := []ldap.Control{ldap.NewControlBeheraPasswordPolicy()}
+	result, err := c.client.SimpleBind(ldap.NewSimpleBindRequest(who, password, controls))
+	if result == nil {
+		if strings.Contains(err.Error(), "decode") {
+			// Do not retry: the LDAP client discarded the result, which may have been a rejection.
+			return "", fleet.Errorf(fleet.Unavailable, "the directory answered a bind with a malformed control")
+		}
 		return "", during("bind", err)
 	}
-	for _, control := range result.Controls { // a bind may succeed even though the user is only allowed to change the password
+
+	// A bind may succeed even though the user is only allowed to change the password.
+	for _, control := range result.Controls {
 		switch control := control.(type) {
 		case *ldap.ControlBeheraPasswordPolicy:
 			if control.Error >= 0 {
@@ -236,6 +258,7 @@ func (c *conn) bind(who, password string) (reason string, _ error) {
 			return passwordReset, nil
 		}
 	}
+
 	var answer *ldap.Error
 	if !errors.As(err, &answer) {
 		return "", err
@@ -264,6 +287,7 @@ func (c *conn) bindReader() error {
 	if c.bindPassword == "" {
 		return fleet.Errorf(fleet.Unavailable, "the password of the bind account %s is empty", c.bindName)
 	}
+
 	reason, err := c.bind(c.bindName, c.bindPassword)
 	if reason != "" {
 		return fleet.Errorf(fleet.Unavailable, "the directory rejects the bind account %s: %s", c.bindName, reason)

@@ -50,6 +50,7 @@ func (d Directory) identify(ctx context.Context, user string, find func(*conn, n
 			err = untried{err}
 		}
 	}()
+
 	s, err := d.settings()
 	if err != nil {
 		return nil, err
@@ -58,6 +59,7 @@ func (d Directory) identify(ctx context.Context, user string, find func(*conn, n
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, totalTimeout)
 	defer cancel()
 	var problems []string
@@ -77,7 +79,9 @@ func (d Directory) identify(ctx context.Context, user string, find func(*conn, n
 		if isFinal(err) || err == nil {
 			return person, err
 		}
-		if problems = append(problems, server+": "+describe(err)); ctx.Err() != nil {
+
+		problems = append(problems, server+": "+describe(err))
+		if ctx.Err() != nil {
 			break
 		}
 	}

@@ -3,7 +3,6 @@ package directory
 import (
 	"cmp"
 	"encoding/binary"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -29,7 +28,11 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 		if err != nil || len(sid) < 12 {
 			return nil, fleet.Errorf(fleet.Unavailable, "cannot read the objectSid and primaryGroupID of %.200q", a.DN)
 		}
-		terms += equal("objectSid", string(binary.LittleEndian.AppendUint32(sid[:len(sid)-4], uint32(rid))))
+
+		// The primary group does not list its members. Its SID is the user's, with another
+		// relative ID in the last four bytes.
+		primaryGroup := binary.LittleEndian.AppendUint32(sid[:len(sid)-4], uint32(rid))
+		terms += equal("objectSid", string(primaryGroup))
 	} else if uid := spelling(a.Entry, "uid"); uid != "" {
 		terms += equal("memberUid", uid)
 	}
@@ -37,20 +40,26 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 	groups := map[string]*ldap.Entry{}
 	var pending []string
 	for terms != "" {
-		entries, err := c.search(c.walkBase.String(), ldap.ScopeWholeSubtree, "(&"+c.groupClass+"(|"+terms+"))", maxGroups+1, c.groupAttributes()...)
+		filter := "(&" + c.groupClass + "(|" + terms + "))"
+		entries, err := c.search(c.walkBase.String(), ldap.ScopeWholeSubtree, filter, maxGroups+1, c.groupAttributes()...)
 		for _, e := range entries {
 			if key := c.groupKey(e); groups[key] == nil {
-				groups[key], pending = e, append(pending, c.memberTerms(e.DN))
+				groups[key] = e
+				pending = append(pending, c.memberTerms(e.DN))
 			}
 		}
+
+		// Too many groups also make the search fail, with a less helpful error.
 		if len(groups) > maxGroups {
 			return nil, fleet.Errorf(fleet.Unavailable, "%.200q is in more than %d groups", a.DN, maxGroups)
 		}
 		if err != nil {
 			return nil, during("list the groups", err)
 		}
+
 		n := min(len(pending), batchSize)
-		terms, pending = strings.Join(pending[:n], ""), pending[n:]
+		terms = strings.Join(pending[:n], "")
+		pending = pending[n:]
 	}
 	return groups, nil
 }
@@ -74,10 +83,12 @@ func (s *schema) groupKey(e *ldap.Entry) string { return cmp.Or(s.stableID(e), e
 func (c *conn) match(groups map[string]*ldap.Entry) ([]string, error) {
 	similar := map[string]bool{}
 	for _, g := range groups {
-		for _, text := range append(slices.Clip(g.GetEqualFoldAttributeValues(c.groupAttribute)), firstValue(g.DN)) {
+		similar[fold(firstValue(g.DN))] = true
+		for _, text := range g.GetEqualFoldAttributeValues(c.groupAttribute) {
 			similar[fold(text)] = true
 		}
 	}
+
 	matched := []string{}
 	for _, m := range c.mappings {
 		if !similar[fold(cmp.Or(m.name.text, firstValue(m.text)))] {
@@ -103,8 +114,10 @@ func (c *conn) resolve(m mapping) ([]*ldap.Entry, error) {
 		}
 		return entries, err
 	}
+
 	if own, err := c.isOwnDomain(m.name.domain); !own {
 		return nil, err
 	}
-	return c.searchTwo(c.groupBase, ldap.ScopeWholeSubtree, "(&"+c.groupClass+equal(c.groupAttribute, m.name.text)+")", c.groupAttributes()...)
+	filter := "(&" + c.groupClass + equal(c.groupAttribute, m.name.text) + ")"
+	return c.searchTwo(c.groupBase, ldap.ScopeWholeSubtree, filter, c.groupAttributes()...)
 }

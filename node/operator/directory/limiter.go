@@ -39,7 +39,9 @@ func NewLimiter() *Limiter { return &Limiter{seed: maphash.MakeSeed()} }
 // Begin counts an attempt before it is made, or returns an error of kind Throttled and counts
 // nothing. Calling refund takes back this attempt, but no earlier one.
 func (l *Limiter) Begin(source netip.Addr, provider, user string, now time.Time) (refund func(), err error) {
-	if source = source.Unmap(); source.Is6() {
+	source = source.Unmap()
+	if source.Is6() {
+		// One client can usually choose any address in its /64.
 		source = netip.PrefixFrom(source, 64).Masked().Addr()
 	}
 	account := &l.accounts[maphash.String(l.seed, provider+"\x00"+accountKey(user))%limiterSlots]
@@ -47,23 +49,31 @@ func (l *Limiter) Begin(source netip.Addr, provider, user string, now time.Time)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	accountDebt, addressDebt := max(account.Sub(now), 0)+accountInterval, max(address.Sub(now), 0)+sourceInterval
-	if wait := max(accountDebt-accountBurst*accountInterval, addressDebt-sourceBurst*sourceInterval); wait > 0 {
+
+	// Each attempt adds one interval of debt, which passing time pays off.
+	accountDebt := max(account.Sub(now), 0) + accountInterval
+	addressDebt := max(address.Sub(now), 0) + sourceInterval
+	wait := max(accountDebt-accountBurst*accountInterval, addressDebt-sourceBurst*sourceInterval)
+	if wait > 0 {
 		wait = (wait + time.Second - 1).Truncate(time.Second)
 		return nil, fleet.Errorf(fleet.Throttled, "too many failed logins").WithHint("try again in %s", wait).RetryIn(wait)
 	}
-	*account, *address = now.Add(accountDebt), now.Add(addressDebt)
+
+	*account = now.Add(accountDebt)
+	*address = now.Add(addressDebt)
 	return sync.OnceFunc(func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		*account, *address = account.Add(-accountInterval), address.Add(-sourceInterval)
+		*account = account.Add(-accountInterval)
+		*address = address.Add(-sourceInterval)
 	}), nil
 }
 
 // accountKey is the same for all spellings of a user name, with or without a domain.
 func accountKey(user string) string {
 	user = norm.NFKD.String(user[:min(len(user), maxName)]) // a longer name is rejected anyway
-	user, _, _ = strings.Cut(user[strings.LastIndexByte(user, '\\')+1:], "@")
+	user = user[strings.LastIndexByte(user, '\\')+1:]
+	user, _, _ = strings.Cut(user, "@")
 	return fold(user)
 }
 

@@ -24,14 +24,20 @@ func splitName(text string, qualified bool) name {
 // parseName reads what a user typed.
 func parseName(user string, qualified bool) (name, error) {
 	n := splitName(user, qualified)
-	switch all := n.domain + n.text; {
+	all := n.domain + n.text
+	domains := strings.Count(all, "@")
+	if n.domain != "" {
+		domains++
+	}
+
+	switch {
 	case len(user) > maxName:
 		return n, rejected("the user name is longer than %d bytes", maxName)
 	case n.text == "":
 		return n, rejected("the user name is empty")
 	case !utf8.ValidString(user) || strings.ContainsFunc(all, unicode.IsControl):
 		return n, rejected("the user name contains a control character or is not UTF-8")
-	case qualified && (strings.ContainsAny(all, `\/=`) || strings.Count(all, "@") > 1 || n.domain != "" && strings.Contains(all, "@")):
+	case qualified && (strings.ContainsAny(all, `\/=`) || domains > 1):
 		// Reject DNs and canonical names. Active Directory would accept them in a bind, but Limiter
 		// would count them as a different account.
 		return n, rejected(`expected a user name in the form USER, USER@DOMAIN or DOMAIN\USER`)

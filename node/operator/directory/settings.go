@@ -23,14 +23,18 @@ type schema struct {
 
 var (
 	standard = schema{
-		idAttributes:  []string{"entryUUID", "nsUniqueId", "ipaUniqueID", "objectGUID"},
-		userAttribute: "uid", userClass: "(objectClass=*)", groupAttribute: "cn",
-		groupClass: "(|(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)(objectClass=posixGroup)(objectClass=group))",
+		idAttributes:   []string{"entryUUID", "nsUniqueId", "ipaUniqueID", "objectGUID"},
+		userAttribute:  "uid",
+		userClass:      "(objectClass=*)",
+		groupAttribute: "cn",
+		groupClass:     "(|(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)(objectClass=posixGroup)(objectClass=group))",
 	}
 	activeDirectory = schema{
-		idAttributes:  []string{"objectGUID"},
-		userAttribute: "sAMAccountName", userClass: "(sAMAccountType=805306368)", // no computers or trusts
-		groupAttribute: "sAMAccountName", groupClass: "(&(objectClass=group)(groupType:1.2.840.113556.1.4.803:=2147483648))", // security groups
+		idAttributes:   []string{"objectGUID"},
+		userAttribute:  "sAMAccountName",
+		userClass:      "(sAMAccountType=805306368)", // no computers or trusts
+		groupAttribute: "sAMAccountName",
+		groupClass:     "(&(objectClass=group)(groupType:1.2.840.113556.1.4.803:=2147483648))", // security groups
 	}
 )
 
@@ -69,11 +73,18 @@ func (d Directory) settings() (*settings, error) {
 	if d.Provider == nil || d.Provider.LDAP == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "the provider is not an LDAP directory")
 	}
+
 	p := d.Provider.LDAP
 	s := &settings{
-		schema: standard, servers: p.Servers, ca: d.Provider.CA, domain: p.Domain, bindName: p.BindDN, showDNs: d.ShowDNs,
+		schema:       standard,
+		servers:      p.Servers,
+		ca:           d.Provider.CA,
+		domain:       p.Domain,
+		showDNs:      d.ShowDNs,
+		bindName:     p.BindDN,
 		bindPassword: strings.TrimRight(d.BindPassword, "\r\n"), // a secret from a file ends with a newline
 	}
+
 	var problem error
 	parse := func(field, text string) *ldap.DN {
 		dn, err := ldap.ParseDN(text)
@@ -85,22 +96,27 @@ func (d Directory) settings() (*settings, error) {
 
 	root := ""
 	if s.domain != "" {
-		s.schema, root = activeDirectory, "dc="+strings.ReplaceAll(s.domain, ".", ",dc=")
+		s.schema = activeDirectory
+		root = "dc=" + strings.ReplaceAll(s.domain, ".", ",dc=")
 	}
 	s.userAttribute = cmp.Or(p.UserAttribute, s.userAttribute)
 	s.userBase = parse("BaseDN", cmp.Or(p.BaseDN, root))
 	s.groupBase = parse("GroupBaseDN", cmp.Or(p.GroupBaseDN, p.BaseDN, root))
 	s.walkBase = parse("Domain", cmp.Or(root, p.GroupBaseDN, p.BaseDN))
 
+	isDN := strings.Contains(s.bindName, "=")
+	hasDomain := strings.ContainsAny(s.bindName, `@\`)
 	switch {
 	case s.bindName == "":
-	case s.domain == "" && !strings.Contains(s.bindName, "=") && strings.ContainsAny(s.bindName, `@\`):
-		problem = cmp.Or(problem, invalid("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", s.bindName))
-	case s.domain == "" || strings.Contains(s.bindName, "="):
+	case s.domain == "" && !isDN && hasDomain:
+		err := invalid("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", s.bindName)
+		problem = cmp.Or(problem, err)
+	case s.domain == "" || isDN:
 		parse("BindDN", s.bindName)
-	case !strings.ContainsAny(s.bindName, `@\`):
+	case !hasDomain:
 		s.bindName += "@" + s.domain
 	}
+
 	for _, g := range d.Provider.Groups {
 		m := mapping{text: g.Group}
 		if strings.Contains(g.Group, "=") {
@@ -111,7 +127,8 @@ func (d Directory) settings() (*settings, error) {
 		s.mappings = append(s.mappings, m)
 	}
 
-	if s.userFilter = strings.TrimSpace(p.UserFilter); s.userFilter == "" {
+	s.userFilter = strings.TrimSpace(p.UserFilter)
+	if s.userFilter == "" {
 		return s, problem
 	}
 	if s.userFilter[0] != '(' {
@@ -137,10 +154,15 @@ func isFilter(text string) bool {
 		case ')':
 			depth--
 		}
-		if (depth <= 0) != (i == len(text)-1) {
+
+		// The outer parenthesis must close at the last character, and no earlier.
+		closed := depth <= 0
+		last := i == len(text)-1
+		if closed != last {
 			return false
 		}
 	}
+
 	_, err := ldap.CompileFilter(text)
 	return err == nil && depth == 0
 }
