@@ -67,7 +67,10 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 		cfg = config.Default()
 		cfg.DataDir = cmp.Or(o.Sources.Flags["data-dir"], cfg.DataDir)
 	}
+
+	// Files are redacted as they are added, so the secrets must be known first.
 	b.redactor.loadSecrets(cfg.DataDir, o.Credentials)
+
 	b.addJSON("config.json", cfg.Values(), err)
 	b.addJSON("version.json", o.Version, nil)
 	collectAgent(ctx, b, client.OpenLocal(cmp.Or(o.Socket, cfg.Socket, config.DefaultSocket)))
@@ -83,7 +86,8 @@ func (b *Bundle) add(name string, content []byte, err error) {
 		b.Missing = append(b.Missing, b.redactor.text(name+": "+err.Error()))
 		return
 	}
-	b.files = append(b.files, bundleFile{name, b.redactor.text(string(content[:min(len(content), maxMember)]))})
+	content = content[:min(len(content), maxMember)]
+	b.files = append(b.files, bundleFile{name, b.redactor.text(string(content))})
 }
 
 func (b *Bundle) addJSON(name string, v any, err error) {
@@ -98,8 +102,10 @@ func (b *Bundle) addJSON(name string, v any, err error) {
 func (b *Bundle) Write(w io.Writer, now time.Time) error {
 	z := gzip.NewWriter(w)
 	t := tar.NewWriter(z)
-	for _, f := range append(b.files, bundleFile{"missing.txt", strings.Join(append(b.Missing, ""), "\n")}) {
-		if err := t.WriteHeader(&tar.Header{Name: "fleet/" + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now, Format: tar.FormatPAX}); err != nil {
+	missing := bundleFile{"missing.txt", strings.Join(append(b.Missing, ""), "\n")}
+	for _, f := range append(b.files, missing) {
+		header := &tar.Header{Name: "fleet/" + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now, Format: tar.FormatPAX}
+		if err := t.WriteHeader(header); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(t, f.content); err != nil {
@@ -116,13 +122,16 @@ func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 	if err != nil {
 		return // the agent is not running; one error is enough
 	}
+
 	nodes, err := local.Nodes(ctx)
 	b.addJSON("nodes.json", nodes, err)
 	facts, err := local.RuntimeFacts(ctx)
 	b.addJSON("runtime.json", facts, err)
+
 	var goroutines bytes.Buffer
 	err = local.Profile(ctx, "goroutine", "debug=2", &goroutines)
 	b.add("goroutines.txt", goroutines.Bytes(), err)
+
 	if facts == nil || facts.PID <= 0 {
 		return
 	}
@@ -137,6 +146,12 @@ func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 // collectData adds a listing of the data directory, the headers of its databases, and the
 // public trust.json and certificates.
 func collectData(b *Bundle, dir string) {
+	collectListing(b, dir)
+	collectTrust(b, dir)
+	collectHeaders(b, dir)
+}
+
+func collectListing(b *Bundle, dir string) {
 	var list strings.Builder
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -147,24 +162,33 @@ func collectData(b *Bundle, dir string) {
 		if err != nil {
 			return nil // deleted during the walk
 		}
+
 		rel, _ := filepath.Rel(dir, path) // cannot fail: path is below dir
+		modified := info.ModTime().UTC().Format(time.RFC3339)
 		if d.IsDir() && (rel == "work" || rel == "blob") {
 			entries, err := os.ReadDir(path)
-			fmt.Fprintf(&list, "%s %12s %s %s (%d entries, %v)\n", info.Mode(), "", info.ModTime().UTC().Format(time.RFC3339), rel, len(entries), err)
+			fmt.Fprintf(&list, "%s %12s %s %s (%d entries, %v)\n", info.Mode(), "", modified, rel, len(entries), err)
 			return fs.SkipDir // do not list files created by commands
 		}
-		fmt.Fprintf(&list, "%s %12d %s %s\n", info.Mode(), info.Size(), info.ModTime().UTC().Format(time.RFC3339), rel)
+		fmt.Fprintf(&list, "%s %12d %s %s\n", info.Mode(), info.Size(), modified, rel)
 		return nil
 	})
 	b.add("data.txt", []byte(list.String()), err)
+}
+
+func collectTrust(b *Bundle, dir string) {
 	trust, err := bounded.ReadFile(filepath.Join(dir, "trust.json"), maxMember)
 	b.add("trust.json", trust, err)
+
 	for _, name := range []string{"agent", "quorum", "issuer"} {
 		content, err := bounded.ReadFile(filepath.Join(dir, "keys", name+".crt"), maxSecret)
 		if !errors.Is(err, fs.ErrNotExist) {
 			b.add("certificates/"+name+".txt", describeCertificates(content), err)
 		}
 	}
+}
+
+func collectHeaders(b *Bundle, dir string) {
 	var headers strings.Builder
 	for _, name := range []string{"journal", "quorum"} {
 		_ = filepath.WalkDir(filepath.Join(dir, name), func(path string, d fs.DirEntry, err error) error { // errors are written to headers
@@ -175,12 +199,16 @@ func collectData(b *Bundle, dir string) {
 				fmt.Fprintf(&headers, "%s: %v\n", path, err)
 				return nil
 			}
-			if !d.Type().IsRegular() || filepath.Base(path) != "journal" && filepath.Ext(path) != ".db" {
+
+			isJournal := filepath.Base(path) == "journal"
+			isDatabase := isJournal || filepath.Ext(path) == ".db"
+			if !d.Type().IsRegular() || !isDatabase {
 				return nil
 			}
+
 			// The first bytes hold a version or a page header, and no user data.
 			head, err := readStart(path, bundleHeader)
-			if filepath.Base(path) == "journal" {
+			if isJournal {
 				head, _, _ = bytes.Cut(head, []byte("\n"))
 			}
 			fmt.Fprintf(&headers, "%s: %v\n%s\n", filepath.Base(path), err, hex.Dump(head))
@@ -195,20 +223,23 @@ func describeCertificates(b []byte) []byte {
 	var text strings.Builder
 	for {
 		var block *pem.Block
-		if block, b = pem.Decode(b); block == nil {
+		block, b = pem.Decode(b)
+		if block == nil {
 			return []byte(text.String())
 		}
 		if block.Type != "CERTIFICATE" {
 			fmt.Fprintf(&text, "omitted a PEM block of type %q\n\n", block.Type)
 			continue
 		}
+
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			fmt.Fprintf(&text, "invalid certificate: %v\n\n", err)
 			continue
 		}
 		fmt.Fprintf(&text, "subject    %s\nnames      %v\nissuer     %s\nserial     %s\nfrom       %s\nto         %s\nkey        %s\nauthority  %t\nSHA-256    %s\n\n",
-			cert.Subject, cert.URIs, cert.Issuer, cert.SerialNumber, cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339),
+			cert.Subject, cert.URIs, cert.Issuer, cert.SerialNumber,
+			cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339),
 			cert.PublicKeyAlgorithm, cert.IsCA, fleet.Sum(block.Bytes))
 	}
 }
@@ -219,12 +250,14 @@ func collectService(ctx context.Context, b *Bundle, manager func() (service.Mana
 		b.add("service.json", nil, err)
 		return
 	}
+
 	status, err := m.Status(ctx)
 	b.addJSON("service.json", status, err)
 	if status.File != "" {
 		unit, err := bounded.ReadFile(status.File, maxSecret)
 		b.add("service.txt", unit, err)
 	}
+
 	lines, err := m.Logs(ctx, bundleLines)
 	b.add("log.txt", []byte(strings.Join(append(lines, ""), "\n")), err)
 }
@@ -263,11 +296,13 @@ func (r *redactor) loadSecrets(dataDir, credentials string) {
 		found, _ := filepath.Glob(pattern) // the patterns are valid
 		files = append(files, found...)
 	}
+
 	for _, path := range files {
 		b, err := readStart(path, maxSecret)
 		if err != nil {
 			continue // this user cannot read the file
 		}
+
 		var cred struct {
 			Key   string `json:"key"`
 			Fleet string `json:"fleet"`
@@ -275,12 +310,14 @@ func (r *redactor) loadSecrets(dataDir, credentials string) {
 		if json.Unmarshal(b, &cred) == nil && cred.Fleet != "" {
 			b = []byte(cred.Key)
 		}
+
 		for _, word := range secretWord.FindAllString(string(b), -1) {
 			if !publicWords.MatchString(word) {
 				r.words = append(r.words, word)
 			}
 		}
 	}
+
 	// Redact longer strings first, because one may contain another.
 	slices.SortFunc(r.words, func(a, b string) int { return len(b) - len(a) })
 }
@@ -297,9 +334,11 @@ func (r *redactor) text(s string) string {
 	for _, word := range r.words {
 		s = strings.ReplaceAll(s, word, Redacted)
 	}
+
 	for i, form := range secretForms {
 		to := Redacted
 		if i == len(secretForms)-1 {
+			// The last form matches NAME=VALUE, of which only the value is secret.
 			to = "${1}${2}" + Redacted
 		}
 		s = form.ReplaceAllString(s, to)

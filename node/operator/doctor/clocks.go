@@ -22,18 +22,27 @@ func (e *examination) blameClocks(peers []*remote) {
 		}
 		return len(hosts)
 	}
+
 	for _, p := range peers {
 		i := slices.IndexFunc(p.found, func(f Finding) bool { return f.Check == "clock" && f.State == Problem })
 		if i < 0 || p.answer == nil {
 			continue
 		}
-		f, offset, name := &p.found[i], p.answer.Offset, cmp.Or(e.names[p.answer.Node], p.addr)
+
+		f := &p.found[i]
+		offset := p.answer.Offset
+		name := cmp.Or(e.names[p.answer.Node], p.addr)
 		theirs := fmt.Sprintf("the clock of %s is %s this host's", name, fleet.OffsetText(offset))
-		switch here, there := 1+support(0), support(offset); {
+
+		here := 1 + support(0) // this host counts too
+		there := support(offset)
+		switch {
 		case there > here:
-			f.Text, f.Remedy = enrol.ClockText(offset), "set the clock on this host: "+setClock
+			f.Text = enrol.ClockText(offset)
+			f.Remedy = "set the clock on this host: " + setClock
 		case here > there || e.onFleetTime:
-			f.Text, f.Remedy = theirs+", which agrees with the fleet", "set the clock on "+name+": "+setClock
+			f.Text = theirs + ", which agrees with the fleet"
+			f.Remedy = "set the clock on " + name + ": " + setClock
 		default:
 			f.Text = fmt.Sprintf("%s: it is %s UTC there and %s UTC here", theirs,
 				e.Now().Add(offset).UTC().Format(time.DateTime), e.Now().UTC().Format(time.DateTime))

@@ -83,12 +83,20 @@ type Options struct {
 // ReadHost completes the options from the data directory and the running agent.
 // Without addresses, it takes those of the last known voters.
 func (o *Options) ReadHost(ctx context.Context) {
-	if dir, info, err := enrol.OpenDir(o.Config.DataDir); enrol.IsCopy(err) {
+	o.readDataDir()
+	o.readAgent(ctx)
+}
+
+func (o *Options) readDataDir() {
+	dir, info, err := enrol.OpenDir(o.Config.DataDir)
+	switch {
+	case enrol.IsCopy(err):
 		o.identity = []fleet.Warning{warning.IdleClone.With(err, strings.ReplaceAll(fleet.HintOf(err), "\n", "; "))}
-	} else if errors.Is(err, os.ErrPermission) {
+	case errors.Is(err, os.ErrPermission):
 		o.denied = true
-	} else if err == nil {
-		o.Fleet, o.Name = info.Fleet, info.NodeName
+	case err == nil:
+		o.Fleet = info.Fleet
+		o.Name = info.NodeName
 		if gone, err := dir.Gone(); err == nil && gone != nil {
 			o.Gone = gone.Message
 		}
@@ -96,14 +104,25 @@ func (o *Options) ReadHost(ctx context.Context) {
 			o.Addresses = latestAddresses(peers, info.Node)
 		}
 	}
+}
+
+func (o *Options) readAgent(ctx context.Context) {
 	agent := client.OpenLocal(o.Config.Socket)
 	s, err := agent.Status(ctx)
 	if err != nil {
 		o.denied = o.denied || fleet.KindOf(err) == fleet.Denied
 		return
 	}
-	o.Running, o.Containment, o.identity = true, s.Containment, IdentityWarnings(s)
-	o.onFleetTime = s.FleetTime > 0 && o.Now != nil && time.Unix(0, s.FleetTime.Nanos()).Sub(o.Now()).Abs() <= enrol.ClockWarning
+
+	o.Running = true
+	o.Containment = s.Containment
+	o.identity = IdentityWarnings(s)
+	o.onFleetTime = false
+	if s.FleetTime > 0 && o.Now != nil {
+		offset := time.Unix(0, s.FleetTime.Nanos()).Sub(o.Now())
+		o.onFleetTime = offset.Abs() <= enrol.ClockWarning
+	}
+
 	if list, err := agent.Nodes(ctx); err == nil {
 		o.names = map[fleet.NodeID]string{}
 		for _, n := range list.Nodes {
@@ -124,7 +143,8 @@ func IdentityWarnings(s *fleet.LocalStatus) []fleet.Warning {
 func latestAddresses(peers []enrol.Peer, self fleet.NodeID) (addresses []string) {
 	seen := map[fleet.NodeID]bool{self: true}
 	for _, p := range peers {
-		if (p.Node == "" || !seen[p.Node]) && !slices.Contains(addresses, p.Address) {
+		firstOfHost := p.Node == "" || !seen[p.Node]
+		if firstOfHost && !slices.Contains(addresses, p.Address) {
 			addresses = append(addresses, p.Address)
 		}
 		seen[p.Node] = true
@@ -143,6 +163,7 @@ func Examine(ctx context.Context, o Options) []Finding {
 	}
 	e := &examination{Options: o}
 	defer e.close()
+
 	e.name()
 	if e.Gone != "" {
 		e.add("fleet", Problem, e.Gone+": this host no longer runs commands",
@@ -158,10 +179,11 @@ func Examine(ctx context.Context, o Options) []Finding {
 	for _, w := range e.Binaries {
 		e.add("binary", Warning, w.Message, w.Remedy)
 	}
+
 	e.dataDir()
 	e.port()
 	e.system()
-	e.remotes(ctx)
+	e.remotes(ctx) // after port, which opens the listener that remote hosts connect back to
 	return e.found
 }
 
@@ -231,12 +253,14 @@ func (e *examination) dataDir() {
 		e.add("data", Problem, dir+" is not a directory", "choose another directory with --data-dir DIR")
 		return
 	}
+
 	at := nearestExistingDir(dir)
 	state, text, remedy := mounted(at)
 	if state == Problem {
 		e.add("data", state, text, remedy)
 		return
 	}
+
 	account := disk.New(at, 0, e.Now)
 	if err := account.Check(); err != nil {
 		e.add("data", Problem, err.Error(), fleet.HintOf(err))
@@ -246,6 +270,8 @@ func (e *examination) dataDir() {
 		e.add("data", Warning, warnings[0].Message, warnings[0].Remedy)
 		return
 	}
+
+	// There is only one finding, so a warning about the mount yields to one about free space.
 	if state != OK {
 		e.add("data", state, text, remedy)
 		return
@@ -288,6 +314,7 @@ func (e *examination) port() {
 		e.add("port", OK, fmt.Sprintf("%d is in use by this host's agent", port), "")
 		return
 	}
+
 	l, p, err := transport.Listen(e.Config.Listen)
 	switch {
 	case err == nil:
@@ -338,7 +365,8 @@ func (e *examination) commands() {
 		// Released scripts match "does not run".
 		e.add("commands", Skipped, "cannot check process containment (control groups) while the agent does not run", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
-		e.add("commands", Warning, "contained by a "+e.Containment, "without control groups, child processes can keep running after a command is stopped; see docs/reference/documents.md")
+		e.add("commands", Warning, "contained by a "+e.Containment,
+			"without control groups, child processes can keep running after a command is stopped; see docs/reference/documents.md")
 	default:
 		e.add("commands", OK, "contained by "+e.Containment, "")
 	}

@@ -23,7 +23,8 @@ func mounted(dir string) (state State, text, remedy string) {
 	case err != nil:
 		return Problem, fmt.Sprintf("%s: %v", dir, err), "check the data-dir setting"
 	case fsys.Flags&unix.ST_RDONLY != 0:
-		return Problem, dir + " is on a file system that is mounted read-only", "remount it read-write, or choose another directory with --data-dir DIR"
+		return Problem, dir + " is on a file system that is mounted read-only",
+			"remount it read-write, or choose another directory with --data-dir DIR"
 	case unix.Access(dir, unix.W_OK) != nil:
 		return Problem, dir + " is not writable by this user", "use sudo, or choose another directory with --data-dir DIR"
 	case fsys.Flags&unix.ST_NOEXEC != 0:
@@ -57,8 +58,10 @@ func platformFindings(Options) []Finding {
 			found[0].Text += "; the policy module for sessions is not installed: fleet join and fleet agent --service install it"
 		}
 	}
+
 	if active := firewalls(); len(active) > 0 {
-		found = append(found, Finding{Check: "firewall", State: OK, Text: strings.Join(active, ", ") + " is active on this host; it must allow TCP and UDP on fleet's port"})
+		text := strings.Join(active, ", ") + " is active on this host; it must allow TCP and UDP on fleet's port"
+		found = append(found, Finding{Check: "firewall", State: OK, Text: text})
 	}
 	return found
 }
@@ -89,23 +92,35 @@ func firewallRule(port string) string {
 		"list ruleset\", and also add the rule to your nftables configuration file)", port)
 }
 
-// portOwner names the process that has a port open, "" if it cannot be seen.
-func portOwner(port uint16) string {
+// portInodes returns the inodes of the sockets that listen on a port.
+func portInodes(port uint16) map[string]bool {
 	inodes := map[string]bool{}
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		b, err := os.ReadFile("/proc/net/" + table)
 		if err != nil {
 			continue // this address family is not available
 		}
+
 		for line := range strings.Lines(string(b)) {
-			if s, ok := sysfile.ParseSocket(table, line); ok && s.Port == port && (s.Listening || s.Protocol == "udp") {
+			s, ok := sysfile.ParseSocket(table, line)
+			if !ok || s.Port != port {
+				continue
+			}
+			if s.Listening || s.Protocol == "udp" {
 				inodes[s.Inode] = true
 			}
 		}
 	}
+	return inodes
+}
+
+// portOwner names the process that has a port open, "" if it cannot be seen.
+func portOwner(port uint16) string {
+	inodes := portInodes(port)
 	if len(inodes) == 0 {
 		return ""
 	}
+
 	processes, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
 		return ""
@@ -115,6 +130,7 @@ func portOwner(port uint16) string {
 		if err != nil {
 			continue // the process belongs to another user, or has exited
 		}
+
 		for _, f := range files {
 			link, err := os.Readlink(filepath.Join(dir, "fd", f.Name()))
 			if err != nil {

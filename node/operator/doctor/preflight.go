@@ -23,6 +23,7 @@ func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
 	if err := tryWrite(o.Config.DataDir); err != nil {
 		return nil, err
 	}
+
 	e := &examination{Options: o}
 	defer e.close()
 	e.dataDir()
@@ -32,6 +33,7 @@ func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
 	if starts {
 		e.clock()
 	}
+
 	for _, f := range e.found {
 		if f.Check == "port" {
 			f.Text = "port " + f.Text
@@ -64,9 +66,11 @@ func tryWrite(dataDir string) error {
 func (e *examination) otherFiles() {
 	dir := e.Config.DataDir
 	_, others, _ := enrol.Contents(dir) // the dataDir check already reports an unusable directory
-	if others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" }); len(others) > 0 {
-		e.add("data", Warning, fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users", dir, operator.Some(others)),
-			"move them, or give fleet a directory of its own with --data-dir DIR")
+	others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" })
+	if len(others) > 0 {
+		text := fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users",
+			dir, operator.Some(others))
+		e.add("data", Warning, text, "move them, or give fleet a directory of its own with --data-dir DIR")
 	}
 }
 

@@ -54,7 +54,8 @@ func (r *remote) examine(ctx context.Context) {
 	}
 
 	if r.e.listener != nil && port == strconv.Itoa(int(r.e.listenPort())) && isOwn(ips[0]) {
-		r.add("address", Problem, "this address belongs to the local host, where no agent is running", "specify another host that is in the fleet")
+		r.add("address", Problem, "this address belongs to the local host, where no agent is running",
+			"specify another host that is in the fleet")
 		return
 	}
 
@@ -83,6 +84,7 @@ func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, 
 	if callBack {
 		probe.CallBack = r.e.listenPort()
 	}
+
 	var unresponsive []string
 	for _, ip = range ips[:min(len(ips), maxAddresses)] {
 		probe.Address = net.JoinHostPort(ip, port)
@@ -91,6 +93,7 @@ func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, 
 		}
 		unresponsive = append(unresponsive, ip)
 	}
+
 	if err == nil && len(unresponsive) > 0 {
 		r.add("names", Warning, strings.Join(unresponsive, ", ")+" did not respond, but "+ip+" did",
 			"remove the unreachable address from DNS, or use the working address")
@@ -127,7 +130,8 @@ func (r *remote) unreachable(err error, port string) {
 	case errors.Is(err, os.ErrPermission):
 		r.add("tcp", Problem, "a firewall or policy on this host forbids the connection", "allow outbound TCP to port "+port+" on this host")
 	case errno.Is(err, syscall.EHOSTUNREACH, syscall.ENETUNREACH):
-		r.add("tcp", Problem, "no route to the host: "+reason(err), "check that the host is up, then check the address, and the routes and firewalls of both hosts")
+		r.add("tcp", Problem, "no route to the host: "+reason(err),
+			"check that the host is up, then check the address, and the routes and firewalls of both hosts")
 	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		r.add("tcp", Problem, "connection timed out: the host is down, or a firewall drops TCP to port "+port+", outbound on this host or inbound on that one",
 			bothFirewalls(port))
@@ -158,8 +162,11 @@ func (r *remote) reportProbe(a *enrol.ProbeResult) {
 		r.add("fleet", Problem, fmt.Sprintf("that host belongs to another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
 			"check the address, or the token")
 	} else {
-		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s responded in %s (role: %s)", cmp.Or(r.e.names[a.Node], string(a.Node)), a.Fleet[:8], a.Took.Round(time.Millisecond), a.Role), "")
+		name := cmp.Or(r.e.names[a.Node], string(a.Node))
+		took := a.Took.Round(time.Millisecond)
+		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s responded in %s (role: %s)", name, a.Fleet[:8], took, a.Role), "")
 	}
+
 	if a.Offset.Abs() > enrol.ClockWarning {
 		r.add("clock", Problem, "", "") // blameClocks fills in the text later
 	} else {
@@ -170,16 +177,19 @@ func (r *remote) reportProbe(a *enrol.ProbeResult) {
 func (r *remote) reportCallBack(a *enrol.ProbeResult, tried bool) {
 	own := strconv.Itoa(int(r.e.listenPort()))
 	from, _, _ := net.SplitHostPort(a.Observed) // from is empty on error
+	back := net.JoinHostPort(from, own)
+
 	switch {
 	case !tried:
 		r.add("way back", Skipped, "not checked: port "+own+" on this host is in use or cannot be opened", "")
 	case a.CallBack == nil:
-		r.add("way back", OK, fmt.Sprintf("that host can connect back to this one at %s over TCP", net.JoinHostPort(from, own)), "")
+		r.add("way back", OK, fmt.Sprintf("that host can connect back to this one at %s over TCP", back), "")
 	case fleet.KindOf(a.CallBack) == fleet.Throttled:
 		r.add("way back", Skipped, "not checked: that host is busy with other probes", "run this again in a moment")
 	default:
-		r.add("way back", Warning, fmt.Sprintf("that host cannot connect back to this one at %s over TCP: %s", net.JoinHostPort(from, own), reason(a.CallBack)),
-			"on this host: "+firewallRule(own)+"; also check that host's outbound rules; if inbound connections are not allowed, fleet uses this host's outbound connections instead")
+		r.add("way back", Warning, fmt.Sprintf("that host cannot connect back to this one at %s over TCP: %s", back, reason(a.CallBack)),
+			"on this host: "+firewallRule(own)+
+				"; also check that host's outbound rules; if inbound connections are not allowed, fleet uses this host's outbound connections instead")
 	}
 }
 
@@ -192,6 +202,8 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	}
 	_, port, _ := net.SplitHostPort(addr) // cannot fail: addr comes from JoinHostPort
 	own := strconv.Itoa(int(r.e.listenPort()))
+
+	// Prefer the fleet port, because only there can inbound packets be tested.
 	conn := r.e.packet
 	if conn == nil {
 		l, p, err := transport.Listen("[::]:0")
@@ -206,6 +218,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 		r.e.packetMu.Lock()
 		defer r.e.packetMu.Unlock()
 	}
+
 	const small, large = 64, gossip.PacketSize
 	took, err := transport.ProbeUDP(ctx, conn, to, small, false)
 	if err != nil {
@@ -219,6 +232,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 		return
 	}
 	r.add("udp", OK, fmt.Sprintf("packets to port %s get a reply in %s", port, took.Round(100*time.Microsecond)), "")
+
 	if r.e.packet != nil {
 		if _, err := transport.ProbeUDP(ctx, conn, to, small, true); err != nil {
 			r.add("udp in", Warning, "unsolicited UDP packets do not reach this host on port "+own,
@@ -229,6 +243,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	} else {
 		r.add("udp in", Skipped, "not checked: port "+own+" is in use; fleet status shows whether this host is a gossip member", "")
 	}
+
 	if _, err := transport.ProbeUDP(ctx, conn, to, large, false); err != nil {
 		r.add("mtu", Warning, fmt.Sprintf("large packets (%d bytes) are dropped between these hosts, but small ones arrive", large),
 			"check the MTU of the VPN or tunnel, or allow ICMP \"fragmentation needed\" messages")
