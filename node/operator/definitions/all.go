@@ -19,7 +19,8 @@ func All(ctx context.Context, api *client.Client, typ string) ([]fleet.Definitio
 }
 
 // ErrOldVoters is the error of a fleet whose voters do not have a feature of release 0.4.0.
-var ErrOldVoters = fleet.Errorf(fleet.Conflict, "this command requires release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+var ErrOldVoters = fleet.Errorf(fleet.Conflict, "this command requires release 0.4.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help")
 
 // List returns the definitions of a type, without their contents.
 func List(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {

@@ -49,7 +49,8 @@ func CheckSecret(ctx context.Context, api *client.Client, name string) error {
 	v, err := Find(ctx, api, definition.Parameter, name)
 	switch kind := fleet.KindOf(err); {
 	case err == nil && !IsSecret(v.Attributes):
-		return fleet.Errorf(fleet.Conflict, "parameter %s is not a secret", v.Name).WithHint("remove it, and store it again with: fleet param put %s --secret", v.Name)
+		return fleet.Errorf(fleet.Conflict, "parameter %s is not a secret", v.Name).
+			WithHint("remove it, and store it again with: fleet param put %s --secret", v.Name)
 	case fleet.NewerObject.In(err):
 		return err
 	case kind == fleet.NotFound, kind == fleet.Invalid:
@@ -91,9 +92,10 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	if len(found.Definitions) == 1 && !found.Definitions[0].Removed {
 		return &found.Definitions[0], nil
 	}
+
+	// The list of all names shows whether the version or the name is missing.
 	name, selector := fleet.CutSelector(asked)
 	noun := Noun(typ)
-	list := fmt.Sprintf("list them with: %s ls", Command(typ))
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
 	if err != nil {
 		return nil, err
@@ -106,11 +108,13 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
 		return lookUp(ctx, api, typ, other+asked[len(name):], false)
 	}
+
+	list := fmt.Sprintf("list them with: %s ls", Command(typ))
 	if s := nodeset.Nearest(names, name); s != "" {
 		list = fmt.Sprintf("did you mean %s? %s", s, list)
 	}
 	missing := fleet.Errorf(fleet.NotFound, "%s %q not found", noun, name).WithHint("%s", list)
-	if len(found.Definitions) == 1 {
+	if len(found.Definitions) == 1 { // a tombstone
 		missing.Err = errRemoved
 	}
 	return nil, missing
@@ -143,6 +147,7 @@ func Newest(ctx context.Context, api *client.Client, typ string, contents bool, 
 	if len(names) == 0 {
 		return newest, nil
 	}
+
 	req := fleet.DescribeDefinitionsRequest{Type: typ, Contents: contents}
 	req.Names = operator.Map(names, func(name string) string { return name + ":" + fleet.SelectNewest })
 	found, err := api.Definitions(ctx, req)
@@ -160,6 +165,7 @@ func Versions(ctx context.Context, api *client.Client, typ, name string) ([]flee
 	if _, selector := fleet.CutSelector(name); selector != "" {
 		return nil, operator.Usagef("invalid name %q: expected a name without a version", name)
 	}
+
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Versions: true, Contents: true})
 	if err != nil {
 		return nil, err
@@ -181,6 +187,7 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 	if len(all) == 1 && len(selectors) == 0 {
 		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has only one version", Noun(typ), name)
 	}
+
 	pair := []int{max(0, len(all)-2), len(all) - 1}
 	for i, text := range selectors[:min(2, len(selectors))] {
 		pair[i] = slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
@@ -200,7 +207,9 @@ func DiffTexts(v *fleet.DefinitionView) (texts [2]string) {
 	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
 		texts[0] += k + ": " + v.Attributes[k] + "\n"
 	}
-	if texts[1] = string(v.Bytes()); IsSecret(v.Attributes) {
+
+	texts[1] = string(v.Bytes())
+	if IsSecret(v.Attributes) {
 		texts[1] = fmt.Sprintf("sealed %.12s\n", v.SHA256)
 	}
 	return texts
@@ -213,15 +222,17 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 	if err != nil {
 		return false, err
 	}
-	on := map[string]uint32{}
+	versionOf := map[string]uint32{} // by label
 	for _, v := range all {
 		for _, label := range v.Labels {
-			on[label] = v.Version
+			versionOf[label] = v.Version
 		}
 	}
-	item := fleet.DefineItem{Name: name, Expect: all[len(all)-1].Version}
-	to := cmp.Or(on[selector], item.Expect)
-	if selector != "" && on[selector] == 0 {
+
+	// The selector is a label, a version number or empty.
+	newest := all[len(all)-1].Version
+	to := cmp.Or(versionOf[selector], newest)
+	if selector != "" && versionOf[selector] == 0 {
 		v, err := strconv.ParseUint(selector, 10, 32)
 		if err != nil {
 			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion)
@@ -231,8 +242,10 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 	if remove {
 		to = 0
 	}
+
+	item := fleet.DefineItem{Name: name, Expect: newest}
 	for _, label := range slices.Compact(slices.Sorted(slices.Values(labels))) {
-		if from := on[label]; from != to {
+		if from := versionOf[label]; from != to {
 			item.Labels = append(item.Labels, fleet.LabelMove{Label: label, From: from, To: to})
 		}
 	}
@@ -248,8 +261,10 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 	var changes []client.Change
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if _, selector := fleet.CutSelector(name); selector != "" {
-			return gone, operator.Usagef("%q: cannot delete a single version", name).WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
+			return gone, operator.Usagef("%q: cannot delete a single version", name).
+				WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
+
 		v, err := lookUp(ctx, api, typ, name+":"+fleet.SelectNewest, false)
 		if errors.Is(err, errRemoved) {
 			gone = append(gone, err)
@@ -260,6 +275,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 		}
 		changes = append(changes, client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}})
 	}
+
 	_, err = api.Define(ctx, typ, changes)
 	return gone, err
 }

@@ -25,10 +25,13 @@ import (
 func DecodeFile(path string, b []byte) (name string, content []byte, err error) {
 	if path != "-" {
 		name = filepath.Base(path)
-		if ext := filepath.Ext(name); ext != name && slices.Contains([]string{".json", ".yaml", ".yml"}, strings.ToLower(ext)) {
+		ext := filepath.Ext(name)
+		known := slices.Contains([]string{".json", ".yaml", ".yml"}, strings.ToLower(ext))
+		if known && ext != name {
 			name = strings.TrimSuffix(name, ext)
 		}
 	}
+
 	content, err = savedtext.Decode(b)
 	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
 		err = errors.New("file is empty")
@@ -49,10 +52,12 @@ func CheckDocument(path string, content []byte) (summary string, notes []string,
 		return "", nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s is an Automation runbook (schemaVersion 0.3), not a command document", path).
 			WithHint("store it with: fleet runbook put %s", path)
 	}
+
 	d, problems := document.Read(content)
 	if notes, err = Report(path, problems); err != nil {
 		return "", notes, err
 	}
+
 	summary = fmt.Sprintf("schema %s, %s", d.SchemaVersion, operator.Count(len(d.Steps), "step"))
 	if parameters := slices.Sorted(maps.Keys(d.Parameters)); len(parameters) > 0 {
 		summary += ", parameters: " + strings.Join(parameters, ", ")
@@ -70,12 +75,14 @@ func Report(path string, problems []document.Problem) (warnings []string, err er
 		} else if p.Column == 0 {
 			text = strings.Replace(text, fmt.Sprintf("%s:%d:0:", path, p.Line), fmt.Sprintf("%s:%d:", path, p.Line), 1)
 		}
+
 		if p.Warning {
 			warnings = append(warnings, text)
 		} else {
 			wrong = append(wrong, text)
 		}
 	}
+
 	if len(wrong) > 0 {
 		err = fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s", strings.Join(wrong, "\n"))
 	}
@@ -116,6 +123,7 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 			return nil, fleet.Errorf(fleet.Invalid, "--param-file %s: %w", path, err)
 		}
 	}
+
 	fromFile := maps.Clone(all)
 	for _, word := range words {
 		key, value, ok := strings.Cut(word, "=")
@@ -125,6 +133,7 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 		if err := operator.CheckText(value); err != nil {
 			return nil, operator.Usagef("parameter %.64q: %s", key, err)
 		}
+
 		if _, replaced := fromFile[key]; replaced { // the command line overrides the file
 			delete(fromFile, key)
 			all[key] = nil
@@ -161,11 +170,13 @@ func ReadParameters(path string, to map[string][]string) error {
 	if root.Kind != datafile.Map && root.Kind != datafile.Null {
 		return root.Errorf(`expected "name: value"`)
 	}
+
 	for _, p := range root.Pairs {
 		list := []*datafile.Node{p.Value}
 		if p.Value.Kind == datafile.List {
 			list = p.Value.Items
 		}
+
 		to[p.Key] = []string{}
 		for _, v := range list {
 			text := v.Text

@@ -24,13 +24,16 @@ func (f File) At(words ...string) string {
 	if f.Path == "" {
 		return ""
 	}
+
 	for i, line := range strings.Split(string(f.Content), "\n") {
 		line, _, _ = strings.Cut(strings.ToLower(line), "#")
-		for !strings.HasPrefix(strings.TrimLeft(line, ` "`), "description") {
-			if found, _ := regexp.MatchString(`\b`+regexp.QuoteMeta(strings.ToLower(words[0]))+`\b`, line); !found {
-				break
-			}
-			if words = words[1:]; len(words) == 0 {
+		if strings.HasPrefix(strings.TrimLeft(line, ` "`), "description") {
+			continue
+		}
+
+		for containsWord(line, strings.ToLower(words[0])) {
+			words = words[1:]
+			if len(words) == 0 {
 				return fmt.Sprintf("%s:%d: ", f.Path, i+1)
 			}
 		}
@@ -38,12 +41,19 @@ func (f File) At(words ...string) string {
 	return f.Path + ": "
 }
 
+func containsWord(line, word string) bool {
+	found, _ := regexp.MatchString(`\b`+regexp.QuoteMeta(word)+`\b`, line) // a word that is not UTF-8 matches nothing
+	return found
+}
+
 // DocumentMistakes returns the notes of CheckDocument that are more than advice.
 func DocumentMistakes(path string, content []byte) []fleet.Warning {
 	if folder.DocumentType(content) != folder.Document {
 		return nil
 	}
+
 	_, problems := document.Read(content)
-	texts, _ := Report(path, slices.DeleteFunc(problems, func(p document.Problem) bool { return p.Advice })) // CheckDocument reports errors
+	problems = slices.DeleteFunc(problems, func(p document.Problem) bool { return p.Advice })
+	texts, _ := Report(path, problems) // CheckDocument reports errors
 	return operator.Map(texts, func(text string) fleet.Warning { return fleet.Warning{Message: text} })
 }

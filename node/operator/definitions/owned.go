@@ -68,22 +68,33 @@ func (o Owned) Put(ctx context.Context, api *client.Client) (none PutResult, _ e
 		if err != nil {
 			return none, err
 		}
+
 		old := newest[o.Name]
 		attributes, err := o.Attributes(&old)
-		owner := SettleOwner(api, attributes)
-		if err := cmp.Or(err, Check(o.Type, o.Name, o.Content, attributes)); err != nil {
+		if err != nil {
 			return none, err
 		}
-		change, done := NewVersion(o.Name, o.Content, attributes), PutResult{Name: o.Name, Version: old.Version + 1}
-		if status.Owner == owner && status.Problem == "" && Matches(&old, o.Content, attributes) {
-			change, done.Version = NewVersion(o.Name, nil, nil), old.Version
+		owner := SettleOwner(api, attributes)
+		if err := Check(o.Type, o.Name, o.Content, attributes); err != nil {
+			return none, err
 		}
-		if change.Expect = old.Version; o.Pause && !status.Paused {
+
+		change := NewVersion(o.Name, o.Content, attributes)
+		done := PutResult{Name: o.Name, Version: old.Version + 1}
+		if status.Owner == owner && status.Problem == "" && Matches(&old, o.Content, attributes) {
+			// Keep the current version, which may still have to be paused.
+			change = NewVersion(o.Name, nil, nil)
+			done.Version = old.Version
+		}
+		change.Expect = old.Version
+		if o.Pause && !status.Paused {
 			change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: done.Version}}
 		}
-		if done.Unchanged = change.Content == nil && change.Labels == nil; done.Unchanged {
+		if change.Content == nil && change.Labels == nil {
+			done.Unchanged = true
 			return done, nil
 		}
+
 		if _, err = api.Define(ctx, o.Type, []client.Change{change}); err == nil {
 			return done, nil
 		}
@@ -105,6 +116,8 @@ func SetPaused(ctx context.Context, api *client.Client, typ, name string, paused
 
 // NotFound returns the error for a name that has no state, with a similar name if there is one.
 func NotFound(ctx context.Context, api *client.Client, typ, name string) error {
-	_, err := Find(ctx, api, typ, name)
-	return cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "%s %q not found", Noun(typ), name)))
+	if _, err := Find(ctx, api, typ, name); err != nil {
+		return err
+	}
+	return fleet.Errorf(fleet.NotFound, "%s %q not found", Noun(typ), name)
 }

@@ -54,6 +54,7 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 		if err != nil {
 			return nil, err
 		}
+
 		results := make([]PutResult, 0, len(items))
 		var changes []client.Change
 		for _, i := range items {
@@ -63,19 +64,23 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 				i.Expect = *ifVersion
 			}
 			if Matches(&v, i.Content, i.Attributes) && i.Expect == v.Version {
-				results = append(results, PutResult{i.Name, v.Version, !made[i.Name]})
+				results = append(results, PutResult{Name: i.Name, Version: v.Version, Unchanged: !made[i.Name]})
 				continue
 			}
 			changes = append(changes, i)
-			results = append(results, PutResult{i.Name, i.Expect + 1, false})
+			results = append(results, PutResult{Name: i.Name, Version: i.Expect + 1})
 		}
 		if len(changes) == 0 {
 			return results, nil
 		}
+
 		done, err := api.Define(ctx, typ, changes)
 		if fleet.KindOf(err) != fleet.Conflict || ifVersion != nil || try == MaxTries {
 			return results, err
 		}
+
+		// Some items may have been stored before the conflict. The next try must not report
+		// them as unchanged.
 		for _, d := range done {
 			made[d.Name] = true
 		}
@@ -94,8 +99,9 @@ type Pin struct {
 func Warnings(pins []Pin) (warnings []fleet.Warning) {
 	for _, p := range pins {
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf(`%s %s is pinned to version %d by the label "default": newer versions are not used`, TypeName(p.Type), p.Name, p.Version),
-			Remedy:  fmt.Sprintf("to use the newest version: %s label %s default --remove", Command(p.Type), p.Name),
+			Message: fmt.Sprintf(`%s %s is pinned to version %d by the label "default": newer versions are not used`,
+				TypeName(p.Type), p.Name, p.Version),
+			Remedy: fmt.Sprintf("to use the newest version: %s label %s default --remove", Command(p.Type), p.Name),
 		})
 	}
 	return warnings
@@ -112,10 +118,15 @@ func PinWarnings(ctx context.Context, api *client.Client, typ string, done []Put
 	if len(names) == 0 {
 		return nil
 	}
+
 	inUse, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: names})
 	if err != nil { // only warn, because the version is already stored
-		return []fleet.Warning{{Message: fmt.Sprintf("cannot check which version is in use: %v", err), Remedy: Command(typ) + " versions NAME"}}
+		return []fleet.Warning{{
+			Message: fmt.Sprintf("cannot check which version is in use: %v", err),
+			Remedy:  Command(typ) + " versions NAME",
+		}}
 	}
+
 	for i := range inUse.Definitions {
 		if v := &inUse.Definitions[i]; v.Version < v.Newest {
 			warnings = append(warnings, Warnings([]Pin{{typ, v.Name, v.Version}})...)

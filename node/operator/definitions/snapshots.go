@@ -11,7 +11,8 @@ import (
 )
 
 // ErrNoSnapshots is the error of a fleet whose voters are too old for snapshots.
-var ErrNoSnapshots = fleet.Errorf(fleet.Conflict, "snapshots and bundles require release 0.4.0 on all voters").WithHint("upgrade them: fleet upgrade --help")
+var ErrNoSnapshots = fleet.Errorf(fleet.Conflict, "snapshots and bundles require release 0.4.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help")
 
 // CheckSnapshot returns an error unless a host could use a value of the parameter Snapshot.
 func CheckSnapshot(ctx context.Context, api *client.Client, name string) error {
@@ -25,6 +26,7 @@ func CheckSnapshot(ctx context.Context, api *client.Client, name string) error {
 		}
 		names = append(names, Names(all.Definitions)...)
 	}
+
 	if name == snapshot.None || slices.Contains(names, name) {
 		return nil
 	}
