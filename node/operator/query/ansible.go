@@ -27,7 +27,8 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 
 	var ambiguous []string
 	byHost = map[string]map[string]any{}
-	groups, labels := map[string][]string{"fleet": {}}, map[string][]string{}
+	groups := map[string][]string{"fleet": {}}
+	labels := map[string][]string{} // by group
 	for _, n := range nodes {
 		name := n.Name
 		if uses[name] > 1 {
@@ -50,7 +51,8 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 		groups["fleet"] = append(groups["fleet"], name)
 		for k, v := range n.Labels {
 			group := notInGroupName.ReplaceAllString(k+"_"+v, "_")
-			groups[group], labels[group] = append(groups[group], name), append(labels[group], k+"="+v)
+			groups[group] = append(groups[group], name)
+			labels[group] = append(labels[group], k+"="+v)
 		}
 	}
 	if len(ambiguous) > 0 {

@@ -50,16 +50,24 @@ type Past struct {
 // PastAt returns the state at a time, or at the end of the day before if only daily history is left.
 func PastAt(ctx context.Context, api *client.Client, at time.Time) (past Past, notes []string, err error) {
 	past = Past{at.UTC().Format(time.DateOnly), fleet.InstantOf(at.UnixNano())}
-	if _, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: past.Time}); !Rejected(err) {
+	_, err = Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: past.Time})
+	if !Rejected(err) {
 		return past, nil, err
 	}
+
 	day := at.UTC().AddDate(0, 0, -1).Format(time.DateOnly)
 	return Past{Day: day}, []string{"only daily history is available for that time: comparing with the end of " + day + " (UTC)"}, nil
 }
 
 // Diff returns the rows in which host a, as of past, differs from host b as it is now.
-func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b *fleet.NodeView, past Past) (*fleet.QueryInventoryResult, error) {
-	out := &fleet.QueryInventoryResult{Columns: []string{"table", "what", cmp.Or(past.Day, a.Name), b.Name}, Rows: [][]any{}, Unknown: []fleet.UnknownFacts{}, Hosts: 2}
+func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b *fleet.NodeView,
+	past Past) (*fleet.QueryInventoryResult, error) {
+	out := &fleet.QueryInventoryResult{
+		Columns: []string{"table", "what", cmp.Or(past.Day, a.Name), b.Name},
+		Rows:    [][]any{},
+		Unknown: []fleet.UnknownFacts{},
+		Hosts:   2,
+	}
 	if past.Day != "" && a.InstanceId == b.InstanceId {
 		out.Hosts = 1
 	}
@@ -67,12 +75,14 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 	if past.Time == 0 {
 		then.At = past.Day
 	}
+
 	known := false // whether the left side has anything at all
 	for _, t := range tables {
 		by, ok := diffColumns[t.Table]
 		if !ok {
 			return nil, operator.Usagef("cannot compare hosts by %s", t.Table)
 		}
+
 		left, err := rowsBy(ctx, api, t.Table, by, a.InstanceId, then, out)
 		if err != nil {
 			return nil, err
@@ -81,7 +91,11 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 		if err != nil {
 			return nil, err
 		}
-		known = known || len(left) > 0 || past.Time != 0 && len(right) > 0
+		rewound := past.Time != 0 && len(right) > 0
+		if len(left) > 0 || rewound {
+			known = true
+		}
+
 		both := maps.Clone(left)
 		maps.Copy(both, right)
 		for _, key := range slices.SortedFunc(maps.Keys(both), nodeset.Compare) {
@@ -90,30 +104,41 @@ func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b
 			}
 		}
 	}
+
 	if past.Day != "" && !known {
-		return nil, fleet.Errorf(fleet.NotFound, "no inventory found for %s on %s", a.Name, past.Day).WithHint("specify a later day with --since DATE")
+		return nil, fleet.Errorf(fleet.NotFound, "no inventory found for %s on %s", a.Name, past.Day).
+			WithHint("specify a later day with --since DATE")
 	}
 	return out, nil
 }
 
 // rowsBy returns a host's rows in a table as a map from the key columns (by[0]) to the value
 // columns (by[1]).
-func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID, req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
+func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID,
+	req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
 	req.MaxRows = 100_000
-	req.Query = "SELECT " + strings.Join(slices.Concat(by[0], by[1]), ", ") + " FROM " + table + " WHERE node_id = " + Literal(string(host)) + " ORDER BY 1, 2"
+	columns := strings.Join(slices.Concat(by[0], by[1]), ", ")
+	req.Query = "SELECT " + columns + " FROM " + table + " WHERE node_id = " + Literal(string(host)) + " ORDER BY 1, 2"
 	a, err := Ask(ctx, api, req)
 	if err != nil {
 		return nil, err
 	}
+
+	isHost := func(u fleet.UnknownFacts) bool { return u.InstanceId == host }
 	for _, u := range a.Unknown {
-		if u.InstanceId == host && !slices.ContainsFunc(all.Unknown, func(o fleet.UnknownFacts) bool { return o.InstanceId == host }) {
+		if isHost(u) && !slices.ContainsFunc(all.Unknown, isHost) {
 			all.Unknown = append(all.Unknown, u)
 		}
 	}
+
 	rows := map[string]string{}
 	for _, texts := range Texts(a) {
 		n := len(by[0])
-		key, value := strings.TrimSpace(strings.Join(texts[:n], " ")), cmp.Or(strings.TrimSpace(strings.Join(texts[n:], " ")), "yes")
+		key := strings.TrimSpace(strings.Join(texts[:n], " "))
+		value := strings.TrimSpace(strings.Join(texts[n:], " "))
+		if value == "" {
+			value = "yes" // an empty value would look like a missing row
+		}
 		if rows[key] != "" {
 			value = rows[key] + ", " + value
 		}

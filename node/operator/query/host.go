@@ -30,6 +30,12 @@ type Part struct {
 	Unknown string              `json:"-"` // why the rows are not current, such as a missing patch scan
 }
 
+// onlyByName lists the tables that OfHost leaves out by default.
+var onlyByName = []string{
+	"application", "association", "file", "patch", "patch_summary", "patch_change", "service",
+	"session_policy", "windows_update", "repository", "replaced", "scap_summary", "scap_result", "component",
+}
+
 // OfHost returns the named types of a host's inventory. By default it returns all types except
 // long lists such as packages, files and services. at is a past day, or empty for the current
 // state.
@@ -39,29 +45,38 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 		return nil, err
 	}
 	tables, err := tablesOf(slices.Concat(inventory.Types, custom), types, func(name string) bool {
-		return !slices.Contains([]string{"application", "association", "file", "patch", "patch_summary", "patch_change", "service", "session_policy", "windows_update",
-			"repository", "replaced", "scap_summary", "scap_result", "component"}, name)
+		return !slices.Contains(onlyByName, name)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	h := &Host{id: id, all: len(types) == 0}
 	for _, t := range tables {
-		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT * FROM " + t.Table + " WHERE node_id = " + Literal(string(id)), At: at, Only: []fleet.NodeID{id}})
+		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+			Query: "SELECT * FROM " + t.Table + " WHERE node_id = " + Literal(string(id)),
+			At:    at,
+			Only:  []fleet.NodeID{id},
+		})
 		if err != nil {
 			return nil, err
 		}
+
+		// Without a problem, the host itself is not reporting, which affects all of its tables.
 		if slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id && u.Problem == "" }) {
 			h.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId != id })
 		}
-		p := Part{t.Name, []map[string]string{}, t, a.More, ""}
+
+		p := Part{Type: t.Name, Rows: []map[string]string{}, Schema: t, More: a.More}
 		if i := slices.IndexFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }); i >= 0 {
 			p.Unknown = UnknownCause(a.Unknown[i])
 		}
 		for _, row := range Texts(a) {
 			values := map[string]string{}
 			for i, text := range row {
-				if text != "" && i > 0 && a.Columns[i] != "node_id" && a.Columns[i] != "labels" {
+				// The first column is the host's name.
+				identifiesHost := i == 0 || a.Columns[i] == "node_id" || a.Columns[i] == "labels"
+				if text != "" && !identifiesHost {
 					values[a.Columns[i]] = text
 				}
 			}

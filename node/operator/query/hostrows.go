@@ -35,28 +35,38 @@ type HostRows struct {
 
 // Each passes the rows of hosts to take, and returns the last page of the result. hosts must be
 // sorted and not empty. For many hosts, the voter sends rows that differ only in Own once.
-func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID, take func(fleet.NodeID, patch.Row)) (*fleet.QueryInventoryResult, error) {
+func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID,
+	take func(fleet.NodeID, patch.Row)) (*fleet.QueryInventoryResult, error) {
 	literal := func(id fleet.NodeID) string { return Literal(string(id)) }
 	req := fleet.QueryInventoryRequest{At: q.At, RowsOnly: q.RowsOnly}
 	if len(hosts) <= maxOnly {
 		req.Only = hosts
 	}
+
 	takeWanted := func(row patch.Row) {
 		id := fleet.NodeID(row["node_id"])
 		if _, wanted := slices.BinarySearch(hosts, id); wanted {
 			take(id, row)
 		}
 	}
-	order := strings.TrimPrefix(q.OrderBy+", ", ", ")
+	order := ""
+	if q.OrderBy != "" {
+		order = q.OrderBy + ", "
+	}
+
 	if len(hosts) <= maxListed {
-		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %snode_id", q.Table, strings.Join(operator.Map(hosts, literal), ", "), order)
+		listed := strings.Join(operator.Map(hosts, literal), ", ")
+		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %snode_id", q.Table, listed, order)
 		return eachRow(ctx, api, req, infallible(takeWanted))
 	}
-	shape, err := Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: hosts[:1], RowsOnly: true})
+
+	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: hosts[:1], RowsOnly: true}
+	shape, err := Ask(ctx, api, noRows)
 	if err != nil {
 		return nil, err
 	}
-	own, shared := []string{"node_id"}, []string{}
+	own := []string{"node_id"}
+	var shared []string
 	for _, column := range shape.Columns { // they depend on the voter's release
 		if slices.Contains(q.Own, column) {
 			own = append(own, column)
@@ -64,6 +74,7 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 			shared = append(shared, column)
 		}
 	}
+
 	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
 	req.Query = fmt.Sprintf(`SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY json_array(%[2]s) ORDER BY %[6]sjson_array(%[2]s)`,
 		identifiers(own), identifiers(shared), q.Table, literal(hosts[0]), literal(hosts[len(hosts)-1]), order)
@@ -73,6 +84,7 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 			return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)
 		}
 		delete(group, "hosts")
+
 		for _, cells := range members {
 			row := maps.Clone(group)
 			for i := range min(len(own), len(cells)) {
@@ -85,5 +97,6 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 }
 
 func identifiers(names []string) string {
-	return strings.Join(operator.Map(names, func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }), ", ")
+	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+	return strings.Join(operator.Map(names, quote), ", ")
 }

@@ -28,20 +28,24 @@ func UnknownNotes(a *fleet.QueryInventoryResult, now time.Time) []string {
 	if len(a.Unknown) == 0 {
 		return nil
 	}
+
+	const maxNamed = 5
 	var some []string
-	for _, u := range a.Unknown[:min(len(a.Unknown), 5)] {
+	for _, u := range a.Unknown[:min(len(a.Unknown), maxNamed)] {
 		why := "never reported"
 		switch {
 		case u.Problem != "":
 			why = u.Problem
 		case u.Reported != 0:
-			why = "last reported " + operator.Duration(max(now.Sub(time.Unix(0, u.Reported.Nanos())), 0)) + " ago"
+			age := max(now.Sub(time.Unix(0, u.Reported.Nanos())), 0)
+			why = "last reported " + operator.Duration(age) + " ago"
 		}
 		some = append(some, fmt.Sprintf("%s (%s)", u.Name, why))
 	}
 	if len(a.Unknown) > len(some) {
 		some = append(some, "...")
 	}
+
 	of := fmt.Sprintf("%d of %s: ", len(a.Unknown), operator.Count(a.Hosts, "host"))
 	if a.Hosts == 1 {
 		of = ""

@@ -17,12 +17,14 @@ func ParseDay(flag, text string, now time.Time) (string, error) {
 	if text == "" {
 		return "", nil
 	}
+
 	when := text
 	if weeks, ok := strings.CutSuffix(strings.TrimSpace(text), "w"); ok {
 		if n, err := strconv.ParseUint(weeks, 10, 8); err == nil {
 			when = fmt.Sprintf("%dd", 7*n)
 		}
 	}
+
 	at, err := operator.ParseWhen(flag, when, now.UTC(), false)
 	if err != nil {
 		return "", operator.Usagef("invalid --%s %q: expected a date", flag, text).WithHint("for example 2026-11-30, yesterday, 7d or 2w")
@@ -39,9 +41,13 @@ func Since(ctx context.Context, api *client.Client, text string, now time.Time) 
 	if err != nil {
 		return Past{}, nil, err
 	}
-	if _, err := time.ParseDuration(text); err != nil && !strings.Contains(text, ":") && day != now.Format(time.DateOnly) {
+
+	_, err = time.ParseDuration(text)
+	hasTime := err == nil || strings.Contains(text, ":")
+	if !hasTime && day != now.Format(time.DateOnly) {
 		return Past{Day: day}, nil, nil
 	}
+
 	at, err := operator.ParseWhen("since", text, now, false)
 	if err != nil {
 		return Past{}, nil, err

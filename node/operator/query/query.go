@@ -22,8 +22,10 @@ import (
 func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	var a fleet.QueryInventoryResult
 	err := ops.QueryInventory.Call(ctx, api, req, &a)
-	if (len(req.Only) > 0 || req.RowsOnly) && Rejected(err) {
-		req.Only, req.RowsOnly = nil, false
+	usesNewFields := len(req.Only) > 0 || req.RowsOnly
+	if usesNewFields && Rejected(err) {
+		req.Only = nil
+		req.RowsOnly = false
 		return Ask(ctx, api, req)
 	}
 	return &a, err
@@ -41,7 +43,8 @@ func WriteCSV(w io.Writer, a *fleet.QueryInventoryResult) error {
 
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
 // at is a past day, or empty for now. only is as for Ask.
-func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patch.Row), only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
+func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patch.Row),
+	only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
 	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, infallible(take))
 }
 
@@ -52,13 +55,19 @@ func infallible(take func(patch.Row)) func(patch.Row) error {
 	}
 }
 
-func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest, take func(patch.Row) error) (*fleet.QueryInventoryResult, error) {
-	for sql, rows := req.Query, 0; ; {
-		req.Query, req.MaxRows = fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, rows), 10_000
+func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest,
+	take func(patch.Row) error) (*fleet.QueryInventoryResult, error) {
+	req.MaxRows = 10_000
+	sql := req.Query
+	offset := 0
+	for {
+		// SQLite accepts OFFSET only after LIMIT, where -1 means no limit.
+		req.Query = fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, offset)
 		a, err := Ask(ctx, api, req)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, cells := range a.Rows {
 			row := make(patch.Row, len(a.Columns))
 			for i, column := range a.Columns {
@@ -68,9 +77,11 @@ func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRe
 				return nil, err
 			}
 		}
-		if rows += len(a.Rows); !a.More {
+
+		if !a.More {
 			return a, nil
 		}
+		offset += len(a.Rows)
 	}
 }
 
@@ -115,6 +126,7 @@ func OutliersSQL(labels, without []fleet.LabelFilter) string {
 	for _, l := range without {
 		chosen += " AND NOT coalesce(" + labelSQL(l) + ", 0)"
 	}
+
 	return `WITH chosen AS MATERIALIZED (SELECT node, node_id FROM node WHERE ` + chosen + `),
 has AS MATERIALIZED (SELECT DISTINCT node, node_id, Name AS name, FullVersion AS version FROM application WHERE node_id IN (SELECT node_id FROM chosen)),
 told AS MATERIALIZED (SELECT DISTINCT node, node_id FROM has),

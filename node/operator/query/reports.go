@@ -30,15 +30,19 @@ func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report
 	if err != nil {
 		return nil, err
 	}
+
 	all := operator.Map(inventory.Types, func(t inventory.Type) Report { return Report{Type: t.Name, Table: t.Table, Help: t.Help} })
 	for _, row := range Texts(a) {
 		i := slices.IndexFunc(all, func(r Report) bool { return r.Type == row[0] })
 		if i < 0 {
-			i, all = len(all), append(all, Report{Type: row[0], Table: row[1]})
+			i = len(all)
+			all = append(all, Report{Type: row[0], Table: row[1]})
 		}
 		seconds, _ := strconv.ParseFloat(row[3], 64) // 0 if it is NULL
-		all[i].Problem, all[i].Captured = row[2], fleet.Instant(seconds)
+		all[i].Captured = fleet.Instant(seconds)
+		all[i].Problem = row[2]
 	}
+
 	// Only Windows hosts have this type.
 	return slices.DeleteFunc(all, func(r Report) bool {
 		return r.Type == inventory.WindowsUpdateType && r.Captured == 0 && r.Problem == ""

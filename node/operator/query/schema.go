@@ -41,14 +41,17 @@ var FleetTables = []inventory.Type{
 
 // CustomTables returns the custom inventory types of one host, or of all if host is empty.
 func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([]inventory.Type, error) {
-	where, only := "", []fleet.NodeID(nil)
+	var where string
+	var only []fleet.NodeID
 	if host != "" {
-		where, only = " AND node_id = "+Literal(string(host)), []fleet.NodeID{host}
+		where = " AND node_id = " + Literal(string(host))
+		only = []fleet.NodeID{host}
 	}
 	a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
 		Query: `SELECT DISTINCT type, "table", columns FROM report WHERE type LIKE 'Custom:%' AND "table" <> ''` + where + " ORDER BY 2",
 		Only:  only,
 	})
+
 	var all []inventory.Type
 	for _, row := range Texts(a) {
 		t := inventory.Type{Name: row[0], Table: row[1], Help: "custom table, from a file in the hosts' inventory directory"}
@@ -62,9 +65,20 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 
 // Columns returns the attributes of a type together with the columns that every table has.
 func Columns(t inventory.Type) []inventory.Attribute {
-	released := len(slices.DeleteFunc(slices.Clone(t.Attributes), func(a inventory.Attribute) bool { return a.Trailing }))
-	return slices.Concat([]inventory.Attribute{{Name: "node", Help: "host name"}}, t.Attributes[:released],
-		[]inventory.Attribute{{Name: "node_id", Help: "host ID"}, {Name: "labels", Help: "host labels: labels->>'role' = 'web'"}}, t.Attributes[released:])
+	leading := 0
+	for _, a := range t.Attributes {
+		if !a.Trailing {
+			leading++
+		}
+	}
+
+	columns := []inventory.Attribute{{Name: "node", Help: "host name"}}
+	columns = append(columns, t.Attributes[:leading]...)
+	columns = append(columns,
+		inventory.Attribute{Name: "node_id", Help: "host ID"},
+		inventory.Attribute{Name: "labels", Help: "host labels: labels->>'role' = 'web'"},
+	)
+	return append(columns, t.Attributes[leading:]...)
 }
 
 // Tables returns the built-in tables and the custom ones. With an error, it still returns the former.
