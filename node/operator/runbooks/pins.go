@@ -32,14 +32,8 @@ func pin(store bind.Store, name string, rb *runbook.Runbook) (pins runbook.Pins,
 		if ref.Type == fleet.RunbookType && asked == name {
 			continue // do not pin a self-reference, because the pin would change with every put
 		}
-		var v *fleet.DefinitionView
-		var err error
-		if ref.Type != fleet.RunbookType && definition.BuiltIn(asked) {
-			_, err = bind.BuiltInDocument(asked)
-		} else if v, err = store.Find(ref.Type, asked); err == nil {
-			pins[ref.Type+"/"+asked] = fleet.DocumentPin{Version: v.Version, SHA256: v.SHA256}
-			pinNested(store, pins, v)
-		}
+
+		err := pinReference(store, pins, ref.Type, asked)
 		if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Invalid {
 			text := err.Error()
 			if !definition.BuiltIn(asked) {
@@ -53,6 +47,22 @@ func pin(store bind.Store, name string, rb *runbook.Runbook) (pins runbook.Pins,
 	return pins, missing, nil
 }
 
+// pinReference adds a stored document or runbook to pins. A built-in document only has to exist.
+func pinReference(store bind.Store, pins runbook.Pins, typ, name string) error {
+	if typ != fleet.RunbookType && definition.BuiltIn(name) {
+		_, err := bind.BuiltInDocument(name)
+		return err
+	}
+
+	v, err := store.Find(typ, name)
+	if err != nil {
+		return err
+	}
+	pins[typ+"/"+name] = fleet.DocumentPin{Version: v.Version, SHA256: v.SHA256}
+	pinNested(store, pins, v)
+	return nil
+}
+
 // pinNested adds the stored documents that a document runs by a fixed name. It ignores those that
 // cannot be read, because a precondition may skip their step.
 func pinNested(store bind.Store, pins runbook.Pins, v *fleet.DefinitionView) {
@@ -60,14 +70,21 @@ func pinNested(store bind.Store, pins runbook.Pins, v *fleet.DefinitionView) {
 	if err != nil {
 		return // it is a runbook, which has its own pins
 	}
+
 	for _, s := range d.Steps {
 		kind, _ := s.Inputs["documentType"].(string)
-		path, _ := s.Inputs["documentPath"].(string)
-		name := document.NameOf(path)
-		if _, pinned := pins["Document/"+name]; pinned || s.Action != document.ActionDocument || !strings.EqualFold(kind, "SSMDocument") ||
-			strings.Contains(name, "{{") || definition.BuiltIn(name) {
+		if s.Action != document.ActionDocument || !strings.EqualFold(kind, "SSMDocument") {
 			continue
 		}
+		path, _ := s.Inputs["documentPath"].(string)
+		name := document.NameOf(path)
+		if strings.Contains(name, "{{") || definition.BuiltIn(name) {
+			continue
+		}
+		if _, pinned := pins["Document/"+name]; pinned {
+			continue // this also ends a cycle of documents
+		}
+
 		if nested, err := store.Find("Document", name); err == nil {
 			pins["Document/"+name] = fleet.DocumentPin{Version: nested.Version, SHA256: nested.SHA256}
 			pinNested(store, pins, nested)

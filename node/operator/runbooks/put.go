@@ -40,6 +40,7 @@ func Check(path string, content []byte) (rb *runbook.Runbook, warnings []string,
 		return nil, nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s is a command document, not a runbook (schemaVersion 0.3)", path).
 			WithHint("store it with: fleet document put %s", path)
 	}
+
 	rb, problems := runbook.Read(content)
 	warnings, err = definitions.Report(path, problems)
 	return rb, warnings, err
@@ -51,6 +52,7 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 	if err := window.CheckName(d.Name); err != nil {
 		return none, err
 	}
+
 	var kept *fleet.DefinitionView
 	if d.Content == nil {
 		if kept, err = find(ctx, api, d.Name); err != nil {
@@ -58,8 +60,11 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 		}
 		d.Content = kept.Bytes()
 	}
-	done, err := definitions.Owned{
-		Type: fleet.RunbookType, Name: d.Name, Content: d.Content,
+
+	version := definitions.Owned{
+		Type:    fleet.RunbookType,
+		Name:    d.Name,
+		Content: d.Content,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Runbooks(ctx, d.Name)
 			if len(found) == 0 || d.Force { // a zero status makes Owned.Put create a new version
@@ -70,16 +75,20 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
 			attributes, err := Attributes(ctx, api, d, old)
 			if err == nil && kept != nil {
-				if delete(attributes, runbook.PinnedAttribute); kept.Attributes[runbook.PinnedAttribute] != "" {
-					attributes[runbook.PinnedAttribute] = kept.Attributes[runbook.PinnedAttribute]
+				delete(attributes, runbook.PinnedAttribute)
+				if pins := kept.Attributes[runbook.PinnedAttribute]; pins != "" {
+					attributes[runbook.PinnedAttribute] = pins
 				}
 			}
 			return attributes, err
 		},
-	}.Put(ctx, api)
+	}
+	done, err := version.Put(ctx, api)
 	if err != nil || done.Version == 1 {
 		return done, err
 	}
+
+	// If an older version has the label "default", removing the label puts the newest one in use.
 	inUse, err := find(ctx, api, d.Name)
 	if err == nil && inUse.Version < done.Version {
 		done.Unchanged = false
@@ -100,13 +109,13 @@ func Attributes(ctx context.Context, api *client.Client, d Draft, old *fleet.Def
 }
 
 // AttributesWith is Attributes with documents and runbooks from store.
-func AttributesWith(ctx context.Context, api *client.Client, store bind.Store, d Draft, old *fleet.DefinitionView) (map[string]string, error) {
+func AttributesWith(ctx context.Context, api *client.Client, store bind.Store, d Draft,
+	old *fleet.DefinitionView) (map[string]string, error) {
 	path := cmp.Or(d.Path, d.Name)
 	rb, _, err := Check(path, d.Content)
 	if err != nil {
 		return nil, err
 	}
-	attributes := definitions.OwnerAttributes(old, string(d.Owner))
 	host, err := hostOf(ctx, api, d.Host, old)
 	if err != nil {
 		return nil, err
@@ -115,15 +124,19 @@ func AttributesWith(ctx context.Context, api *client.Client, store bind.Store, d
 	if err != nil {
 		return nil, err
 	}
+
+	attributes := definitions.OwnerAttributes(old, string(d.Owner))
 	if host != "" {
 		attributes[runbook.HostAttribute] = host
 	} else {
 		problems = append(problems, hostless(rb, path)...)
 	}
+
 	slices.SortStableFunc(problems, func(a, b document.Problem) int { return cmp.Compare(a.Line, b.Line) })
 	if _, err := definitions.Report(path, problems); err != nil {
 		return nil, err
 	}
+
 	if len(pins) > 0 && !rb.FollowDocuments {
 		encoded, err := json.Marshal(pins)
 		if err != nil {
@@ -142,6 +155,7 @@ func hostOf(ctx context.Context, api *client.Client, name string, old *fleet.Def
 		}
 		return old.Attributes[runbook.HostAttribute], nil
 	}
+
 	hosts, err := targets.NewDirectory(ctx, api)
 	if err != nil {
 		return "", err
@@ -159,9 +173,13 @@ func hostOf(ctx context.Context, api *client.Client, name string, old *fleet.Def
 // hostless reports the steps that need the runbook's host.
 func hostless(rb *runbook.Runbook, path string) (problems []document.Problem) {
 	for _, s := range rb.Steps {
-		if (s.Action == runbook.ActionScript || s.Action == runbook.ActionWebhook) && s.Inputs["InstanceId"] == nil {
-			problems = append(problems, document.Problem{Line: s.Line, Where: "step " + s.Name,
-				Text: s.Action + " needs a host: add the input InstanceId, or set it once with: fleet runbook put " + path + " --host HOST"})
+		needsHost := s.Action == runbook.ActionScript || s.Action == runbook.ActionWebhook
+		if needsHost && s.Inputs["InstanceId"] == nil {
+			problems = append(problems, document.Problem{
+				Line:  s.Line,
+				Where: "step " + s.Name,
+				Text:  s.Action + " needs a host: add the input InstanceId, or set it once with: fleet runbook put " + path + " --host HOST",
+			})
 		}
 	}
 	return problems

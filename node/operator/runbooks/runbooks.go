@@ -16,7 +16,10 @@ import (
 func Troubled(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) {
 	all, err := List(ctx, api)
 	return slices.DeleteFunc(all, func(v fleet.RunbookView) bool {
-		return v.Last == nil || v.Last.Status != fleet.ExecutionFailed && v.Last.Status != fleet.ExecutionCutOff
+		if v.Last == nil {
+			return true
+		}
+		return v.Last.Status != fleet.ExecutionFailed && v.Last.Status != fleet.ExecutionCutOff
 	}), err
 }
 

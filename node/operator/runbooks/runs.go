@@ -37,8 +37,15 @@ func Start(ctx context.Context, api *client.Client, req Request) (string, error)
 	if err != nil {
 		return "", err
 	}
+
 	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
-		Action: fleet.SignalStart, Type: fleet.RunbookType, Name: v.Name, Version: v.Version, Content: string(input), Role: req.Role, Comment: req.Reason,
+		Action:  fleet.SignalStart,
+		Type:    fleet.RunbookType,
+		Name:    v.Name,
+		Version: v.Version,
+		Content: string(input),
+		Role:    req.Role,
+		Comment: req.Reason,
 	})
 }
 
@@ -48,8 +55,10 @@ func Find(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionV
 	if !executions.IsID(id) {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid run ID %.64q: expected at least its first eight characters", id).WithHint(list)
 	}
+
 	run, err := executions.Find(ctx, api, id, list+" -o name")
-	if fleet.KindOf(err) == fleet.NotFound || err == nil && run.Type != fleet.RunbookType {
+	otherType := err == nil && run.Type != fleet.RunbookType
+	if otherType || fleet.KindOf(err) == fleet.NotFound {
 		return nil, fleet.Errorf(fleet.NotFound, "runbook run %s not found", id).WithHint(list)
 	}
 	return run, err
@@ -93,16 +102,17 @@ func Resume(ctx context.Context, api *client.Client, id string) (*fleet.Executio
 	if err != nil {
 		return nil, err
 	}
+
 	step := PausedAt(run)
 	if step == 0 {
 		hint := cmp.Or(WaitingChildren(ctx, api, run), "see its steps with: fleet runbook show "+run.ExecutionId)
 		if run.Approval != nil && run.Approval.Waiting {
 			hint = "the run is waiting for approval: fleet approve " + run.ExecutionId
 		}
-		return nil, fleet.Errorf(fleet.Conflict, "run %s is not at a pause step; its status is %s", run.ExecutionId, run.Status).WithHint("%s", hint)
+		return nil, fleet.Errorf(fleet.Conflict, "run %s is not at a pause step; its status is %s", run.ExecutionId, run.Status).
+			WithHint("%s", hint)
 	}
-	_, err = api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: run.ExecutionId, Step: step})
-	return run, err
+	return run, ResumeAt(ctx, api, run.ExecutionId, step)
 }
 
 // WaitingChildren names the runs below a run that wait for a person, with the command for each.
@@ -110,7 +120,10 @@ func Resume(ctx context.Context, api *client.Client, id string) (*fleet.Executio
 func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.ExecutionView) string {
 	const maxRequests = 20
 	var commands []string
-	for i, parents := 0, []string{run.ExecutionId}; i < min(len(parents), maxRequests); i++ {
+
+	// The search is breadth-first: the loop appends the children that have unfinished runs of their own.
+	parents := []string{run.ExecutionId}
+	for i := 0; i < min(len(parents), maxRequests); i++ {
 		children, _ := Children(ctx, api, parents[i])
 		for _, child := range children {
 			switch {
@@ -124,6 +137,7 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 			}
 		}
 	}
+
 	if commands == nil {
 		return ""
 	}
@@ -132,19 +146,25 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 
 // PausedAt returns the number of the aws:pause step at which a run waits, from 1, or else 0.
 func PausedAt(run *fleet.ExecutionView) int {
-	return 1 + slices.IndexFunc(run.Steps, func(s fleet.StepView) bool { return s.Action == runbook.ActionPause && !s.Status.Final() })
+	paused := func(s fleet.StepView) bool { return s.Action == runbook.ActionPause && !s.Status.Final() }
+	return 1 + slices.IndexFunc(run.Steps, paused)
 }
 
 // StartedBy returns those of a run's children that the step at an index started, in order.
 func StartedBy(run *fleet.ExecutionView, step int, children []fleet.ExecutionView) (own []fleet.ExecutionView) {
-	s, byID := &run.Steps[step], map[string]int{}
+	s := &run.Steps[step]
 	if s.Runbook == "" {
 		return nil
 	}
+
+	byID := map[string]int{}
 	for i := range children {
 		byID[children[i].ExecutionId] = i
 	}
-	for n := range max(len(children), s.Hosts.Succeeded+s.Hosts.Failed+s.Hosts.Offline+s.Hosts.NotStarted+s.Hosts.Running) {
+
+	// A child's ID is derived from its parent, the step and its position.
+	total := s.Hosts.Succeeded + s.Hosts.Failed + s.Hosts.Offline + s.Hosts.NotStarted + s.Hosts.Running
+	for n := range max(len(children), total) {
 		if i, started := byID[fleet.ChildID(run.ExecutionId, step, n)]; started {
 			own = append(own, children[i])
 		}
@@ -163,14 +183,17 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 	if run, err := Runs.FindRun(ctx, api, nameOrID); run != nil || err != nil {
 		return run, err
 	}
+
 	runs, err := Unfinished(ctx, api, nameOrID)
-	switch runs = withoutChildren(runs); len(runs) {
+	runs = withoutChildren(runs)
+	switch len(runs) {
 	case 0:
 		return nil, err
 	case 1:
 		return &runs[0], nil
 	}
-	return nil, fleet.Errorf(fleet.Conflict, "runbook %s has %d unfinished runs", nameOrID, len(runs)).WithHint("choose an ID from: fleet runbook history %s", nameOrID)
+	return nil, fleet.Errorf(fleet.Conflict, "runbook %s has %d unfinished runs", nameOrID, len(runs)).
+		WithHint("choose an ID from: fleet runbook history %s", nameOrID)
 }
 
 // withoutChildren omits the runs that another of them started. Under rate control, a child run
@@ -187,32 +210,44 @@ func StopAll(ctx context.Context, api *client.Client, names []string, report fun
 	var stopped []string
 	for {
 		open, err := unfinishedOf(ctx, api, names)
-		if err != nil && (len(stopped) == 0 || !executions.Transient(err)) {
+		// Once a run has been stopped, wait out an outage to learn how it ended.
+		retry := len(stopped) > 0 && executions.Transient(err)
+		if err != nil && !retry {
 			return err
-		} else if err == nil && len(open) == 0 {
+		}
+		if err == nil && len(open) == 0 {
 			break
 		}
+
 		for i := range open {
 			if slices.Contains(stopped, open[i].ExecutionId) {
 				continue
-			} else if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
+			}
+			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
 				return err
 			}
 			stopped = append(stopped, open[i].ExecutionId)
 			report(&open[i])
 		}
+
 		if !sleep.For(ctx, time.Second/4) {
 			return context.Cause(ctx)
 		}
 	}
+
 	for _, id := range stopped {
 		ended, err := Find(ctx, api, id)
 		if err != nil {
 			return err
 		}
 		report(ended)
-		if n := len(ended.Steps) - 1; n >= 0 && ended.Steps[n].Cleanup && ended.Steps[n].Status != fleet.ExecutionSuccess && ended.Steps[n].Status != fleet.ExecutionCancelled {
-			failure = fleet.Errorf(fleet.Conflict, "step %s of run %.8s failed to clean up, so nothing was deleted", ended.Steps[n].Task, id).
+		if len(ended.Steps) == 0 {
+			continue
+		}
+
+		last := &ended.Steps[len(ended.Steps)-1]
+		if last.Cleanup && last.Status != fleet.ExecutionSuccess && last.Status != fleet.ExecutionCancelled {
+			failure = fleet.Errorf(fleet.Conflict, "step %s of run %.8s failed to clean up, so nothing was deleted", last.Task, id).
 				WithHint("check its hosts, and then repeat the command")
 		}
 	}

@@ -30,6 +30,7 @@ func Summary(r *fleet.ExecutionView) string {
 	if AwaitsApproval(r, 0) {
 		return ApprovalText(r.Approval)
 	}
+
 	for i := len(r.Steps) - 1; i >= 0; i-- { // search backward to find the innermost step of a loop
 		if s := &r.Steps[i]; !s.Status.Final() && !r.Status.Final() {
 			return join("; ", Stopping(r), "step "+StepName(s)+": "+cmp.Or(StepSummary(r, i), "running"))
@@ -90,7 +91,9 @@ func StepSummary(r *fleet.ExecutionView, index int) string {
 func resultText(r *fleet.ExecutionView, index int) string {
 	s := &r.Steps[index]
 	n := s.Hosts
-	switch total := n.Succeeded + n.Failed + n.Offline + n.NotStarted + n.Partial; {
+	total := n.Succeeded + n.Failed + n.Offline + n.NotStarted + n.Partial
+
+	switch {
 	case s.Action == runbook.ActionLoop && s.Status == fleet.ExecutionSuccess && s.Reason == "":
 		return iterationsText(r, index)
 	case s.Action == "" || s.Status == fleet.ExecutionSuccess:
@@ -112,10 +115,12 @@ func iterationsText(r *fleet.ExecutionView, loop int) string {
 }
 
 func offlineText(o *fleet.OfflineHosts) string {
-	hosts, verb := operator.Count(o.Count, "host"), "are"
+	verb := "are"
 	if o.Count == 1 {
 		verb = "is"
 	}
+
+	hosts := operator.Count(o.Count, "host")
 	if len(o.Names) == o.Count {
 		hosts = fleet.FewOf(o.Names)
 	} else if len(o.Names) > 0 {
@@ -140,7 +145,9 @@ func ApprovalText(a *fleet.ApprovalView) string {
 	if len(agreed) >= a.Approvers.Required { // the voters have not acted on it yet
 		return "approved by " + strings.Join(agreed, ", ")
 	}
-	text := fmt.Sprintf("waiting for %s from %s", operator.Count(a.Approvers.Required-len(agreed), "approval"), strings.Join(a.Approvers.From, ", "))
+
+	missing := operator.Count(a.Approvers.Required-len(agreed), "approval")
+	text := fmt.Sprintf("waiting for %s from %s", missing, strings.Join(a.Approvers.From, ", "))
 	if len(agreed) > 0 {
 		text += " (approved by " + strings.Join(agreed, ", ") + ")"
 	}
