@@ -19,7 +19,8 @@ import (
 )
 
 // List calls each with the matching lines, oldest first. line is valid only during the call.
-func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest, each func(r *fleet.AuditRecord, line []byte) error) (*fleet.ListAuditResult, error) {
+func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest,
+	each func(r *fleet.AuditRecord, line []byte) error) (*fleet.ListAuditResult, error) {
 	return api.ListAudit(ctx, req, func(line []byte) error {
 		var r fleet.AuditRecord
 		if err := json.Unmarshal(line, &r); err != nil {
@@ -47,15 +48,19 @@ func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, t
 		_ = w.Close() // closing a pipe never fails
 	}()
 	report, err := Verify(r, api.Fleet())
+
+	// If Verify stopped early, this unblocks the download. Its ErrClosedPipe is then not the cause.
 	_ = r.Close() // closing a pipe never fails
 	<-done
+
 	switch {
 	case failed != nil && !errors.Is(failed, io.ErrClosedPipe):
 		return nil, failed
 	case err != nil:
 		return nil, err
 	case len(report.Problems) > 0:
-		return nil, fleet.Errorf(fleet.Conflict, "the export does not verify: line %d: %s", report.Problems[0].Line, report.Problems[0].Message).
+		first := report.Problems[0]
+		return nil, fleet.Errorf(fleet.Conflict, "the export does not verify: line %d: %s", first.Line, first.Message).
 			WithHint("old lines may have expired meanwhile: try again, then run \"fleet audit verify\"")
 	}
 	return report, nil
@@ -65,10 +70,13 @@ func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, t
 func ExportFile(ctx context.Context, api *client.Client, period fleet.AuditPeriod, path string) (*Report, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return nil, fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new file name; existing files are never overwritten")
-	} else if err != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "%s already exists", path).
+			WithHint("choose a new file name; existing files are never overwritten")
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	report, err := Export(ctx, api, period, f)
 	if err == nil {
 		err = f.Sync()
@@ -132,8 +140,12 @@ func Verify(r io.Reader, expected fleet.ID) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if expected != "" && report.FleetId != "" && report.FleetId != expected {
-		foreign := fleet.AuditProblem{Line: 1, Message: fmt.Sprintf("wrong fleet: the checkpoint is signed by fleet %s, not %s", report.FleetId, expected)}
+		foreign := fleet.AuditProblem{
+			Line:    1,
+			Message: fmt.Sprintf("wrong fleet: the checkpoint is signed by fleet %s, not %s", report.FleetId, expected),
+		}
 		report.Problems = append([]fleet.AuditProblem{foreign}, report.Problems...)
 	}
 	return &Report{
@@ -145,7 +157,8 @@ func Verify(r io.Reader, expected fleet.ID) (*Report, error) {
 
 // ParseFleet reads a fleet ID, or the fingerprint of a root key, which has the same digits.
 func ParseFleet(text string) (fleet.ID, error) {
-	return fleet.ParseID(strings.ToLower(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("-: \t\r\n", r) }), "")))
+	groups := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("-: \t\r\n", r) })
+	return fleet.ParseID(strings.ToLower(strings.Join(groups, "")))
 }
 
 // CheckAddress reports whether text is a valid value of the address filter.

@@ -23,13 +23,17 @@ var (
 
 // Actions lists the API operations and the other actions of this release.
 func Actions() []string {
-	return append(operator.Map(ops.All, func(op ops.Operation) string { return op.Name }),
-		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionLogin, fleet.ActionStartAudit, fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
+	operations := operator.Map(ops.All, func(op ops.Operation) string { return op.Name })
+	return append(operations,
+		"Connect", "RelaySession", "AppointOperator", policy.Read, fleet.ActionLogin, fleet.ActionStartAudit,
+		fleet.ActionJoin, fleet.ActionLeave, fleet.ActionChangeAddress,
 		fleet.ActionRestore, fleet.ActionRecover, fleet.ActionChangeRoot, fleet.ActionConfirmRoot,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
-		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep, fleet.ActionHostLost, fleet.ActionHostBack,
+		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep,
+		fleet.ActionHostLost, fleet.ActionHostBack,
 		fleet.ActionPatchReport, fleet.ActionWindowUpcoming, fleet.ActionEventCovered,
-		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation, fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)
+		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation,
+		fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)
 }
 
 // A Filter is a search as a user types it. Each item of a list may hold several values,
@@ -51,8 +55,13 @@ type FilterList struct {
 // Lists returns the lists of a filter.
 func (f *Filter) Lists() []FilterList {
 	return []FilterList{
-		{"operator", &f.Operators, nil}, {"action", &f.Actions, nil}, {"kind", &f.Kinds, Kinds}, {"outcome", &f.Outcomes, Outcomes},
-		{"host", &f.Hosts, nil}, {"target", &f.Targets, nil}, {"address", &f.Addresses, nil},
+		{Flag: "operator", Values: &f.Operators},
+		{Flag: "action", Values: &f.Actions},
+		{Flag: "kind", Values: &f.Kinds, known: Kinds},
+		{Flag: "outcome", Values: &f.Outcomes, known: Outcomes},
+		{Flag: "host", Values: &f.Hosts},
+		{Flag: "target", Values: &f.Targets},
+		{Flag: "address", Values: &f.Addresses},
 	}
 }
 
@@ -66,33 +75,50 @@ func (f Filter) Request() (req fleet.ListAuditRequest, err error) {
 			}
 		}
 	}
+
 	if hosts := strings.Join(f.Hosts, ","); nodeset.IsExpression(hosts) {
-		if f.Hosts, err = nodeset.Expand(hosts, 1000, nodeset.Fleet{}); err != nil {
+		const maxHosts = 1000
+		f.Hosts, err = nodeset.Expand(hosts, maxHosts, nodeset.Fleet{})
+		if err != nil {
 			return req, operator.Usagef("--host: %s", err).WithHint("use names, IDs or ranges such as web[01-20]")
-		} else if len(f.Hosts) == 0 {
+		}
+		if len(f.Hosts) == 0 {
 			return req, operator.Usagef("--host %s names no host", hosts)
 		}
 	}
+
 	for _, address := range f.Addresses {
 		if err := CheckAddress(address); err != nil {
 			return req, operator.Usagef("--address: %s", err)
 		}
 	}
+
+	// These filters may ask for the very lines that a brief list leaves out.
+	specific := len(f.Hosts) > 0 || len(f.Kinds) > 0 || len(f.Actions) > 0
 	return fleet.ListAuditRequest{
-		Operators: f.Operators, Actions: f.Actions, Kinds: f.Kinds, Outcomes: f.Outcomes, Hosts: f.Hosts, Targets: f.Targets,
-		Addresses: f.Addresses, Text: f.Text, Brief: !f.All && len(f.Hosts)+len(f.Kinds)+len(f.Actions) == 0,
+		Operators: f.Operators,
+		Actions:   f.Actions,
+		Kinds:     f.Kinds,
+		Outcomes:  f.Outcomes,
+		Hosts:     f.Hosts,
+		Targets:   f.Targets,
+		Addresses: f.Addresses,
+		Text:      f.Text,
+		Brief:     !f.All && !specific,
 	}, nil
 }
 
 // ParsePeriod reads the ends of a period (see operator.ParseWhen). An empty end is open.
 func ParsePeriod(since, until string, now time.Time) (p fleet.AuditPeriod, err error) {
 	if since != "" {
-		if p.Since, err = operator.ParseWhen("since", since, now, false); err != nil {
+		p.Since, err = operator.ParseWhen("since", since, now, false)
+		if err != nil {
 			return p, err
 		}
 	}
 	if until != "" {
-		if p.Until, err = operator.ParseWhen("until", until, now, true); err == nil && !p.Since.Before(p.Until) {
+		p.Until, err = operator.ParseWhen("until", until, now, true)
+		if err == nil && !p.Since.Before(p.Until) {
 			err = operator.Usagef("--since %s is not before --until %s", since, until)
 		}
 	}

@@ -19,10 +19,13 @@ func Misspellings(ctx context.Context, api *client.Client, req *fleet.ListAuditR
 	if len(req.Hosts) == 0 {
 		return notes
 	}
-	if nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true}); err == nil { // errors are ignored: the lookup only serves a hint
-		notes = append(notes, misspelled("current host", req.Hosts, append(targets.Names(nodes), targets.IDs(nodes)...))...)
+
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+	if err != nil {
+		return notes // the lookup only serves a hint
 	}
-	return notes
+	known := append(targets.Names(nodes), targets.IDs(nodes)...)
+	return append(notes, misspelled("current host", req.Hosts, known)...)
 }
 
 // misspelled returns a note about the first value of a filter that is not known, with the nearest one that is.
@@ -32,8 +35,10 @@ func misspelled(what string, typed, known []string) []string {
 		if slices.Contains(lower, strings.ToLower(value)) {
 			continue
 		}
+
 		note := fmt.Sprintf("no %s is named %.80q", what, value)
-		if i := slices.Index(lower, nodeset.Nearest(lower, strings.ToLower(value))); i >= 0 {
+		nearest := nodeset.Nearest(lower, strings.ToLower(value))
+		if i := slices.Index(lower, nearest); i >= 0 {
 			note += fmt.Sprintf("; did you mean %s?", known[i])
 		}
 		return []string{note}
@@ -46,8 +51,9 @@ func Gaps(found *fleet.ListAuditResult) []fleet.Warning {
 	var warnings []fleet.Warning
 	if found.MissingLines > 0 {
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("%s lacks %s that could match, starting with Seq %s", found.Voter, operator.Count(int(found.MissingLines), "line"), Ranges(found.Missing)),
-			Remedy:  "the voter fetches the missing lines within a minute if another voter has them; check with: fleet audit verify",
+			Message: fmt.Sprintf("%s lacks %s that could match, starting with Seq %s",
+				found.Voter, operator.Count(int(found.MissingLines), "line"), Ranges(found.Missing)),
+			Remedy: "the voter fetches the missing lines within a minute if another voter has them; check with: fleet audit verify",
 		})
 	}
 	if found.Damaged != 0 {

@@ -51,55 +51,25 @@ func Summary(r *fleet.AuditRecord, targets []string) string {
 			parts = append(parts, fmt.Sprintf(format, operator.CutWidth(value, 60)))
 		}
 	}
+
 	if r.Count > 1 {
 		add("%s times:", fmt.Sprint(r.Count))
 	}
 	add("(at %s)", Date(r.Observed))
 	add("[fleet %s]", r.Detail["ClaimedCommand"])
-	hosts := nodeset.Fold(operator.Map(r.Hosts, func(h fleet.AuditHost) string { return h.Name }))
-	target := r.Target
-	if _, err := fleet.ParseCommandID(target); err == nil {
-		target = target[:8]
-	} else if len(r.Hosts) == 1 && string(r.Hosts[0].ID) == target {
-		target = ""
-	} else if _, err := fleet.ParsePublicKey(target); err == nil {
-		var lease struct{ Name string }
-		_ = json.Unmarshal([]byte(r.Detail["Request"]), &lease) // if the request was truncated, show the key instead of the name
-		target = cmp.Or(lease.Name, target)
-	}
+
+	target := shortTarget(r)
 	if found, others := matchingNames(target, targets); len(found) > 0 && others > 0 {
 		add("%s", strings.Join(found, " "))
 		add("(and %s more)", fmt.Sprint(others))
 	} else {
 		add("%s", target)
 	}
-	if r.Action == "SendCommand" {
-		add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), r.Detail["Document"]))
-		if name := r.Detail["Document"]; name == document.Copy || name == document.Collect {
-			if r.Parameters["delete"] == "true" {
-				add("%s", "--delete")
-			}
-			if r.Parameters["dryRun"] == "true" {
-				add("%s", "--dry-run")
-			}
-			add("%s", r.Parameters["destination"]+r.Parameters["source"])
-		}
-	}
-	if r.Action == fleet.ActionLogin {
-		add("user %s", r.Detail["User"])
-		add("roles %s", r.Detail["Roles"])
-		add("until %s", Date(r.Detail["Until"]))
-		add("subject %s", r.Detail["Subject"])
-	}
-	if r.Action == ops.SilenceWarning.Name {
-		add("for %s", r.Detail["Subject"])
-		if until := r.Detail["Until"]; until == "ended" {
-			add("%s", until)
-		} else {
-			add("until %s", Date(until))
-		}
-	}
+
+	summarizeAction(r, add)
 	add("(%s)", strings.ToLower(r.Detail["Operation"]))
+
+	hosts := nodeset.Fold(operator.Map(r.Hosts, func(h fleet.AuditHost) string { return h.Name }))
 	switch total := r.Detail["HostCount"]; {
 	case r.Action == fleet.ActionEndCommand:
 		add("%s succeeded", cmp.Or(r.Detail["Succeeded"], "0")+" of "+total)
@@ -112,6 +82,7 @@ func Summary(r *fleet.AuditRecord, targets []string) string {
 		add("on %s", hosts)
 	}
 	parts = append(parts, changes(r)...)
+
 	address, _, err := net.SplitHostPort(r.Address)
 	if err != nil {
 		address = r.Address
@@ -120,6 +91,54 @@ func Summary(r *fleet.AuditRecord, targets []string) string {
 	add("for client %s", r.Detail[fleet.DetailClaimedAddress])
 	add("(%s)", cmp.Or(r.Detail["Reason"], r.Detail["Message"], r.Detail["Error"]))
 	return strings.Join(parts, " ")
+}
+
+// shortTarget returns a line's target for display. It is empty if it would only repeat the host.
+func shortTarget(r *fleet.AuditRecord) string {
+	if _, err := fleet.ParseCommandID(r.Target); err == nil {
+		return r.Target[:8]
+	}
+	if len(r.Hosts) == 1 && string(r.Hosts[0].ID) == r.Target {
+		return ""
+	}
+	if _, err := fleet.ParsePublicKey(r.Target); err == nil {
+		var lease struct{ Name string }
+		_ = json.Unmarshal([]byte(r.Detail["Request"]), &lease) // if the request was truncated, show the key instead of the name
+		return cmp.Or(lease.Name, r.Target)
+	}
+	return r.Target
+}
+
+// summarizeAction passes the details that are specific to a line's action to add, which skips empty values.
+func summarizeAction(r *fleet.AuditRecord, add func(format, value string)) {
+	switch r.Action {
+	case "SendCommand":
+		name := r.Detail["Document"]
+		add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), name))
+		if name == document.Copy || name == document.Collect {
+			if r.Parameters["delete"] == "true" {
+				add("%s", "--delete")
+			}
+			if r.Parameters["dryRun"] == "true" {
+				add("%s", "--dry-run")
+			}
+			add("%s", r.Parameters["destination"]+r.Parameters["source"])
+		}
+
+	case fleet.ActionLogin:
+		add("user %s", r.Detail["User"])
+		add("roles %s", r.Detail["Roles"])
+		add("until %s", Date(r.Detail["Until"]))
+		add("subject %s", r.Detail["Subject"])
+
+	case ops.SilenceWarning.Name:
+		add("for %s", r.Detail["Subject"])
+		if until := r.Detail["Until"]; until == "ended" {
+			add("%s", until)
+		} else {
+			add("until %s", Date(until))
+		}
+	}
 }
 
 // namePattern matches one name in a line's target, with the versions of a secret.
@@ -147,11 +166,13 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 		Service, Remove, Person                              bool
 	}
 	_ = json.Unmarshal([]byte(r.Detail["Request"]), &req) // a truncated request does not parse, and is left out of the summary
+
 	add := func(prefix string, values ...string) {
 		if text := strings.Join(values, ","); text != "" {
 			parts = append(parts, prefix+operator.CutWidth(text, 100))
 		}
 	}
+
 	if req.Action != "" { // a signal to an execution
 		add("", strings.TrimSpace(strings.ToLower(req.Action)+" "+req.Name))
 	}
@@ -164,6 +185,7 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 	if req.Remove {
 		add("", "(delete)")
 	}
+
 	add("", req.NodeSet)
 	add("", r.Detail["Labels"])
 	add("", r.Detail["Content"])
@@ -174,6 +196,7 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 	add("replaces ", req.Replaces)
 	add("", req.Schedule)
 	add("to ", req.Directory)
+
 	if req.RegistrationLimit > 0 {
 		add("for ", operator.Count(int(req.RegistrationLimit), "host"))
 	}
