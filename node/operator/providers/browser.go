@@ -37,12 +37,15 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 	if err != nil {
 		return nil, key, err
 	}
+
+	// If the port is unavailable, the user can still paste the address.
 	var redirected <-chan url.Values
 	callback, listenErr := browser.Listen(attempt.RedirectURL, attempt.State())
 	if listenErr == nil {
 		redirected = callback.Query
 		defer func() { callback.Close(outcome(result, err, b.Test)) }()
 	}
+
 	b.Say("open this link to log in with " + b.Offer.Name + ":")
 	b.Say("  " + link)
 	if listenErr == nil {
@@ -50,6 +53,7 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 	} else {
 		b.Say(fmt.Sprintf("cannot receive the browser's redirect (%v): after you log in, paste the address of the last page here", listenErr))
 	}
+
 	query, err := b.await(ctx, link, attempt.State(), redirected)
 	if err != nil {
 		return nil, key, err
@@ -62,23 +66,28 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 func (b BrowserLogin) await(ctx context.Context, link, state string, redirected <-chan url.Values) (url.Values, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	opened := make(chan error, 1)
 	if b.Getenv != nil {
 		go func() { opened <- browser.Open(ctx, b.Getenv, link, nil) }()
 	}
-	for pasted := lines(ctx, b.Pasted); ; {
+
+	pasted := lines(ctx, b.Pasted)
+	for {
 		select {
 		case query := <-redirected:
 			return query, nil
 		case line, ok := <-pasted:
-			switch query := parsePasted(line); {
+			query := parsePasted(line)
+			hasResult := query.Has("code") || query.Has("error")
+			switch {
 			case !ok && redirected == nil:
 				return nil, fleet.Errorf(fleet.Other, "stdin ended before the address was pasted").
 					WithHint("log in from a terminal, or free the port of %s", b.Offer.RedirectURL)
 			case !ok:
-				pasted = nil
+				pasted = nil // keep waiting for the redirect
 			case strings.TrimSpace(line) == "":
-			case !query.Has("code") && !query.Has("error") || !query.Has("state"):
+			case !hasResult || !query.Has("state"):
 				b.Say("paste the whole address that the browser shows after you log in; it starts with " + b.Offer.RedirectURL)
 			case query.Get("state") != state:
 				b.Say("that address is incomplete or belongs to another login; use the link above")
@@ -116,8 +125,12 @@ var pasteNoise = strings.NewReplacer("\x1b[200~", "", "\x1b[201~", "", `\?`, "?"
 
 // parsePasted returns the query of a pasted address, which may also be only the query.
 func parsePasted(line string) url.Values {
-	line = strings.Trim(strings.Join(strings.Fields(pasteNoise.Replace(line)), ""), "\ufeff\"'`<>“”‘’")
+	line = pasteNoise.Replace(line)
+	line = strings.Join(strings.Fields(line), "")
+	line = strings.Trim(line, "\ufeff\"'`<>“”‘’")
 	line, _, _ = strings.Cut(line, "#")
+
+	// After an =, a ? is part of a value, and the line is already only the query.
 	if before, after, ok := strings.Cut(line, "?"); ok && !strings.Contains(before, "=") {
 		line = after
 	}

@@ -30,7 +30,8 @@ type View struct {
 // explain converts the NotFound error from voters without identity providers into an upgrade hint.
 func explain(err error) error {
 	if fleet.KindOf(err) == fleet.NotFound {
-		return fleet.Errorf(fleet.Unavailable, "the voters do not support identity providers yet").WithHint("upgrade them: fleet upgrade --help")
+		return fleet.Errorf(fleet.Unavailable, "the voters do not support identity providers yet").
+			WithHint("upgrade them: fleet upgrade --help")
 	}
 	return err
 }
@@ -41,14 +42,17 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 	if err != nil {
 		return nil, explain(err)
 	}
+
 	all := []View{}
-	if len(found.Definitions)+len(names) == 0 && api.Limited() { // an empty list would wrongly suggest that no provider exists
+	if len(found.Definitions) == 0 && len(names) == 0 && api.Limited() {
+		// An empty list would wrongly suggest that no provider exists. A lookup by name reveals a denial.
 		_, err := definitions.Newest(ctx, api, fleet.ProviderType, false, "any")
 		if fleet.KindOf(err) == fleet.Denied {
 			err = fleet.Errorf(fleet.Denied, "operator %q may not list identity providers: that requires Read without limits", api.Operator())
 		}
 		return all, err
 	}
+
 	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{})
 	if err != nil {
 		return nil, err
@@ -71,6 +75,7 @@ func List(ctx context.Context, api *client.Client, names ...string) ([]View, err
 		if err != nil {
 			return nil, fmt.Errorf("identity provider %s: %w", d.Name, err)
 		}
+
 		v := View{Name: d.Name, Version: d.Version, Operator: d.Operator, Modified: d.Modified, IdentityProvider: *p}
 		for _, l := range leases {
 			if l.Login != nil && l.Login.Provider == d.Name && l.Status == fleet.LeaseActive {

@@ -58,7 +58,8 @@ func MayDefine(ctx context.Context, api *client.Client) (bool, error) {
 }
 
 // Put replaces a provider. It also returns the one that it replaced, or nil.
-func Put(ctx context.Context, api *client.Client, name string, p *fleet.IdentityProvider) (none definitions.PutResult, old *fleet.IdentityProvider, _ error) {
+func Put(ctx context.Context, api *client.Client, name string,
+	p *fleet.IdentityProvider) (none definitions.PutResult, old *fleet.IdentityProvider, _ error) {
 	content, err := Encode(p)
 	if err != nil {
 		return none, nil, err
@@ -70,10 +71,12 @@ func Put(ctx context.Context, api *client.Client, name string, p *fleet.Identity
 	if err := CheckSecret(ctx, api, p); err != nil {
 		return none, nil, err
 	}
+
 	done, err := definitions.Put(ctx, api, fleet.ProviderType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
 	if err != nil {
 		return none, nil, err
 	}
+
 	v := newest[name]
 	old, _ = sso.Decode(v.Bytes()) // nil if there was none
 	return done[0], old, nil
@@ -84,12 +87,14 @@ func Put(ctx context.Context, api *client.Client, name string, p *fleet.Identity
 func Dropped(old, p *fleet.IdentityProvider) (fields, mappings []string) {
 	keptFields, keptMappings := settings(p)
 	fields, mappings = settings(old)
-	return slices.DeleteFunc(fields, func(s string) bool { return slices.Contains(keptFields, s) }),
-		slices.DeleteFunc(mappings, func(s string) bool { return slices.Contains(keptMappings, s) })
+	fields = slices.DeleteFunc(fields, func(s string) bool { return slices.Contains(keptFields, s) })
+	mappings = slices.DeleteFunc(mappings, func(s string) bool { return slices.Contains(keptMappings, s) })
+	return fields, mappings
 }
 
 func settings(p *fleet.IdentityProvider) (fields, mappings []string) {
-	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}, sso.Field{Name: "Description", Text: &p.Description}) {
+	all := append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}, sso.Field{Name: "Description", Text: &p.Description})
+	for _, f := range all {
 		if f.Value() != "" {
 			fields = append(fields, f.Name)
 		}
@@ -97,6 +102,7 @@ func settings(p *fleet.IdentityProvider) (fields, mappings []string) {
 	if p.LifetimeSeconds != 0 {
 		fields = append(fields, "Lifetime")
 	}
+
 	for _, g := range p.Groups {
 		for _, role := range g.Roles {
 			mappings = append(mappings, g.Group+"="+role)
@@ -113,15 +119,18 @@ func WatchLogins(ctx context.Context, api *client.Client) func() []fleet.Warning
 	for _, l := range before {
 		active[l.Key] = l.Login != nil && l.Status == fleet.LeaseActive
 	}
+
 	return func() []fleet.Warning {
 		after, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{})
 		if err := cmp.Or(errBefore, err); err != nil {
 			return []fleet.Warning{{Message: "cannot check whether logins were suspended: " + err.Error(), Remedy: "fleet lease ls"}}
 		}
+
 		after = slices.DeleteFunc(after, func(l fleet.LeaseView) bool { return !active[l.Key] || l.Status != fleet.LeaseSuspended })
 		if len(after) == 0 {
 			return nil
 		}
+
 		names := slices.Compact(operator.Map(after, func(l fleet.LeaseView) string { return string(l.Name) }))
 		return []fleet.Warning{{
 			Message: fmt.Sprintf("this change suspended %s: %s", operator.Count(len(after), "login"), folder.Sample(names)),

@@ -33,6 +33,7 @@ func (r *Report) fail(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil || fleet.KindOf(err) == fleet.NoQuorum {
 		return err
 	}
+
 	text := err.Error()
 	if hint := fleet.HintOf(err); hint != "" {
 		text += "; " + hint
@@ -44,7 +45,8 @@ func (r *Report) fail(ctx context.Context, err error) error {
 // TestOIDC has the voters read a provider's discovery document. If login is not nil, it also
 // performs a test login, which issues no lease.
 func TestOIDC(ctx context.Context, api *client.Client, name string, login *BrowserLogin) (*Report, error) {
-	r, guest := &Report{Provider: name}, api.Guest()
+	r := &Report{Provider: name}
+	guest := api.Guest()
 	offers, err := guest.Providers(ctx, name)
 	if err != nil {
 		return r, r.fail(ctx, err)
@@ -53,15 +55,24 @@ func TestOIDC(ctx context.Context, api *client.Client, name string, login *Brows
 	if err != nil {
 		return nil, err
 	}
-	if r.LoginPage, r.Scopes = offer.AuthURL, offer.Scopes; login == nil {
+
+	r.LoginPage = offer.AuthURL
+	r.Scopes = offer.Scopes
+	if login == nil {
 		return r, nil
 	}
-	login.Guest, login.Offer, login.Test = guest, offer, true
+
+	login.Guest = guest
+	login.Offer = offer
+	login.Test = true
 	result, _, err := login.Run(ctx)
 	if err != nil {
 		return r, r.fail(ctx, err)
 	}
-	if r.Person, r.Warnings = &result.Person, result.Warnings; result.Denied != "" {
+
+	r.Person = &result.Person
+	r.Warnings = result.Warnings
+	if result.Denied != "" {
 		r.Problems = []string{result.Denied}
 	} else {
 		r.Lease = &result.PlanLoginResult
@@ -76,6 +87,7 @@ func TestLDAP(ctx context.Context, api *client.Client, name, user string, passwo
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Report{Provider: name, Console: &directory.ServerCheck{Server: d.Provider.LDAP.ConsoleURL}}
 	status, err := logins.ProbeConsole(ctx, d.Provider.LDAP.ConsoleURL, d.Provider.LDAP.ConsoleCA)
 	if status >= http.StatusBadRequest {
@@ -85,12 +97,14 @@ func TestLDAP(ctx context.Context, api *client.Client, name, user string, passwo
 		r.Console.Problem = err.Error()
 		r.Problems = append(r.Problems, "the console that checks passwords cannot be used: "+r.Console.Problem)
 	}
+
 	d.ShowDNs = true
 	r.Servers, r.Warnings = d.Check(ctx)
 	if !slices.ContainsFunc(r.Servers, func(s directory.ServerCheck) bool { return s.Problem == "" }) {
 		r.Problems = append(r.Problems, "no directory server can be used")
 		return r, ctx.Err()
 	}
+
 	switch {
 	case user == "":
 		return r, ctx.Err()
@@ -102,10 +116,12 @@ func TestLDAP(ctx context.Context, api *client.Client, name, user string, passwo
 	if err != nil {
 		return r, r.fail(ctx, err)
 	}
+
 	plan, err := logins.Plan(ctx, api, sso.LoginOf(name, d.Provider, r.Person), 0)
 	if err == nil {
 		r.Lease = plan
-	} else if fleet.KindOf(err) == fleet.Denied && len(r.Person.Matched) == 0 { // replace the voters' hint, which addresses the user, with one for the administrator
+	} else if fleet.KindOf(err) == fleet.Denied && len(r.Person.Matched) == 0 {
+		// Replace the voters' hint, which addresses the user, with one for the administrator.
 		err = fleet.Errorf(fleet.Denied, "%s", err).WithHint("map one of their groups with --group GROUP=ROLE in: fleet sso put")
 	}
 	return r, r.fail(ctx, err)
