@@ -18,6 +18,7 @@ func NodeName(cfg *config.Config, hostname func() (string, error)) (string, erro
 	if cfg.Name != "" {
 		return cfg.Name, nil
 	}
+
 	name, err := hostname()
 	if err == nil {
 		err = fleet.CheckNodeName(name)
@@ -35,6 +36,7 @@ func Advertise(ctx context.Context, cfg *config.Config, targets ...string) (stri
 	if cfg.Advertise != "" {
 		return cfg.Advertise, nil
 	}
+
 	host, port, err := net.SplitHostPort(cfg.Listen)
 	if err != nil {
 		return "", fmt.Errorf("listen address: %w", err)
@@ -42,11 +44,13 @@ func Advertise(ctx context.Context, cfg *config.Config, targets ...string) (stri
 	if ip := net.ParseIP(host); ip != nil && !ip.IsUnspecified() {
 		return cfg.Listen, nil
 	}
+
 	for _, target := range targets {
 		if addr, err := client.LocalAddress(ctx, target); err == nil {
 			return net.JoinHostPort(addr.String(), port), nil
 		}
 	}
+
 	// Use the same error kind as for an unreachable quorum: during boot, the network may not be up yet.
 	return "", fleet.Errorf(fleet.NoQuorum, "cannot determine the address to advertise to other hosts: no route").
 		WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:%s", port)
@@ -61,6 +65,7 @@ func CompareWithAgent(ctx context.Context, cfg *config.Config) (running map[stri
 	const unknown = "the values in effect are unknown: "
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	status, err := client.OpenLocal(cfg.Socket).Status(ctx)
 	if err != nil {
 		return nil, []fleet.Warning{{Message: unknown + err.Error()}}
@@ -68,6 +73,7 @@ func CompareWithAgent(ctx context.Context, cfg *config.Config) (running map[stri
 	if status.Settings == nil {
 		return nil, []fleet.Warning{{Message: unknown + "the running agent does not report them"}}
 	}
+
 	for _, v := range cfg.Values() {
 		if used, ok := status.Settings[v.Key]; ok && used != v.Value {
 			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s: the running agent uses %q, not %q", v.Key, used, v.Value)})
@@ -88,6 +94,7 @@ func OtherAddresses(cfg *config.Config, taken string) (others []string) {
 	if listen, err := netip.ParseAddrPort(cfg.Listen); err == nil && !listen.Addr().IsUnspecified() {
 		return nil // the agent listens on only one address
 	}
+
 	for _, addr := range enrol.OwnAddresses() {
 		if addr != at.Addr() && addr.Is4() == at.Addr().Is4() {
 			others = append(others, netip.AddrPortFrom(addr, at.Port()).String())

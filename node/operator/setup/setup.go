@@ -50,6 +50,7 @@ func PlanService(ctx context.Context, manager service.Manager, spec service.Spec
 	if err := manager.Check(ctx, spec); err != nil {
 		return nil, err
 	}
+
 	status, err := manager.Status(ctx)
 	if err != nil {
 		return nil, err
@@ -60,6 +61,7 @@ func PlanService(ctx context.Context, manager service.Manager, spec service.Spec
 				WithHint("a host has only one service: run a second agent with --foreground, or remove the first with: fleet uninstall")
 		}
 	}
+
 	return &Plan{Manager: manager, Spec: spec, socket: cfg.Socket, content: content, running: status.Running}, nil
 }
 
@@ -80,6 +82,7 @@ func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		return cfg.EncodeChanges(), nil
 	}
+
 	existing, err := config.Load(config.Sources{File: file, FileRequired: true})
 	if err != nil {
 		return nil, err
@@ -88,6 +91,7 @@ func configToWrite(file string, cfg *config.Config) ([]byte, error) {
 	if len(differences) == 0 {
 		return nil, nil
 	}
+
 	var lines []string
 	for _, d := range differences {
 		where := "by default"
@@ -108,6 +112,7 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 		return fleet.Errorf(fleet.KindOf(err), "the host is enrolled, but %s: %w", what, err).
 			WithHint("fix the problem, then run: fleet agent --service")
 	}
+
 	if p.content != nil {
 		if err := writeConfig(p.Spec.Config, p.content); err != nil {
 			return 0, nil, setupError("its configuration was not written", err)
@@ -116,6 +121,7 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 	if err := p.Manager.Install(ctx, p.Spec); err != nil {
 		return 0, nil, setupError("the service was not installed", err)
 	}
+
 	start := p.Manager.Start
 	if p.running {
 		start = p.Manager.Restart
@@ -128,7 +134,9 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 	if err != nil {
 		return 0, nil, setupError("the service was not started", err)
 	}
+
 	if err := p.awaitReady(ctx, timeout, before.Restarts); err != nil {
+		// Read the log even if the wait was interrupted.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		log, _ = p.Manager.Logs(ctx, failLines) // the hint says where the log is
@@ -156,6 +164,7 @@ func writeConfig(path string, b []byte) error {
 func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	local := client.OpenLocal(p.socket)
 	var answered bool
 	lastUp := time.Now() // the service is briefly down during a restart
@@ -165,11 +174,15 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 		if err == nil && status.QuorumReachable {
 			return nil
 		}
-		if s, serr := p.Manager.Status(ctx); serr == nil && err != nil {
+
+		// Only an agent that does not respond can have failed to stay running.
+		s, statusErr := p.Manager.Status(ctx)
+		if statusErr == nil && err != nil {
 			if s.Running {
 				lastUp = time.Now()
 			}
-			if s.Restarts > 0 && s.Restarts != restarts || time.Since(lastUp) > downTime {
+			restarted := s.Restarts > 0 && s.Restarts != restarts
+			if restarted || time.Since(lastUp) > downTime {
 				state := cmp.Or(s.State, "not running")
 				if s.Result != "" && s.Result != "success" {
 					state += ", " + s.Result
@@ -177,6 +190,7 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 				return fleet.Errorf(fleet.Unavailable, "its agent does not stay running (%s)", state)
 			}
 		}
+
 		if !sleep.For(ctx, readyPoll) {
 			if answered {
 				return fleet.Errorf(fleet.NoQuorum, "no voter responded within %s; the agent keeps trying", operator.Duration(timeout))

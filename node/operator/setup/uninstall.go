@@ -41,13 +41,16 @@ type Removal struct {
 func PlanRemoval(ctx context.Context, manager service.Manager, sources config.Sources, purge bool) (_ *Removal, err error) {
 	r := &Removal{Manager: manager}
 	if manager != nil {
-		if r.Status, err = manager.Status(ctx); err == nil {
-			r.Paths, err = manager.Removes(ctx)
+		r.Status, err = manager.Status(ctx)
+		if err != nil {
+			return nil, err
 		}
+		r.Paths, err = manager.Removes(ctx)
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	sources.File = cmp.Or(sources.File, r.Status.Config, config.DefaultFile)
 	cfg, err := config.Load(sources)
 	if err != nil {
@@ -57,9 +60,11 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	if err := r.inspectDataDir(cfg.DataDir); err != nil {
 		return nil, err
 	}
+
 	if purge && r.Host != nil {
 		r.Data = cfg.DataDir
-		if _, r.Kept, err = enrol.Contents(r.Data); err != nil {
+		_, r.Kept, err = enrol.Contents(r.Data)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -77,10 +82,12 @@ func (r *Removal) inspectDataDir(dir string) error {
 	if errors.Is(err, enrol.ErrNotEnrolled) {
 		return nil
 	}
-	if r.Left = errors.Is(err, enrol.ErrLeft); err != nil && !r.Left {
+	r.Left = errors.Is(err, enrol.ErrLeft)
+	if err != nil && !r.Left {
 		return err
 	}
 	r.Host = host
+
 	gone, err := d.Gone()
 	if err != nil {
 		return err
@@ -90,6 +97,7 @@ func (r *Removal) inspectDataDir(dir string) error {
 	if gone != nil && gone.How == enrol.GoneCopy {
 		return nil // a clone is never the voter
 	}
+
 	trust, err := d.Trust(host.Root())
 	if err != nil {
 		return err
@@ -118,6 +126,7 @@ func (r *Removal) Check(ctx context.Context, force bool) error {
 		return fleet.Errorf(fleet.Conflict, "%s is a voter of fleet %s; without it, %s", r.Host.NodeName, r.Host.Name, text).
 			WithHint("remove it from the quorum first, or use --force")
 	}
+
 	if r.Status.Foreign {
 		return fleet.Errorf(fleet.Conflict, "fleet did not write the service file %s", r.Status.File).
 			WithHint("run systemctl disable --now fleet, delete the file, and try again")
@@ -139,6 +148,7 @@ func (r *Removal) Apply(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if r.Data != "" {
 		err := enrol.Purge(r.Data)
 		if err == nil {
@@ -148,6 +158,7 @@ func (r *Removal) Apply(ctx context.Context) error {
 			return fmt.Errorf("remove the data directory: %w", err)
 		}
 	}
+
 	if r.Config != "" {
 		if err := os.Remove(r.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the configuration: %w", err)
@@ -160,8 +171,11 @@ func (r *Removal) Apply(ctx context.Context) error {
 // DisableService stops and disables the service if it runs dataDir, and reports whether it does.
 func DisableService(ctx context.Context, manager service.Manager, dataDir string) (bool, error) {
 	status, err := manager.Status(ctx)
-	if dir := dataDirOf(status); err != nil || dir == "" || filepath.Clean(dir) != filepath.Clean(dataDir) {
+	if err != nil {
 		return false, err
+	}
+	if dir := dataDirOf(status); dir == "" || filepath.Clean(dir) != filepath.Clean(dataDir) {
+		return false, nil
 	}
 	return true, manager.Disable(context.WithoutCancel(ctx)) // must finish, because the host has already left the fleet
 }
