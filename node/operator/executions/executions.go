@@ -2,9 +2,7 @@
 package executions
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -32,8 +30,10 @@ func (k Kind[View]) FindRun(ctx context.Context, api *client.Client, text string
 	if !IsID(text) {
 		return nil, nil
 	}
+
 	run, err := k.Find(ctx, api, text)
 	if fleet.KindOf(err) == fleet.NotFound {
+		// A definition can have a name that looks like an ID.
 		if _, missing := k.State(ctx, api, text); missing == nil {
 			return nil, nil
 		}
@@ -85,29 +85,40 @@ const (
 
 // Transient reports whether a read that failed may succeed later.
 func Transient(err error) bool {
-	return slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader, fleet.Throttled}, fleet.KindOf(err))
+	switch fleet.KindOf(err) {
+	case fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader, fleet.Throttled:
+		return true
+	}
+	return false
 }
 
 // Wait returns a run once it has ended. progress receives each state before that, or the
 // error of an attempt that will be repeated.
 func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
-	answered, steps := time.Now(), 0
+	answered := time.Now()
+	steps := 0
 	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
 		found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 1)
 		switch {
 		case len(found) == 1 && found[0].Status.Final():
 			return &found[0], nil
 		case len(found) == 1:
-			if answered = time.Now(); len(found[0].Steps) != steps { // a new step has started and may be short, so reset the polling backoff
-				steps, pause = len(found[0].Steps), firstPoll
+			answered = time.Now()
+			if len(found[0].Steps) != steps {
+				// A new step has started and may be short, so reset the polling backoff.
+				steps = len(found[0].Steps)
+				pause = firstPoll
 			}
 			progress(&found[0], nil)
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // reported below
+		case err == nil:
+			return nil, fleet.Errorf(fleet.NotFound, "run %s not found", id)
 		case !Transient(err) || time.Since(answered) > maxOutage:
-			return nil, cmp.Or(err, error(fleet.Errorf(fleet.NotFound, "run %s not found", id)))
+			return nil, err
 		default:
 			progress(nil, err)
 		}
+
 		if !sleep.For(ctx, pause) {
 			return nil, context.Cause(ctx)
 		}
