@@ -15,13 +15,17 @@ import (
 // Put stores a notification. owner names a service account, or the caller to take ownership.
 // If owner is empty, a service account that owns the notification remains its owner; otherwise
 // the caller becomes the owner.
-func Put(ctx context.Context, api *client.Client, name string, n *fleet.Notification, owner fleet.OperatorName) (none definitions.PutResult, _ error) {
+func Put(ctx context.Context, api *client.Client, name string, n *fleet.Notification,
+	owner fleet.OperatorName) (none definitions.PutResult, _ error) {
 	content, err := notification.Encode(n)
 	if err != nil {
 		return none, err
 	}
-	return definitions.Owned{
-		Type: fleet.NotificationType, Name: name, Content: content,
+
+	version := definitions.Owned{
+		Type:    fleet.NotificationType,
+		Name:    name,
+		Content: content,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Notifications(ctx, name)
 			if len(found) == 0 {
@@ -31,9 +35,11 @@ func Put(ctx context.Context, api *client.Client, name string, n *fleet.Notifica
 		},
 		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
 			attributes := definitions.OwnerAttributes(old, string(owner))
-			return attributes, CheckSecrets(ctx, api, n, definitions.SettleOwner(api, attributes))
+			newOwner := definitions.SettleOwner(api, attributes)
+			return attributes, CheckSecrets(ctx, api, n, newOwner)
 		},
-	}.Put(ctx, api)
+	}
+	return version.Put(ctx, api)
 }
 
 // CheckSecrets requires the secrets of a notification to exist.
