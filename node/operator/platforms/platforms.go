@@ -43,7 +43,10 @@ func Experimental(hosts []fleet.NodeView) bool {
 
 // OfVoter returns the warning for a Windows or macOS host that is about to become a voter.
 func OfVoter(host string) fleet.Warning {
-	return fleet.Warning{Message: host + " does not run Linux, the only system on which voters have been tested", Remedy: "use Linux hosts as voters"}
+	return fleet.Warning{
+		Message: host + " does not run Linux, the only system on which voters have been tested",
+		Remedy:  "use Linux hosts as voters",
+	}
 }
 
 // OfAction returns the warnings for one action on the hosts.
@@ -63,35 +66,52 @@ func changingSteps(d *document.Document, parameters map[string][]string) []docum
 		return d.Steps
 	}
 	return slices.DeleteFunc(steps, func(s document.Step) bool {
-		return fmt.Sprint(s.Inputs["check"]) == "true" || s.Action == definition.PatchAction && s.Inputs["operation"] != "Install"
+		checkMode := fmt.Sprint(s.Inputs["check"]) == "true"
+		scan := s.Action == definition.PatchAction && s.Inputs["operation"] != "Install"
+		return checkMode || scan
 	})
 }
 
 // warnings lists, for each platform, the actions that are untested or unsupported.
-func warnings(hosts []fleet.NodeView, steps []document.Step) (all []string) {
-	for _, p := range []struct{ platform, name string }{{document.PlatformWindows, "Windows"}, {document.PlatformMacOS, "macOS"}} {
-		var names, changes, missing []string
-		for _, n := range hosts {
-			if n.Platform == p.platform {
-				names = append(names, n.Name)
-			}
+func warnings(hosts []fleet.NodeView, steps []document.Step) []string {
+	windows := platformWarnings(hosts, steps, document.PlatformWindows, "Windows")
+	macOS := platformWarnings(hosts, steps, document.PlatformMacOS, "macOS")
+	return append(windows, macOS...)
+}
+
+func platformWarnings(hosts []fleet.NodeView, steps []document.Step, platform, displayName string) (all []string) {
+	var names []string
+	for _, n := range hosts {
+		if n.Platform == platform {
+			names = append(names, n.Name)
 		}
-		for _, step := range steps {
-			met, _ := step.Precondition.Met(p.platform)
-			s, change := support(p.platform, step.Action), actions.All[step.Action].Change
-			if met && s == actions.NeverRun && change != "" && !slices.Contains(changes, change) {
-				changes = append(changes, change)
-			} else if met && !s.Runs() && !slices.Contains(missing, step.Action) {
-				missing = append(missing, step.Action)
-			}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	var changes, missing []string
+	for _, step := range steps {
+		if met, _ := step.Precondition.Met(platform); !met {
+			continue
 		}
-		if len(names) > 0 && len(missing) > 0 {
-			all = append(all, fmt.Sprintf("%s: %s will not run on %s", nodeset.Fold(names), strings.Join(missing, " and "), p.name))
+
+		level := support(platform, step.Action)
+		change := actions.All[step.Action].Change
+		untested := level == actions.NeverRun && change != ""
+		if untested && !slices.Contains(changes, change) {
+			changes = append(changes, change)
+		} else if !level.Runs() && !slices.Contains(missing, step.Action) {
+			missing = append(missing, step.Action)
 		}
-		if len(names) > 0 && len(changes) > 0 {
-			all = append(all, fmt.Sprintf("%s: support for %s on %s is experimental and has never been tested there; try a spare host first",
-				nodeset.Fold(names), strings.Join(changes, " and "), p.name))
-		}
+	}
+
+	if len(missing) > 0 {
+		all = append(all, fmt.Sprintf("%s: %s will not run on %s", nodeset.Fold(names), strings.Join(missing, " and "), displayName))
+	}
+	if len(changes) > 0 {
+		all = append(all, fmt.Sprintf("%s: support for %s on %s is experimental and has never been tested there; try a spare host first",
+			nodeset.Fold(names), strings.Join(changes, " and "), displayName))
 	}
 	return all
 }
