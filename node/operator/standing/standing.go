@@ -30,16 +30,24 @@ func Remarks(ctx context.Context, api *client.Client, typ, name string) (warning
 	if err != nil && !fleet.UnknownOperation.In(err) {
 		return []fleet.Warning{{Message: "cannot check for hosts that are left out: " + err.Error()}}
 	}
+
 	for _, c := range all {
 		named := slices.ContainsFunc(c.Warnings, func(w fleet.Warning) bool {
 			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code || w.Code == warning.SecretNotGranted.Code
 		})
 		if c.Stopped == "" || c.InStep { // a listing does not examine steps
-			warnings = append(warnings, slices.DeleteFunc(c.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoHosts.Code && name != "" })...)
+			for _, w := range c.Warnings {
+				if name == "" || w.Code != warning.NoHosts.Code {
+					warnings = append(warnings, w)
+				}
+			}
 		}
-		for _, g := range c.LeftOut {
-			if c.Stopped == "" && !named || c.Type == "grant" {
-				warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s %s leaves out %s: %s", c.Type, c.Name, g.Hosts, g.Reason)})
+
+		unreported := c.Stopped == "" && !named
+		if unreported || c.Type == "grant" {
+			for _, g := range c.LeftOut {
+				message := fmt.Sprintf("%s %s leaves out %s: %s", c.Type, c.Name, g.Hosts, g.Reason)
+				warnings = append(warnings, fleet.Warning{Message: message})
 			}
 		}
 	}
@@ -60,15 +68,19 @@ func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedCh
 func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) error) (warnings []fleet.Warning, _ error) {
 	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 		result, rejection := Preview(ctx, api, changes, true)
-		if warnings = SideEffects(result.Consequences); rejection == nil {
+		warnings = SideEffects(result.Consequences)
+		if rejection == nil {
 			return nil
 		}
-		if _, err := Preview(ctx, api, changes, false); fleet.KindOf(err) == fleet.NotFound { // older voters have no preview
+
+		// Ask again without the check, to tell a rejected change from older voters that have no preview.
+		if _, err := Preview(ctx, api, changes, false); fleet.KindOf(err) == fleet.NotFound {
 			warnings = []fleet.Warning{{Message: "cannot check what this change stops or narrows: " + err.Error()}}
 			return nil
 		}
 		return rejection
 	}
+
 	_, err := api.Review(client.WithReviewer(ctx, review), do)
 	return warnings, err
 }
@@ -89,7 +101,12 @@ func Warnings(ctx context.Context, api *client.Client) (*fleet.WarningList, erro
 	if s == nil {
 		return nil, err
 	}
-	return &fleet.WarningList{Warnings: append([]fleet.Warning{}, s.Warnings...), Silenced: s.Silenced, Silences: s.Silences, FleetWide: true}, err
+	return &fleet.WarningList{
+		Warnings:  append([]fleet.Warning{}, s.Warnings...),
+		Silenced:  s.Silenced,
+		Silences:  s.Silences,
+		FleetWide: true,
+	}, err
 }
 
 // ParseCode returns the code of a warning, which can be typed in any letter case.
@@ -103,17 +120,21 @@ func ParseCode(text string) (string, error) {
 
 // IndirectEffects returns what removing operators does to work other than their dependents, such
 // as a window that needs their grant or approval, and what remains of theirs.
-func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName, dependents []fleet.Dependent) ([]fleet.Consequence, error) {
+func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName,
+	dependents []fleet.Dependent) ([]fleet.Consequence, error) {
 	var changes []fleet.ProposedChange
 	for _, name := range names {
 		body, _ := json.Marshal(fleet.DeleteOperatorRequest{Name: string(name)}) // a string always encodes
 		changes = append(changes, fleet.ProposedChange{Operation: ops.DeleteOperator.Name, Body: body})
 	}
+
 	result, err := Preview(ctx, api, changes, false)
 	if fleet.UnknownOperation.In(err) {
 		err = nil
 	}
+
 	return slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool {
-		return c.Effect != fleet.EffectWarns && slices.ContainsFunc(dependents, func(d fleet.Dependent) bool { return d.Type == c.Type && d.Name == c.Name })
+		isDependent := slices.ContainsFunc(dependents, func(d fleet.Dependent) bool { return d.Type == c.Type && d.Name == c.Name })
+		return isDependent && c.Effect != fleet.EffectWarns
 	}), err
 }
