@@ -21,22 +21,35 @@ var ErrOldVoters = errors.New("the voters need an upgrade")
 // document.NeedsUpgrade. Other errors are returned unchanged.
 func explainOldVoters(body []byte, err error) error {
 	var rejected *fleet.Error
-	var req ssm.SendCommandRequest
-	if !errors.As(err, &rejected) || rejected.Kind != fleet.Invalid && rejected.Kind != fleet.NotFound || json.Unmarshal(body, &req) != nil {
+	if !errors.As(err, &rejected) {
 		return err
 	}
+	if rejected.Kind != fleet.Invalid && rejected.Kind != fleet.NotFound {
+		return err
+	}
+	var req ssm.SendCommandRequest
+	if json.Unmarshal(body, &req) != nil {
+		return err
+	}
+
 	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
-		return oldVoters("InvalidParameters", "this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
+		return oldVoters("InvalidParameters",
+			"this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
 	}
 	if strings.Contains(rejected.Message, "PackedInstanceIds") && rejected.Code != "InvalidTarget" {
 		return fleet.Errorf(fleet.Invalid, "the voters run a release in which one command can list at most %d hosts", entry.MaxTargetNodes).
 			WithHint("select fewer hosts, or upgrade the voters: fleet upgrade --help")
 	}
+
 	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
-	d, unreadable := document.Parse(content)
-	if !ok || unreadable != nil {
+	if !ok {
 		return err
 	}
+	d, unreadable := document.Parse(content)
+	if unreadable != nil {
+		return err
+	}
+
 	old := strings.Contains(rejected.Message, "the request asks for "+req.DocumentHash) ||
 		strings.Contains(rejected.Message, `there is no document "`+req.DocumentName+`"`)
 	for name := range d.Parameters {
