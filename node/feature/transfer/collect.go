@@ -24,23 +24,32 @@ func (p *Part) collect(ctx context.Context, t *runcmd.Task, o *Order) error {
 	if err != nil {
 		return fmt.Errorf("the client did not connect: %w", err)
 	}
-	files, s := &offer{uplink: &Uplink{Rate: o.Rate}, omitted: &omissions{}}, &Source{collected: true}
+
+	files := &offer{uplink: &Uplink{Rate: o.Rate}, omitted: &omissions{}}
+	s := &Source{collected: true}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var scanning sync.WaitGroup
 	defer scanning.Wait()
 	defer cancel()
 	scanning.Go(func() {
 		err := s.scan(ctx, s.expand(o.Sources), func(_, _ int64) {})
-		files.update(func() { files.m, files.content, files.err = s.Manifest, s, err })
+		files.update(func() {
+			files.m = s.Manifest
+			files.content = s
+			files.err = err
+		})
 	})
 	if err := files.serve(ctx, conn, func(int64) {}); err != nil {
 		return err
 	}
-	if scanning.Wait(); files.err == nil {
-		fmt.Fprintf(t.Stdout, "files: %d, bytes: %d, sent: %d\n", s.Files, s.Size, files.uplink.Sent.Load())
-		return files.omitted.err(s.Manifest)
+
+	scanning.Wait()
+	if files.err != nil {
+		return files.err
 	}
-	return files.err
+	fmt.Fprintf(t.Stdout, "files: %d, bytes: %d, sent: %d\n", s.Files, s.Size, files.uplink.Sent.Load())
+	return files.omitted.err(s.Manifest)
 }
 
 // expand replaces patterns with their matches. As in a shell, a pattern without any stays as it is.
@@ -50,16 +59,20 @@ func (s *Source) expand(sources []string) (paths []string) {
 		var matches []string
 		if _, err := os.Lstat(source); err != nil {
 			matches, _ = filepath.Glob(foldPattern(source)) // an invalid pattern has no matches
+
+			// As in a shell, a hidden file matches only a pattern that starts with a dot.
 			matches = slices.DeleteFunc(matches, func(match string) bool {
 				return strings.HasPrefix(filepath.Base(match), ".") && !strings.HasPrefix(filepath.Base(source), ".")
 			})
 		}
+
+		fixed := fixedFolder(source)
 		for _, match := range matches {
-			fixed, _ := filepath.Split(source[:max(0, strings.IndexAny(source, "*?["))])
 			if below, err := filepath.Rel(fixed, filepath.Dir(match)); err == nil && below != "." {
 				s.parents[match] = strings.Split(below, string(filepath.Separator))
 			}
 		}
+
 		if len(matches) == 0 {
 			matches = []string{source}
 		}
@@ -68,13 +81,25 @@ func (s *Source) expand(sources []string) (paths []string) {
 	return paths
 }
 
+// fixedFolder returns the folders before a pattern's first wildcard, or "" if it has none.
+func fixedFolder(pattern string) string {
+	wildcard := strings.IndexAny(pattern, "*?[")
+	if wildcard < 0 {
+		return ""
+	}
+	folder, _ := filepath.Split(pattern[:wildcard])
+	return folder
+}
+
 // foldPattern makes a pattern ignore case on Windows, except inside brackets.
 func foldPattern(pattern string) string {
 	if runtime.GOOS != "windows" || !strings.ContainsAny(pattern, "*?[") {
 		return pattern
 	}
-	fixed, _ := filepath.Split(pattern[:max(0, strings.IndexAny(pattern, "*?["))])
-	return fixed + regexp.MustCompile(`\[[^]]*]|\pL`).ReplaceAllStringFunc(pattern[len(fixed):], func(s string) string {
+
+	fixed := fixedFolder(pattern)
+	classOrLetter := regexp.MustCompile(`\[[^]]*]|\pL`)
+	return fixed + classOrLetter.ReplaceAllStringFunc(pattern[len(fixed):], func(s string) string {
 		if s[0] == '[' {
 			return s
 		}
@@ -123,7 +148,8 @@ type Collected struct {
 
 // Collect receives a host's files into the folder name of parent, and closes conn. Whatever the
 // host sends, nothing outside that folder changes, and no link points out of it.
-func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, progress func(present, total int64)) (c Collected, err error) {
+func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
+	progress func(present, total int64)) (c Collected, err error) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	m, err := fetchManifest(conn, "", fleet.Digest{})
@@ -137,7 +163,10 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 		if m.Files == 1 && (e.Kind == kindFile || e.Kind == kindLink) {
 			c.OnlyFile = e.Path
 		}
-		if e.Mode = e.Mode&0o755 | 0o400; e.Kind == kindLink && leavesFolder(e.Target) {
+
+		// The host is not trusted to set special bits, or to let others write. The owner can always read.
+		e.Mode = e.Mode&0o755 | 0o400
+		if e.Kind == kindLink && leavesFolder(e.Target) {
 			return c, fmt.Errorf("the host sent the symbolic link %.100q, which leaves its folder", e.Path)
 		}
 	}
@@ -163,6 +192,7 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 		progress(present, m.Size)
 	})
 	d.omitted = &omissions{}
+
 	if err = d.survey(ctx, nil); err == nil {
 		err = d.prepare(ctx)
 	}
@@ -172,8 +202,10 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string, p
 	if err == nil {
 		err = d.commit(ctx)
 	}
+
 	c.Changed = d.changed
-	if d.close(err); err == nil {
+	d.close(err)
+	if err == nil {
 		_ = ask(conn, &request{Done: true}) // the files are stored either way
 		err = d.omitted.err(m)
 	}
