@@ -32,10 +32,12 @@ func (e *CLI) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *
 	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
 		level = slog.LevelInfo // already validated by config
 	}
+
 	form := logging.Form(cfg.Log.Format)
 	if form == logging.Text && logging.ToJournal(e.Err, e.Getenv) {
 		form = logging.Journal
 	}
+
 	levels := logging.NewLevels(level)
 	if events != nil {
 		return logging.NewEvents(events, levels), levels
@@ -63,35 +65,45 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Service.Define("install and start the service, or restart it if it is running"),
 			opt.Force.Define("with --service: " + replaceUsage),
 		}, hostFlags()),
-	}, 0, 0, func(c *cli.Context) error {
-		if !opt.Service.Get(c) {
-			// Load the configuration under supervision, so that errors reach the service manager's log.
-			return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
-				cfg, err := e.HostConfig(c)
-				if err != nil {
-					return err
-				}
-				return e.runAgent(ctx, cfg, notify)
-			})
-		}
+	}, 0, 0, e.agent)
+}
+
+func (e *CLI) agent(c *cli.Context) error {
+	if opt.Service.Get(c) {
+		return e.installService(c)
+	}
+
+	// Load the configuration under supervision, so that errors reach the service manager's log.
+	return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
 		cfg, err := e.HostConfig(c)
 		if err != nil {
 			return err
 		}
-		if _, _, err := enrol.OpenDir(cfg.DataDir); err != nil {
-			return err
-		}
-		if err := e.checkCopy(c.Context, cfg); err != nil {
-			return err
-		}
-		p, err := e.PlanService(c, cfg)
-		if err != nil {
-			return err
-		}
-		e.Sent = true
-		e.IgnoreBrokenPipe()
-		return e.startAfterEnroll(c, cfg, p)
+		return e.runAgent(ctx, cfg, notify)
 	})
+}
+
+// installService installs and starts the service of an enrolled host, or restarts it.
+func (e *CLI) installService(c *cli.Context) error {
+	cfg, err := e.HostConfig(c)
+	if err != nil {
+		return err
+	}
+	if _, _, err := enrol.OpenDir(cfg.DataDir); err != nil {
+		return err
+	}
+	if err := e.checkCopy(c.Context, cfg); err != nil {
+		return err
+	}
+
+	plan, err := e.PlanService(c, cfg)
+	if err != nil {
+		return err
+	}
+
+	e.Sent = true
+	e.IgnoreBrokenPipe()
+	return e.startAfterEnroll(c, cfg, plan)
 }
 
 // runAgent runs the agent until ctx is done or the agent fails. If this machine is a clone of
@@ -103,10 +115,12 @@ func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 		if _, _, err := enrol.OpenDir(cfg.DataDir); !enrol.IsCopy(err) {
 			return reason
 		}
+
 		log, _ := e.logger(cfg, notify.Events())
 		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
 		logIfFailed := logNotifyError(log)
 		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
+
 		for enrol.IsCopy(reason) || errors.Is(reason, enrol.ErrNotEnrolled) {
 			if !sleep.For(ctx, time.Second) {
 				return nil
@@ -131,39 +145,71 @@ func logNotifyError(log *slog.Logger) func(error) {
 	}
 }
 
+// nodeConfig translates the host configuration into the node's, and opens the cgroups.
+func (e *CLI) nodeConfig(cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
+	limits, err := cfg.Limits(process.TotalMemory())
+	if err != nil {
+		return node.Config{}, err
+	}
+	signers, err := cfg.UpgradeSigners()
+	if err != nil {
+		return node.Config{}, err
+	}
+
+	auditors, required, err := cfg.Auditors()
+	if err != nil {
+		return node.Config{}, err
+	}
+	policy := rendezvous.Policy{Auditors: auditors, Required: required}
+	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
+	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
+
+	cgroups := process.OpenCgroups()
+	return node.Config{
+		DataDir:        cfg.DataDir,
+		Listen:         cfg.Listen,
+		Advertise:      cfg.Advertise,
+		Socket:         cfg.Socket,
+		Metrics:        cfg.Metrics,
+		Version:        e.Version,
+		Parameters:     cfg.ParametersAddress(),
+		AskFrom:        cfg.AskFromHosts(),
+		DiskBudget:     cfg.Budget(),
+		AuditRetention: cfg.Retention(),
+		Logger:         log,
+		Levels:         levels,
+		Keeper:         e.upgradeManager,
+		Signers:        signers,
+		Sessions:       policy,
+		Inventory:      cfg.InventoryDir(),
+		Cgroups:        cgroups,
+		Outlive:        e.HasKeeper && cgroups.Outlive(),
+		Restart:        e.HasKeeper,
+		Limits:         process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
+		At:             failpoints(),
+		Direct:         direct(),
+		Settings:       cfg.Settings(),
+		InhibitorWait:  cfg.InhibitorDelay(),
+	}, nil
+}
+
+// runHost starts the node, and reports its state to the service manager until it stops.
 func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
 	e.Sent = true
 	log, levels := e.logger(cfg, notify.Events())
 	logIfFailed := logNotifyError(log)
 	started := sync.OnceFunc(notify.Starting(logIfFailed))
 	defer started()
-	limits, err := cfg.Limits(process.TotalMemory())
+
+	nodeConfig, err := e.nodeConfig(cfg, log, levels)
 	if err != nil {
 		return err
 	}
-	signers, err := cfg.UpgradeSigners()
+	n, err := node.New(nodeConfig)
 	if err != nil {
 		return err
 	}
-	auditors, required, err := cfg.Auditors()
-	if err != nil {
-		return err
-	}
-	policy := rendezvous.Policy{Auditors: auditors, Required: required}
-	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
-	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
-	cgroups := process.OpenCgroups()
-	n, err := node.New(node.Config{
-		DataDir: cfg.DataDir, Listen: cfg.Listen, Advertise: cfg.Advertise, Socket: cfg.Socket, Metrics: cfg.Metrics, Version: e.Version,
-		Parameters: cfg.ParametersAddress(),
-		AskFrom:    cfg.AskFromHosts(), DiskBudget: cfg.Budget(), AuditRetention: cfg.Retention(), Logger: log, Levels: levels,
-		Keeper: e.upgradeManager, Signers: signers, Sessions: policy, Inventory: cfg.InventoryDir(),
-		Cgroups: cgroups, Outlive: e.HasKeeper && cgroups.Outlive(), Restart: e.HasKeeper, Limits: process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
-		At: failpoints(), Direct: direct(), Settings: cfg.Settings(), InhibitorWait: cfg.InhibitorDelay(),
-	})
-	if err != nil {
-		return err
-	}
+
 	stop := func() error {
 		logIfFailed(notify.Stopping())
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
@@ -173,13 +219,18 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	if err := n.Start(ctx); err != nil {
 		return errors.Join(err, stop())
 	}
+
 	status := n.LocalStatus()
-	log.Info("agent started", "version", e.Version, "commit", e.Commit, "fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
-		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket, "containment", cgroups, "next", nextStep(cfg))
+	log.Info("agent started", "version", e.Version, "commit", e.Commit,
+		"fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
+		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket,
+		"containment", nodeConfig.Cgroups, "next", nextStep(cfg))
 	started()
+
 	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the
 	// service manager to restart it.
 	logIfFailed(notify.Ready("waiting for a voter"))
+
 	var alive <-chan time.Time
 	if every := notify.Interval(); every > 0 {
 		ticker := time.NewTicker(every)
@@ -188,6 +239,7 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	}
 	trim := time.NewTicker(heap.TrimEvery)
 	defer trim.Stop()
+
 	ready := n.Ready()
 	for {
 		select {

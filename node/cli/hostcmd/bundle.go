@@ -33,6 +33,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		},
 	}, 0, 0, func(c *cli.Context) error {
 		b := doctor.Collect(c.Context, e.bundleOptions(c))
+
 		host, err := e.Hostname()
 		if err != nil || fleet.CheckNodeName(host) != nil {
 			host = "host"
@@ -41,6 +42,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		if err := e.writeFile(path, func(w io.Writer) error { return b.Write(w, e.Now()) }); err != nil {
 			return err
 		}
+
 		for _, problem := range b.Missing {
 			fmt.Fprintf(e.Err, "not included: %s\n", kit.EscapeCell(problem))
 		}
@@ -51,9 +53,17 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 func (e *CLI) bundleOptions(c *cli.Context) doctor.BundleOptions {
 	o := doctor.BundleOptions{
 		Sources:     config.Sources{Getenv: e.Getenv, Flags: map[string]string{}},
-		Credentials: e.CredentialDir(), Socket: e.Getenv("FLEET_SOCKET"), Manager: e.Manager,
-		Version: versionResult{Version: e.Version, Commit: e.Commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH},
+		Credentials: e.CredentialDir(),
+		Socket:      e.Getenv("FLEET_SOCKET"),
+		Manager:     e.Manager,
+		Version: versionResult{
+			Version:  e.Version,
+			Commit:   e.Commit,
+			Go:       runtime.Version(),
+			Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		},
 	}
+
 	o.Sources.File, _ = e.configFile(c) // without a working directory, there is no file to read
 	if dir, err := filepath.Abs(opt.DataDir.Get(c)); err == nil && opt.DataDir.Get(c) != "" {
 		o.Sources.Flags["data-dir"] = dir

@@ -57,9 +57,11 @@ func (e *CLI) configShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r := configResult{File: cfg.File(), Values: cfg.Values(), Problems: cfg.Problems()}
 	var warnings []fleet.Warning
 	r.Running, warnings = setup.CompareWithAgent(c.Context, cfg)
+
 	keys := operator.Map(r.Values, func(v config.Value) string { return v.Key })
 	err = e.Print(c, kit.Result{Value: r, Names: keys, Table: func(w io.Writer) {
 		t := kit.NewTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
@@ -78,9 +80,11 @@ func (e *CLI) configShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	e.WarningLines(warnings)
 	if err := cfg.Validate(); err != nil {
-		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("correct the values listed; the agent does not start with an invalid configuration")
+		return fleet.Errorf(fleet.KindOf(err), "%w", err).
+			WithHint("correct the values listed; the agent does not start with an invalid configuration")
 	}
 	return nil
 }

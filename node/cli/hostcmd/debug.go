@@ -52,6 +52,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		if err != nil {
 			return err
 		}
+
 		t := kit.NewTable("COMPONENT", "LEVEL", "UNTIL")
 		var names []string
 		for _, l := range levels.Levels {
@@ -70,13 +71,16 @@ func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 		}
 		return e.Local(c).LogLevels(c.Context)
 	}
+
 	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: opt.Component.Get(c)}
 	d, err := opt.For.Duration(c)
 	if err != nil {
 		return nil, err
 	}
 	req.Seconds = d.Seconds()
-	switch known := []string{"debug", "info", "warn", "error"}; {
+
+	known := []string{"debug", "info", "warn", "error"}
+	switch {
 	case req.Level == "default" && (d > 0 || req.Component != ""):
 		return nil, kit.Usagef("\"default\" resets every component and has no time limit").WithHint("omit --for and --component")
 	case req.Level == "default":
@@ -90,6 +94,7 @@ func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 	case d > 24*time.Hour:
 		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", opt.For.Get(c))
 	}
+
 	e.Sent = true
 	return e.Local(c).SetLogLevel(c.Context, req)
 }
@@ -118,8 +123,10 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {
-			return kit.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
+			known := slices.Sorted(maps.Keys(profiles))
+			return kit.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(known, ", "))
 		}
+
 		d, err := opt.For.Duration(c)
 		if err != nil {
 			return err
@@ -133,6 +140,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		case d == 0:
 			d = 10 * time.Second
 		}
+
 		query := url.Values{}
 		if timed {
 			query.Set("seconds", fmt.Sprint(max(1, int(d.Seconds()))))
@@ -154,6 +162,7 @@ func (e *CLI) writeFile(path string, write func(io.Writer) error) (err error) {
 		}
 		return fleet.Errorf(fleet.Invalid, "%w", err)
 	}
+
 	if err := errors.Join(write(f), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}

@@ -56,10 +56,12 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 			voters = 1
 		}
 	}
+
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(opt.LogLevel.Get(c))); err != nil {
 		return kit.UnknownValue("--log-level", opt.LogLevel.Get(c), "debug", "info", "warn", "error")
 	}
+
 	dir := opt.Dir.Get(c)
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "fleet-dev-"); err != nil {
@@ -71,11 +73,13 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return fmt.Errorf("--dir: %w", err)
 	}
+
 	log, _ := e.logger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
 	}
+
 	if e.HasKeeper && opt.Nodes.Get(c) >= forkerFrom {
 		stop, err := process.UseForker()
 		if err != nil {
@@ -83,8 +87,15 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		}
 		defer stop()
 	}
+
 	options := devfleet.Options{
-		Dir: dir, Nodes: opt.Nodes.Get(c), Quorum: voters, Version: e.Version, Logger: log, Inventory: true, Auditors: []age.Recipient{auditor.Recipient()},
+		Dir:        dir,
+		Nodes:      opt.Nodes.Get(c),
+		Quorum:     voters,
+		Version:    e.Version,
+		Logger:     log,
+		Inventory:  true,
+		Auditors:   []age.Recipient{auditor.Recipient()},
 		Parameters: e.Getenv("FLEET_PARAMETERS"),
 		Progress:   func(line string) { fmt.Fprintln(e.Err, line) },
 	}
@@ -98,6 +109,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		defer cancel()
 		err = errors.Join(err, f.Stop(within))
 	}()
+
 	env, err := f.WriteEnv()
 	if err != nil {
 		return err
@@ -105,6 +117,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 	if err := private.Replace(filepath.Join(dir, "auditor.key"), []byte(auditor.String()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("save the auditor key: %w", err)
 	}
+
 	fmt.Fprintf(e.Out, `%s, %s. In another terminal:
 
   . %s
@@ -113,6 +126,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 
 Ctrl-C here stops it.
 `, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), env)
+
 	<-c.Context.Done()
 	fmt.Fprintln(e.Err, "stopping")
 	return nil

@@ -74,7 +74,11 @@ func (e *CLI) doctor(c *cli.Context) error {
 			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
 		}
 	}
-	err = e.Print(c, kit.Result{Value: struct{ Findings []doctor.Finding }{findings}, Names: names, Table: func(w io.Writer) { e.findings(w, findings) }})
+	err = e.Print(c, kit.Result{
+		Value: struct{ Findings []doctor.Finding }{findings},
+		Names: names,
+		Table: func(w io.Writer) { e.findings(w, findings) },
+	})
 	if err == nil && len(names) > 0 {
 		return kit.ExitError(kit.ExitFailed)
 	}
@@ -153,6 +157,7 @@ func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
 			at = f.Host
 			fmt.Fprintf(w, "%s\n", kit.EscapeCell(at))
 		}
+
 		mark := e.Paint(e.OutTTY, kit.Green, "ok")
 		switch f.State {
 		case doctor.Problem:
@@ -164,11 +169,13 @@ func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
 		case doctor.Skipped:
 			mark = "skipped"
 		}
+
 		fmt.Fprintf(w, "  %-9s  %s: %s\n", f.Check, mark, kit.EscapeCell(f.Text))
 		if f.Remedy != "" {
 			fmt.Fprintf(w, "  %-9s  -> %s\n", "", kit.EscapeCell(f.Remedy))
 		}
 	}
+
 	fmt.Fprintf(e.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
 }
 
@@ -177,6 +184,7 @@ func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.Joi
 	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
 		return
 	}
+
 	fmt.Fprintf(e.Err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
 	var problems []doctor.Finding
 	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {

@@ -30,14 +30,19 @@ func (e *CLI) Guard(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	form := logging.Text
 	if logging.ToJournal(e.Err, e.Getenv) {
 		form = logging.Journal
 	}
+
 	notify := service.NewNotifier(e.Getenv)
 	g := upgrade.Guard{
-		DataDir: dir, Manager: keeper, Now: e.Now, Ready: func() error { return notify.Ready("guarding") },
-		Log: logging.New(e.Err, form, logging.NewLevels(0)),
+		DataDir: dir,
+		Manager: keeper,
+		Now:     e.Now,
+		Ready:   func() error { return notify.Ready("guarding") },
+		Log:     logging.New(e.Err, form, logging.NewLevels(0)),
 	}
 	return g.Run(ctx)
 }

@@ -1,6 +1,7 @@
 package hostcmd
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -45,10 +46,12 @@ func enrolFlags() []cli.Flag {
 
 // checkService plans the service installation. It returns nil with --foreground or --enroll-only.
 func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
-	switch foreground, only := opt.Foreground.Get(c), opt.EnrollOnly.Get(c); {
-	case foreground && only:
+	foreground := opt.Foreground.Get(c)
+	enrollOnly := opt.EnrollOnly.Get(c)
+	switch {
+	case foreground && enrollOnly:
 		return nil, kit.Usagef("--foreground cannot be used with --enroll-only")
-	case foreground || only:
+	case foreground || enrollOnly:
 		return nil, nil
 	}
 	return e.PlanService(c, cfg)
@@ -57,33 +60,51 @@ func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 // resume completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
 func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
-	if name := opt.NodeName.Get(c); name != "" && name != f.NodeName && enrol.Moved(cfg.DataDir, e.Now()) {
-		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine", name, cfg.DataDir, f.NodeName).
+	name := opt.NodeName.Get(c)
+	nameDiffers := name != "" && name != f.NodeName
+	if nameDiffers && enrol.Moved(cfg.DataDir, e.Now()) {
+		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine",
+			name, cfg.DataDir, f.NodeName).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
+
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(f.Name), f.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  enrolled already\n", kit.EscapeCell(f.NodeName), f.Node)
-	if name := opt.NodeName.Get(c); name != "" && name != f.NodeName {
-		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),
-			Remedy: fmt.Sprintf("fleet node rename %s %s", f.Node, name)}})
+	if nameDiffers {
+		e.WarningLines([]fleet.Warning{{
+			Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),
+			Remedy:  fmt.Sprintf("fleet node rename %s %s", f.Node, name),
+		}})
 	}
-	if !opt.Foreground.Get(c) && !opt.EnrollOnly.Get(c) {
-		if manager, err := e.Manager(); err == nil {
-			service, err := manager.Status(c.Context)
-			local, lerr := client.OpenLocal(cfg.Socket).Status(c.Context)
-			if err == nil && lerr == nil && service.Running && local.InstanceId == f.Node && local.QuorumReachable {
-				fmt.Fprintln(e.Out, e.Wording("service     runs: there is nothing left to do", "service     already running"))
-				e.warnOfHost(c.Context, cfg)
-				return nil
-			}
-		}
+
+	wantsService := !opt.Foreground.Get(c) && !opt.EnrollOnly.Get(c)
+	if wantsService && e.serviceReady(c.Context, cfg, f.Node) {
+		fmt.Fprintln(e.Out, e.Wording("service     runs: there is nothing left to do", "service     already running"))
+		e.warnOfHost(c.Context, cfg)
+		return nil
 	}
+
 	plan, err := e.checkService(c, cfg)
 	if err != nil {
 		return err
 	}
 	e.startHint(c, cfg)
 	return e.startAfterEnroll(c, cfg, plan)
+}
+
+// serviceReady reports whether the service is running as host id and can reach the quorum.
+func (e *CLI) serviceReady(ctx context.Context, cfg *config.Config, id fleet.NodeID) bool {
+	manager, err := e.Manager()
+	if err != nil {
+		return false
+	}
+
+	unit, unitErr := manager.Status(ctx)
+	agent, agentErr := client.OpenLocal(cfg.Socket).Status(ctx)
+	if unitErr != nil || agentErr != nil {
+		return false
+	}
+	return unit.Running && agent.InstanceId == id && agent.QuorumReachable
 }
 
 // locations prints where the host keeps its files.
@@ -127,11 +148,14 @@ func (e *CLI) HostConfig(c *cli.Context) (*config.Config, error) {
 // configSources returns the file, environment and flags that configure this host.
 func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
-	for _, name := range kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket, opt.LogLevel, opt.LogFormat, opt.DiskBudget) {
+	overrides := kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket,
+		opt.LogLevel, opt.LogFormat, opt.DiskBudget)
+	for _, name := range overrides {
 		if c.IsSet(name) {
 			given[name] = c.String(name)
 		}
 	}
+
 	for _, name := range []string{"data-dir", "socket"} {
 		if given[name] == "" {
 			continue
@@ -142,21 +166,29 @@ func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 		}
 		given[name] = abs
 	}
+
 	return config.Sources{
-		File: kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile), FileRequired: opt.Config.Get(c) != "",
-		Getenv: e.Getenv, Flags: given,
+		File:         kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile),
+		FileRequired: opt.Config.Get(c) != "",
+		Getenv:       e.Getenv,
+		Flags:        given,
 	}, nil
 }
 
 // AgentHint returns the command line that runs the agent with this configuration.
 func AgentHint(c *cli.Context, cfg *config.Config) string {
-	words := []string{"fleet", "agent"}
-	for _, f := range [][2]string{
-		{"config", opt.Config.Get(c)}, {"data-dir", cfg.DataDir}, {"listen", cfg.Listen}, {"advertise", cfg.Advertise},
+	flags := []struct{ name, value string }{
+		{"config", opt.Config.Get(c)},
+		{"data-dir", cfg.DataDir},
+		{"listen", cfg.Listen},
+		{"advertise", cfg.Advertise},
 		{"socket", cfg.Socket},
-	} {
-		if c.IsSet(f[0]) {
-			words = append(words, "--"+f[0], f[1])
+	}
+
+	words := []string{"fleet", "agent"}
+	for _, flag := range flags {
+		if c.IsSet(flag.name) {
+			words = append(words, "--"+flag.name, flag.value)
 		}
 	}
 	return strings.Join(words, " ")

@@ -57,22 +57,15 @@ func (e *CLI) init(c *cli.Context) error {
 	if runtime.GOOS != "linux" {
 		e.WarningLines([]fleet.Warning{platforms.OfVoter("this host")})
 	}
+
 	e.IgnoreBrokenPipe()
 	if err := e.checkCopy(c.Context, cfg); err != nil {
 		return err
 	}
 	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
-		key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
-		switch {
-		case f.Name != opts.Name:
-		case errors.Is(err, fs.ErrNotExist): // normal once the root key has been moved offline
-			fmt.Fprintf(e.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
-			return e.resume(c, cfg, f)
-		case err == nil && key.Fleet == f.Fleet:
-			return e.resume(c, cfg, f)
-		}
-		return f.AlreadyEnrolledError(cfg.DataDir)
+		return e.initAgain(c, cfg, opts, f)
 	}
+
 	if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
 		return err
 	}
@@ -83,13 +76,15 @@ func (e *CLI) init(c *cli.Context) error {
 	if opts.Advertise, err = setup.Advertise(c.Context, cfg, setup.DefaultRoute...); err != nil {
 		return err
 	}
+
 	plan, err := e.checkService(c, cfg)
-	if err == nil {
-		err = e.preflight(c, cfg, plan)
-	}
 	if err != nil {
 		return err
 	}
+	if err := e.preflight(c, cfg, plan); err != nil {
+		return err
+	}
+
 	if opt.Passphrase.Get(c) || e.Getenv(kit.PassphraseFile) != "" {
 		if opts.Passphrase, err = e.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
 			return err
@@ -99,6 +94,7 @@ func (e *CLI) init(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	e.Sent = true
 	e.describeInit(c, cfg, opts, r, plan)
 	err = e.startAfterEnroll(c, cfg, plan)
@@ -106,6 +102,20 @@ func (e *CLI) init(c *cli.Context) error {
 		e.warnOneVoter(r.NodeName)
 	}
 	return err
+}
+
+// initAgain handles init on an enrolled host. It continues only if opts describe the same fleet.
+func (e *CLI) initAgain(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
+	key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
+	switch {
+	case enrolled.Name != opts.Name:
+		return enrolled.AlreadyEnrolledError(cfg.DataDir)
+	case errors.Is(err, fs.ErrNotExist): // normal once the root key has been moved offline
+		fmt.Fprintf(e.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
+	case err != nil || key.Fleet != enrolled.Fleet:
+		return enrolled.AlreadyEnrolledError(cfg.DataDir)
+	}
+	return e.resume(c, cfg, enrolled)
 }
 
 func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
@@ -120,6 +130,7 @@ func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 		return nil, kit.Usagef("--root-key is required").
 			WithHint("use --root-key FILE, preferably on removable media; you need the key to add, remove or recover voters")
 	}
+
 	credential := kit.Opt.Credential.Get(c)
 	if credential == "" {
 		dir := e.CredentialDir()
@@ -128,9 +139,13 @@ func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 		}
 		credential = filepath.Join(dir, name)
 	}
+
 	return &enrol.InitOptions{
-		Name: name, RootKeyPath: kit.Opt.RootKey.Get(c), CredentialPath: credential,
-		Operator: fleet.OperatorName(opt.Operator.Get(c)), Now: e.Now,
+		Name:           name,
+		RootKeyPath:    kit.Opt.RootKey.Get(c),
+		CredentialPath: credential,
+		Operator:       fleet.OperatorName(opt.Operator.Get(c)),
+		Now:            e.Now,
 	}, nil
 }
 
@@ -138,12 +153,14 @@ func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitO
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
 	e.otherAddresses(cfg, opts.Advertise, p)
+
 	fmt.Fprintf(e.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
 	fmt.Fprintf(e.Out, e.Wording("credential  %s   yours: operator %q, may do everything\n",
 		"credential  %s   for operator %q, with all permissions\n"), e.Tilde(r.CredentialPath), opts.Operator)
 	fmt.Fprintf(e.Out, e.Wording("            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
 		"            root on this host can use it; to prevent that, import it on your own machine (fleet login --key-file FILE), then run here: rm %s\n"),
 		e.Tilde(r.CredentialPath))
+
 	e.locations(cfg, p)
 	e.startHint(c, cfg)
 	if p == nil {
@@ -158,6 +175,7 @@ func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
 	if len(others) == 0 {
 		return
 	}
+
 	other := "run the agent with --advertise " + others[0]
 	if p != nil {
 		restart, _ := p.Manager.Commands()

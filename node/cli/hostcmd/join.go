@@ -72,64 +72,106 @@ func (e *CLI) join(c *cli.Context) error {
 	if opt.Rejoin.Get(c) {
 		return e.rejoin(c)
 	}
-	if arg := c.Args().First(); c.NArg() == 1 && len(arg) < 64 && !identity.IsJoinToken(arg) && !identity.IsActivationCode(arg) {
-		if _, err := os.Stat(arg); err == nil {
-			return kit.Usagef("fleet join takes no arguments").WithHint("to read the token from that file, run: fleet join --token-file %s", kit.ShellWord(arg))
-		}
-		return kit.Usagef("fleet join takes no address or host name: the join token contains the addresses").
-			WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
-	}
 	if c.Args().Present() {
-		// Do not print the argument: it may be a token.
-		return kit.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
-			"where every user of this host can see it").
-			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
+		return joinArgumentError(c.Args())
 	}
 	cfg, err := e.HostConfig(c)
 	if err != nil {
 		return err
 	}
+
 	e.IgnoreBrokenPipe()
 	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
 		return e.Token(opt.TokenFile.Get(c), opt.ActivationID.Get(c))
 	})
 	hasToken := opt.TokenFile.Get(c) != "" || e.Getenv("FLEET_TOKEN") != ""
-	if err := e.checkCopy(c.Context, cfg); enrol.IsCopy(err) && (hasToken || e.InTTY) && !enrol.HasLog(cfg.DataDir) {
-		e.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
-	} else if err != nil {
-		return err
-	}
-	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
-		if !hasToken {
-			if f.Alone(cfg.DataDir) { // the user probably ran init on every host
-				e.WarningLines([]fleet.Warning{{Message: "nothing was joined: this host has a fleet of its own, " + f.Name, Remedy: strings.ReplaceAll(fleet.HintOf(f.AlreadyEnrolledError(cfg.DataDir)), "\n", " ")}})
-			}
-			return e.resume(c, cfg, f)
-		}
-		token, err := readToken()
-		if errors.Is(err, fs.ErrNotExist) {
-			return e.resume(c, cfg, f)
-		} else if err != nil {
-			return fleet.Errorf(fleet.Conflict, "%v; %w", f.AlreadyEnrolledError(cfg.DataDir), err)
-		}
-		removed, err := e.wasRemoved(c.Context, cfg, token)
-		if err != nil {
+
+	if err := e.checkCopy(c.Context, cfg); err != nil {
+		canReadToken := hasToken || e.InTTY
+		if !enrol.IsCopy(err) || !canReadToken || enrol.HasLog(cfg.DataDir) {
 			return err
 		}
-		if !removed {
-			if root := f.Root(); token.Root != fleet.Sum(root[:]) {
-				return f.AlreadyEnrolledError(cfg.DataDir)
-			}
-			return e.resume(c, cfg, f)
-		}
+		e.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
 	}
-	plan, err := e.checkService(c, cfg)
-	if err == nil {
-		err = e.preflight(c, cfg, plan)
+
+	enrolled, err := enrol.Enrolled(cfg.DataDir)
+	if err != nil || enrolled == nil {
+		return e.joinAsNew(c, cfg, readToken)
 	}
+	if hasToken {
+		return e.joinAgain(c, cfg, enrolled, readToken)
+	}
+
+	if enrolled.Alone(cfg.DataDir) { // the user probably ran init on every host
+		hint := fleet.HintOf(enrolled.AlreadyEnrolledError(cfg.DataDir))
+		e.WarningLines([]fleet.Warning{{
+			Message: "nothing was joined: this host has a fleet of its own, " + enrolled.Name,
+			Remedy:  strings.ReplaceAll(hint, "\n", " "),
+		}})
+	}
+	return e.resume(c, cfg, enrolled)
+}
+
+// joinArgumentError explains what to use instead of the arguments that were passed to join.
+func joinArgumentError(args cli.Args) error {
+	const suspiciousLength = 64
+
+	arg := args.First()
+	mayBeToken := len(arg) >= suspiciousLength || identity.IsJoinToken(arg) || identity.IsActivationCode(arg)
+	if args.Len() > 1 || mayBeToken {
+		// Do not print the argument: it may be a token.
+		return kit.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
+			"where every user of this host can see it").
+			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
+	}
+
+	if _, err := os.Stat(arg); err == nil {
+		return kit.Usagef("fleet join takes no arguments").
+			WithHint("to read the token from that file, run: fleet join --token-file %s", kit.ShellWord(arg))
+	}
+	return kit.Usagef("fleet join takes no address or host name: the join token contains the addresses").
+		WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
+}
+
+// tokenReader returns the join token, prompting for it if necessary.
+type tokenReader func() (identity.JoinToken, error)
+
+// joinAgain handles a join with a token on an enrolled host. The host keeps its identity unless
+// it was removed from its fleet.
+func (e *CLI) joinAgain(c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
+	token, err := readToken()
+	if errors.Is(err, fs.ErrNotExist) {
+		// The token file may have been deleted after the first run.
+		return e.resume(c, cfg, enrolled)
+	}
+	if err != nil {
+		return fleet.Errorf(fleet.Conflict, "%v; %w", enrolled.AlreadyEnrolledError(cfg.DataDir), err)
+	}
+
+	removed, err := e.wasRemoved(c.Context, cfg, token)
 	if err != nil {
 		return err
 	}
+	if removed {
+		return e.joinAsNew(c, cfg, readToken)
+	}
+
+	if root := enrolled.Root(); token.Root != fleet.Sum(root[:]) {
+		return enrolled.AlreadyEnrolledError(cfg.DataDir)
+	}
+	return e.resume(c, cfg, enrolled)
+}
+
+// joinAsNew enrolls this machine as a new host and starts its agent.
+func (e *CLI) joinAsNew(c *cli.Context, cfg *config.Config, readToken tokenReader) error {
+	plan, err := e.checkService(c, cfg)
+	if err != nil {
+		return err
+	}
+	if err := e.preflight(c, cfg, plan); err != nil {
+		return err
+	}
+
 	token, err := readToken()
 	if err != nil {
 		return err
@@ -138,9 +180,15 @@ func (e *CLI) join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	opts := enrol.JoinOptions{
-		DataDir: cfg.DataDir, Token: token, NodeName: cfg.Name, Advertise: address, Now: e.Now, Dial: e.Dial,
-		OnSlow: func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
+		DataDir:   cfg.DataDir,
+		Token:     token,
+		NodeName:  cfg.Name,
+		Advertise: address,
+		Now:       e.Now,
+		Dial:      e.Dial,
+		OnSlow:    func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
 		Busy: func() {
 			fmt.Fprintln(e.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
 		},
@@ -158,16 +206,19 @@ func (e *CLI) join(c *cli.Context) error {
 		e.explainJoin(c, cfg, token, err)
 		return kit.UnavailableAsNoQuorum(err)
 	}
+
 	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
 	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
 	if r.Replaces != "" {
 		fmt.Fprintf(e.Out, e.Wording("replaces    %s, which is of the fleet no more\n",
 			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
+			r.Warnings = append(r.Warnings, fmt.Sprintf(
+				"this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
 				r.NodeName, opts.NodeName, r.Node))
 		}
 	}
+
 	e.locations(cfg, plan)
 	for _, warning := range r.Warnings {
 		e.WarningLines([]fleet.Warning{{Message: warning}})
@@ -183,24 +234,30 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 	if err != nil {
 		return false, err
 	}
+
 	var gone *enrol.Gone
 	id, err := dir.LoadIdentity(enrol.Agent)
 	if err == nil {
 		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.Now, Dial: e.Dial}
-		if gone, err = host.CheckMembership(ctx); err != nil && host.Unknown(ctx, token.Addresses) {
-			return false, fleet.Errorf(fleet.Conflict, "fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
+		gone, err = host.CheckMembership(ctx)
+		if err != nil && host.Unknown(ctx, token.Addresses) {
+			return false, fleet.Errorf(fleet.Conflict,
+				"fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
 				WithHint("run fleet uninstall --purge, then repeat this command")
 		}
 	}
 	if err != nil {
-		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)}})
+		message := fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)
+		e.WarningLines([]fleet.Warning{{Message: message}})
 	}
 	if gone == nil {
 		return false, context.Cause(ctx)
 	}
+
 	if status, err := client.OpenLocal(cfg.Socket).Status(ctx); err != nil || status.InstanceId != info.Node {
 		return true, dir.SaveGone(*gone)
 	}
+
 	// A running agent writes to the data directory until it detects the removal itself.
 	fmt.Fprintln(e.Err, "this host was removed from its fleet; waiting for its agent to detect that")
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
@@ -224,6 +281,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if opt.ActivationID.IsSet(c) {
 		return kit.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
 	}
+
 	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())
 	if err != nil {
 		return err
@@ -232,6 +290,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	e.Sent = true
 	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: e.Now, Dial: e.Dial}
 	if err := e.checkCopy(c.Context, cfg); err != nil && !enrol.IsCopy(err) {
@@ -244,6 +303,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if took {
 		e.Say("this machine now has the host's identity; do not start the original again")
 	}
+
 	r, err := enrol.RejoinHost(c.Context, opts)
 	if err != nil && took && len(addresses) == 0 && !opt.Foreground.Get(c) {
 		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
@@ -254,6 +314,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintf(e.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
 	state := e.Wording("its certificate is renewed when the voters have found each other",
 		"its certificate will be renewed once there is a quorum")
@@ -271,6 +332,7 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	for _, warning := range r.Warnings {
 		e.WarningLines([]fleet.Warning{{Message: warning}})
 	}
+
 	if opt.Foreground.Get(c) {
 		return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
 	}

@@ -35,19 +35,30 @@ func (e *CLI) Token(path, activationID string) (identity.JoinToken, error) {
 // promptToken prompts for a join token. If the pasted token spans several lines, it reads them
 // all, so that the shell does not run the rest as commands.
 func (e *CLI) promptToken(activationID string) (identity.JoinToken, error) {
-	text, blanks := "", 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
+	text := ""
+	blanks := 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
 	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
 		line, err := e.Secret(prompt)
 		if err != nil {
 			return identity.JoinToken{}, err
 		}
+
 		text += string(line)
-		if blanks++; len(line) > 0 {
+		if len(line) == 0 {
+			blanks++
+		} else {
 			blanks = 0
 		}
+
 		token, err := parseToken(text, activationID)
-		started := identity.IsJoinToken(text) || activationID != "" && identity.IsActivationCode(text)
-		if err == nil || !started || blanks == 2 || len(text) > identity.MaxJoinToken {
+		if err == nil {
+			return token, nil
+		}
+
+		startsCode := activationID != "" && identity.IsActivationCode(text)
+		started := identity.IsJoinToken(text) || startsCode
+		ended := blanks == 2 || len(text) > identity.MaxJoinToken
+		if !started || ended {
 			return token, err
 		}
 	}
@@ -55,10 +66,13 @@ func (e *CLI) promptToken(activationID string) (identity.JoinToken, error) {
 
 // parseToken accepts a token that mail or chat has wrapped or quoted.
 func parseToken(text, activationID string) (identity.JoinToken, error) {
-	if text = strings.Trim(strings.Join(strings.Fields(text), ""), "\"'`"); text == "" {
+	text = strings.Join(strings.Fields(text), "")
+	text = strings.Trim(text, "\"'`")
+	if text == "" {
 		return identity.JoinToken{}, kit.Usagef("no join token given").
 			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
 	}
+
 	if activationID != "" {
 		return identity.ParseActivationCode(activationID, text)
 	}

@@ -54,9 +54,12 @@ func (e *CLI) leave(c *cli.Context) error {
 		}
 		return err
 	}
-	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) { // for a cloned voter, let the agent return its own error
+
+	// For a cloned voter, let the agent return its own error.
+	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
+
 	if !kit.Opt.Yes.Get(c) {
 		running := ""
 		if n := status.OpenInvocations; n > 0 && opt.Force.Get(c) {
@@ -68,9 +71,12 @@ func (e *CLI) leave(c *cli.Context) error {
 			return err
 		}
 	}
-	hangups := make(chan os.Signal, 1) // leaving hangs up a session that runs this, and the service must still be disabled
+
+	// Leaving hangs up a session that runs this command, and the service must still be disabled.
+	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
+
 	e.Sent = true
 	finished := e.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})
@@ -78,6 +84,7 @@ func (e *CLI) leave(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	disabled, serviceErr := e.disableService(c, left.DataDir)
 	printErr := e.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
@@ -88,16 +95,21 @@ func (e *CLI) leave(c *cli.Context) error {
 		if left.Cancelled > 0 {
 			cancelled = kit.Count(left.Cancelled, "command")
 		}
-		kit.Properties(w, "left", fmt.Sprintf("fleet %s on %s", left.FleetName, kit.Date(left.At)),
-			"host", left.Name+"  "+string(left.InstanceId), "cancelled", cancelled, "service", service,
+		kit.Properties(w,
+			"left", fmt.Sprintf("fleet %s on %s", left.FleetName, kit.Date(left.At)),
+			"host", left.Name+"  "+string(left.InstanceId),
+			"cancelled", cancelled,
+			"service", service,
 			"next", "fleet uninstall --purge; or make this host a new node: fleet join --token-file FILE")
 	}})
+
 	if left.Unreported > 0 {
 		e.WarningLines([]fleet.Warning{warning.Unreported.With(kit.Count(left.Unreported, "result"), left.DataDir)})
 	}
 	if serviceErr != nil {
-		return errors.Join(printErr, fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).
-			WithHint("prevent the service from starting with: fleet uninstall --purge"))
+		err := fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).
+			WithHint("prevent the service from starting with: fleet uninstall --purge")
+		return errors.Join(printErr, err)
 	}
 	return printErr
 }

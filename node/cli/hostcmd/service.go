@@ -23,13 +23,16 @@ func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, erro
 	if err != nil {
 		return nil, err
 	}
-	if runtime.GOOS != "linux" && e.Getenv(process.MarkVariable)+e.Getenv("FLEET_SESSION") != "" {
+
+	startedByFleet := e.Getenv(process.MarkVariable) != "" || e.Getenv("FLEET_SESSION") != ""
+	if runtime.GOOS != "linux" && startedByFleet {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot reinstall the service from a fleet command or session, which would end before it starts the service again").
 			WithHint("run it in a terminal on the host, or from a scheduled task")
 	}
 	if runtime.GOOS == "darwin" {
 		e.Notes([]string{"support for macOS is experimental and has never been tested there; try a spare host first"})
 	}
+
 	program, err := e.Program()
 	if err != nil {
 		return nil, fmt.Errorf("locate this binary: %w", err)
@@ -38,9 +41,14 @@ func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, erro
 	if err != nil {
 		return nil, err
 	}
+
 	return setup.PlanService(c.Context, manager, service.Spec{
-		Binary: program, Version: e.Version, Config: file, DataDir: cfg.DataDir, Force: opt.Force.Get(c),
-		Warn: func(w fleet.Warning) { e.WarningLines([]fleet.Warning{w}) },
+		Binary:  program,
+		Version: e.Version,
+		Config:  file,
+		DataDir: cfg.DataDir,
+		Force:   opt.Force.Get(c),
+		Warn:    func(w fleet.Warning) { e.WarningLines([]fleet.Warning{w}) },
 	}, cfg)
 }
 

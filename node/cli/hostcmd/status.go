@@ -34,8 +34,10 @@ With --strict, any warning that is not silenced also gives 1.
 Examples:
   fleet status
   fleet status --check --strict` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{opt.Check.Define("print one line and use monitoring exit codes"), opt.Strict.Define("with --check, fail on any warning")},
-			kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{
+			opt.Check.Define("print one line and use monitoring exit codes"),
+			opt.Strict.Define("with --check, fail on any warning"),
+		}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, kit.FormChecked(e.status))
 }
 
@@ -95,8 +97,7 @@ func (e *CLI) status(c *cli.Context) error {
 		s.Host.Warnings, _ = warning.Silences(s.Fleet.Silences).Split(s.Host.Warnings)
 	}
 	quorumUnreachable := s.Host != nil && !s.Host.QuorumReachable
-	// Skip this warning if another one explains the cause, such as the host's removal.
-	if quorumUnreachable && !slices.ContainsFunc(s.Host.Warnings, func(w fleet.Warning) bool { return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code }) {
+	if quorumUnreachable && !slices.ContainsFunc(s.Host.Warnings, explainsUnreachableQuorum) {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 
@@ -124,6 +125,11 @@ func (e *CLI) status(c *cli.Context) error {
 	return nil
 }
 
+// explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.
+func explainsUnreachableQuorum(w fleet.Warning) bool {
+	return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code
+}
+
 // checkCodes are the exit codes of --check, which follow the Nagios convention.
 var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
 
@@ -138,6 +144,7 @@ func (e *CLI) check(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
+
 	h, err := e.Local(c).Health(ctx)
 	switch {
 	case err == nil:
@@ -149,17 +156,21 @@ func (e *CLI) check(c *cli.Context) error {
 	default:
 		h = e.remoteHealth(c, err)
 	}
+
 	if opt.Strict.Get(c) && (h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning) {
 		if warnings, err := e.allWarnings(c); err != nil {
-			h.Status, h.Message = healthUnknown, h.Message+"; cannot read the warnings: "+err.Error()
+			h.Status = healthUnknown
+			h.Message += "; cannot read the warnings: " + err.Error()
 		} else {
 			*h = h.Strict(warnings)
 		}
 	}
+
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	if err := e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+	err = e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(e.ReasonText(h.Message)))
-	}}); err != nil {
+	}})
+	if err != nil {
 		return err
 	}
 	if code := checkCodes[h.Status]; code != 0 {
@@ -175,6 +186,7 @@ func (e *CLI) allWarnings(c *cli.Context) ([]fleet.Warning, error) {
 	if local.FleetWide {
 		return local.Warnings, localErr
 	}
+
 	api, err := e.Connect(c)
 	if kit.IsNoCredential(err) {
 		return local.Warnings, localErr
@@ -183,6 +195,7 @@ func (e *CLI) allWarnings(c *cli.Context) ([]fleet.Warning, error) {
 		return nil, err
 	}
 	defer api.Close()
+
 	list, err := standing.Warnings(c.Context, api)
 	if err != nil {
 		return nil, err
@@ -201,6 +214,7 @@ func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
 	}
 	defer api.Close()
+
 	var s fleet.GetStatusResult
 	if err := ops.GetStatus.CallStale(c.Context, api, fleet.GetStatusRequest{}, &s); err != nil {
 		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
@@ -210,59 +224,82 @@ func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 }
 
 func (e *CLI) statusText(w io.Writer, s statusResult) {
-	if h := s.Host; h != nil {
-		lastContact := "never"
-		if h.HeartbeatAge >= 0 {
-			lastContact = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
-		}
-		quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
-		if h.QuorumReachable {
-			quorum = e.Wording("reached, last answer ", "reachable, last response ") + lastContact
-		}
-		kit.Properties(w, "host", h.Name+"  "+string(h.InstanceId), "fleet", h.FleetName+"  "+string(h.FleetId), "role", h.Role,
-			"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
-			"quorum", quorum, e.Wording("ring", "gossip"), fmt.Sprintf(e.Wording("%d alive", "%d online"), h.RingAlive),
-			"running", fmt.Sprint(h.OpenInvocations),
-			e.Wording("containment", "commands"), e.Wording(h.Containment, "tracked by "+h.Containment),
-			"data", h.DataDir, "disk", diskText(h.Disk), "version", h.Version, "fingerprint", h.Candidate)
-		e.WarningLines(h.Warnings)
-
+	if s.Host != nil {
+		e.writeHostStatus(w, s.Host)
+		e.WarningLines(s.Host.Warnings)
 	}
-	if s.Host != nil && s.Fleet != nil {
+	if s.Fleet == nil {
+		return
+	}
+
+	if s.Host != nil {
 		fmt.Fprintln(w)
 	}
-	if f := s.Fleet; f != nil {
-		var by []string
-		for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
-			if n := f.PingStatus[state]; n > 0 {
-				by = append(by, fmt.Sprintf("%d %s", n, state))
-			}
-		}
-		nodes := fmt.Sprint(f.Nodes)
-		if len(by) > 0 {
-			nodes += "  " + strings.Join(by, ", ")
-		}
-		if len(f.Unheard) > 0 {
-			nodes += ": " + nodeset.Fold(f.Unheard)
+	e.writeFleetStatus(w, s.Fleet)
 
-		}
-		kit.Properties(w, "fleet", f.Name+"  "+string(f.FleetId), "nodes", nodes,
-			"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
-				fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
-			"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"), "commands", fmt.Sprintf("%d running", f.OpenCommands),
-			e.Wording("trust", "voters"), fmt.Sprintf(e.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
-			"features", fmt.Sprintf(e.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
-			"backups", e.lastBackups(f.Backups))
-		var warnings []fleet.Warning
-		for _, warning := range f.Warnings {
-			if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
-				warnings = append(warnings, warning)
-			}
-		}
-		if e.WarningLines(warnings); len(f.Silenced) > 0 {
-			e.Notes([]string{kit.Count(len(f.Silenced), "warning") + " silenced; see: fleet warning ls"})
+	// Do not repeat the warnings that were printed for the host.
+	var warnings []fleet.Warning
+	for _, warning := range s.Fleet.Warnings {
+		if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
+			warnings = append(warnings, warning)
 		}
 	}
+	e.WarningLines(warnings)
+	if len(s.Fleet.Silenced) > 0 {
+		e.Notes([]string{kit.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
+	}
+}
+
+func (e *CLI) writeHostStatus(w io.Writer, h *fleet.LocalStatus) {
+	lastContact := "never"
+	if h.HeartbeatAge >= 0 {
+		lastContact = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
+	}
+	quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
+	if h.QuorumReachable {
+		quorum = e.Wording("reached, last answer ", "reachable, last response ") + lastContact
+	}
+
+	kit.Properties(w,
+		"host", h.Name+"  "+string(h.InstanceId),
+		"fleet", h.FleetName+"  "+string(h.FleetId),
+		"role", h.Role,
+		"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
+		"quorum", quorum,
+		e.Wording("ring", "gossip"), fmt.Sprintf(e.Wording("%d alive", "%d online"), h.RingAlive),
+		"running", fmt.Sprint(h.OpenInvocations),
+		e.Wording("containment", "commands"), e.Wording(h.Containment, "tracked by "+h.Containment),
+		"data", h.DataDir,
+		"disk", diskText(h.Disk),
+		"version", h.Version,
+		"fingerprint", h.Candidate)
+}
+
+func (e *CLI) writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
+	var by []string
+	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
+		if n := f.PingStatus[state]; n > 0 {
+			by = append(by, fmt.Sprintf("%d %s", n, state))
+		}
+	}
+	nodes := fmt.Sprint(f.Nodes)
+	if len(by) > 0 {
+		nodes += "  " + strings.Join(by, ", ")
+	}
+	if len(f.Unheard) > 0 {
+		nodes += ": " + nodeset.Fold(f.Unheard)
+	}
+
+	kit.Properties(w,
+		"fleet", f.Name+"  "+string(f.FleetId),
+		"nodes", nodes,
+		"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
+		"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"),
+		"commands", fmt.Sprintf("%d running", f.OpenCommands),
+		e.Wording("trust", "voters"), fmt.Sprintf(e.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
+		"features", fmt.Sprintf(e.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
+		"backups", e.lastBackups(f.Backups))
 }
 
 // diskText describes a host's disk usage.
@@ -294,7 +331,8 @@ func (e *CLI) lastBackups(all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
 		last, healthy := LastBackup(s)
-		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, kit.FirstOf(kit.Date(last), "none yet"), healthy))
+		when := kit.FirstOf(kit.Date(last), "none yet")
+		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
 	}
 	return strings.Join(text, "; ")
 }

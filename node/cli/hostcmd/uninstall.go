@@ -47,18 +47,25 @@ func (e *CLI) uninstall(c *cli.Context) error {
 		}
 		manager = nil
 	}
-	sources := config.Sources{File: kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG")), FileRequired: opt.Config.Get(c) != "", Getenv: e.Getenv}
+
+	sources := config.Sources{
+		File:         kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG")),
+		FileRequired: opt.Config.Get(c) != "",
+		Getenv:       e.Getenv,
+	}
 	r, err := setup.PlanRemoval(c.Context, manager, sources, opt.Purge.Get(c))
 	if err != nil {
 		return err
 	}
-	if len(r.Paths) == 0 && r.Data == "" && r.Config == "" && !r.Status.Running {
+	hasFiles := len(r.Paths) > 0 || r.Data != "" || r.Config != ""
+	if !hasFiles && !r.Status.Running {
 		fmt.Fprintln(e.Err, "nothing to remove")
 		return nil
 	}
 	if err := r.Check(c.Context, opt.Force.Get(c)); err != nil {
 		return err
 	}
+
 	e.listRemoval(r)
 	if err := e.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
 		return err
@@ -66,6 +73,7 @@ func (e *CLI) uninstall(c *cli.Context) error {
 	if err := r.Apply(c.Context); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(e.Out, "removed")
 	if len(r.Mounted) > 0 {
 		e.WarningLines([]fleet.Warning{{
@@ -73,7 +81,11 @@ func (e *CLI) uninstall(c *cli.Context) error {
 			Remedy:  "check what is mounted there, and delete fleet's files yourself",
 		}})
 	}
-	if r.Host != nil && !r.Left && !r.Moved && (!r.Voter || r.Others > 0) { // without a remaining voter, there is no registration to remove
+
+	// Without a remaining voter, there is no registration to remove.
+	registered := r.Host != nil && !r.Left && !r.Moved
+	voterRemains := !r.Voter || r.Others > 0
+	if registered && voterRemains {
 		// Suggest the ID, because another host may have taken the name.
 		fmt.Fprintf(e.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 			kit.EscapeCell(r.Host.NodeName), kit.EscapeCell(r.Host.Name), r.Host.Node)
@@ -107,6 +119,7 @@ func (e *CLI) listRemoval(r *setup.Removal) {
 		fmt.Fprintln(e.Err, "keeps    the service's entries in the system log")
 	}
 	if r.Voter {
-		fmt.Fprintf(e.Err, "%s  %s is a voter: %d of %d voters will remain\n", e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
+		fmt.Fprintf(e.Err, "%s  %s is a voter: %d of %d voters will remain\n",
+			e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
 }

@@ -111,7 +111,8 @@ func (e *CLI) upgrade(c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return e.upgraded(c, u, binaries.Name(), nil)
 	}
-	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())); err != nil {
+	question := fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())
+	if err := e.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
 
@@ -136,7 +137,9 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 	if len(paths) == 0 {
 		return nil, kit.Usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	}
-	b, signatures := &rollout.Binaries{}, opt.SignatureList.Get(c)
+
+	b := &rollout.Binaries{}
+	signatures := opt.SignatureList.Get(c)
 	for _, path := range paths {
 		if err := b.Add(c.Context, path); err != nil {
 			return nil, fmt.Errorf("--file: %w", err)
@@ -145,6 +148,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 			signatures = append(signatures, path+signatureSuffix)
 		}
 	}
+
 	for _, path := range signatures {
 		text, err := bounded.ReadFile(path, identity.MaxFileSignature)
 		if err != nil {
@@ -159,30 +163,41 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		}
 		b.Order.Signatures = append(b.Order.Signatures, text)
 	}
-	for _, d := range []struct {
-		flag        kit.String
-		to          *time.Duration
-		least, most time.Duration
-	}{{opt.HealthyWithin, &b.Order.Healthy, 20 * time.Second, time.Hour}, {opt.WaitForCommands, &b.Order.Patience, time.Second, time.Hour}} {
-		v, err := d.flag.Duration(c)
-		if err != nil {
-			return nil, err
-		}
-		if v != 0 && (v < d.least || v > d.most) {
-			return nil, kit.Usagef("invalid --%s %s: expected %s to %s", d.flag.Name, d.flag.Get(c), d.least, d.most)
-		}
-		*d.to = v
+
+	var err error
+	b.Order.Healthy, err = durationBetween(c, opt.HealthyWithin, 20*time.Second, time.Hour)
+	if err != nil {
+		return nil, err
 	}
-	_, err := upgrade.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
+	b.Order.Patience, err = durationBetween(c, opt.WaitForCommands, time.Second, time.Hour)
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = upgrade.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
 	return b, err
+}
+
+// durationBetween reads a duration flag and checks its range. It returns 0 if the flag is not set.
+func durationBetween(c *cli.Context, flag kit.String, least, most time.Duration) (time.Duration, error) {
+	d, err := flag.Duration(c)
+	if err != nil {
+		return 0, err
+	}
+	if d != 0 && (d < least || d > most) {
+		return 0, kit.Usagef("invalid --%s %s: expected %s to %s", flag.Name, flag.Get(c), least, most)
+	}
+	return d, nil
 }
 
 // showUpgrade prints the binaries and the plan.
 func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
+	version := kit.FirstOf(b.Order.Version, "unknown version (built for another platform)")
 	for _, program := range b.Order.Programs {
-		fmt.Fprintf(e.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), kit.FirstOf(b.Order.Version, "unknown version (built for another platform)"),
+		fmt.Fprintf(e.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), version,
 			program.Platform, float64(program.Size)/(1<<20), program.Digest)
 	}
+
 	var newer []string
 	for _, phase := range p.Phases {
 		for _, h := range phase.Hosts {
@@ -191,6 +206,7 @@ func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
 			}
 		}
 	}
+
 	sending.On(e.Env).Phases(p)
 	if len(newer) > 0 {
 		fmt.Fprintf(e.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
@@ -212,7 +228,8 @@ func (e *CLI) showSkipped(hosts []rollout.UpgradedHost) {
 
 // upgraded prints the result of an upgrade that ended with err.
 func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err error) error {
-	good, bad, untouched := len(u.Done), 0, 0
+	good := len(u.Done)
+	var bad, untouched int
 	var names []string
 	for _, phase := range u.Phases {
 		for _, h := range phase.Hosts {
@@ -233,8 +250,10 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
-		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+sending.CountIfAny(bad, e.Wording("do not", "failed"))+
-			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+sending.CountIfAny(len(u.Away), e.Wording("are away", "offline"))+
+		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+
+			sending.CountIfAny(bad, e.Wording("do not", "failed"))+
+			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+
+			sending.CountIfAny(len(u.Away), e.Wording("are away", "offline"))+
 			sending.CountIfAny(len(u.Skipped), "skipped"))
 	}})
 
@@ -265,6 +284,7 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	e.NoteHidden(c, api)
+
 	groups := map[string]*binaryView{}
 	for _, h := range hosts {
 		v := &binaryView{Version: h.Version}
@@ -277,17 +297,26 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		}
 		groups[key].Hosts = append(groups[key].Hosts, rollout.UpgradedHost{InstanceId: h.ID, Name: h.Name})
 	}
+
 	views := slices.SortedFunc(maps.Values(groups), func(a, b *binaryView) int {
-		return cmp.Or(cmp.Compare(len(b.Hosts), len(a.Hosts)), strings.Compare(a.Version, b.Version), strings.Compare(a.Digest, b.Digest))
+		return cmp.Or(
+			cmp.Compare(len(b.Hosts), len(a.Hosts)),
+			strings.Compare(a.Version, b.Version),
+			strings.Compare(a.Digest, b.Digest),
+		)
 	})
 	versions := operator.Map(views, func(v *binaryView) string { return kit.FirstOf(v.Version, "unknown") })
-	return e.Print(c, kit.Result{Value: struct {
+	result := struct {
 		Programs []*binaryView `json:"Programs"`
-	}{views}, Names: versions, Table: func(w io.Writer) {
+	}{views}
+
+	return e.Print(c, kit.Result{Value: result, Names: versions, Table: func(w io.Writer) {
 		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			t.Add(kit.FirstOf(v.Version, e.Wording("not heard of", "unknown")), kit.FirstOf(v.Digest, "-")[:min(12, len(kit.FirstOf(v.Digest, "-")))], strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
+			version := kit.FirstOf(v.Version, e.Wording("not heard of", "unknown"))
+			shortDigest := fmt.Sprintf("%.12s", kit.FirstOf(v.Digest, "-"))
+			t.Add(version, shortDigest, strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}
 		t.Write(w)
 		if len(views) > 1 {

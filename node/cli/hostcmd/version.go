@@ -33,7 +33,13 @@ func (e *CLI) VersionCommand() *cli.Command {
 Exit codes: 0 success, 64 usage error`,
 		Flags: kit.OutputFlag(),
 	}, 0, 0, func(c *cli.Context) error {
-		v := versionResult{Version: e.Version, Go: runtime.Version(), Platform: upgrade.ThisPlatform(), DataDirs: []string{enrol.Format}, Commit: e.Commit}
+		v := versionResult{
+			Version:  e.Version,
+			Go:       runtime.Version(),
+			Platform: upgrade.ThisPlatform(),
+			DataDirs: []string{enrol.Format},
+			Commit:   e.Commit,
+		}
 		return e.Print(c, kit.Result{
 			Value: v, Names: []string{v.Version},
 			Table: func(w io.Writer) {
