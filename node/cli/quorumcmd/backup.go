@@ -140,29 +140,54 @@ func (e *CLI) backupPrint(c *cli.Context, info *backups.Info) error {
 		if !info.KnownKey {
 			by += "  (a key that the fleet did not know as an operator's or a voter's)"
 		}
-		holds := []string{kit.Count(info.Hosts, "host"), kit.Count(info.Operators, "operator"), kit.Count(info.Targets, "saved target"), kit.Count(info.Commands, "command")}
-		for _, part := range []struct {
-			n    int
-			noun string
-		}{
-			{info.Roles, "role"}, {info.Leases, "lease"}, {info.Windows, "window"}, {info.Associations, "association"}, {info.Runbooks, "runbook"},
-			{info.Freezes, "freeze"}, {info.Notifications, "notification"}, {info.Providers, "identity provider"},
-		} {
-			if part.n > 0 {
-				holds = append(holds, kit.Count(part.n, part.noun))
-			}
-		}
+
 		also := fmt.Sprintf("documents: %d, parameters: %d, secrets: %d, grants: %d, baselines: %d, compliance rules: %d, recording policies: %d",
 			info.Documents, info.Parameters, info.Secrets, info.Grants, info.Baselines, info.Rules, info.RecordingPolicies)
 		trail := "not included"
 		if info.AuditTrail {
 			trail = "included"
 		}
-		kit.Properties(w, "backup", info.File, "size", kit.Size(uint64(info.Size)), "fleet", info.FleetName+"  "+string(info.FleetId), "signed by", by,
-			"made", kit.Date(info.Made), "last change", kit.Date(info.LastChange), "log index", fmt.Sprint(info.LogIndex),
-			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch), "voters", nodeset.Fold(info.Voters),
-			"keys of", info.Keys, "holds", strings.Join(holds, ", "), "also holds", also, "audit trail", trail)
+
+		kit.Properties(w,
+			"backup", info.File,
+			"size", kit.Size(uint64(info.Size)),
+			"fleet", info.FleetName+"  "+string(info.FleetId),
+			"signed by", by,
+			"made", kit.Date(info.Made),
+			"last change", kit.Date(info.LastChange),
+			"log index", fmt.Sprint(info.LogIndex),
+			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch),
+			"voters", nodeset.Fold(info.Voters),
+			"keys of", info.Keys,
+			"holds", backupContents(info),
+			"also holds", also,
+			"audit trail", trail)
 	}})
+}
+
+// backupContents lists how many objects of each type a backup holds.
+func backupContents(info *backups.Info) string {
+	counts := []string{
+		kit.Count(info.Hosts, "host"),
+		kit.Count(info.Operators, "operator"),
+		kit.Count(info.Targets, "saved target"),
+		kit.Count(info.Commands, "command"),
+	}
+
+	addIfAny := func(n int, noun string) {
+		if n > 0 {
+			counts = append(counts, kit.Count(n, noun))
+		}
+	}
+	addIfAny(info.Roles, "role")
+	addIfAny(info.Leases, "lease")
+	addIfAny(info.Windows, "window")
+	addIfAny(info.Associations, "association")
+	addIfAny(info.Runbooks, "runbook")
+	addIfAny(info.Freezes, "freeze")
+	addIfAny(info.Notifications, "notification")
+	addIfAny(info.Providers, "identity provider")
+	return strings.Join(counts, ", ")
 }
 
 func (e *CLI) backupCreate(c *cli.Context) error {
@@ -174,11 +199,13 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := os.Lstat(path); err == nil {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new file name; existing files are never overwritten")
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
 	}
+
 	cred, _, err := e.UnlockedCredential(c)
 	if err != nil {
 		return err
@@ -193,17 +220,23 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 			return err
 		}
 	}
+
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
-	info, err := backups.Create(c.Context, api, cred, path, backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c)}, recipients, e.Now())
+	extras := backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c)}
+	info, err := backups.Create(c.Context, api, cred, path, extras, recipients, e.Now())
 	if err != nil {
 		return err
 	}
+
 	if info.AuditProblem != "" {
-		e.WarningLines([]fleet.Warning{{Message: "the audit trail in the backup is incomplete: " + info.AuditProblem, Remedy: "fleet audit verify"}})
+		e.WarningLines([]fleet.Warning{{
+			Message: "the audit trail in the backup is incomplete: " + info.AuditProblem,
+			Remedy:  "fleet audit verify",
+		}})
 	}
 	if info.NeedsNewerRelease {
 		e.WarningLines([]fleet.Warning{{
@@ -217,9 +250,14 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 // namedRecipients returns the recipients given by flags, or nil if there are none.
 func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 	all, err := backups.Recipients(opt.Recipient.Get(c), opt.RecipientsFile.Get(c))
+	if err == nil {
+		return all, nil
+	}
+
 	for _, key := range opt.Recipient.Get(c) {
-		if _, statErr := os.Stat(key); err != nil && statErr == nil {
-			return nil, fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("--recipient takes a key; for a file, use --recipients-file %s", key)
+		if _, statErr := os.Stat(key); statErr == nil {
+			return nil, fleet.Errorf(fleet.KindOf(err), "%w", err).
+				WithHint("--recipient takes a key; for a file, use --recipients-file %s", key)
 		}
 	}
 	return all, err
@@ -230,6 +268,7 @@ func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
 		return all, err
 	}
+
 	phrase, err := e.BackupPassphrase(true)
 	if err != nil {
 		return nil, err
@@ -266,11 +305,17 @@ func (e *CLI) backupInspect(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	slices.Sort(info.Voters)
 	e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
-	if err := e.backupPrint(c, info); err != nil || info.KnownKey {
+	if err := e.backupPrint(c, info); err != nil {
 		return err
 	}
-	return fleet.Errorf(fleet.Other, "the backup was signed by %s with a key that did not belong to an operator or voter of the fleet", info.Operator).
-		WithHint("find out who created it before you rely on it")
+
+	if !info.KnownKey {
+		return fleet.Errorf(fleet.Other,
+			"the backup was signed by %s with a key that did not belong to an operator or voter of the fleet", info.Operator).
+			WithHint("find out who created it before you rely on it")
+	}
+	return nil
 }

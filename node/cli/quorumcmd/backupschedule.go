@@ -94,18 +94,26 @@ func (e *CLI) backupScheduleLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
 	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
 		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
-		if slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" }) {
+		showOwner := slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" })
+		if showOwner {
 			head = append(head, "OWNER")
 		}
+
 		t := kit.NewTable(head...)
 		for _, s := range all.Schedules {
 			last, healthy := hostcmd.LastBackup(s)
-			t.Add([]string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy, string(s.Owner)}[:len(head)]...)
+			row := []string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
+			if showOwner {
+				row = append(row, string(s.Owner))
+			}
+			t.Add(row...)
 		}
 		t.Write(w)
+
 		for _, s := range all.Schedules {
 			e.backupProblems(s)
 		}
@@ -137,12 +145,26 @@ func (e *CLI) backupScheduleShow(c *cli.Context) error {
 	if len(found.Schedules) == 0 {
 		return fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("list them with: fleet backup schedule ls")
 	}
+
 	s := found.Schedules[0]
 	return e.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", string(s.Name), "schedule", scheduleText(s), "next", kit.Date(s.Next), "directory", s.Directory,
-			"keep", fmt.Sprintf("%d on each voter", s.Keep), "recipients", strings.Join(s.Recipients, " "), "changed", kit.Date(s.Modified), "by", string(s.Operator),
-			"owner", string(s.Owner), "audit", map[bool]string{true: "included"}[s.Audit])
+		audit := ""
+		if s.Audit {
+			audit = "included"
+		}
+		kit.Properties(w,
+			"name", string(s.Name),
+			"schedule", scheduleText(s),
+			"next", kit.Date(s.Next),
+			"directory", s.Directory,
+			"keep", fmt.Sprintf("%d on each voter", s.Keep),
+			"recipients", strings.Join(s.Recipients, " "),
+			"changed", kit.Date(s.Modified),
+			"by", string(s.Operator),
+			"owner", string(s.Owner),
+			"audit", audit)
 		fmt.Fprintln(w)
+
 		t := kit.NewTable("VOTER", "LAST", "SIZE", "FILE")
 		for _, v := range s.Voters {
 			bytes := ""
@@ -164,6 +186,7 @@ func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, er
 	if opt.Directory.Get(c) == "" {
 		return nil, kit.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
 	}
+
 	recipients, err := namedRecipients(c)
 	if err != nil {
 		return nil, err
@@ -172,7 +195,14 @@ func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, er
 		return nil, kit.Usagef("a backup schedule requires a recipient").
 			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
-	req := &fleet.ScheduleBackupRequest{Schedule: opt.Schedule.Get(c), Timezone: opt.Timezone.Get(c), Directory: opt.Directory.Get(c), Keep: opt.Keep.Get(c), Audit: opt.WithAudit.Get(c)}
+
+	req := &fleet.ScheduleBackupRequest{
+		Schedule:  opt.Schedule.Get(c),
+		Timezone:  opt.Timezone.Get(c),
+		Directory: opt.Directory.Get(c),
+		Keep:      opt.Keep.Get(c),
+		Audit:     opt.WithAudit.Get(c),
+	}
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
 	}
@@ -188,12 +218,17 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// --owner alone changes only the owner of an existing schedule, so settings stays nil.
 	var settings *fleet.ScheduleBackupRequest
-	if owner == "" || kit.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep, opt.WithAudit, opt.Recipient, opt.RecipientsFile) {
+	hasSettings := kit.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
+		opt.WithAudit, opt.Recipient, opt.RecipientsFile)
+	if owner == "" || hasSettings {
 		if settings, err = e.scheduleSettings(c); err != nil {
 			return err
 		}
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -203,6 +238,7 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if settings == nil {
 		e.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}

@@ -35,7 +35,8 @@ Example:
   fleet ca rotate --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the confirmation prompt"),
+					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.withRootKey(e.caRotate)),
 		},
 	}
@@ -54,7 +55,8 @@ func (e *CLI) printIssuers(c *cli.Context, keys []voters.Issuer) error {
 	t := kit.NewTable("NAME", "ID", "KEY", e.Wording("COUNTS", "VALID"))
 	for _, k := range keys {
 		counts := "in use"
-		if until := time.Unix(0, k.Until.Nanos()); k.Until != 0 {
+		if k.Until != 0 {
+			until := time.Unix(0, k.Until.Nanos())
 			counts = "until " + until.UTC().Format(time.RFC3339)
 			if until.Before(e.Now()) {
 				counts = e.Wording("no more", "expired")
@@ -68,7 +70,8 @@ func (e *CLI) printIssuers(c *cli.Context, keys []voters.Issuer) error {
 
 func (e *CLI) caRotate(c *cli.Context, r *voters.Change) error {
 	keys, err := r.RotateIssuers(c.Context, func() error {
-		return e.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", kit.Count(len(r.Trust.Voters), "voter"), r.API.FleetName()))
+		count := kit.Count(len(r.Trust.Voters), "voter")
+		return e.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count, r.API.FleetName()))
 	})
 	if err != nil {
 		return err

@@ -87,6 +87,7 @@ func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 	if underWay != "" {
 		e.Say("nothing to do: " + underWay)
 	}
+
 	if !opt.Wait.Get(c) {
 		return e.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
@@ -95,12 +96,14 @@ func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 			}
 		}})
 	}
+
 	key, settled, err := voters.AwaitGossipKey(c.Context, api, begun)
 	if err != nil {
 		return err
 	}
 	if !settled {
-		return fleet.Errorf(fleet.Unknown, "stopped waiting for key %d in stage %s: %d of %d hosts have it", key.Number, key.Stage, key.Holding, key.Live).
+		return fleet.Errorf(fleet.Unknown, "stopped waiting for key %d in stage %s: %d of %d hosts have it",
+			key.Number, key.Stage, key.Holding, key.Live).
 			WithHint("the rotation continues; check it with: fleet gossip-key status")
 	}
 	return e.printGossipKey(c, key)

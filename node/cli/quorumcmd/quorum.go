@@ -45,7 +45,8 @@ Example:
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the fingerprint confirmation"),
+					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.withRootKey(e.quorumAdd)),
 			kit.Leaf(&cli.Command{
 				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
@@ -67,7 +68,8 @@ Examples:
   fleet quorum remove host4 host5 --compromised --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
+					kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.quorumRemove),
 			kit.Leaf(&cli.Command{
 				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
@@ -81,7 +83,8 @@ Example:
   fleet quorum replace host2 host4 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()}, kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
+					kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 2, 2, e.withRootKey(e.quorumReplace)),
 			kit.Leaf(&cli.Command{
 				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
@@ -221,6 +224,7 @@ func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.A
 			_, _, err := e.OpenRootKey(c)
 			return err
 		}
+
 		return e.Connected(func(c *cli.Context, api *client.Client) error {
 			file, root, err := e.OpenRootKey(c)
 			if err != nil {
@@ -251,6 +255,7 @@ func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 	if err != nil {
 		return err
 	}
+
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
 		fmt.Fprintf(e.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
 			kit.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
@@ -275,6 +280,8 @@ func (e *CLI) quorumRemove(c *cli.Context) error {
 	if kit.Opt.RootKey.Get(c) != "" {
 		return signed(c)
 	}
+
+	// Hosts that are only eligible can be removed without the root key.
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), e.Say)
 		switch {
@@ -299,13 +306,15 @@ func (e *CLI) demote(c *cli.Context, r *voters.Change, names []string) error {
 	if plan == nil {
 		return e.printQuorum(c, r.API)
 	}
+
 	e.Say("voters after this change: " + nameList(plan.Voters, r.Names))
 	if len(plan.Voters) == 1 && len(r.Trust.Voters) > 1 {
 		e.WarningLines([]fleet.Warning{{
 			Message: "with one voter, compromising that host is enough to run commands on every host, and there is no quorum while it is offline",
 		}})
 	}
-	return e.commitQuorum(c, r, plan, fmt.Sprintf("Remove %s from the quorum of fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName()))
+	question := fmt.Sprintf("Remove %s from the quorum of fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName())
+	return e.commitQuorum(c, r, plan, question)
 }
 
 func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
@@ -327,6 +336,7 @@ func (e *CLI) quorumRenew(c *cli.Context) error {
 	if opt.DataDir.IsSet(c) || opt.Config.IsSet(c) {
 		return kit.Usagef("--data-dir and --config require --here")
 	}
+
 	return e.withRootKey(func(c *cli.Context, r *voters.Change) error {
 		done, err := r.Renew(c.Context, c.Args().Slice())
 		if err != nil {
@@ -349,6 +359,7 @@ func (e *CLI) renewHere(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	until, err := enrol.RenewHere(cfg.DataDir, root, file, e.Now())
 	if err != nil {
 		return err

@@ -79,6 +79,7 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 		}})
 	}
 	e.warnUnproven(r.Unproven)
+
 	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
 	if !r.AutomationPaused {
 		e.WarningLines([]fleet.Warning{{
@@ -86,6 +87,7 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 			Remedy:  "to review that first, use --pause-automation",
 		}})
 	}
+
 	switch {
 	case kit.Opt.DryRun.Get(c):
 		e.Say("dry run: the checks passed; nothing was changed")
@@ -93,11 +95,13 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !e.InTTY:
 		return e.ConfirmUnlessYes(c, question)
 	}
+
 	// Offer pausing as an extra answer instead of a second prompt, so that scripts that answer a
 	// single "y" keep working.
 	e.Say(`answer "p" to continue with automation paused (recommended)`)
 	answer, err := e.Ask(question)
-	if r.AutomationPaused = answer == "p" || answer == "pause"; err != nil || r.AutomationPaused {
+	r.AutomationPaused = answer == "p" || answer == "pause"
+	if err != nil || r.AutomationPaused {
 		return err
 	}
 	return kit.RequireYes(answer)
@@ -121,8 +125,16 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
-		DataDir: cfg.DataDir, Root: root, File: file, By: e.localAccount(), Force: opt.Force.Get(c), WithoutSecrets: opt.WithoutSecrets.Get(c), Now: e.Now, Dial: e.Dial,
+		DataDir:        cfg.DataDir,
+		Root:           root,
+		File:           file,
+		By:             e.localAccount(),
+		Force:          opt.Force.Get(c),
+		WithoutSecrets: opt.WithoutSecrets.Get(c),
+		Now:            e.Now,
+		Dial:           e.Dial,
 		Confirm: func(r *enrol.Recoverable) error {
 			e.showRecoverable(r)
 			return e.confirmRecovery(c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
@@ -137,13 +149,17 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 // printRecovered prints the result of a recovery and the next steps.
 func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
+
+	// Suggest --service only if the agent is likely to run as a service.
 	start := hostcmd.AgentHint(c, cfg)
-	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) { // suggest --service only if the agent is likely to run as a service
+	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) {
 		start += " --service"
 	}
+
 	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, e.Wording("%s votes alone, in epoch %d, trust version %d\n",
-			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"), kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
+			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"),
+			kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", kit.EscapeCell(file.Path))
 		if done.AutomationPaused {
@@ -158,6 +174,7 @@ func (e *CLI) showRecoverable(r *enrol.Recoverable) {
 	if !r.Written.IsZero() {
 		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
 	}
+
 	fmt.Fprintf(e.Err, "last log entry     %d, %s\n", r.Index, written)
 	fmt.Fprintf(e.Err, "this host's clock  %s\n", e.Now().UTC().Format(time.RFC3339))
 	fmt.Fprintf(e.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))

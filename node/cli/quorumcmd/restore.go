@@ -65,9 +65,20 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	o := enrol.RestoreOptions{DataDir: cfg.DataDir, Path: c.Args().First(), By: e.localAccount(), Force: opt.Force.Get(c), WithoutSecrets: opt.WithoutSecrets.Get(c), Now: e.Now, Dial: e.Dial}
+	o := enrol.RestoreOptions{
+		DataDir:        cfg.DataDir,
+		Path:           c.Args().First(),
+		By:             e.localAccount(),
+		Force:          opt.Force.Get(c),
+		WithoutSecrets: opt.WithoutSecrets.Get(c),
+		Now:            e.Now,
+		Dial:           e.Dial,
+	}
+
+	// The root key is optional for a dry run, which then shows only the preview.
 	if !kit.Opt.DryRun.Get(c) || kit.Opt.RootKey.IsSet(c) {
-		if o.File, o.Root, err = e.OpenRootKeyWith(c, e.RootPassphrase); err != nil {
+		o.File, o.Root, err = e.OpenRootKeyWith(c, e.RootPassphrase)
+		if err != nil {
 			return err
 		}
 	}
@@ -75,6 +86,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if kit.Opt.DryRun.Get(c) {
 		if err := e.previewRestore(c, cfg, b); err != nil {
 			return err
@@ -85,7 +97,9 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 			return nil
 		}
 	}
-	o.Backup, o.Audit = b, func(to io.Writer) error {
+
+	o.Backup = b
+	o.Audit = func(to io.Writer) error {
 		if info, err := os.Stat(o.Path); err == nil && !info.Mode().IsRegular() {
 			return fleet.Errorf(fleet.Invalid, "a backup with an audit trail is read twice, so it must be a regular file")
 		}
@@ -97,17 +111,20 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	}
 	o.Confirm = func(r *enrol.Recoverable) error {
 		e.showRestorable(r, b)
-		return e.confirmRecovery(c, o.File, r, fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+		question := fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet)
+		return e.confirmRecovery(c, o.File, r, question)
 	}
 	done, err := enrol.RestoreFleet(c.Context, o)
 	if err != nil {
 		return unlessDryRun(err)
 	}
+
 	err = e.printRecovered(c, cfg, o.File, done)
 	for _, s := range b.State().BackupSchedules() {
 		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
 			e.WarningLines([]fleet.Warning{{
-				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr), Remedy: fleet.HintOf(dirErr),
+				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr),
+				Remedy:  fleet.HintOf(dirErr),
 			}})
 		}
 	}
@@ -122,15 +139,20 @@ func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backu
 			current = list.Nodes
 		}
 	}
-	e.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, kit.Date(fleet.InstantOf(b.State().LastStamp()))))
+
+	lastChange := kit.Date(fleet.InstantOf(b.State().LastStamp()))
+	e.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, lastChange))
 	if len(current) == 0 {
 		e.Say("no agent here has a list of the fleet's hosts, so hosts that joined or left after the backup are not marked")
 	}
-	items, t := backups.Preview(b, current, e.Now()), kit.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
+
+	items := backups.Preview(b, current, e.Now())
+	t := kit.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
 	for _, item := range items {
 		t.Add(item.Type, item.Name, item.State)
 	}
-	return e.Print(c, kit.Result{Value: items, Names: operator.Map(items, func(i backups.Item) string { return i.Name }), Table: t.Write})
+	names := operator.Map(items, func(i backups.Item) string { return i.Name })
+	return e.Print(c, kit.Result{Value: items, Names: names, Table: t.Write})
 }
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
@@ -139,6 +161,7 @@ func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(e.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
 	fmt.Fprintf(e.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
+
 	e.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
 	}, singleVoterWarning(r)})
@@ -186,11 +209,13 @@ func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("TYPE", "NAME", "HOSTS", "CHANGE")
 	for _, change := range plan.Changes {
 		t.Add(change.Type, change.Name, change.Hosts, change.Change)
 	}
-	err = e.Print(c, kit.Result{Value: plan, Names: operator.Map(plan.Changes, func(c fleet.ResumeChange) string { return c.Name }), Table: func(w io.Writer) {
+	names := operator.Map(plan.Changes, func(change fleet.ResumeChange) string { return change.Name })
+	err = e.Print(c, kit.Result{Value: plan, Names: names, Table: func(w io.Writer) {
 		switch {
 		case plan.PausedSince == 0:
 			fmt.Fprintln(w, "automation is not paused")
@@ -201,11 +226,13 @@ func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
 		}
 	}})
 	if len(plan.Unknown) > 0 {
-		e.WarningLines([]fleet.Warning{{Message: "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"}})
+		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
+		e.WarningLines([]fleet.Warning{{Message: message}})
 	}
 	if err != nil || plan.PausedSince == 0 || kit.Opt.DryRun.Get(c) {
 		return err
 	}
+
 	if err := e.ConfirmUnlessYes(c, "Resume automation?"); err != nil {
 		return err
 	}

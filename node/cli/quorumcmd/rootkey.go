@@ -109,12 +109,14 @@ func (e *CLI) rootKeyStatus(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
 	return e.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
 		kit.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
 		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
 			return
 		}
+
 		t := kit.NewTable("VOTER", "CONFIRMED KEY", "APPROVES FROM")
 		for _, v := range status.Voters {
 			if v.Error != "" {
@@ -134,15 +136,22 @@ func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (chang
 		if path == "" {
 			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
 		}
-		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil { // skip the check if the user cannot read the host's configuration
+
+		// Skip this check if the user cannot read the host's configuration.
+		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil {
 			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
 				return err
 			}
 		}
+
 		return e.Connected(func(c *cli.Context, api *client.Client) error {
 			changed, err := action(c, &rootkeys.Change{
-				API: api, Now: e.Now, Warn: e.WarningLines, Path: path, Passphrase: e.newRootPassphrase(opt.Passphrase.Get(c)),
-				Confirm: func(impact *rootkeys.Impact) error { return e.confirmRootChange(c, api, impact) },
+				API:        api,
+				Now:        e.Now,
+				Warn:       e.WarningLines,
+				Path:       path,
+				Passphrase: e.newRootPassphrase(opt.Passphrase.Get(c)),
+				Confirm:    func(impact *rootkeys.Impact) error { return e.confirmRootChange(c, api, impact) },
 			})
 			switch {
 			case err != nil:
@@ -162,6 +171,7 @@ func (e *CLI) newRootPassphrase(wanted bool) func(create bool) ([]byte, error) {
 	if e.Getenv(variable) == "" && e.Getenv(kit.PassphraseFile) != "" {
 		variable = kit.PassphraseFile
 	}
+
 	return func(create bool) ([]byte, error) {
 		switch {
 		case !create:
@@ -174,16 +184,28 @@ func (e *CLI) newRootPassphrase(wanted bool) func(create bool) ([]byte, error) {
 }
 
 func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
-	warn := func(when bool, message, remedy string) {
-		if when {
-			e.WarningLines([]fleet.Warning{{Message: message, Remedy: remedy}})
-		}
+	if len(impact.TooOld) > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: "too old to accept a new root key: " + nodeset.Fold(impact.TooOld) +
+				"; these hosts keep running commands, but accept only the first root key, " +
+				"and cannot follow a later restore or change of voters",
+			Remedy: "upgrade them, before or after this change: fleet upgrade --help",
+		}})
 	}
-	warn(len(impact.TooOld) > 0, "too old to accept a new root key: "+nodeset.Fold(impact.TooOld)+"; these hosts keep running commands, but accept only the first root key, "+
-		"and cannot follow a later restore or change of voters", "upgrade them, before or after this change: fleet upgrade --help")
-	warn(len(impact.Offline) > 0, "offline: "+nodeset.Fold(impact.Offline)+"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later", "")
-	warn(impact.Activations > 0, kit.Count(impact.Activations, "join token")+" will be revoked", "afterwards, create new ones: fleet activation create")
+	if len(impact.Offline) > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: "offline: " + nodeset.Fold(impact.Offline) +
+				"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later",
+		}})
+	}
+	if impact.Activations > 0 {
+		e.WarningLines([]fleet.Warning{{
+			Message: kit.Count(impact.Activations, "join token") + " will be revoked",
+			Remedy:  "afterwards, create new ones: fleet activation create",
+		}})
+	}
 	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
+
 	if kit.Opt.DryRun.Get(c) {
 		e.Say("dry run: the root key can be rotated; nothing was changed")
 		return errDryRun
@@ -202,11 +224,18 @@ func (e *CLI) rootKeyRotate(c *cli.Context, change *rootkeys.Change) (bool, erro
 
 func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, error) {
 	changed, err := change.Replace(c.Context)
-	if key := change.Key().Text(); errors.Is(err, rootkeys.ErrNotApproved) {
-		value := fleet.RootKeyConfirmation{Key: key}
-		err = cmp.Or(e.Print(c, kit.Result{Value: value, Names: []string{key}, Table: func(w io.Writer) { fmt.Fprintln(w, key) }}), err)
+	if !errors.Is(err, rootkeys.ErrNotApproved) {
+		return changed, err
 	}
-	return changed, err
+
+	// The user needs the public key to run "fleet root-key confirm" on each voter.
+	key := change.Key().Text()
+	printErr := e.Print(c, kit.Result{
+		Value: fleet.RootKeyConfirmation{Key: key},
+		Names: []string{key},
+		Table: func(w io.Writer) { fmt.Fprintln(w, key) },
+	})
+	return changed, cmp.Or(printErr, err)
 }
 
 func (e *CLI) rootKeyConfirm(c *cli.Context) error {
@@ -217,6 +246,7 @@ func (e *CLI) rootKeyConfirm(c *cli.Context) error {
 	if _, err := fleet.ParsePublicKey(key); key != "" && err != nil {
 		return kit.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
 	}
+
 	done, err := e.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})
 	if err != nil {
 		return err

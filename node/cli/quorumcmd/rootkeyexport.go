@@ -34,13 +34,16 @@ Exit codes: 0 success, 1 failed, 4 wrong passphrase, 64 usage error`,
 }
 
 func (e *CLI) rootKeyExport(c *cli.Context) error {
-	path, agentFile := c.Args().First(), opt.AgentFile.Get(c)
+	path := c.Args().First()
+	agentFile := opt.AgentFile.Get(c)
 	switch {
 	case agentFile == "" || agentFile == path:
 		return kit.Usagef("--agent-file is required, and must differ from FILE").WithHint("name a new file, which you then pass as --root-key")
 	case path == "-" && e.OutTTY:
 		return kit.Usagef("the root key is not printed to a terminal").WithHint("pipe it to \"ssh-add -\", or name a file")
 	}
+
+	// Remember the passphrase: an exported file gets the same one, but a pipe gets none.
 	var passphrase []byte
 	file, root, err := e.OpenRootKeyWith(c, func() (_ []byte, err error) {
 		passphrase, err = e.RootPassphrase()
@@ -56,6 +59,7 @@ func (e *CLI) rootKeyExport(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := file.CreateAgentFile(agentFile); err != nil {
 		return err
 	}
@@ -64,9 +68,11 @@ func (e *CLI) rootKeyExport(c *cli.Context) error {
 	} else {
 		err = identity.SaveOpenSSH(path, encoded)
 	}
-	if err == nil {
-		e.Say("exported key " + sshagent.Fingerprint(root.Public()) + "; once it is in ssh-agent, use --root-key " + agentFile)
-		e.Say("keep " + file.Path + ": restoring a backup, recovering the quorum and rotating the root key require it")
+	if err != nil {
+		return err
 	}
-	return err
+
+	e.Say("exported key " + sshagent.Fingerprint(root.Public()) + "; once it is in ssh-agent, use --root-key " + agentFile)
+	e.Say("keep " + file.Path + ": restoring a backup, recovering the quorum and rotating the root key require it")
+	return nil
 }

@@ -53,15 +53,19 @@ func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
 			sealed++
 		}
 	}
+
 	exposure, err := params.Exposed(c.Context, api, all.Definitions)
 	if err != nil {
 		return err
 	}
 	e.WarningLines(exposure.Warnings)
 
-	key, known := exposure.Key, exposure.Versions
+	key := exposure.Key
+	known := exposure.Versions
 	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		kit.Properties(w, "key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)), "opened by", strings.Join(key.Voters, " "),
+		kit.Properties(w,
+			"key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)),
+			"opened by", strings.Join(key.Voters, " "),
 			"secrets", fmt.Sprint(sealed))
 		if len(known) > 0 {
 			kit.Properties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
