@@ -57,7 +57,10 @@ Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 
 func (e *CLI) accessCheck(c *cli.Context) error {
 	req := fleet.CheckAccessRequest{
-		Operator: c.Args().First(), Document: sending.Opt.Document.Get(c), Account: opt.Account.Get(c), Tunnel: opt.Tunnel.Get(c),
+		Operator:   c.Args().First(),
+		Document:   sending.Opt.Document.Get(c),
+		Account:    opt.Account.Get(c),
+		Tunnel:     opt.Tunnel.Get(c),
 		Parameters: map[string][]string{},
 	}
 	for _, pair := range opt.Parameter.Get(c) {
@@ -71,17 +74,20 @@ func (e *CLI) accessCheck(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		a, err := access.Check(c.Context, api, req)
 		if err != nil {
 			return err
 		}
+
 		verdict := "no"
 		if a.Limited {
 			verdict = "yes, with limits"
 		} else if a.Allowed {
 			verdict = "yes"
 		}
+
 		err = e.Print(c, kit.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, verdict)
 			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
@@ -106,6 +112,7 @@ func RuleSummary(r *fleet.AccessRule) string {
 	if r.Voters {
 		labels = append(labels, "(including voters)")
 	}
+
 	for _, d := range r.Documents {
 		var parameters []string
 		for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
@@ -116,6 +123,7 @@ func RuleSummary(r *fleet.AccessRule) string {
 		}
 		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, kit.FirstOf(strings.Join(parameters, " "), "no parameters")))
 	}
+
 	text := GrantText(r.Operations)
 	limit := func(what string, values []string) {
 		if len(values) > 0 {

@@ -80,7 +80,9 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 	if err := policy.CheckName(t.Role); err != nil {
 		return t, err
 	}
-	switch t.Duration, err = kit.Opt.Until.Duration(c); {
+
+	t.Duration, err = kit.Opt.Until.Duration(c)
+	switch {
 	case err != nil:
 		return t, err
 	case t.Duration == 0:
@@ -90,6 +92,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 	case opt.New.IsSet(c) && (opt.New.Get(c) == "" || opt.New.Get(c) == "-"):
 		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
+
 	t.Reason, err = sending.RequestReason(c)
 	return t, err
 }
@@ -99,10 +102,13 @@ func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) 
 	if path := opt.New.Get(c); path != "" {
 		return path, "--credential " + path, nil
 	}
-	dir, name := e.Store(), role+"@"+api.FleetName()
+
+	dir := e.Store()
+	name := role + "@" + api.FleetName()
 	if dir == "" || credentials.CheckName(name) != nil {
 		return "", "", kit.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
 	}
+
 	// A single context is the implicit default. Keep it the default when a second one is added.
 	if all, _ := dir.Contexts(); len(all) == 1 && all[0] != name {
 		if err := dir.Use(all[0]); err != nil {
@@ -117,11 +123,13 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
 	path, flag, err := e.accessCredential(c, api, terms.Role)
 	if err != nil {
 		return err
@@ -130,33 +138,41 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The identity is needed only for a note, so a failure is ignored.
 	var who fleet.GetCallerIdentityResult
-	if ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who) == nil && who.Login != nil { // best effort: only used for a note
+	err = ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who)
+	if err == nil && who.Login != nil {
 		e.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
 	}
 	if sending.Opt.Detach.Get(c) {
 		e.Say("once the request is approved, use the lease with " + flag)
 		return sending.On(e.Env).PrintRequestID(c, id)
 	}
+
 	v, err := sending.On(e.Env).AwaitApproval(c, api, id)
 	if err == nil && v.Status != fleet.ExecutionSuccess {
 		err = approvals.Ended(v)
 	}
 	switch {
 	case v == nil:
+		// The request may still be approved, so keep its key.
 		e.Say("once it is approved, use the lease with " + flag)
 		return err
 	case err != nil:
 		return errors.Join(err, os.Remove(path))
 	}
+
 	l, err := access.FindLease(c.Context, api, string(name))
 	if err != nil {
 		return err
 	}
 	if l.Status != fleet.LeaseActive {
-		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(fmt.Sprintf("the request was approved, but lease %s is %s: %s", l.Name, l.Status, l.Reason), ": ")).
+		message := fmt.Sprintf("the request was approved, but lease %s is %s: %s", l.Name, l.Status, l.Reason)
+		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(message, ": ")).
 			WithHint("repeat the command to make a new request")
 	}
+
 	return e.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))))
 		fmt.Fprintln(w, kit.EscapeCell("use it with "+flag))
@@ -172,9 +188,11 @@ func (e *CLI) accessLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON")
 	for i := range all {
-		v, reason := &all[i], ""
+		v := &all[i]
+		reason := ""
 		if v.Approval != nil {
 			reason = visible(v.Approval.Message)
 		}
@@ -188,7 +206,9 @@ func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	if denial := approvals.Denial(v.Approval); denial != nil {
 		return "Denied by " + string(denial.Person)
 	}
-	switch i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Request == v.ExecutionId }); {
+
+	i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Request == v.ExecutionId })
+	switch {
 	case i >= 0 && leases[i].Status == fleet.LeaseActive:
 		return "Approved, active until " + kit.Date(leases[i].Until)
 	case i >= 0:
@@ -206,6 +226,7 @@ func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	v := &r.Execution
 	if v.Role == "" {
 		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", kit.ShortRunID(v)).WithHint("list yours with: fleet access ls")
@@ -217,9 +238,11 @@ func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
 	if len(v.Steps) > 0 || approvals.Approved(v) {
 		return alreadyApproved(v)
 	}
+
 	if err := approvals.Withdraw(c.Context, api, v.ExecutionId); err != nil {
 		return err
 	}
+
 	// Check the outcome: the final approval may have been committed before the withdrawal.
 	if v, err = executions.Wait(c.Context, api, v.ExecutionId, func(*fleet.ExecutionView, error) {}); err != nil {
 		return err

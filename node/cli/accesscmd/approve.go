@@ -75,9 +75,11 @@ func (e *CLI) approve(c *cli.Context) error {
 			return kit.Usagef("--%s cannot be used with --show, which only prints the request", flag)
 		}
 	}
+
 	switch {
 	case opt.Digest.IsSet(c) && !digestPrefix().MatchString(typedDigest(c)):
-		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).WithHint("--show prints the digest")
+		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).
+			WithHint("--show prints the digest")
 	case c.NArg() == 0:
 		return e.Connected(e.approveLs)(c)
 	}
@@ -92,16 +94,22 @@ func (e *CLI) approveLs(c *cli.Context, api *client.Client) error {
 	if len(all) == 0 {
 		e.Notes([]string{"no requests are waiting for approval"})
 	}
+
 	t := kit.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
 	hostName := sending.HostNamer(c, api)
 	for i := range all {
-		if v, a := &all[i], all[i].Approval; a != nil {
-			can := "yes"
-			if a.Obstacle != "" {
-				can = "no: " + a.Obstacle
-			}
-			t.Add(kit.ShortRunID(v), string(a.Requester), requestText(v)+targetText(v, hostName), approvalCount(a), kit.Date(a.Expires), can, visible(a.Message))
+		v := &all[i]
+		a := v.Approval
+		if a == nil {
+			continue
 		}
+
+		can := "yes"
+		if a.Obstacle != "" {
+			can = "no: " + a.Obstacle
+		}
+		request := requestText(v) + targetText(v, hostName)
+		t.Add(kit.ShortRunID(v), string(a.Requester), request, approvalCount(a), kit.Date(a.Expires), can, visible(a.Message))
 	}
 	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
@@ -112,8 +120,18 @@ func requestIDs(all []fleet.ExecutionView) []string {
 
 // requestText names what an execution asks for.
 func requestText(v *fleet.ExecutionView) string {
-	text := map[string]string{fleet.AccessType: "lease", fleet.RolloutType: "command"}[v.Type]
-	if text = kit.FirstOf(text, "runbook "+v.Name); v.Approval != nil && v.Approval.Step > 0 && v.Approval.Step <= len(v.Steps) {
+	var text string
+	switch v.Type {
+	case fleet.AccessType:
+		text = "lease"
+	case fleet.RolloutType:
+		text = "command"
+	default:
+		text = "runbook " + v.Name
+	}
+
+	forStep := v.Approval != nil && v.Approval.Step > 0 && v.Approval.Step <= len(v.Steps)
+	if forStep {
 		return text + ", step " + v.Steps[v.Approval.Step-1].Task
 	}
 	return text + " with role " + v.Role
@@ -150,9 +168,13 @@ func approvalCount(a *fleet.ApprovalView) string {
 // Execution.Approval is not nil.
 func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error) {
 	r, err := approvals.Get(c.Context, api, c.Args().First())
-	if err != nil && fleet.KindOf(err) != fleet.NotFound || err == nil && r.Execution.Approval != nil {
+	if err != nil && fleet.KindOf(err) != fleet.NotFound {
 		return r, err
 	}
+	if err == nil && r.Execution.Approval != nil {
+		return r, nil
+	}
+
 	if children := waitingChildren(c, api); children != "" {
 		return nil, fleet.Errorf(fleet.Conflict, "the pending approvals belong to the child runs of %.8s: %s", c.Args().First(), children).
 			WithHint("answer each by its own ID; list them with: fleet approve")
@@ -160,6 +182,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 	if err != nil {
 		return nil, err
 	}
+
 	v := &r.Execution
 	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", kit.ShortRunID(v), v.Status).
 		WithHint("list pending requests with: fleet approve")
@@ -170,13 +193,16 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	v, a := &r.Execution, r.Execution.Approval
+	v := &r.Execution
+	a := v.Approval
+
 	show := func(table func(io.Writer)) error {
 		return e.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
 	}
 	if opt.Show.Get(c) {
 		return show(func(w io.Writer) { writeRequest(w, r) })
 	}
+
 	if err := approvals.Refusal(v); err != nil {
 		return err
 	}
@@ -185,60 +211,97 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 			defer e.Notes([]string{"its child runs wait for approval: " + children})
 		}
 	}
-	missing := approvals.Missing(a)
-	if a.Waiting && r.Subject == nil {
-		return fleet.Errorf(fleet.Denied, "cannot show what request %s would permit: %s", kit.ShortRunID(v), kit.FirstOf(a.Obstacle, "the voter did not send it"))
+	if err := checkApprovable(r, typedDigest(c)); err != nil {
+		return err
 	}
-	if a.Waiting && !strings.HasPrefix(r.Digest, typedDigest(c)) {
-		return fleet.Errorf(fleet.Conflict, "not approved: request %s does not have that digest, so it may have changed", kit.ShortRunID(v)).
-			WithHint("review it again with: fleet approve %s --show", kit.ShortRunID(v))
-	}
-	if !a.Waiting && !approvals.Approved(v) {
-		return fleet.Errorf(fleet.Conflict, "request %s no longer waits for approval; its status is %s", kit.ShortRunID(v), v.Status)
-	}
+
 	already, err := approvals.HasApproved(c.Context, api, a)
 	switch {
 	case err != nil:
 		return err
 	case already:
-		e.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(missing)))
+		e.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(approvals.Missing(a))))
 	case !a.Waiting:
 		e.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", kit.ShortRunID(v)))
 	default:
 		if err := e.review(c, r); err != nil {
 			return err
 		}
-		if err := approvals.Approve(c.Context, api, v.ExecutionId, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
+		if err := e.sendApproval(c, api, r); err != nil {
 			return err
 		}
-		// The approval has succeeded. Read the request again for the current count of missing
-		// approvals, and fall back to an estimate if the read fails or the run has moved to a later
-		// step.
-		missing = max(0, missing-1)
-		if after, err := approvals.Get(c.Context, api, v.ExecutionId); err == nil && after.Execution.Approval != nil && after.Execution.Approval.Step == a.Step {
-			r.Execution, missing = after.Execution, approvals.Missing(after.Execution.Approval)
-		}
-		e.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(v), missingText(missing)))
 	}
 	return show(func(io.Writer) {})
 }
 
+// checkApprovable accepts a request that is already approved, or that is waiting with a subject
+// whose digest starts with prefix.
+func checkApprovable(r *approvals.Request, prefix string) error {
+	v := &r.Execution
+	id := kit.ShortRunID(v)
+	if !v.Approval.Waiting {
+		if approvals.Approved(v) {
+			return nil
+		}
+		return fleet.Errorf(fleet.Conflict, "request %s no longer waits for approval; its status is %s", id, v.Status)
+	}
+
+	if r.Subject == nil {
+		reason := kit.FirstOf(v.Approval.Obstacle, "the voter did not send it")
+		return fleet.Errorf(fleet.Denied, "cannot show what request %s would permit: %s", id, reason)
+	}
+	if !strings.HasPrefix(r.Digest, prefix) {
+		return fleet.Errorf(fleet.Conflict, "not approved: request %s does not have that digest, so it may have changed", id).
+			WithHint("review it again with: fleet approve %s --show", id)
+	}
+	return nil
+}
+
+// sendApproval approves r, refreshes r.Execution, and reports how many approvals are still missing.
+func (e *CLI) sendApproval(c *cli.Context, api *client.Client, r *approvals.Request) error {
+	id := r.Execution.ExecutionId
+	before := r.Execution.Approval
+	if err := approvals.Approve(c.Context, api, id, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
+		return err
+	}
+
+	// The approval has succeeded. Read the request again for the current count of missing
+	// approvals, and fall back to an estimate if the read fails or the run has moved to a later
+	// step.
+	missing := max(0, approvals.Missing(before)-1)
+	after, err := approvals.Get(c.Context, api, id)
+	sameStep := err == nil && after.Execution.Approval != nil && after.Execution.Approval.Step == before.Step
+	if sameStep {
+		r.Execution = after.Execution
+		missing = approvals.Missing(after.Execution.Approval)
+	}
+	e.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(&r.Execution), missingText(missing)))
+	return nil
+}
+
 // review prints a request and asks for confirmation, unless --yes or --digest is set.
 func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
-	id, confirmed := kit.ShortRunID(&r.Execution), kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
-	switch prompts := !confirmed && e.InTTY; {
-	case prompts && (!e.OutTTY || kit.Opt.Output.Get(c) != kit.FormTable):
+	confirmed := kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
+	prompts := !confirmed && e.InTTY
+	asTable := kit.Opt.Output.Get(c) == kit.FormTable
+	switch {
+	case prompts && (!e.OutTTY || !asTable):
+		// The user must see the request before answering, even if stdout goes to a program.
 		writeRequest(e.Err, r)
-	case kit.Opt.Output.Get(c) == kit.FormTable:
+	case asTable:
 		writeRequest(e.Out, r)
 	}
-	switch obstacle := r.Execution.Approval.Obstacle; {
+
+	id := kit.ShortRunID(&r.Execution)
+	obstacle := r.Execution.Approval.Obstacle
+	switch {
 	case confirmed: // skip the local check, so that the voters record a denied attempt
 		return nil
 	case obstacle != "":
 		return fleet.Errorf(fleet.Denied, "you cannot answer request %s: %s", id, obstacle)
 	case !e.InTTY:
-		return kit.Usagef("confirmation required, and stdin is not a terminal").WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
+		return kit.Usagef("confirmation required, and stdin is not a terminal").
+			WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
 	}
 	return e.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
 }
@@ -255,7 +318,9 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	v, a := &r.Execution, r.Execution.Approval
+
+	v := &r.Execution
+	a := v.Approval
 	if refusal := approvals.Refusal(v); refusal != nil {
 		e.Say("nothing to do: " + refusal.Error())
 		return nil
@@ -263,6 +328,7 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	if approvals.Approved(v) {
 		return alreadyApproved(v)
 	}
+
 	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
 		return err
 	}
@@ -284,10 +350,12 @@ func alreadyApproved(v *fleet.ExecutionView) error {
 	return late.WithHint("stop it with: fleet window stop %s", kit.ShortRunID(v))
 }
 
-var requestSource = kit.Source{Key: "requests", Valid: kit.Parses(fleet.ParseCommandID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+var requestSource = kit.Source{Key: "requests", Valid: kit.Parses(fleet.ParseCommandID), Ask: requestCompletions}
+
+func requestCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	waiting, err := approvals.Pending(ctx, api)
 	for i := range waiting {
 		all = append(all, kit.Described(waiting[i].ExecutionId, requestText(&waiting[i])))
 	}
 	return all, err
-}}
+}

@@ -24,7 +24,8 @@ func visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		const blankBraille = 0x2800
-		if unicode.IsPrint(r) && r != blankBraille && !unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point) {
+		blank := r == blankBraille || unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
+		if unicode.IsPrint(r) && !blank {
 			b.WriteRune(r)
 		} else {
 			fmt.Fprintf(&b, "<U+%04X>", r)
@@ -72,7 +73,9 @@ func writeQuotedValues(w io.Writer, values map[string][]string) {
 
 // writeRequest writes the signed subject of a request, if it still has one, and then its answers.
 func writeRequest(w io.Writer, r *approvals.Request) {
-	v, a := &r.Execution, r.Execution.Approval
+	v := &r.Execution
+	a := v.Approval
+
 	var pairs []string
 	if r.Subject != nil {
 		writeSubject(w, r.Subject)
@@ -83,23 +86,41 @@ func writeRequest(w io.Writer, r *approvals.Request) {
 		fmt.Fprintln(w)
 		pairs = []string{"status", string(v.Status), "reason", v.Reason}
 	}
+
 	answers := []string{"approvers", approvals.Who(&a.Approvers), "approvals", approvalCount(a)}
 	for _, answer := range a.Answers {
-		label, text := "denied by", fmt.Sprintf("%s at %s", answer.Person, kit.Date(answer.Time))
+		label := "denied by"
+		text := fmt.Sprintf("%s at %s", answer.Person, kit.Date(answer.Time))
 		if answer.Approved {
 			label = "approved by"
 		}
 		if answer.Lapsed != "" {
-			label, text = "lapsed", text+" ("+answer.Lapsed+")"
+			label = "lapsed"
+			text += " (" + answer.Lapsed + ")"
 		}
 		answers = append(answers, label, strings.TrimSuffix(text+": "+answer.Comment, ": "))
 	}
 	visibleProperties(w, append(answers, pairs...)...)
 }
 
-func writeSubject(w io.Writer, s *fleet.Subject) {
-	kind := map[string]string{fleet.AccessType: "a lease for", fleet.RolloutType: "a command by", fleet.RunbookType: "runbook"}[s.Type]
-	pairs := []string{"request", s.Execution, "requester", string(s.Requester), "for", kit.FirstOf(kind, s.Type) + " " + s.Name, "runs as", string(s.RunsAs)}
+// subjectPairs returns the alternating labels and values that introduce a subject.
+func subjectPairs(s *fleet.Subject) []string {
+	kind := s.Type
+	switch s.Type {
+	case fleet.AccessType:
+		kind = "a lease for"
+	case fleet.RolloutType:
+		kind = "a command by"
+	case fleet.RunbookType:
+		kind = "runbook"
+	}
+
+	pairs := []string{
+		"request", s.Execution,
+		"requester", string(s.Requester),
+		"for", kind + " " + s.Name,
+		"runs as", string(s.RunsAs),
+	}
 	if s.Step > 0 {
 		pairs = append(pairs, "step", fmt.Sprint(s.Step))
 	}
@@ -112,11 +133,16 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 		}
 		pairs = append(pairs, "lease", l.Name, "duration", duration, "key", key.Text())
 	}
-	visibleProperties(w, pairs...)
+	return pairs
+}
+
+func writeSubject(w io.Writer, s *fleet.Subject) {
+	visibleProperties(w, subjectPairs(s)...)
 	if s.Message != "" {
 		fmt.Fprintln(w, "\nmessage")
 		writeQuoted(w, "  ", s.Message)
 	}
+
 	if s.Role != nil {
 		fmt.Fprintf(w, "\nrole %s\n", visible(s.Role.Name))
 		visibleProperties(w, termPairs(s.Role.RoleTerms)...)
@@ -124,20 +150,31 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 			visibleProperties(w, rulePairs(i, &s.Role.Rules[i], "", "")...)
 		}
 	}
+
 	if len(s.Values) > 0 {
 		fmt.Fprintln(w, "\nvalues")
 		writeQuotedValues(w, s.Values)
 	}
+
 	for _, command := range s.Commands {
 		fmt.Fprintf(w, "\nstep %s\n", visible(command.Step))
-		hosts, account := "", command.RunAs
+		hosts := ""
+		account := command.RunAs
 		if command.HostCount > 0 || command.HostsDigest != "" {
-			hosts, account = fmt.Sprintf("%s (%s)", command.Hosts, kit.Count(command.HostCount, "host")), kit.FirstOf(account, "root")
+			hosts = fmt.Sprintf("%s (%s)", command.Hosts, kit.Count(command.HostCount, "host"))
+			account = kit.FirstOf(account, "root")
 		}
-		visibleProperties(w, "  runs", command.Document, "  on", strings.TrimSpace(hosts), "  as", account,
-			"  canaries", command.Canaries, "  at a time", command.MaxConcurrency, "  max errors", command.MaxErrors, "  not known yet", command.Unknown)
+		visibleProperties(w,
+			"  runs", command.Document,
+			"  on", strings.TrimSpace(hosts),
+			"  as", account,
+			"  canaries", command.Canaries,
+			"  at a time", command.MaxConcurrency,
+			"  max errors", command.MaxErrors,
+			"  not known yet", command.Unknown)
 		writeQuotedValues(w, command.Parameters)
 	}
+
 	for _, d := range s.Definitions {
 		fmt.Fprintf(w, "\n%s %s, version %d\n", visible(strings.ToLower(d.Type)), visible(d.Name), d.Version)
 		writeQuoted(w, "  ", d.Content)
@@ -146,12 +183,16 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 
 // secondsText returns an exact duration, such as "1h30m".
 func secondsText(seconds int64) (text string) {
-	for _, unit := range []struct {
+	units := []struct {
 		name string
 		size time.Duration
-	}{{"d", 24 * time.Hour}, {"h", time.Hour}, {"m", time.Minute}, {"s", time.Second}} {
-		if size := int64(unit.size.Seconds()); seconds/size != 0 {
-			text, seconds = text+fmt.Sprint(seconds/size, unit.name), seconds%size
+	}{{"d", 24 * time.Hour}, {"h", time.Hour}, {"m", time.Minute}, {"s", time.Second}}
+
+	for _, unit := range units {
+		size := int64(unit.size.Seconds())
+		if count := seconds / size; count != 0 {
+			text += fmt.Sprint(count, unit.name)
+			seconds %= size
 		}
 	}
 	return kit.FirstOf(text, "0s")

@@ -102,14 +102,17 @@ func LeaseFlags() []cli.Flag {
 
 // LeaseTerms reads the name, permissions and expiry of a new lease.
 func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
-	req.Name, req.Parent = c.Args().First(), opt.Parent.Get(c)
+	req.Name = c.Args().First()
+	req.Parent = opt.Parent.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && opt.Parent.IsSet(c) {
 		return req, kit.Usagef("--parent: %s", err)
 	}
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
 		return req, kit.Usagef("%s", err)
 	}
-	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+
+	req.May, req.Roles, err = permissionOptions(c)
+	if err != nil {
 		return req, err
 	}
 	switch {
@@ -118,6 +121,7 @@ func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err erro
 	case !kit.Opt.Until.IsSet(c):
 		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
 	}
+
 	req.Until, err = kit.UntilFlag(c, e.Now())
 	return req, err
 }
@@ -144,6 +148,7 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+
 	var made *fleet.CreateLeaseResult
 	var credential []byte
 	path := opt.New.Get(c)
@@ -158,6 +163,7 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	l := made.Lease
 	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))
 	if credential != nil {
@@ -178,18 +184,26 @@ func (e *CLI) leaseLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	head := []string{"NAME", "STATUS", "UNTIL", "PARENT", "ROLES", "MAY", "REQUEST"}
-	if slices.ContainsFunc(all, func(l fleet.LeaseView) bool { return l.Login != nil }) {
+	showLogins := slices.ContainsFunc(all, func(l fleet.LeaseView) bool { return l.Login != nil })
+	if showLogins {
 		head = append(head, "PROVIDER", "SUBJECT")
 	}
+
 	t := kit.NewTable(head...)
 	for _, l := range all {
-		login := cmp.Or(l.Login, &fleet.Login{})
-		t.Add([]string{
-			string(l.Name), l.Status, kit.Date(l.Until), string(l.Parent), strings.Join(l.Roles, " "), GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
-			login.Provider, login.Subject,
-		}[:len(head)]...)
+		row := []string{
+			string(l.Name), l.Status, kit.Date(l.Until), string(l.Parent),
+			strings.Join(l.Roles, " "), GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
+		}
+		if showLogins {
+			login := cmp.Or(l.Login, &fleet.Login{})
+			row = append(row, login.Provider, login.Subject)
+		}
+		t.Add(row...)
 	}
+
 	names := operator.Map(all, func(l fleet.LeaseView) string { return string(l.Name) })
 	return e.Print(c, kit.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
 }
@@ -200,8 +214,21 @@ func (e *CLI) leaseShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.Print(c, kit.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		kit.Properties(w, slices.Concat([]string{"name", string(l.Name), "status", l.Status, "reason", l.Reason, "roles", strings.Join(l.Roles, " "), "may", GrantText(l.May)},
-			OriginRows(l.Parent, l.Login), []string{"created by", string(l.Creator), "request", l.Request, "since", kit.Date(l.Created), "until", kit.Date(l.Until), "key", l.Key})...)
+		pairs := []string{
+			"name", string(l.Name),
+			"status", l.Status,
+			"reason", l.Reason,
+			"roles", strings.Join(l.Roles, " "),
+			"may", GrantText(l.May),
+		}
+		pairs = append(pairs, OriginRows(l.Parent, l.Login)...)
+		pairs = append(pairs,
+			"created by", string(l.Creator),
+			"request", l.Request,
+			"since", kit.Date(l.Created),
+			"until", kit.Date(l.Until),
+			"key", l.Key)
+		kit.Properties(w, pairs...)
 	}})
 }
 
@@ -222,16 +249,23 @@ func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
 	if kit.Opt.DryRun.Get(c) {
 		return stored.PreviewRevocations(c, api)
 	}
+
 	own := false
 	for _, name := range c.Args().Slice() {
-		if name == string(api.Operator()) { // revoke the caller's own lease last, or the remaining requests would fail
+		// Revoke the caller's own lease last, or the remaining requests would fail.
+		if name == string(api.Operator()) {
 			own = true
-		} else if failed := access.RevokeLease(c.Context, api, name, e.Say); fleet.KindOf(failed) == fleet.NotFound {
+			continue
+		}
+
+		failed := access.RevokeLease(c.Context, api, name, e.Say)
+		if fleet.KindOf(failed) == fleet.NotFound {
 			err = errors.Join(err, failed)
 		} else if failed != nil {
 			return errors.Join(failed, err)
 		}
 	}
+
 	if own {
 		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), e.Say), err)
 	}

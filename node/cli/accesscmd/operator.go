@@ -167,9 +167,11 @@ func permissionOptions(c *cli.Context) (may, roles []string, err error) {
 			roles = append(roles, role)
 		}
 	}
+
 	switch {
 	case len(roles) > 0 && (len(words) > 0 || opt.Admin.Get(c)):
-		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").WithHint("put the additional permissions in a role: fleet role put --help")
+		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").
+			WithHint("put the additional permissions in a role: fleet role put --help")
 	case len(roles) > 0:
 		return []string{}, roles, nil
 	case opt.Admin.Get(c) && len(words) > 0:
@@ -186,44 +188,57 @@ func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	list := all.Operators
 	if opt.Former.Get(c) {
 		list = all.Former
 	}
 	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
 	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
-		former := opt.Former.Get(c)
-		ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
-		head := []string{"NAME", "MAY", "SINCE"}
+		e.writeOperators(w, list, opt.Former.Get(c))
+	}})
+}
+
+// writeOperators writes the table of operators. UNTIL and ROLES appear only if some operator has them.
+func (e *CLI) writeOperators(w io.Writer, list []fleet.OperatorView, former bool) {
+	ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
+	showRoles := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 })
+
+	head := []string{"NAME", "MAY", "SINCE"}
+	switch {
+	case former:
+		head = append(head, "ENDED")
+	case ends:
+		head = append(head, "UNTIL")
+	}
+	head = append(head, "KEY")
+	if showRoles {
+		head = append(head, "ROLES")
+	}
+
+	t := kit.NewTable(head...)
+	for _, o := range list {
+		row := []string{string(o.Name), GrantText(o.May), kit.Date(o.Created)}
 		switch {
 		case former:
-			head = append(head, "ENDED")
+			row = append(row, kit.Date(o.Ended))
+		case ends && o.Until != 0 && o.Until.Nanos() <= e.Now().UnixNano():
+			row = append(row, "ended "+kit.Date(o.Until))
 		case ends:
-			head = append(head, "UNTIL")
+			row = append(row, kit.Date(o.Until))
 		}
-		head = append(head, "KEY")
-		if slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 }) {
-			head = append(head, "ROLES")
+
+		key := strings.Join(o.Keys, " ")
+		if o.Service {
+			key = "service-account"
 		}
-		t := kit.NewTable(head...)
-		for _, o := range list {
-			row := []string{string(o.Name), GrantText(o.May), kit.Date(o.Created)}
-			switch {
-			case former:
-				row = append(row, kit.Date(o.Ended))
-			case ends && o.Until != 0 && o.Until.Nanos() <= e.Now().UnixNano():
-				row = append(row, "ended "+kit.Date(o.Until))
-			case ends:
-				row = append(row, kit.Date(o.Until))
-			}
-			key := strings.Join(o.Keys, " ")
-			if o.Service {
-				key = "service-account"
-			}
-			t.Add(append(row, key, strings.Join(o.Roles, " "))[:len(head)]...)
+		row = append(row, key)
+		if showRoles {
+			row = append(row, strings.Join(o.Roles, " "))
 		}
-		t.Write(w)
-	}})
+		t.Add(row...)
+	}
+	t.Write(w)
 }
 
 // GrantText formats an operator's permissions for a table.
@@ -260,29 +275,44 @@ func keyOption(c *cli.Context) ([]byte, error) {
 
 // operatorRequest reads the arguments of "operator add".
 func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err error) {
-	req.Name, req.Service = c.Args().First(), opt.Service.Get(c)
+	req.Name = c.Args().First()
+	req.Service = opt.Service.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
 		return req, kit.Usagef("%s", err)
 	}
-	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+
+	req.May, req.Roles, err = permissionOptions(c)
+	if err != nil {
 		return req, err
 	}
 	root := kit.Opt.RootKey.Get(c) != ""
 	if root && slices.Contains(req.Roles, policy.Admin) {
-		req.May, req.Roles = []string{authz.All}, nil
+		// The root key cannot assign roles, so grant the equivalent permissions.
+		req.May = []string{authz.All}
+		req.Roles = nil
 	}
+
+	hasKey := opt.New.Get(c) != "" || opt.Key.Get(c) != ""
 	switch {
 	case len(req.May)+len(req.Roles) == 0:
 		return req, kit.Usagef("no permissions specified for %s", req.Name).
 			WithHint("use --role NAME, --may OPERATION,... or --admin; list the permissions with: fleet operator add --help")
 	case root && slices.ContainsFunc(req.May, authz.IsUser):
-		return req, kit.Usagef("StartSession:USER cannot be granted with --root-key").WithHint("add an operator with --admin, who can then grant it")
+		return req, kit.Usagef("StartSession:USER cannot be granted with --root-key").
+			WithHint("add an operator with --admin, who can then grant it")
 	case root && (req.Service || len(req.Roles) > 0):
-		return req, kit.Usagef("--root-key cannot add a service account or assign a role other than admin").WithHint("add an operator with --admin, who can then do that")
-	case req.Service && opt.New.Get(c)+opt.Key.Get(c) != "":
-		return req, kit.Usagef("--service cannot be used with --key or --new: a service account has no key").WithHint("for a CI credential, use: fleet lease create")
+		return req, kit.Usagef("--root-key cannot add a service account or assign a role other than admin").
+			WithHint("add an operator with --admin, who can then do that")
+	case req.Service && hasKey:
+		return req, kit.Usagef("--service cannot be used with --key or --new: a service account has no key").
+			WithHint("for a CI credential, use: fleet lease create")
 	}
-	if req.Until, err = kit.UntilFlag(c, e.Now()); err == nil && !req.Service {
+
+	req.Until, err = kit.UntilFlag(c, e.Now())
+	if err != nil {
+		return req, err
+	}
+	if !req.Service {
 		req.PublicKey, err = keyOption(c)
 	}
 	return req, err
@@ -293,6 +323,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	path := opt.New.Get(c)
 	add := func(by *access.Grantor) error {
 		made, err := by.Add(c.Context, req, path)
@@ -301,6 +332,7 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 		}
 		return e.printPermissions(c, made, path)
 	}
+
 	if kit.Opt.RootKey.Get(c) == "" {
 		return e.Connected(func(c *cli.Context, api *client.Client) error {
 			err := add(access.AsOperator(api))
@@ -310,11 +342,13 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 			return err
 		})(c)
 	}
+
 	if kit.Opt.Until.Get(c) != "" {
 		return kit.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
 			c.Args().First(), kit.Opt.Until.Get(c))
 	}
-	by, err := access.AsRoot(c.Context, e.Local(c), e.Now, func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.OpenRootKey(c) })
+	openRootKey := func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.OpenRootKey(c) }
+	by, err := access.AsRoot(c.Context, e.Local(c), e.Now, openRootKey)
 	if err != nil {
 		return err
 	}
@@ -345,6 +379,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	if err != nil {
 		return kit.Usagef("%s", err)
 	}
+
 	req := fleet.PutOperatorRequest{Name: string(name)}
 	if req.May, req.Roles, err = permissionOptions(c); err != nil {
 		return err
@@ -358,6 +393,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	if len(req.May)+len(req.Roles) == 0 && !kit.Opt.Until.IsSet(c) {
 		return kit.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -367,6 +403,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if len(made.Operator.Roles) > 0 {
 		e.WarningLines(access.Uncapped(c.Context, api, "", name))
 	}
@@ -391,6 +428,7 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 			names = append(names, name)
 		}
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -399,30 +437,46 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) {
 		return e.printDependents(c, api, names)
 	}
-	c.Context = client.WithReviewer(c.Context, nil) // the dependents include the standing work, and more
+
+	// The warnings below replace the usual review: they include the standing work, and more.
+	c.Context = client.WithReviewer(c.Context, nil)
+	if err := e.warnOfDependents(c, api, names); err != nil {
+		return err
+	}
+	if slices.Contains(names, api.Operator()) {
+		question := fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())
+		if err := e.ConfirmUnlessYes(c, question); err != nil {
+			return err
+		}
+	}
+
+	return access.Remove(c.Context, api, names, e.Say, func(name fleet.OperatorName) {
+		e.WarningLines(access.OpenCommands(c.Context, api, name))
+	})
+}
+
+// warnOfDependents warns about what removing the operators stops. It fails only without a quorum.
+func (e *CLI) warnOfDependents(c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	var dependents []access.Dependent
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
 		switch kind := fleet.KindOf(err); {
 		case kind == fleet.NoQuorum:
 			return err
-		case err != nil && kind != fleet.NotFound && kind != fleet.Denied: // the removal request itself reports NotFound and Denied
+		case kind == fleet.NotFound || kind == fleet.Denied:
+		// The removal request reports these itself.
+		case err != nil:
 			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
 		}
 		e.WarningLines(operator.Map(found, access.Dependent.Warning))
 		dependents = append(dependents, found...)
 	}
-	e.WarningLines(standing.SideEffects(slices.DeleteFunc(e.otherEffects(c, api, names, dependents), func(one fleet.Consequence) bool {
-		return one.Type == "command" // they are listed afterwards
-	})))
-	if slices.Contains(names, api.Operator()) {
-		if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())); err != nil {
-			return err
-		}
-	}
-	return access.Remove(c.Context, api, names, e.Say, func(name fleet.OperatorName) {
-		e.WarningLines(access.OpenCommands(c.Context, api, name))
-	})
+
+	// Commands are listed after the removal.
+	effects := e.otherEffects(c, api, names, dependents)
+	effects = slices.DeleteFunc(effects, func(one fleet.Consequence) bool { return one.Type == "command" })
+	e.WarningLines(standing.SideEffects(effects))
+	return nil
 }
 
 // otherEffects returns the consequences of removing operators, apart from their dependents.
@@ -447,20 +501,25 @@ func (e *CLI) printDependents(c *cli.Context, api *client.Client, names []fleet.
 	}
 	others := e.otherEffects(c, api, names, all)
 	defer e.WarningLines(standing.SideEffects(others))
+
 	t := kit.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
 	}
 	return e.Print(c, kit.Result{
-		Value: map[string]any{"Dependents": all, "Consequences": others}, Names: operator.Map(all, func(d access.Dependent) string { return d.Name }), Table: t.Write,
+		Value: map[string]any{"Dependents": all, "Consequences": others},
+		Names: operator.Map(all, func(d access.Dependent) string { return d.Name }),
+		Table: t.Write,
 	})
 }
 
-var operatorSource = kit.Source{Key: "operators", Valid: kit.Parses(fleet.ParseOperatorName), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+var operatorSource = kit.Source{Key: "operators", Valid: kit.Parses(fleet.ParseOperatorName), Ask: operatorCompletions}
+
+func operatorCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeOperatorsResult
 	err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &r)
 	for _, v := range r.Operators {
 		all = append(all, string(v.Name))
 	}
 	return all, err
-}}
+}

@@ -24,10 +24,12 @@ var roleNoun = &stored.Noun{Type: fleet.RoleType, Name: "role", Example: "web-op
 
 func (e *CLI) RoleCommand() *cli.Command {
 	e.Offer(roleNames, "ROLE", "role NAME")
+
 	ls := kit.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
 		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 0, 0, e.Connected(e.roleLs))
+
 	show := kit.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]", Usage: "show what a role allows and who holds it",
 		Description: `The output of -o yaml and -o json is a valid file for "fleet role put -f".
@@ -36,6 +38,7 @@ Examples:
   fleet role show web-ops
   fleet role show web-ops -o yaml > web-ops.yaml` + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 1, 1, e.Connected(e.roleShow))
+
 	rm := kit.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
 		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + kit.RequestExits,
@@ -46,10 +49,14 @@ Examples:
 				return kit.Usagef("%s is a built-in role and cannot be deleted", name)
 			}
 		}
-		return e.Connected(func(c *cli.Context, api *client.Client) error { return stored.On(e.Env).DefinitionRm(c, api, roleNoun) })(c)
+		return e.Connected(func(c *cli.Context, api *client.Client) error {
+			return stored.On(e.Env).DefinitionRm(c, api, roleNoun)
+		})(c)
 	})
+
 	versions := kit.Find(stored.On(e.Env).DefinitionVerbs(roleNoun), "versions")
 	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + kit.RequestExits
+
 	return &cli.Command{
 		Name: "role", Aliases: []string{"roles"}, Category: kit.CategoryNouns, Usage: "manage roles, which limit what operators can do",
 		Subcommands: []*cli.Command{e.rolePutCommand(), ls, show, versions, rm},
@@ -61,6 +68,7 @@ func (e *CLI) roleLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(all, func(r *access.Role) string { return r.Name })
 	return e.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
 		holders, err := access.RoleHolders(c.Context, api)
@@ -71,11 +79,14 @@ func (e *CLI) roleLs(c *cli.Context, api *client.Client) error {
 				operations = append(operations, r.Operations...)
 			}
 			slices.Sort(operations)
+			operations = slices.Compact(operations)
+
 			held := fmt.Sprint(len(holders[role.Name]))
 			if err != nil {
 				held = "unknown"
 			}
-			t.Add(role.Name, roleVersion(role), held, strings.Join(slices.Compact(operations), ","), approversText(role.Approvers), kit.FirstLine(role.Description))
+			t.Add(role.Name, roleVersion(role), held, strings.Join(operations, ","),
+				approversText(role.Approvers), kit.FirstLine(role.Description))
 		}
 		t.Write(w)
 	}})
@@ -112,15 +123,19 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 	if api.Limited() {
 		visible = " that you can see"
 	}
+
 	reaches, err := access.Reaches(c.Context, api, role.Rules)
 	for i := range role.Rules {
-		matches, excluded := "number unknown", ""
+		matches := "number unknown"
+		excluded := ""
 		if err == nil {
-			matches, excluded = kit.Count(reaches[i].Hosts, "host")+visible, nodeset.Fold(reaches[i].ExcludedVoters)
+			matches = kit.Count(reaches[i].Hosts, "host") + visible
+			excluded = nodeset.Fold(reaches[i].ExcludedVoters)
 		}
 		fmt.Fprintln(w)
 		kit.Properties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
 	}
+
 	fmt.Fprintln(w)
 	kit.Properties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
 	if holders, err := access.RoleHolders(c.Context, api); err != nil {
@@ -147,8 +162,12 @@ func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 	} else if len(r.Labels) > 0 {
 		pairs = append(pairs, "  grants to", ruleHosts(r))
 	}
-	pairs = append(pairs, "  accounts", strings.Join(r.Accounts, ", "), "  paths", strings.Join(r.Paths, ", "), "  prefixes", strings.Join(r.Prefixes, ", "),
+	pairs = append(pairs,
+		"  accounts", strings.Join(r.Accounts, ", "),
+		"  paths", strings.Join(r.Paths, ", "),
+		"  prefixes", strings.Join(r.Prefixes, ", "),
 		"  only tunnels to", strings.Join(r.Tunnels, ", "))
+
 	if len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
 		pairs = append(pairs, "  documents", "any, as any account including root")
 	}
@@ -169,6 +188,7 @@ func ruleHosts(r *fleet.AccessRule) string {
 func documentRulePairs(d *fleet.DocumentRule) []string {
 	digests := operator.Map(d.SHA256, func(digest string) string { return fmt.Sprintf("%.12s", digest) })
 	pairs := []string{"  document", d.Name + " (sha256 " + strings.Join(digests, ", ") + ")"}
+
 	var free []string
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		if values := d.Parameters[name]; len(values) > 0 {
@@ -178,6 +198,7 @@ func documentRulePairs(d *fleet.DocumentRule) []string {
 		}
 	}
 	pairs = append(pairs, "    any value of", strings.Join(free, ", "))
+
 	for _, name := range slices.Sorted(maps.Keys(d.Includes)) {
 		pairs = append(pairs, "    includes", fmt.Sprintf("%s (sha256 %.12s)", name, d.Includes[name]))
 	}

@@ -91,8 +91,15 @@ var (
 	// whole, so that words inside it are not replaced.
 	roleField      = kit.OnFirstUse(`"[^"]*"|the Voters setting|\w+`)
 	roleFieldFlags = map[string]string{
-		"Operations": "--may", "Labels": "--label", "the Voters setting": "--voters", "Documents": "--document",
-		"Accounts": "--account", "Paths": "--path", "Prefixes": "--prefix", "Tunnels": "--tunnel", "MaxDuration": "--max-duration",
+		"Operations":         "--may",
+		"Labels":             "--label",
+		"the Voters setting": "--voters",
+		"Documents":          "--document",
+		"Accounts":           "--account",
+		"Paths":              "--path",
+		"Prefixes":           "--prefix",
+		"Tunnels":            "--tunnel",
+		"MaxDuration":        "--max-duration",
 	}
 )
 
@@ -112,16 +119,20 @@ func checkRoleFlags(c *cli.Context) error {
 	set := func(flags ...kit.Flag) []string {
 		return slices.DeleteFunc(kit.FlagNames(flags...), func(name string) bool { return !c.IsSet(name) })
 	}
-	sources, limits := set(opt.May, opt.From, opt.File), set(kit.Opt.Label, opt.Voters, sending.Opt.Document, opt.Account, opt.Path, opt.Prefix, opt.Approver, opt.Approvals, opt.NoApprovers,
-		opt.Tunnel, opt.MaxDuration, opt.KillAtExpiry)
+	sources := set(opt.May, opt.From, opt.File)
+	limits := set(kit.Opt.Label, opt.Voters, sending.Opt.Document, opt.Account, opt.Path, opt.Prefix,
+		opt.Approver, opt.Approvals, opt.NoApprovers, opt.Tunnel, opt.MaxDuration, opt.KillAtExpiry)
+	approverSources := set(opt.File, opt.Approver, opt.Approvals)
+	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
+
 	switch {
 	case len(sources) > 1:
 		return kit.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
-	case len(sources) == 0 && (!opt.Refresh.Get(c) || len(limits) > 0):
+	case len(sources) == 0 && !onlyRefresh:
 		return kit.Usagef("specify what the role allows with --may, --from or --file").
 			WithHint("put replaces the whole role; to add limits to it, use --from %s", c.Args().First())
-	case opt.NoApprovers.Get(c) && len(set(opt.File, opt.Approver, opt.Approvals)) > 0:
-		return kit.Usagef("--no-approvers cannot be used with --%s", set(opt.File, opt.Approver, opt.Approvals)[0])
+	case opt.NoApprovers.Get(c) && len(approverSources) > 0:
+		return kit.Usagef("--no-approvers cannot be used with --%s", approverSources[0])
 	case opt.File.IsSet(c) && len(limits) > 0:
 		return kit.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
 	case opt.MaxDuration.IsSet(c) && strings.TrimSpace(opt.MaxDuration.Get(c)) == "":
@@ -136,21 +147,19 @@ func checkRoleFlags(c *cli.Context) error {
 
 // limitRole applies the flags to a role and checks the result.
 func limitRole(c *cli.Context, role *fleet.AccessRole) error {
-	limits := access.Limits{
-		Labels: kit.Opt.Label.Get(c), Voters: opt.Voters.Get(c), Documents: opt.DocumentList.Get(c),
-		Accounts: opt.AccountList.Get(c), Paths: opt.Path.Get(c), Prefixes: opt.Prefix.Get(c), Tunnels: opt.TunnelList.Get(c),
-	}
 	if opt.Description.IsSet(c) {
 		role.Description = opt.Description.Get(c)
 	}
 	if opt.MaxDuration.IsSet(c) {
-		if role.MaxDuration = opt.MaxDuration.Get(c); strings.EqualFold(role.MaxDuration, "none") {
+		role.MaxDuration = opt.MaxDuration.Get(c)
+		if strings.EqualFold(role.MaxDuration, "none") {
 			role.MaxDuration = ""
 		}
 	}
 	if opt.KillAtExpiry.IsSet(c) {
 		role.KillAtExpiry = opt.KillAtExpiry.Get(c)
 	}
+
 	if opt.NoApprovers.Get(c) {
 		role.Approvers = nil
 	}
@@ -167,6 +176,16 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 		}
 		role.Approvers.Required = opt.Approvals.Get(c)
 	}
+
+	limits := access.Limits{
+		Labels:    kit.Opt.Label.Get(c),
+		Voters:    opt.Voters.Get(c),
+		Documents: opt.DocumentList.Get(c),
+		Accounts:  opt.AccountList.Get(c),
+		Paths:     opt.Path.Get(c),
+		Prefixes:  opt.Prefix.Get(c),
+		Tunnels:   opt.TunnelList.Get(c),
+	}
 	if err := limits.Apply(role); err != nil {
 		return asRoleFlags(err)
 	}
@@ -175,10 +194,11 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 
 // localRole returns the role of --may or --file, or nil if it is copied from the fleet.
 func (e *CLI) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
-	switch path := opt.File.Get(c); {
+	switch {
 	case opt.May.IsSet(c):
 		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: opt.May.Get(c)}}}
 	case opt.File.IsSet(c):
+		path := opt.File.Get(c)
 		b, err := e.ReadBytes(path, folder.MaxRoleFile)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
@@ -192,54 +212,73 @@ func (e *CLI) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
 	return role, limitRole(c, role)
 }
 
+// copiedRole applies the flags to a stored or built-in role: that of --from, or else name itself.
+// If it copies name, it returns the version that it read, so that a concurrent change is not lost.
+func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.AccessRole, ifVersion *uint32, err error) {
+	from := name
+	if opt.From.IsSet(c) {
+		from = opt.From.Get(c)
+	}
+	source, err := access.FindRole(c.Context, api, from)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	role = &source.AccessRole
+	if from == name {
+		ifVersion = &source.Version
+	} else if source.Name != name {
+		role.Description = "" // the source role's description would not reflect the new limits
+	}
+	return role, ifVersion, limitRole(c, role)
+}
+
 func (e *CLI) rolePut(c *cli.Context) error {
 	if err := checkRoleFlags(c); err != nil {
 		return err
 	}
+
 	name := c.Args().First()
 	role, err := e.localRole(c)
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		var ifVersion *uint32
 		if role == nil {
-			from := name
-			if opt.From.IsSet(c) {
-				from = opt.From.Get(c)
-			}
-			source, err := access.FindRole(c.Context, api, from)
+			role, ifVersion, err = copiedRole(c, api, name)
 			if err != nil {
 				return err
 			}
-			if role = &source.AccessRole; from == name {
-				ifVersion = &source.Version
-			} else if source.Name != name {
-				role.Description = "" // the source role's description would not reflect the new limits
-			}
-			if err := limitRole(c, role); err != nil {
-				return err
-			}
 		}
+
 		old, err := access.StoredRole(c.Context, api, name)
 		if err != nil {
 			return err
 		}
 		before := old.Approvers
-		if before != nil && role.Approvers == nil && !opt.File.IsSet(c) && !opt.NoApprovers.Get(c) {
+		dropsApprovers := before != nil && role.Approvers == nil
+		deliberate := opt.File.IsSet(c) || opt.NoApprovers.Get(c)
+		if dropsApprovers && !deliberate {
 			return kit.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
-				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers", strings.Join(before.From, ","), before.Required)
+				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers",
+					strings.Join(before.From, ","), before.Required)
 		}
+
 		warnings, err := access.NewPinner(definitions.Store(c.Context, api)).
 			Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
 		if err != nil {
 			return err
 		}
-		warnings = slices.Concat(warnings, access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers), access.DroppedLimits(name, old, role))
+		warnings = slices.Concat(warnings,
+			access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers),
+			access.DroppedLimits(name, old, role))
 		if kit.Opt.DryRun.Get(c) {
 			e.WarningLines(warnings)
 			warnings = nil
 		}
+
 		done, err := access.PutRole(c.Context, api, name, role, ifVersion)
 		if err != nil {
 			return err
@@ -248,8 +287,10 @@ func (e *CLI) rolePut(c *cli.Context) error {
 			warnings = append(warnings, access.Uncapped(c.Context, api, name, "")...)
 		}
 		defer e.WarningLines(warnings)
+
 		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
-			if fmt.Fprintf(w, "%s version %d", name, done.Version); done.Unchanged {
+			fmt.Fprintf(w, "%s version %d", name, done.Version)
+			if done.Unchanged {
 				fmt.Fprint(w, ", unchanged")
 			}
 			fmt.Fprintln(w)

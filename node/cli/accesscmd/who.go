@@ -46,6 +46,7 @@ func (e *CLI) accessWho(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		var ids []string
 		if !selector.All || len(selector.Exclude) > 0 {
@@ -53,11 +54,13 @@ func (e *CLI) accessWho(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			if e.Notes(selected.Notes); len(selected.Nodes) == 0 {
+			e.Notes(selected.Notes)
+			if len(selected.Nodes) == 0 {
 				return fleet.Errorf(fleet.NotFound, "no host is selected")
 			}
 			ids = operator.Map(selected.Nodes, func(n fleet.NodeView) string { return string(n.InstanceId) })
 		}
+
 		all, err := access.Who(c.Context, api, ids, opt.Account.Get(c))
 		if err != nil {
 			return err
@@ -65,12 +68,14 @@ func (e *CLI) accessWho(c *cli.Context) error {
 		if kit.Opt.Output.Get(c) == kit.FormCSV {
 			return kit.WriteRows(e.Out, access.WhoRecords(all))
 		}
+
 		t := kit.NewTable("HOST", "WHO", "KIND", "ACCOUNT", "ALLOWS", "UNTIL", "HOW")
 		for i := range all {
 			a := &all[i]
 			t.Add(a.Host, a.Who, a.Kind, access.AccountsText(a), a.Allows, kit.Date(a.Until), a.How)
 		}
-		names := slices.Compact(slices.Sorted(slices.Values(operator.Map(all, func(a fleet.HostAccess) string { return a.Who }))))
+		names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
+		names = slices.Compact(slices.Sorted(slices.Values(names)))
 		return e.Print(c, kit.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
 	})(c)
 }
