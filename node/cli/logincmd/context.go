@@ -76,21 +76,26 @@ func (e *CLI) contextLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	which, chooseErr := e.Choose(c)
 	r := contextsResult{Contexts: []credentials.View{}}
 	for _, name := range names {
 		v := credentials.Choice{Name: name, Path: e.Store().Path(name)}.View()
 		if chooseErr == nil && which.Path == v.File {
-			v.Current, v.Reason = true, which.Reason
+			v.Current = true
+			v.Reason = which.Reason
 		}
 		r.Contexts = append(r.Contexts, v)
 	}
+
 	if len(names) == 0 {
-		fmt.Fprintf(e.Err, "no credentials in %s; create one with: fleet login HOST\n", kit.FirstOf(e.Tilde(e.CredentialDir()), "~/.config/fleet"))
+		dir := kit.FirstOf(e.Tilde(e.CredentialDir()), "~/.config/fleet")
+		fmt.Fprintf(e.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
 	}
 	if chooseErr == nil && which.Name == "" {
 		fmt.Fprintf(e.Err, "using %s, selected by %s\n", kit.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
 	}
+
 	return e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
 		for _, v := range r.Contexts {
@@ -121,15 +126,26 @@ func (e *CLI) contextShow(c *cli.Context) error {
 	} else if err != nil {
 		return e.NameFleet(c, err)
 	}
+
 	v := which.View()
-	v.Current, v.Reason = which.Reason != "", which.Reason
+	v.Current = which.Reason != ""
+	v.Reason = which.Reason
 	if v.Problem != "" {
 		_, err := which.Read()
 		return err
 	}
+
 	return e.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
-		kit.Properties(w, "context", v.Name, "used", v.Reason, "fleet", v.FleetName+"  "+string(v.FleetId), "operator", string(v.Operator),
-			"key", v.KeyId, "public key", v.PublicKey, "protection", strings.TrimSpace(string(v.Protection)+"  "+v.SSHKey), "file", e.Tilde(v.File), "addresses", strings.Join(v.Addresses, " "),
+		kit.Properties(w,
+			"context", v.Name,
+			"used", v.Reason,
+			"fleet", v.FleetName+"  "+string(v.FleetId),
+			"operator", string(v.Operator),
+			"key", v.KeyId,
+			"public key", v.PublicKey,
+			"protection", strings.TrimSpace(string(v.Protection)+"  "+v.SSHKey),
+			"file", e.Tilde(v.File),
+			"addresses", strings.Join(v.Addresses, " "),
 			"floor", v.TrustFloor)
 	}})
 }
@@ -160,6 +176,7 @@ func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
 			names = append(names, name)
 		}
 	}
+
 	if err := e.deleteKeys(c, names); err != nil {
 		return err
 	}
@@ -168,8 +185,9 @@ func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
 			return err
 		}
 	}
-	for _, name := range args {
-		if entirely {
+
+	if entirely {
+		for _, name := range args {
 			if err := e.Store().Forget(name); err != nil {
 				return err
 			}
@@ -183,9 +201,11 @@ func (e *CLI) deleteKeys(c *cli.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Delete the key for %s? It cannot be recovered unless you have a copy.", strings.Join(names, ", "))); err != nil {
+	question := fmt.Sprintf("Delete the key for %s? It cannot be recovered unless you have a copy.", strings.Join(names, ", "))
+	if err := e.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		path := e.Store().Path(name)
 		cred, loadErr := identity.LoadCredential(path)

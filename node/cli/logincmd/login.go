@@ -92,7 +92,10 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 
 func (e *CLI) login(c *cli.Context) error {
 	wait, err := kit.Opt.Timeout.Duration(c)
-	if err := cmp.Or(err, checkLoginFlags(c)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := checkLoginFlags(c); err != nil {
 		return err
 	}
 	if wait > longestLogin {
@@ -106,6 +109,7 @@ func (e *CLI) login(c *cli.Context) error {
 	if e.CredentialDir() == "" {
 		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
+
 	l := credentials.Login{Dir: e.Store(), Context: kit.Opt.Context.Get(c), Dial: e.Dial, Now: e.Now, Agent: e.Local(c)}
 	if l.TrustFloor, err = kit.TrustFloor(c); err != nil {
 		return err
@@ -117,11 +121,18 @@ func (e *CLI) login(c *cli.Context) error {
 		}})
 	}
 
+	wait = cmp.Or(wait, defaultLogin)
 	if opt.SSO.Get(c) {
-		return e.loginSSO(c, l, cmp.Or(wait, defaultLogin))
+		return e.loginSSO(c, l, wait)
 	}
+	return e.loginWithKey(c, l, wait)
+}
+
+// loginWithKey logs in with an operator's key. wait limits the time for an administrator to add it.
+func (e *CLI) loginWithKey(c *cli.Context, l credentials.Login, wait time.Duration) error {
 	l.Prepare = func(cred *identity.Credential) error { return e.prepareKey(c, cred) }
-	var own *identity.PrivateKey
+
+	var own *identity.PrivateKey // nil unless the user supplies the key
 	if usesAgent(c) {
 		key, err := credentials.AgentKey(c.Context, e.SSHAgent(), opt.SSHKey.Get(c))
 		if err != nil {
@@ -139,6 +150,7 @@ func (e *CLI) login(c *cli.Context) error {
 		}
 		own = key
 	}
+
 	t, err := e.loginTarget(c, l)
 	if err != nil {
 		return err
@@ -151,6 +163,7 @@ func (e *CLI) login(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
 	r.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", r.Operator, r.PublicKey)
 	e.Sent = true
@@ -162,6 +175,7 @@ func (e *CLI) login(c *cli.Context) error {
 		if cred.Key.Protection() == identity.BySSHAgent && fleet.KindOf(err) == fleet.Denied {
 			return err
 		}
+
 		again := fmt.Sprintf("fleet login %s --fleet %s", kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 		if l.Context != "" {
 			again += " --context " + l.Context
@@ -174,7 +188,8 @@ func (e *CLI) login(c *cli.Context) error {
 			fmt.Fprintf(e.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
 		}})
 	}
-	admitted, err := e.awaitAdmission(c, l, cred, t, r.Command, cmp.Or(wait, defaultLogin))
+
+	admitted, err := e.awaitAdmission(c, l, cred, t, r.Command, wait)
 	if err != nil {
 		return err
 	}
@@ -188,12 +203,14 @@ func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Tar
 	if err != nil {
 		return nil, err
 	}
+
 	t, err := l.Find(c.Context, e.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
 		id := fleet.IDOf(seen.Root)
 		fmt.Fprintf(e.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, kit.FirstOf(seen.Name, "(unnamed)"),
 			seen.Root.Fingerprint(), id)
 		if !e.InTTY {
-			return kit.Usagef("cannot confirm the fleet's identity without a terminal").WithHint("if this is the right fleet, pass --fleet %s", id)
+			return kit.Usagef("cannot confirm the fleet's identity without a terminal").
+				WithHint("if this is the right fleet, pass --fleet %s", id)
 		}
 		return e.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
 	})
@@ -216,12 +233,14 @@ func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.
 	if err == nil || !errors.Is(err, ctx.Err()) {
 		return admitted, err
 	}
+
 	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, kit.Short(wait))
 	if c.Context.Err() != nil {
 		what = "interrupted before operator " + string(cred.Operator) + " was added"
 	}
 	return nil, fleet.Errorf(fleet.Unknown, "%s", what).
-		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s", command, kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s",
+			command, kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 }
 
 // finishLogin finishes a login and prints the result.
@@ -236,8 +255,17 @@ func (e *CLI) finishLogin(c *cli.Context, l credentials.Login, admitted *credent
 		if len(r.Roles) > 0 {
 			permissions = accesscmd.HeldText(nil, r.Roles)
 		}
-		kit.Properties(w, slices.Concat([]string{"fleet", r.FleetName + "  " + string(r.FleetId), "operator", string(r.Operator) + ", " + permissions},
-			accesscmd.OriginRows(r.Parent, r.Login), []string{"until", kit.Date(r.Until), "credential", e.Tilde(r.File), "context", r.Context + ", used from now on"})...)
+
+		pairs := []string{
+			"fleet", r.FleetName + "  " + string(r.FleetId),
+			"operator", string(r.Operator) + ", " + permissions,
+		}
+		pairs = append(pairs, accesscmd.OriginRows(r.Parent, r.Login)...)
+		pairs = append(pairs,
+			"until", kit.Date(r.Until),
+			"credential", e.Tilde(r.File),
+			"context", r.Context+", used from now on")
+		kit.Properties(w, pairs...)
 	}})
 }
 
@@ -253,6 +281,7 @@ func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	if pinned != "" && pinned != cred.Fleet {
 		return fleet.Errorf(fleet.Invalid, "%s belongs to fleet %s, not %s", path, cred.Fleet, pinned)
 	}
+
 	addresses, err := l.Adopt(c.Context, &cred, c.Args().First())
 	if err != nil {
 		return err
@@ -260,6 +289,7 @@ func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	if err := e.prepareKey(c, &cred); err != nil {
 		return err
 	}
+
 	e.Sent = true
 	admitted, err := l.Try(c.Context, cred, addresses)
 	if err != nil {
@@ -295,29 +325,32 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ContextFlags()[1:]),
-	}, 0, 1, func(c *cli.Context) error {
-		name := c.Args().First()
-		if name == "" {
-			which, err := e.Choose(c)
-			if kit.IsNoCredential(err) && e.Store().Deleted("*") { // a named context gives another error
-				e.Say("nothing to do: the credential was already deleted")
-				return nil
-			}
-			if err != nil {
-				return e.NameFleet(c, err)
-			}
-			if which.Name == "" {
-				selected := "the file " + which.Path
-				if which.Path == "" {
-					selected = "an inline key"
-				}
-				return kit.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
-					WithHint("run fleet logout NAME; list the names with: fleet context ls")
-			}
-			name = which.Name
-		}
+	}, 0, 1, e.logout)
+}
+
+func (e *CLI) logout(c *cli.Context) error {
+	if name := c.Args().First(); name != "" {
 		return e.forget(c, false, name)
-	})
+	}
+
+	which, err := e.Choose(c)
+	if kit.IsNoCredential(err) && e.Store().Deleted("*") { // a named context gives another error
+		e.Say("nothing to do: the credential was already deleted")
+		return nil
+	}
+	if err != nil {
+		return e.NameFleet(c, err)
+	}
+
+	if which.Name == "" {
+		selected := "the file " + which.Path
+		if which.Path == "" {
+			selected = "an inline key"
+		}
+		return kit.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
+			WithHint("run fleet logout NAME; list the names with: fleet context ls")
+	}
+	return e.forget(c, false, which.Name)
 }
 
 func (e *CLI) WhoamiCommand() *cli.Command {
@@ -330,31 +363,38 @@ sign-on, provider and subject identify you.
 Example:
   fleet whoami` + kit.RequestExits,
 		Flags: kit.ReadFlags(),
-	}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
-		var who fleet.GetCallerIdentityResult
-		if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-			return err
+	}, 0, 0, e.Connected(e.whoami))
+}
+
+func (e *CLI) whoami(c *cli.Context, api *client.Client) error {
+	var who fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return err
+	}
+	which, err := e.Choose(c)
+	if err != nil {
+		return err
+	}
+
+	return e.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
+		pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
+		if len(who.Roles) == 0 || len(who.May) > 0 {
+			pairs = append(pairs, "may", mayText(who.May))
 		}
-		which, err := e.Choose(c)
-		if err != nil {
-			return err
+		for _, role := range who.Roles {
+			for i := range role.Rules {
+				pairs = append(pairs, "role", role.Name+": "+accesscmd.RuleSummary(&role.Rules[i]))
+			}
+			if role.Approvers != nil {
+				pairs = append(pairs, "role", role.Name+": requires the approval of "+approvals.Who(role.Approvers))
+			}
 		}
-		return e.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
-			pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
-			if len(who.Roles) == 0 || len(who.May) > 0 {
-				pairs = append(pairs, "may", mayText(who.May))
-			}
-			for _, role := range who.Roles {
-				for i := range role.Rules {
-					pairs = append(pairs, "role", role.Name+": "+accesscmd.RuleSummary(&role.Rules[i]))
-				}
-				if role.Approvers != nil {
-					pairs = append(pairs, "role", role.Name+": requires the approval of "+approvals.Who(role.Approvers))
-				}
-			}
-			pairs = append(pairs, accesscmd.OriginRows(who.Parent, who.Login)...)
-			kit.Properties(w, append(pairs, "since", kit.Date(who.Created), "until", kit.Date(who.Until),
-				"credential", e.Tilde(which.Path), "used", which.Reason)...)
-		}})
-	}))
+		pairs = append(pairs, accesscmd.OriginRows(who.Parent, who.Login)...)
+		pairs = append(pairs,
+			"since", kit.Date(who.Created),
+			"until", kit.Date(who.Until),
+			"credential", e.Tilde(which.Path),
+			"used", which.Reason)
+		kit.Properties(w, pairs...)
+	}})
 }

@@ -58,6 +58,7 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	if until > 0 {
 		seconds = max(until-now.Unix(), 1)
 	}
+
 	l.SSO = new(credentials.Account)
 	t, err := e.ssoTarget(c, &l)
 	if err != nil {
@@ -67,14 +68,17 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	if err != nil {
 		return err
 	}
+
 	e.Sent = true
 	offer, err := chooseProvider(c, guest, last.Provider)
 	if err != nil {
 		return err
 	}
-	if l.SSO.Provider = offer.Name; offer.Name == last.Provider {
+	l.SSO.Provider = offer.Name
+	if offer.Name == last.Provider {
 		l.SSO.User = last.User
 	}
+
 	ctx, cancel := withinLogin(c.Context, wait)
 	defer cancel()
 	var lease *fleet.PlanLoginResult
@@ -82,7 +86,8 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	if offer.IsOIDC() {
 		lease, cred.Key, err = e.loginInBrowser(ctx, c, guest, offer, seconds)
 	} else {
-		lease, cred.Key, err = e.loginWithPassword(ctx, c, offer, l.SSO, logins.PasswordRequest{Fleet: t.Fleet, Provider: offer.Name, Seconds: seconds})
+		req := logins.PasswordRequest{Fleet: t.Fleet, Provider: offer.Name, Seconds: seconds}
+		lease, cred.Key, err = e.loginWithPassword(ctx, c, offer, l.SSO, req)
 	}
 	if err != nil {
 		return err
@@ -92,8 +97,10 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	}
 	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
 	cred.TrustFloor = guest.TrustFloor()
+
 	// Wait until the voters accept the new login, but no longer than its lifetime.
-	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)))
+	lifetime := cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)
+	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, lifetime))
 	defer cancel()
 	admitted, err := l.Wait(ctx, cred, cred.Addresses, func(bool) {})
 	if errors.Is(err, context.DeadlineExceeded) { // try once more, to report the real error instead of a timeout
@@ -102,15 +109,18 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	if err != nil {
 		return err
 	}
-	if lease.Until < until-int64(time.Minute/time.Second) {
+
+	const toleranceSeconds = 60
+	if lease.Until < until-toleranceSeconds {
 		e.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " or one of your roles allows"})
 	}
 	return e.finishLogin(c, l, admitted, "")
 }
 
 func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, wait,
-		fleet.Errorf(fleet.Other, "the login was not completed within %s", kit.Short(wait)).WithHint("start again, or allow more time with --timeout DURATION"))
+	cause := fleet.Errorf(fleet.Other, "the login was not completed within %s", kit.Short(wait)).
+		WithHint("start again, or allow more time with --timeout DURATION")
+	return context.WithTimeoutCause(ctx, wait, cause)
 }
 
 // ssoTarget finds the fleet: that of HOST, of a context, or of the local agent.
@@ -122,6 +132,7 @@ func (e *CLI) ssoTarget(c *cli.Context, l *credentials.Login) (*credentials.Targ
 	if err != nil {
 		return nil, err
 	}
+
 	if name := e.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && e.Store().Deleted(name) {
 		l.Context = name // the user may have logged out of this context
 	}
@@ -141,7 +152,8 @@ func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.Pr
 	if !slices.ContainsFunc(offers, func(o fleet.ProviderOffer) bool { return o.Name == last }) {
 		last = ""
 	}
-	return logins.Choose(offers, cmp.Or(strings.ToLower(strings.TrimSpace(opt.Provider.Get(c))), last))
+	named := strings.ToLower(strings.TrimSpace(opt.Provider.Get(c)))
+	return logins.Choose(offers, cmp.Or(named, last))
 }
 
 func (e *CLI) browserLogin(c *cli.Context, provider string) (*providers.BrowserLogin, error) {
@@ -163,7 +175,10 @@ func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.
 	if err != nil {
 		return nil, key, err
 	}
-	login.Guest, login.Offer, login.Seconds = guest, offer, seconds
+	login.Guest = guest
+	login.Offer = offer
+	login.Seconds = seconds
+
 	result, key, err := login.Run(ctx)
 	if err != nil {
 		return nil, key, err
@@ -175,22 +190,32 @@ func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.
 // updated with the name that was used.
 func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
 	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
-	if req.User = opt.User.Get(c); req.User == "" && e.InTTY && !opt.PasswordStdin.Get(c) {
-		fmt.Fprint(e.Err, kit.EscapeCell(strings.TrimSuffix(fmt.Sprintf("User at %s [%s]", offer.Name, account.User), " []")), ": ")
-		if req.User, err = e.awaitInput(ctx, e.readLine); err != nil {
+	req.User = opt.User.Get(c)
+	canPrompt := e.InTTY && !opt.PasswordStdin.Get(c)
+	if req.User == "" && canPrompt {
+		prompt := fmt.Sprintf("User at %s [%s]", offer.Name, account.User)
+		prompt = strings.TrimSuffix(prompt, " []") // there may be no default user
+		fmt.Fprint(e.Err, kit.EscapeCell(prompt), ": ")
+		req.User, err = e.awaitInput(ctx, e.readLine)
+		if err != nil {
 			return nil, key, err
 		}
 	}
-	if req.User = cmp.Or(strings.TrimSpace(req.User), account.User); req.User == "" {
+	req.User = cmp.Or(strings.TrimSpace(req.User), account.User)
+	if req.User == "" {
 		return nil, key, kit.Usagef("provider %s requires a user", offer.Name).WithHint("specify it with --user NAME")
 	}
 	account.User = req.User
+
+	// Check the console first, so that the user does not type a password that cannot be sent.
 	if _, err := logins.ProbeConsole(ctx, offer.ConsoleURL, offer.ConsoleCA); err != nil {
 		return nil, key, logins.Unreachable(offer, err)
 	}
-	if req.Password, err = e.directoryPassword(ctx, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL)); err != nil {
+	req.Password, err = e.directoryPassword(ctx, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
+	if err != nil {
 		return nil, key, err
 	}
+
 	if key, err = identity.GenerateKey(); err != nil {
 		return nil, key, err
 	}
@@ -214,6 +239,7 @@ func (e *CLI) directoryPassword(ctx context.Context, c *cli.Context, whose strin
 	case !opt.PasswordStdin.Get(c):
 		return "", kit.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
 	}
+
 	password, err := e.awaitInput(ctx, read)
 	if err == nil && password == "" {
 		err = kit.Usagef("the password is empty")
@@ -240,6 +266,7 @@ func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (stri
 			defer term.Restore(int(f.Fd()), state)
 		}
 	}
+
 	var text string
 	done := make(chan error, 1)
 	go func() {
@@ -247,6 +274,7 @@ func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (stri
 		text, err = read()
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return text, err
@@ -266,15 +294,19 @@ func (e *CLI) endLogin(c *cli.Context, name string) error {
 	if err := e.confirmStoppingRuns(c, name, opts); err != nil {
 		return err
 	}
-	warnings, revoked := e.Store().Revoke(c.Context, name, opts)
+
+	// Delete the key even if the revocation fails: logging out must work without the fleet.
+	warnings, revokeErr := e.Store().Revoke(c.Context, name, opts)
 	if err := e.Store().Delete(name); err != nil {
 		return err
 	}
 	e.Say(fmt.Sprintf("logged %s out of fleet %s", who.Operator, who.FleetName))
 	e.WarningLines(warnings)
-	if revoked != nil && fleet.KindOf(revoked) != fleet.Unauthenticated { // Unauthenticated means that the login has already ended
+
+	// Unauthenticated means that the login has already ended.
+	if revokeErr != nil && fleet.KindOf(revokeErr) != fleet.Unauthenticated {
 		e.WarningLines([]fleet.Warning{{
-			Message: "the key was deleted, but its login was not revoked: " + strings.Join(strings.Fields(revoked.Error()), " "),
+			Message: "the key was deleted, but its login was not revoked: " + strings.Join(strings.Fields(revokeErr.Error()), " "),
 			Remedy:  "it expires by itself; if the key may have been copied, run: fleet revoke " + string(who.Operator),
 		}})
 	}

@@ -36,6 +36,7 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 	if c.Args().Present() && kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
 		return kit.Usagef("NAME cannot be used with --credential or --context: each selects a credential")
 	}
+
 	which, err := e.ChooseNamed(kit.Opt.Credential.Get(c), kit.FirstOf(c.Args().First(), kit.Opt.Context.Get(c)))
 	if err != nil {
 		return err
@@ -50,6 +51,7 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 	if err := e.Unlock(c.Context, &cred); err != nil {
 		return err
 	}
+
 	done := " is now encrypted with the new passphrase"
 	if opt.Remove.Get(c) {
 		done = " has no passphrase now"
@@ -57,21 +59,25 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 	} else {
 		err = e.setPassphrase(c.Context, &cred, newPassphraseFile)
 	}
-	if err == nil {
-		err = identity.ReplaceCredential(which.Path, cred)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		e.Say(e.Tilde(which.Path) + done)
+
+	if err := identity.ReplaceCredential(which.Path, cred); err != nil {
+		return err
 	}
-	return err
+	e.Say(e.Tilde(which.Path) + done)
+	return nil
 }
 
 // setPassphrase asks for a new passphrase for an unlocked credential.
 func (e *CLI) setPassphrase(ctx context.Context, cred *identity.Credential, variable string) error {
-	passphrase, err := e.OnTerminal(ctx, (*kit.Env).NewPassphraseOf, "the key of "+string(cred.Operator)+" in "+cred.Name, variable)
-	if err == nil {
-		cred.Key, err = cred.Key.WithPassphrase(passphrase)
+	what := "the key of " + string(cred.Operator) + " in " + cred.Name
+	passphrase, err := e.OnTerminal(ctx, (*kit.Env).NewPassphraseOf, what, variable)
+	if err != nil {
+		return err
 	}
+	cred.Key, err = cred.Key.WithPassphrase(passphrase)
 	return err
 }
 

@@ -80,55 +80,69 @@ func (e *CLI) ssoLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("NAME", "TYPE", "GROUPS", "LIFETIME", "LOGINS", "SERVER")
 	var warnings []fleet.Warning
 	for _, v := range all {
 		protocol, server, _ := strings.Cut(providerText(&v.IdentityProvider), " ")
-		t.Add(v.Name, protocol, fmt.Sprint(len(v.Groups)), sso.FormatLifetime(sso.Lifetime(&v.IdentityProvider)), fmt.Sprint(v.ActiveLogins), server)
+		lifetime := sso.FormatLifetime(sso.Lifetime(&v.IdentityProvider))
+		t.Add(v.Name, protocol, fmt.Sprint(len(v.Groups)), lifetime, fmt.Sprint(v.ActiveLogins), server)
 		warnings = append(warnings, v.Warnings()...)
 	}
 	defer e.WarningLines(warnings)
+
 	names := operator.Map(all, func(v providers.View) string { return v.Name })
 	return e.Print(c, kit.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
 }
 
 func (e *CLI) ssoShow(c *cli.Context, _ *client.Client, v *providers.View) error {
-	p := &v.IdentityProvider
 	if stored.Opt.Content.Get(c) {
-		_, err := e.Out.Write(folder.FormatProvider(v.Name, p))
+		_, err := e.Out.Write(folder.FormatProvider(v.Name, &v.IdentityProvider))
 		return err
 	}
+
 	warnings := v.Warnings()
 	if v.Stopped != "" {
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("identity provider %s stopped working: %s", v.Name, v.Stopped), Remedy: "correct that, then check it with: fleet sso test " + v.Name,
+			Message: fmt.Sprintf("identity provider %s stopped working: %s", v.Name, v.Stopped),
+			Remedy:  "correct that, then check it with: fleet sso test " + v.Name,
 		})
 	}
 	defer e.WarningLines(warnings)
-	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		rows := []string{"provider", fmt.Sprintf("%s, version %d, put by %s on %s", v.Name, v.Version, v.Operator, kit.Date(v.Modified)), "description", p.Description}
-		for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
-			text := f.Value()
-			if f.Name == "RedirectURL" {
-				text = cmp.Or(text, sso.DefaultRedirectURL)
-			} else if strings.HasSuffix(f.Name, "CA") && text != "" {
-				text = kit.Count(strings.Count(text, "-----BEGIN"), "certificate")
+	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
+}
+
+// writeProvider writes a provider's settings, labeled with their flags, and the roles of its groups.
+func writeProvider(w io.Writer, v *providers.View) {
+	p := &v.IdentityProvider
+	rows := []string{
+		"provider", fmt.Sprintf("%s, version %d, put by %s on %s", v.Name, v.Version, v.Operator, kit.Date(v.Modified)),
+		"description", p.Description,
+	}
+	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
+		text := f.Value()
+		if f.Name == "RedirectURL" {
+			text = cmp.Or(text, sso.DefaultRedirectURL)
+		} else if strings.HasSuffix(f.Name, "CA") && text != "" {
+			text = kit.Count(strings.Count(text, "-----BEGIN"), "certificate")
+		}
+		rows = append(rows, flagOfProviderField[f.Name], text)
+	}
+	rows = append(rows, "lifetime", sso.FormatLifetime(sso.Lifetime(p)), "logins", fmt.Sprint(v.ActiveLogins, " active"))
+	kit.Properties(w, rows...)
+
+	t := kit.NewTable("GROUP", "ROLES")
+	for _, g := range p.Groups {
+		roles := operator.Map(g.Roles, func(role string) string {
+			if slices.Contains(v.MissingRoles, role) {
+				return role + " (missing)"
 			}
-			rows = append(rows, flagOfProviderField[f.Name], text)
-		}
-		kit.Properties(w, append(rows, "lifetime", sso.FormatLifetime(sso.Lifetime(p)), "logins", fmt.Sprint(v.ActiveLogins, " active"))...)
-		t := kit.NewTable("GROUP", "ROLES")
-		for _, g := range p.Groups {
-			t.Add(g.Group, strings.Join(operator.Map(g.Roles, func(role string) string {
-				if slices.Contains(v.MissingRoles, role) {
-					return role + " (missing)"
-				}
-				return role
-			}), ", "))
-		}
-		fmt.Fprintln(w)
-		t.Write(w)
-	}})
+			return role
+		})
+		t.Add(g.Group, strings.Join(roles, ", "))
+	}
+	fmt.Fprintln(w)
+	t.Write(w)
 }
 
 func (e *CLI) ssoRm(c *cli.Context) error {
@@ -138,12 +152,14 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 			return err
 		}
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		listing, omissions := operator.WithOmissions(c.Context)
 		found, err := providers.List(listing, api, names...)
 		if err != nil {
 			return err
 		}
+
 		what := operator.Map(found, func(v providers.View) string {
 			return v.Name + " and end its " + kit.Count(v.ActiveLogins, "active login")
 		})
@@ -155,6 +171,7 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 				return err
 			}
 		}
+
 		gone, err := definitions.Remove(c.Context, api, fleet.ProviderType, names)
 		if err != nil {
 			return err

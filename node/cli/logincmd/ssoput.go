@@ -80,47 +80,86 @@ func providerFlags() []cli.Flag {
 
 // flagOfProviderField names the flag that sets each field.
 var flagOfProviderField = map[string]string{
-	"Groups": "group", "CA": "ca", "Lifetime": "lifetime", "Description": "description",
-	"Issuer": "issuer", "ClientID": "client-id", "ClientSecret": "client-secret", "Scopes": "scope", "UserClaim": "user-claim",
-	"GroupsClaim": "groups-claim", "RedirectURL": "redirect-url", "Proxy": "proxy",
-	"Servers": "ldap", "Domain": "domain", "BaseDN": "base-dn", "BindDN": "bind-dn", "BindPassword": "bind-password", "UserAttribute": "user-attribute",
-	"UserFilter": "user-filter", "GroupBaseDN": "group-base-dn", "Consoles": "console", "ConsoleURL": "console-url", "ConsoleCA": "console-ca",
+	"Groups":      "group",
+	"CA":          "ca",
+	"Lifetime":    "lifetime",
+	"Description": "description",
+
+	// OIDC
+	"Issuer":       "issuer",
+	"ClientID":     "client-id",
+	"ClientSecret": "client-secret",
+	"Scopes":       "scope",
+	"UserClaim":    "user-claim",
+	"GroupsClaim":  "groups-claim",
+	"RedirectURL":  "redirect-url",
+	"Proxy":        "proxy",
+
+	// LDAP
+	"Servers":       "ldap",
+	"Domain":        "domain",
+	"BaseDN":        "base-dn",
+	"BindDN":        "bind-dn",
+	"BindPassword":  "bind-password",
+	"UserAttribute": "user-attribute",
+	"UserFilter":    "user-filter",
+	"GroupBaseDN":   "group-base-dn",
+	"Consoles":      "console",
+	"ConsoleURL":    "console-url",
+	"ConsoleCA":     "console-ca",
 }
 
 func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
 	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
 	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
-		line.Path, line.Name = line.Name, ""
+	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name))
+	if namesFile && !opt.File.IsSet(c) {
+		line.Path = line.Name
+		line.Name = ""
 	}
+
 	switch {
 	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted password
-		return in, kit.Usagef("fleet sso put takes only one NAME").WithHint("quote values that contain spaces, and repeat --group and --ldap for each value")
+		return in, kit.Usagef("fleet sso put takes only one NAME").
+			WithHint("quote values that contain spaces, and repeat --group and --ldap for each value")
 	case line.Path != "" && defined:
 		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
 	case line.Path != "":
-		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.IdentityProvider], err error) {
-			if in.Name, in.Content, err = folder.ParseProvider(content); err == nil {
-				_, err = providers.Encode(in.Content)
-			}
-			return in, err
-		})
+		return stored.ReadPutFile(stored.On(e.Env), line, parseProviderFile)
 	case line.Name == "":
 		return in, kit.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
 	}
-	in.Name, in.Explain = line.Name, func(err error) error { return stored.ByFieldFlag(flagOfProviderField, err) }
-	if in.Content, err = e.providerOfFlags(c); err == nil {
-		_, err = providers.Encode(in.Content)
+
+	in.Name = line.Name
+	in.Explain = func(err error) error { return stored.ByFieldFlag(flagOfProviderField, err) }
+	in.Content, err = e.providerOfFlags(c)
+	if err != nil {
+		return in, in.Explain(err)
 	}
+	_, err = providers.Encode(in.Content) // only to validate it
 	return in, in.Explain(err)
+}
+
+func parseProviderFile(content []byte) (in stored.PutInput[fleet.IdentityProvider], err error) {
+	in.Name, in.Content, err = folder.ParseProvider(content)
+	if err != nil {
+		return in, err
+	}
+	_, err = providers.Encode(in.Content) // only to validate it
+	return in, err
 }
 
 func checkProviderFlags(c *cli.Context) error {
 	for _, f := range providerFlags() {
-		if text, ok := f.(*cli.StringFlag); ok && text.Name != "description" && c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
+		text, ok := f.(*cli.StringFlag)
+		if !ok || text.Name == "description" {
+			continue
+		}
+		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
 			return kit.Usagef("--%s is empty", text.Name)
 		}
 	}
+
 	if opt.Issuer.IsSet(c) == opt.LDAP.IsSet(c) {
 		return kit.Usagef("specify either --issuer or --ldap").
 			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
@@ -129,7 +168,8 @@ func checkProviderFlags(c *cli.Context) error {
 		stored.Require("--issuer", opt.Issuer.IsSet(c),
 			opt.ClientID, opt.ClientSecret, opt.Scope, opt.UserClaim, opt.GroupsClaim, opt.RedirectURL, opt.Proxy),
 		stored.Require("--ldap", opt.LDAP.IsSet(c),
-			opt.Domain, opt.BaseDN, opt.BindDN, opt.BindPassword, opt.UserAttribute, opt.UserFilter, opt.GroupBaseDN, opt.Console, opt.ConsoleURL, opt.ConsoleCA),
+			opt.Domain, opt.BaseDN, opt.BindDN, opt.BindPassword, opt.UserAttribute, opt.UserFilter, opt.GroupBaseDN,
+			opt.Console, opt.ConsoleURL, opt.ConsoleCA),
 	})
 }
 
@@ -137,12 +177,14 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 	if err := checkProviderFlags(c); err != nil {
 		return nil, err
 	}
+
 	p = &fleet.IdentityProvider{Description: opt.Description.Get(c)}
 	if opt.Issuer.IsSet(c) {
 		p.OIDC = new(fleet.OIDCProvider)
 	} else {
 		p.LDAP = new(fleet.LDAPProvider)
 	}
+
 	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
 		switch name := flagOfProviderField[f.Name]; {
 		case !c.IsSet(name):
@@ -160,6 +202,7 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 			*f.Text = c.String(name)
 		}
 	}
+
 	for _, text := range opt.Group.Get(c) {
 		g, err := sso.ParseGroup(text)
 		if err != nil {
@@ -176,9 +219,13 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 
 func (e *CLI) ssoPut(c *cli.Context) error {
 	in, err := e.readProvider(c)
-	if err := cmp.Or(err, sso.CheckName(in.Name)); err != nil {
+	if err != nil {
 		return err
 	}
+	if err := sso.CheckName(in.Name); err != nil {
+		return err
+	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		suspended := providers.WatchLogins(c.Context, api)
 		done, old, err := providers.Put(c.Context, api, in.Name, in.Content)
@@ -211,14 +258,16 @@ func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string)
 	if len(p.Groups) == 0 {
 		notes = append(notes, "nobody can log in until you map a group with --group GROUP=ROLE")
 	}
+
 	if old != nil && registration(old) == registration(p) {
 		return notes
 	}
 	if p.OIDC == nil {
 		return append(notes, fmt.Sprintf("start the shared console at %s, then check a user with: fleet sso test %s USER", p.LDAP.ConsoleURL, name))
 	}
+	redirect := cmp.Or(p.OIDC.RedirectURL, sso.DefaultRedirectURL)
 	return append(notes,
-		fmt.Sprintf("register the redirect URL %s at the provider, and for a shared console also https://CONSOLE/sso/callback", cmp.Or(p.OIDC.RedirectURL, sso.DefaultRedirectURL)),
+		fmt.Sprintf("register the redirect URL %s at the provider, and for a shared console also https://CONSOLE/sso/callback", redirect),
 		"then check a login with: fleet sso test "+name)
 }
 

@@ -13,7 +13,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/providers"
 	"fleet/node/spec/sso"
 	"fleet/node/system/browser"
@@ -55,6 +54,7 @@ func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) err
 	}
 	ctx, cancel := withinLogin(c.Context, cmp.Or(wait, defaultLogin))
 	defer cancel()
+
 	test := e.testLDAP
 	if v.OIDC != nil {
 		test = e.testOIDC
@@ -66,14 +66,21 @@ func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) err
 	if v.Stopped != "" {
 		r.Problems = append(r.Problems, v.Stopped)
 	}
+
 	var names []string
 	if r.Lease != nil {
 		names = []string{string(r.Lease.Name)}
 	}
-	if err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) { writeLoginReport(w, r, sso.Lifetime(&v.IdentityProvider)) }}); err != nil {
+	table := func(w io.Writer) { writeLoginReport(w, r, sso.Lifetime(&v.IdentityProvider)) }
+	if err := e.Print(c, kit.Result{Value: r, Names: names, Table: table}); err != nil {
 		return err
 	}
-	e.WarningLines(append(v.Warnings(), operator.Map(r.Warnings, func(text string) fleet.Warning { return fleet.Warning{Message: text} })...))
+
+	warnings := v.Warnings()
+	for _, text := range r.Warnings {
+		warnings = append(warnings, fleet.Warning{Message: text})
+	}
+	e.WarningLines(warnings)
 	if len(r.Problems) > 0 {
 		return fleet.Errorf(fleet.Other, "the login would fail: %s", strings.Join(r.Problems, "\n"))
 	}
@@ -98,13 +105,18 @@ func (e *CLI) testOIDC(ctx context.Context, c *cli.Context, api *client.Client, 
 }
 
 func (e *CLI) testLDAP(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
-	user, asked := strings.TrimSpace(c.Args().Get(1)), opt.AskPassword.Get(c) || opt.PasswordStdin.Get(c)
-	switch {
-	case user == "" && asked:
+	user := strings.TrimSpace(c.Args().Get(1))
+	asked := opt.AskPassword.Get(c) || opt.PasswordStdin.Get(c)
+	if user == "" && asked {
 		return nil, kit.Usagef("a password requires a USER").WithHint("fleet sso test %s USER", v.Name)
-	case user == "" || !asked && (v.LDAP.BindDN != "" || !e.InTTY):
+	}
+
+	// Without a bind account, the search may have to run as the user.
+	searchesAsUser := user != "" && v.LDAP.BindDN == "" && e.InTTY
+	if !asked && !searchesAsUser {
 		return providers.TestLDAP(ctx, api, v.Name, user, nil)
 	}
+
 	password, err := e.directoryPassword(ctx, c, user)
 	if err != nil {
 		return nil, err
