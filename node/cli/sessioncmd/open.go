@@ -30,9 +30,18 @@ func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, e
 	if err != nil {
 		return "", o, err
 	}
-	return host, sessions.Options{User: user, Reason: opt.Reason.Get(c), Dial: e.Dial, Now: e.Now, Notes: e.Notes, Waiting: func(host string, limit time.Duration) {
-		fmt.Fprintf(e.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
-	}}, nil
+
+	o = sessions.Options{
+		User:   user,
+		Reason: opt.Reason.Get(c),
+		Dial:   e.Dial,
+		Now:    e.Now,
+		Notes:  e.Notes,
+		Waiting: func(host string, limit time.Duration) {
+			fmt.Fprintf(e.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
+		},
+	}
+	return host, o, nil
 }
 
 // openSession connects to the quorum and opens a session on host.
@@ -52,9 +61,16 @@ func (e *CLI) openSession(c *cli.Context, host string, o sessions.Options) (*ses
 // shellFlags returns the flags that shell and exec share.
 func shellFlags() []cli.Flag {
 	return kit.Flags(sessionFlags(), []cli.Flag{
-		&cli.StringFlag{Name: kit.Opt.RootKey.Name, Action: checkEmergencyFlags,
-			Usage: "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]"},
-		&cli.StringFlag{Name: opt.HostID.Name, Action: checkEmergencyFlags, Usage: "with --root-key, connect only if the host has this node `ID`"},
+		&cli.StringFlag{
+			Name:   kit.Opt.RootKey.Name,
+			Action: checkEmergencyFlags,
+			Usage:  "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]",
+		},
+		&cli.StringFlag{
+			Name:   opt.HostID.Name,
+			Action: checkEmergencyFlags,
+			Usage:  "with --root-key, connect only if the host has this node `ID`",
+		},
 	}, kit.ClientFlags())
 }
 
@@ -79,6 +95,7 @@ func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 	if err != nil {
 		return nil, err
 	}
+
 	address, node, err := sessions.Locate(c.Context, e.Local(c), file, host)
 	if err != nil {
 		return nil, err
@@ -87,10 +104,12 @@ func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 	if err != nil {
 		return nil, err
 	}
-	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], cmp.Or(fleet.NodeID(opt.HostID.Get(c)), node), o)
+	expected := cmp.Or(fleet.NodeID(opt.HostID.Get(c)), node)
+	s, peer, err := sessions.OpenEmergency(c.Context, file, root, addresses[0], expected, o)
 	if err != nil {
 		return nil, err
 	}
+
 	fmt.Fprintf(e.Err, "emergency session %s on %s (%s)\n", s.ID, peer.Node, s.Host)
 	if e.Now().After(peer.NotAfter) {
 		fmt.Fprintf(e.Err, "warning: the host's certificate expired on %s\n", peer.NotAfter.UTC().Format(time.DateOnly))

@@ -3,7 +3,6 @@ package sessioncmd
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -44,14 +43,17 @@ Examples:
 			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.recordingPut)
+
 	ls := kit.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list recording policies",
 		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 0, 0, e.Connected(e.recordingLs))
+
 	show := kit.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a recording policy and how many hosts apply it",
 		Description: "Example:\n  fleet session recording show prod" + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 1, 1, e.Connected(e.recordingShow))
+
 	status := kit.Leaf(&cli.Command{
 		Name: "status", ArgsUsage: "[NODE...]", Usage: "show which hosts record sessions, and why",
 		Description: `Shows what each host has reported. SOURCE lists the policies in effect, and "(host)"
@@ -68,6 +70,7 @@ Examples:
   fleet session recording status
   fleet session recording status web1 -o json` + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 0, -1, e.Connected(e.recordingStatus))
+
 	rm := kit.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete recording policies",
 		Description: `Hosts keep recording if another policy or their own fleet.yaml says so. Existing
@@ -78,6 +81,7 @@ Example:
 	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
 		return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.RecordingPolicyType})
 	}))
+
 	return &cli.Command{
 		Name: "recording", Usage: "turn on session recording, and see where it is in effect",
 		Subcommands: []*cli.Command{put, ls, show, status, rm},
@@ -85,10 +89,16 @@ Example:
 }
 
 func (e *CLI) recordingPut(c *cli.Context) (err error) {
-	p := fleet.RecordingPolicy{All: kit.Opt.All.Get(c), Auditors: operator.SplitCommas(opt.Auditor.Get(c)), Syslog: opt.Syslog.Get(c)}
-	if p.Labels, p.Without, err = kit.LabelFilters(c); err != nil {
+	p := fleet.RecordingPolicy{
+		All:      kit.Opt.All.Get(c),
+		Auditors: operator.SplitCommas(opt.Auditor.Get(c)),
+		Syslog:   opt.Syslog.Get(c),
+	}
+	p.Labels, p.Without, err = kit.LabelFilters(c)
+	if err != nil {
 		return err
 	}
+
 	var newKey func() (string, error)
 	switch path := opt.NewKey.Get(c); {
 	case p.All == kit.Opt.Label.IsSet(c):
@@ -106,16 +116,20 @@ func (e *CLI) recordingPut(c *cli.Context) (err error) {
 			return key, err
 		}
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := sessions.PutRecordingPolicy(c.Context, api, c.Args().First(), p, newKey)
 		if err != nil {
 			return err
 		}
+
 		hosts, unknown := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
-		return e.Print(c, kit.Result{Value: struct {
+		result := struct {
 			definitions.PutResult
 			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
-		}{done, hosts}, Names: []string{done.Name}, Table: func(w io.Writer) {
+		}{done, hosts}
+
+		return e.Print(c, kit.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
 			if done.Unchanged {
 				unchanged = ", unchanged"
@@ -133,51 +147,64 @@ func recordingSummary(hosts []sessions.HostRecording, unknown error) string {
 	case len(hosts) == 0:
 		return "no hosts match"
 	}
+
 	names := map[string][]string{}
 	for _, h := range hosts {
 		names[h.Status] = append(names[h.Status], h.Name)
 	}
+
 	var parts []string
 	for _, status := range sessions.RecordingStatuses {
-		part := fmt.Sprintf("%d %s", len(names[status]), status)
-		if len(names[status]) > 1 {
+		count := len(names[status])
+		if count == 0 {
+			continue
+		}
+
+		part := fmt.Sprintf("%d %s", count, status)
+		if count > 1 {
 			part = strings.Replace(part, "needs", "need", 1)
 		}
 		if status != sessions.RecordingOn && status != sessions.RecordingOff {
 			part += " (" + kit.CutWidth(nodeset.Fold(names[status]), 60) + ")"
 		}
-		if len(names[status]) > 0 {
-			parts = append(parts, part)
-		}
+		parts = append(parts, part)
 	}
 	return kit.Count(len(hosts), "host") + ": " + strings.Join(parts, ", ")
 }
 
 func recordedHosts(p *fleet.RecordingPolicy) string {
 	var words []string
-	for i, f := range slices.Concat(p.Labels, p.Without) {
-		switch values := strings.Join(f.Values, ","); {
-		case i < len(p.Labels) && len(f.Values) == 0:
-			words = append(words, f.Key)
-		case i < len(p.Labels):
-			words = append(words, f.Key+"="+values)
-		default:
-			words = append(words, f.Key+"!="+kit.FirstOf(values, "*"))
+	for _, f := range p.Labels {
+		word := f.Key
+		if len(f.Values) > 0 {
+			word += "=" + strings.Join(f.Values, ",")
 		}
+		words = append(words, word)
+	}
+	for _, f := range p.Without {
+		values := strings.Join(f.Values, ",")
+		words = append(words, f.Key+"!="+kit.FirstOf(values, "*"))
 	}
 	return kit.FirstOf(strings.Join(words, " "), "all")
 }
 
-var onOrOff = map[bool]string{true: "on", false: "off"}
+func onOrOff(on bool) string {
+	if on {
+		return "on"
+	}
+	return "off"
+}
 
 func (e *CLI) recordingLs(c *cli.Context, api *client.Client) error {
 	all, err := sessions.RecordingPolicies(c.Context, api)
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("NAME", "VERSION", "HOSTS", "AUDITORS", "SYSLOG", "CHANGED", "BY")
 	for _, p := range all {
-		t.Add(p.Name, fmt.Sprint(p.Version), recordedHosts(&p.RecordingPolicy), fmt.Sprint(len(p.Auditors)), onOrOff[p.Syslog], kit.Date(p.Modified), string(p.Operator))
+		t.Add(p.Name, fmt.Sprint(p.Version), recordedHosts(&p.RecordingPolicy), fmt.Sprint(len(p.Auditors)),
+			onOrOff(p.Syslog), kit.Date(p.Modified), string(p.Operator))
 	}
 	names := operator.Map(all, func(p *sessions.RecordingPolicy) string { return p.Name })
 	return e.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
@@ -189,9 +216,16 @@ func (e *CLI) recordingShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", p.Name, "version", fmt.Sprint(p.Version), "hosts", recordedHosts(&p.RecordingPolicy), "auditors", strings.Join(p.Auditors, " "),
-			"syslog", onOrOff[p.Syslog], "changed", kit.Date(p.Modified), "by", string(p.Operator),
-			"status", recordingSummary(sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)))
+		hosts, unknown := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
+		kit.Properties(w,
+			"name", p.Name,
+			"version", fmt.Sprint(p.Version),
+			"hosts", recordedHosts(&p.RecordingPolicy),
+			"auditors", strings.Join(p.Auditors, " "),
+			"syslog", onOrOff(p.Syslog),
+			"changed", kit.Date(p.Modified),
+			"by", string(p.Operator),
+			"status", recordingSummary(hosts, unknown))
 	}})
 }
 
@@ -200,6 +234,7 @@ func (e *CLI) recordingStatus(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(hosts, func(h sessions.HostRecording) string { return string(h.InstanceId) })
 	return e.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
@@ -208,7 +243,8 @@ func (e *CLI) recordingStatus(c *cli.Context, api *client.Client) error {
 			if h.HostAuditors {
 				sources = []string{"(host)"}
 			}
-			source, syslog := strings.Join(append(sources, h.Policies...), ","), onOrOff[h.Syslog]
+			source := strings.Join(append(sources, h.Policies...), ",")
+			syslog := onOrOff(h.Syslog)
 			if h.Status == sessions.RecordingUnknown || h.Status == sessions.RecordingNeedsUpgrade {
 				source, syslog = "", ""
 			}

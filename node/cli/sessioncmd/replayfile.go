@@ -26,16 +26,25 @@ func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duratio
 		return err
 	}
 	defer f.Close()
+
 	plain := bufio.NewReader(recordings.OpenFile(f, keys...))
-	if _, err := plain.Peek(1); errors.As(err, new(*age.NoIdentityMatchError)) {
+	_, err = plain.Peek(1)
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return err
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("%s is not a valid recording: %w", f.Name(), err)
 	}
+	return e.play(c, plain, pause)
+}
+
+// play replays a decrypted recording, or with --cast copies it to stdout.
+func (e *CLI) play(c *cli.Context, plain io.Reader, pause time.Duration) error {
 	if opt.Cast.Get(c) {
 		_, err := io.Copy(e.Out, plain)
 		return err
 	}
+
 	r, err := session.OpenRecording(plain)
 	if err != nil {
 		return err

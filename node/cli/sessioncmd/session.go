@@ -11,7 +11,6 @@ import (
 	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/recordings"
-	"fleet/node/feature/session"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
@@ -92,13 +91,19 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 	if opt.Limit.Get(c) < 1 {
 		return kit.Usagef("invalid --limit %d: expected 1 or more", opt.Limit.Get(c))
 	}
-	q, filters, err := sessions.Filter{
-		Host: opt.Host.Get(c), User: opt.User.Get(c), Operator: opt.Operator.Get(c),
-		Since: opt.Since.Get(c), Until: kit.Opt.Until.Get(c), Emergency: opt.Emergency.Get(c),
-	}.Query(e.Now())
+	filter := sessions.Filter{
+		Host:      opt.Host.Get(c),
+		User:      opt.User.Get(c),
+		Operator:  opt.Operator.Get(c),
+		Since:     opt.Since.Get(c),
+		Until:     kit.Opt.Until.Get(c),
+		Emergency: opt.Emergency.Get(c),
+	}
+	q, filters, err := filter.Query(e.Now())
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -108,21 +113,28 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
-	t := kit.NewTable("ID", "HOST", "USER", "OPERATOR", "BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING", "SOURCE", "RECORDED", "PERSON", "CLIENT")
+
+	t := kit.NewTable("ID", "HOST", "USER", "OPERATOR",
+		"BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING",
+		"SOURCE", "RECORDED", "PERSON", "CLIENT")
 	cell := func(text string, width int) string { return kit.CutWidth(kit.EscapeCell(text), width) }
 	for _, s := range all {
 		did, more := s.FirstEvent()
-		if did = cell(did, 48); more > 0 {
+		did = cell(did, 48)
+		if more > 0 {
 			did += fmt.Sprintf(" (%d more)", more)
 		}
-		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64), kit.Date(s.Began), s.Took(e.Now()), s.Status,
-			cell(s.Reason, 32), did, s.Exit(), s.EndingText(), cell(s.Source, 52), s.Recorded, cell(kit.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
+		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64),
+			kit.Date(s.Began), s.Took(e.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
+			cell(s.Source, 52), s.Recorded, cell(kit.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
 	}
 	t.DropEmpty(2)
-	return e.Print(c, kit.Result{Value: struct {
+
+	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
+	result := struct {
 		Sessions []sessions.View `json:"Sessions"`
-	}{all}, Names: names, Table: t.Write})
+	}{all}
+	return e.Print(c, kit.Result{Value: result, Names: names, Table: t.Write})
 }
 
 // sessionArgument returns the argument SESSION. It replaces "last" with an ID, and names that session.
@@ -155,10 +167,24 @@ func (e *CLI) sessionShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
-		kit.Properties(w, "ID", s.CommandId, "host", s.Name, "user", s.User, "operator", s.Operator, "reason", s.Reason, "began", kit.Date(s.Began),
-			"took", s.Took(e.Now()), "status", s.Status, "why", s.Why, "exit", s.Exit(), "ending", s.EndingText(), "source", s.Source, "recorded", s.Recorded,
-			"person", s.Person, "client", s.ClaimedAddress)
+		kit.Properties(w,
+			"ID", s.CommandId,
+			"host", s.Name,
+			"user", s.User,
+			"operator", s.Operator,
+			"reason", s.Reason,
+			"began", kit.Date(s.Began),
+			"took", s.Took(e.Now()),
+			"status", s.Status,
+			"why", s.Why,
+			"exit", s.Exit(),
+			"ending", s.EndingText(),
+			"source", s.Source,
+			"recorded", s.Recorded,
+			"person", s.Person,
+			"client", s.ClaimedAddress)
 		for _, line := range s.Did {
 			fmt.Fprintln(w, kit.Escape(line))
 		}
@@ -202,6 +228,7 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	if isRecordingFile(c.Args().First()) {
 		return e.replayFile(c, keys, pause)
 	}
+
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
@@ -221,20 +248,12 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	defer encrypted.Close() //nolint:errcheck // only read
-	clear := recordings.Open(encrypted, keys...)
-	if opt.Cast.Get(c) {
-		_, err := io.Copy(e.Out, clear)
-		return err
-	}
-	r, err := session.OpenRecording(clear)
-	if err != nil {
-		return err
-	}
-	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, e.Out, r)
+	return e.play(c, recordings.Open(encrypted, keys...), pause)
 }
 
 func (e *CLI) sessions(api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: e.Now, Incomplete: func(voters []string) {
-		fmt.Fprintf(e.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n", kit.EscapeCell(strings.Join(voters, ", ")))
+		fmt.Fprintf(e.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
+			kit.EscapeCell(strings.Join(voters, ", ")))
 	}}
 }

@@ -147,27 +147,33 @@ func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	if err != nil {
 		return err
 	}
+
 	o.Qualified = true
 	v, err := e.openSession(c, typed, o)
 	if err != nil {
 		return err
 	}
 	defer v.Conn.Close() //nolint:errcheck // the session is over
+
+	// ssh verifies the host key during its handshake, so store the key before relaying anything.
 	if err := v.KeepHostKey(known, typed); err != nil {
 		return fmt.Errorf("cannot store the SSH host key: %w", err)
 	}
+
 	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
 	defer stop()
-	left := make(chan struct{})
+	sshExited := make(chan struct{})
 	go func() { // runs until the process exits: a pipe read cannot be interrupted
 		if _, err := io.Copy(v.Conn, e.In); err == nil { // ssh may exit at any time
-			close(left)
+			close(sshExited)
 		}
 		_ = v.Conn.Close()
 	}()
 	_, _ = io.Copy(e.Out, v.Conn) // ssh itself reports an unclean disconnect
+
+	// If ssh does not close its end promptly, it was the host that hung up.
 	select {
-	case <-left:
+	case <-sshExited:
 	case <-c.Context.Done():
 	case <-time.After(200 * time.Millisecond):
 		e.explainHangup(c)
@@ -180,6 +186,7 @@ func (e *CLI) explainHangup(c *cli.Context) {
 	var cancel context.CancelFunc
 	c.Context, cancel = context.WithTimeout(c.Context, 3*time.Second)
 	defer cancel()
+
 	if api, err := e.Connect(c); err == nil {
 		api.Close()
 	} else if fleet.KindOf(err) == fleet.Unauthenticated {

@@ -35,12 +35,14 @@ func (e *CLI) inSession(c *cli.Context, p remoteProgram) error {
 		return err
 	}
 	o.OneProgram = true
+
 	open := e.openSession
 	if kit.Opt.RootKey.IsSet(c) {
 		open = e.openEmergency
 	}
 	v, err := open(c, host, o)
-	if kit.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) { // any other failure to connect exits with 255
+	// With --root-key, a usage error keeps its exit code. Any other failure to connect exits with 255.
+	if kit.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) {
 		return err
 	}
 	if err == nil {
@@ -77,6 +79,7 @@ func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgra
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	defer v.Close()
+
 	in := e.In
 	if p.terminal && e.InTTY {
 		p.modes = session.TerminalModes(os.Stdin)
@@ -87,6 +90,7 @@ func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgra
 		defer restore()
 		in = kit.WatchEscapes(ctx, in, abort)
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- e.speakSSH(ctx, abort, v, p, in) }()
 	select {
@@ -106,23 +110,23 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 	if err != nil {
 		return fmt.Errorf("start the session: %w", err)
 	}
-	s.Stdout, s.Stderr = abortingWriter{e.Out, abort}, abortingWriter{e.Err, abort}
+
+	s.Stdout = abortingWriter{e.Out, abort}
+	s.Stderr = abortingWriter{e.Err, abort}
 	stdin, err := s.StdinPipe()
 	if err != nil {
 		return err
 	}
+
 	if p.command == "" || p.terminal {
-		for _, name := range os.Environ() {
-			if name, value, _ := strings.Cut(name, "="); name == "LANG" || strings.HasPrefix(name, "LC_") {
-				_ = s.Setenv(name, value) // the host may reject the variable
-			}
-		}
+		sendLocale(s)
 	}
 	if p.terminal {
 		if err := e.RequestTerminal(ctx, s, p.modes); err != nil {
 			return err
 		}
 	}
+
 	if p.command == "" {
 		err = s.Shell()
 	} else {
@@ -131,6 +135,7 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 	if err != nil {
 		return fmt.Errorf("start the program: %w", err)
 	}
+
 	go func() {
 		source := &inputReader{from: in}
 		_, _ = io.Copy(stdin, source)      // the program may exit before its input ends
@@ -141,6 +146,16 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 		_ = stdin.Close()
 	}()
 	return s.Wait()
+}
+
+// sendLocale passes LANG and the LC_ variables to the session.
+func sendLocale(s *ssh.Session) {
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		if name == "LANG" || strings.HasPrefix(name, "LC_") {
+			_ = s.Setenv(name, value) // the host may reject the variable
+		}
+	}
 }
 
 // inputReader notes an error that cuts the input short.

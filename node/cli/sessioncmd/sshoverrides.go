@@ -20,7 +20,9 @@ const (
 )
 
 // decisiveSettings change whether ssh reaches a host, as which user, or how far it trusts the host.
-var decisiveSettings = []string{"HostName", "ProxyCommand", "ProxyJump", "User", "UserKnownHostsFile", "StrictHostKeyChecking", "ForwardAgent", "ForwardX11"}
+var decisiveSettings = []string{
+	"HostName", "ProxyCommand", "ProxyJump", "User", "UserKnownHostsFile", "StrictHostKeyChecking", "ForwardAgent", "ForwardX11",
+}
 
 // sshOverrides returns the settings for host, such as "User alice", that would take precedence
 // if section were appended to an SSH configuration file.
