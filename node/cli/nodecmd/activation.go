@@ -85,6 +85,7 @@ func (e *CLI) activationCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -94,6 +95,7 @@ func (e *CLI) activationCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if made.Existed {
 		e.Say("nothing to do: the activation already exists")
 	} else if n := made.Replaces; n != nil {
@@ -110,6 +112,7 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 	if expires > maxExpires {
 		return nil, kit.Usagef("--expires %s exceeds the maximum of 30d", opt.Expires.Get(c))
 	}
+
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 1000 {
 		return nil, kit.Usagef("invalid --limit %d: expected 1 to 1000", limit)
@@ -125,13 +128,19 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 			return nil, kit.Usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
 		}
 	}
+
 	o := &access.ActivationOptions{
-		Limit: limit, Name: opt.Name.Get(c), Description: opt.Description.Get(c), Lifetime: expires,
-		Replaces: opt.Replaces.Get(c), TokenFile: opt.TokenFile.Get(c),
+		Limit:       limit,
+		Name:        opt.Name.Get(c),
+		Description: opt.Description.Get(c),
+		Lifetime:    expires,
+		Replaces:    opt.Replaces.Get(c),
+		TokenFile:   opt.TokenFile.Get(c),
 	}
 	if o.Labels, err = access.ParseLabels(kit.Opt.Label.Get(c)); err != nil {
 		return nil, err
 	}
+
 	addresses := operator.SplitCommas(opt.Address.Get(c))
 	if len(addresses) > access.MaxTokenAddresses {
 		return nil, kit.Usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
@@ -152,6 +161,7 @@ func (e *CLI) printActivation(c *cli.Context, token identity.JoinToken, path str
 	if path == "" {
 		r.Token = token.Encode()
 	}
+
 	return e.Print(c, kit.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
 		if path == "" {
 			fmt.Fprintln(w, r.Token)
@@ -169,6 +179,7 @@ func (e *CLI) activationLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
 	t := kit.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
@@ -195,6 +206,7 @@ func (e *CLI) activationShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var page ssm.DescribeActivationsResult
 	err = kit.CallOnce(e.Env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
@@ -203,17 +215,26 @@ func (e *CLI) activationShow(c *cli.Context) error {
 		return err
 	}
 	if len(page.ActivationList) != 1 {
-		return fleet.Errorf(fleet.NotFound, "activation %s not found", id).WithHint("it may have been revoked; list them with: fleet activation ls")
+		return fleet.Errorf(fleet.NotFound, "activation %s not found", id).
+			WithHint("it may have been revoked; list them with: fleet activation ls")
 	}
+
 	a := page.ActivationList[0]
 	return e.Print(c, kit.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
 		replaces := a.Replaces
 		if a.ReplacesName != "" {
 			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
 		}
-		kit.Properties(w, "activation", a.ActivationId, "used", usedText(a), "created", kit.Date(fleet.Instant(a.CreatedDate)), "by", a.Operator,
-			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+e.expiry(a), "name", a.DefaultInstanceName,
-			"labels", kit.LabelText(labelsOf(a.Tags)), "replaces", replaces, "description", a.Description)
+		kit.Properties(w,
+			"activation", a.ActivationId,
+			"used", usedText(a),
+			"created", kit.Date(fleet.Instant(a.CreatedDate)),
+			"by", a.Operator,
+			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+e.expiry(a),
+			"name", a.DefaultInstanceName,
+			"labels", kit.LabelText(labelsOf(a.Tags)),
+			"replaces", replaces,
+			"description", a.Description)
 	}})
 }
 
@@ -237,19 +258,23 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 			return err
 		}
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	if err := kit.Rehearse(c, api, func(ctx context.Context) (err error) {
+
+	revokeAll := func(ctx context.Context) (err error) {
 		for _, id := range c.Args().Slice() {
 			err = errors.Join(err, access.RevokeActivation(ctx, api, id))
 		}
 		return err
-	}); err != nil {
+	}
+	if err := kit.Rehearse(c, api, revokeAll); err != nil {
 		return err
 	}
+
 	revoked := revokedActivations{ActivationIds: []string{}}
 	list := func(w io.Writer) {
 		for _, id := range revoked.ActivationIds {
@@ -271,11 +296,13 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 	return e.Print(c, kit.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
 }
 
-var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: activationCompletions}
+
+func activationCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r ssm.DescribeActivationsResult
 	err := ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
 	for _, v := range r.ActivationList {
 		all = append(all, kit.Described(v.ActivationId, v.Description))
 	}
 	return all, err
-}}
+}

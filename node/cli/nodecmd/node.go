@@ -89,8 +89,12 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	req := fleet.DescribeNodesRequest{Nodes: c.Args().Slice(), Labels: labels,
-		PingStatus: operator.SplitCommas([]string{opt.Status.Get(c)}), Removed: opt.Removed.Get(c)}
+	req := fleet.DescribeNodesRequest{
+		Nodes:      c.Args().Slice(),
+		Labels:     labels,
+		PingStatus: operator.SplitCommas([]string{opt.Status.Get(c)}),
+		Removed:    opt.Removed.Get(c),
+	}
 	if req.Removed && len(req.PingStatus) > 0 {
 		return kit.Usagef("--removed cannot be used with --status")
 	}
@@ -99,21 +103,29 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 			return kit.UnknownValue("--status", s, fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
 		}
 	}
+
+	// The local copy is always listed in full, so it cannot stand in for a filtered list.
+	selectsHosts := len(req.Nodes) > 0 || len(kit.Opt.Label.Get(c)) > 0 || opt.Search.IsSet(c)
+	selectsStatus := len(req.PingStatus) > 0 || req.Removed
 	api, err := e.Connect(c)
-	if kit.IsNoCredential(err) && len(req.Nodes) == 0 && len(kit.Opt.Label.Get(c)) == 0 && len(req.PingStatus) == 0 && !req.Removed && !opt.Search.IsSet(c) {
+	if kit.IsNoCredential(err) && !selectsHosts && !selectsStatus {
 		return e.localNodes(c, err)
 	}
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
+	// Node sets are resolved by the client, which then filters the voters' list.
 	var named map[fleet.NodeID]string
-	if slices.ContainsFunc(req.Nodes, func(n string) bool { return nodeset.IsExpression(n) || strings.Contains(n, "\n") }) {
+	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
+	if slices.ContainsFunc(req.Nodes, isNodeSet) {
 		of, err := kit.NodesOf(c, api, req.Nodes)
 		if err != nil {
 			return err
 		}
-		named, req.Nodes = targets.NamesByID(of), nil
+		named = targets.NamesByID(of)
+		req.Nodes = nil
 	}
 	nodes, err := targets.Describe(c.Context, api, req)
 	if err != nil {
@@ -124,17 +136,20 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 			e.Notes([]string{"a label matches no host; " + suggestion})
 		}
 	}
+
 	nodes, notes, err := targets.Search(c.Context, api, nodes, opt.Search.Get(c))
 	if err != nil {
 		return err
 	}
 	e.Notes(notes)
 	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
-		return targets.HasAny(n, without) || named != nil && named[n.InstanceId] == ""
+		outsideSet := named != nil && named[n.InstanceId] == ""
+		return outsideSet || targets.HasAny(n, without)
 	})
 	if len(nodes) == 0 {
 		e.NoteHidden(c, api)
 	}
+
 	return e.Print(c, kit.Result{
 		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
 		Table: func(w io.Writer) {
@@ -152,10 +167,11 @@ func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 	t := kit.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
 	for _, n := range nodes {
-		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(e.Now(), n.LastPing), kit.ReachText(n.Reach, byID[n.ReachVia]), n.Address,
-			n.AgentVersion, kit.LabelText(n.Labels))
+		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(e.Now(), n.LastPing),
+			kit.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, kit.LabelText(n.Labels))
 	}
 	t.Write(w)
+
 	warn := map[string][]string{}
 	for _, n := range nodes {
 		for _, code := range n.Warnings {
@@ -163,7 +179,10 @@ func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(warn)) {
-		e.WarningLines([]fleet.Warning{{Message: nodeset.Fold(warn[code]) + ": " + code, Remedy: "for details, run fleet status on the host"}})
+		e.WarningLines([]fleet.Warning{{
+			Message: nodeset.Fold(warn[code]) + ": " + code,
+			Remedy:  "for details, run fleet status on the host",
+		}})
 	}
 }
 
@@ -176,6 +195,7 @@ func (e *CLI) localNodes(c *cli.Context, noCredential error) error {
 	if err != nil {
 		return noCredential
 	}
+
 	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
 	fmt.Fprintf(e.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", kit.Ago(e.Now(), local.AsOf))
 	return e.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
@@ -204,10 +224,22 @@ func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
 	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
 
 	return e.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", n.Name, "ID", string(n.InstanceId), "role", kit.RoleText(n.Role, n.Leader), "status", n.PingStatus,
-			"heard", kit.Ago(e.Now(), n.LastPing), "reach", kit.ReachText(n.Reach, string(n.ReachVia)), "address", n.Address, "version", n.AgentVersion, "labels", kit.LabelText(n.Labels),
-			"enrolled", kit.Date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces), "warnings", strings.Join(n.Warnings, " "),
-			"sessions", shown.SessionPolicy.String(), "hostname", shown.Hostname)
+		kit.Properties(w,
+			"name", n.Name,
+			"ID", string(n.InstanceId),
+			"role", kit.RoleText(n.Role, n.Leader),
+			"status", n.PingStatus,
+			"heard", kit.Ago(e.Now(), n.LastPing),
+			"reach", kit.ReachText(n.Reach, string(n.ReachVia)),
+			"address", n.Address,
+			"version", n.AgentVersion,
+			"labels", kit.LabelText(n.Labels),
+			"enrolled", kit.Date(n.Enrolled),
+			"activation", string(n.ActivationId),
+			"replaces", string(n.Replaces),
+			"warnings", strings.Join(n.Warnings, " "),
+			"sessions", shown.SessionPolicy.String(),
+			"hostname", shown.Hostname)
 
 		differs := shown.Hostname != "" && !strings.EqualFold(shown.Hostname, n.Name)
 		if differs && e.OutTTY {
@@ -216,32 +248,41 @@ func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) nodeLabel(c *cli.Context) error {
-	set := []ssm.Tag{}
-	var remove []string
-	for _, arg := range c.Args().Tail() {
+// parseLabelChanges separates the labels to set (KEY=VALUE) from the keys to remove (KEY-).
+func parseLabelChanges(args []string) (set []ssm.Tag, remove []string, _ error) {
+	set = []ssm.Tag{}
+	for _, arg := range args {
 		key, value, isSet := strings.Cut(arg, "=")
 		removed, isRemove := strings.CutSuffix(arg, "-")
 		switch {
 		case isSet:
 			if err := fleet.CheckLabel(key, value); err != nil {
-				return err
+				return nil, nil, err
 			}
 			set = append(set, ssm.Tag{Key: key, Value: value})
 		case isRemove:
 			if err := fleet.CheckLabel(removed, ""); err != nil {
-				return err
+				return nil, nil, err
 			}
 			remove = append(remove, removed)
 		default:
-			return kit.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
+			return nil, nil, kit.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
 		}
+	}
+	return set, remove, nil
+}
+
+func (e *CLI) nodeLabel(c *cli.Context) error {
+	set, remove, err := parseLabelChanges(c.Args().Tail())
+	if err != nil {
+		return err
 	}
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
 	var need []policy.Request
 	if len(set) > 0 {
 		need = append(need, policy.Request{Operation: policy.AddTags})
@@ -253,9 +294,12 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := kit.Rehearse(c, api, func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }); err != nil {
+
+	propose := func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }
+	if err := kit.Rehearse(c, api, propose); err != nil {
 		return err
 	}
+
 	var tags ssm.ListTagsForResourceResult
 	for i := range nodes {
 		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
@@ -266,6 +310,7 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 		}
 		nodes[i].Labels = labelsOf(tags.TagList)
 	}
+
 	value := any(tags) // a single host uses SSM's response format
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
@@ -285,6 +330,7 @@ func (e *CLI) nodeRename(c *cli.Context) error {
 	if _, err := fleet.ParseNodeID(name); err == nil {
 		return kit.Usagef("invalid name %s: it looks like a node ID", name)
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -298,8 +344,10 @@ func (e *CLI) nodeRename(c *cli.Context) error {
 		fmt.Fprintf(e.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
 		return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
 	}
+
 	// The rename succeeded, so ignore errors from this check for duplicate names.
-	if same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}); err == nil && len(same) > 1 {
+	same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true})
+	if err == nil && len(same) > 1 {
 		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}
 	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {

@@ -39,7 +39,9 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 	need := policy.Request{Operation: "DeregisterManagedInstance"}
 	nodes, err := e.NodesFor(c, api, args, need) // resolve all hosts before removing any
 	if targets.IsMissing(err) {
-		if args = access.NotRemoved(c.Context, api, args, e.Say); len(args) == 0 {
+		// Skip hosts that are already removed, so that the command can be repeated.
+		args = access.NotRemoved(c.Context, api, args, e.Say)
+		if len(args) == 0 {
 			return nil
 		}
 		nodes, err = e.NodesFor(c, api, args, need)
@@ -47,12 +49,18 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := kit.Rehearse(c, api, func(ctx context.Context) error { _, err := access.RemoveNodes(ctx, api, nodes); return err }); err != nil {
+
+	err = kit.Rehearse(c, api, func(ctx context.Context) error {
+		_, err := access.RemoveNodes(ctx, api, nodes)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if err := e.ConfirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
 		return err
 	}
+
 	removed, err := access.RemoveNodes(c.Context, api, nodes)
 	list := func(w io.Writer) {
 		for _, n := range removed {
@@ -104,7 +112,14 @@ func removedBy(r *fleet.RemovedView) string {
 // showRemoved prints a host that is no longer in the fleet.
 func (e *CLI) showRemoved(c *cli.Context, n *fleet.NodeView) error {
 	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", n.Name, "ID", string(n.InstanceId), "removed", kit.Date(n.Removed.At)+" by "+removedBy(n.Removed),
-			"address", n.Address, "labels", kit.LabelText(n.Labels), "enrolled", kit.Date(n.Enrolled), "activation", string(n.ActivationId), "replaces", string(n.Replaces))
+		kit.Properties(w,
+			"name", n.Name,
+			"ID", string(n.InstanceId),
+			"removed", kit.Date(n.Removed.At)+" by "+removedBy(n.Removed),
+			"address", n.Address,
+			"labels", kit.LabelText(n.Labels),
+			"enrolled", kit.Date(n.Enrolled),
+			"activation", string(n.ActivationId),
+			"replaces", string(n.Replaces))
 	}})
 }

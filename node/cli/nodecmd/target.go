@@ -73,6 +73,7 @@ func (e *CLI) targetLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	t := kit.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
 	for _, s := range all {
@@ -103,11 +104,18 @@ func (e *CLI) targetShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	e.Notes(d.Notes)
 	return e.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
 		t := d.Target
-		kit.Properties(w, "name", string(t.Name), "description", t.Description, "nodes", t.NodeSet, "labels", selectorText(t.Targets),
-			"changed", kit.Date(t.Modified), "by", string(t.Operator), "hosts now", kit.Count(len(d.Nodes), "host"))
+		kit.Properties(w,
+			"name", string(t.Name),
+			"description", t.Description,
+			"nodes", t.NodeSet,
+			"labels", selectorText(t.Targets),
+			"changed", kit.Date(t.Modified),
+			"by", string(t.Operator),
+			"hosts now", kit.Count(len(d.Nodes), "host"))
 		if len(d.Nodes) == 0 {
 			return
 		}
@@ -129,6 +137,7 @@ func (e *CLI) targetPut(c *cli.Context) error {
 		return kit.Usagef("saved targets do not support --label KEY!=VALUE").
 			WithHint("save the hosts to exclude as another target, then subtract it: fleet target put %s '@*!@OTHER'", name)
 	}
+
 	sets, err := kit.HostSets(slices.Concat(kit.Opt.Node.Get(c), c.Args().Tail()))
 	if err != nil {
 		return err
@@ -139,8 +148,10 @@ func (e *CLI) targetPut(c *cli.Context) error {
 		}
 	}
 	if len(sets) == 0 && len(labels) == 0 {
-		return kit.Usagef("no hosts specified for target %s", name).WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
+		return kit.Usagef("no hosts specified for target %s", name).
+			WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -150,20 +161,24 @@ func (e *CLI) targetPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	e.Notes(m.Notes)
 	return e.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s  %s\n", name, kit.EscapeCell(strings.TrimSpace(kit.Count(len(m.Nodes), "host")+"  "+nodeset.Fold(targets.Names(m.Nodes)))))
+		hosts := kit.Count(len(m.Nodes), "host") + "  " + nodeset.Fold(targets.Names(m.Nodes))
+		fmt.Fprintf(w, "%s  %s\n", name, kit.EscapeCell(strings.TrimSpace(hosts)))
 	}})
 }
 
-var targetSource = kit.Source{Key: "targets", Valid: kit.Parses(fleet.ParseTargetName), Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+var targetSource = kit.Source{Key: "targets", Valid: kit.Parses(fleet.ParseTargetName), Ask: targetCompletions}
+
+func targetCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeTargetsResult
 	err := ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
 	for _, v := range r.Targets {
 		all = append(all, kit.Described(string(v.Name), kit.FirstOf(v.Description, v.NodeSet)))
 	}
 	return all, err
-}}
+}
 
 func completeSet(c *kit.Completer, typed string) kit.Completion {
 	if name, ok := strings.CutPrefix(typed, "@"); ok {
