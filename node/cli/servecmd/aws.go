@@ -65,6 +65,7 @@ func (e *CLI) aws(c *cli.Context) error {
 	if err != nil {
 		return kit.Usagef("%s", err)
 	}
+
 	cred, path, opts, err := e.ClientOptions(c)
 	if err != nil {
 		return err
@@ -72,16 +73,22 @@ func (e *CLI) aws(c *cli.Context) error {
 	key := &gateway.Key{Owner: string(owner), Connect: func(ctx context.Context) (*client.Client, error) {
 		return credentials.Open(ctx, cred, path, opts, e.Say)
 	}}
+
 	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: e.In, Stdout: e.Out, Stderr: e.Err}
 	if out, ok := e.Out.(*kit.Results); ok {
 		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
 	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{
-		Dial: e.Dial, Directory: e.Store(), Log: log.New(e.Err, "warning: ", 0), RequireDigest: opt.RequireDigest.Get(c), Services: services,
+		Dial:          e.Dial,
+		Directory:     e.Store(),
+		Log:           log.New(e.Err, "warning: ", 0),
+		RequireDigest: opt.RequireDigest.Get(c),
+		Services:      services,
 	})
 	if code == 0 {
 		return err
 	}
+
 	if code == gateway.ExitNotFound && err != nil && isAWSService(cmd.Args[0]) {
 		err = fleet.Errorf(fleet.NotFound, "%w", err).WithHint("%s", AWSHint(cmd.Args[0]))
 	}

@@ -69,6 +69,11 @@ func (e *CLI) console(c *cli.Context) error {
 			return kit.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
 		}
 	}
+	return e.personalConsole(c)
+}
+
+// personalConsole serves the console on loopback with the user's own credential.
+func (e *CLI) personalConsole(c *cli.Context) error {
 	cfg, err := e.consoleConfig(c)
 	if err != nil {
 		return err
@@ -77,6 +82,7 @@ func (e *CLI) console(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var printing sync.Mutex
 	printLink := func() {
 		printing.Lock()
@@ -111,6 +117,7 @@ func (e *CLI) console(c *cli.Context) error {
 			}
 		})
 	}
+
 	err = server.Serve(ctx)
 	stop()
 	browser.Wait()
@@ -131,6 +138,7 @@ func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
 		return cfg, err
 	}
 	cfg.IdleTimeout = cmp.Or(idle, console.DefaultIdleTimeout)
+
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return cfg, err
 	}
@@ -139,6 +147,7 @@ func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
 			return cfg, err
 		}
 	}
+
 	cred, path, opts, err := e.ClientOptions(c)
 	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
 		opts := opts

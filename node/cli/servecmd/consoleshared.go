@@ -57,17 +57,23 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := service.CheckConsoleFile(e.Getenv("CREDENTIALS_DIRECTORY"), opt.TLSCert.Get(c)); err != nil {
 		return err
 	}
 	if shared.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 		return err
 	}
+
 	found, err := e.findConsoleFleet(c)
 	if err != nil {
 		return err
 	}
-	shared.Credential, shared.Log, shared.CheckHost = found.credential, log.New(e.Err, "", 0), e.passwordHostCheck(c)
+	shared.Credential = found.credential
+	shared.Log = log.New(e.Err, "", 0)
+	shared.CheckHost = e.passwordHostCheck(c)
+
+	// Only a console with a credential checks passwords, so only that one must stay off the voters.
 	if found.credential != nil {
 		if err := shared.CheckHost(c.Context); err != nil {
 			return err
@@ -80,6 +86,7 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 			return err
 		}
 	}
+
 	cfg := console.Config{IdleTimeout: cmp.Or(idle, console.DefaultIdleTimeout), Dial: e.Dial, ErrorLog: warnings}
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return err
@@ -102,11 +109,13 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 		beside = filepath.Join(dir, string(found.id))
 	}
 	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
+
 	shared.Fleet = logins.NewConnector(found.id, opts, console.LimitConnections(e.Dial))
 	server, err := console.ListenShared(cfg, shared)
 	if err != nil {
 		return err
 	}
+
 	state := "serving the shared console at " + server.URL()
 	e.Say(state + "; the redirect URL for OIDC providers is " + server.URL() + console.CallbackPath)
 	if err := service.NewNotifier(e.Getenv).Ready(state); err != nil {
@@ -125,7 +134,12 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 	if opt.TLSCert.Get(c) == "" || opt.TLSKey.Get(c) == "" {
 		return shared, kit.Usagef("--listen requires --tls-cert and --tls-key, because the console carries passwords and terminals")
 	}
-	if shared.Address, err = gatewayAddress(c); err == nil && opt.URL.IsSet(c) {
+
+	shared.Address, err = gatewayAddress(c)
+	if err != nil {
+		return shared, err
+	}
+	if opt.URL.IsSet(c) {
 		shared.URL, err = console.ParseURL(opt.URL.Get(c))
 	}
 	return shared, err
@@ -141,6 +155,7 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	if found.addresses, err = e.Addresses(c); err != nil {
 		return found, err
 	}
+
 	if kit.Opt.Credential.Get(c) != "" || kit.Opt.Context.Get(c) != "" {
 		cred, path, err := e.consoleCredential(c)
 		if err != nil {
@@ -149,7 +164,9 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 		if found.id != "" && found.id != cred.Fleet {
 			return found, kit.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, found.id)
 		}
-		found.id, found.credential, found.path = cred.Fleet, &cred, path
+		found.id = cred.Fleet
+		found.credential = &cred
+		found.path = path
 		if len(found.addresses) == 0 {
 			found.addresses = cred.Addresses
 		}
@@ -157,6 +174,7 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	if found.id != "" && len(found.addresses) > 0 {
 		return found, nil
 	}
+
 	const hint = "use --connect VOTER with --fleet ID, or --credential FILE"
 	local := e.Local(c)
 	status, err := local.Status(c.Context)
@@ -166,7 +184,9 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	if found.id != "" && found.id != status.FleetId {
 		return found, kit.Usagef("this host belongs to fleet %s, not %s", status.FleetId, found.id).WithHint(hint)
 	}
-	if found.id = status.FleetId; len(found.addresses) == 0 {
+
+	found.id = status.FleetId
+	if len(found.addresses) == 0 {
 		found.addresses = credentials.LocalVoters(c.Context, local, "")
 	}
 	if len(found.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
@@ -192,8 +212,12 @@ func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, er
 
 // passwordHostCheck returns a function that fails while this host is, or may be, a quorum member.
 func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
-	allowed, local := opt.OnVoter.Get(c), e.Local(c)
-	installed := e.Getenv("CREDENTIALS_DIRECTORY") != "" // the installed service may be denied access to the agent, but --install has already run this check
+	allowed := opt.OnVoter.Get(c)
+	local := e.Local(c)
+
+	// The installed service may be denied access to the agent, but --install has already run this check.
+	installed := e.Getenv("CREDENTIALS_DIRECTORY") != ""
+
 	return func(ctx context.Context) error {
 		if allowed {
 			return nil
@@ -203,7 +227,8 @@ func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
 			return kit.Usagef("this host is a voter or eligible to vote, so it must not handle users' passwords").
 				WithHint("run the console on another host, omit --credential if you use only OIDC, or accept the risk with --on-voter")
 		case fleet.KindOf(err) == fleet.Denied && !installed:
-			return fleet.Errorf(fleet.Denied, "cannot check that this host is not a voter: %s", err).WithHint("%s; or use --on-voter", fleet.HintOf(err))
+			return fleet.Errorf(fleet.Denied, "cannot check that this host is not a voter: %s", err).
+				WithHint("%s; or use --on-voter", fleet.HintOf(err))
 		}
 		return nil
 	}
@@ -219,8 +244,10 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 			return err
 		}
 	}
+
 	spec := service.Console{
-		Version: e.Version, Args: []string{"--listen", opt.Listen.Get(c), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
+		Version: e.Version,
+		Args:    []string{"--listen", opt.Listen.Get(c), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
 		Files:   map[string]string{"tls-cert": opt.TLSCert.Get(c), "tls-key": opt.TLSKey.Get(c)},
 		LowPort: shared.Address.Port < 1024,
 	}
@@ -238,6 +265,7 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 			spec.Args = append(spec.Args, fmt.Sprintf("--%s=%v", name, c.Value(name)))
 		}
 	}
+
 	if err := service.InstallConsole(c.Context, spec); err != nil {
 		return err
 	}

@@ -120,18 +120,22 @@ func (e *CLI) gatewayDir(flag string) (gateway.KeyDir, error) {
 
 // gatewayAddress reads --listen, and checks it against the TLS flags.
 func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
-	text, encrypted := opt.Listen.Get(c), opt.TLSCert.Get(c) != ""
+	text := opt.Listen.Get(c)
 	if text == "" {
 		return nil, kit.Usagef("--listen is required").WithHint("for example --listen :8443")
 	}
+
+	hasCert := opt.TLSCert.Get(c) != ""
+	hasKey := opt.TLSKey.Get(c) != ""
 	address, err := net.ResolveTCPAddr("tcp", text)
 	switch {
 	case err != nil:
 		return nil, kit.Usagef("invalid --listen: %s", err).WithHint("for example :8443 or 10.0.0.5:8443")
-	case encrypted != (opt.TLSKey.Get(c) != ""):
+	case hasCert != hasKey:
 		return nil, kit.Usagef("--tls-cert and --tls-key must be used together")
-	case !encrypted && !address.IP.IsLoopback():
-		return nil, kit.Usagef("--listen %s requires TLS, because responses contain secrets", text).WithHint("add --tls-cert and --tls-key, or listen on 127.0.0.1")
+	case !hasCert && !address.IP.IsLoopback():
+		return nil, kit.Usagef("--listen %s requires TLS, because responses contain secrets", text).
+			WithHint("add --tls-cert and --tls-key, or listen on 127.0.0.1")
 	}
 	return address, nil
 }
@@ -141,21 +145,34 @@ func (e *CLI) gatewayServe(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	warnings := log.New(e.Err, "warning: ", 0)
-	keys := &gateway.KeyRing{Log: warnings, Options: client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}}
+	keys := &gateway.KeyRing{
+		Log:     warnings,
+		Options: client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)},
+	}
 	if keys.Options.Addresses, err = e.Addresses(c); err != nil {
 		return err
 	}
 	if keys.Dir, err = e.gatewayDir(opt.Dir.Get(c)); err != nil {
 		return err
 	}
-	cfg, scheme := gateway.Config{Key: keys.Find, Ready: keys.Ready, Dial: e.Dial, Log: warnings, RequireDigest: opt.RequireDigest.Get(c)}, "http"
+
+	cfg := gateway.Config{
+		Key:           keys.Find,
+		Ready:         keys.Ready,
+		Dial:          e.Dial,
+		Log:           warnings,
+		RequireDigest: opt.RequireDigest.Get(c),
+	}
+	scheme := "http"
 	if opt.TLSCert.Get(c) != "" {
 		if cfg.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 			return err
 		}
 		scheme = "https"
 	}
+
 	if err := keys.Dir.Prepare(); err != nil {
 		return err
 	}
@@ -184,6 +201,7 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
@@ -193,14 +211,21 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if key.Owner != "" {
 		// The key exists, so its secret must be printed even if the check fails.
-		if a, err := access.Check(c.Context, api, fleet.CheckAccessRequest{Operator: key.Name, Operation: "ActAs"}); err == nil && !a.Allowed {
-			e.WarningLines([]fleet.Warning{{Message: "the key cannot transfer ownership to " + key.Owner + ": " + a.Reason, Remedy: "give it a role with ActAs"}})
+		actAs, err := access.Check(c.Context, api, fleet.CheckAccessRequest{Operator: key.Name, Operation: "ActAs"})
+		if err == nil && !actAs.Allowed {
+			e.WarningLines([]fleet.Warning{{
+				Message: "the key cannot transfer ownership to " + key.Owner + ": " + actAs.Reason,
+				Remedy:  "give it a role with ActAs",
+			}})
 		}
 	}
+
 	return e.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
-		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, accesscmd.HeldText(key.Lease.May, key.Lease.Roles), kit.Date(key.Lease.Until))
+		held := accesscmd.HeldText(key.Lease.May, key.Lease.Roles)
+		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, kit.Date(key.Lease.Until))
 		if key.SecretAccessKey == "" {
 			e.Say(terms + "; its secret is unchanged")
 			return
@@ -219,11 +244,14 @@ func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("NAME", "ACCESS KEY", "STATUS", "UNTIL", "OWNER", "ROLES", "MAY")
 	for _, key := range keys {
 		var until, roles, may string
 		if l := key.Lease; l != nil {
-			until, roles, may = kit.Date(l.Until), strings.Join(l.Roles, " "), accesscmd.GrantText(l.May)
+			until = kit.Date(l.Until)
+			roles = strings.Join(l.Roles, " ")
+			may = accesscmd.GrantText(l.May)
 		}
 		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
 	}
@@ -237,6 +265,7 @@ func (e *CLI) gatewayKeyRm(c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) {
 		return e.Connected(stored.PreviewRevocations)(c)
 	}
+
 	dir, err := e.gatewayDir(opt.Dir.Get(c))
 	if err != nil {
 		return err
@@ -247,26 +276,33 @@ func (e *CLI) gatewayKeyRm(c *cli.Context) error {
 			return kit.Usagef("%s", err)
 		}
 	}
+
+	var disabled []string
 	var failed error
-	names = slices.DeleteFunc(names, func(name string) bool {
-		err := dir.Disable(name)
-		failed = errors.Join(failed, err)
-		return err != nil
-	})
-	if len(names) == 0 {
+	for _, name := range names {
+		if err := dir.Disable(name); err != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		disabled = append(disabled, name)
+	}
+	if len(disabled) == 0 {
 		return failed
 	}
+
+	unrevoked := disabled
 	err = e.Connected(func(c *cli.Context, api *client.Client) error {
-		for ; len(names) > 0; names = names[1:] {
-			if err := dir.Revoke(c.Context, api, names[0]); err != nil {
+		for _, name := range unrevoked {
+			if err := dir.Revoke(c.Context, api, name); err != nil {
 				return err
 			}
-			e.Say("removed access key " + names[0] + " and revoked its lease")
+			unrevoked = unrevoked[1:]
+			e.Say("removed access key " + name + " and revoked its lease")
 		}
 		return nil
 	})(c)
 	if err != nil {
-		e.Say("the gateway now rejects " + strings.Join(names, ", ") + "; repeat the command to revoke the leases too")
+		e.Say("the gateway now rejects " + strings.Join(unrevoked, ", ") + "; repeat the command to revoke the leases too")
 	}
 	return errors.Join(err, failed)
 }
