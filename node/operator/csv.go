@@ -49,12 +49,16 @@ func CSVCell(s string) string {
 	if _, err := strconv.ParseFloat(s, 64); err == nil {
 		return s
 	}
-	if t := strings.TrimLeft(s, " \t\n"); t != "" && strings.ContainsAny(t[:1], "=+-@") || strings.HasPrefix(s, "\t") {
+
+	trimmed := strings.TrimLeft(s, " \t\n")
+	startsFormula := trimmed != "" && strings.ContainsAny(trimmed[:1], "=+-@")
+	if startsFormula || strings.HasPrefix(s, "\t") {
 		s = "'" + s
 	}
 	if !strings.ContainsAny(s, ";\t\n\"") { // innerFormula cannot match
 		return s
 	}
+
 	var b strings.Builder
 	for line := range strings.Lines(s) {
 		if !harmlessLine.MatchString(line) {

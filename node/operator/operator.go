@@ -66,8 +66,11 @@ func List[Req, Page, Item any](ctx context.Context, api *client.Client, op ops.O
 		if err := op.Call(ctx, api, *req, &p); err != nil {
 			return nil, err
 		}
+
 		items, next := page(&p)
-		if all, *token = append(all, items...), next; next == "" {
+		all = append(all, items...)
+		*token = next
+		if next == "" {
 			return all, nil
 		}
 	}

@@ -22,20 +22,27 @@ var zoneSuffix = lazyregexp.New(`^(.+) (?:utc|gmt)(?:([+-](?:0?\d|1[0-4]))(?::([
 // ParseWhen reads a past time, or how long ago it was, by default in the zone of now. A date
 // alone is the start of that day or, if end is set, its end. Errors name the flag.
 func ParseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
-	words := strings.ToLower(strings.Join(strings.Fields(strings.ReplaceAll(text, ",", " ")), " "))
-	if d, err := ParseDuration(strings.ReplaceAll(strings.TrimSuffix(words, " ago"), " ", "")); err == nil && d > 0 {
+	fields := strings.Fields(strings.ReplaceAll(text, ",", " "))
+	words := strings.ToLower(strings.Join(fields, " "))
+
+	duration := strings.ReplaceAll(strings.TrimSuffix(words, " ago"), " ", "")
+	if d, err := ParseDuration(duration); err == nil && d > 0 {
 		return now.Add(-d), nil
 	}
 	if t, ok := ParseInstant(text); ok {
 		return t, nil
 	}
+
 	if m := zoneSuffix.FindStringSubmatch(words); m != nil {
 		offset, _ := time.ParseDuration(cmp.Or(m[2], "0") + "h" + cmp.Or(m[3], "0") + "m") // the pattern admits only numbers
-		words, now = m[1], now.In(time.FixedZone("", int(offset.Seconds())))
+		words = m[1]
+		now = now.In(time.FixedZone("", int(offset.Seconds())))
 	}
 	if words == "now" {
 		return now, nil
 	}
+
+	// The time of day follows a space, or the T of ISO 8601.
 	day, clock := "today", words
 	if i := strings.LastIndexAny(words, " t"); i >= 0 {
 		day, clock = words[:i], words[i+1:]
@@ -46,9 +53,11 @@ func ParseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
 			return time.Date(at.Year(), at.Month(), at.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location()), nil
 		}
 	}
-	if at, ok := parseDay(words, now); ok && end {
-		return at.AddDate(0, 0, 1), nil
-	} else if ok {
+
+	if at, ok := parseDay(words, now); ok {
+		if end {
+			return at.AddDate(0, 0, 1), nil
+		}
 		return at, nil
 	}
 	return time.Time{}, Usagef("invalid --%s %q: expected a duration or a time", flag, text).
@@ -64,12 +73,14 @@ func parseDay(text string, now time.Time) (time.Time, bool) {
 	case "yesterday":
 		return today.AddDate(0, 0, -1), true
 	}
+
 	for back := range 7 {
 		day := today.AddDate(0, 0, -back)
 		if name := strings.ToLower(day.Weekday().String()); text == name || text == name[:3] {
 			return day, true
 		}
 	}
+
 	for _, form := range DayForms {
 		if t, err := time.ParseInLocation(form, text, now.Location()); err == nil {
 			return t, true

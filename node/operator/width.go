@@ -48,9 +48,11 @@ func CutWidth(s string, columns int) string {
 	if len(s) <= columns || TextWidth(s) <= columns {
 		return s
 	}
+
 	n := 0
 	for i, r := range s {
-		if n += runeWidth(r); n > columns-1 {
+		n += runeWidth(r)
+		if n > columns-1 { // the ellipsis takes one column
 			return strings.TrimRight(s[:i], " ") + "…"
 		}
 	}
