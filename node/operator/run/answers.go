@@ -30,7 +30,12 @@ type Answers struct {
 
 // NewAnswers returns the empty state of a command.
 func NewAnswers(command fleet.CommandID) *Answers {
-	return &Answers{Command: command, Final: map[fleet.NodeID]fleet.InvocationEvent{}, Open: map[fleet.NodeID]fleet.InvocationEvent{}, Active: map[fleet.NodeID]*Activity{}}
+	return &Answers{
+		Command: command,
+		Final:   map[fleet.NodeID]fleet.InvocationEvent{},
+		Open:    map[fleet.NodeID]fleet.InvocationEvent{},
+		Active:  map[fleet.NodeID]*Activity{},
+	}
 }
 
 // Answers returns the final states, without output.
@@ -38,10 +43,17 @@ func (d *Detail) Answers() *Answers {
 	a := NewAnswers(fleet.CommandID(d.Command.CommandId))
 	a.Counts.TargetCount = d.Command.TargetCount
 	a.Reboot = RebootOf(d.Command.DocumentName, d.Command.Parameters)
+
 	for _, i := range d.CommandInvocations {
 		if IsFinal(i.Status) {
-			a.Add(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName,
-				Status: i.Status, StatusDetails: i.StatusDetails, Reason: i.TraceOutput, Final: true}})
+			a.Add(fleet.WatchEvent{Invocation: &fleet.InvocationEvent{
+				InstanceId:    fleet.NodeID(i.InstanceId),
+				Name:          i.InstanceName,
+				Status:        i.Status,
+				StatusDetails: i.StatusDetails,
+				Reason:        i.TraceOutput,
+				Final:         true,
+			}})
 		}
 	}
 	return a
@@ -115,6 +127,7 @@ func (a *Answers) Labels() map[fleet.NodeID]string {
 	for _, i := range a.Final {
 		times[i.Name]++
 	}
+
 	labels := make(map[fleet.NodeID]string, len(a.Final))
 	for id, i := range a.Final {
 		switch {
@@ -144,6 +157,7 @@ func (a *Answers) Totals() string {
 	for _, i := range a.Final {
 		byState[i.StatusDetails]++
 	}
+
 	var parts []string
 	if n := byState["Success"]; n > 0 {
 		parts = append(parts, fmt.Sprintf("%d Success", n))
@@ -180,6 +194,7 @@ func (a *Answers) RecordOutput(p *fleet.OutputPiece) {
 	if _, done := a.Final[p.Next.InstanceId]; done || p.Older {
 		return
 	}
+
 	n := a.Active[p.Next.InstanceId]
 	if n == nil {
 		n = &Activity{Name: cmp.Or(p.Name, string(p.Next.InstanceId))}
@@ -188,6 +203,7 @@ func (a *Answers) RecordOutput(p *fleet.OutputPiece) {
 	if p.Started != 0 {
 		n.Started = time.Unix(0, p.Started.Nanos())
 	}
+
 	for _, b := range [][]byte{p.Stdout, p.Stderr} {
 		// Treat a carriage return as a line break, since progress bars use it to redraw.
 		lines := strings.FieldsFunc(string(b), func(r rune) bool { return r == '\n' || r == '\r' })
@@ -236,8 +252,10 @@ func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandReques
 	if req.Live == nil || !errors.As(err, &fleetErr) || fleetErr.Code != "ValidationException" {
 		return err
 	}
+
 	older()
-	req.Live, req.Output = nil, true
+	req.Live = nil
+	req.Output = true
 	return api.Watch(ctx, req, f)
 }
 
@@ -255,8 +273,11 @@ func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID,
 	for _, n := range nodes {
 		waiting[n] = true
 	}
+
 	var mu sync.Mutex // guards a
 	a := NewAnswers(id)
+
+	// The deferred stop runs before Wait, so a quick cancellation does not wait for the timer.
 	var notice sync.WaitGroup
 	defer notice.Wait()
 	ctx, stop := context.WithCancel(ctx)
@@ -268,9 +289,11 @@ func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID,
 			slow(a.Missing())
 		}
 	})
+
 	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if i := ev.Invocation; i != nil && (len(nodes) == 0 || waiting[i.InstanceId]) {
 			a.Add(ev)
 		}

@@ -20,13 +20,20 @@ func (c *Command) DocumentHash() string { return c.request.DocumentHash }
 // UnsupportedPlatforms returns the platforms on which preconditions skip every step, if
 // some step runs on another. Call BindDocument first.
 func (c *Command) UnsupportedPlatforms() []string {
-	if c.parsed == nil || slices.ContainsFunc(c.parsed.Steps, func(s document.Step) bool { return len(s.Precondition) == 0 }) {
+	unconditional := func(s document.Step) bool { return len(s.Precondition) == 0 }
+	if c.parsed == nil || slices.ContainsFunc(c.parsed.Steps, unconditional) {
 		return nil
 	}
-	steps, _, _ := document.Resolve(c.parsed, c.request.Parameters, document.CarriedBy(c.request.Parameters)) // BindDocument already validated the parameters
+
+	// BindDocument already validated the parameters.
+	steps, _, _ := document.Resolve(c.parsed, c.request.Parameters, document.CarriedBy(c.request.Parameters))
+
 	all := []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows}
 	unsupported := slices.DeleteFunc(slices.Clone(all), func(platform string) bool {
-		return slices.ContainsFunc(steps, func(s document.Step) bool { met, _ := s.Precondition.Met(platform); return met })
+		return slices.ContainsFunc(steps, func(s document.Step) bool {
+			met, _ := s.Precondition.Met(platform)
+			return met
+		})
 	})
 	if len(unsupported) == len(all) {
 		return nil
@@ -36,13 +43,18 @@ func (c *Command) UnsupportedPlatforms() []string {
 
 // platformNotes warns if untested code would change the command's hosts.
 func (c *Command) platformNotes() []string {
-	d := c.parsed
-	if !platforms.Experimental(c.Nodes) || d == nil && c.request.DocumentName == patch.Document { // package patching warns earlier
+	if !platforms.Experimental(c.Nodes) {
 		return nil
 	}
+
+	d := c.parsed
 	if d == nil {
+		if c.request.DocumentName == patch.Document {
+			return nil // package patching warns earlier
+		}
 		content, _, _ := document.BuiltinByDigest(c.request.DocumentName, c.request.DocumentHash)
-		if d, _ = document.Parse(content); d == nil {
+		d, _ = document.Parse(content)
+		if d == nil {
 			return nil
 		}
 	}
@@ -53,9 +65,11 @@ func (c *Command) platformNotes() []string {
 func OwnParameters(cmd *ssm.Command) map[string][]string {
 	own := map[string][]string{}
 	maps.Copy(own, cmd.Parameters)
-	maps.DeleteFunc(own, func(name string, _ []string) bool {
-		return document.IsCarried(name) || cmd.DocumentName == patch.Document && (name == "Baselines" || name == "FirstSeen")
-	})
+	maps.DeleteFunc(own, func(name string, _ []string) bool { return document.IsCarried(name) })
+	if cmd.DocumentName == patch.Document {
+		delete(own, "Baselines")
+		delete(own, "FirstSeen")
+	}
 	return own
 }
 
@@ -69,16 +83,22 @@ func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) err
 	if len(implied) == 0 {
 		return nil
 	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) // a selection has no versions
 	for _, n := range nodes {
-		switch unknown := n.AgentVersion == ""; {
-		case !unknown && !targets.Before040(n):
-		case !slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }):
-		case unknown:
-			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, implied[0].Text).WithHint("or leave it out with --exclude")
-		default:
-			return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, implied[0].Text)
+		unknown := n.AgentVersion == ""
+		if !unknown && !targets.Before040(n) {
+			continue
 		}
+		if !slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }) {
+			continue
+		}
+
+		if unknown {
+			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, implied[0].Text).
+				WithHint("or leave it out with --exclude")
+		}
+		return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, implied[0].Text)
 	}
 	return err
 }

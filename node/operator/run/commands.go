@@ -32,7 +32,8 @@ func CheckID(text string) error {
 		return nil
 	}
 	if _, err := fleet.ParseCommandID(text); err != nil {
-		return operator.Usagef("%s", err).WithHint("list them with: fleet command ls; the first four or more characters of an ID are enough")
+		return operator.Usagef("%s", err).
+			WithHint("list them with: fleet command ls; the first four or more characters of an ID are enough")
 	}
 	return nil
 }
@@ -49,7 +50,12 @@ const SendHint = "fleet run --all -- uname -r"
 // The kinds of commands.
 var (
 	Commands = Kind{noun: "command", verb: "sent", hint: SendHint}
-	Sessions = Kind{"session", "opened", "fleet shell HOST", []ssm.CommandFilter{{Key: "DocumentName", Value: rendezvous.Document}}}
+	Sessions = Kind{
+		noun:    "session",
+		verb:    "opened",
+		hint:    "fleet shell HOST",
+		Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: rendezvous.Document}},
+	}
 )
 
 // Find resolves a command ID, a prefix of a recent command's ID (four characters or
@@ -64,6 +70,7 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	case Last:
 		return ownNewest(ctx, api, of)
 	}
+
 	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixSearchLimit)
 	if err != nil {
 		return "", err
@@ -71,12 +78,14 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	if len(newest.Commands) == 0 {
 		return "", fleet.Errorf(fleet.NotFound, "no %s has run yet", of.noun).WithHint("%s", of.hint)
 	}
+
 	var found []string
 	for _, cmd := range newest.Commands {
 		if strings.HasPrefix(cmd.CommandId, text) {
 			found = append(found, cmd.CommandId)
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		if len(text) >= listedPrefix && len(newest.Commands) == prefixSearchLimit {
@@ -87,13 +96,17 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	case 1:
 		return fleet.CommandID(found[0]), nil
 	}
-	return "", fleet.Errorf(fleet.Conflict, "%d %ss have an ID that starts with %s", len(found), of.noun, text).WithHint("%s", strings.Join(found[:min(len(found), 5)], ", "))
+
+	const maxShown = 5
+	return "", fleet.Errorf(fleet.Conflict, "%d %ss have an ID that starts with %s", len(found), of.noun, text).
+		WithHint("%s", strings.Join(found[:min(len(found), maxShown)], ", "))
 }
 
 // ownNewest resolves "last". When searching commands it skips sessions: an operator who opens
 // a shell to inspect a host and then cancels "last" means the earlier command.
 func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandID, error) {
-	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())})}
+	own := ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())}
+	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), own)}
 	for {
 		var page ssm.ListCommandsResult
 		if err := ops.ListCommands.Call(ctx, api, req, &page); err != nil {
@@ -104,9 +117,12 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 				return fleet.CommandID(cmd.CommandId), nil
 			}
 		}
-		if req.NextToken = page.NextToken; req.NextToken == "" {
-			return "", fleet.Errorf(fleet.NotFound, "%s has not %s any %ss yet", api.Operator(), of.verb, of.noun).WithHint("list those of all operators with: fleet %s ls", of.noun)
+
+		if page.NextToken == "" {
+			return "", fleet.Errorf(fleet.NotFound, "%s has not %s any %ss yet", api.Operator(), of.verb, of.noun).
+				WithHint("list those of all operators with: fleet %s ls", of.noun)
 		}
+		req.NextToken = page.NextToken
 	}
 }
 
@@ -124,9 +140,11 @@ func Newest(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest
 			return nil, err
 		}
 		all.Commands = append(all.Commands, page.Commands...)
-		if req.NextToken = page.NextToken; req.NextToken == "" {
+
+		if page.NextToken == "" {
 			break
 		}
+		req.NextToken = page.NextToken
 	}
 	return all, nil
 }
@@ -196,8 +214,11 @@ func RemovedTarget(ctx context.Context, api *client.Client, id fleet.CommandID, 
 	if err != nil {
 		return nil // the caller's original error is more useful
 	}
+
 	for _, i := range d.CommandInvocations {
-		if (i.InstanceName == name || i.InstanceId == name) && (now == nil || i.InstanceId != string(now.InstanceId)) {
+		matches := i.InstanceName == name || i.InstanceId == name
+		isCurrent := now != nil && i.InstanceId == string(now.InstanceId)
+		if matches && !isCurrent {
 			return &fleet.NodeView{InstanceId: fleet.NodeID(i.InstanceId), Name: i.InstanceName}
 		}
 	}
@@ -210,6 +231,7 @@ func Cancel(ctx context.Context, api *client.Client, id fleet.CommandID, nodes [
 	if len(nodes) == 0 {
 		return ops.CancelCommand.Call(ctx, api, ssm.CancelCommandRequest{CommandId: string(id)}, nil)
 	}
+
 	for part := range slices.Chunk(nodes, entry.MaxInstanceIDs) {
 		req := ssm.CancelCommandRequest{CommandId: string(id)}
 		req.InstanceIds = operator.Map(part, func(n fleet.NodeID) string { return string(n) })

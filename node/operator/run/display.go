@@ -15,10 +15,13 @@ func Shorten(i *fleet.InvocationEvent, limit int) {
 		if len(text) <= limit {
 			continue
 		}
+
 		if !o.Truncated {
 			o.Digest = fleet.Sum([]byte(text)).String()
 		}
-		o.Text, o.Bytes, o.Truncated = "", []byte(text[:limit]), true
+		o.Text = ""
+		o.Bytes = []byte(text[:limit])
+		o.Truncated = true
 	}
 }
 

@@ -22,6 +22,7 @@ func Documents(ctx context.Context, api *client.Client) (stored, builtIn []strin
 	if err != nil {
 		return nil, nil, err
 	}
+
 	excluded := func(name string) bool {
 		return document.NeedsClient(name) ||
 			access.Check(policy.Request{Operation: policy.SendCommand, Document: name}, nil) != nil
@@ -29,11 +30,14 @@ func Documents(ctx context.Context, api *client.Client) (stored, builtIn []strin
 	if excluded("") {
 		return nil, nil, nil
 	}
+
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: documentType})
 	if err != nil {
 		return nil, nil, err
 	}
-	return slices.DeleteFunc(definitions.Names(all.Definitions), excluded), slices.DeleteFunc(document.BuiltinNames(), excluded), nil
+	stored = slices.DeleteFunc(definitions.Names(all.Definitions), excluded)
+	builtIn = slices.DeleteFunc(document.BuiltinNames(), excluded)
+	return stored, builtIn, nil
 }
 
 const documentType = "Document"
@@ -53,6 +57,7 @@ func FindDocument(ctx context.Context, api *client.Client, reference string) (*f
 	if err != nil {
 		return nil, nil, err
 	}
+
 	d, err := document.Parse(v.Bytes())
 	return v, d, err
 }

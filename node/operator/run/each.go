@@ -17,8 +17,9 @@ func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, featu
 	offline, err := targets.Offline(ctx, api, targets.NamesByID(hosts), false)
 	skipped := map[string][]string{}
 	for _, n := range hosts {
+		_, isOffline := offline[n.InstanceId]
 		var why string
-		switch _, isOffline := offline[n.InstanceId]; {
+		switch {
 		case n.Platform != "":
 			why = feature + " are not supported on " + n.Platform
 		case targets.Before040(n):
@@ -47,31 +48,37 @@ func byReason(hosts map[string][]string) (lines []string) {
 func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name string, parameters map[string][]string, o Options,
 	each func(fleet.CommandID, *fleet.InvocationEvent) error) (_ fleet.CommandID, failures []string, _ error) {
 	command, err := BuiltIn(name, parameters, o)
-	if err == nil {
-		_, err = command.Bind(ctx, api, targets.Named(hosts))
-	}
 	if err != nil {
+		return "", nil, err
+	}
+	if _, err := command.Bind(ctx, api, targets.Named(hosts)); err != nil {
 		return "", nil, err
 	}
 	sent, err := command.Send(ctx, api)
 	if err != nil {
 		return "", nil, err
 	}
-	id, names, failed := fleet.CommandID(sent.CommandId), targets.NamesByID(hosts), map[string][]string{}
-	err = Wait(ctx, api, fleet.WatchCommandRequest{CommandId: id, Output: true}, 24*time.Hour, func(i *fleet.InvocationEvent) error {
+
+	id := fleet.CommandID(sent.CommandId)
+	names := targets.NamesByID(hosts)
+	failed := map[string][]string{} // host names by reason
+	watch := fleet.WatchCommandRequest{CommandId: id, Output: true}
+	err = Wait(ctx, api, watch, 24*time.Hour, func(i *fleet.InvocationEvent) error {
 		why := ""
-		if i.StatusDetails != fleet.Success.Details() {
+		switch {
+		case i.StatusDetails != fleet.Success.Details():
 			why = lastLine(ctx, api, id, i)
-		} else if each == nil {
-			return nil
-		} else if err := each(id, i); err != nil {
-			why = err.Error()
+		case each != nil:
+			if err := each(id, i); err != nil {
+				why = err.Error()
+			}
 		}
 		if why != "" {
 			failed[why] = append(failed[why], names[i.InstanceId])
 		}
 		return nil
 	})
+
 	if ctx.Err() != nil {
 		cancelling, stop := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer stop()
@@ -84,7 +91,12 @@ func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name 
 func lastLine(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) string {
 	whole, _ := Whole(ctx, api, id, *i, func(string, error) {}) //nolint:errcheck // then the reason must do
 	text := strings.TrimSpace(Text(whole.Stderr))
-	if line := text[strings.LastIndexByte(text, '\n')+1:]; i.Reason != "" && strings.HasPrefix(line, i.Reason[:min(len(i.Reason), 40)]) {
+	line := text[strings.LastIndexByte(text, '\n')+1:]
+
+	// A line that starts like the reason is its full text.
+	const comparedBytes = 40
+	start := i.Reason[:min(len(i.Reason), comparedBytes)]
+	if start != "" && strings.HasPrefix(line, start) {
 		return line
 	}
 	return cmp.Or(i.Reason, i.StatusDetails)

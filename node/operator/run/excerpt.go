@@ -23,7 +23,9 @@ const briefOutput = 4 << 10
 // EndOf returns the end of a stream whose stored part is incomplete, or "" if it is unknown.
 func EndOf(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest) (string, error) {
 	a, err := present(ctx, api, req.CommandId, func(i *fleet.InvocationEvent) {
-		if Shorten(i, 0); i.InstanceId != req.InstanceId {
+		// Hold only the requested host's ends in memory.
+		Shorten(i, 0)
+		if i.InstanceId != req.InstanceId {
 			i.Stdout.End, i.Stderr.End = "", ""
 		}
 	})
@@ -32,18 +34,24 @@ func EndOf(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRe
 }
 
 // writeEnd writes a line about the bytes that were not stored, followed by the stream's end.
-func writeEnd(w io.Writer, kept, total uint64, end string) (err error) {
-	if kept < total {
-		_, err = fmt.Fprintf(w, "\n[fleet: about %s were not stored]\n%s", operator.Size(total-kept-min(total-kept, uint64(len(end)))), end)
+func writeEnd(w io.Writer, kept, total uint64, end string) error {
+	if kept >= total {
+		return nil
 	}
+
+	lost := total - kept
+	lost -= min(lost, uint64(len(end)))
+	_, err := fmt.Fprintf(w, "\n[fleet: about %s were not stored]\n%s", operator.Size(lost), end)
 	return err
 }
 
 // CopyWithEnd is Copy, but follows a truncated stream with a marker line and the stream's end.
 func CopyWithEnd(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, w io.Writer) (kept, total uint64, err error) {
-	if kept, total, err = Copy(ctx, api, req, w); err != nil || kept >= total {
+	kept, total, err = Copy(ctx, api, req, w)
+	if err != nil || kept >= total {
 		return kept, total, err
 	}
+
 	end, err := EndOf(ctx, api, req)
 	if err == nil {
 		err = writeEnd(w, kept, total, end)
@@ -62,7 +70,8 @@ type Excerpt struct {
 func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, limit int) (x Excerpt, _ error) {
 	var b bytes.Buffer // hosts limit what they store
 	kept, total, err := Copy(ctx, api, req, &b)
-	switch x.Total = total; {
+	x.Total = total
+	switch {
 	case err != nil:
 		return x, err
 	case kept < total:
@@ -72,7 +81,9 @@ func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOu
 	default:
 		return Excerpt{Start: b.String(), Total: total}, nil
 	}
-	x.Start, x.Cut = string(b.Next(limit)), true
+
+	x.Start = string(b.Next(limit))
+	x.Cut = true
 	return x, err
 }
 
@@ -85,37 +96,50 @@ func presentGroups(ctx context.Context, api *client.Client, id fleet.CommandID) 
 // WriteResults writes the output of the hosts that have finished, once for each distinct result.
 func WriteResults(ctx context.Context, api *client.Client, id fleet.CommandID, w io.Writer) error {
 	a, groups, err := presentGroups(ctx, api, id)
-	if err == nil {
-		_, err = fmt.Fprintf(w, "command %s: %s\n", id, a.Totals())
+	if err != nil {
+		return err
 	}
-	if missing := a.Missing(); err == nil && len(missing) > 0 {
-		_, err = fmt.Fprintf(w, "no result yet: %s\n", nodeset.Fold(missing))
+
+	if _, err := fmt.Fprintf(w, "command %s: %s\n", id, a.Totals()); err != nil {
+		return err
 	}
+	if missing := a.Missing(); len(missing) > 0 {
+		if _, err := fmt.Fprintf(w, "no result yet: %s\n", nodeset.Fold(missing)); err != nil {
+			return err
+		}
+	}
+
 	for _, g := range groups {
-		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			if err == nil && (stream == fleet.StreamStdout || g.Example.Stderr.Total > 0) {
-				err = writeResult(ctx, api, id, g, stream, w)
+		if err := writeResult(ctx, api, id, g, fleet.StreamStdout, w); err != nil {
+			return err
+		}
+		if g.Example.Stderr.Total > 0 {
+			if err := writeResult(ctx, api, id, g, fleet.StreamStderr, w); err != nil {
+				return err
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 func writeResult(ctx context.Context, api *client.Client, id fleet.CommandID, g Group, stream string, w io.Writer) error {
 	if _, err := fmt.Fprintf(w, "\n--- %s: %s, %s ---\n", nodeset.Fold(g.Hosts), Outcome(g.Example), stream); err != nil {
 		return err
 	}
+
 	r, err := open(ctx, api, id, g.Example, stream)
 	if err != nil {
 		_, err = fmt.Fprintf(w, "[fleet: the output cannot be read: %s]\n", err)
 		return err
 	}
 	defer r.Close() //nolint:errcheck // read only
+
 	kept, err := io.Copy(w, r)
-	if o := Stream(&g.Example, stream); err == nil {
-		err = writeEnd(w, uint64(kept), o.Total, o.End)
+	if err != nil {
+		return err
 	}
-	return err
+	output := Stream(&g.Example, stream)
+	return writeEnd(w, uint64(kept), output.Total, output.End)
 }
 
 // A GroupMatch is a line that hosts with the same result have. Line is 0 in the end of truncated output.
@@ -137,12 +161,15 @@ func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text 
 	if err != nil || text == "" {
 		return f, operator.Usagef("enter a text to search for")
 	}
+
 	_, groups, err := presentGroups(ctx, api, id)
 	for _, g := range groups {
 		if err != nil {
 			break
 		}
-		i, hosts := g.Example, nodeset.Fold(g.Hosts)
+
+		i := g.Example
+		hosts := nodeset.Fold(g.Hosts)
 		s := Search{Pattern: pattern, Each: func(m Match) error {
 			if len(f.Matches) == limit {
 				return errTooManyMatches
@@ -150,7 +177,11 @@ func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text 
 			f.Matches = append(f.Matches, GroupMatch{m, g.Hosts})
 			return nil
 		}}
-		_, err = s.Host(ctx, api, id, i, func(err error) { f.Unread = append(f.Unread, fmt.Sprintf("%s: %s", hosts, err)) })
+		_, err = s.Host(ctx, api, id, i, func(err error) {
+			f.Unread = append(f.Unread, fmt.Sprintf("%s: %s", hosts, err))
+		})
+
+		// Host searches only the stored output. The end of a truncated stream is in the event.
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 			o := Stream(&i, stream)
 			if o.Kept < o.Total {
@@ -158,13 +189,21 @@ func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text 
 			}
 			for line := range strings.Lines(o.End) {
 				if err == nil && pattern.MatchString(line) {
-					err = s.Each(Match{id, i.InstanceId, i.Name, stream, 0, strings.TrimSuffix(line, "\n")})
+					err = s.Each(Match{
+						CommandId:  id,
+						InstanceId: i.InstanceId,
+						Name:       i.Name,
+						Stream:     stream,
+						Text:       strings.TrimSuffix(line, "\n"),
+					})
 				}
 			}
 		}
 	}
-	if f.More = errors.Is(err, errTooManyMatches); f.More {
-		err = nil
+
+	if errors.Is(err, errTooManyMatches) {
+		f.More = true
+		return f, nil
 	}
 	return f, err
 }

@@ -15,13 +15,19 @@ import (
 // newest first and without sessions. more reports that there may be others.
 func FailedSince(ctx context.Context, api *client.Client, since time.Time) (failed []ssm.Command, more bool, _ error) {
 	for _, status := range []string{"Failed", "TimedOut"} {
-		filters := []ssm.CommandFilter{{Key: "Status", Value: status}, {Key: "InvokedAfter", Value: since.UTC().Format(time.RFC3339)}}
+		filters := []ssm.CommandFilter{
+			{Key: "Status", Value: status},
+			{Key: "InvokedAfter", Value: since.UTC().Format(time.RFC3339)},
+		}
 		found, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: filters}, commandsPage+1)
 		if err != nil {
 			return nil, false, err
 		}
-		failed, more = append(failed, found.Commands...), more || len(found.Commands) > commandsPage
+		failed = append(failed, found.Commands...)
+		more = more || len(found.Commands) > commandsPage
 	}
+
 	slices.SortStableFunc(failed, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
-	return slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == rendezvous.Document }), more, nil
+	failed = slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == rendezvous.Document })
+	return failed, more, nil
 }

@@ -26,17 +26,24 @@ func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 		if skip[id] {
 			continue
 		}
+
 		key := fmt.Sprintf("%s\x00%d\x00%s\x00%q\x00%q",
 			i.StatusDetails, i.ResponseCode, i.OutputError, streamKey(i.Stdout), streamKey(i.Stderr))
-		if exact && (i.Stdout.Truncated && i.Stdout.Digest == "" || i.Stderr.Truncated && i.Stderr.Digest == "") {
+		if exact && (lacksDigest(i.Stdout) || lacksDigest(i.Stderr)) {
 			key = string(id) // older voters send no digest, so truncated outputs cannot be compared
 		}
 		byAnswer[key] = Group{i, append(byAnswer[key].Hosts, labels[id])}
 	}
+
 	for _, g := range byAnswer {
 		slices.SortFunc(g.Hosts, nodeset.Compare)
 	}
 	return slices.SortedFunc(maps.Values(byAnswer), largestFirst)
+}
+
+// lacksDigest reports whether a stream is truncated and has no digest of its full text.
+func lacksDigest(o fleet.OutputText) bool {
+	return o.Truncated && o.Digest == ""
 }
 
 func largestFirst(x, y Group) int {
@@ -100,28 +107,35 @@ type Failure struct {
 // Failures groups the hosts that did not succeed by state and reason.
 func (a *Answers) Failures() []*Failure {
 	labels := a.Labels()
-	groups := map[[2]string]*Failure{}
-	for _, id := range slices.SortedFunc(maps.Keys(labels), func(x, y fleet.NodeID) int { return nodeset.Compare(labels[x], labels[y]) }) {
+	byLabel := func(x, y fleet.NodeID) int { return nodeset.Compare(labels[x], labels[y]) }
+
+	groups := map[[2]string]*Failure{} // by outcome and reason
+	for _, id := range slices.SortedFunc(maps.Keys(labels), byLabel) {
 		i := a.Final[id]
 		if i.Status == "Success" {
 			continue
 		}
+
 		outcome, reason := Outcome(i), i.Reason
 		if code := fmt.Sprintf("exit code %d", i.ResponseCode); strings.HasSuffix(outcome, code) {
 			reason = withoutCode(reason, code)
 		}
+
 		key := [2]string{outcome, reason}
 		if groups[key] == nil {
 			groups[key] = &Failure{State: i.StatusDetails, Outcome: outcome, Reason: reason, Remedy: a.remedy(i)}
 		}
 		groups[key].Hosts = append(groups[key].Hosts, labels[id])
 	}
+
 	return slices.SortedFunc(maps.Values(groups), func(x, y *Failure) int {
 		return cmp.Or(strings.Compare(x.State, y.State), strings.Compare(x.Outcome, y.Outcome), strings.Compare(x.Reason, y.Reason))
 	})
 }
 
 func (a *Answers) remedy(i fleet.InvocationEvent) string {
+	failedSilently := i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
+
 	state := i.StatusDetails
 	switch code := i.Code(); {
 	case code == fleet.HostOffline:
@@ -136,7 +150,7 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 		state = tooOld
 	case code == fleet.HostBusy:
 		state = waited
-	case state == "Failed" && (i.ResponseCode < 0 || i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0):
+	case state == "Failed" && (i.ResponseCode < 0 || failedSilently):
 		state = withoutExit
 	}
 

@@ -33,13 +33,20 @@ func (f Filter) Parse(now time.Time) ([]ssm.CommandFilter, error) {
 			all = append(all, ssm.CommandFilter{Key: key, Value: value})
 		}
 	}
+
 	if f.Status == "Incomplete" || f.Status == "NoInstancesInTag" {
-		return nil, operator.Usagef("cannot filter by --status %s: such commands have the status Failed", f.Status).WithHint("use --status Failed")
+		return nil, operator.Usagef("cannot filter by --status %s: such commands have the status Failed", f.Status).
+			WithHint("use --status Failed")
 	}
 	if f.Status != "" && !slices.Contains(Statuses, f.Status) {
 		return nil, operator.UnknownValue("--status", f.Status, Statuses...)
 	}
-	for _, t := range []struct{ flag, key, text string }{{"since", "InvokedAfter", f.Since}, {"until", "InvokedBefore", f.Until}} {
+
+	bounds := []struct{ flag, key, text string }{
+		{"since", "InvokedAfter", f.Since},
+		{"until", "InvokedBefore", f.Until},
+	}
+	for _, t := range bounds {
 		if t.text != "" {
 			at, err := operator.ParseWhen(t.flag, t.text, now, t.flag == "until")
 			if err != nil {
@@ -48,6 +55,7 @@ func (f Filter) Parse(now time.Time) ([]ssm.CommandFilter, error) {
 			add(t.key, at.UTC().Format("2006-01-02T15:04:05Z"))
 		}
 	}
+
 	add("Status", f.Status)
 	add(ssm.PersonFilter, f.Operator)
 	add("DocumentName", f.Document)
@@ -143,10 +151,14 @@ func OwnRunning(ctx context.Context, api *client.Client, limit int) ([]ssm.Comma
 // UseOperatorFilter reports whether err is from a voter that is too old for the ssm.PersonFilter
 // in req. If so, it replaces that with the filter Operator.
 func UseOperatorFilter(req *ssm.ListCommandsRequest, err error) bool {
-	i := slices.IndexFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == ssm.PersonFilter })
-	if e, ok := errors.AsType[*fleet.Error](err); !ok || e.Code != ssm.InvalidFilterKey || i < 0 {
+	if e, ok := errors.AsType[*fleet.Error](err); !ok || e.Code != ssm.InvalidFilterKey {
 		return false
 	}
+	i := slices.IndexFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == ssm.PersonFilter })
+	if i < 0 {
+		return false
+	}
+
 	req.Filters = slices.Clone(req.Filters)
 	req.Filters[i].Key = "Operator"
 	return true

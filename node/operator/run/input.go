@@ -19,9 +19,11 @@ const MaxScript = 128 << 10
 func ScriptText(b []byte, what string) (string, error) {
 	if windows := bytes.Count(b, []byte("\r\n")); windows > 0 && windows < bytes.Count(b, []byte("\n")) {
 		before, _, _ := bytes.Cut(b, []byte("\r\n"))
-		return "", operator.Usagef("%s: mixed line endings: line %d ends in CRLF, but others end in LF", what, 1+bytes.Count(before, []byte("\n"))).
+		line := 1 + bytes.Count(before, []byte("\n"))
+		return "", operator.Usagef("%s: mixed line endings: line %d ends in CRLF, but others end in LF", what, line).
 			WithHint("convert the line endings, for example with dos2unix; to print a CR, use printf '\\r'")
 	}
+
 	text, err := savedtext.Decode(b)
 	if err == nil {
 		err = operator.CheckText(string(text))
@@ -35,7 +37,10 @@ func ScriptText(b []byte, what string) (string, error) {
 // ParseTimeout reads how long a command may run on a host. Empty text is 0, the default.
 func ParseTimeout(text string) (time.Duration, error) {
 	timeout, err := operator.ParseDurationFlag("timeout", text)
-	if err == nil && timeout != 0 && (timeout < document.MinTimeout || timeout > document.MaxTimeout) {
+	if err != nil || timeout == 0 {
+		return timeout, err
+	}
+	if timeout < document.MinTimeout || timeout > document.MaxTimeout {
 		err = operator.Usagef("invalid --timeout %s: expected 5s to 48h", text)
 	}
 	return timeout, err
@@ -44,7 +49,8 @@ func ParseTimeout(text string) (time.Duration, error) {
 // CheckConcurrency validates a value of Options.Concurrency that is not the default.
 func CheckConcurrency(n string) error {
 	if fleet.CheckConcurrency(n) != nil {
-		return operator.Usagef("invalid --concurrency %q: expected a number of hosts (1 or more) or 1%% to 100%%", n).WithHint("for example 10, or 25%%")
+		return operator.Usagef("invalid --concurrency %q: expected a number of hosts (1 or more) or 1%% to 100%%", n).
+			WithHint("for example 10, or 25%%")
 	}
 	return nil
 }
@@ -52,7 +58,8 @@ func CheckConcurrency(n string) error {
 // CheckMaxErrors validates a value of Options.MaxErrors that is not the default.
 func CheckMaxErrors(n string) error {
 	if fleet.CheckMaxErrors(n) != nil {
-		return operator.Usagef("invalid --max-errors %q: expected a number of hosts or 0%% to 100%%", n).WithHint("for example 0, to stop at the first error, or 10%%")
+		return operator.Usagef("invalid --max-errors %q: expected a number of hosts or 0%% to 100%%", n).
+			WithHint("for example 0, to stop at the first error, or 10%%")
 	}
 	return nil
 }

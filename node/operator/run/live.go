@@ -45,7 +45,10 @@ type liveStream struct {
 // changed is called after new output. Call it repeatedly, and Stop at the end.
 func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.InvocationEvent, changed func()) {
 	l.mu.Lock()
-	old, restart := l.hosts, l.err != nil
+	restart := l.err != nil
+
+	// Hosts that are already followed go first, so that a new one cannot displace them.
+	old := l.hosts
 	l.hosts = map[fleet.NodeID]*liveHost{}
 	for _, i := range running {
 		if h := old[i.InstanceId]; h != nil {
@@ -56,11 +59,14 @@ func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.I
 		if l.hosts[i.InstanceId] == nil && len(l.hosts) < l.MaxHosts {
 			h := &liveHost{name: cmp.Or(i.Name, string(i.InstanceId)), next: fleet.OutputPlace{InstanceId: i.InstanceId}}
 			h.streams[0].sum, h.streams[1].sum = sha256.New(), sha256.New()
-			l.hosts[i.InstanceId], restart = h, true
+			l.hosts[i.InstanceId] = h
+			restart = true
 		}
 	}
 	idle := len(l.hosts) == 0
 	l.mu.Unlock()
+
+	// Stop waits for the watch, which takes the lock.
 	if restart || idle {
 		l.Stop()
 	}
@@ -73,12 +79,18 @@ func (l *Live) watch(ctx context.Context, api *client.Client, changed func()) {
 	live := new(fleet.LiveOutput)
 	l.mu.Lock()
 	for id, h := range l.hosts {
-		live.InstanceIds, live.From = append(live.InstanceIds, id), append(live.From, h.next)
+		live.InstanceIds = append(live.InstanceIds, id)
+		live.From = append(live.From, h.next)
 	}
 	l.mu.Unlock()
+
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
-	l.stop = func() { cancel(); watching.Wait() }
+	l.stop = func() {
+		cancel()
+		watching.Wait()
+	}
+
 	watching.Go(func() {
 		err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: l.Command, Live: live}, func(e fleet.WatchEvent) error {
 			if e.Output != nil {
@@ -106,14 +118,19 @@ func (l *Live) Stop() {
 func (l *Live) add(p *fleet.OutputPiece) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	l.err = nil // the watch is delivering output
 	h := l.hosts[p.Next.InstanceId]
-	if l.err = nil; h == nil {
+	if h == nil {
 		return
 	}
-	h.next, h.older = p.Next, p.Older
+
+	h.next = p.Next
+	h.older = p.Older
 	for i, b := range [][]byte{p.Stdout, p.Stderr} {
 		s := &h.streams[i]
-		s.end, s.total = append(s.end, b...), s.total+uint64(len(b))
+		s.total += uint64(len(b))
+		s.end = append(s.end, b...)
 		s.end = s.end[max(0, len(s.end)-l.Keep):]
 		s.sum.Write(b)
 	}
@@ -124,13 +141,16 @@ func (l *Live) add(p *fleet.OutputPiece) {
 func (l *Live) Groups(a *Answers) ([]Group, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	byOutput := map[string]Group{}
 	for _, id := range slices.Sorted(maps.Keys(l.hosts)) {
 		i, open := a.Open[id]
 		if !open {
 			continue
 		}
-		h, key := l.hosts[id], ""
+
+		h := l.hosts[id]
+		key := ""
 		for n, o := range []*fleet.OutputText{&i.Stdout, &i.Stderr} {
 			s := &h.streams[n]
 			*o = fleet.OutputText{Text: string(s.end), Total: s.total, Truncated: uint64(len(s.end)) < s.total}
@@ -139,8 +159,10 @@ func (l *Live) Groups(a *Answers) ([]Group, error) {
 		if h.older {
 			i.OutputError = "the agent is too old to report output before the command ends"
 		}
-		byOutput[key+i.OutputError] = Group{i, append(byOutput[key+i.OutputError].Hosts, h.name)}
+		key += i.OutputError
+		byOutput[key] = Group{Example: i, Hosts: append(byOutput[key].Hosts, h.name)}
 	}
+
 	for _, g := range byOutput {
 		slices.SortFunc(g.Hosts, nodeset.Compare)
 	}

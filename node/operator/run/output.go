@@ -62,7 +62,8 @@ func (r *reader) Read(b []byte) (int, error) {
 // "" if it has ended or the status cannot be read; Copy reports why.
 func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID) string {
 	var page ssm.ListCommandInvocationsResult
-	err := ops.ListCommandInvocations.Call(ctx, api, ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}, &page)
+	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}
+	err := ops.ListCommandInvocations.Call(ctx, api, req, &page)
 	if err != nil || len(page.CommandInvocations) == 0 || IsFinal(page.CommandInvocations[0].Status) {
 		return ""
 	}
@@ -72,7 +73,8 @@ func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, hos
 // WasCut reports whether a host stopped reading output that a background process held open.
 func WasCut(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID) (bool, error) {
 	var page ssm.ListCommandInvocationsResult
-	err := ops.ListCommandInvocations.Call(ctx, api, ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}, &page)
+	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}
+	err := ops.ListCommandInvocations.Call(ctx, api, req, &page)
 	if err != nil || len(page.CommandInvocations) == 0 {
 		return false, err
 	}
@@ -86,6 +88,7 @@ func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputReq
 		return 0, 0, err
 	}
 	defer out.Close() //nolint:errcheck // nothing is written
+
 	r := &reader{ReadCloser: out}
 	n, err := io.Copy(w, r)
 	if r.failed != nil {
@@ -96,7 +99,8 @@ func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputReq
 
 // Whole returns an invocation with all its stored output. If a stream cannot be read, Whole
 // reports that to the unread callback and keeps the truncated text.
-func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, unread func(stream string, err error)) (fleet.InvocationEvent, error) {
+func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent,
+	unread func(stream string, err error)) (fleet.InvocationEvent, error) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 		var b []byte
 		r, err := open(ctx, api, id, i, stream)
@@ -104,6 +108,7 @@ func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.
 			b, err = io.ReadAll(r)
 			_ = r.Close() // read-only stream
 		}
+
 		text := Stream(&i, stream)
 		switch kind := fleet.KindOf(err); {
 		case err == nil:
@@ -113,8 +118,11 @@ func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.
 			unread(stream, err)
 			b = []byte(Text(*text))
 		}
-		text.Text, text.Bytes = string(b), nil
-		if !utf8.Valid(b) {
+
+		// JSON encoding would replace invalid UTF-8 in a string.
+		if utf8.Valid(b) {
+			text.Text, text.Bytes = string(b), nil
+		} else {
 			text.Text, text.Bytes = "", b
 		}
 		text.Truncated = uint64(len(b)) < text.Total
@@ -150,11 +158,13 @@ type Search struct {
 
 // Host searches both streams of an invocation and returns the number of matching
 // lines. A stream that cannot be searched is reported to unread.
-func (s *Search) Host(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, unread func(error)) (found int, err error) {
+func (s *Search) Host(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent,
+	unread func(error)) (found int, err error) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 		if Stream(&i, stream).Total == 0 && i.OutputError == "" {
 			continue
 		}
+
 		r, err := open(ctx, api, id, i, stream)
 		if err == nil {
 			err = eachLine(r, func(n int, line []byte) error {
@@ -166,6 +176,7 @@ func (s *Search) Host(ctx context.Context, api *client.Client, id fleet.CommandI
 			})
 			_ = r.Close() // read-only stream
 		}
+
 		switch {
 		case err == nil:
 		case errors.Is(err, errTooManyMatches), ctx.Err() != nil, fleet.KindOf(err) == fleet.NoQuorum:
@@ -193,20 +204,30 @@ func (s *Search) take(m Match) error {
 // is passed in several parts with the same number.
 func eachLine(src io.Reader, f func(n int, line []byte) error) error {
 	r := bufio.NewReaderSize(src, maxGrepLine)
-	for n, whole := 1, true; ; {
-		line, err := r.ReadSlice('\n')
-		if len(line) > 0 && (whole || len(bytes.TrimSuffix(line, []byte("\n"))) > 0) {
-			if ferr := f(n, bytes.TrimSuffix(line, []byte("\n"))); ferr != nil {
-				return ferr
+	number := 1
+	atLineStart := true
+	for {
+		part, err := r.ReadSlice('\n')
+		text := bytes.TrimSuffix(part, []byte("\n"))
+
+		// A lone terminator is an empty line, unless it ends a line that filled the buffer.
+		isEmptyLine := atLineStart && len(part) == 1 && len(text) == 0
+		if len(text) > 0 || isEmptyLine {
+			if err := f(number, text); err != nil {
+				return err
 			}
 		}
-		switch whole = !errors.Is(err, bufio.ErrBufferFull); {
+
+		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case err != nil && whole:
+		case errors.Is(err, bufio.ErrBufferFull):
+			atLineStart = false
+		case err != nil:
 			return err
-		case whole:
-			n++
+		default:
+			atLineStart = true
+			number++
 		}
 	}
 }

@@ -24,16 +24,19 @@ const PatchDelivery = 10 * time.Minute
 // fleet first saw the updates that wait for approval.
 func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []string, err error) {
 	req := &c.request
-	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) { // mark the baselines as explicitly chosen, so that a rerun keeps them
+	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) {
+		// Mark the baselines as explicitly chosen, so that a rerun keeps them.
 		req.Parameters["Baselines"] = append(slices.Clip(chosen), definition.ExplicitBaselines)
 	}
 	if err := api.BindBaselines(ctx, req, c.Nodes); err != nil {
 		return nil, err
 	}
+
 	bind.PatchOrder(req, len(c.Nodes))
 	if err := c.bindOwnRun(ctx, api); err != nil {
 		return nil, err
 	}
+
 	if !delaysApproval(req.Parameters) {
 		return nil, nil
 	}
@@ -68,9 +71,11 @@ func delaysApproval(parameters map[string][]string) bool {
 		_, _, content := definition.Carried(entry)
 		texts = append(texts, string(content))
 	}
+
+	byDate := func(r definition.Rule) bool { return r.AfterDays > 0 || !r.Until.IsZero() }
 	return slices.ContainsFunc(texts, func(text string) bool {
 		b, err := definition.ParseBaseline([]byte(text))
-		return err == nil && slices.ContainsFunc(b.Rules, func(r definition.Rule) bool { return r.AfterDays > 0 || !r.Until.IsZero() })
+		return err == nil && slices.ContainsFunc(b.Rules, byDate)
 	})
 }
 

@@ -72,12 +72,23 @@ type Command struct {
 
 func newCommand(parameters map[string][]string, o Options) *Command {
 	req := ssm.SendCommandRequest{
-		Parameters: maps.Clone(parameters), Comment: o.Comment, RunAs: o.User, MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors,
-		Notify: o.Notify, ServiceRoleArn: o.ServiceRole, Destinations: o.Destinations, PatchRun: o.PatchRun,
+		Parameters:     maps.Clone(parameters),
+		Comment:        o.Comment,
+		RunAs:          o.User,
+		MaxConcurrency: o.Concurrency,
+		MaxErrors:      o.MaxErrors,
+		Notify:         o.Notify,
+		ServiceRoleArn: o.ServiceRole,
+		Destinations:   o.Destinations,
+		PatchRun:       o.PatchRun,
 	}
+
 	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
-	if req.TimeoutSeconds = int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second); req.TimeoutSeconds < entry.MinTimeoutSeconds {
-		req.DeliverSeconds, req.TimeoutSeconds = req.TimeoutSeconds, 0
+	seconds := int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second)
+	if seconds < entry.MinTimeoutSeconds {
+		req.DeliverSeconds = seconds
+	} else {
+		req.TimeoutSeconds = seconds
 	}
 	return &Command{request: req, asSSM: o.AsSSM}
 }
@@ -103,6 +114,7 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	if c.request.DocumentHash != "" {
 		return c.keepListed(ctx, api)
 	}
+
 	bindDocument := bind.Document
 	if c.asSSM {
 		bindDocument = bind.DocumentAsSSM
@@ -111,17 +123,26 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	if err != nil {
 		return nil, err
 	}
-	if !c.asSSM && c.request.DocumentName == "AWS-UpdateSSMAgent" { // only work that was written for SSM must go on
-		return nil, fleet.Errorf(fleet.Invalid, "AWS-UpdateSSMAgent would change nothing").WithHint("upgrade agents with: fleet upgrade")
+
+	// This document is accepted only so that work written for SSM keeps running.
+	if !c.asSSM && c.request.DocumentName == "AWS-UpdateSSMAgent" {
+		return nil, fleet.Errorf(fleet.Invalid, "AWS-UpdateSSMAgent would change nothing").
+			WithHint("upgrade agents with: fleet upgrade")
 	}
+
 	c.parsed = d
 	return document.Warnings(d, c.request.Parameters), nil
 }
 
 // Permission returns the permission that the command requires on each host. Call BindDocument first.
 func (c *Command) Permission() policy.Request {
-	req := &c.request
-	return (&entry.SendCommandV1{DocumentName: req.DocumentName, DocumentHash: req.DocumentHash, Parameters: req.Parameters, RunAs: req.RunAs}).Permission()
+	command := entry.SendCommandV1{
+		DocumentName: c.request.DocumentName,
+		DocumentHash: c.request.DocumentHash,
+		Parameters:   c.request.Parameters,
+		RunAs:        c.request.RunAs,
+	}
+	return command.Permission()
 }
 
 // Bind completes the command for the selected hosts with the fleet's current documents,
@@ -131,25 +152,33 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 	if notes, err = c.BindDocument(ctx, api); err != nil {
 		return nil, err
 	}
-	if err := hosts.Require(); err != nil && !(c.asSSM && hosts.Expressible()) {
+	mayBeEmpty := c.asSSM && hosts.Expressible()
+	if err := hosts.Require(); err != nil && !mayBeEmpty {
 		return notes, err
 	}
+
 	failing, err := c.checkNotify(ctx, api)
-	if notes = append(notes, failing...); err != nil {
+	notes = append(notes, failing...)
+	if err != nil {
 		return notes, err
 	}
+
 	c.Nodes = hosts.Nodes
 	if err := c.refuseUnsafeCheck(ctx, api); err != nil {
 		return notes, err
 	}
+
 	if req.DocumentName == patch.Document {
 		more, err := c.bindPatches(ctx, api)
-		if notes = append(notes, more...); err != nil {
+		notes = append(notes, more...)
+		if err != nil {
 			return notes, err
 		}
 	} else {
-		req.MaxConcurrency, req.MaxErrors = cmp.Or(req.MaxConcurrency, fleet.Unlimited), cmp.Or(req.MaxErrors, fleet.Unlimited)
+		req.MaxConcurrency = cmp.Or(req.MaxConcurrency, fleet.Unlimited)
+		req.MaxErrors = cmp.Or(req.MaxErrors, fleet.Unlimited)
 	}
+
 	hosts.Fill(req)
 	return append(notes, c.platformNotes()...), c.CheckSize()
 }
@@ -160,6 +189,7 @@ func (c *Command) CheckSize() error {
 	if err != nil || len(b) <= entry.MaxRequest {
 		return err
 	}
+
 	hint := "send large files with fleet cp, or select the hosts with --label"
 	if c.request.DocumentName == patch.Document {
 		hint = "select fewer hosts; only fleet patch scan and install, without --detach, split them into rounds"
@@ -200,11 +230,13 @@ func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Select
 	if _, err := c.BindDocument(ctx, api); err != nil {
 		return nil, err
 	}
+
 	on.For = c.Permission()
 	hosts, err := targets.Resolve(ctx, api, on)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := c.Bind(ctx, api, hosts); err != nil {
 		return nil, err
 	}
@@ -212,7 +244,9 @@ func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Select
 	if err != nil {
 		return nil, err
 	}
-	err = Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId), Output: true}, time.Hour, func(i *fleet.InvocationEvent) error {
+
+	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId), Output: true}
+	err = Wait(ctx, api, watch, time.Hour, func(i *fleet.InvocationEvent) error {
 		results = append(results, *i)
 		return nil
 	})
@@ -221,9 +255,14 @@ func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Select
 
 // Wait calls done once with the result of each host, and returns when the command has
 // ended. While no voter answers it retries, unless patience has passed since the call.
-func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, patience time.Duration, done func(*fleet.InvocationEvent) error) error {
+func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, patience time.Duration,
+	done func(*fleet.InvocationEvent) error) error {
+	retryable := []fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}
+	deadline := time.Now().Add(patience)
+
+	// Each watch starts with the state of every host, so a retry repeats earlier results.
 	reported := map[fleet.NodeID]bool{}
-	for deadline := time.Now().Add(patience); ; {
+	for {
 		err := api.Watch(ctx, req, func(ev fleet.WatchEvent) error {
 			i := ev.Invocation
 			if i == nil || !i.Final || reported[i.InstanceId] {
@@ -233,8 +272,11 @@ func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest
 			reported[i.InstanceId] = err == nil
 			return err
 		})
-		retry := slices.Contains([]fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}, fleet.KindOf(err))
-		if !retry || time.Now().After(deadline) || !sleep.For(ctx, time.Second) {
+
+		if !slices.Contains(retryable, fleet.KindOf(err)) || time.Now().After(deadline) {
+			return err
+		}
+		if !sleep.For(ctx, time.Second) {
 			return err
 		}
 	}

@@ -79,10 +79,12 @@ const wrapperPrefix = `set -e; cat >"$0.run" <<'`
 // wrapScript returns a wrapper that runs script with the given arguments and standard input. A
 // wrapper works on hosts of every release, so no host can run the script without them.
 func wrapScript(script, shell string, args []string, input []byte) ([]string, error) {
+	// The delimiter of the here-document must not occur in the script.
 	end := "END"
 	for strings.Contains(script, end) {
 		end += "_"
 	}
+
 	run := `/bin/sh "$0.run"`
 	switch {
 	case shell == Bash:
@@ -96,9 +98,14 @@ func wrapScript(script, shell string, args []string, input []byte) ([]string, er
 		}
 		run += " " + Quote(a)
 	}
+
 	return []string{
-		wrapperPrefix + end + "'", strings.TrimSuffix(script, "\n"), end,
-		`chmod 700 "$0.run"; base64 -d >"$0.in" <<'END'`, base64.StdEncoding.EncodeToString(input), "END",
+		wrapperPrefix + end + "'",
+		strings.TrimSuffix(script, "\n"),
+		end,
+		`chmod 700 "$0.run"; base64 -d >"$0.in" <<'END'`,
+		base64.StdEncoding.EncodeToString(input),
+		"END",
 		"exec " + run + ` <"$0.in"`,
 	}, nil
 }

@@ -19,10 +19,15 @@ func (c *Command) Task(ctx context.Context, api *client.Client) (fleet.WindowTas
 	req := &c.request
 	ids := operator.Map(c.Nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	slices.Sort(ids)
+
 	task := fleet.WindowTask{
-		Name: "run", Document: c.document, RunAs: req.RunAs, MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors,
-		Parameters: OwnParameters(&ssm.Command{DocumentName: req.DocumentName, Parameters: req.Parameters}),
-		Targets:    []fleet.WindowTarget{{InstanceIds: ids}},
+		Name:           "run",
+		Document:       c.document,
+		RunAs:          req.RunAs,
+		MaxConcurrency: req.MaxConcurrency,
+		MaxErrors:      req.MaxErrors,
+		Parameters:     OwnParameters(&ssm.Command{DocumentName: req.DocumentName, Parameters: req.Parameters}),
+		Targets:        []fleet.WindowTarget{{InstanceIds: ids}},
 	}
 	if c.document == "" {
 		task.Script = strings.Join(task.Parameters["commands"], "\n")
