@@ -36,6 +36,7 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 	if !api.Limited() {
 		return nil, nil
 	}
+
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
@@ -43,19 +44,25 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 	if i := slices.IndexFunc(who.Roles, func(r fleet.HeldRole) bool { return r.Name == approved }); i >= 0 {
 		who.Roles[i].Approvers = nil
 	} else if approved != "" {
-		return nil, fleet.Errorf(fleet.Denied, "operator %q does not hold role %s", who.Operator, approved).WithHint("list your roles with: fleet whoami")
+		return nil, fleet.Errorf(fleet.Denied, "operator %q does not hold role %s", who.Operator, approved).
+			WithHint("list your roles with: fleet whoami")
 	}
+
 	var trust fleet.GetTrustResult
 	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {
 		return nil, err
 	}
 	a := &Access{
-		operator: who.Operator, may: policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}),
-		voter: api.Trust().HasVoter, eligible: trust.Eligible,
+		operator: who.Operator,
+		may:      policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}),
+		voter:    api.Trust().HasVoter,
+		eligible: trust.Eligible,
 	}
+
 	for _, role := range who.Roles {
 		for _, rule := range role.Rules {
-			a.accounts, a.labels = append(a.accounts, rule.Accounts...), append(a.labels, rule.Labels)
+			a.accounts = append(a.accounts, rule.Accounts...)
+			a.labels = append(a.labels, rule.Labels)
 			for _, word := range rule.Operations {
 				if _, account, ok := strings.Cut(word, ":"); ok {
 					a.accounts = append(a.accounts, account)
@@ -83,10 +90,14 @@ func (a *Access) Extent(operation string) string {
 	if operation == policy.ReadHosts {
 		verb = "reading"
 	}
-	extent, covers := cmp.Or(a.may.Extent(operation), "no hosts"), a.may.Hosts(policy.Request{Operation: operation, Partial: true})
-	if slices.ContainsFunc(a.labels, func(labels map[string]string) bool {
+
+	covers := a.may.Hosts(policy.Request{Operation: operation, Partial: true})
+	excludesVoters := func(labels map[string]string) bool {
 		return covers(policy.Host{Labels: labels}) && !covers(policy.Host{Labels: labels, Voter: true})
-	}) {
+	}
+
+	extent := cmp.Or(a.may.Extent(operation), "no hosts")
+	if slices.ContainsFunc(a.labels, excludesVoters) {
 		extent += " (label rules exclude voters by default)"
 	}
 	return fmt.Sprintf("within the roles of operator %q, which allow %s %s", a.operator, verb, extent)
@@ -95,9 +106,11 @@ func (a *Access) Extent(operation string) string {
 // host describes a host for a request. For commands, an eligible host counts as a voter.
 func (a *Access) host(r policy.Request, n fleet.NodeView) *policy.Host {
 	isCommand := r.Account != ""
+	countsAsVoter := isCommand && slices.Contains(a.eligible, n.InstanceId)
 	return &policy.Host{
-		Name: cmp.Or(n.Name, string(n.InstanceId)), Labels: n.Labels,
-		Voter: a.voter(n.InstanceId) || isCommand && slices.Contains(a.eligible, n.InstanceId),
+		Name:   cmp.Or(n.Name, string(n.InstanceId)),
+		Labels: n.Labels,
+		Voter:  a.voter(n.InstanceId) || countsAsVoter,
 	}
 }
 
@@ -107,6 +120,7 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	if a == nil {
 		return nil
 	}
+
 	if n == nil {
 		r.Partial = true
 	} else {
@@ -115,17 +129,24 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	if r.Operation == policy.ReadHosts && !a.may.Has(r.Operation) {
 		return policy.Denied("operator %q may not read hosts: their roles cover none", a.operator)
 	}
+
 	err := a.may.Check(r)
 	if err == nil || r.Account == "" {
 		return err
 	}
-	allowed := slices.DeleteFunc(slices.Clone(a.accounts), func(account string) bool {
+
+	var allowed []string
+	for _, account := range a.accounts {
 		r.Account = account
-		return !a.may.Allows(r) && (r.Operation != policy.StartSession || len(a.may.Tunnels(r)) == 0)
-	})
+		mayTunnel := r.Operation == policy.StartSession && len(a.may.Tunnels(r)) > 0
+		if a.may.Allows(r) || mayTunnel {
+			allowed = append(allowed, account)
+		}
+	}
 	if len(allowed) == 0 {
 		return err
 	}
+
 	denied := fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s", err)
 	if r.Operation == policy.StartSession {
 		return denied.WithHint("use %s@HOST", strings.Join(allowed, "@HOST or "))
@@ -140,11 +161,20 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 	if err == nil {
 		return nil
 	}
-	req := fleet.CheckAccessRequest{Operation: r.Operation, Document: r.Document, Parameters: r.Parameters, Account: r.Account, Name: r.Name}
+
+	req := fleet.CheckAccessRequest{
+		Operation:  r.Operation,
+		Document:   r.Document,
+		Parameters: r.Parameters,
+		Account:    r.Account,
+		Name:       r.Name,
+	}
 	if r.Operation == policy.ReadHosts {
 		req.Operation = policy.Read
 	}
-	if r.SHA256 != "" { // a digest deliberately matches no version; a bare name would select the default version, which a rule may allow
+	if r.SHA256 != "" {
+		// A digest deliberately matches no version. A bare name would select the default
+		// version, which a rule may allow.
 		req.Document += ":" + r.SHA256
 	}
 	if n != nil {
@@ -158,19 +188,23 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 // a note about them. It returns a denial if one of them was named, or if none is left.
 func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
 	if s.access == nil {
-		if s.access, err = AccessOf(ctx, api); s.access == nil {
-			return err
+		s.access, err = AccessOf(ctx, api)
+		if s.access == nil {
+			return err // nil if roles do not limit the caller
 		}
 	}
+
 	a := s.access
 	if err := a.require(ctx, api, r, nil); err != nil {
 		return err
 	}
 	s.operation = r.Operation
+
 	var kept, skipped []fleet.NodeView
 	for _, n := range s.Nodes {
 		on := r
-		switch on.Host = a.host(r, n); {
+		on.Host = a.host(r, n)
+		switch {
 		case a.may.Allows(on):
 			kept = append(kept, n)
 		case s.explicit[n.InstanceId]:
@@ -179,15 +213,18 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 			skipped = append(skipped, n)
 		}
 	}
+
 	if len(skipped) == 0 {
 		return nil
 	}
 	if len(kept) == 0 {
 		return a.require(ctx, api, r, &skipped[0])
 	}
+
 	s.Nodes = kept
 	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",
 		operator.Count(len(skipped), "host"), nodeset.Fold(Names(skipped))))
+
 	// The voters also skip disallowed hosts when they evaluate labels, but reject the whole
 	// command if one of those is an eligible non-voter. In that case, list the hosts by ID
 	// instead.

@@ -18,8 +18,10 @@ func (a *Access) Accounts(r policy.Request, nodes []fleet.NodeView) []string {
 	return slices.DeleteFunc(slices.Clone(a.accounts), func(account string) bool {
 		other := r
 		other.Account = account
-		return account == r.Account || a.Check(other, nil) != nil ||
-			slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return a.Check(other, &n) != nil })
+		if account == r.Account || a.Check(other, nil) != nil {
+			return true
+		}
+		return slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return a.Check(other, &n) != nil })
 	})
 }
 
@@ -41,22 +43,29 @@ func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView)
 	if err != nil {
 		return nil, err
 	}
+
 	if a == nil { // a --may list can name accounts too
 		var who fleet.GetCallerIdentityResult
 		if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 			return nil, err
 		}
-		a = &Access{may: policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}), voter: api.Trust().HasVoter}
+		a = &Access{
+			may:   policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}),
+			voter: api.Trust().HasVoter,
+		}
 		for _, word := range who.May {
 			if _, account, ok := strings.Cut(word, ":"); ok && !slices.Contains(a.accounts, account) {
 				a.accounts = append(a.accounts, account)
 			}
 		}
 	}
+
 	noShell := func(account string) bool {
 		return a.Check(policy.Request{Operation: policy.StartSession, Account: account}, n) != nil
 	}
 	noTunnel := func(account string) bool { return len(a.Tunnels(account, n)) == 0 }
+
+	// Accounts that are limited to tunnels count only if none has a shell.
 	for _, denied := range []func(string) bool{noShell, noTunnel} {
 		if !denied("root") {
 			break
@@ -75,10 +84,15 @@ func (a *Access) Shell(n *fleet.NodeView) (allowed bool, role string) {
 	if a.Check(r, n) == nil {
 		return true, ""
 	}
+
 	r.Host = a.host(r, *n)
 	role = a.may.Requestable(r)
-	r.Account, r.Partial = "", true
-	if allowed = a.may.Allows(r); !allowed {
+
+	// Root is denied, so ask about any account.
+	r.Account = ""
+	r.Partial = true
+	allowed = a.may.Allows(r)
+	if !allowed {
 		role = cmp.Or(role, a.may.Requestable(r))
 	}
 	return allowed, role

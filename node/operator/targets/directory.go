@@ -52,10 +52,16 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 	if err != nil {
 		return nil, err
 	}
-	d := &Directory{all: all, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
-	d.access, d.operation = access, operation
+
+	d := &Directory{
+		all:       all,
+		target:    func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) },
+		access:    access,
+		operation: operation,
+	}
 	d.confirm = func(names []string) {
-		_, _ = Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}) // Directory.unknown returns a more helpful error
+		req := fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}
+		_, _ = Describe(ctx, api, req) // Directory.unknown returns a more helpful error
 	}
 	d.index()
 	return d, nil
@@ -64,8 +70,10 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 // index indexes every node by ID and name. Names that look like IDs are skipped: hosts choose
 // their own names, and one named after another host's ID would receive that host's commands.
 func (d *Directory) index() {
-	d.byNameOrID, d.known = make(map[string][]*fleet.NodeView, 2*len(d.all)), map[string][]string{}
+	d.byNameOrID = make(map[string][]*fleet.NodeView, 2*len(d.all))
+	d.known = map[string][]string{}
 	d.explicit = map[fleet.NodeID]bool{}
+
 	for i := range d.all {
 		n := &d.all[i]
 		d.byNameOrID[string(n.InstanceId)] = append(d.byNameOrID[string(n.InstanceId)], n)
@@ -97,8 +105,10 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			return nil, d.unknown(missing)
 		case len(ids) == 0:
 			// An empty set must not fall back to other selectors.
-			return nil, operator.InOption(option, fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within()).WithHint("list them with: fleet node ls"))
+			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within())
+			return nil, operator.InOption(option, empty.WithHint("list them with: fleet node ls"))
 		}
+
 		for _, id := range ids {
 			if n := d.byNameOrID[id][0]; !seen[n.InstanceId] {
 				seen[n.InstanceId] = true
@@ -120,6 +130,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "saved target %s refers to itself: @%s", name, strings.Join(path, " includes @")).
 			WithHint("redefine one of them with: fleet target put NAME SET")
 	}
+
 	t, err := d.target(name)
 	if err != nil {
 		return nil, err
@@ -127,8 +138,10 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	d.targets = append(d.targets, *t)
 	labels, ok := targetLabels(*t)
 	if !ok && len(t.Targets) > 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "saved target %s has label selectors that this release does not support", name).WithHint("upgrade the client")
+		return nil, fleet.Errorf(fleet.Invalid, "saved target %s has label selectors that this release does not support", name).
+			WithHint("upgrade the client")
 	}
+
 	ids := IDs(d.all)
 	if t.NodeSet != "" {
 		var missing []string
@@ -136,9 +149,11 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 			return nil, err
 		}
 		if len(missing) > 0 {
-			d.notes = append(d.notes, fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.within(), nodeset.Fold(missing)))
+			note := fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.within(), nodeset.Fold(missing))
+			d.notes = append(d.notes, note)
 		}
 	}
+
 	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byNameOrID[id][0].Labels, labels) })
 	d.known[name] = ids
 	return slices.Clone(ids), nil
@@ -171,10 +186,14 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 			case 1:
 				// Mark only hosts that the user named. Group members also reach this point, as IDs that do not
 				// appear in text.
-				if d.access != nil && len(within) == 0 && (word != string(found[0].InstanceId) || strings.Contains(text, word)) {
-					d.explicit[found[0].InstanceId] = true
+				id := found[0].InstanceId
+				if d.access != nil && len(within) == 0 {
+					isGroupMember := word == string(id) && !strings.Contains(text, word)
+					if !isGroupMember {
+						d.explicit[id] = true
+					}
 				}
-				return string(found[0].InstanceId)
+				return string(id)
 			default:
 				if ambiguous == nil {
 					ambiguous = sameName(found, word)
@@ -189,6 +208,7 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 	case ambiguous != nil:
 		return nil, nil, ambiguous
 	}
+
 	slices.Sort(missing)
 	missing = slices.Compact(missing)
 	for _, id := range names {
@@ -219,17 +239,20 @@ func (d *Directory) unknown(missing []string) error {
 	if d.access.HidesHosts() {
 		d.confirm(missing)
 	}
+
 	if len(missing) > 1 {
 		if d.access.HidesHosts() {
 			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.within()).WithHint(hint)
 		}
 		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
 	}
+
 	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
 	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
 	if d.access.HidesHosts() {
 		e = fleet.Errorf(fleet.Denied, "host %q is not%s", missing[0], d.within())
 	}
+
 	if missing[0] == "all" {
 		return e.WithHint("to select all hosts, use --all or '@*'")
 	}
@@ -248,6 +271,7 @@ func (d *Directory) named(word string) []*fleet.NodeView {
 	if found := d.byNameOrID[word]; len(found) > 0 {
 		return found
 	}
+
 	if d.byLower == nil {
 		d.byLower = make(map[string][]*fleet.NodeView, len(d.all))
 		for i := range d.all {
@@ -279,11 +303,13 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 			return nil, err
 		}
 	}
+
 	s := &Selection{named: true, access: d.access, explicit: d.explicit}
 	if s.Nodes, err = d.Expand(option, sets); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(s.Nodes, ByName)
+
 	for _, r := range requests {
 		if err := s.Restrict(ctx, api, r); err != nil {
 			return nil, err

@@ -36,9 +36,11 @@ func labelValuesOf(nodes []fleet.NodeView) labelValues {
 // CheckLabels rejects filters that evidently select more hosts than intended, and notes
 // those that may. A value that some host has always passes.
 func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.LabelFilter) (notes []string, _ error) {
-	if len(without) == 0 && !slices.ContainsFunc(with, func(f fleet.LabelFilter) bool { return len(f.Values) > 1 }) {
+	hasAlternatives := slices.ContainsFunc(with, func(f fleet.LabelFilter) bool { return len(f.Values) > 1 })
+	if len(without) == 0 && !hasAlternatives {
 		return nil, nil // a typo here cannot select extra hosts
 	}
+
 	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		return nil, err
@@ -48,36 +50,41 @@ func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.
 
 func (known labelValues) check(with, without []fleet.LabelFilter) (notes []string, _ error) {
 	for n, f := range slices.Concat(with, without) {
-		negated, op := n >= len(with), "="
+		negated := n >= len(with)
+		op := "="
 		if negated {
 			op = "!="
 		}
 		typed := f.Key + op + strings.Join(f.Values, ",")
+
 		for i, value := range f.Values {
 			if known[f.Key][value] {
 				continue
 			}
+
 			key, near := known.nearest(f.Key, value)
+			misspelled := near != "" && sameWord(near, value)
+			afterComma := i > 0
 			switch {
-			case near != "" && sameWord(near, value) && listed(slices.Concat(without, []fleet.LabelFilter{f}), key, near):
+			case misspelled && listed(slices.Concat(without, []fleet.LabelFilter{f}), key, near):
 				// The filter deliberately lists several spellings.
-			case i > 0 && known.isSelector(f.Key, value):
+			case afterComma && known.isSelector(f.Key, value):
 				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
 					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
 			case negated && strings.Contains(value, " ") && known.isSelector(f.Key, value):
 				return nil, operator.Usagef("label %s: no host has the value %q, so it excludes nothing", typed, value).
 					WithHint("to require several labels, repeat --label for each")
-			case negated && fleet.CheckLabel(f.Key, value) != nil, i > 0 && strings.HasPrefix(value, "!"):
+			case negated && fleet.CheckLabel(f.Key, value) != nil, afterComma && strings.HasPrefix(value, "!"):
 				return nil, operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
 					WithHint("values are not patterns; list them as in --label KEY!=A,B")
-			case negated && near != "" && sameWord(key, f.Key) && sameWord(near, value):
+			case negated && misspelled && sameWord(key, f.Key):
 				return nil, operator.Usagef("label %s: no host has %s=%s, so it excludes nothing", typed, f.Key, value).
 					WithHint("did you mean %s!=%s?", key, near)
 			case near != "":
 				notes = append(notes, fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, key+op+near))
 			case negated:
 				notes = append(notes, fmt.Sprintf("%s!=%s excludes nothing: no host has that label; list the labels with: fleet node ls", f.Key, value))
-			case i > 0 && known[value] != nil:
+			case afterComma && known[value] != nil:
 				notes = append(notes, fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key))
 			}
 		}
@@ -92,9 +99,13 @@ func listed(filters []fleet.LabelFilter, key, value string) bool {
 // isSelector reports whether a value in the list of a key was meant as a second label.
 func (known labelValues) isSelector(key, value string) bool {
 	other, _, ok := strings.Cut(value, "=")
-	if !ok || known[strings.Trim(other, " !")] != nil {
-		return ok
+	if !ok {
+		return false
 	}
+	if known[strings.Trim(other, " !")] != nil {
+		return true
+	}
+
 	for real := range known[key] {
 		if strings.Contains(real, "=") {
 			return false // such values are usual for this key
@@ -140,9 +151,13 @@ var abbreviations = map[string]string{"production": "prod", "prd": "prod", "stag
 // common abbreviation, or two swapped letters. Other small differences, as between b6 and b7,
 // may be intended.
 func sameWord(a, b string) bool {
-	a, b = strings.ToLower(a), strings.ToLower(strings.Trim(b, " ="))
+	a = strings.ToLower(a)
+	b = strings.ToLower(strings.Trim(b, " ="))
+
 	for i := 1; i < len(b) && len(b) > 2; i++ {
-		if min(b[i-1], b[i]) >= 'a' && a == b[:i-1]+b[i:i+1]+b[i-1:i]+b[i+1:] {
+		bothLetters := min(b[i-1], b[i]) >= 'a'
+		swapped := b[:i-1] + b[i:i+1] + b[i-1:i] + b[i+1:]
+		if bothLetters && a == swapped {
 			return true
 		}
 	}
@@ -165,6 +180,7 @@ func SuggestLabelAmong(nodes []fleet.NodeView, filters ...fleet.LabelFilter) str
 		if slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) }) {
 			continue
 		}
+
 		switch key, value := known.nearest(f.Key, strings.Join(f.Values, ",")); {
 		case key == "":
 		case len(f.Values) == 0:
@@ -185,7 +201,9 @@ func respell(text string) string {
 	if !ok {
 		key, value, ok = strings.Cut(text, ":")
 	}
-	if key = strings.TrimSpace(key); !ok || fleet.CheckLabel(key, "") != nil {
+
+	key = strings.TrimSpace(key)
+	if !ok || fleet.CheckLabel(key, "") != nil {
 		return ""
 	}
 	return key + "=" + strings.TrimSpace(value)

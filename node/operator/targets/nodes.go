@@ -75,7 +75,8 @@ func One(ctx context.Context, api *client.Client, name string, brief bool) (*fle
 func OneOrRemoved(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
 	n, err := One(ctx, api, name, brief)
 	if IsMissing(err) {
-		if removed, failed := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true}); failed == nil {
+		req := fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true}
+		if removed, failed := Describe(ctx, api, req); failed == nil {
 			return Only(removed, name)
 		}
 	}
@@ -93,40 +94,70 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 
 // ProposeLabels sends only the labels that would change, and reads nothing. It is the rehearsal of ChangeLabels.
 func ProposeLabels(ctx context.Context, api *client.Client, nodes []fleet.NodeView, set []ssm.Tag, remove []string) (err error) {
+	const kind = ssm.ResourceManagedInstance
+
+	// Every request is sent, even after an error. The first error is returned.
 	for _, n := range nodes {
-		kind, id := ssm.ResourceManagedInstance, string(n.InstanceId)
-		if tags := slices.DeleteFunc(slices.Clone(set), func(t ssm.Tag) bool { value, has := n.Labels[t.Key]; return has && value == t.Value }); len(tags) > 0 {
-			err = cmp.Or(err, ops.AddTagsToResource.Call(ctx, api, ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: tags}, nil))
+		id := string(n.InstanceId)
+		if tags := slices.DeleteFunc(slices.Clone(set), alreadySet(n)); len(tags) > 0 {
+			req := ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: tags}
+			addErr := ops.AddTagsToResource.Call(ctx, api, req, nil)
+			err = cmp.Or(err, addErr)
 		}
-		if keys := slices.DeleteFunc(slices.Clone(remove), func(key string) bool { _, has := n.Labels[key]; return !has }); len(keys) > 0 {
-			err = cmp.Or(err, ops.RemoveTagsFromResource.Call(ctx, api, ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil))
+		if keys := slices.DeleteFunc(slices.Clone(remove), alreadyAbsent(n)); len(keys) > 0 {
+			req := ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}
+			removeErr := ops.RemoveTagsFromResource.Call(ctx, api, req, nil)
+			err = cmp.Or(err, removeErr)
 		}
 	}
 	return err
 }
 
+// alreadySet returns a test for the labels that n has with the same value.
+func alreadySet(n fleet.NodeView) func(ssm.Tag) bool {
+	return func(t ssm.Tag) bool {
+		value, has := n.Labels[t.Key]
+		return has && value == t.Value
+	}
+}
+
+// alreadyAbsent returns a test for the label keys that n does not have.
+func alreadyAbsent(n fleet.NodeView) func(string) bool {
+	return func(key string) bool {
+		_, has := n.Labels[key]
+		return !has
+	}
+}
+
 // ChangeLabels sets and removes labels on a host, and returns the resulting labels. Unchanged
 // labels are sent too, so that labels set by an earlier release get a signature. They are
 // omitted only if the caller may not change a label that roles use.
-func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set []ssm.Tag, remove []string) (tags ssm.ListTagsForResourceResult, err error) {
+func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set []ssm.Tag,
+	remove []string) (tags ssm.ListTagsForResourceResult, err error) {
 	const kind = ssm.ResourceManagedInstance
 	id := string(n.InstanceId)
-	err = sendChanges(set, func(t ssm.Tag) bool { value, has := n.Labels[t.Key]; return has && value == t.Value }, func(set []ssm.Tag) error {
-		return ops.AddTagsToResource.Call(ctx, api, ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}, nil)
+
+	err = sendChanges(set, alreadySet(n), func(set []ssm.Tag) error {
+		req := ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}
+		return ops.AddTagsToResource.Call(ctx, api, req, nil)
 	})
 	if err != nil {
 		return tags, err
 	}
-	err = sendChanges(remove, func(key string) bool { _, has := n.Labels[key]; return !has }, func(keys []string) error {
-		return ops.RemoveTagsFromResource.Call(ctx, api, ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}, nil)
+
+	err = sendChanges(remove, alreadyAbsent(n), func(keys []string) error {
+		req := ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}
+		return ops.RemoveTagsFromResource.Call(ctx, api, req, nil)
 	})
 	if err != nil {
 		return tags, err
 	}
+
 	err = ops.ListTagsForResource.Call(ctx, api, ssm.ListTagsForResourceRequest{ResourceType: kind, ResourceId: id}, &tags)
 	if fleet.KindOf(err) != fleet.Denied {
 		return tags, err
 	}
+
 	// The new labels put the host outside the caller's roles, so they cannot be read back. Compute
 	// them locally.
 	labels := map[string]string{}
@@ -135,7 +166,9 @@ func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set
 		labels[t.Key] = t.Value
 	}
 	maps.DeleteFunc(labels, func(key, _ string) bool { return slices.Contains(remove, key) })
-	tags.TagList = operator.Map(slices.Sorted(maps.Keys(labels)), func(key string) ssm.Tag { return ssm.Tag{Key: key, Value: labels[key]} })
+	tags.TagList = operator.Map(slices.Sorted(maps.Keys(labels)), func(key string) ssm.Tag {
+		return ssm.Tag{Key: key, Value: labels[key]}
+	})
 	return tags, nil
 }
 
@@ -144,8 +177,10 @@ func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) erro
 	if len(changes) == 0 {
 		return nil
 	}
+
 	err := send(changes)
-	if fleet.KindOf(err) != fleet.Denied || !fleet.ReservedLabel.In(err) || !slices.ContainsFunc(changes, unchanged) {
+	reserved := fleet.KindOf(err) == fleet.Denied && fleet.ReservedLabel.In(err)
+	if !reserved || !slices.ContainsFunc(changes, unchanged) {
 		return err
 	}
 	return sendChanges(slices.DeleteFunc(slices.Clone(changes), unchanged), unchanged, send)
@@ -176,14 +211,19 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 	case !strict:
 		req.PingStatus = []string{fleet.PingConnectionLost, fleet.PingUnknown}
 	}
+
 	asked := api.Time()
 	nodes, err := Describe(ctx, api, req)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, n := range nodes {
+		if _, wanted := hosts[n.InstanceId]; !wanted {
+			continue
+		}
 		missedHeartbeat := asked.Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
-		if _, wanted := hosts[n.InstanceId]; wanted && (n.PingStatus != fleet.PingOnline || strict && missedHeartbeat) {
+		if n.PingStatus != fleet.PingOnline || (strict && missedHeartbeat) {
 			found[n.InstanceId] = n
 		}
 	}

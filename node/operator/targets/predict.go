@@ -16,8 +16,10 @@ func (s *Selection) Predict(r policy.Request) error {
 		if err != nil && s.explicit[n.InstanceId] {
 			return err
 		}
-		first, allowed = cmp.Or(first, err), allowed || err == nil
+		first = cmp.Or(first, err)
+		allowed = allowed || err == nil
 	}
+
 	if allowed {
 		return nil
 	}

@@ -13,6 +13,7 @@ func (d *Directory) Resembles(word string) bool {
 			return true
 		}
 	}
+
 	word, isDomain := strings.CutPrefix(word, "*.")
 	var known []string
 	for _, n := range d.all {
@@ -20,8 +21,11 @@ func (d *Directory) Resembles(word string) bool {
 			known = append(known, n.Name)
 			continue
 		}
-		for _, domain, more := strings.Cut(n.Name, "."); more; _, domain, more = strings.Cut(domain, ".") {
-			known = append(known, domain)
+
+		// Collect every parent domain: b.c and c for a.b.c.
+		parts := strings.Split(n.Name, ".")
+		for i := 1; i < len(parts); i++ {
+			known = append(known, strings.Join(parts[i:], "."))
 		}
 	}
 	return !strings.Contains(word, "/") && nodeset.Nearest(known, word) != ""

@@ -64,13 +64,15 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 	if fleet.KindOf(err) != fleet.NotFound {
 		return nil, err
 	}
+
 	all, allErr := ListSaved(ctx, api)
 	if allErr != nil {
 		return nil, err // the original error is more useful
 	}
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	if s := nodeset.Nearest(names, name); s != "" {
-		return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).WithHint("did you mean %s? list them with: fleet target ls", s)
+		return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found", name).
+			WithHint("did you mean %s? list them with: fleet target ls", s)
 	}
 	return nil, err
 }
@@ -95,6 +97,7 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 	if err != nil {
 		return nil, err
 	}
+
 	others := d.target
 	d.target = func(name string) (*fleet.TargetView, error) {
 		if name == string(t.Name) {
@@ -102,6 +105,7 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 		}
 		return others(name)
 	}
+
 	ids, err := d.members(string(t.Name), nil)
 	if err != nil {
 		return nil, err
@@ -114,7 +118,8 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 
 // Save stores a target. It may select no hosts yet, but one that cannot be resolved is
 // rejected. Saving an unchanged target changes nothing.
-func Save(ctx context.Context, api *client.Client, name fleet.TargetName, description string, sets []string, labels []fleet.LabelFilter) (*Members, error) {
+func Save(ctx context.Context, api *client.Client, name fleet.TargetName, description string, sets []string,
+	labels []fleet.LabelFilter) (*Members, error) {
 	req := fleet.PutTargetRequest{Name: name, Description: description, NodeSet: strings.Join(sets, ",")}
 	for _, t := range labelTargets(labels) {
 		req.Targets = append(req.Targets, fleet.Target(t))
@@ -128,12 +133,19 @@ func Save(ctx context.Context, api *client.Client, name fleet.TargetName, descri
 	if fleet.NewerObject.In(err) {
 		return nil, err
 	}
-	if err == nil && reflect.DeepEqual(req, fleet.PutTargetRequest{
-		Name: name, Description: old[0].Description, NodeSet: old[0].NodeSet, Targets: old[0].Targets,
-	}) {
-		m.Target = old[0]
-		return m, nil
+	if err == nil {
+		stored := fleet.PutTargetRequest{
+			Name:        name,
+			Description: old[0].Description,
+			NodeSet:     old[0].NodeSet,
+			Targets:     old[0].Targets,
+		}
+		if reflect.DeepEqual(req, stored) {
+			m.Target = old[0]
+			return m, nil
+		}
 	}
+
 	m.Target = fleet.TargetView{}
 	return m, ops.PutTarget.Call(ctx, api, req, &m.Target)
 }

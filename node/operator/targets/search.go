@@ -20,8 +20,9 @@ const maxSearchWords = 20
 func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) {
 	for _, text := range texts {
 		key, values, hasValues := strings.Cut(text, "=")
-		key, not := strings.CutSuffix(key, "!")
-		if key == "" || not && !hasValues {
+		key, negated := strings.CutSuffix(key, "!")
+		lacksValue := negated && !hasValues
+		if key == "" || lacksValue {
 			return nil, nil, operator.Usagef("invalid --label %q: expected KEY, KEY=VALUE or KEY!=VALUE", text)
 		}
 		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have an invalid key
@@ -30,11 +31,12 @@ func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) 
 			}
 			return nil, nil, err
 		}
+
 		f := fleet.LabelFilter{Key: key}
 		if hasValues {
 			f.Values = strings.Split(values, ",")
 		}
-		if not {
+		if negated {
 			without = append(without, f)
 		} else {
 			with = append(with, f)
@@ -62,6 +64,7 @@ func (d *Directory) search(text string) ([]fleet.NodeView, error) {
 		return nil, operator.Usagef("a search can have at most %d words", maxSearchWords).
 			WithHint("separate host names with commas: web1,web2")
 	}
+
 	d.limit = maxNamed + len(d.all) // no command lists the result, so it may be the whole fleet
 	found := slices.Clone(d.all)
 	for _, word := range words {
@@ -76,11 +79,15 @@ func (d *Directory) search(text string) ([]fleet.NodeView, error) {
 
 func searchWords(text string) []string {
 	quoted := false
-	var words []string
-	for _, word := range strings.FieldsFunc(text, func(r rune) bool {
-		quoted = quoted != (r == '"')
+	fields := strings.FieldsFunc(text, func(r rune) bool {
+		if r == '"' {
+			quoted = !quoted
+		}
 		return !quoted && unicode.IsSpace(r)
-	}) {
+	})
+
+	var words []string
+	for _, word := range fields {
 		if last := len(words) - 1; last >= 0 && continues(words[last], word) {
 			words[last] += word
 		} else {
@@ -92,8 +99,13 @@ func searchWords(text string) []string {
 
 // continues reports whether two words are one with a space in it: "web1, web2" or "role = web".
 func continues(previous, word string) bool {
-	return strings.HasPrefix(word, ",") || strings.HasPrefix(strings.TrimPrefix(word, "!"), "=") ||
-		!strings.Contains(word, "=") && (strings.HasSuffix(previous, ",") || strings.HasSuffix(previous, "="))
+	if strings.HasPrefix(word, ",") || strings.HasPrefix(word, "=") || strings.HasPrefix(word, "!=") {
+		return true
+	}
+	if strings.Contains(word, "=") {
+		return false // a selector of its own
+	}
+	return strings.HasSuffix(previous, ",") || strings.HasSuffix(previous, "=")
 }
 
 // areNames reports whether each word is a host's whole name, as in a pasted list.
@@ -116,6 +128,7 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 		}
 		with, without, err := ParseLabels([]string{word})
 		return func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, with) && !HasAny(n, without) }, err
+
 	case nodeset.IsExpression(word):
 		if d.byNameOrID == nil {
 			d.index()
@@ -130,6 +143,7 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 			return ok
 		}, err
 	}
+
 	word = strings.ToLower(word)
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), word) }
 	return func(n fleet.NodeView) bool {
@@ -138,9 +152,11 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 				return true
 			}
 		}
+
 		// Match addresses and IDs only if the word looks like one. Otherwise "1" or "m" would match
 		// nearly every host.
-		return has(n.Name) || strings.ContainsAny(word, ".:") && has(n.Address) ||
-			strings.HasPrefix(word, "mi-") && strings.HasPrefix(string(n.InstanceId), word)
+		byAddress := strings.ContainsAny(word, ".:") && has(n.Address)
+		byID := strings.HasPrefix(word, "mi-") && strings.HasPrefix(string(n.InstanceId), word)
+		return has(n.Name) || byAddress || byID
 	}, nil
 }

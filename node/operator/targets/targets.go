@@ -86,6 +86,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	if !sel.All && len(sel.Sets)+len(sel.Labels)+len(sel.Without) == 0 {
 		return nil, operator.Usagef("no hosts are selected")
 	}
+
 	access, err := accessWith(ctx, api, sel.Role)
 	if err != nil {
 		return nil, err
@@ -94,6 +95,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	if err := access.require(ctx, api, sel.For, nil); err != nil {
 		return nil, err
 	}
+
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
 	if err := s.find(ctx, api, sel); err != nil {
 		return nil, sel.Origin.Explain(ctx, api, err)
@@ -101,6 +103,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	if len(s.Nodes) == 0 {
 		s.suggestion = SuggestLabel(ctx, api, s.labels)
 	}
+
 	if err := s.Restrict(ctx, api, sel.For); err != nil || !s.named {
 		return s, err
 	}
@@ -117,6 +120,7 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
 		return err
 	}
+
 	d, err := newDirectory(ctx, api, s.access, sel.For.Operation)
 	if err != nil {
 		return err
@@ -131,7 +135,12 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 	if err != nil {
 		return err
 	}
-	s.Notes, s.Saved, s.explicit, s.named = d.notes, d.targets, d.explicit, true
+
+	s.named = true
+	s.Notes = d.notes
+	s.Saved = d.targets
+	s.explicit = d.explicit
+
 	out := NamesByID(excluded)
 	s.Nodes = slices.DeleteFunc(chosen, func(n fleet.NodeView) bool {
 		_, isOut := out[n.InstanceId]
@@ -151,6 +160,7 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 	if _, err := fleet.ParseTargetName(name); !ok || err != nil {
 		return false, nil
 	}
+
 	t, err := FindSaved(ctx, api, name)
 	if err != nil {
 		return false, err
@@ -159,20 +169,24 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 	if !ok || t.NodeSet != "" {
 		return false, nil
 	}
-	s.labels, s.Saved = append(s.labels, labels...), append(s.Saved, *t)
+
+	s.labels = append(s.labels, labels...)
+	s.Saved = append(s.Saved, *t)
 	return true, nil
 }
 
 // Keep narrows the selection. From then on it lists its hosts by ID.
 func (s *Selection) Keep(keep func(fleet.NodeView) bool) error {
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n fleet.NodeView) bool { return !keep(n) })
-	s.named, s.asked = true, nil
+	s.named = true
+	s.asked = nil
 	return s.checkSize()
 }
 
 func (s *Selection) checkSize() error {
 	if len(s.Nodes) > maxNamed {
-		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), maxNamed).WithHint("use --label to select more hosts")
+		return operator.Usagef("%d hosts are selected by name; the limit is %d", len(s.Nodes), maxNamed).
+			WithHint("use --label to select more hosts")
 	}
 	return nil
 }
@@ -183,19 +197,24 @@ func (s *Selection) KeepOnline(ctx context.Context, api *client.Client) ([]fleet
 	if err != nil || len(offline) == 0 {
 		return nil, err
 	}
-	return slices.Collect(maps.Values(offline)), s.Keep(func(n fleet.NodeView) bool {
-		_, is := offline[n.InstanceId]
-		return !is
+
+	err = s.Keep(func(n fleet.NodeView) bool {
+		_, isOffline := offline[n.InstanceId]
+		return !isOffline
 	})
+	return slices.Collect(maps.Values(offline)), err
 }
 
 // Fill writes the selection into a request, replacing its targets.
 func (s *Selection) Fill(req *ssm.SendCommandRequest) {
 	req.InstanceIds, req.Targets = nil, nil
-	switch ids := slices.Sorted(slices.Values(IDs(s.Nodes))); {
+
+	ids := slices.Sorted(slices.Values(IDs(s.Nodes)))
+	fitsInstanceIDs := len(s.labels) == 0 && len(ids) <= entry.MaxInstanceIDs
+	switch {
 	case s.asked != nil:
 		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: s.asked}}
-	case s.named && !s.listed && len(s.labels) == 0 && len(ids) <= entry.MaxInstanceIDs:
+	case s.named && !s.listed && fitsInstanceIDs:
 		req.InstanceIds = ids
 	case s.named:
 		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: ids}}
@@ -244,5 +263,6 @@ func (s *Selection) Require() error {
 	if s.access.HidesHosts() {
 		text += " " + s.access.Extent(s.operation)
 	}
-	return fleet.Errorf(fleet.NotFound, "%s", text).WithHint("%s", cmp.Or(s.suggestion, "list hosts and their labels with: fleet node ls"))
+	hint := cmp.Or(s.suggestion, "list hosts and their labels with: fleet node ls")
+	return fleet.Errorf(fleet.NotFound, "%s", text).WithHint("%s", hint)
 }

@@ -19,35 +19,48 @@ const maxWhereRows = 100_000
 // is a SELECT with a node or node_id column, or just the part after FROM. The result
 // has the query's warnings and the selected hosts whose inventory is unknown.
 func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (*fleet.QueryInventoryResult, error) {
-	if sql = strings.TrimSpace(sql); !regexp.MustCompile(`(?i)^(SELECT\b|WITH\b|--|/\*)`).MatchString(sql) {
+	sql = strings.TrimSpace(sql)
+	isFullQuery := regexp.MustCompile(`(?i)^(SELECT\b|WITH\b|--|/\*)`).MatchString(sql)
+	if !isFullQuery {
 		sql = "SELECT node_id FROM " + sql
 	}
-	var a fleet.QueryInventoryResult
-	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}, &a); err != nil {
+
+	var result fleet.QueryInventoryResult
+	req := fleet.QueryInventoryRequest{Query: sql, MaxRows: maxWhereRows}
+	if err := ops.QueryInventory.Call(ctx, api, req, &result); err != nil {
 		if !fleet.QueryFailed.In(err) && !fleet.QuerySyntax.In(err) {
 			err = fmt.Errorf("query: %w", err)
 		}
 		if fleet.QuerySyntax.In(err) {
-			err = fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint(`use TABLE WHERE CONDITION, such as "application WHERE name = 'bash'", or a full SELECT`)
+			err = fleet.Errorf(fleet.KindOf(err), "%w", err).
+				WithHint(`use TABLE WHERE CONDITION, such as "application WHERE name = 'bash'", or a full SELECT`)
 		}
 		return nil, operator.InOption("where", err)
 	}
-	if a.More {
-		return nil, operator.InOption("where", operator.Usagef("query returns more than %d rows", maxWhereRows).WithHint("use SELECT DISTINCT node_id FROM ..."))
+	if result.More {
+		err := operator.Usagef("query returns more than %d rows", maxWhereRows).WithHint("use SELECT DISTINCT node_id FROM ...")
+		return nil, operator.InOption("where", err)
 	}
-	column := slices.IndexFunc(a.Columns, func(name string) bool { return strings.EqualFold(name, "node_id") || strings.EqualFold(name, "node") })
+
+	column := slices.IndexFunc(result.Columns, func(name string) bool {
+		return strings.EqualFold(name, "node_id") || strings.EqualFold(name, "node")
+	})
 	if column < 0 {
 		return nil, operator.InOption("where", operator.Usagef("query must return a node or node_id column"))
 	}
 	found := map[string]bool{}
-	for _, row := range a.Rows {
+	for _, row := range result.Rows {
 		found[operator.CellText(row[column])] = true
 	}
+
+	// The query covers more than the selection, so drop the other hosts with unknown inventory.
 	selected := map[string]bool{}
 	for _, n := range s.Nodes {
 		selected[n.Name] = true
 	}
-	a.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return !selected[u.Name] })
-	a.Hosts = len(s.Nodes)
-	return &a, s.Keep(func(n fleet.NodeView) bool { return found[string(n.InstanceId)] || found[n.Name] })
+	result.Unknown = slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return !selected[u.Name] })
+	result.Hosts = len(s.Nodes)
+
+	err := s.Keep(func(n fleet.NodeView) bool { return found[string(n.InstanceId)] || found[n.Name] })
+	return &result, err
 }
