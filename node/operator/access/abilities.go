@@ -23,25 +23,38 @@ func Abilities(ctx context.Context, api *client.Client) (may, requestable []stri
 		return nil, nil, err
 	}
 	p := policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
+	isLease := who.Parent != ""
+
 	reads := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadDocuments, policy.ReadParameters}
 	may = slices.DeleteFunc(append(Grantable(), reads...), func(operation string) bool {
-		return !p.Has(operation) || who.Parent != "" && policy.DeniedToLeases(operation, who.Login != nil)
+		if !p.Has(operation) {
+			return true
+		}
+		return isLease && policy.DeniedToLeases(operation, who.Login != nil)
 	})
-	if who.Parent == "" && who.Login == nil {
+	if !isLease && who.Login == nil {
 		may = append(may, "Own")
 	}
-	for ability, name := range map[string]string{"RunScripts": scriptDocuments[0], "Patch": definition.PatchDocument, "InstallPackages": "AWS-ConfigureAWSPackage"} {
+
+	documents := map[string]string{
+		"RunScripts":      scriptDocuments[0],
+		"Patch":           definition.PatchDocument,
+		"InstallPackages": "AWS-ConfigureAWSPackage",
+	}
+	for ability, name := range documents {
 		if p.Allows(policy.Request{Operation: policy.SendCommand, Document: name, Partial: true}) {
 			may = append(may, ability)
 		}
 	}
+
 	only := map[string][]string{"Operation": {"Install"}, "InstallOverrideList": {"*"}}
 	if p.Allows(policy.Request{Operation: policy.SendCommand, Document: definition.PatchDocument, Parameters: only, Partial: true}) {
 		may = append(may, "OverrideBaseline")
 	}
-	if slices.Contains(who.May, policy.All) && who.Parent == "" && who.Until == 0 {
+	if slices.Contains(who.May, policy.All) && !isLease && who.Until == 0 {
 		may = append(may, "Admin")
 	}
+
 	for _, role := range who.Roles {
 		if role.Approvers != nil {
 			requestable = append(requestable, role.Name)

@@ -34,12 +34,16 @@ func ParsePermissions(words []string) ([]string, error) {
 		operation, user, limited := strings.Cut(word, ":")
 		i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, operation) })
 		if i < 0 {
-			return nil, operator.Usagef("invalid --may %q: not a grantable permission", word).WithHint("use one of %s", strings.Join(Grantable(), ", "))
+			return nil, operator.Usagef("invalid --may %q: not a grantable permission", word).
+				WithHint("use one of %s", strings.Join(Grantable(), ", "))
 		}
+
 		permission := known[i]
 		if limited {
-			if permission += ":" + user; !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
-				return nil, operator.Usagef("invalid --may %q: expected StartSession:USER", word).WithHint("name one account, or use StartSession for all accounts")
+			permission += ":" + user
+			if !authz.IsUser(permission) || strings.ContainsAny(user, "*?") {
+				return nil, operator.Usagef("invalid --may %q: expected StartSession:USER", word).
+					WithHint("name one account, or use StartSession for all accounts")
 			}
 		}
 		if !slices.Contains(may, permission) {
@@ -69,19 +73,31 @@ type Grantor struct {
 
 // AsOperator returns a Grantor that acts as the client's operator.
 func AsOperator(api *client.Client) *Grantor {
-	return &Grantor{credentialFor(api, ""), func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+	add := func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
 		var made fleet.CreateOperatorResult
-		if req.Until != 0 || req.Service || len(req.Roles) > 0 || slices.ContainsFunc(req.May, authz.IsUser) { // CreateOperator does not support these options
+
+		// CreateOperator supports neither these options nor StartSession:USER.
+		if hasPutOptions(req) || slices.ContainsFunc(req.May, authz.IsUser) {
 			return &made, ops.PutOperator.Call(ctx, api, req, &made)
 		}
-		return &made, ops.CreateOperator.Call(ctx, api, fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}, &made)
-	}}
+		create := fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May}
+		return &made, ops.CreateOperator.Call(ctx, api, create, &made)
+	}
+	return &Grantor{template: credentialFor(api, ""), add: add}
+}
+
+// hasPutOptions reports whether req sets options for which a CreateOperatorRequest has no fields.
+func hasPutOptions(req fleet.PutOperatorRequest) bool {
+	return req.Until != 0 || req.Service || len(req.Roles) > 0
 }
 
 // credentialFor returns a credential for the client's fleet that has no key yet.
 func credentialFor(api *client.Client, name string) identity.Credential {
 	return identity.Credential{
-		Fleet: api.Fleet(), Name: api.FleetName(), Operator: fleet.OperatorName(name), Addresses: credentials.MergeAddresses(api.Quorum(), nil),
+		Fleet:      api.Fleet(),
+		Name:       api.FleetName(),
+		Operator:   fleet.OperatorName(name),
+		Addresses:  credentials.MergeAddresses(api.Quorum(), nil),
 		TrustFloor: api.TrustFloor(),
 	}
 }
@@ -103,32 +119,41 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	if err != nil {
 		return nil, err
 	}
+
 	file, root, err := open()
 	if err != nil {
 		return nil, err
 	}
 	id := file.Fleet
 	if id != status.FleetId {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s", file.Path, status.FleetName)
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of another fleet: this host belongs to %s",
+			file.Path, status.FleetName)
 	}
+
 	template := identity.Credential{Fleet: id, Name: status.FleetName, Addresses: credentials.LocalVoters(ctx, local, "")}
-	if template.TrustFloor, err = localTrustFloor(ctx, local, file); err != nil {
+	template.TrustFloor, err = localTrustFloor(ctx, local, file)
+	if err != nil {
 		return nil, err
 	}
 	if len(template.Addresses) == 0 && status.Role == fleet.RoleNameVoter { // the agent has not loaded the registry yet
 		template.Addresses = []string{status.Address}
 	}
-	return &Grantor{template, func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		if req.Until != 0 || req.Service || len(req.Roles) > 0 { // a request signed by the root key has no fields for these options
+
+	add := func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
+		if hasPutOptions(req) { // the root key signs a CreateOperatorRequest
 			return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
 		}
 		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
 		if err != nil {
 			return nil, fmt.Errorf("encode: %w", err)
 		}
+
 		proof := identity.Proof{
-			Fleet: id, Operator: fleet.OperatorName(req.Name), Operation: "AppointOperator", Body: fleet.Sum(body),
-			NotAfter: now().Add(client.ProofValid).UnixNano(),
+			Fleet:     id,
+			Operator:  fleet.OperatorName(req.Name),
+			Operation: "AppointOperator",
+			Body:      fleet.Sum(body),
+			NotAfter:  now().Add(client.ProofValid).UnixNano(),
 		}
 		if _, err := rand.Read(proof.Nonce[:]); err != nil {
 			return nil, fmt.Errorf("generate a nonce: %w", err)
@@ -138,7 +163,8 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 			return nil, err
 		}
 		return local.Appoint(ctx, fleet.AppointOperatorRequest{Request: body, Proof: signed})
-	}}, nil
+	}
+	return &Grantor{template: template, add: add}, nil
 }
 
 // Add adds an operator. If path is not empty, Add writes a new credential there and registers
@@ -147,6 +173,7 @@ func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path st
 	if path == "" {
 		return g.add(ctx, req)
 	}
+
 	// Write the credential first. Otherwise a failed write would leave the name registered to a lost key.
 	own := g.template
 	own.Operator = fleet.OperatorName(req.Name)
@@ -154,8 +181,11 @@ func (g *Grantor) Add(ctx context.Context, req fleet.PutOperatorRequest, path st
 	if err != nil {
 		return nil, err
 	}
+
 	req.PublicKey = public[:]
 	made, err := g.add(ctx, req)
+
+	// Keep the key if the outcome is unknown, because the operator may exist.
 	if err != nil && wrote && fleet.KindOf(err) != fleet.Unknown {
 		err = errors.Join(err, os.Remove(path))
 	}
@@ -168,11 +198,14 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 	if _, err := os.Lstat(path); err == nil {
 		old, err := identity.LoadCredential(path)
 		if err != nil || old.Fleet != cred.Fleet || old.Operator != cred.Operator {
-			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: file already exists", path).WithHint("choose another file name")
+			return public, false, fleet.Errorf(fleet.Conflict, "--new %s: file already exists", path).
+				WithHint("choose another file name")
 		}
 		return old.Key.Public(), false, nil
 	}
-	if cred.Key, err = identity.GenerateKey(); err != nil {
+
+	cred.Key, err = identity.GenerateKey()
+	if err != nil {
 		return public, false, err
 	}
 	return cred.Key.Public(), true, identity.SaveCredential(path, cred)
@@ -180,44 +213,55 @@ func newCredential(path string, cred identity.Credential) (public fleet.PublicKe
 
 // Update changes an operator and returns the permissions and roles they lost. Without req.May
 // and req.Roles it keeps the permissions; a zero req.Until keeps the expiry unless clearUntil is set.
-func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest, clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
+func Update(ctx context.Context, api *client.Client, req fleet.PutOperatorRequest,
+	clearUntil bool) (_ *fleet.CreateOperatorResult, lost []string, _ error) {
 	old, err := findOperatorToReplace(ctx, api, req.Name)
 	if err != nil {
 		return nil, nil, err
 	}
-	switch {
-	case len(req.May)+len(req.Roles) > 0:
-	case len(old.Roles) > 0:
-		req.May, req.Roles = []string{}, old.Roles
-	default:
-		req.May = old.May
+
+	if len(req.May) == 0 && len(req.Roles) == 0 {
+		if len(old.Roles) > 0 {
+			req.May = []string{}
+			req.Roles = old.Roles
+		} else {
+			req.May = old.May
+		}
 	}
 	if req.Until == 0 && !clearUntil && old.Until != 0 {
 		req.Until = time.Unix(0, old.Until.Nanos()).Unix()
 	}
+
 	var made fleet.CreateOperatorResult
 	if err := ops.PutOperator.Call(ctx, api, req, &made); err != nil {
 		return nil, nil, err
 	}
-	if slices.Contains(made.Operator.May, authz.All) {
-		return &made, nil, nil
+	return &made, lostAccess(old, &made.Operator), nil
+}
+
+// lostAccess returns the permissions or roles that an update has removed. It may modify before.May.
+func lostAccess(before, after *fleet.OperatorView) (lost []string) {
+	if slices.Contains(after.May, authz.All) {
+		return nil
 	}
-	if len(old.Roles) == 0 {
-		return &made, slices.DeleteFunc(old.May, func(word string) bool { return slices.Contains(made.Operator.May, word) }), nil
+	if len(before.Roles) == 0 {
+		return slices.DeleteFunc(before.May, func(word string) bool { return slices.Contains(after.May, word) })
 	}
-	for _, role := range old.Roles {
-		if !slices.Contains(made.Operator.Roles, role) {
+
+	for _, role := range before.Roles {
+		if !slices.Contains(after.Roles, role) {
 			lost = append(lost, "role "+role)
 		}
 	}
-	return &made, lost, nil
+	return lost
 }
 
 // explainLease improves the error for an unknown operator whose name is that of a lease or person.
 func explainLease(ctx context.Context, api *client.Client, name fleet.OperatorName, err error) error {
 	if fleet.KindOf(err) == fleet.NotFound {
 		if _, missing := FindLease(ctx, api, string(name)); missing == nil {
-			return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).WithHint("use: fleet revoke %s", name)
+			return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).
+				WithHint("use: fleet revoke %s", name)
 		}
 	}
 	return err
@@ -226,9 +270,11 @@ func explainLease(ctx context.Context, api *client.Client, name fleet.OperatorNa
 // Remove revokes operators and their usable activations, and reports each step to
 // note. It calls removed after revoking each operator other than the caller.
 func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName, note func(string), removed func(fleet.OperatorName)) error {
-	if i := slices.Index(names, api.Operator()); i >= 0 { // remove the caller last, because later requests would be denied
+	// Remove the caller last, because later requests would be denied.
+	if i := slices.Index(names, api.Operator()); i >= 0 {
 		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
 	}
+
 	for _, name := range names {
 		if err := ops.DeleteOperator.Call(ctx, api, fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
 			return explainLease(ctx, api, name, err)
@@ -250,6 +296,7 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 	if err != nil {
 		return err
 	}
+
 	for _, a := range all {
 		left := a.RegistrationLimit - a.RegistrationsCount
 		err := RevokeActivation(ctx, api, a.ActivationId)
@@ -285,12 +332,16 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 	if err != nil {
 		return nil // best effort: the removal itself succeeded
 	}
+
 	for _, cmd := range newest.Commands {
 		if cmd.DocumentName == rendezvous.Document {
 			continue // the host closes the session of a revoked operator
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
-			warnings = append(warnings, fleet.Warning{Message: "a command from this operator is still running: " + run.Summary(cmd), Remedy: "fleet command cancel " + cmd.CommandId})
+			warnings = append(warnings, fleet.Warning{
+				Message: "a command from this operator is still running: " + run.Summary(cmd),
+				Remedy:  "fleet command cancel " + cmd.CommandId,
+			})
 		}
 	}
 	return warnings

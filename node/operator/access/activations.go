@@ -65,9 +65,14 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 	if err != nil {
 		return nil, err
 	}
+
 	req := &ssm.CreateActivationRequest{
-		RegistrationLimit: o.Limit, DefaultInstanceName: o.Name, Description: o.Description, ExpirationDate: ssm.Time(now.Add(o.Lifetime).Unix()),
-		IamRole: o.IamRole, LiteralTags: o.LiteralTags,
+		RegistrationLimit:   o.Limit,
+		DefaultInstanceName: o.Name,
+		Description:         o.Description,
+		ExpirationDate:      ssm.Time(now.Add(o.Lifetime).Unix()),
+		IamRole:             o.IamRole,
+		LiteralTags:         o.LiteralTags,
 	}
 	if o.Expires != nil {
 		req.ExpirationDate = *o.Expires
@@ -75,20 +80,24 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 	for _, key := range slices.Sorted(maps.Keys(o.Labels)) {
 		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: o.Labels[key]})
 	}
+
 	var a Activation
 	if o.Replaces != "" {
-		if a.Replaces, err = targets.One(ctx, api, o.Replaces, true); err != nil {
+		a.Replaces, err = targets.One(ctx, api, o.Replaces, true)
+		if err != nil {
 			return nil, err
 		}
 		req.Replaces = string(a.Replaces.InstanceId)
 	}
 
 	// Do everything that can fail before creating the activation.
-	if a.Token, err = newToken(ctx, api, o.Addresses); err != nil {
+	a.Token, err = newToken(ctx, api, o.Addresses)
+	if err != nil {
 		return nil, err
 	}
 	key := a.Token.Code.Key().Public()
 	req.PublicKey = key[:]
+
 	var file *os.File
 	if o.TokenFile != "" {
 		if file, err = private.Create(o.TokenFile); err != nil {
@@ -96,22 +105,27 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 			if !errors.Is(err, fs.ErrExist) {
 				return nil, refused
 			}
-			if a.Token, a.Existed = existingToken(ctx, api, o, req, a.Token); a.Existed {
+			a.Token, a.Existed = existingToken(ctx, api, o, req, a.Token)
+			if a.Existed {
 				return &a, nil
 			}
 			return nil, refused.WithHint("choose another file name, or delete the file if its token is no longer needed")
 		}
 	}
+
 	var created ssm.CreateActivationResult
 	err = ops.CreateActivation.Call(ctx, api, *req, &created)
 	if err == nil {
 		a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
 	}
+
 	if file != nil {
 		if err == nil {
 			_, err = fmt.Fprintln(file, a.Token.Encode())
 		}
-		if err = errors.Join(err, file.Close()); err != nil {
+		err = errors.Join(err, file.Close())
+		if err != nil {
+			// A file without a valid token would make the next attempt fail.
 			err = errors.Join(err, os.Remove(o.TokenFile))
 		}
 	}
@@ -120,20 +134,37 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 
 // existingToken returns the token in the token file if its activation matches req and has not
 // expired. This makes the command idempotent.
-func existingToken(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest, wanted identity.JoinToken) (
-	token identity.JoinToken, ok bool) {
+func existingToken(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest,
+	wanted identity.JoinToken) (token identity.JoinToken, ok bool) {
 	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
-	if err == nil {
-		token, err = identity.ParseJoinToken(string(text))
-	}
-	if err != nil || token.Root != wanted.Root || len(o.Addresses) > 0 && !slices.Equal(token.Addresses, wanted.Addresses) {
+	if err != nil {
 		return token, false
 	}
+	token, err = identity.ParseJoinToken(string(text))
+	if err != nil || token.Root != wanted.Root {
+		return token, false
+	}
+	if len(o.Addresses) > 0 && !slices.Equal(token.Addresses, wanted.Addresses) {
+		return token, false
+	}
+
 	all, err := Activations(ctx, api)
-	return token, err == nil && slices.ContainsFunc(all, func(a ssm.Activation) bool {
-		return a.ActivationId == string(token.Activation) && !a.Expired && a.RegistrationLimit == req.RegistrationLimit &&
-			a.DefaultInstanceName == req.DefaultInstanceName && a.Description == req.Description && a.Replaces == req.Replaces && slices.Equal(a.Tags, req.Tags)
+	if err != nil {
+		return token, false
+	}
+	return token, slices.ContainsFunc(all, func(a ssm.Activation) bool {
+		return a.ActivationId == string(token.Activation) && !a.Expired && matchesRequest(a, req)
 	})
+}
+
+// matchesRequest reports whether an activation admits hosts as req asks. It ignores the expiry,
+// which moves each time that a command is repeated.
+func matchesRequest(a ssm.Activation, req *ssm.CreateActivationRequest) bool {
+	return a.RegistrationLimit == req.RegistrationLimit &&
+		a.DefaultInstanceName == req.DefaultInstanceName &&
+		a.Description == req.Description &&
+		a.Replaces == req.Replaces &&
+		slices.Equal(a.Tags, req.Tags)
 }
 
 // newToken builds a join token, without the activation ID, from the root of trust and the
@@ -151,9 +182,12 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 	if err != nil {
 		return token, err
 	}
+
+	// The voter's answer must not lower the floor below what this client has already seen.
 	if seen := api.Trust(); seen != nil && !current.Replaces(seen) {
 		current = seen
 	}
+
 	if len(addresses) == 0 {
 		var quorum fleet.DescribeQuorumResult
 		if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
@@ -167,7 +201,12 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 	}
 
 	floor := current.Floor()
-	return identity.JoinToken{Root: fleet.Sum(root[:]), Code: identity.NewCodeWithFloor(floor), Addresses: addresses, RootPin: floor.RootPin}, nil
+	return identity.JoinToken{
+		Root:      fleet.Sum(root[:]),
+		Code:      identity.NewCodeWithFloor(floor),
+		Addresses: addresses,
+		RootPin:   floor.RootPin,
+	}, nil
 }
 
 // Usable reports whether a host can still join with an activation.

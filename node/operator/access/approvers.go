@@ -30,41 +30,69 @@ func ReviewApprovers(ctx context.Context, api *client.Client, what string, a *fl
 	if err != nil {
 		return []fleet.Warning{{Message: fmt.Sprintf("%s: cannot check its approvers: %v", what, err)}}
 	}
-	mapped, suffixes := signOnApprovers(ctx, api)
-	able := func(from ...string) (n int) {
-		for _, name := range from {
-			known := slices.ContainsFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name })
-			if slices.Contains(mapped, name) {
-				return max(a.Required, 1) // assume that the group has enough members: only the identity provider knows its size
-			} else if !known && slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }) {
-				n++
-			}
-		}
-		for _, o := range all.Operators {
-			if !o.Service && policy.IsApprover(&fleet.Approvers{From: from}, &fleet.Operator{Name: o.Name, Roles: o.Roles}) {
-				n++
-			}
-		}
-		return n
-	}
+	pool := approverPool{operators: all.Operators, groupSize: max(a.Required, 1)}
+	pool.mappedRoles, pool.providerSuffixes = signOnApprovers(ctx, api)
+
 	warn := func(problem string) {
-		warnings = append(warnings, fleet.Warning{Message: what + ": " + problem, Remedy: "list the operators and their roles with: fleet operator ls"})
+		warnings = append(warnings, fleet.Warning{
+			Message: what + ": " + problem,
+			Remedy:  "list the operators and their roles with: fleet operator ls",
+		})
 	}
 	for _, name := range a.From {
+		if pool.count(name) > 0 {
+			continue
+		}
 		switch role, isRole := strings.CutPrefix(name, fleet.RolePrefix); {
-		case able(name) > 0:
 		case isRole:
 			warn("no person holds the approving role " + role)
-		case slices.ContainsFunc(all.Operators, func(o fleet.OperatorView) bool { return string(o.Name) == name }):
+		case pool.isOperator(name):
 			warn("approver " + name + " is a service account, which cannot approve requests")
 		default:
 			warn("approver " + name + " is not an operator")
 		}
 	}
-	if n := able(a.From...); n < a.Required && warnings == nil {
+
+	if n := pool.count(a.From...); n < a.Required && warnings == nil {
 		warn(fmt.Sprintf("it requires %d approvals, but has only %s", a.Required, operator.Count(n, "approver")))
 	}
 	return warnings
+}
+
+// approverPool describes the people whom an approver name can match.
+type approverPool struct {
+	operators        []fleet.OperatorView
+	mappedRoles      []string // see signOnApprovers
+	providerSuffixes []string
+
+	// groupSize is the assumed size of a single sign-on group. Only the identity provider knows
+	// the real one.
+	groupSize int
+}
+
+func (p *approverPool) isOperator(name string) bool {
+	return slices.ContainsFunc(p.operators, func(o fleet.OperatorView) bool { return string(o.Name) == name })
+}
+
+// count estimates how many people can approve under these names.
+func (p *approverPool) count(names ...string) (n int) {
+	for _, name := range names {
+		if slices.Contains(p.mappedRoles, name) {
+			return p.groupSize
+		}
+		hasSuffix := func(suffix string) bool { return strings.HasSuffix(name, suffix) }
+		if !p.isOperator(name) && slices.ContainsFunc(p.providerSuffixes, hasSuffix) {
+			n++
+		}
+	}
+
+	approvers := &fleet.Approvers{From: names}
+	for _, o := range p.operators {
+		if !o.Service && policy.IsApprover(approvers, &fleet.Operator{Name: o.Name, Roles: o.Roles}) {
+			n++
+		}
+	}
+	return n
 }
 
 // signOnApprovers returns the approver names that can match single sign-on users: role:NAME
@@ -117,13 +145,15 @@ func ReviewRoleApprovers(ctx context.Context, api *client.Client, name string, b
 	case after == nil:
 		who := "anyone who holds it"
 		if holders, _ := RoleHolders(ctx, api); len(holders[name]) > 0 { // on error, warn without the names
-			if who = strings.Join(holders[name], ", "); api.Limited() {
+			who = strings.Join(holders[name], ", ")
+			if api.Limited() {
 				who += " and any holders that you cannot see"
 			}
 		}
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("role %s: this change removes its approvers, so %s can use it without approval", name, who),
-			Remedy:  fmt.Sprintf("if that is not intended, keep Approvers in the role: %d of %s", before.Required, strings.Join(before.From, ", ")),
+			Remedy: fmt.Sprintf("if that is not intended, keep Approvers in the role: %d of %s",
+				before.Required, strings.Join(before.From, ", ")),
 		})
 	case after.Required < before.Required:
 		warnings = append(warnings, fleet.Warning{
@@ -136,7 +166,8 @@ func ReviewRoleApprovers(ctx context.Context, api *client.Client, name string, b
 // StoredRole returns a role, or an empty one if it does not exist.
 func StoredRole(ctx context.Context, api *client.Client, name string) (*fleet.AccessRole, error) {
 	role, err := FindRole(ctx, api, name)
-	if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Denied { // a caller who cannot read the role cannot change it either
+	if kind := fleet.KindOf(err); kind == fleet.NotFound || kind == fleet.Denied {
+		// A caller who cannot read the role cannot change it either.
 		return new(fleet.AccessRole), nil
 	}
 	if err != nil {

@@ -23,21 +23,28 @@ func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.Che
 	}
 	words, err := ParsePermissions([]string{operation})
 	if err != nil || words[0] == policy.All {
-		return req, operator.Usagef("unknown operation %q", operation).WithHint("use StartSession:USER or one of %s", strings.Join(Grantable(), ", "))
+		return req, operator.Usagef("unknown operation %q", operation).
+			WithHint("use StartSession:USER or one of %s", strings.Join(Grantable(), ", "))
 	}
+
 	var account string
 	req.Operation, account, _ = strings.Cut(words[0], ":")
 	if account != "" && req.Account != "" && account != req.Account {
 		return req, operator.Usagef("%s conflicts with --account %s", operation, req.Account)
 	}
 	req.Account = cmp.Or(account, req.Account)
-	switch scope := policy.ScopeOf(req.Operation); {
+
+	scope := policy.ScopeOf(req.Operation)
+	switch {
 	case len(req.Parameters) > 0 && req.Document == "":
 		return req, operator.Usagef("--parameter requires --document")
 	case scope != policy.OnHosts && req.Document+req.Account != "":
 		return req, operator.Usagef("--document and --account do not apply to %s", req.Operation)
 	case req.Tunnel != "" && req.Operation != policy.StartSession:
 		return req, operator.Usagef("--tunnel applies only to %s", policy.StartSession)
+	}
+
+	switch {
 	case object == "":
 	case scope == policy.OnPaths, req.Operation == policy.Read && object[0] == '/':
 		req.Name = cmp.Or(strings.TrimRight(object, "/"), "/")
@@ -65,19 +72,24 @@ type Answer struct {
 func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest) (*Answer, error) {
 	a := new(Answer)
 	err := ops.CheckAccess.Call(ctx, api, req, &a.CheckAccessResult)
-	if kind := fleet.KindOf(err); req.Operator == Me && (kind == fleet.NotFound || kind == fleet.Denied) {
-		req.Operator = ""
+	kind := fleet.KindOf(err)
+	notVisible := kind == fleet.NotFound || kind == fleet.Denied
+	if req.Operator == Me && notVisible {
+		req.Operator = "" // the caller
 		err = ops.CheckAccess.Call(ctx, api, req, &a.CheckAccessResult)
 	}
 	a.Operator = cmp.Or(fleet.OperatorName(req.Operator), api.Operator())
 	if err != nil || !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
 		return a, err
 	}
+
 	// To find out whether the permission is limited, check again with "*" in each unspecified
 	// field. No rule can list "*", so only a rule that does not restrict those fields allows the
 	// second check.
 	open := req
-	open.Document, open.Account, open.Name = cmp.Or(req.Document, "*"), cmp.Or(req.Account, "*"), cmp.Or(req.Name, "*")
+	open.Document = cmp.Or(req.Document, "*")
+	open.Account = cmp.Or(req.Account, "*")
+	open.Name = cmp.Or(req.Name, "*")
 	if len(req.Parameters) == 0 {
 		open.Parameters = map[string][]string{"*": {"*"}}
 	}
@@ -85,10 +97,16 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 	if err := ops.CheckAccess.Call(ctx, api, open, &widest); err != nil {
 		return nil, err
 	}
-	if widest.Allowed && (widest.Lease == "" || a.Lease != "") {
+
+	// Report the wider rule, unless it needs a lease and the narrower one does not.
+	addsLease := widest.Lease != "" && a.Lease == ""
+	if widest.Allowed && !addsLease {
 		a.CheckAccessResult = widest
 	}
+
 	usesLabels := policy.ScopeOf(req.Operation) == policy.OnHosts || req.Operation == policy.DefineGrant
-	a.Limited = !widest.Allowed || req.Host == "" && usesLabels && a.Rule != nil && len(a.Rule.Labels) > 0
+	ruleHasLabels := a.Rule != nil && len(a.Rule.Labels) > 0
+	onlySomeHosts := req.Host == "" && usesLabels && ruleHasLabels
+	a.Limited = !widest.Allowed || onlySomeHosts
 	return a, nil
 }

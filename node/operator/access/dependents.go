@@ -57,6 +57,7 @@ func leaseReplacer(ctx context.Context, api *client.Client) func(name string) st
 		}
 		return roles
 	})
+
 	return func(name string) string {
 		if role := requested()[name]; role != "" {
 			return "fleet access request " + role
@@ -71,14 +72,18 @@ const createLease = "fleet lease create"
 func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
 	var found fleet.DescribeDependentsResult
 	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
-	keep, owner := "to keep it", "SERVICE-ACCOUNT"
+
+	keep := "to keep it"
+	owner := "SERVICE-ACCOUNT"
 	if fleet.KindOf(err) == fleet.NotFound { // unknown operator, or voters too old for this operation
-		keep, owner = "to take it over afterwards", string(api.Operator())
+		keep = "to take it over afterwards"
+		owner = string(api.Operator())
 		found.Dependents, err = signedBy(ctx, api, name)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	var all []Dependent
 	replacement := leaseReplacer(ctx, api)
 	for _, d := range found.Dependents {
@@ -101,9 +106,11 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		case typeLogin:
 			one.Remedy = "they can log in again once their provider has another console"
 		case typeProvider:
-			one.Remedy = "to keep it, name another operator in Consoles: fleet sso show " + d.Name + " --content, then fleet sso put --file FILE"
+			one.Remedy = "to keep it, name another operator in Consoles: fleet sso show " + d.Name +
+				" --content, then fleet sso put --file FILE"
 		case typeRoleApprover:
-			one.Remedy = strings.TrimPrefix(fmt.Sprintf("%s; to name others: fleet role put %s --from %[2]s --approver NAMES", d.Reason, d.Name), "; ")
+			remedy := fmt.Sprintf("%s; to name others: fleet role put %s --from %[2]s --approver NAMES", d.Reason, d.Name)
+			one.Remedy = strings.TrimPrefix(remedy, "; ") // the reason may be empty
 		case typeRunbookApprover:
 			one.Remedy = strings.TrimPrefix(d.Reason+"; to name others, change Approvers in the runbook", "; ")
 		case typeRun:
@@ -138,6 +145,7 @@ func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) 
 	if _, err := findOperator(ctx, api, string(name)); err != nil {
 		return nil, explainLease(ctx, api, name, err)
 	}
+
 	grants, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
 	if err != nil {
 		return nil, err
@@ -147,6 +155,7 @@ func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) 
 			all = append(all, fleet.Dependent{Type: typeGrant, Name: g.Name})
 		}
 	}
+
 	var schedules fleet.DescribeBackupSchedulesResult
 	if err := ops.DescribeBackupSchedules.Call(ctx, api, fleet.DescribeBackupSchedulesRequest{}, &schedules); err != nil {
 		return nil, err
@@ -156,6 +165,7 @@ func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) 
 			all = append(all, fleet.Dependent{Type: typeSchedule, Name: string(s.Name)})
 		}
 	}
+
 	activations, err := usableActivations(ctx, api, name)
 	for _, a := range activations {
 		all = append(all, fleet.Dependent{Type: typeActivation, Name: a.ActivationId})

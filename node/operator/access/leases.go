@@ -37,13 +37,16 @@ func FindLease(ctx context.Context, api *client.Client, name string) (*fleet.Lea
 	if _, err := fleet.ParseOperatorName(name); err != nil { // an empty name would match all
 		return nil, operator.Usagef("%s", err)
 	}
+
 	all, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name, Ended: true})
 	if err != nil {
 		return nil, err
 	}
 	if len(all) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "lease %q not found", name).WithHint("list the leases that you can see with: fleet lease ls --all")
+		return nil, fleet.Errorf(fleet.NotFound, "lease %q not found", name).
+			WithHint("list the leases that you can see with: fleet lease ls --all")
 	}
+
 	if i := slices.IndexFunc(all, inUse); i >= 0 {
 		return &all[i], nil
 	}
@@ -71,23 +74,34 @@ func SimilarLogins(ctx context.Context, api *client.Client, name string) (names 
 func CreateLease(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (*fleet.CreateLeaseResult, error) {
 	if req.Parent == "" && req.Login == nil {
 		current, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name}) // without it, the renewal is rejected
-		if len(current) == 1 && current[0].Creator != "" && len(req.PublicKey) == len(fleet.PublicKey{}) && current[0].Key == fleet.PublicKey(req.PublicKey).Text() {
+		if len(current) == 1 && current[0].Creator != "" && leaseHasKey(current[0], req.PublicKey) {
 			req.Parent = string(current[0].Parent)
 		}
 	}
+
 	made := new(fleet.CreateLeaseResult)
 	return made, ops.CreateLease.Call(ctx, api, req, made)
 }
 
+func leaseHasKey(l fleet.LeaseView, key []byte) bool {
+	if len(key) != len(fleet.PublicKey{}) { // converting a short slice would panic
+		return false
+	}
+	return l.Key == fleet.PublicKey(key).Text()
+}
+
 // CreateLeaseText creates a lease for a new key, and returns its credential without storing it.
-func CreateLeaseText(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (made *fleet.CreateLeaseResult, credential []byte, err error) {
+func CreateLeaseText(ctx context.Context, api *client.Client,
+	req fleet.CreateLeaseRequest) (made *fleet.CreateLeaseResult, credential []byte, err error) {
 	cred := credentialFor(api, req.Name)
-	if cred.Key, err = identity.GenerateKey(); err != nil {
+	cred.Key, err = identity.GenerateKey()
+	if err != nil {
 		return nil, nil, err
 	}
 	if credential, err = identity.EncodeCredential(cred); err != nil {
 		return nil, nil, err
 	}
+
 	public := cred.Key.Public()
 	req.PublicKey = public[:]
 	made, err = CreateLease(ctx, api, req)
@@ -102,6 +116,7 @@ func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLe
 	if err != nil {
 		return nil, err
 	}
+
 	written := path
 	if !wrote {
 		current, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name})
@@ -118,6 +133,7 @@ func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLe
 			}
 		}
 	}
+
 	req.PublicKey = public[:]
 	made, err := CreateLease(ctx, api, req)
 	switch kind := fleet.KindOf(err); {
@@ -140,27 +156,32 @@ func RevokeLease(ctx context.Context, api *client.Client, name string, note func
 	if err != nil {
 		return err
 	}
+
 	// The runs of an expired lease may still be cleaning up, and the approvals of ended logins still count.
-	expired := l.Status == fleet.LeaseExpired && l.Login == nil
-	if !inUse(*l) && l.Login == nil && !expired {
+	isLogin := l.Login != nil
+	expired := l.Status == fleet.LeaseExpired && !isLogin
+	if !inUse(*l) && !isLogin && !expired {
 		note(fmt.Sprintf("nothing to do: lease %s is already %s", name, l.Status))
 		return nil
 	}
+
 	key, err := fleet.ParsePublicKey(l.Key)
 	if err == nil {
-		err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: l.Login != nil}, nil)
+		err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: isLogin}, nil)
 	}
+
 	switch kind := fleet.KindOf(err); {
 	case expired && (kind == fleet.Denied || kind == fleet.NotFound):
 		note(fmt.Sprintf("nothing to do: lease %s is already %s", name, l.Status))
-		return nil
 	case err != nil:
+		return err
 	case expired:
 		note(fmt.Sprintf("revoked lease %s, which had already expired", name))
-	case l.Login != nil:
-		note(fmt.Sprintf("revoked all logins of %s; they can log in again unless you disable their account at provider %s", name, l.Login.Provider))
+	case isLogin:
+		note(fmt.Sprintf("revoked all logins of %s; they can log in again unless you disable their account at provider %s",
+			name, l.Login.Provider))
 	default:
 		note("revoked lease " + name)
 	}
-	return err
+	return nil
 }

@@ -26,7 +26,8 @@ func NotRemoved(ctx context.Context, api *client.Client, names []string, note fu
 func RemoveNodes(ctx context.Context, api *client.Client, nodes []fleet.NodeView) ([]fleet.NodeView, error) {
 	removed := []fleet.NodeView{}
 	for _, n := range nodes {
-		if err := ops.DeregisterManagedInstance.Call(ctx, api, ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}, nil); err != nil {
+		req := ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.InstanceId)}
+		if err := ops.DeregisterManagedInstance.Call(ctx, api, req, nil); err != nil {
 			return removed, err
 		}
 		removed = append(removed, n)
@@ -45,7 +46,10 @@ func RenameNode(ctx context.Context, api *client.Client, host, name string) (_ *
 	if err != nil {
 		return nil, "", err
 	}
-	if was, n.Name = n.Name, name; was != name {
+
+	was = n.Name
+	n.Name = name
+	if was != name {
 		err = ops.RenameNode.Call(ctx, api, fleet.RenameNodeRequest{InstanceId: string(n.InstanceId), Name: name}, nil)
 	}
 	return n, was, err

@@ -58,7 +58,8 @@ func findOperatorRecord(ctx context.Context, api *client.Client, name string) (*
 			return &record, nil
 		}
 	}
-	return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name).WithHint("list them with: fleet operator ls; add one with: fleet operator add")
+	return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name).
+		WithHint("list them with: fleet operator ls; add one with: fleet operator add")
 }
 
 func findOperator(ctx context.Context, api *client.Client, name string) (*fleet.OperatorView, error) {

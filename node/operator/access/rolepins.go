@@ -36,6 +36,7 @@ func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
 	if v = p.found[reference]; v != nil {
 		return v, nil
 	}
+
 	if definition.BuiltIn(reference) {
 		v, err = bind.BuiltInDocument(reference)
 	} else {
@@ -90,12 +91,14 @@ func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet
 	if err != nil {
 		return nil, err
 	}
+
 	var warnings []fleet.Warning
 	declared := map[string]bool{}
 	for i := range role.Rules {
 		r := &role.Rules[i]
 		r.Documents = slices.Clone(r.Documents) // copy, because rules that differ only in labels share this slice
 		warnings = append(warnings, ruleWarnings(name, r)...)
+
 		for j := range r.Documents {
 			one := pinning{Pinner: p, role: name, rule: r, d: &r.Documents[j], refresh: o.Refresh, chosen: chosen}
 			if err := one.run(); err != nil {
@@ -107,17 +110,24 @@ func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet
 			}
 		}
 	}
+
 	for _, parameter := range slices.Sorted(maps.Keys(chosen)) {
 		if !declared[parameter] {
-			return nil, operator.Usagef("no document of the role has the parameter %.64q", parameter).WithHint("%s", available(declared))
+			return nil, operator.Usagef("no document of the role has the parameter %.64q", parameter).
+				WithHint("%s", available(declared))
 		}
 	}
+	return withoutRepeats(warnings), nil
+}
+
+// withoutRepeats keeps the first of equal warnings.
+func withoutRepeats(warnings []fleet.Warning) []fleet.Warning {
 	seen := map[fleet.Warning]bool{}
 	return slices.DeleteFunc(warnings, func(w fleet.Warning) bool {
 		repeated := seen[w]
 		seen[w] = true
 		return repeated
-	}), nil
+	})
 }
 
 func available[V any](parameters map[string]V) string {
@@ -138,6 +148,7 @@ func parseParameters(list []string) (map[string][]string, error) {
 		if err := operator.CheckText(value); err != nil {
 			return nil, operator.Usagef("parameter %.64q: %s", name, err)
 		}
+
 		if restricted && !slices.Contains(values, value) {
 			values = append(values, value)
 		}
@@ -163,16 +174,23 @@ func (p *pinning) warn(remedy, format string, args ...any) {
 	p.warnings = append(p.warnings, fleet.Warning{Message: "role " + p.role + ": " + fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
+// run pins the document, unless it is already pinned, and reviews it.
 func (p *pinning) run() error {
 	d := p.d
-	if d.Parameters = maps.Clone(d.Parameters); p.refresh {
+	d.Parameters = maps.Clone(d.Parameters)
+	if p.refresh {
 		d.SHA256, d.Includes = nil, nil
 	}
 	pinned := len(d.SHA256) > 0
+
 	contents, err := p.versions(d)
-	if kind := fleet.KindOf(err); pinned && len(contents) == 0 && (err == nil || kind == fleet.NotFound || kind == fleet.Denied) {
+	kind := fleet.KindOf(err)
+	unreadable := kind == fleet.NotFound || kind == fleet.Denied
+	outdated := err == nil && len(contents) == 0
+	if pinned && (outdated || unreadable) {
 		if len(p.chosen) > 0 {
-			return operator.Usagef("cannot change the parameters of %s: the role does not pin its current version", d.Name).WithHint("add --refresh")
+			return operator.Usagef("cannot change the parameters of %s: the role does not pin its current version", d.Name).
+				WithHint("add --refresh")
 		}
 		p.warn(refreshAdvice(p.role), "the pinned version of %s is not the current one, or cannot be read; it was not reviewed", d.Name)
 		return nil
@@ -180,6 +198,7 @@ func (p *pinning) run() error {
 	if err != nil {
 		return err
 	}
+
 	d.Name, _ = fleet.CutSelector(d.Name)
 	var parsed []*document.Document
 	p.declared = map[string]document.Parameter{}
@@ -194,16 +213,20 @@ func (p *pinning) run() error {
 			d.SHA256 = append(d.SHA256, fleet.Sum(content).String())
 		}
 	}
+
 	if err := p.setParameters(pinned); err != nil {
 		return err
 	}
 	if !pinned {
 		dropUnusedVersions(d)
 	}
+
 	uses, err := p.inspect(parsed, d.Parameters)
-	if err != nil && !pinned {
-		return fmt.Errorf("document %s: %w", d.Name, err)
-	} else if err != nil {
+	if err != nil {
+		// A new pin needs the digests of the nested documents. An existing one already has them.
+		if !pinned {
+			return fmt.Errorf("document %s: %w", d.Name, err)
+		}
 		p.warn("", "%s was not fully reviewed: %v", d.Name, err)
 	}
 	if !pinned && len(uses.includes) > 0 {
@@ -224,41 +247,64 @@ var byNameOnly = map[string][]string{document.Copy: {"delete", "exclude", "dryRu
 // the extra versions, the holder of an older role could not delegate the new role. The same
 // applies to version 1 of the documents in byNameOnly.
 func dropUnusedVersions(d *fleet.DocumentRule) {
-	if _, version, _ := document.BuiltinFor(d.Name, d.Parameters); byNameOnly[d.Name] != nil && version == "1" {
+	content, version, _ := document.BuiltinFor(d.Name, d.Parameters)
+	if byNameOnly[d.Name] != nil && version == "1" {
 		d.SHA256 = d.SHA256[:1]
 	}
+
 	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
-	if content, _, _ := document.BuiltinFor(d.Name, d.Parameters); len(d.SHA256) > len(patcher.SHA256) && slices.Contains(patcher.SHA256, fleet.Sum(content).String()) {
+	patcherSuffices := slices.Contains(patcher.SHA256, fleet.Sum(content).String())
+	if patcherSuffices && len(d.SHA256) > len(patcher.SHA256) {
 		d.SHA256 = d.SHA256[:len(patcher.SHA256)]
 	}
 }
 
+// setParameters decides which parameters and values the rule allows for the document.
 func (p *pinning) setParameters(pinned bool) error {
 	d := p.d
 	if d.Parameters == nil {
 		d.Parameters = map[string][]string{}
-		patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
-		for name := range p.declared {
-			if slices.Contains(byNameOnly[d.Name], name) {
-				continue
-			}
-			if _, safe := patcher.Parameters[name]; !pinned && !p.refresh && (safe || d.Name != patcher.Name) {
-				d.Parameters[name] = []string{}
-			}
+		if !pinned && !p.refresh {
+			p.allowDeclaredParameters()
 		}
 	}
+
 	for name, values := range p.chosen {
 		if _, ok := p.declared[name]; ok {
 			d.Parameters[name] = values
 		}
 	}
+	return p.checkParameters(pinned)
+}
+
+// allowDeclaredParameters allows any value for the document's parameters, except those that a role
+// must name. For the patch document, it allows only those of the built-in patcher role.
+func (p *pinning) allowDeclaredParameters() {
+	d := p.d
+	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
+	for name := range p.declared {
+		if slices.Contains(byNameOnly[d.Name], name) {
+			continue
+		}
+		if _, safe := patcher.Parameters[name]; safe || d.Name != patcher.Name {
+			d.Parameters[name] = []string{}
+		}
+	}
+}
+
+// checkParameters rejects parameters and values that the document does not accept. A refresh drops
+// the unrestricted parameters that the document no longer has.
+func (p *pinning) checkParameters(pinned bool) error {
+	d := p.d
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
-		parameter, ok := p.declared[name]
-		switch values := d.Parameters[name]; {
-		case ok:
+		parameter, declared := p.declared[name]
+		values := d.Parameters[name]
+		switch {
+		case declared:
 			for _, value := range values {
 				if allowed := parameter.AllowedValues; len(allowed) > 0 && !slices.Contains(allowed, value) {
-					return operator.Usagef("parameter %s of %s cannot be %.80q: the document allows %s", name, d.Name, value, strings.Join(allowed, ", "))
+					return operator.Usagef("parameter %s of %s cannot be %.80q: the document allows %s",
+						name, d.Name, value, strings.Join(allowed, ", "))
 				}
 			}
 		case pinned: // another pinned version may declare it
@@ -302,17 +348,21 @@ func StaleRoles(ctx context.Context, api *client.Client, documents []string, fil
 				p.compare(&d, documents, current)
 			}
 		}
+
 		maps.DeleteFunc(current, func(_ string, allowed bool) bool { return allowed })
-		if len(current) > 0 {
-			remedy := refreshAdvice(role.Name)
-			if file := files[role.Name]; file != "" {
-				remedy = "to allow the current version, review it, update or remove SHA256 (and Includes, if any) in " + file + ", and apply again"
-			}
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, strings.Join(slices.Sorted(maps.Keys(current)), ", ")),
-				Remedy:  remedy,
-			})
+		if len(current) == 0 {
+			continue
 		}
+
+		remedy := refreshAdvice(role.Name)
+		if file := files[role.Name]; file != "" {
+			remedy = "to allow the current version, review it, update or remove SHA256 (and Includes, if any) in " +
+				file + ", and apply again"
+		}
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, joinKeys(current)),
+			Remedy:  remedy,
+		})
 	}
 	return warnings
 }
@@ -324,6 +374,7 @@ func (p *Pinner) compare(d *fleet.DocumentRule, names []string, current map[stri
 			current[d.Name] = current[d.Name] || slices.Contains(d.SHA256, v.SHA256)
 		}
 	}
+
 	for reference, digest := range d.Includes {
 		if name, _ := fleet.CutSelector(document.NameOf(reference)); slices.Contains(names, name) {
 			if content, err := p.carried(reference); err == nil {

@@ -32,49 +32,82 @@ func ruleWarnings(role string, r *fleet.AccessRule) (warnings []fleet.Warning) {
 
 func joinKeys(set map[string]bool) string { return strings.Join(slices.Sorted(maps.Keys(set)), ", ") }
 
+// pathParameters names, for each document that transfers files, the parameter with the path on the host.
+var pathParameters = map[string]string{
+	document.Copy:    "destination",
+	document.Collect: "source",
+}
+
 // review warns about the risks of the document that the current rule allows.
 func (p *pinning) review(u *uses) {
 	const restrict = "restrict the values in the role, or with allowedValues or allowedPattern in the document"
 	name := p.d.Name
+
 	// Do not warn about a script document that is restricted to unprivileged accounts: running
 	// arbitrary scripts is the purpose of such a rule.
-	if len(u.scripts) > 0 && (allowsRoot(p.rule) || !slices.Contains(scriptDocuments, name)) {
+	scriptsIntended := !allowsRoot(p.rule) && slices.Contains(scriptDocuments, name)
+	if len(u.scripts) > 0 && !scriptsIntended {
 		p.warn(restrict, "%s passes any value of %s to a script", name, joinKeys(u.scripts))
 	}
 	if len(u.sources) > 0 {
 		p.warn(restrict, "%s takes what it downloads or runs from any value of %s", name, joinKeys(u.sources))
 	}
-	if path := map[string]string{document.Copy: "destination", document.Collect: "source"}[name]; path != "" && len(p.d.Parameters[path]) == 0 {
+	if path := pathParameters[name]; path != "" && len(p.d.Parameters[path]) == 0 {
 		p.warn("restrict it with --parameter "+path+"=PATH", "%s can access any file as root", name)
 	}
+
 	if u.outside {
-		p.warn("add sha256 or a commit ID to the source, or store the content as a document", "%s uses content from outside the fleet, which the role cannot pin", name)
+		p.warn("add sha256 or a commit ID to the source, or store the content as a document",
+			"%s uses content from outside the fleet, which the role cannot pin", name)
 	}
 	if u.unnamed {
-		p.warn("restrict the parameter that names it to a list of values", "%s uses a document whose name is not known in advance; only pinned ones are allowed", name)
+		p.warn("restrict the parameter that names it to a list of values",
+			"%s uses a document whose name is not known in advance; only pinned ones are allowed", name)
 	}
-	may := policy.OfRules([]fleet.AccessRule{*p.rule})
-	maps.DeleteFunc(u.stored, func(stored string, _ bool) bool {
-		reads := func(name string) bool {
-			return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
-		}
-		return reads(stored) || definition.OtherSpelling(stored) != "" && reads(definition.OtherSpelling(stored))
-	})
-	if len(u.stored) > 0 {
-		p.warn("add their path to the rule, unless another rule of its holders covers it", "%s needs stored parameters outside the rule's paths: %s", name, joinKeys(u.stored))
-	}
+
+	p.reviewStoredParameters(u)
 	if !allowsRoot(p.rule) {
-		if u.canReboot {
-			p.warn("", "a script can reboot the host by exiting with code 194, whatever its account")
-		}
-		if u.actions[document.ActionInventory] {
-			p.warn("", "%s collects inventory as root, whatever the account", name)
-		}
-		if slices.ContainsFunc(slices.Collect(maps.Keys(u.actions)), func(name string) bool { return actions.All[name].RootOnly }) {
-			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", name)
-		}
+		p.reviewUnprivileged(u)
 	}
 	p.reviewParameters()
+}
+
+// reviewStoredParameters warns if the rule cannot read the stored parameters that the document needs.
+// It removes the readable ones from u.
+func (p *pinning) reviewStoredParameters(u *uses) {
+	may := policy.OfRules([]fleet.AccessRule{*p.rule})
+	reads := func(name string) bool {
+		return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
+	}
+	maps.DeleteFunc(u.stored, func(stored string, _ bool) bool {
+		if reads(stored) {
+			return true
+		}
+		other := definition.OtherSpelling(stored)
+		return other != "" && reads(other)
+	})
+
+	if len(u.stored) > 0 {
+		p.warn("add their path to the rule, unless another rule of its holders covers it",
+			"%s needs stored parameters outside the rule's paths: %s", p.d.Name, joinKeys(u.stored))
+	}
+}
+
+// reviewUnprivileged warns about steps that act as root, or need it, in a rule that does not allow root.
+func (p *pinning) reviewUnprivileged(u *uses) {
+	if u.canReboot {
+		p.warn("", "a script can reboot the host by exiting with code 194, whatever its account")
+	}
+	if u.actions[document.ActionInventory] {
+		p.warn("", "%s collects inventory as root, whatever the account", p.d.Name)
+	}
+
+	for action := range u.actions {
+		if actions.All[action].RootOnly {
+			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", p.d.Name)
+			break
+		}
+	}
 }
 
 func (p *pinning) reviewParameters() {

@@ -28,15 +28,19 @@ func NormalizeRole(name string, role *fleet.AccessRole) error {
 	if a := role.Approvers; a != nil {
 		a.From = words(a.From, canonicalApprover)
 	}
-	if d, err := operator.ParseDuration(strings.ToLower(strings.ReplaceAll(role.MaxDuration, " ", ""))); err == nil && d > 0 {
+	duration := strings.ToLower(strings.ReplaceAll(role.MaxDuration, " ", ""))
+	if d, err := operator.ParseDuration(duration); err == nil && d > 0 {
 		role.MaxDuration = policy.FormatDuration(d)
 	}
+
+	// The parser requires pins, which are added later, so validate a copy with placeholder pins.
 	check := fleet.AccessRole{Description: role.Description, Approvers: role.Approvers, RoleTerms: role.RoleTerms}
 	for i := range role.Rules {
 		r := &role.Rules[i]
 		if err := normalizeRule(r); err != nil {
 			return operator.Usagef("rule %d: %v", i+1, err)
 		}
+
 		pinned := *r
 		pinned.Documents = operator.Map(r.Documents, func(d fleet.DocumentRule) fleet.DocumentRule {
 			if len(d.SHA256) == 0 {
@@ -47,6 +51,7 @@ func NormalizeRole(name string, role *fleet.AccessRole) error {
 		})
 		check.Rules = append(check.Rules, pinned)
 	}
+
 	if _, err := policy.Parse(name, policy.Encode(&check)); err != nil {
 		return operator.Usagef("%v", err)
 	}
@@ -64,29 +69,43 @@ func normalizeRule(r *fleet.AccessRule) error {
 			return fmt.Errorf("invalid value %.140q in Operations: %s", word, advice)
 		}
 	}
-	r.Accounts, r.Paths, r.Prefixes = words(r.Accounts, strings.TrimSpace), words(r.Paths, canonicalPath), words(r.Prefixes, canonicalPrefix)
+
+	r.Accounts = words(r.Accounts, strings.TrimSpace)
+	r.Paths = words(r.Paths, canonicalPath)
+	r.Prefixes = words(r.Prefixes, canonicalPrefix)
 	r.Tunnels = words(r.Tunnels, policy.CanonicalTunnel)
+
 	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
 		r.Documents = documentRules(scriptDocuments[:1])
 		// SendCommand no longer implies StartSession once Documents is set, so grant it explicitly.
-		if !slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) }) {
+		if !namesStartSession(r) {
 			r.Operations = append(r.Operations, policy.StartSession)
 		}
 	}
+
 	for i := range r.Documents {
 		d := &r.Documents[i]
-		d.Name, d.SHA256 = canonicalDocument(d.Name), operator.Map(d.SHA256, strings.ToLower)
+		d.Name = canonicalDocument(d.Name)
+		d.SHA256 = operator.Map(d.SHA256, strings.ToLower)
 	}
 	return nil
+}
+
+// namesStartSession reports whether a rule lists StartSession, with or without an account.
+func namesStartSession(r *fleet.AccessRule) bool {
+	return slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) })
 }
 
 // words splits comma lists, and returns the canonical items without duplicates.
 func words(lists []string, canonical func(string) string) (all []string) {
 	seen := map[string]bool{}
 	for _, list := range lists {
-		for word := range strings.SplitSeq(strings.TrimSuffix(strings.TrimSpace(list), ","), ",") {
-			if word = canonical(strings.TrimSpace(word)); !seen[word] {
-				all, seen[word] = append(all, word), true
+		list = strings.TrimSuffix(strings.TrimSpace(list), ",")
+		for word := range strings.SplitSeq(list, ",") {
+			word = canonical(strings.TrimSpace(word))
+			if !seen[word] {
+				seen[word] = true
+				all = append(all, word)
 			}
 		}
 	}
@@ -102,8 +121,9 @@ func canonicalApprover(word string) string {
 }
 
 func canonicalOperation(word string) string {
-	if len(word) > 4 && strings.EqualFold(word[:4], "ssm:") { // as in an IAM policy
-		word = word[4:]
+	const prefix = "ssm:" // as in an IAM policy
+	if len(word) > len(prefix) && strings.EqualFold(word[:len(prefix)], prefix) {
+		word = word[len(prefix):]
 	}
 	if known, err := ParsePermissions([]string{word}); err == nil {
 		return known[0]
@@ -164,6 +184,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		}
 		all = append(all, rules...)
 	}
+
 	// Add the limits that fit no rule to the first one, so that NormalizeRole rejects them with its usual message.
 	if len(all) > 0 {
 		rules, err := unused.narrow(all[0])
@@ -175,6 +196,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		}
 		all = append(rules, all[1:]...)
 	}
+
 	role.Rules = all
 	return nil
 }
@@ -185,30 +207,41 @@ func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
 	}
 	commands := ActsOnHosts(r) && has(policy.SendCommand, policy.CancelCommand, policy.Read)
+
 	if ActsOnHosts(r) {
-		own.Labels, own.Voters, unused.Labels, unused.Voters = l.Labels, l.Voters, nil, false
+		own.Labels = l.Labels
+		own.Voters = l.Voters
+		unused.Labels = nil
+		unused.Voters = false
 	}
 	if has(policy.DefineGrant) {
-		own.Labels, unused.Labels = l.Labels, nil
+		own.Labels = l.Labels
+		unused.Labels = nil
 	}
 	if commands {
-		own.Documents, unused.Documents = l.Documents, nil
+		own.Documents = l.Documents
+		unused.Documents = nil
 	}
 	if commands || has(policy.StartSession, policy.ReplaySession) {
-		own.Accounts, unused.Accounts = l.Accounts, nil
+		own.Accounts = l.Accounts
+		unused.Accounts = nil
 	}
 	if has(policy.SendCommand, policy.Read) || hasScope(r, policy.OnPaths) || len(r.Paths) > 0 {
-		own.Paths, unused.Paths = l.Paths, nil
+		own.Paths = l.Paths
+		unused.Paths = nil
 	}
-	if slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) }) || has(policy.SendCommand) {
-		own.Tunnels, unused.Tunnels = l.Tunnels, nil // a rule that also has other operations is rejected
+	if namesStartSession(r) || has(policy.SendCommand) {
+		own.Tunnels = l.Tunnels // a rule that also has other operations is rejected
+		unused.Tunnels = nil
 	}
 	if hasScope(r, policy.OnNames) {
-		own.Prefixes, unused.Prefixes = l.Prefixes, nil
+		own.Prefixes = l.Prefixes
+		unused.Prefixes = nil
 	}
 	return own
 }
 
+// narrow returns the rules that result from adding all limits to r. It fails if a list exceeds that of r.
 func (l Limits) narrow(r fleet.AccessRule) (_ []fleet.AccessRule, err error) {
 	narrow := func(field string, have *[]string, want []string, covers func(have, want string) bool) {
 		for _, item := range want {
@@ -221,18 +254,24 @@ func (l Limits) narrow(r fleet.AccessRule) (_ []fleet.AccessRule, err error) {
 			*have = want
 		}
 	}
+
 	equal := func(have, want string) bool { return have == want }
+	coversPath := func(have, want string) bool { return have == "/" || fleet.Covers(have, want) }
+	coversPrefix := func(have, want string) bool { return strings.HasPrefix(want, have) }
+
 	narrow("Accounts", &r.Accounts, words(l.Accounts, strings.TrimSpace), equal)
-	narrow("Paths", &r.Paths, words(l.Paths, canonicalPath), func(have, want string) bool { return have == "/" || fleet.Covers(have, want) })
-	narrow("Prefixes", &r.Prefixes, words(l.Prefixes, canonicalPrefix), func(have, want string) bool { return strings.HasPrefix(want, have) })
+	narrow("Paths", &r.Paths, words(l.Paths, canonicalPath), coversPath)
+	narrow("Prefixes", &r.Prefixes, words(l.Prefixes, canonicalPrefix), coversPrefix)
 	narrow("Tunnels", &r.Tunnels, words(l.Tunnels, policy.CanonicalTunnel), equal)
 	names := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
 	narrow("Documents", &names, words(l.Documents, canonicalDocument), equal)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(r.Documents) > 0 { // keep their pins and parameters
-		r.Documents = slices.DeleteFunc(slices.Clone(r.Documents), func(d fleet.DocumentRule) bool { return !slices.Contains(names, d.Name) })
+		unwanted := func(d fleet.DocumentRule) bool { return !slices.Contains(names, d.Name) }
+		r.Documents = slices.DeleteFunc(slices.Clone(r.Documents), unwanted)
 	} else {
 		r.Documents = documentRules(names)
 	}

@@ -35,7 +35,9 @@ func DecodeRole(v *fleet.DefinitionView) (*Role, error) {
 }
 
 func builtInRole(name string) (*Role, error) {
-	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(policy.Encode(policy.BuiltIn(name)))}) // encode and decode to get a deep copy
+	// Encode and decode the role to get a deep copy.
+	content := policy.Encode(policy.BuiltIn(name))
+	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(content)})
 	if err == nil {
 		role.BuiltIn = true
 	}
@@ -101,6 +103,7 @@ func FindRole(ctx context.Context, api *client.Client, reference string) (*Role,
 	if name := strings.ToLower(reference); policy.BuiltIn(name) != nil {
 		return builtInRole(name)
 	}
+
 	name, _ := fleet.CutSelector(reference)
 	if err := requireRoles(ctx, api, name); err != nil {
 		return nil, err
@@ -123,7 +126,8 @@ func ReadRole(name string, content []byte) (*fleet.AccessRole, error) {
 
 // PutRole stores a pinned role, unless it is unchanged. If ifVersion is set, it must be
 // the newest version.
-func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole, ifVersion *uint32) (none definitions.PutResult, _ error) {
+func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole,
+	ifVersion *uint32) (none definitions.PutResult, _ error) {
 	content := policy.Encode(role)
 	if _, err := policy.Parse(name, content); err != nil {
 		return none, err
@@ -131,7 +135,9 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 	if err := requireRoles(ctx, api, name); err != nil {
 		return none, err
 	}
-	done, err := definitions.Put(ctx, api, fleet.RoleType, []client.Change{definitions.NewVersion(name, content, nil)}, ifVersion)
+
+	changes := []client.Change{definitions.NewVersion(name, content, nil)}
+	done, err := definitions.Put(ctx, api, fleet.RoleType, changes, ifVersion)
 	if err != nil {
 		return none, err
 	}
@@ -165,6 +171,7 @@ func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, 
 	if err != nil {
 		return nil, err
 	}
+
 	holders := map[string][]string{}
 	for _, o := range all.Operators {
 		for _, role := range o.Roles {
@@ -209,14 +216,18 @@ func Reaches(ctx context.Context, api *client.Client, rules []fleet.AccessRule) 
 	if err != nil {
 		return nil, err
 	}
+
 	return operator.Map(rules, func(r fleet.AccessRule) (reach Reach) {
 		selector := fleet.Reader{Labels: r.Labels}
+		excludesVoters := len(r.Labels) > 0 && !r.Voters
 		for i := range nodes {
-			switch n := &nodes[i]; {
-			case !selector.Is(n.Labels):
-			case n.Role == fleet.RoleNameVoter && len(r.Labels) > 0 && !r.Voters:
+			n := &nodes[i]
+			if !selector.Is(n.Labels) {
+				continue
+			}
+			if excludesVoters && n.Role == fleet.RoleNameVoter {
 				reach.ExcludedVoters = append(reach.ExcludedVoters, n.Name)
-			default:
+			} else {
 				reach.Hosts++
 			}
 		}

@@ -27,6 +27,9 @@ const (
 // maxVariants limits the combinations of parameter values that are tried for one document.
 const maxVariants = 1000
 
+// maxExhaustive is the most combinations of one step that are all tried.
+const maxExhaustive = 64
+
 var (
 	placeholder = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`\{\{\s*(?:([a-zA-Z0-9]+)|ssm(?:-secure)?:([a-zA-Z0-9_./-]+)[a-zA-Z0-9_.:-]*)\s*\}\}`)
@@ -53,13 +56,19 @@ type uses struct {
 // inspect follows the steps of each version of a document. The result is partial after an error.
 func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]string) (*uses, error) {
 	u := &uses{
-		pinner: p, includes: map[string]string{}, actions: map[string]bool{}, stored: map[string]bool{},
-		scripts: map[string]bool{}, sources: map[string]bool{},
+		pinner:   p,
+		includes: map[string]string{},
+		actions:  map[string]bool{},
+		stored:   map[string]bool{},
+		scripts:  map[string]bool{},
+		sources:  map[string]bool{},
 	}
+
 	for _, d := range versions {
 		given := maps.Clone(allowed)
 		for name, values := range allowed {
 			if len(values) == 0 {
+				// An unrestricted parameter can get any value, or keep its default.
 				given[name] = []string{freeMark + name + "_"}
 				if parameter := d.Parameters[name]; parameter.Default != nil {
 					given[name] = append(given[name], u.withoutStored(parameter.DefaultText()))
@@ -91,6 +100,7 @@ func (u *uses) possible(p *document.Parameter, given []string) (values []string)
 	if len(given) == 0 {
 		return []string{u.withoutStored(p.DefaultText())}
 	}
+
 	for _, value := range given {
 		switch {
 		case !strings.Contains(value, unknownMark):
@@ -113,28 +123,34 @@ func restricts(pattern string) bool {
 	return pattern != "" && !matches
 }
 
+// walk records what the steps of a document use, given the possible values of its parameters.
 func (u *uses) walk(d *document.Document, given map[string][]string, depth int) error {
 	if depth > document.MaxNesting {
 		return fleet.Errorf(fleet.Invalid, "documents are nested more than %d levels deep", document.MaxNesting)
 	}
+
 	values := map[string][]string{}
 	for name, p := range d.Parameters {
 		values[name] = u.possible(&p, given[name])
 	}
+
 	for _, s := range d.Steps {
 		u.actions[s.Action] = true
 		s.Inputs, _ = mapStrings(s.Inputs, u.withoutStored).(map[string]any)
 		switch s.Action {
 		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
-			err := u.eachVariant(s, values, referenced(s.Inputs, values), func(s *document.Step) error { return u.follow(s, depth) })
-			if err != nil {
+			follow := func(s *document.Step) error { return u.follow(s, depth) }
+			if err := u.eachVariant(s, values, referenced(s.Inputs, values), follow); err != nil {
 				return err
 			}
 		case definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3:
 			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
-			mark(u.sources, values, s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
+			mark(u.sources, values,
+				s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
 		default:
-			u.canReboot = u.canReboot || s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript"
+			if s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript" {
+				u.canReboot = true
+			}
 			mark(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
 		}
 	}
@@ -198,33 +214,37 @@ func markIn(set map[string]bool, text string) {
 func (u *uses) eachVariant(s document.Step, values map[string][]string, names []string, visit func(*document.Step) error) error {
 	total, longest := 1, 1
 	for _, name := range names {
-		total, longest = min(total*len(values[name]), maxVariants), max(longest, len(values[name]))
+		total = min(total*len(values[name]), maxVariants)
+		longest = max(longest, len(values[name]))
 	}
+
 	// With many combinations, each value is tried once instead.
-	exhaustive := total <= 64
+	exhaustive := total <= maxExhaustive
 	if !exhaustive {
 		total = longest
 	}
+
 	for n := range total {
-		if u.variants++; u.variants > maxVariants {
+		u.variants++
+		if u.variants > maxVariants {
 			return fleet.Errorf(fleet.TooLarge, "its nested steps have more than %d combinations of parameter values", maxVariants).
 				WithHint("restrict its parameters in the role")
 		}
-		chosen, rest := map[string]string{}, n
+
+		// To try all combinations, read n as a mixed-radix number with one digit per parameter.
+		chosen := map[string]string{}
+		rest := n
 		for _, name := range names {
-			if chosen[name] = values[name][rest%len(values[name])]; exhaustive {
-				rest /= len(values[name])
+			options := values[name]
+			chosen[name] = options[rest%len(options)]
+			if exhaustive {
+				rest /= len(options)
 			}
 		}
+
 		variant := s
-		variant.Inputs, _ = mapStrings(s.Inputs, func(text string) string {
-			return placeholder().ReplaceAllStringFunc(text, func(match string) string {
-				if value, ok := chosen[placeholder().FindStringSubmatch(match)[1]]; ok {
-					return value
-				}
-				return match
-			})
-		}).(map[string]any)
+		inputs := mapStrings(s.Inputs, func(text string) string { return substitute(text, chosen) })
+		variant.Inputs, _ = inputs.(map[string]any)
 		if err := visit(&variant); err != nil {
 			return err
 		}
@@ -232,10 +252,22 @@ func (u *uses) eachVariant(s document.Step, values map[string][]string, names []
 	return nil
 }
 
+// substitute replaces each {{ NAME }} in text that has a value.
+func substitute(text string, values map[string]string) string {
+	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
+		name := placeholder().FindStringSubmatch(match)[1]
+		if value, ok := values[name]; ok {
+			return value
+		}
+		return match
+	})
+}
+
 // follow records what a step downloads or runs.
 func (u *uses) follow(s *document.Step, depth int) error {
 	origin := fmt.Sprint(s.Inputs["sourceType"], " ", s.Inputs["sourceInfo"], " ", s.Inputs["documentType"], " ", s.Inputs["documentPath"])
 	markIn(u.sources, origin)
+
 	name, parameters := u.locate(s)
 	if name == "" {
 		return nil
@@ -244,13 +276,16 @@ func (u *uses) follow(s *document.Step, depth int) error {
 		u.unnamed = true
 		return nil
 	}
+
 	content, err := u.pinner.carried(name)
 	if err != nil {
 		return fmt.Errorf("step %s: %w", s.Name, err)
 	}
-	if u.includes[name] = fleet.Sum(content).String(); parameters == nil {
-		return nil
+	u.includes[name] = fleet.Sum(content).String()
+	if parameters == nil {
+		return nil // the document is downloaded, but not run
 	}
+
 	inner, err := document.Parse(content)
 	if err != nil {
 		return fmt.Errorf("step %s: %w", s.Name, err)
@@ -261,18 +296,31 @@ func (u *uses) follow(s *document.Step, depth int) error {
 // locate returns the name of the stored document that a step uses, if any, and the parameters
 // that the step passes to it. parameters is nil if the step only downloads the document.
 func (u *uses) locate(s *document.Step) (name string, parameters map[string][]string) {
-	credential := func(_, name string) ([]byte, error) { return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil }
+	// Record each credential as a stored parameter instead of reading it.
+	credential := func(_, name string) ([]byte, error) {
+		return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil
+	}
+
 	if s.Action != document.ActionDocument {
 		source, err := s.Download(credential)
-		if err != nil || !source.Carried() {
-			u.outside = u.outside || err != nil && !strings.EqualFold(source.Type, "SSMDocument") ||
-				err == nil && source.Info["sha256"] == "" && (source.Git == nil || source.Git.Commit == "")
+		if err != nil {
+			if !strings.EqualFold(source.Type, "SSMDocument") {
+				u.outside = true
+			}
+			return "", nil
+		}
+		if !source.Carried() {
+			hasCommit := source.Git != nil && source.Git.Commit != ""
+			if source.Info["sha256"] == "" && !hasCommit {
+				u.outside = true
+			}
 			return "", nil
 		}
 		if s.Action != document.ActionRemoteDocument {
 			return source.Info["name"], nil
 		}
 	}
+
 	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
 	inner, err := s.Document(credential)
 	if err != nil {
@@ -280,8 +328,8 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 	}
 	if inner.Local {
 		markIn(u.scripts, fmt.Sprint(inner.Parameters))
-		path := inner.Path
-		u.outside = u.outside || strings.HasPrefix(path, "/") || strings.Contains(path, `:\`)
+		absolute := strings.HasPrefix(inner.Path, "/") || strings.Contains(inner.Path, `:\`)
+		u.outside = u.outside || absolute
 		return "", nil
 	}
 	return inner.Path, inner.Parameters

@@ -55,7 +55,8 @@ func FullActivationID(ctx context.Context, api *client.Client, short string) (st
 		}
 	}
 	if len(matches) == 0 {
-		return "", fleet.Errorf(fleet.Invalid, "no activation has an ID that starts with %s", short).WithHint("list them with: fleet activation ls")
+		return "", fleet.Errorf(fleet.Invalid, "no activation has an ID that starts with %s", short).
+			WithHint("list them with: fleet activation ls")
 	}
 	return onlyID(short, matches)
 }

@@ -25,16 +25,24 @@ func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.O
 	}
 
 	for _, r := range roles {
-		if r.MaxDuration == "" || r.Approvers != nil || role != "" && r.Name != role {
+		if role != "" && r.Name != role {
 			continue
 		}
+		if r.MaxDuration == "" || r.Approvers != nil {
+			continue
+		}
+
 		all, _ := Operators(ctx, api)
 		for _, o := range all.Operators {
+			if name != "" && o.Name != name {
+				continue
+			}
 			outlasts := o.Until == 0 || time.Until(time.Unix(0, o.Until.Nanos())) > policy.MaxDuration(r.RoleTerms)
-			if !o.Service && outlasts && slices.Contains(o.Roles, r.Name) && (name == "" || o.Name == name) {
+			if !o.Service && outlasts && slices.Contains(o.Roles, r.Name) {
 				warnings = append(warnings, fleet.Warning{
-					Message: fmt.Sprintf("role %s limits leases and logins to %s, but not the key of operator %s", r.Name, r.MaxDuration, o.Name),
-					Remedy:  "give the role approvers, or issue a lease instead: fleet lease create",
+					Message: fmt.Sprintf("role %s limits leases and logins to %s, but not the key of operator %s",
+						r.Name, r.MaxDuration, o.Name),
+					Remedy: "give the role approvers, or issue a lease instead: fleet lease create",
 				})
 			}
 		}
@@ -48,21 +56,30 @@ func DroppedLimits(name string, before, after *fleet.AccessRole) (warnings []fle
 		return slices.ContainsFunc(role.Rules, func(rule fleet.AccessRule) bool { return len(rule.Tunnels) > 0 })
 	}
 	grants := func(role *fleet.AccessRole) []policy.Grant {
-		return policy.Of(&fleet.Operator{Roles: []string{name}, Held: []fleet.HeldRole{{Name: name, Rules: role.Rules}}}).Grants()
+		holder := &fleet.Operator{Roles: []string{name}, Held: []fleet.HeldRole{{Name: name, Rules: role.Rules}}}
+		return policy.Of(holder).Grants()
 	}
 	limitsAccounts := func(role *fleet.AccessRole) bool {
 		all := grants(role)
-		return len(all) > 0 && !slices.ContainsFunc(all, func(g policy.Grant) bool { return len(g.Accounts) == 0 || slices.Contains(g.Accounts, "root") })
+		asRoot := func(g policy.Grant) bool { return len(g.Accounts) == 0 || slices.Contains(g.Accounts, "root") }
+		return len(all) > 0 && !slices.ContainsFunc(all, asRoot)
 	}
-	warn := func(dropped bool, what string) {
-		if dropped {
-			warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("role %s: this change removes %s", name, what)})
-		}
+	warn := func(what string) {
+		warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("role %s: this change removes %s", name, what)})
 	}
-	warn(before.MaxDuration != "" && after.MaxDuration == "", "its maximum duration of "+before.MaxDuration)
-	warn(before.KillAtExpiry && !after.KillAtExpiry, "KillAtExpiry")
-	warn(limitsTunnels(before) && !limitsTunnels(after), "its limit to tunnels")
-	warn(limitsAccounts(before) && !limitsAccounts(after) && len(grants(after)) > 0, "its limit to some accounts, so it allows root")
+
+	if before.MaxDuration != "" && after.MaxDuration == "" {
+		warn("its maximum duration of " + before.MaxDuration)
+	}
+	if before.KillAtExpiry && !after.KillAtExpiry {
+		warn("KillAtExpiry")
+	}
+	if limitsTunnels(before) && !limitsTunnels(after) {
+		warn("its limit to tunnels")
+	}
+	if limitsAccounts(before) && !limitsAccounts(after) && len(grants(after)) > 0 {
+		warn("its limit to some accounts, so it allows root")
+	}
 	return warnings
 }
 
@@ -73,12 +90,17 @@ const unknownLength = time.Hour
 // the name of a runbook, it judges by earlier runs. It is best effort.
 func Outlives(ctx context.Context, api *client.Client, runbook string, now time.Time) []fleet.Warning {
 	var who fleet.GetCallerIdentityResult
-	if ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who) != nil || who.Until == 0 {
+	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
+	if err != nil || who.Until == 0 {
 		return nil
 	}
-	need, what, remedy := unknownLength, "the rollout starts no further hosts", "use a window that a service account owns: fleet window put NAME --owner SERVICE-ACCOUNT"
+
+	need := unknownLength
+	what := "the rollout starts no further hosts"
+	remedy := "use a window that a service account owns: fleet window put NAME --owner SERVICE-ACCOUNT"
 	if runbook != "" {
-		what, remedy = "the run stops and cleans up", "let a service account own the runbook: fleet runbook put "+runbook+" --owner SERVICE-ACCOUNT"
+		what = "the run stops and cleans up"
+		remedy = "let a service account own the runbook: fleet runbook put " + runbook + " --owner SERVICE-ACCOUNT"
 		if policy.KillsAtExpiry(&fleet.Operator{Held: who.Roles}) {
 			what = "the run stops without its cleanup steps"
 		}
@@ -86,18 +108,23 @@ func Outlives(ctx context.Context, api *client.Client, runbook string, now time.
 			need = 2*longest + time.Minute
 		}
 	}
+
 	left := time.Unix(0, who.Until.Nanos()).Sub(now)
 	if left > need {
 		return nil
 	}
+
 	if who.Login != nil {
 		remedy = "log in again before then (fleet login --sso), or " + remedy
 	}
-	return []fleet.Warning{{Message: fmt.Sprintf("your access expires in %s; if it has not finished by then, %s", operator.Duration(left), what), Remedy: remedy}}
+	message := fmt.Sprintf("your access expires in %s; if it has not finished by then, %s", operator.Duration(left), what)
+	return []fleet.Warning{{Message: message, Remedy: remedy}}
 }
 
+// longestRun returns the duration of a runbook's longest recent successful run. It is 0 only if there is none.
 func longestRun(ctx context.Context, api *client.Client, runbook string) (longest time.Duration) {
-	runs, _ := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, Name: runbook}, 20)
+	const recentRuns = 20
+	runs, _ := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, Name: runbook}, recentRuns)
 	for i := range runs {
 		if r := &runs[i]; r.Status == fleet.ExecutionSuccess {
 			longest = max(longest, time.Duration(r.Ended.Nanos()-r.Started.Nanos()), 1)
@@ -110,5 +137,6 @@ func longestRun(ctx context.Context, api *client.Client, runbook string) (longes
 func OwnRuns(ctx context.Context, api *client.Client) ([]fleet.Dependent, error) {
 	var found fleet.DescribeDependentsResult
 	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{}, &found)
-	return slices.DeleteFunc(found.Dependents, func(d fleet.Dependent) bool { return d.Type != typeRun && d.Type != "rollout" }), err
+	isOther := func(d fleet.Dependent) bool { return d.Type != typeRun && d.Type != "rollout" }
+	return slices.DeleteFunc(found.Dependents, isOther), err
 }

@@ -16,21 +16,26 @@ import (
 // Who lists all access to some hosts, or to all if ids is empty, by host name. An empty account matches all.
 func Who(ctx context.Context, api *client.Client, ids []string, account string) ([]fleet.HostAccess, error) {
 	const perRequest = 1000
-	all, batches := []fleet.HostAccess{}, slices.Collect(slices.Chunk(ids, perRequest))
+	batches := slices.Collect(slices.Chunk(ids, perRequest))
 	if len(ids) == 0 {
 		batches = [][]string{nil}
 	}
+
+	all := []fleet.HostAccess{}
 	for _, batch := range batches {
 		req := fleet.DescribeHostAccessRequest{Nodes: batch, Account: account}
 		rows, err := operator.List(ctx, api, ops.DescribeHostAccess, &req, &req.NextToken,
 			func(p *fleet.DescribeHostAccessResult) ([]fleet.HostAccess, string) { return p.Access, p.NextToken })
 		if fleet.UnknownOperation.In(err) {
-			return nil, fleet.Errorf(fleet.Unavailable, "the voters cannot list access yet").WithHint("upgrade them: fleet upgrade --help")
-		} else if err != nil {
+			return nil, fleet.Errorf(fleet.Unavailable, "the voters cannot list access yet").
+				WithHint("upgrade them: fleet upgrade --help")
+		}
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, rows...)
 	}
+
 	slices.SortStableFunc(all, func(a, b fleet.HostAccess) int { return cmp.Compare(a.Host, b.Host) })
 	return all, nil
 }
@@ -42,11 +47,14 @@ func AccountsText(a *fleet.HostAccess) string { return cmp.Or(strings.Join(a.Acc
 func WhoRecords(all []fleet.HostAccess) [][]string {
 	records := [][]string{{"host", "id", "who", "kind", "accounts", "allows", "via", "role", "lease", "how", "until"}}
 	for i := range all {
-		a, until := &all[i], ""
+		a := &all[i]
+		until := ""
 		if a.Until != 0 {
 			until = time.Unix(0, a.Until.Nanos()).UTC().Format(time.RFC3339)
 		}
-		records = append(records, []string{a.Host, string(a.InstanceId), a.Who, a.Kind, AccountsText(a), a.Allows, a.Via, a.Role, string(a.Lease), a.How, until})
+		records = append(records, []string{
+			a.Host, string(a.InstanceId), a.Who, a.Kind, AccountsText(a), a.Allows, a.Via, a.Role, string(a.Lease), a.How, until,
+		})
 	}
 	return records
 }
