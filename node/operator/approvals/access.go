@@ -27,7 +27,11 @@ func RequestAccess(ctx context.Context, api *client.Client, role, reason string,
 		return "", err
 	}
 	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
-		Action: fleet.SignalStart, Type: fleet.AccessType, Role: role, Comment: reason, Content: string(content),
+		Action:  fleet.SignalStart,
+		Type:    fleet.AccessType,
+		Role:    role,
+		Comment: reason,
+		Content: string(content),
 	})
 }
 
@@ -40,16 +44,26 @@ func Withdraw(ctx context.Context, api *client.Client, id string) error {
 // Own returns the caller's requests to use a role, newest first. They include requests for a
 // lease, rollouts and runbook runs.
 func Own(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, error) {
-	all, me := []fleet.ExecutionView{}, api.Operator()
-	for _, req := range []fleet.DescribeExecutionsRequest{
-		{Type: fleet.AccessType, Name: string(me)}, {Type: fleet.RolloutType, Name: string(me)}, {Type: fleet.RunbookType, TopLevel: true},
-	} {
+	me := api.Operator()
+	queries := []fleet.DescribeExecutionsRequest{
+		{Type: fleet.AccessType, Name: string(me)},
+		{Type: fleet.RolloutType, Name: string(me)},
+		{Type: fleet.RunbookType, TopLevel: true},
+	}
+
+	all := []fleet.ExecutionView{}
+	for _, req := range queries {
 		found, err := api.Executions(ctx, req, 0)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, slices.DeleteFunc(found, func(v fleet.ExecutionView) bool { return v.Role == "" || v.StartedBy != me })...)
+		for _, v := range found {
+			if v.Role != "" && v.StartedBy == me {
+				all = append(all, v)
+			}
+		}
 	}
+
 	slices.SortStableFunc(all, func(a, b fleet.ExecutionView) int { return cmp.Compare(b.Due, a.Due) })
 	return all, nil
 }
@@ -78,14 +92,28 @@ func newCredential(api *client.Client, role string) (identity.Credential, error)
 		return identity.Credential{}, err
 	}
 	return identity.Credential{
-		Fleet: api.Fleet(), Name: api.FleetName(), Operator: leaseName(api.Operator(), role, key.Public()), Key: key,
-		Addresses: credentials.MergeAddresses(api.Quorum(), nil), TrustFloor: api.TrustFloor(),
+		Fleet:      api.Fleet(),
+		Name:       api.FleetName(),
+		Operator:   leaseName(api.Operator(), role, key.Public()),
+		Key:        key,
+		Addresses:  credentials.MergeAddresses(api.Quorum(), nil),
+		TrustFloor: api.TrustFloor(),
 	}, nil
 }
 
 func requestFor(ctx context.Context, api *client.Client, t Terms, cred identity.Credential) (string, error) {
 	public := cred.Key.Public()
-	return RequestAccess(ctx, api, t.Role, t.Reason, fleet.AccessRequest{Name: string(cred.Operator), PublicKey: public[:], Seconds: int64(t.Duration / time.Second)})
+	return RequestAccess(ctx, api, t.Role, t.Reason, fleet.AccessRequest{
+		Name:      string(cred.Operator),
+		PublicKey: public[:],
+		Seconds:   int64(t.Duration / time.Second),
+	})
+}
+
+// certainlyFailed reports whether a request was not made. After an unknown outcome or an
+// interruption it may exist, so its key must be kept.
+func certainlyFailed(ctx context.Context, err error) bool {
+	return err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil
 }
 
 // RequestAccessFile saves a new credential at path, then requests its lease. If path holds the
@@ -105,15 +133,17 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 			return "", "", err
 		}
 	}
+
 	cred, err := newCredential(api, t.Role)
-	if err == nil {
-		err = identity.SaveCredential(path, cred)
-	}
 	if err != nil {
 		return "", "", err
 	}
+	if err := identity.SaveCredential(path, cred); err != nil {
+		return "", "", err
+	}
+
 	id, err = requestFor(ctx, api, t, cred)
-	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // keep the key if the outcome is unknown: the request may exist
+	if certainlyFailed(ctx, err) {
 		err = errors.Join(err, os.Remove(path))
 	}
 	return id, cred.Operator, err
@@ -130,9 +160,12 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 		return "", err
 	}
 	var id, remedy string
-	if i := slices.IndexFunc(own, func(v fleet.ExecutionView) bool { return v.Lease == string(lease) && !v.Status.Final() }); i >= 0 {
-		id, remedy = own[i].ExecutionId, fmt.Sprintf("fleet access withdraw %.8s", own[i].ExecutionId)
+	isPending := func(v fleet.ExecutionView) bool { return v.Lease == string(lease) && !v.Status.Final() }
+	if i := slices.IndexFunc(own, isPending); i >= 0 {
+		id = own[i].ExecutionId
+		remedy = fmt.Sprintf("fleet access withdraw %.8s", id)
 	}
+
 	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: string(lease)})
 	if err != nil {
 		return "", err
@@ -140,14 +173,19 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 	if len(leases) > 0 && leases[0].Status == fleet.LeaseSuspended {
 		return "", nil
 	}
+
 	var duration, shortfall time.Duration
 	if len(leases) > 0 {
-		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20) // its end is a whole second, chosen before it was committed
-		id, remedy = leases[0].Request, "fleet lease rm "+string(lease)
+		id = leases[0].Request
+		remedy = "fleet lease rm " + string(lease)
+
+		// A lease can be shorter than requested: its end is a whole second, chosen before it was committed.
+		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20)
 		duration = time.Duration(leases[0].Until.Nanos() - leases[0].Created.Nanos())
 	} else if id == "" {
 		return "", nil
 	}
+
 	r, err := Get(ctx, api, id)
 	if err != nil && fleet.KindOf(err) != fleet.NotFound {
 		return "", err
@@ -156,9 +194,13 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 		if r.Subject != nil && r.Subject.Lease != nil {
 			duration = time.Duration(r.Subject.Lease.Seconds) * time.Second
 		}
+
 		// A request that the voters have not started yet shows neither its reason nor its duration.
-		a := r.Execution.Approval
-		if (a == nil || a.Message == t.Reason) && (duration == 0 || duration < t.Duration+time.Second && duration >= t.Duration-shortfall) {
+		approval := r.Execution.Approval
+		sameReason := approval == nil || approval.Message == t.Reason
+		inRange := duration >= t.Duration-shortfall && duration < t.Duration+time.Second
+		sameDuration := duration == 0 || inRange
+		if sameReason && sameDuration {
 			return id, nil
 		}
 	}

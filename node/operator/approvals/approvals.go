@@ -35,8 +35,13 @@ func Answered(ctx context.Context, api *client.Client, limit int) (all []fleet.E
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, slices.DeleteFunc(found, func(v fleet.ExecutionView) bool { return v.Approval == nil || v.Approval.Waiting })...)
+		for _, v := range found {
+			if v.Approval != nil && !v.Approval.Waiting {
+				all = append(all, v)
+			}
+		}
 	}
+
 	slices.SortStableFunc(all, func(a, b fleet.ExecutionView) int { return cmp.Compare(b.Due, a.Due) })
 	return all, nil
 }
@@ -45,22 +50,38 @@ func Answered(ctx context.Context, api *client.Client, limit int) (all []fleet.E
 // ancestor's ID, or a prefix of it.
 func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.ExecutionView, error) {
 	all, err := Pending(ctx, api)
-	parentOf := func(v *fleet.ExecutionView) string { return cmp.Or(v.Run, &fleet.RunView{}).Parent }
-	parents := map[string]string{}
-	return slices.DeleteFunc(all, func(v fleet.ExecutionView) bool {
-		for at, depth := parentOf(&v), 0; at != "" && depth <= runbook.MaxNesting; at, depth = parents[at], depth+1 {
-			if strings.HasPrefix(at, strings.ToLower(strings.TrimSpace(id))) {
-				return false
-			}
-			if _, known := parents[at]; !known {
-				parents[at] = "" // stays empty if the approver may not read this run
-				if r, err := Get(ctx, api, at); err == nil {
-					parents[at] = parentOf(&r.Execution)
-				}
+	prefix := strings.ToLower(strings.TrimSpace(id))
+
+	parents := map[string]string{} // cached, because runs share ancestors
+	lookUpParent := func(run string) string {
+		if _, known := parents[run]; !known {
+			parents[run] = "" // stays empty if the approver may not read this run
+			if r, err := Get(ctx, api, run); err == nil {
+				parents[run] = parentOf(&r.Execution)
 			}
 		}
+		return parents[run]
+	}
+
+	unrelated := func(v fleet.ExecutionView) bool {
+		ancestor := parentOf(&v)
+		for depth := 0; ancestor != "" && depth <= runbook.MaxNesting; depth++ {
+			if strings.HasPrefix(ancestor, prefix) {
+				return false
+			}
+			ancestor = lookUpParent(ancestor)
+		}
 		return true
-	}), err
+	}
+	return slices.DeleteFunc(all, unrelated), err
+}
+
+// parentOf returns the ID of the run that started an execution, or "".
+func parentOf(v *fleet.ExecutionView) string {
+	if v.Run == nil {
+		return ""
+	}
+	return v.Run.Parent
 }
 
 // Request is an execution with what its approvers are asked to permit.
@@ -78,9 +99,12 @@ var idPrefix = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f-]*)?$`)
 // Get returns the request of the execution whose ID is id, or starts with it.
 func Get(ctx context.Context, api *client.Client, id string) (*Request, error) {
 	const hint = "list pending requests with: fleet approve"
-	if id = strings.ToLower(strings.TrimSpace(id)); !idPrefix.MatchString(id) {
+	id = strings.ToLower(strings.TrimSpace(id))
+	if !idPrefix.MatchString(id) {
 		return nil, operator.Usagef("invalid request ID %q: expected an ID, or at least its first 8 characters", id).WithHint(hint)
 	}
+
+	// Two results are enough to detect an ambiguous prefix.
 	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 2)
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound, err == nil && len(found) == 0:
@@ -88,7 +112,8 @@ func Get(ctx context.Context, api *client.Client, id string) (*Request, error) {
 	case err != nil:
 		return nil, err
 	case len(found) > 1:
-		return nil, fleet.Errorf(fleet.Invalid, "several IDs start with %s", id).WithHint("list the full IDs with: fleet approve -o name")
+		return nil, fleet.Errorf(fleet.Invalid, "several IDs start with %s", id).
+			WithHint("list the full IDs with: fleet approve -o name")
 	case !strings.HasPrefix(found[0].ExecutionId, id):
 		return nil, fleet.Errorf(fleet.Invalid, "the voter returned %s instead of request %s", found[0].ExecutionId, id)
 	}
@@ -101,6 +126,7 @@ func parse(view fleet.ExecutionView) (*Request, error) {
 	if a == nil || !a.Waiting || a.Subject == "" {
 		return r, nil
 	}
+
 	// Reject unknown fields: the user would approve them without having seen them.
 	subject := new(fleet.Subject)
 	if err := wire.StrictJSON([]byte(a.Subject), subject); err != nil {
@@ -110,20 +136,33 @@ func parse(view fleet.ExecutionView) (*Request, error) {
 	if subject.Execution != view.ExecutionId || subject.Step != a.Step {
 		return nil, fleet.Errorf(fleet.Invalid, "the voter returned the subject of another request or step for %s", view.ExecutionId)
 	}
-	r.Subject, r.Digest = subject, fleet.Sum([]byte(a.Subject)).String()
+
+	r.Subject = subject
+	r.Digest = fleet.Sum([]byte(a.Subject)).String()
 	return r, nil
 }
 
 // Approve approves the subject that digest identifies. id is the full execution ID, and step
 // is the step number from the subject.
 func Approve(ctx context.Context, api *client.Client, id string, step int, digest, comment string) error {
-	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalApprove, ExecutionId: id, Step: step, SHA256: digest, Comment: comment})
+	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{
+		Action:      fleet.SignalApprove,
+		ExecutionId: id,
+		Step:        step,
+		SHA256:      digest,
+		Comment:     comment,
+	})
 	return err
 }
 
 // Deny rejects a request. One denial is final.
 func Deny(ctx context.Context, api *client.Client, id string, step int, comment string) error {
-	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalDeny, ExecutionId: id, Step: step, Comment: comment})
+	_, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{
+		Action:      fleet.SignalDeny,
+		ExecutionId: id,
+		Step:        step,
+		Comment:     comment,
+	})
 	return err
 }
 
@@ -171,10 +210,12 @@ func Command(ctx context.Context, api *client.Client, id string) (fleet.CommandI
 }
 
 // waitFor returns an execution once it has ended or done accepts it.
-func waitFor(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error), done func(*fleet.ExecutionView) bool) (*fleet.ExecutionView, error) {
+func waitFor(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error),
+	done func(*fleet.ExecutionView) bool) (*fleet.ExecutionView, error) {
 	var accepted *fleet.ExecutionView
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	ended, err := executions.Wait(ctx, api, id, func(v *fleet.ExecutionView, err error) {
 		if v != nil && done(v) {
 			accepted = v
@@ -193,8 +234,10 @@ func waitFor(ctx context.Context, api *client.Client, id string, progress func(*
 // pending.
 func Refusal(v *fleet.ExecutionView) error {
 	if denial := Denial(v.Approval); denial != nil {
-		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(fmt.Sprintf("request %.8s was denied by %s: %s", v.ExecutionId, denial.Person, denial.Comment), ": "))
+		message := fmt.Sprintf("request %.8s was denied by %s: %s", v.ExecutionId, denial.Person, denial.Comment)
+		return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(message, ": ")) // the comment may be empty
 	}
+
 	switch {
 	case Approved(v), !v.Status.Final():
 		return nil
@@ -206,12 +249,16 @@ func Refusal(v *fleet.ExecutionView) error {
 
 // Ended returns the status of an execution that did not succeed, with its reason.
 func Ended(v *fleet.ExecutionView) error {
-	return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(fmt.Sprintf("request %.8s ended as %s: %s", v.ExecutionId, v.Status, v.Reason), ": "))
+	message := fmt.Sprintf("request %.8s ended as %s: %s", v.ExecutionId, v.Status, v.Reason)
+	return fleet.Errorf(fleet.Other, "%s", strings.TrimSuffix(message, ": ")) // the reason may be empty
 }
 
 // Denial returns the answer that rejected a request, or nil. a may be nil.
 func Denial(a *fleet.ApprovalView) *fleet.AnswerView {
-	for i := 0; a != nil && i < len(a.Answers); i++ {
+	if a == nil {
+		return nil
+	}
+	for i := range a.Answers {
 		if !a.Answers[i].Approved && a.Answers[i].Lapsed == "" {
 			return &a.Answers[i]
 		}

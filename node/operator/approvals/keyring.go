@@ -44,15 +44,17 @@ func (k *Keyring) Request(ctx context.Context, api *client.Client, t Terms) (str
 	if t.Reason == "" {
 		return "", operator.Usagef("a reason is required")
 	}
+
 	cred, err := newCredential(api, t.Role)
-	if err == nil {
-		err = k.add(cred)
-	}
 	if err != nil {
 		return "", err
 	}
+	if err := k.add(cred); err != nil {
+		return "", err
+	}
+
 	id, err := requestFor(ctx, api, t, cred)
-	if err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil { // otherwise the request may exist
+	if certainlyFailed(ctx, err) {
 		k.remove(cred.Operator)
 	}
 	return id, err
@@ -61,27 +63,39 @@ func (k *Keyring) Request(ctx context.Context, api *client.Client, t Terms) (str
 func (k *Keyring) add(cred identity.Credential) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.keys == nil {
 		k.keys = map[fleet.OperatorName]heldKey{}
 	}
 	maps.DeleteFunc(k.keys, func(_ fleet.OperatorName, key heldKey) bool { return time.Since(key.made) > keyLife })
-	if k.keys[cred.Operator] = (heldKey{cred, time.Now()}); k.Dir == "" {
+	k.keys[cred.Operator] = heldKey{Credential: cred, made: time.Now()}
+	if k.Dir == "" {
 		return nil
 	}
-	old, _ := os.ReadDir(string(k.folder())) // it may not exist yet
-	for _, file := range old {
-		if info, err := file.Info(); err != nil || !info.Mode().IsRegular() || time.Since(info.ModTime()) <= keyLife {
-			continue
-		}
-		path := k.folder().Path(file.Name())
-		if saved, err := identity.LoadCredential(path); err == nil && string(saved.Operator) == file.Name() && isLeaseKey(saved) {
-			_ = os.Remove(path) // the next request tries again
-		}
-	}
+
+	k.removeExpiredFiles()
 	if err := os.MkdirAll(string(k.folder()), 0o700); err != nil {
 		return err
 	}
 	return identity.SaveCredential(k.folder().Path(string(cred.Operator)), cred)
+}
+
+// removeExpiredFiles deletes the saved keys that are too old to have a lease.
+func (k *Keyring) removeExpiredFiles() {
+	files, _ := os.ReadDir(string(k.folder())) // it may not exist yet
+	for _, file := range files {
+		info, err := file.Info()
+		if err != nil || !info.Mode().IsRegular() || time.Since(info.ModTime()) <= keyLife {
+			continue
+		}
+
+		// Leave alone any file that add did not write.
+		path := k.folder().Path(file.Name())
+		saved, err := identity.LoadCredential(path)
+		if err == nil && string(saved.Operator) == file.Name() && isLeaseKey(saved) {
+			_ = os.Remove(path) // the next request tries again
+		}
+	}
 }
 
 // isLeaseKey reports whether a credential's name ends as leaseName derives it from the key.
@@ -93,7 +107,9 @@ func isLeaseKey(cred identity.Credential) bool {
 func (k *Keyring) remove(lease fleet.OperatorName) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if delete(k.keys, lease); k.Dir != "" {
+
+	delete(k.keys, lease)
+	if k.Dir != "" {
 		_ = os.Remove(k.folder().Path(string(lease))) // the key has no lease
 	}
 }
@@ -106,10 +122,16 @@ func (k *Keyring) Find(api *client.Client, lease fleet.OperatorName) (identity.C
 	if ok || k.Dir == "" || lease == "" {
 		return key.Credential, ok
 	}
+
 	contexts, _ := k.Dir.Contexts() // without them, the key is not found
-	for _, path := range append([]string{k.folder().Path(filepath.Base(string(lease)))}, operator.Map(contexts, k.Dir.Path)...) {
+	paths := []string{k.folder().Path(filepath.Base(string(lease)))}
+	paths = append(paths, operator.Map(contexts, k.Dir.Path)...)
+	for _, path := range paths {
 		cred, err := identity.LoadCredential(path)
-		if err == nil && cred.Fleet == api.Fleet() && cred.Operator == lease && !cred.Key.Locked() && requestedBy(api.Operator(), lease) {
+		if err != nil || cred.Fleet != api.Fleet() || cred.Operator != lease {
+			continue
+		}
+		if !cred.Key.Locked() && requestedBy(api.Operator(), lease) {
 			return cred, true
 		}
 	}
@@ -134,6 +156,7 @@ func (k *Keyring) Usable(ctx context.Context, api *client.Client) (usable []Leas
 			usable = append(usable, Lease{l.Name, l.Roles[0], l.Until})
 		}
 	}
+
 	slices.SortFunc(usable, func(a, b Lease) int { return cmp.Compare(b.Until, a.Until) })
 	return usable, err
 }
