@@ -40,21 +40,27 @@ func Connect(ctx context.Context, dir Dir, name string) (*client.Client, error) 
 // in the credential file at path, unless path is empty. It calls note if saving fails.
 func Open(ctx context.Context, cred identity.Credential, path string, opts client.Options, note func(string)) (*client.Client, error) {
 	PinTrust(&opts, path, note)
+
+	// Another single sign-on login can replace the file's key while this client is open.
 	if dir, name := filepath.Split(path); path != "" && Dir(dir).record(name) != nil {
 		opts.Renewed = func() (identity.PrivateKey, bool) {
 			latest, err := identity.LoadCredential(path)
-			return latest.Key, err == nil && latest.Fleet == cred.Fleet && latest.Operator == cred.Operator && !latest.Key.Locked()
+			sameOperator := err == nil && latest.Fleet == cred.Fleet && latest.Operator == cred.Operator
+			return latest.Key, sameOperator && !latest.Key.Locked()
 		}
 	}
+
 	api, err := client.Open(ctx, cred, opts)
-	if err == nil && path != "" {
-		quorum := api.Quorum()
-		if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
-			quorum = append(quorum, at) // the advertised addresses may be unreachable from here
-		}
-		refresh(path, cred, quorum, api.TrustFloor(), note)
+	if err != nil || path == "" {
+		return api, err
 	}
-	return api, err
+
+	quorum := api.Quorum()
+	if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
+		quorum = append(quorum, at) // the advertised addresses may be unreachable from here
+	}
+	refresh(path, cred, quorum, api.TrustFloor(), note)
+	return api, nil
 }
 
 // trustFile returns the path that stores the newest trust.json seen with a credential.
@@ -76,15 +82,20 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 		opts.KeepTrust = func(fleet.PublicKey, *identity.Trust) {}
 		return
 	}
+
 	file := trustFile(credential)
 	opts.SeenTrust, _ = os.ReadFile(file) // if missing, the first host contacted supplies it
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		err := identity.SaveSeenTrust(file, root, t)
-		if err == nil || errors.Is(err, fs.ErrPermission) || errno.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrNotExist) {
+		if err == nil || isReadOnly(err) || errors.Is(err, fs.ErrNotExist) {
 			return // best effort, as in refresh; the credential may also be a path like /dev/fd/3
 		}
 		note("cannot save the fleet's trusted voters: " + err.Error())
 	}
+}
+
+func isReadOnly(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errno.Is(err, syscall.EROFS)
 }
 
 // maxSavedAddresses is how many addresses a credential keeps: two quorums of five.
@@ -115,7 +126,7 @@ func refresh(path string, cred identity.Credential, quorum []string, floor ident
 		cred.Key = stored.Key // its passphrase may have been removed since cred was loaded
 	}
 	err = identity.SaveCredential(path, cred)
-	if err == nil || errors.Is(err, fs.ErrPermission) || errno.Is(err, syscall.EROFS) {
+	if err == nil || isReadOnly(err) {
 		return // best effort: the file may be read-only on purpose
 	}
 	note("cannot save the voters' addresses: " + err.Error())
@@ -143,6 +154,7 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 		out.Err = hiddenError{ErrNone}
 		return out
 	}
+
 	status, localErr := local.Status(ctx)
 	if fleet.KindOf(localErr) == fleet.Denied && runtime.GOOS != "windows" {
 		return fleet.Errorf(fleet.Unauthenticated, "%w", err).
@@ -151,6 +163,7 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 	if localErr != nil || fleet.CheckName(status.FleetName) != nil {
 		return err
 	}
+
 	// Names from the agent are untrusted input. Validate them before suggesting a command that
 	// contains one.
 	host := "HOST"
@@ -165,6 +178,7 @@ func (d Dir) Explain(ctx context.Context, local *client.Local, err error) error 
 			host = slices.MinFunc(voters, nodeset.Compare)
 		}
 	}
+
 	named := fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: run \"fleet login %s\"", status.FleetName, host).
 		WithHint("or select an existing one with --credential FILE or FLEET_CREDENTIAL; searched %s", cmp.Or(string(d), "no directory"))
 	named.Err = hiddenError{ErrNone}
@@ -178,10 +192,11 @@ func LocalVoters(ctx context.Context, local *client.Local, host string) []string
 	if err != nil {
 		return nil
 	}
+
 	var all []string
 	for _, n := range nodes.Nodes {
-		if n.Role == fleet.RoleNameVoter && (host == "" || n.Name == host || string(n.InstanceId) == host) &&
-			identity.CheckAddress(n.Address) == nil {
+		wanted := host == "" || n.Name == host || string(n.InstanceId) == host
+		if wanted && n.Role == fleet.RoleNameVoter && identity.CheckAddress(n.Address) == nil {
 			all = append(all, n.Address)
 		}
 	}

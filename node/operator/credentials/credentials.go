@@ -80,6 +80,7 @@ func parseContext(b []byte) (string, error) {
 	if len(b) > maxContextFile {
 		return "", fmt.Errorf("larger than %d bytes", maxContextFile)
 	}
+
 	var c currentContext
 	if err := wire.StrictJSON(b, &c); err != nil {
 		return "", err
@@ -103,6 +104,7 @@ func (d Dir) current() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("current context: %w", err)
 	}
+
 	name, err := parseContext(b)
 	if err != nil {
 		return "", fleet.Errorf(fleet.Corrupt, "invalid current context file %s: %w", path, err).
@@ -120,6 +122,7 @@ func (d Dir) setCurrent(name string) error {
 		}
 		return nil
 	}
+
 	b, err := encodeContext(name)
 	if err != nil {
 		return err
@@ -139,6 +142,7 @@ func (d Dir) Contexts() ([]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list credentials: %w", err)
 	}
+
 	var found []string
 	for _, entry := range entries {
 		if entry.Type().IsRegular() && contextPattern().MatchString(entry.Name()) {
@@ -157,6 +161,7 @@ func (d Dir) Check(name string) error {
 	if err != nil || slices.Contains(found, name) {
 		return err
 	}
+
 	refused := fleet.Errorf(fleet.NotFound, "context %q not found in %s", name, d)
 	if s := nodeset.Nearest(found, name); s != "" {
 		return refused.WithHint("did you mean %s?", s)
@@ -188,6 +193,8 @@ func (d Dir) Delete(name string) error {
 	if _, err := identity.ReadRootKeyFile(d.Path(name)); err == nil {
 		return fleet.Errorf(fleet.Conflict, "%s is a root key, not a context", d.Path(name)).WithHint("move it to offline storage")
 	}
+
+	// IsLogin reads the credential, so ask before deleting it.
 	login := d.IsLogin(name)
 	if err := os.Remove(d.Path(name)); err != nil {
 		return fmt.Errorf("delete the credential: %w", err)
@@ -198,6 +205,7 @@ func (d Dir) Delete(name string) error {
 			return err
 		}
 	}
+
 	if current, _ := d.current(); current == name {
 		return d.setCurrent("")
 	}
@@ -231,11 +239,13 @@ func File(path, reason string) (Choice, error) {
 	if !ok || isPlainPath(path) {
 		return Choice{Path: path, Reason: reason}, nil
 	}
+
 	kind := fleet.NotFound
 	if errors.Is(err, fs.ErrPermission) {
 		kind = fleet.Denied
 	}
-	return Choice{}, fleet.Errorf(kind, "cannot read the file named by %s: %v (the value is not shown, because it may contain a key)", reason, failed.Err).
+	return Choice{}, fleet.Errorf(kind,
+		"cannot read the file named by %s: %v (the value is not shown, because it may contain a key)", reason, failed.Err).
 		WithHint(valueHint)
 }
 
@@ -252,12 +262,13 @@ const valueHint = "--credential takes a file name; FLEET_CREDENTIAL takes a file
 // Choose selects the named context, else the current one, else the only one.
 // reason says where the name came from.
 func (d Dir) Choose(name, reason string) (Choice, error) {
-	if name != "" && strings.ContainsAny(name, "/\\") || name == ".." {
+	if strings.ContainsAny(name, "/\\") || name == ".." {
 		return Choice{}, operator.Usagef("invalid %s %q: expected a context name", reason, name)
 	}
 	if d == "" {
 		return Choice{}, noCredential("no operator credential: cannot determine the home directory")
 	}
+
 	found, err := d.Contexts()
 	if err != nil {
 		return Choice{}, err
@@ -272,6 +283,7 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 				WithHint("select another with: fleet context use NAME (available: %s)", strings.Join(found, ", "))
 		}
 	}
+
 	switch {
 	case name != "" && slices.Contains(found, name):
 		return Choice{Path: d.Path(name), Name: name, Reason: reason}, nil
@@ -282,7 +294,8 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 		}
 		return Choice{}, refused.WithHint("available contexts: %s", strings.Join(found, ", "))
 	case name != "": // not ErrNone, because Explain would suggest the local agent's fleet
-		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).WithHint(credentialHint)
+		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).
+			WithHint(credentialHint)
 	case len(found) == 0:
 		return Choice{}, noCredential("no operator credential in %s", d)
 	case len(found) == 1:
@@ -315,9 +328,11 @@ func (choice Choice) Read() (identity.Credential, error) {
 	if choice.Text == "" {
 		return identity.LoadCredential(choice.Path)
 	}
+
 	cred, err := identity.ParseCredential([]byte(choice.Text), "the value of "+choice.Reason)
 	if fleet.KindOf(err) == fleet.Corrupt { // the details can quote the value
-		err = fleet.Errorf(fleet.Corrupt, "the value of %s is not a credential: it is incomplete or was changed", choice.Reason).WithHint(valueHint)
+		err = fleet.Errorf(fleet.Corrupt, "the value of %s is not a credential: it is incomplete or was changed", choice.Reason).
+			WithHint(valueHint)
 	}
 	return cred, err
 }
@@ -369,11 +384,18 @@ func (choice Choice) View() View {
 		v.Problem = err.Error()
 		return v
 	}
-	public := cred.Key.Public()
-	v.FleetId, v.FleetName, v.Operator, v.Addresses = cred.Fleet, cred.Name, cred.Operator, cred.Addresses
+
+	v.FleetId = cred.Fleet
+	v.FleetName = cred.Name
+	v.Operator = cred.Operator
+	v.Addresses = cred.Addresses
 	v.TrustFloor = cred.TrustFloor.String()
-	v.KeyId, v.PublicKey = public.ID().String(), public.Text()
-	if v.Protection = cred.Key.Protection(); v.Protection == identity.BySSHAgent {
+
+	public := cred.Key.Public()
+	v.KeyId = public.ID().String()
+	v.PublicKey = public.Text()
+	v.Protection = cred.Key.Protection()
+	if v.Protection == identity.BySSHAgent {
 		v.SSHKey = sshagent.Fingerprint(public)
 	}
 	return v
@@ -395,7 +417,8 @@ func (d Dir) FirstTime(what string) bool {
 
 // TargetChange returns the note about a saved target that another operator has changed.
 func TargetChange(t fleet.TargetView) string {
-	return fmt.Sprintf("%s changed saved target %s on %s; review it with: fleet target show %s", t.Operator, t.Name, operator.Date(t.Modified), t.Name)
+	return fmt.Sprintf("%s changed saved target %s on %s; review it with: fleet target show %s",
+		t.Operator, t.Name, operator.Date(t.Modified), t.Name)
 }
 
 // ChangedTargets returns a note for each saved target that another operator has changed
@@ -404,15 +427,20 @@ func (d Dir) ChangedTargets(api *client.Client, used []fleet.TargetView) (notes 
 	if d == "" {
 		return nil
 	}
+
 	for _, t := range used {
 		path := d.Path(fmt.Sprintf(".target-%s-%s", api.Fleet(), t.Name))
 		last, err := os.ReadFile(path)
-		if now := fmt.Sprint(t.Modified.Nanos()); string(last) != now {
-			if err == nil && t.Operator != api.Operator() {
-				notes = append(notes, TargetChange(t))
-			}
-			_ = os.WriteFile(path, []byte(now), 0o600) // best effort: on failure, the next change may go unreported
+		modified := fmt.Sprint(t.Modified.Nanos())
+		if string(last) == modified {
+			continue
 		}
+
+		usedBefore := err == nil
+		if usedBefore && t.Operator != api.Operator() {
+			notes = append(notes, TargetChange(t))
+		}
+		_ = os.WriteFile(path, []byte(modified), 0o600) // best effort: on failure, the next change may go unreported
 	}
 	return notes
 }

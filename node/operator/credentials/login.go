@@ -94,35 +94,32 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	// The local agent can supply the fleet ID and resolve host names.
 	status, statusErr := local.Status(ctx)
 	if statusErr == nil {
-		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && (pinned == "" || pinned == id) {
+		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && pinAllows(pinned, id) {
 			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
-				t.Fleet, t.Addresses, reason = id, addresses, "this host's agent"
+				t.Fleet = id
+				t.Addresses = addresses
+				reason = "this host's agent"
 			}
 		}
 	}
+
 	if len(t.Addresses) == 0 {
 		if host == "" {
-			command := "fleet login"
-			if l.SSO != nil {
-				command += " --sso"
-			}
-			problem := "no fleet specified"
-			if fleet.KindOf(statusErr) == fleet.Denied {
-				problem += ", and only root and the group fleet can ask this host's agent"
-			}
-			return nil, operator.Usagef("%s", problem).WithHint("run %s HOST, where HOST is a voter's name or IP[:PORT]", command)
+			return nil, l.noFleetError(statusErr)
 		}
 		var err error
-		if t.Addresses, err = client.Resolve(ctx, host); err != nil {
+		t.Addresses, err = client.Resolve(ctx, host)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	seen, address, err := l.peek(ctx, t.Addresses)
 	if err != nil {
 		return nil, err
 	}
 	id := fleet.IDOf(seen.Root)
-	if t.Fleet != "" && t.Fleet != id {
+	if !pinAllows(t.Fleet, id) {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s belongs to the fleet with root key %s, but expected %s (from %s)",
 			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), reason).
 			WithHint("the host is in another fleet, or the connection is being intercepted; nothing was sent")
@@ -133,8 +130,26 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 		}
 		t.Fleet = id
 	}
+
 	t.Name = cmp.Or(seen.Name, "fleet-"+string(id)[:8])
 	return t, l.checkFree(t.Name, t.Fleet, nil)
+}
+
+// pinAllows reports whether id is the pinned fleet, or no fleet is pinned.
+func pinAllows(pinned, id fleet.ID) bool { return pinned == "" || pinned == id }
+
+// noFleetError explains that a login needs a host. agentErr is the result of asking the local agent.
+func (l Login) noFleetError(agentErr error) error {
+	command := "fleet login"
+	if l.SSO != nil {
+		command += " --sso"
+	}
+
+	problem := "no fleet specified"
+	if fleet.KindOf(agentErr) == fleet.Denied {
+		problem += ", and only root and the group fleet can ask this host's agent"
+	}
+	return operator.Usagef("%s", problem).WithHint("run %s HOST, where HOST is a voter's name or IP[:PORT]", command)
 }
 
 // fingerprintOf formats a fleet ID as the fingerprint of its root key. Both are the first 16
@@ -176,8 +191,10 @@ func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential
 		return fleet.Errorf(fleet.Conflict, "%s exists and cannot be read: %w", path, err).
 			WithHint("save the new credential under another name with --context NAME")
 	}
+
+	isOwn := own != nil && old.Key.Public() == own.Key.Public() && old.Operator == own.Operator
 	switch {
-	case own != nil && old.Key.Public() == own.Key.Public() && old.Fleet == id && old.Operator == own.Operator:
+	case isOwn && old.Fleet == id:
 		return nil
 	case old.Fleet != id:
 		return fleet.Errorf(fleet.Conflict, "context %s belongs to another fleet, with ID %s", name, old.Fleet).
@@ -201,7 +218,9 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	cred, err = identity.LoadCredential(path)
 	switch {
 	case err == nil:
-		if (name == "" || name == string(cred.Operator)) && (own == nil || own.Public() == cred.Key.Public()) {
+		sameName := name == "" || name == string(cred.Operator)
+		sameKey := own == nil || own.Public() == cred.Key.Public()
+		if sameName && sameKey {
 			if own != nil && own.Protection() != identity.Unprotected {
 				cred.Key = *own
 			}
@@ -214,6 +233,7 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	case !errors.Is(err, fs.ErrNotExist):
 		return cred, "", err
 	}
+
 	who, err := fleet.ParseOperatorName(cmp.Or(name, fallback))
 	if err != nil {
 		return cred, "", err
@@ -225,6 +245,7 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 		}
 		own = &key
 	}
+
 	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: *own, Addresses: t.Addresses}
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
 		return cred, "", fmt.Errorf("create the credential directory: %w", err)
@@ -292,6 +313,7 @@ func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []st
 		return nil, err
 	}
 	defer api.Close()
+
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, err
@@ -302,18 +324,27 @@ func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []st
 // Wait repeats Try until it succeeds or ctx ends. It calls waiting whenever the
 // reason changes: the fleet answered and rejected the key, or did not answer.
 func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []string, waiting func(answered bool)) (*Admission, error) {
-	for first, last := true, false; ; first = false {
+	retryable := []fleet.Kind{fleet.Unauthenticated, fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}
+
+	lastAnswered := false
+	for attempt := 0; ; attempt++ {
 		admitted, err := l.Try(ctx, cred, addresses)
-		switch kind := fleet.KindOf(err); {
-		case err == nil:
+		if err == nil {
 			return admitted, nil
-		case ctx.Err() != nil:
-		case !slices.Contains([]fleet.Kind{fleet.Unauthenticated, fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}, kind):
-			return nil, err
-		case first || last != (kind == fleet.Unauthenticated):
-			last = kind == fleet.Unauthenticated
-			waiting(last)
 		}
+
+		kind := fleet.KindOf(err)
+		answered := kind == fleet.Unauthenticated
+		switch {
+		case ctx.Err() != nil:
+			// Return the context's error below, not the failure that it caused.
+		case !slices.Contains(retryable, kind):
+			return nil, err
+		case attempt == 0 || answered != lastAnswered:
+			lastAnswered = answered
+			waiting(answered)
+		}
+
 		if !sleep.For(ctx, loginPollInterval) {
 			return nil, ctx.Err()
 		}
@@ -323,13 +354,17 @@ func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []s
 // Finish stores an accepted credential as the current context and deletes the file
 // that Begin returned, unless pending is empty.
 func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
-	cred, who := a.cred, a.who
+	cred := a.cred
+	who := a.who
+
+	// The fleet's name becomes a file name, so validate it, and check again that it is free.
 	if fleet.CheckName(who.FleetName) == nil {
 		cred.Name = who.FleetName
 	}
 	if err := l.checkFree(cred.Name, cred.Fleet, &cred); err != nil {
 		return nil, err
 	}
+
 	cred.Addresses = MergeAddresses(a.quorum, cred.Addresses)
 	cred.TrustFloor = a.floor
 	name := cmp.Or(l.Context, cred.Name)
@@ -343,13 +378,25 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 	if err := l.Dir.setCurrent(name); err != nil {
 		return nil, err
 	}
+
 	if pending != "" {
 		if err := os.Remove(pending); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("delete %s: %w", pending, err)
 		}
 	}
-	r := &LoginResult{FleetId: cred.Fleet, FleetName: cred.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text(), Known: true,
-		Context: name, File: path, May: who.May, Parent: who.Parent, Login: who.Login}
+
+	r := &LoginResult{
+		FleetId:   cred.Fleet,
+		FleetName: cred.Name,
+		Operator:  cred.Operator,
+		PublicKey: cred.Key.Public().Text(),
+		Known:     true,
+		Context:   name,
+		File:      path,
+		May:       who.May,
+		Parent:    who.Parent,
+		Login:     who.Login,
+	}
 	for _, role := range who.Roles {
 		r.Roles = append(r.Roles, role.Name)
 	}

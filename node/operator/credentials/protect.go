@@ -22,6 +22,7 @@ func ParsePublicKey(text string) (fleet.PublicKey, error) {
 	if key, err := ParsePublicKeyText(text); err == nil || !isKeyFile(text) {
 		return key, err
 	}
+
 	b, err := bounded.ReadFile(text, maxPublicKeyFile)
 	if err == nil {
 		b, err = savedtext.Decode(b)
@@ -29,6 +30,7 @@ func ParsePublicKey(text string) (fleet.PublicKey, error) {
 	if err != nil {
 		return fleet.PublicKey{}, fleet.Errorf(fleet.Invalid, "cannot read the public key: %w", err)
 	}
+
 	key, err := fleet.ParsePublicKey(string(b))
 	if err != nil { // drop this error, which quotes the file
 		key, err = sshagent.ParsePublicKey(b)
@@ -52,8 +54,11 @@ func isOpenSSH(text string) bool {
 }
 
 func isKeyFile(text string) bool {
-	_, err := os.Stat(text)
-	return err == nil || strings.HasSuffix(text, ".pub") && !isOpenSSH(text)
+	if _, err := os.Stat(text); err == nil {
+		return true
+	}
+	// The comment of an OpenSSH key can end in .pub too.
+	return strings.HasSuffix(text, ".pub") && !isOpenSSH(text)
 }
 
 // AgentKey selects a key of the agent by its fingerprint, its comment, or a public key or file
@@ -70,9 +75,11 @@ func AgentKey(ctx context.Context, agent sshagent.Agent, name string) (identity.
 
 // CheckPassphrase returns an error if the chosen credential cannot have a passphrase.
 func (choice Choice) CheckPassphrase(cred identity.Credential) error {
-	switch dir, name := filepath.Split(choice.Path); {
+	dir, name := filepath.Split(choice.Path)
+	switch {
 	case choice.Path == "":
-		return operator.Usagef("%s holds the credential itself, not a file name", choice.Reason).WithHint("select a file with --credential FILE")
+		return operator.Usagef("%s holds the credential itself, not a file name", choice.Reason).
+			WithHint("select a file with --credential FILE")
 	case cred.Key.Protection() == identity.BySSHAgent:
 		return fleet.Errorf(fleet.Conflict, "the key of %s is in ssh-agent, so the file has no secret to encrypt", choice.Path)
 	case Dir(dir).IsLogin(name):

@@ -19,12 +19,18 @@ func SignFile(cred identity.Credential, path, signature string, now time.Time) e
 	if err != nil {
 		return err
 	}
+
 	b, err := identity.SignFile(cred.Key, identity.FileSignature{
-		Fleet: cred.Fleet, Operator: cred.Operator, Digest: digest, Size: size, Made: now.Unix(),
+		Fleet:    cred.Fleet,
+		Operator: cred.Operator,
+		Digest:   digest,
+		Size:     size,
+		Made:     now.Unix(),
 	})
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(signature, b, 0o644); err != nil {
 		return fleet.Errorf(fleet.Invalid, "write the signature: %w", err)
 	}
@@ -45,12 +51,14 @@ func VerifyFile(want fleet.PublicKey, path, signature string) (s identity.FileSi
 		return s, fleet.Errorf(fleet.Conflict, "%s was signed by %s with a different key, %s", path, s.Operator, s.Key.Text()).
 			WithHint("if you trust that key, pass it with --key KEY")
 	}
+
 	digest, size, err := digestOf(path)
 	if err != nil {
 		return s, err
 	}
 	if digest != s.Digest || size != s.Size {
-		return s, fleet.Errorf(fleet.Corrupt, "%s does not match the file that %s signed: its SHA-256 is %s, not %s", path, s.Operator, digest, s.Digest).
+		return s, fleet.Errorf(fleet.Corrupt, "%s does not match the file that %s signed: its SHA-256 is %s, not %s",
+			path, s.Operator, digest, s.Digest).
 			WithHint("download the file and its signature again")
 	}
 	return s, nil
@@ -63,6 +71,7 @@ func digestOf(path string) (_ fleet.Digest, size int64, err error) {
 		return fleet.Digest{}, 0, fleet.Errorf(fleet.NotFound, "%w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	h := sha256.New()
 	if size, err = io.Copy(h, f); err != nil {
 		return fleet.Digest{}, 0, fmt.Errorf("read %s: %w", path, err)

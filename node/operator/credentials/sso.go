@@ -71,8 +71,10 @@ func parseRecord(b []byte) (*loginRecord, error) {
 	if r.Version != recordVersion || len(b) > maxRecord {
 		return nil, fmt.Errorf("expected version %d and at most %d bytes", recordVersion, maxRecord)
 	}
-	_, err := fleet.ParseID(string(r.Fleet))
-	return r, cmp.Or(err, fleet.CheckName(r.Name))
+	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
+		return r, err
+	}
+	return r, fleet.CheckName(r.Name)
 }
 
 func (d Dir) recordPath(name string) string { return d.Path("." + name + recordSuffix) }
@@ -105,10 +107,21 @@ func (d Dir) logins() (names []string) {
 	at := map[string]time.Time{}
 	for _, entry := range entries {
 		name, ok := strings.CutSuffix(strings.TrimPrefix(entry.Name(), "."), recordSuffix)
-		if info, err := entry.Info(); ok && err == nil && d.record(name) != nil && (!d.exists(name) || d.IsLogin(name)) {
-			names, at[name] = append(names, name), info.ModTime()
+		if !ok {
+			continue
 		}
+		info, err := entry.Info()
+		if err != nil || d.record(name) == nil {
+			continue
+		}
+		if d.exists(name) && !d.IsLogin(name) {
+			continue // another credential has taken the name
+		}
+
+		names = append(names, name)
+		at[name] = info.ModTime()
 	}
+
 	slices.SortStableFunc(names, func(a, b string) int { return at[b].Compare(at[a]) })
 	return names
 }
@@ -138,24 +151,34 @@ func (d Dir) target(name string) *Target {
 func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 	t := l.Dir.target(l.Context)
 	if t != nil {
-		if pinned != "" && pinned != t.Fleet {
+		if !pinAllows(pinned, t.Fleet) {
 			return nil, fleet.Errorf(fleet.Conflict, "context %s belongs to fleet %s, not %s", l.Context, t.Fleet, pinned)
 		}
 		return t, l.checkFree(t.Name, t.Fleet, nil)
 	}
+
 	earlier := l.Dir.logins()
-	if cred, err := selected.Read(); err == nil && (pinned == "" || pinned == cred.Fleet) {
-		t, pinned, l.trusted = targetOf(cred), cred.Fleet, selected.Path
+	if cred, err := selected.Read(); err == nil && pinAllows(pinned, cred.Fleet) {
+		t = targetOf(cred)
+		pinned = cred.Fleet
+		l.trusted = selected.Path
 		if slices.Contains(earlier, selected.Name) {
 			earlier = []string{selected.Name}
 		}
 	}
-	for _, name := range earlier {
-		if known := l.Dir.target(name); known != nil && (pinned == "" || pinned == known.Fleet) && (t == nil || l.Context == "") {
-			t, l.Context, l.trusted = known, cmp.Or(l.Context, name), l.Dir.Path(name)
-			break
+
+	// An earlier login can supply the fleet, the context name, or both.
+	if t == nil || l.Context == "" {
+		for _, name := range earlier {
+			if known := l.Dir.target(name); known != nil && pinAllows(pinned, known.Fleet) {
+				t = known
+				l.Context = cmp.Or(l.Context, name)
+				l.trusted = l.Dir.Path(name)
+				break
+			}
 		}
 	}
+
 	if t == nil {
 		return nil, nil
 	}
@@ -168,13 +191,18 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
 		return nil, last, fmt.Errorf("create the credential directory: %w", err)
 	}
+
 	l.Context = cmp.Or(l.Context, t.Name) // choose the context now, so that a voter's reply cannot select another one
 	if err := CheckName(l.Context); err != nil {
 		return nil, last, err
 	}
+
 	if r := l.Dir.record(l.Context); r != nil && r.Fleet == t.Fleet {
-		last, l.trusted = r.Account, ""
+		last = r.Account
+		l.trusted = "" // the context has its own pinned trust
 	}
+
+	// A new context inherits the pinned trust of the credential that identified the fleet.
 	path := l.Dir.Path(l.Context)
 	if seen, err := os.ReadFile(trustFile(l.trusted)); err == nil && l.trusted != "" {
 		if err := private.Replace(trustFile(path), seen, 0o600); err != nil {
@@ -182,6 +210,7 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 		}
 	}
 	l.trusted = path
+
 	if t.TrustFloor.Above(l.TrustFloor) {
 		l.TrustFloor = t.TrustFloor
 	}
@@ -194,14 +223,28 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	if l.SSO == nil {
 		return identity.SaveCredential(path, cred)
 	}
-	r := loginRecord{recordVersion, cred.Fleet, cred.Name, cred.Addresses, *l.SSO, []string{cred.Key.Public().Text()}, nil}
+
+	key := cred.Key.Public().Text()
+	r := loginRecord{
+		Version:   recordVersion,
+		Fleet:     cred.Fleet,
+		Name:      cred.Name,
+		Addresses: cred.Addresses,
+		Account:   *l.SSO,
+		Keys:      []string{key},
+	}
 	old, err := identity.LoadCredential(path)
 	replace := err == nil && l.Dir.IsLogin(name)
 	if replace {
 		r.Keys = append(r.Keys, old.Key.Public().Text())
 		r.Logins = l.Dir.unexpired(name, l.Now())
 	}
-	r.Logins = append(r.Logins[max(0, len(r.Logins)-maxLogins+1):], recordedLogin{cred.Operator, r.Keys[0], until})
+	r.Logins = append(r.Logins, recordedLogin{Name: cred.Operator, Key: key, Until: until})
+	if len(r.Logins) > maxLogins {
+		r.Logins = r.Logins[len(r.Logins)-maxLogins:]
+	}
+
+	// Write the record first. Without it, the new credential would not be recognized as a login.
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -209,6 +252,7 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	if err := private.Replace(l.Dir.recordPath(name), append(b, '\n'), 0o600); err != nil {
 		return fmt.Errorf("save the login: %w", err)
 	}
+
 	if !replace {
 		return identity.SaveCredential(path, cred)
 	}
@@ -220,7 +264,10 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 
 // unexpired returns the logins of a context that may still work.
 func (d Dir) unexpired(name string, now time.Time) []recordedLogin {
-	r := cmp.Or(d.record(name), new(loginRecord))
+	r := d.record(name)
+	if r == nil {
+		return nil
+	}
 	return slices.DeleteFunc(r.Logins, func(l recordedLogin) bool { return int64(l.Until) <= now.Unix() })
 }
 
@@ -229,34 +276,46 @@ func (d Dir) unexpired(name string, now time.Time) []recordedLogin {
 func (d Dir) Revoke(ctx context.Context, name string, opts client.Options) (warnings []fleet.Warning, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
+
 	cred, err := identity.LoadCredential(d.Path(name))
 	if err != nil {
 		return nil, err
 	}
+
+	// Continue without a connection, to warn about each login that is left.
 	api, openErr := Open(ctx, cred, d.Path(name), opts, func(string) {})
 	if openErr == nil {
 		defer api.Close()
 	}
+
 	revoke := func(who fleet.OperatorName, text string) error {
+		if openErr != nil {
+			return openErr
+		}
 		key, err := fleet.ParsePublicKey(text)
-		if err := cmp.Or(openErr, err); err != nil {
+		if err != nil {
 			return err
 		}
 		return ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(who), PublicKey: key[:]}, nil)
 	}
-	own, failed := cred.Key.Public().Text(), map[fleet.OperatorName]bool{}
+
+	own := cred.Key.Public().Text()
+	failed := map[fleet.OperatorName]bool{}
 	for _, l := range d.unexpired(name, opts.Now()) {
 		if l.Key == own || failed[l.Name] {
 			continue
 		}
 		if err := revoke(l.Name, l.Key); err != nil && fleet.KindOf(err) != fleet.NotFound {
 			failed[l.Name] = true
+			reason := strings.Join(strings.Fields(err.Error()), " ") // on one line
 			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("an earlier login of %s and its approved leases may still work: %s", l.Name, strings.Join(strings.Fields(err.Error()), " ")),
+				Message: fmt.Sprintf("an earlier login of %s and its approved leases may still work: %s", l.Name, reason),
 				Remedy:  "that person or an administrator can end them with: fleet revoke " + string(l.Name),
 			})
 		}
 	}
+
+	// The current login goes last, because its key signs the other requests.
 	return warnings, revoke(cred.Operator, own)
 }
 
