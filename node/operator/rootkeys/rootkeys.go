@@ -65,13 +65,16 @@ func (c *Change) load(ctx context.Context) (done bool, err error) {
 	if err := ops.GetTrust.Call(ctx, c.API, fleet.GetTrustRequest{}, &current); err != nil {
 		return false, err
 	}
-	if c.first, err = identity.VerifyRoot(current.RootCertificate, c.API.Fleet()); err != nil {
+	c.first, err = identity.VerifyRoot(current.RootCertificate, c.API.Fleet())
+	if err != nil {
 		return false, err
 	}
-	if c.trust, err = identity.ParseTrust(current.Trust, c.first); err != nil {
+	c.trust, err = identity.ParseTrust(current.Trust, c.first)
+	if err != nil {
 		return false, err
 	}
 	c.eligible = current.Eligible
+
 	c.file, c.key, err = identity.OpenSuccessorFile(c.Path, func() ([]byte, error) { return c.Passphrase(false) })
 	switch s := c.trust.Succession; {
 	case errors.Is(err, fs.ErrNotExist):
@@ -90,14 +93,17 @@ func (c *Change) errNotNew() error {
 	return fleet.Errorf(fleet.Conflict, "%s holds a root key that has been used already", c.Path).WithHint("choose a new file name")
 }
 
+// create writes the file of the new key, unless an earlier attempt has.
 func (c *Change) create() error {
 	if c.file != nil {
 		return nil
 	}
+
 	passphrase, err := c.Passphrase(true)
-	if err == nil {
-		c.file, c.key, err = identity.CreateSuccessorFile(c.Path, c.trust.Fleet, c.API.FleetName(), passphrase, c.Now())
+	if err != nil {
+		return err
 	}
+	c.file, c.key, err = identity.CreateSuccessorFile(c.Path, c.trust.Fleet, c.API.FleetName(), passphrase, c.Now())
 	return err
 }
 
@@ -107,21 +113,31 @@ func (c *Change) impact(ctx context.Context) (*Impact, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	impact := new(Impact)
 	for _, n := range nodes {
-		switch old := targets.Before040(n); {
-		case slices.Contains(c.eligible, n.InstanceId): // an eligible host is admitted only by its certificate, which the old key signed
-			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible, but not a voter", n.Name).WithHint("remove it from the quorum first: fleet quorum remove %s", n.Name)
+		old := targets.Before040(n)
+		switch {
+		case slices.Contains(c.eligible, n.InstanceId):
+			// An eligible host is admitted only by its certificate, which the old key signed.
+			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible, but not a voter", n.Name).
+				WithHint("remove it from the quorum first: fleet quorum remove %s", n.Name)
 		case old && c.trust.HasVoter(n.InstanceId):
-			return nil, fleet.Errorf(fleet.Conflict, "voter %s runs a release that cannot change the root key", n.Name).WithHint("upgrade it: fleet upgrade --help")
+			return nil, fleet.Errorf(fleet.Conflict, "voter %s runs a release that cannot change the root key", n.Name).
+				WithHint("upgrade it: fleet upgrade --help")
 		case old:
 			impact.TooOld = append(impact.TooOld, n.Name)
 		case n.PingStatus != ssm.PingOnline:
 			impact.Offline = append(impact.Offline, n.Name)
 		}
 	}
+
 	activations, err := access.Activations(ctx, c.API)
-	impact.Activations = len(slices.DeleteFunc(activations, func(a ssm.Activation) bool { return a.Expired || a.RegistrationsCount >= a.RegistrationLimit }))
+	for _, a := range activations {
+		if access.Usable(a) {
+			impact.Activations++
+		}
+	}
 	return impact, err
 }
 
@@ -142,9 +158,11 @@ func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []
 	if err := c.file.Activate(s, inherited, previous); err != nil {
 		return err
 	}
+
 	change := &voters.Change{API: c.API, File: c.file, Root: c.key, Now: c.Now, Warn: c.Warn}
 	if _, err := change.Commit(ctx, enrol.PlanUnchanged(c.trust), false); err != nil {
-		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
+		return fleet.Errorf(fleet.KindOf(err), "%w", err).
+			WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
 	}
 	c.API.Close() // the next connection pins the new key on this machine
 	return nil
@@ -153,12 +171,15 @@ func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []
 // Rotate has the current root key appoint its successor. It reports false if that is in effect already.
 func (c *Change) Rotate(ctx context.Context, file *identity.RootKeyFile, root identity.PrivateKey) (changed bool, _ error) {
 	done, err := c.load(ctx)
-	if err == nil && c.Key() == root.Public() {
-		err = c.errNotNew()
-	}
-	if done || err != nil {
+	switch {
+	case err != nil:
 		return false, err
+	case c.Key() == root.Public():
+		return false, c.errNotNew()
+	case done:
+		return false, nil
 	}
+
 	current := &voters.Change{API: c.API, File: file, Root: root}
 	if err := current.Load(ctx); err != nil {
 		return false, err
@@ -167,6 +188,7 @@ func (c *Change) Rotate(ctx context.Context, file *identity.RootKeyFile, root id
 	if err := c.confirm(ctx); err != nil {
 		return false, err
 	}
+
 	if err := c.create(); err != nil {
 		return false, err
 	}
@@ -185,14 +207,17 @@ func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
 		return false, err
 	}
 	if done {
+		// An earlier attempt may have stopped between the commit and this step.
 		return false, c.inheritSecrets(ctx, c.trust.Succession)
 	}
+
 	if _, err := c.impact(ctx); err != nil { // fail before the waiting period starts
 		return false, err
 	}
 	if err := c.create(); err != nil {
 		return false, err
 	}
+
 	approvals, err := c.approvals(ctx)
 	if err != nil {
 		return false, err
@@ -200,21 +225,25 @@ func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
 	if err := c.confirm(ctx); err != nil {
 		return false, err
 	}
+
 	if err := c.commit(ctx, approvals, nil, nil); err != nil {
 		return false, err
 	}
 	return true, c.inheritSecrets(ctx, c.file.Succession)
 }
 
+// approvals returns every voter's approval of the new key, or an error that lists what is missing.
 func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error) {
 	status, err := Describe(ctx, c.API)
 	if err != nil {
 		return all, err
 	}
+
 	var missing []string
 	hint := "repeat this command when all voters are online and their waiting periods have ended"
 	for _, v := range status.Voters {
-		switch all.Voters = append(all.Voters, v.Approval); {
+		all.Voters = append(all.Voters, v.Approval)
+		switch {
 		case v.Error != "":
 			missing = append(missing, v.Name+" is unreachable")
 		case v.Key != "" && v.Key != c.Key().Text():
@@ -222,13 +251,18 @@ func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error
 			hint = "use the file of that key, or start again as root on each voter: fleet root-key confirm " + c.Key().Text()
 		case v.Key == "":
 			missing = append(missing, v.Name+" has not confirmed this key")
-			hint = fmt.Sprintf("run this as root on each voter, then repeat this command after %.0f hours: fleet root-key confirm %s", fleet.RootKeyWait.Hours(), c.Key().Text())
+			hint = fmt.Sprintf("run this as root on each voter, then repeat this command after %.0f hours: fleet root-key confirm %s",
+				fleet.RootKeyWait.Hours(), c.Key().Text())
 		case v.Approval == nil:
 			missing = append(missing, v.Name+" waits until "+time.Unix(0, v.Due.Nanos()).UTC().Format(time.RFC3339))
 		}
 	}
-	if slices.Sort(missing); len(missing) > 0 {
-		return all, fleet.Errorf(fleet.Conflict, "%s holds the new key, but %w:\n  %s", c.Path, ErrNotApproved, strings.Join(missing, "\n  ")).WithHint("%s", hint)
+
+	if len(missing) > 0 {
+		slices.Sort(missing)
+		reasons := strings.Join(missing, "\n  ")
+		return all, fleet.Errorf(fleet.Conflict, "%s holds the new key, but %w:\n  %s", c.Path, ErrNotApproved, reasons).
+			WithHint("%s", hint)
 	}
 	return all, nil
 }
@@ -239,6 +273,7 @@ func (c *Change) inheritSecrets(ctx context.Context, s *identity.Succession) err
 	if len(c.file.Inherited) > 0 {
 		return nil
 	}
+
 	var inherited []byte
 	key, err := c.API.SecretKey(ctx)
 	if err == nil {
@@ -248,7 +283,8 @@ func (c *Change) inheritSecrets(ctx context.Context, s *identity.Succession) err
 		err = c.file.Activate(s, inherited, nil)
 	}
 	if err != nil {
-		return fleet.Errorf(fleet.KindOf(err), "the root key is replaced, but %s cannot restore earlier backups yet: %w", c.Path, err).WithHint("repeat this command")
+		return fleet.Errorf(fleet.KindOf(err), "the root key is replaced, but %s cannot restore earlier backups yet: %w", c.Path, err).
+			WithHint("repeat this command")
 	}
 	return nil
 }
