@@ -23,6 +23,7 @@ type Connector struct {
 	id     fleet.ID
 	agent  *client.Local
 	dialer func(fleet.OperatorName) transport.DialFunc
+
 	listed chan struct{} // held while the providers are read; guards the next three
 	offers []fleet.ProviderOffer
 	err    error
@@ -41,19 +42,24 @@ type Connector struct {
 func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorName) transport.DialFunc) *Connector {
 	c := &Connector{id: id, agent: opts.Agent, dialer: dialer, listed: make(chan struct{}, 1)}
 	opts.Dial = dialer("")
+
 	keep := opts.KeepTrust
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.trust == nil || t.Replaces(c.trust) {
-			c.trust, c.opts.SeenTrust = t, t.Raw()
+			c.trust = t
+			c.opts.SeenTrust = t.Raw()
+
 			renewed := c.opts // the guest client also needs the new trust.json
 			renewed.Addresses = c.guest.Addresses()
 			c.guest = client.NewGuest(c.id, renewed)
 			keep(root, t)
 		}
 	}
-	c.opts, c.guest = opts, client.NewGuest(id, opts)
+
+	c.opts = opts
+	c.guest = client.NewGuest(id, opts)
 	return c
 }
 
@@ -75,15 +81,20 @@ func (c *Connector) Providers(ctx context.Context) ([]fleet.ProviderOffer, error
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	if time.Now().Before(c.until) {
 		return c.offers, c.err
 	}
+
 	if c.err != nil {
 		c.askAgent(ctx)
 	}
 	offers, err := c.Guest().Providers(ctx, "")
+
+	// One caller's cancellation must not become the cached answer for the others.
 	if ctx.Err() == nil {
-		c.offers, c.err, c.until = offers, err, time.Now().Add(offersAge)
+		c.offers, c.err = offers, err
+		c.until = time.Now().Add(offersAge)
 	}
 	return offers, err
 }
@@ -98,6 +109,7 @@ func (c *Connector) askAgent(ctx context.Context) {
 		return
 	}
 	voters := credentials.LocalVoters(ctx, c.agent, "")
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	opts := c.opts
@@ -109,8 +121,10 @@ func (c *Connector) askAgent(ctx context.Context) {
 func (c *Connector) Open(ctx context.Context, cred identity.Credential, stale bool) (*client.Client, error) {
 	c.mu.Lock()
 	opts := c.opts
-	opts.Addresses, opts.Stale = c.guest.Addresses(), stale
+	opts.Addresses = c.guest.Addresses()
 	c.mu.Unlock()
+
+	opts.Stale = stale
 	opts.Dial = c.dialer(cred.Operator)
 	opts.Agent = nil // connections must go through the dialer
 	return client.Open(ctx, cred, opts)
@@ -124,6 +138,7 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 		return cred, err
 	}
 	defer api.Close()
+
 	var who fleet.GetCallerIdentityResult
 	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	cred.Name = who.FleetName
@@ -134,11 +149,16 @@ func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key
 // Rejected returns the error with which the fleet rejects a client's key. It returns nil if the
 // key is accepted, or if no voter answers.
 func Rejected(ctx context.Context, api *client.Client) error {
-	if err := ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
-		api.Close() // reconnect: on a new connection the voter reports the reason, and checks with the others if it lags
-		if err = ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil); fleet.KindOf(err) == fleet.Unauthenticated {
-			return err
-		}
+	err := ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil)
+	if fleet.KindOf(err) != fleet.Unauthenticated {
+		return nil
 	}
-	return nil
+
+	// Reconnect. On a new connection the voter reports the reason, and checks with the others if it lags.
+	api.Close()
+	err = ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil)
+	if fleet.KindOf(err) != fleet.Unauthenticated {
+		return nil
+	}
+	return err
 }

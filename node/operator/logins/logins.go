@@ -24,15 +24,19 @@ func Choose(offers []fleet.ProviderOffer, name string) (*fleet.ProviderOffer, er
 	for _, o := range offers {
 		names = append(names, o.Name)
 	}
+
 	switch i := slices.Index(names, name); {
 	case i >= 0:
 		return &offers[i], nil
 	case len(offers) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "the fleet has no identity provider").WithHint("an administrator can add one with: fleet sso put")
+		return nil, fleet.Errorf(fleet.NotFound, "the fleet has no identity provider").
+			WithHint("an administrator can add one with: fleet sso put")
 	case name != "":
-		return nil, fleet.Errorf(fleet.NotFound, "identity provider %.80q not found", name).WithHint("available: %s", strings.Join(names, ", "))
+		return nil, fleet.Errorf(fleet.NotFound, "identity provider %.80q not found", name).
+			WithHint("available: %s", strings.Join(names, ", "))
 	case len(offers) > 1:
-		return nil, operator.Usagef("the fleet has several identity providers").WithHint("choose one with --provider: %s", strings.Join(names, ", "))
+		return nil, operator.Usagef("the fleet has several identity providers").
+			WithHint("choose one with --provider: %s", strings.Join(names, ", "))
 	}
 	return &offers[0], nil
 }
@@ -60,6 +64,9 @@ func (a *Attempt) Key() identity.PrivateKey { return identity.KeyFromSeed(a.deri
 // State returns the value that the provider's redirect must repeat.
 func (a *Attempt) State() string { return encode(a.derive("state")) }
 
+// verifier returns the PKCE code verifier.
+func (a *Attempt) verifier() string { return encode(a.derive("verifier")) }
+
 // URL returns the provider's login page.
 func (a *Attempt) URL(ctx context.Context, g *client.Guest) (string, error) {
 	offers, err := g.Providers(ctx, a.Provider)
@@ -74,14 +81,16 @@ func (a *Attempt) URL(ctx context.Context, g *client.Guest) (string, error) {
 	if err != nil || u.Scheme != "https" {
 		return "", fleet.Errorf(fleet.Invalid, "identity provider %s has no https login page", a.Provider)
 	}
+
 	query := u.Query()
-	for name, value := range map[string]string{
-		"response_type": "code", "client_id": offer.ClientID, "redirect_uri": a.RedirectURL, "scope": strings.Join(offer.Scopes, " "),
-		"state": a.State(), "nonce": sso.Nonce(g.Fleet(), a.Provider, a.Key().Public(), a.Seconds),
-		"code_challenge": encode(sha256.Sum256([]byte(encode(a.derive("verifier"))))), "code_challenge_method": "S256",
-	} {
-		query.Set(name, value)
-	}
+	query.Set("response_type", "code")
+	query.Set("client_id", offer.ClientID)
+	query.Set("redirect_uri", a.RedirectURL)
+	query.Set("scope", strings.Join(offer.Scopes, " "))
+	query.Set("state", a.State())
+	query.Set("nonce", sso.Nonce(g.Fleet(), a.Provider, a.Key().Public(), a.Seconds))
+	query.Set("code_challenge", encode(sha256.Sum256([]byte(a.verifier()))))
+	query.Set("code_challenge_method", "S256")
 	if a.Reauthenticate {
 		query.Set("prompt", "login")
 	}
@@ -93,20 +102,27 @@ func (a *Attempt) URL(ctx context.Context, g *client.Guest) (string, error) {
 func (a *Attempt) Finish(ctx context.Context, g *client.Guest, redirect url.Values, test bool) (*fleet.FinishLoginResult, error) {
 	switch {
 	case redirect.Get("state") != a.State():
-		return nil, fleet.Errorf(fleet.Invalid, "the provider's answer belongs to another login").WithHint("start again, and use the newest link")
+		return nil, fleet.Errorf(fleet.Invalid, "the provider's answer belongs to another login").
+			WithHint("start again, and use the newest link")
 	case redirect.Has("iss") && redirect.Get("iss") != a.Issuer:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the answer is from %.200q, not from %s", redirect.Get("iss"), a.Issuer)
 	case redirect.Get("code") == "":
-		err := fleet.Errorf(fleet.Unauthenticated, "the provider refused the login: %.300q",
-			strings.TrimSuffix(cmp.Or(redirect.Get("error"), "no code")+": "+redirect.Get("error_description"), ": "))
+		reason := cmp.Or(redirect.Get("error"), "no code") + ": " + redirect.Get("error_description")
+		err := fleet.Errorf(fleet.Unauthenticated, "the provider refused the login: %.300q", strings.TrimSuffix(reason, ": "))
 		if redirect.Get("error") == "invalid_scope" { // Keycloak advertises scopes that the client lacks
 			err = err.WithHint("an administrator must assign the scopes to the client at the provider, or choose others with --scope in: fleet sso put")
 		}
 		return nil, err
 	}
+
 	key := a.Key().Public()
 	return g.FinishLogin(ctx, &fleet.FinishLoginRequest{
-		Provider: a.Provider, PublicKey: key[:], Seconds: a.Seconds, Code: redirect.Get("code"), Verifier: encode(a.derive("verifier")),
-		RedirectURL: a.RedirectURL, Test: test,
+		Provider:    a.Provider,
+		PublicKey:   key[:],
+		Seconds:     a.Seconds,
+		Code:        redirect.Get("code"),
+		Verifier:    a.verifier(),
+		RedirectURL: a.RedirectURL,
+		Test:        test,
 	})
 }

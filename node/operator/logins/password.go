@@ -55,11 +55,13 @@ type Refusal struct {
 func ProbeConsole(ctx context.Context, url, ca string) (status int, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, fmt.Errorf("no answer within %s", probeTimeout))
 	defer cancel()
+
 	web, err := outbound.Route{CA: ca}.HTTPClient()
 	if err != nil {
 		return 0, err
 	}
 	defer web.CloseIdleConnections()
+
 	get, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, err
@@ -81,11 +83,13 @@ func Unreachable(offer *fleet.ProviderOffer, err error) error {
 func SendPassword(ctx context.Context, offer *fleet.ProviderOffer, req *PasswordRequest) (*fleet.PlanLoginResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
+
 	web, err := outbound.Route{CA: offer.ConsoleCA}.HTTPClient()
 	if err != nil {
 		return nil, err
 	}
 	defer web.CloseIdleConnections()
+
 	body, err := json.Marshal(req) //nolint:gosec // the console needs the password
 	if err != nil {
 		return nil, err
@@ -95,6 +99,7 @@ func SendPassword(ctx context.Context, offer *fleet.ProviderOffer, req *Password
 		return nil, err
 	}
 	post.Header.Set("Content-Type", "application/json")
+
 	res, err := web.Do(post)
 	if err == nil {
 		defer res.Body.Close() //nolint:errcheck // nothing is written
@@ -103,15 +108,20 @@ func SendPassword(ctx context.Context, offer *fleet.ProviderOffer, req *Password
 	if err != nil {
 		return nil, Unreachable(offer, cmp.Or(errors.Unwrap(err), err))
 	}
+
+	if res.StatusCode == http.StatusOK {
+		result := new(fleet.PlanLoginResult)
+		if err := json.Unmarshal(body, result); err == nil && result.Name != "" {
+			return result, nil
+		}
+	}
+
 	var refused Refusal
-	result := new(fleet.PlanLoginResult)
-	switch {
-	case res.StatusCode == http.StatusOK && json.Unmarshal(body, result) == nil && result.Name != "":
-		return result, nil
-	case json.Unmarshal(body, &refused) == nil && refused.Message != "":
+	if err := json.Unmarshal(body, &refused); err == nil && refused.Message != "" {
 		return nil, fleet.Errorf(refused.Kind, "%s", refused.Message).WithHint("%s", refused.Hint)
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "%s is not a shared fleet console: it answered with status %d", offer.ConsoleURL, res.StatusCode)
+	return nil, fleet.Errorf(fleet.Unavailable, "%s is not a shared fleet console: it answered with status %d",
+		offer.ConsoleURL, res.StatusCode)
 }
 
 // OpenDirectory reads an LDAP provider and its bind password. k voters confirm the provider,
@@ -128,16 +138,20 @@ func OpenDirectory(ctx context.Context, api *client.Client, name string) (d dire
 	if offer.IsOIDC() {
 		return d, fleet.Errorf(fleet.Invalid, "identity provider %s takes no password", offer.Name)
 	}
+
 	stored, err := definitions.Find(ctx, api, fleet.ProviderType, offer.Name)
 	if err != nil {
 		return d, err
 	}
 	if fleet.Sum(stored.Bytes()).String() != offer.SHA256 {
-		return d, fleet.Errorf(fleet.Conflict, "the voters disagree about identity provider %s", offer.Name).WithHint("it may have just changed: try again")
+		return d, fleet.Errorf(fleet.Conflict, "the voters disagree about identity provider %s", offer.Name).
+			WithHint("it may have just changed: try again")
 	}
-	if d.Provider, err = sso.Parse(stored.Bytes()); err != nil || d.Provider.LDAP.BindPassword == "" {
+	d.Provider, err = sso.Parse(stored.Bytes())
+	if err != nil || d.Provider.LDAP.BindPassword == "" {
 		return d, err
 	}
+
 	secret, err := params.Get(ctx, api, "", []string{notification.SecretName(d.Provider.LDAP.BindPassword)}, true)
 	if err != nil {
 		return d, err
@@ -154,12 +168,20 @@ func Plan(ctx context.Context, api *client.Client, login fleet.Login, seconds in
 
 // Issue gives a lease to a person whom d has authenticated. api has the console's credential.
 // The log checks the name, the roles and the lifetime, so one voter cannot choose them.
-func Issue(ctx context.Context, api *client.Client, d directory.Directory, person *fleet.Person, req *PasswordRequest) (*fleet.PlanLoginResult, error) {
+func Issue(ctx context.Context, api *client.Client, d directory.Directory, person *fleet.Person,
+	req *PasswordRequest) (*fleet.PlanLoginResult, error) {
 	login := sso.LoginOf(req.Provider, d.Provider, person)
 	plan, err := Plan(ctx, api, login, req.Seconds)
 	if err != nil {
 		return nil, err
 	}
-	_, err = access.CreateLease(ctx, api, fleet.CreateLeaseRequest{Name: string(plan.Name), PublicKey: req.PublicKey, Roles: plan.Roles, Until: plan.Until, Login: &login})
+
+	_, err = access.CreateLease(ctx, api, fleet.CreateLeaseRequest{
+		Name:      string(plan.Name),
+		PublicKey: req.PublicKey,
+		Roles:     plan.Roles,
+		Until:     plan.Until,
+		Login:     &login,
+	})
 	return plan, err
 }
