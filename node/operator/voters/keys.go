@@ -37,6 +37,7 @@ func Issuers(ctx context.Context, api *client.Client) ([]Issuer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	return issuersOf(trust, targets.NamesByID(nodes)), err
 }
@@ -64,12 +65,14 @@ func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Iss
 	if err != nil {
 		return nil, err
 	}
+
 	if err := confirm(); err != nil {
 		return nil, err
 	}
 	if _, err := r.Commit(ctx, plan, false); err != nil {
 		return nil, err
 	}
+
 	trust, _, err := r.readTrust(ctx)
 	if err != nil {
 		return nil, err
@@ -90,18 +93,25 @@ func RotateGossipKey(ctx context.Context, api *client.Client) (begun fleet.Rotat
 	if fleet.KindOf(refused) != fleet.Conflict {
 		return begun, "", refused
 	}
+
 	key, err := GossipKey(ctx, api)
 	begun.Number = key.Number
 	return begun, fmt.Sprintf("%s (%s)", refused.Error(), fleet.HintOf(refused)), err
 }
 
 // AwaitGossipKey polls until a rotation has settled or ctx ends, and returns the last state.
-func AwaitGossipKey(ctx context.Context, api *client.Client, begun fleet.RotateGossipKeyResult) (_ *fleet.DescribeGossipKeyResult, settled bool, _ error) {
+func AwaitGossipKey(ctx context.Context, api *client.Client,
+	begun fleet.RotateGossipKeyResult) (_ *fleet.DescribeGossipKeyResult, settled bool, _ error) {
 	for {
 		key, err := GossipKey(ctx, api)
-		settled = err == nil && (key.Number > begun.Number || key.Stage == fleet.GossipKeySettled)
-		if err != nil || settled || !sleep.For(ctx, time.Second) {
-			return key, settled, err
+		if err != nil {
+			return key, false, err
+		}
+		if key.Number > begun.Number || key.Stage == fleet.GossipKeySettled {
+			return key, true, nil
+		}
+		if !sleep.For(ctx, time.Second) {
+			return key, false, nil
 		}
 	}
 }

@@ -19,8 +19,15 @@ func Status(ctx context.Context, api *client.Client) (*fleet.GetStatusResult, er
 func ReadAnyway[Req, Resp any](ctx context.Context, api *client.Client, op ops.Op[Req, Resp], req Req) (*Resp, error) {
 	resp := new(Resp)
 	err := op.Call(ctx, api, req, resp)
-	if err == nil || fleet.KindOf(err) == fleet.NoQuorum && op.CallStale(ctx, api, req, resp) == nil {
-		return resp, err
+	if err == nil {
+		return resp, nil
 	}
-	return nil, err
+	if fleet.KindOf(err) != fleet.NoQuorum {
+		return nil, err
+	}
+
+	if staleErr := op.CallStale(ctx, api, req, resp); staleErr != nil {
+		return nil, err
+	}
+	return resp, err
 }

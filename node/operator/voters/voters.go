@@ -45,7 +45,9 @@ func (r *Change) Load(ctx context.Context) (err error) {
 	if r.File.Fleet != r.API.Fleet() {
 		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, not %s", r.File.Path, r.File.Name, r.API.FleetName())
 	}
-	if r.Trust, r.eligible, err = r.readTrust(ctx); err != nil {
+
+	r.Trust, r.eligible, err = r.readTrust(ctx)
+	if err != nil {
 		return err
 	}
 	if err := r.File.Check(r.Trust); err != nil {
@@ -58,6 +60,8 @@ func (r *Change) Load(ctx context.Context) (err error) {
 	if err := r.File.CheckShown(r.Trust.Version); err != nil {
 		return err
 	}
+
+	// Once the root key has changed, Commit needs the hosts' warnings.
 	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: r.Trust.Succession == nil})
 	r.Names = targets.NamesByID(r.nodes)
 	return err
@@ -103,10 +107,14 @@ func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer b
 func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
 	return func(id fleet.NodeID) (fleet.PublicKey, error) {
 		for _, n := range r.nodes {
-			if n.InstanceId == id && slices.Contains(asked, id) && len(n.PublicKey) == len(fleet.PublicKey{}) {
-				if key := fleet.PublicKey(n.PublicKey); fleet.NodeIDOf(key) == id {
-					return key, nil
-				}
+			if n.InstanceId != id || !slices.Contains(asked, id) {
+				continue
+			}
+			if len(n.PublicKey) != len(fleet.PublicKey{}) {
+				continue
+			}
+			if key := fleet.PublicKey(n.PublicKey); fleet.NodeIDOf(key) == id {
+				return key, nil
 			}
 		}
 		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "the fleet sent an unexpected certificate request for %s", id)
@@ -123,6 +131,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
 		}
 	}
+
 	voting := 0
 	for _, name := range names {
 		n, err := targets.One(ctx, r.API, name, true)
@@ -142,6 +151,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 	if voting == len(names) {
 		return nil, nil
 	}
+
 	candidates, err := r.candidates(ctx, ids, false)
 	if err != nil {
 		return nil, err
@@ -158,18 +168,23 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 		if err != nil {
 			return nil, err
 		}
+
 		id := n.InstanceId
 		if slices.Contains(r.eligible, id) {
-			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).WithHint("remove it separately: fleet quorum remove %s", name)
+			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).
+				WithHint("remove it separately: fleet quorum remove %s", name)
 		}
 		if !r.votes(id) {
 			r.Note(name + " is not in the quorum")
+
+			// A former voter stays in the plan if its certificates must be revoked.
 			if !compromised || !enrol.Certifies(r.Trust, id) {
 				continue
 			}
 		}
 		ids = append(ids, id)
 	}
+
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -191,6 +206,7 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 		r.Note(newName + " is already a voter")
 		return nil, nil
 	}
+
 	ids := []fleet.NodeID{by.InstanceId}
 	candidates, err := r.candidates(ctx, ids, false)
 	if err != nil {
@@ -202,17 +218,25 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 // Commit signs a plan with the root key and submits it. force allows a change
 // after which fewer than a majority of the voters would be reachable.
 func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) (*fleet.ChangeQuorumResult, error) {
-	outdated := slices.DeleteFunc(slices.Clone(r.nodes), func(n fleet.NodeView) bool { return !slices.Contains(n.Warnings, fleet.WarnRootKeyOutdated) })
-	if len(outdated) > 0 && len(plan.Candidates)+len(plan.Removed) > 0 && !force {
+	var outdated []string
+	for _, n := range r.nodes {
+		if slices.Contains(n.Warnings, fleet.WarnRootKeyOutdated) {
+			outdated = append(outdated, n.Name)
+		}
+	}
+	changesVoters := len(plan.Candidates)+len(plan.Removed) > 0
+	if len(outdated) > 0 && changesVoters && !force {
 		return nil, fleet.Errorf(fleet.Conflict, "this change would cut off hosts that are too old to follow the new root key: %s",
-			nodeset.Fold(operator.Map(outdated, func(n fleet.NodeView) string { return n.Name }))).
+			nodeset.Fold(outdated)).
 			WithHint("upgrade them first (fleet upgrade --help), or remove them with fleet node rm")
 	}
+
 	req, err := plan.Sign(r.Root, r.File, r.Now())
 	if err != nil {
 		return nil, err
 	}
 	req.Force = force
+
 	var done fleet.ChangeQuorumResult
 	if err := ops.ChangeQuorum.Call(ctx, r.API, *req, &done); err != nil {
 		return nil, err
@@ -251,6 +275,7 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 	if len(ids) == 0 {
 		ids = r.voters()
 	}
+
 	candidates, err := r.candidates(ctx, ids, false)
 	if err != nil {
 		return nil, err
@@ -272,6 +297,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, err
 	}
+
 	var req fleet.ChangeQuorumRequest
 	for _, name := range names {
 		switch n, err := targets.OneOrRemoved(ctx, api, name, false); {
@@ -288,6 +314,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 	if len(req.Remove) == 0 {
 		return nil, nil
 	}
+
 	done := new(fleet.ChangeQuorumResult)
 	return done, ops.ChangeQuorum.Call(ctx, api, req, done)
 }
@@ -298,16 +325,32 @@ const commitWait = 5 * time.Second
 // Await returns the quorum once it shows a committed change, or nil on an error or
 // timeout. Reads do not wait for Raft's configuration, so a voter may lag behind.
 func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResult) *fleet.DescribeQuorumResult {
-	for deadline := time.Now().Add(commitWait); time.Now().Before(deadline) && ctx.Err() == nil; sleep.For(ctx, 100*time.Millisecond) {
-		var q fleet.DescribeQuorumResult
-		if ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q) != nil {
-			break
+	const pollInterval = 100 * time.Millisecond
+
+	deadline := time.Now().Add(commitWait)
+	for time.Now().Before(deadline) && ctx.Err() == nil {
+		var quorum fleet.DescribeQuorumResult
+		if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
+			return nil
 		}
-		if len(q.Members) == len(done.Voters)+len(done.Eligible) && !slices.ContainsFunc(q.Members, func(m fleet.QuorumMember) bool {
-			return (m.Role == fleet.RoleNameVoter) != slices.Contains(done.Voters, m.InstanceId)
-		}) {
-			return &q
+		if showsChange(quorum.Members, done) {
+			return &quorum
 		}
+		sleep.For(ctx, pollInterval)
 	}
 	return nil
+}
+
+// showsChange reports whether the number of members and their roles match a committed change.
+func showsChange(members []fleet.QuorumMember, done *fleet.ChangeQuorumResult) bool {
+	if len(members) != len(done.Voters)+len(done.Eligible) {
+		return false
+	}
+	for _, m := range members {
+		votes := m.Role == fleet.RoleNameVoter
+		if votes != slices.Contains(done.Voters, m.InstanceId) {
+			return false
+		}
+	}
+	return true
 }
