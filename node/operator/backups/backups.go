@@ -55,12 +55,15 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 		recipient, err = recipientOf(path)
 		return recipient, false, err
 	}
+
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", false, err
 	}
+	content := fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key)
+
 	// An interruption must not leave an empty key file, which a second attempt would refuse.
-	tmpPath, err := private.WriteTemp(path, fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key), 0o600)
+	tmpPath, err := private.WriteTemp(path, content, 0o600)
 	if err != nil {
 		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
 	}
@@ -76,13 +79,15 @@ func recipientOf(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	all, err := age.ParseIdentities(bytes.NewReader(b))
 	if err == nil && len(all) == 1 {
 		if key, ok := all[0].(*age.X25519Identity); ok {
 			return key.Recipient().String(), nil
 		}
 	}
-	return "", fleet.Errorf(fleet.Conflict, "%s already exists and does not contain a single age X25519 key", path).WithHint("choose a new file name; existing files are never overwritten")
+	return "", fleet.Errorf(fleet.Conflict, "%s already exists and does not contain a single age X25519 key", path).
+		WithHint("choose a new file name; existing files are never overwritten")
 }
 
 // Recipients parses age public keys, and those in the file at path unless that is empty.
@@ -98,6 +103,7 @@ func Recipients(keys []string, path string) ([]age.Recipient, error) {
 		}
 		lines += "\n" + string(b)
 	}
+
 	if strings.TrimSpace(lines) == "" {
 		return nil, nil
 	}
@@ -112,7 +118,8 @@ func Identities(path string) ([]age.Identity, error) {
 	}
 	all, err := age.ParseIdentities(strings.NewReader(string(b)))
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s does not contain an age private key", path).WithHint("specify a file written by fleet backup keygen or age-keygen")
+		return nil, fleet.Errorf(fleet.Invalid, "%s does not contain an age private key", path).
+			WithHint("specify a file written by fleet backup keygen or age-keygen")
 	}
 	return all, nil
 }
@@ -179,25 +186,31 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stat the backup: %w", err)
 	}
+
 	s := b.State()
-	f, trust := s.Fleet(), s.Trust()
+	trust := s.Trust()
 	info := &Info{
-		File: path, Size: stat.Size(), FleetId: f.ID, FleetName: f.Name, Operator: b.Signature.Operator, KnownKey: b.SignerKnown(),
-		Made: fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()), LastChange: fleet.InstantOf(s.LastStamp()), LogIndex: b.FSM.Applied(),
-		Trust: trust.Version, Epoch: trust.Epoch, Hosts: len(s.Nodes()), Operators: len(s.Operators()), Targets: len(s.SavedTargets()), Commands: len(s.Commands(0, "")),
+		File:              path,
+		Size:              stat.Size(),
+		FleetId:           s.Fleet().ID,
+		FleetName:         s.Fleet().Name,
+		Operator:          b.Signature.Operator,
+		KnownKey:          b.SignerKnown(),
+		Made:              fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()),
+		LastChange:        fleet.InstantOf(s.LastStamp()),
+		LogIndex:          b.FSM.Applied(),
+		Trust:             trust.Version,
+		Epoch:             trust.Epoch,
+		Hosts:             len(s.Nodes()),
+		Operators:         len(s.Operators()),
+		Targets:           len(s.SavedTargets()),
+		Commands:          len(s.Commands(0, "")),
+		Leases:            len(s.Leases()),
+		AuditTrail:        b.HasAudit,
+		NeedsNewerRelease: b.FSM.IsEnvelope(),
 	}
-	info.NeedsNewerRelease = b.FSM.IsEnvelope()
-	info.Leases = len(s.Leases())
-	counts := map[string]int{}
-	for _, item := range definitions(s) {
-		counts[item.Type]++
-	}
-	count := func(typ string) int { return counts[state.DefinitionNoun(typ)] }
-	info.Roles, info.Windows, info.Freezes = count(fleet.RoleType), count(fleet.WindowType), count(fleet.FreezeType)
-	info.Associations, info.Notifications, info.Runbooks = count(fleet.AssociationType), count(fleet.NotificationType), count(fleet.RunbookType)
-	info.Providers, info.Documents, info.Parameters, info.Secrets = count(fleet.ProviderType), count("Document"), count(definition.Parameter), counts[secretType]
-	info.Grants, info.Baselines, info.Rules = count(fleet.GrantType), count("Baseline"), count(definition.RuleType)
-	info.RecordingPolicies, info.AuditTrail = count(fleet.RecordingPolicyType), b.HasAudit
+	info.countDefinitions(s)
+
 	host, err := enrol.BackupHost(b.Parts)
 	if err != nil {
 		return nil, err
@@ -205,6 +218,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	if host != nil {
 		info.Keys = host.NodeName
 	}
+
 	if v := s.Node(b.Voter()); v != nil {
 		info.Voter = v.Name
 	}
@@ -216,6 +230,30 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		info.Voters = append(info.Voters, name)
 	}
 	return info, nil
+}
+
+// countDefinitions sets the number of definitions of each type.
+func (info *Info) countDefinitions(s *state.Store) {
+	counts := map[string]int{}
+	for _, item := range definitions(s) {
+		counts[item.Type]++
+	}
+	count := func(typ string) int { return counts[state.DefinitionNoun(typ)] }
+
+	info.Roles = count(fleet.RoleType)
+	info.Windows = count(fleet.WindowType)
+	info.Freezes = count(fleet.FreezeType)
+	info.Associations = count(fleet.AssociationType)
+	info.Notifications = count(fleet.NotificationType)
+	info.Runbooks = count(fleet.RunbookType)
+	info.Providers = count(fleet.ProviderType)
+	info.Documents = count("Document")
+	info.Parameters = count(definition.Parameter)
+	info.Secrets = counts[secretType]
+	info.Grants = count(fleet.GrantType)
+	info.Baselines = count("Baseline")
+	info.Rules = count(definition.RuleType)
+	info.RecordingPolicies = count(fleet.RecordingPolicyType)
 }
 
 // Extras selects the optional contents of a backup.
@@ -232,6 +270,7 @@ func Create(ctx context.Context, api *client.Client, cred identity.Credential, p
 	if err != nil {
 		return nil, err
 	}
+
 	var audit backup.AuditSource
 	trail := new(fleet.ListAuditResult)
 	if extras.Audit {
@@ -240,10 +279,12 @@ func Create(ctx context.Context, api *client.Client, cred identity.Credential, p
 			return err
 		}
 	}
+
 	b, err := write(path, cred, state, extras.Keys, audit, recipients, now)
 	if err := errors.Join(err, state.Close()); err != nil {
 		return nil, err
 	}
+
 	info, err := Describe(path, b)
 	if err == nil && trail.MissingLines+trail.Damaged > 0 {
 		info.AuditProblem = "lines are missing or damaged on " + trail.Voter
@@ -263,22 +304,18 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 			err = errors.Join(err, os.Remove(f.Name()))
 		}
 	}()
-	b := &backup.Backup{Parts: keys, Signature: identity.FileSignature{
-		Fleet: cred.Fleet, Operator: cred.Operator, Key: cred.Key.Public(), Made: now.Unix(),
-	}}
-	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
-	if err == nil {
-		w.Audit, b.HasAudit = audit, audit != nil
-		b.FSM, err = w.State(cred.Fleet, state)
+
+	b := &backup.Backup{
+		Parts:    keys,
+		HasAudit: audit != nil,
+		Signature: identity.FileSignature{
+			Fleet:    cred.Fleet,
+			Operator: cred.Operator,
+			Key:      cred.Key.Public(),
+			Made:     now.Unix(),
+		},
 	}
-	for _, name := range slices.Sorted(maps.Keys(keys)) {
-		if err == nil {
-			err = w.Part(name, bytes.NewReader(keys[name]))
-		}
-	}
-	if err == nil {
-		err = w.Close(cred.Key, b.Signature)
-	}
+	err = writeContents(f, b, cred, state, audit, recipients)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -286,6 +323,27 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 		return nil, fmt.Errorf("write the backup: %w", err)
 	}
 	return b, renameNoReplace(f.Name(), path)
+}
+
+// writeContents encrypts the state and the parts of b to f, and signs them. It sets b.FSM.
+func writeContents(f *os.File, b *backup.Backup, cred identity.Credential, state io.Reader, audit backup.AuditSource,
+	recipients []age.Recipient) error {
+	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
+	if err != nil {
+		return err
+	}
+	w.Audit = audit
+
+	b.FSM, err = w.State(cred.Fleet, state)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.Parts)) {
+		if err := w.Part(name, bytes.NewReader(b.Parts[name])); err != nil {
+			return err
+		}
+	}
+	return w.Close(cred.Key, b.Signature)
 }
 
 // renameNoReplace durably moves a file to path, which must not exist. It uses a hard link,
@@ -301,7 +359,9 @@ func renameNoReplace(tmpPath, path string) error {
 	if err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
-	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) { // some file systems cannot fsync a directory
+
+	// Some file systems cannot fsync a directory.
+	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	return nil

@@ -33,9 +33,11 @@ type Item struct {
 func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item {
 	s := b.State()
 	all := hosts(s, current)
+
 	person := func(typ string, o *fleet.Operator) {
 		if !o.Over(now.UnixNano()) {
-			all = append(all, Item{typ, string(o.Name), "has access: " + cmp.Or(strings.Join(o.Roles, ", "), strings.Join(o.May, ", "), "read only")})
+			permissions := cmp.Or(strings.Join(o.Roles, ", "), strings.Join(o.May, ", "), "read only")
+			all = append(all, Item{typ, string(o.Name), "has access: " + permissions})
 		}
 	}
 	for _, o := range s.Operators() {
@@ -46,6 +48,7 @@ func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item 
 			person("lease", l.Holder())
 		}
 	}
+
 	for _, a := range s.Activations() {
 		if a.Used < a.Limit && a.Expires > now.UnixNano() {
 			all = append(all, Item{"join token", string(a.ID), fmt.Sprintf("valid, used %d of %d times", a.Used, a.Limit)})
@@ -62,20 +65,26 @@ func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item 
 
 func date(stamp int64) string { return time.Unix(0, stamp).UTC().Format(time.RFC3339) }
 
+// hosts returns one item for each set of hosts that a restore leaves in the same state.
 func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
-	names, known := map[string][]string{}, map[fleet.NodeID]fleet.LocalNode{}
+	names := map[string][]string{} // by state
 	add := func(name, state string) { names[state] = append(names[state], name) }
+
+	known := map[fleet.NodeID]fleet.LocalNode{}
 	for _, n := range current {
-		if known[n.InstanceId] = n; s.Node(n.InstanceId) == nil {
+		known[n.InstanceId] = n
+		if s.Node(n.InstanceId) == nil {
 			add(n.Name, "LOST: it is not in the backup, and must join again")
 		}
 	}
+
 	for _, n := range s.Nodes() {
 		var labels []string
 		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
 			labels = append(labels, key+"="+n.Labels[key])
 		}
 		text := cmp.Or(strings.Join(labels, ","), "no labels")
+
 		if now, ok := known[n.ID]; !ok && len(current) > 0 {
 			text = "BACK: it was removed after the backup, and must join again if it has noticed; " + text
 		} else if ok && !maps.Equal(now.Labels, n.Labels) {
@@ -83,6 +92,7 @@ func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
 		}
 		add(n.Name, text)
 	}
+
 	for _, text := range slices.Sorted(maps.Keys(names)) {
 		all = append(all, Item{"host", nodeset.Fold(names[text]), text})
 	}
@@ -96,7 +106,12 @@ func definitions(s *state.Store) (all []Item) {
 			if v.Removed {
 				continue
 			}
-			item := Item{state.DefinitionNoun(t.Name), d.Name, fmt.Sprintf("version %d, stored by %s at %s", v.N, v.Operator, date(v.Stamp))}
+
+			item := Item{
+				Type:  state.DefinitionNoun(t.Name),
+				Name:  d.Name,
+				State: fmt.Sprintf("version %d, stored by %s at %s", v.N, v.Operator, date(v.Stamp)),
+			}
 			if t.Name == definition.Parameter && v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 				item.Type = secretType
 			}

@@ -82,11 +82,16 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 	case settings != nil:
 		req = *settings
 	case old == nil:
-		return nil, fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).WithHint("to create it, add --directory and --recipient")
+		return nil, fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).
+			WithHint("to create it, add --directory and --recipient")
 	default:
 		req = fleet.ScheduleBackupRequest{
-			Schedule: old.Schedule, Timezone: old.Timezone, Directory: old.Directory,
-			Keep: old.Keep, Recipients: old.Recipients, Audit: old.Audit,
+			Schedule:   old.Schedule,
+			Timezone:   old.Timezone,
+			Directory:  old.Directory,
+			Keep:       old.Keep,
+			Recipients: old.Recipients,
+			Audit:      old.Audit,
 		}
 	}
 	req.Name = name
