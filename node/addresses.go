@@ -49,9 +49,11 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 			addrs = append(addrs, addr)
 		}
 	}
+
 	if node == b.info.Node {
 		return append([]string{b.Address()}, b.otherFamily()...)
 	}
+
 	for _, addr := range b.places.Of(node) {
 		add(addr)
 	}
@@ -79,6 +81,7 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 	if len(addrs) == 0 {
 		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", b.nameOf(node))
 	}
+
 	var connected atomic.Bool // several attempts may succeed; only the first is used
 	conn, failures := stagger.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -87,6 +90,7 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 		if err != nil {
 			return nil, err
 		}
+
 		if connected.Swap(true) {
 			return nil, errors.Join(errAlreadyConnected, conn.Close())
 		}
@@ -94,7 +98,8 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 		return conn, nil
 	})
 	if conn == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.nameOf(node), cmp.Or(errors.Join(failures...), context.Cause(ctx)))
+		cause := cmp.Or(errors.Join(failures...), context.Cause(ctx))
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.nameOf(node), cause)
 	}
 	return conn, nil
 }
@@ -127,6 +132,7 @@ func (b *addressBook) savePeers() error {
 	if !b.places.Changed(b.toSave()) {
 		return nil
 	}
+
 	b.readPeers()
 	peers := b.toSave()
 	if err := b.dir.SavePeers(peers); err != nil {
@@ -151,10 +157,12 @@ func (b *addressBook) toSave() []enrol.Peer {
 
 // readPeers loads addresses saved by another process, such as "fleet join --rejoin".
 func (b *addressBook) readPeers() {
-	if peers, err := b.dir.Peers(); err == nil && b.places.Changed(peers) {
-		b.places.Merge(peers)
-		b.places.MarkSaved(peers)
+	peers, err := b.dir.Peers()
+	if err != nil || !b.places.Changed(peers) {
+		return
 	}
+	b.places.Merge(peers)
+	b.places.MarkSaved(peers)
 }
 
 // neighbours returns a small sample of non-voters. The sample differs per host, and is stable
@@ -163,6 +171,7 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 	if last := b.sample.Load(); last != nil && time.Now().Before(last.until) {
 		return last.ids
 	}
+
 	type drawn struct {
 		id   fleet.NodeID
 		rank fleet.Digest
@@ -175,11 +184,15 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 		}
 	}
 	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.rank[:], b.rank[:]) })
+
 	var ids []fleet.NodeID
 	for _, d := range all[:min(maxNeighbours, len(all))] {
 		ids = append(ids, d.id)
 	}
-	b.sample.Store(&neighborSample{ids, time.Now().Add(time.Duration(len(all)/100) * 5 * time.Second)})
+
+	const cachePerHundredHosts = 5 * time.Second
+	cacheFor := time.Duration(len(all)/100) * cachePerHundredHosts
+	b.sample.Store(&neighborSample{ids: ids, until: time.Now().Add(cacheFor)})
 	return ids
 }
 
@@ -198,6 +211,7 @@ func (b *addressBook) others() []fleet.NodeID {
 			ids = append(ids, row.ID)
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.info.Node || b.isRemoved(id) })
 }
@@ -217,6 +231,8 @@ func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 	if err != nil || peer.Node == b.info.Node || !slices.Contains(b.Voters(), peer.Node) {
 		return
 	}
+
+	// The source has no port, so take one from the voter's known addresses.
 	var port uint16
 	for _, addr := range b.addresses(peer.Node) {
 		known, err := netip.ParseAddrPort(addr)
@@ -225,6 +241,7 @@ func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 		}
 		port = max(port, known.Port())
 	}
+
 	if port != 0 {
 		b.places.Put(peer.Node, netip.AddrPortFrom(from.Unmap(), port).String())
 	}
@@ -249,18 +266,24 @@ func (b *addressBook) findAddress(ctx context.Context) string {
 	if !at.Addr().IsUnspecified() {
 		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()).String()
 	}
+
 	var found netip.Addr
 	for _, target := range b.routesTo() {
 		if found, err = client.LocalAddress(ctx, target); err == nil {
 			break
 		}
 	}
-	now, err := netip.ParseAddrPort(b.Address())
-	if err == nil && (!found.IsValid() || found.Is4() == now.Addr().Is4()) {
-		if here, err := client.LocalAddress(ctx, now.String()); err == nil && here == now.Addr() {
+
+	current, err := netip.ParseAddrPort(b.Address())
+	familyChanged := found.IsValid() && found.Is4() != current.Addr().Is4()
+	if err == nil && !familyChanged {
+		// The machine still has an address if the route to it starts from that same address.
+		here, err := client.LocalAddress(ctx, current.String())
+		if err == nil && here == current.Addr() {
 			found = here
 		}
 	}
+
 	if !found.IsValid() {
 		return ""
 	}
@@ -271,10 +294,14 @@ func (b *addressBook) findAddress(ctx context.Context) string {
 // the advertised one.
 func (b *addressBook) otherFamily() []string {
 	listens, err := netip.ParseAddrPort(b.transport.Addr().String())
-	own, err2 := netip.ParseAddrPort(b.Address())
-	if err != nil || err2 != nil || !listens.Addr().IsUnspecified() {
+	if err != nil || !listens.Addr().IsUnspecified() {
 		return nil
 	}
+	own, err := netip.ParseAddrPort(b.Address())
+	if err != nil {
+		return nil
+	}
+
 	var all []string
 	for _, addr := range enrol.OwnAddresses() {
 		if addr.Is4() != own.Addr().Is4() && len(all) < roster.MaxAddressesPerHost/2 {
@@ -297,6 +324,7 @@ func (b *addressBook) routesTo() []string {
 			to = append(to, b.places.Of(id)...)
 		}
 	}
+
 	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(family(a), family(b)) })
 	return append(to, defaultRouteProbes...)
 }

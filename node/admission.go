@@ -37,6 +37,7 @@ func peerOf(c net.Conn) (identity.Peer, bool) {
 	if !ok {
 		return identity.Peer{}, false
 	}
+
 	peer := conn.Peer
 	if host, _, err := net.SplitHostPort(conn.RemoteAddr().String()); err == nil {
 		peer.Source = host
@@ -51,9 +52,11 @@ func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 	if m == nil {
 		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a voter", sys.Name())
 	}
+
 	if peer.Role == fleet.RoleQuorum && !m.admitRaft(peer, sys.trust.Load()) {
 		return nil, fleet.CodeErrorf(fleet.Denied, fleet.CodeNotOfQuorum, "%s is not in this fleet's quorum", peer.Node)
 	}
+
 	if peer.Role == fleet.RoleAgent {
 		row := m.fsm.Store().Node(peer.Node)
 		if row == nil {
@@ -72,12 +75,15 @@ func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 // admitAgent compares an agent's certificate with the registry.
 func (m *member) admitAgent(p transport.Proto, peer identity.Peer, trust *identity.Trust, now time.Time) error {
 	if !trust.Issuer(peer.Issuer, now) {
-		return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d", peer.Node, trust.Version)
+		return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d",
+			peer.Node, trust.Version)
 	}
+
 	store := m.fsm.Store()
 	if err := m.refuseRemoved(peer.Node); err != nil {
 		return err
 	}
+
 	row := store.Node(peer.Node)
 	if row == nil {
 		// A new node may connect to a follower before the follower has applied its enrollment. Reverse
@@ -105,7 +111,10 @@ func (m *member) errNotEnrolled(id fleet.NodeID) error {
 // admitRaft reports whether the peer is a quorum member according to trust.json or the Raft
 // configuration. Candidates are added to the configuration before trust.json lists them.
 func (m *member) admitRaft(peer identity.Peer, trust *identity.Trust) bool {
-	return trust.IsVoter(peer.Node, peer.Key) || m.inConfiguration(peer.Node) && trust.Certifies(peer)
+	if trust.IsVoter(peer.Node, peer.Key) {
+		return true
+	}
+	return m.inConfiguration(peer.Node) && trust.Certifies(peer)
 }
 
 // inConfiguration reports whether a host is in the Raft configuration and has not been removed

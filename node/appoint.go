@@ -18,10 +18,12 @@ import (
 func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
+
 	answer, err := h.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
 	if err != nil {
 		return nil, err
 	}
+
 	result := new(fleet.CreateOperatorResult)
 	if err := json.Unmarshal(answer, result); err != nil {
 		return nil, fmt.Errorf("response from the quorum: %w", err)
@@ -33,6 +35,7 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 	if m := h.member.Load(); m != nil {
 		return m.control.Appoint(ctx, req.Request, req.Proof)
 	}
+
 	var failures []error
 	for _, voter := range h.Voters() {
 		resp, err := rpc.MethodAppoint.Call(ctx, h.rpc, rpc.QuorumHost(voter), req)
@@ -46,6 +49,7 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 		}
 		return resp.Result, nil
 	}
+
 	return nil, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request: %w", errors.Join(failures...)).
 		WithHint("check whether this host can reach the quorum: fleet status")
 }
@@ -54,13 +58,18 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
 	m := h.member.Load()
 	if m == nil || !h.Votes() {
-		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", h.Name()).WithHint("run this on each voter; list them with: fleet quorum ls")
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", h.Name()).
+			WithHint("run this on each voter; list them with: fleet quorum ls")
 	}
+
 	changed, err := h.nextRoot.Confirm(req.Key)
 	if changed {
 		m.Notes().Add(fleet.Activity{
-			Kind: fleet.AuditChange, Action: fleet.ActionConfirmRoot, Outcome: fleet.OutcomeSuccess, Target: cmp.Or(req.Key, "withdrawn"),
-			Hosts: raftfsm.AuditHosts(m.Store().View, h.info.Node),
+			Kind:    fleet.AuditChange,
+			Action:  fleet.ActionConfirmRoot,
+			Outcome: fleet.OutcomeSuccess,
+			Target:  cmp.Or(req.Key, "withdrawn"),
+			Hosts:   raftfsm.AuditHosts(m.Store().View, h.info.Node),
 		})
 	}
 	return cmp.Or(h.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err

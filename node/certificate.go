@@ -38,14 +38,16 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 		return nil
 	case <-c.life.Ready():
 	}
+
 	wait := time.Duration(0)
 	for {
 		changed := c.trustStore.TrustChanged()
 		if wait > time.Minute && !c.trust.Load().Issuer(c.issuedBy(), c.cfg.Now()) {
 			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
 			// after that the host must renew through the join endpoint (removed.go).
-			wait = time.Duration(fleet.Sum([]byte(c.info.Node))[2]) * (trustGrace / 2) / 256
+			wait = hostJitter(c.info.Node, jitterUntrustedIssuer, trustGrace/2)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -53,6 +55,7 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 		case <-changed:
 			continue
 		}
+
 		wait = renewCheck
 		if err := c.renewCertificate(ctx); err != nil {
 			c.log.Warn("cannot renew the certificate", "err", err)
@@ -61,18 +64,33 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 	}
 }
 
+// Each kind of jitter uses its own byte of the host's hash, so that they are independent.
+const (
+	jitterRenewal = iota
+	jitterRetiringIssuer
+	jitterUntrustedIssuer
+)
+
+// hostJitter returns a delay of up to limit that is constant for a host and a kind of jitter.
+func hostJitter(node fleet.NodeID, kind int, limit time.Duration) time.Duration {
+	hash := fleet.Sum([]byte(node))
+	return time.Duration(hash[kind]) * limit / 256
+}
+
 // RenewalDue reports whether a certificate valid from notBefore to notAfter should be renewed.
 // That is after two thirds of its lifetime, plus a per-host jitter of up to a sixth, so that
 // hosts enrolled together do not renew together.
 func RenewalDue(node fleet.NodeID, notBefore, notAfter, now time.Time) bool {
 	life := notAfter.Sub(notBefore)
-	spread := time.Duration(fleet.Sum([]byte(node))[0]) * (life / 6) / 256
+	spread := hostJitter(node, jitterRenewal, life/6)
 	return now.After(notBefore.Add(life*2/3 + spread))
 }
 
 func (c *credentials) renewCertificate(ctx context.Context) error {
-	leaf, now := c.agentTLS.Load().Leaf, c.cfg.Now()
-	if !RenewalDue(c.info.Node, leaf.NotBefore, leaf.NotAfter, now) && !issuerDue(c.info.Node, c.trust.Load(), c.issuedBy(), now) {
+	leaf := c.agentTLS.Load().Leaf
+	now := c.cfg.Now()
+	expiring := RenewalDue(c.info.Node, leaf.NotBefore, leaf.NotAfter, now)
+	if !expiring && !issuerDue(c.info.Node, c.trust.Load(), c.issuedBy(), now) {
 		return nil
 	}
 	return c.renewRecord(ctx)
@@ -123,6 +141,7 @@ func (c *credentials) install(resp *rpc.RenewResponse) error {
 	if err != nil {
 		return err
 	}
+
 	peer, err := identity.VerifyChain(chain, c.info.Fleet, c.cfg.Now())
 	if err != nil {
 		return err
@@ -130,6 +149,7 @@ func (c *credentials) install(resp *rpc.RenewResponse) error {
 	if peer.Key != c.key.Public() || peer.Role != fleet.RoleAgent {
 		return fleet.Errorf(fleet.Invalid, "the renewed certificate is for another key")
 	}
+
 	if err := c.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
 		return err
 	}
@@ -146,12 +166,15 @@ func (c *credentials) setRecord(b []byte) {
 		c.log.Warn("rejected the new node record", "err", err)
 		return
 	}
+
 	if err := c.dir.SaveNodeRecord(b); err != nil {
 		c.log.Warn("cannot save the node record", "err", err)
 	}
 	c.record.Store(&b)
+
 	if ring := c.ringRef.Load(); ring != nil {
-		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict { // Conflict means the address changed and gossip is restarting
+		// Conflict means that the address changed and gossip is restarting.
+		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict {
 			c.log.Warn("cannot gossip the node record", "err", err)
 		}
 	}
@@ -172,19 +195,23 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 
 // signOwnRecord makes a voter's node record. It needs no quorum.
 func (c *credentials) signOwnRecord(m *member) error {
-	at, key := c.cfg.Now(), m.issuer.Load().Key
+	at := c.cfg.Now()
+	key := m.issuer.Load().Key
 	if offset, ok := c.wallClocks.Offset(); ok {
 		at = at.Add(offset) // peers validate the record against their own clocks
 	}
 	if !c.trust.Load().Issuer(key.Public(), at) {
 		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
 	}
+
 	// Peers keep the record with the higher epoch, and reject epochs far in the future.
 	if held := c.record.Load(); held != nil {
-		if r, err := c.records.Verify(*held, c.trust.Load(), at); err == nil && int64(r.Epoch) >= at.Unix() {
-			at = time.Unix(int64(r.Epoch)+1, 0)
+		previous, err := c.records.Verify(*held, c.trust.Load(), at)
+		if err == nil && int64(previous.Epoch) >= at.Unix() {
+			at = time.Unix(int64(previous.Epoch)+1, 0)
 		}
 	}
+
 	record, err := enrol.SignRecord(key, c.info.Node, c.addressBook.Address(), Cell, at)
 	if err != nil {
 		return err

@@ -44,8 +44,10 @@ func (g *cloneGuard) instance() string { return fleet.Sum([]byte(g.boot)).String
 
 func (g *cloneGuard) search(voters bool, addresses ...string) enrol.Search {
 	return enrol.Search{
-		Rejoiner: enrol.Rejoiner{Dir: g.dir, Info: g.info, Key: g.key, Now: g.cfg.Now, Dial: g.cfg.Dial},
-		Instance: g.instance(), Addresses: addresses, Voters: voters,
+		Rejoiner:  enrol.Rejoiner{Dir: g.dir, Info: g.info, Key: g.key, Now: g.cfg.Now, Dial: g.cfg.Dial},
+		Instance:  g.instance(),
+		Addresses: addresses,
+		Voters:    voters,
 	}
 }
 
@@ -55,16 +57,20 @@ func (g *cloneGuard) checkMachine(ctx context.Context) error {
 	if g.gone.Load() != nil {
 		return nil
 	}
+
 	last := g.dir.Machine()
 	was := cmp.Or(last.Address, g.credentials.enrolledAt())
 	here := cmp.Or(g.cfg.Advertise, g.addressBook.findAddress(ctx), was)
-	if last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was {
+	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
+	if mayBeClone {
 		if err := g.search(true, was, last.Original).Check(ctx); err != nil {
 			return err
 		}
 	}
-	if m := g.noteMachine(here); m.Provisional(g.cfg.Now()) {
-		g.provisional.Store(&provisional{Machine: m, checked: make(chan struct{})})
+
+	machine := g.noteMachine(here)
+	if machine.Provisional(g.cfg.Now()) {
+		g.provisional.Store(&provisional{Machine: machine, checked: make(chan struct{})})
 	}
 	return nil
 }
@@ -85,6 +91,7 @@ func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 	if p == nil || peer.Node == g.info.Node {
 		return nil
 	}
+
 	p.connected.Do(func() {
 		go func() {
 			defer close(p.checked)
@@ -100,13 +107,20 @@ func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 // runProvisional keeps searching for the original during the provisional period, and stops the
 // agent if this host turns out to be a clone.
 func (g *cloneGuard) runProvisional(ctx context.Context) error {
-	for p := g.provisional.Load(); p != nil && sleep.For(ctx, searchEvery); {
+	p := g.provisional.Load()
+	if p == nil {
+		return nil
+	}
+
+	for sleep.For(ctx, searchEvery) {
 		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
 			g.provisional.Store(nil)
 			break
 		}
+
 		s := g.search(false, p.Original)
 		err := s.Check(ctx)
+		// The voters may get heartbeats from an original that this search did not find.
 		if clones := g.lastReply.Load().clones; err == nil && len(clones) > 0 {
 			err = s.Yield(strings.Join(clones, " or "))
 		}
@@ -122,14 +136,18 @@ func (g *cloneGuard) machineWarnings() []fleet.Warning {
 	if p == nil {
 		return nil
 	}
-	return []fleet.Warning{warning.MachineChanged.With(g.Name(), p.Original, time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime).UTC().Format(time.RFC3339))}
+	until := time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime)
+	return []fleet.Warning{warning.MachineChanged.With(g.Name(), p.Original, until.UTC().Format(time.RFC3339))}
 }
 
 // locate returns a host's registered address if this voter can reach the host over RPC, and
 // otherwise "".
 func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
 	m := g.member.Load()
-	if m == nil || g.registeredAddress(id) == "" || g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) != nil {
+	if m == nil || g.registeredAddress(id) == "" {
+		return ""
+	}
+	if err := g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)); err != nil {
 		return ""
 	}
 	return g.registeredAddress(id)

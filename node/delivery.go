@@ -22,7 +22,10 @@ import (
 func (m *member) dispatcher() *dispatch.Dispatcher {
 	n := m.n
 	return dispatch.New(dispatch.Config{
-		Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
+		Store:     m.fsm.Store,
+		Propose:   m.control.Propose,
+		Collect:   m.signer.Collect,
+		StaleMint: cosign.ErrStaleMint,
 		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			n.orders.AtTicket(failpoint.Dispatch, req.Ticket)
 			resp, err := rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)
@@ -46,17 +49,20 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
 			return m.patchGate.Apart(n.Life(), c)
 		},
-		Tree: m.tree(),
-		Keep: m.copies.Keep,
-		Copy: m.copies.CopyDetails,
-		Now:  m.Stamp, Logger: n.Log("dispatch"),
+		Tree:   m.tree(),
+		Keep:   m.copies.Keep,
+		Copy:   m.copies.CopyDetails,
+		Now:    m.Stamp,
+		Logger: n.Log("dispatch"),
 	})
 }
 
 // tree returns this leader's relay tree configuration.
 func (m *member) tree() *dispatch.TreeConfig {
 	return &dispatch.TreeConfig{
-		Open: orders.Open(m.rpc), Fit: m.fitForTree, Direct: m.n.cfg.Direct,
+		Open:   orders.Open(m.rpc),
+		Fit:    m.fitForTree,
+		Direct: m.n.cfg.Direct,
 		Missed: m.rpc.ResetDialState, // the host may have become outbound-only, so probe it again
 		SignAck: func(index uint64, results []ticket.ResultID) []byte {
 			t := m.n.trust.Load()
@@ -78,15 +84,22 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 			}
 		}
 	}
-	trust, now, late := m.n.trust.Load().Version, m.n.cfg.Now(), 3*m.n.heartbeatInterval()
+
+	trustVersion := m.n.trust.Load().Version
+	now := m.n.cfg.Now()
+	lostAfter := m.n.LostAfter()
 	return func(id fleet.NodeID) bool {
 		reach := m.reach.Of(id)
 		if m.n.direct.Load() || suspected[id] || reach.Dial == presence.DialFailed {
 			return false
 		}
+
 		seen, heard := m.n.seen.Get(id)
-		current := seen.Version == m.n.cfg.Version && seen.Trust == trust
-		return reach.Reverse && (current || !heard) || current && now.Sub(seen.LastSeen) <= late
+		upToDate := seen.Version == m.n.cfg.Version && seen.Trust == trustVersion
+		if reach.Reverse {
+			return upToDate || !heard
+		}
+		return upToDate && now.Sub(seen.LastSeen) <= lostAfter
 	}
 }
 
@@ -101,6 +114,7 @@ func (m *member) relayWarnings() []fleet.Warning {
 			refused += b.Invalid
 		}
 	}
+
 	if len(names) == 0 {
 		return nil
 	}
@@ -126,6 +140,7 @@ func (m *member) commitReport(ctx context.Context, node fleet.NodeID, req *rpc.R
 	if !m.quorum.Ready() {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.Name())
 	}
+
 	m.n.orders.AtResult(failpoint.Received, req.Result)
 	index, err := m.dispatch.Report(ctx, node, req.Result, req.Detail)
 	if err != nil {

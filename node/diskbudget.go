@@ -33,7 +33,9 @@ func (sys *system) openBlobs() (err error) {
 		}
 		return info.Size()
 	})
-	if sys.blobs, err = blob.OpenIn(sys.dir.File("blob"), blobBudget{sys.disk}); err != nil {
+
+	sys.blobs, err = blob.OpenIn(sys.dir.File("blob"), blobBudget{sys.disk})
+	if err != nil {
 		return err
 	}
 	sys.disk.Part(blobPart, sys.blobs.Used)

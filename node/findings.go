@@ -11,8 +11,13 @@ func (h quorumHalf) findingParts() []namedPart {
 
 func (h quorumHalf) newMonitor() *compliance.Monitor {
 	return &compliance.Monitor{
-		API: h.api.ComplianceReader(), Reports: h.facts, Store: h.Store, Commit: h.Notes().SetConditions,
-		Now: h.Stamp, Log: h.Log("findings"), Settle: h.LostAfter(),
+		API:     h.api.ComplianceReader(),
+		Reports: h.facts,
+		Store:   h.Store,
+		Commit:  h.Notes().SetConditions,
+		Now:     h.Stamp,
+		Log:     h.Log("findings"),
+		Settle:  h.LostAfter(),
 	}
 }
 

@@ -49,7 +49,10 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 	pause := seekEvery
 	var announced time.Time
 	for {
-		hosts, strandedOnly, changed := askHosts, false, vs.trustStore.TrustChanged()
+		hosts := askHosts
+		strandedOnly := false
+		changed := vs.trustStore.TrustChanged()
+
 		timer := time.NewTimer(pause/2 + rand.N(pause))
 		select {
 		case <-ctx.Done():
@@ -60,22 +63,26 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 			return nil
 		case <-vs.addressBook.moves:
 			timer.Stop()
-			hosts, pause = announceHosts, seekEvery
+			hosts = announceHosts
+			pause = seekEvery
 		case <-changed: // the set of voters may have changed
 			timer.Stop()
 			announced = time.Time{}
 			continue
 		case <-timer.C:
-			switch in := vs.reachesQuorum(); {
-			case in && (vs.member.Load() == nil || time.Since(announced) < announceInterval):
+			if vs.reachesQuorum() {
 				pause = seekEvery
-				continue
-			case in:
-				pause, hosts, strandedOnly = seekEvery, seekConcurrency, true
-			default:
+				announcementDue := vs.member.Load() != nil && time.Since(announced) >= announceInterval
+				if !announcementDue {
+					continue
+				}
+				hosts = seekConcurrency
+				strandedOnly = true
+			} else {
 				pause = min(2*pause, seekMaxBackoff)
 			}
 		}
+
 		vs.seek(ctx, hosts, strandedOnly)
 		announced = time.Now()
 	}
@@ -95,20 +102,9 @@ func (vs *voterSearch) reachesQuorum() bool {
 func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
 	ctx, cancel := context.WithTimeout(ctx, seekTimeout)
 	defer cancel()
+
 	vs.addressBook.readPeers()
-	voters := vs.Voters()
-	var next []string
-	for _, id := range voters {
-		if id != vs.info.Node {
-			next = append(next, vs.addressBook.addresses(id)...)
-		}
-	}
-	next = append(next, vs.addressBook.places.Of(roster.UnknownHost)...)
-	others := slices.DeleteFunc(vs.addressBook.others(), func(id fleet.NodeID) bool { return slices.Contains(voters, id) || strandedOnly && !vs.stranded(id) })
-	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	for _, id := range others[:min(hosts, len(others))] {
-		next = append(next, vs.addressBook.addresses(id)...)
-	}
+	next := vs.firstWave(hosts, strandedOnly)
 	asked := map[string]bool{vs.addressBook.Address(): true}
 	for range seekWaves {
 		next = slices.DeleteFunc(next, func(addr string) bool {
@@ -118,9 +114,35 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
 		})
 		next = vs.visitAll(ctx, next)
 	}
+
 	if err := vs.addressBook.savePeers(); err != nil {
 		vs.log.Warn("cannot save the voters' addresses", "err", err)
 	}
+}
+
+// firstWave returns the addresses at which a search starts, including those of up to hosts
+// random non-voters.
+func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
+	voters := vs.Voters()
+	var addrs []string
+	for _, id := range voters {
+		if id != vs.info.Node {
+			addrs = append(addrs, vs.addressBook.addresses(id)...)
+		}
+	}
+	addrs = append(addrs, vs.addressBook.places.Of(roster.UnknownHost)...)
+
+	others := slices.DeleteFunc(vs.addressBook.others(), func(id fleet.NodeID) bool {
+		if slices.Contains(voters, id) {
+			return true
+		}
+		return strandedOnly && !vs.stranded(id)
+	})
+	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	for _, id := range others[:min(hosts, len(others))] {
+		addrs = append(addrs, vs.addressBook.addresses(id)...)
+	}
+	return addrs
 }
 
 // stranded reports whether a host has moved and cannot find the voters: it responded at an
@@ -148,6 +170,7 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 			}
 		})
 	}
+
 	wg.Wait()
 	return named
 }
@@ -164,15 +187,19 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 	if responder.Node == vs.info.Node {
 		return nil
 	}
+
+	// The most recent address is dialed first, so record the one that just responded last.
 	for _, p := range slices.Backward(peers) {
 		if p.Node == responder.Node {
 			vs.addressBook.places.Put(responder.Node, p.Address)
 		}
 	}
-	if vs.addressBook.places.Put(responder.Node, addr) && slices.Contains(vs.Voters(), responder.Node) {
+	isNew := vs.addressBook.places.Put(responder.Node, addr)
+	if isNew && slices.Contains(vs.Voters(), responder.Node) {
 		vs.log.Info("found a voter at a new address", "peer", responder.Node, "addr", addr)
 		vs.beats.Kick()
 	}
+
 	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.info.Node })
 }
 
@@ -185,21 +212,32 @@ func (vs *voterSearch) handleAnnouncement(record []byte) {
 		vs.log.Debug("rejected a voter's node record", "err", err)
 		return
 	}
-	if r.Node == vs.info.Node || !slices.Contains(vs.Voters(), r.Node) || !signedItself(vs.trust.Load(), &r) || !vs.addressBook.places.Newer(r.Node, r.Epoch) {
+	isOtherVoter := r.Node != vs.info.Node && slices.Contains(vs.Voters(), r.Node)
+	if !isOtherVoter || !signedItself(vs.trust.Load(), &r) {
 		return
 	}
-	addr, before := r.Addr.String(), vs.addressBook.places.Of(r.Node)
+	if !vs.addressBook.places.Newer(r.Node, r.Epoch) {
+		return
+	}
+
+	addr := r.Addr.String()
+	before := vs.addressBook.places.Of(r.Node)
 	vs.addressBook.places.Put(r.Node, addr)
+
+	// A dual-stack voter has an address in each family, so only a change within one is a move.
 	before = slices.DeleteFunc(before, func(a string) bool { return family(a) != family(addr) })
 	if len(before) > 0 && before[0] == addr {
 		return
 	}
+
 	vs.log.Info("voter address changed", "peer", r.Node, "addr", addr)
-	if vs.cfg.Now().Sub(time.Unix(int64(r.Epoch), 0)) < moveFresh {
+	signedAt := time.Unix(int64(r.Epoch), 0)
+	if vs.cfg.Now().Sub(signedAt) < moveFresh {
 		vs.transport.Abandon(func(c *transport.Conn) bool {
 			return c.Peer.Node == r.Node && transport.AddrOf(c.RemoteAddr()) != r.Addr.Addr()
 		})
 	}
+
 	vs.beats.Kick()
 	if !vs.reachesQuorum() { // the voter may know the other voters' addresses
 		vs.addressBook.seekNow()

@@ -11,14 +11,21 @@ import (
 
 // Stamp returns the current fleet time according to this quorum member.
 func (m *member) Stamp() time.Time {
-	own, last, elapsed := m.n.cfg.Now(), time.Unix(0, m.fsm.Store().LastStamp()), time.Now()
-	c := &m.time
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	projected := c.stamp.Add(elapsed.Sub(c.seen))
-	if last.After(projected) {
-		c.stamp, c.seen, projected = last, elapsed, last
+	own := m.n.cfg.Now()
+	lastStamp := time.Unix(0, m.fsm.Store().LastStamp())
+	monotonic := time.Now()
+
+	clock := &m.time
+	clock.mu.Lock()
+	defer clock.mu.Unlock()
+
+	projected := clock.stamp.Add(monotonic.Sub(clock.seen))
+	if lastStamp.After(projected) {
+		clock.stamp = lastStamp
+		clock.seen = monotonic
+		projected = lastStamp
 	}
+
 	if projected.After(own) {
 		return projected
 	}
@@ -29,5 +36,6 @@ func (m *member) Stamp() time.Time {
 func (m *member) Ahead() time.Duration { return m.aheadOfClock(m.Stamp()) }
 
 func (m *member) aheadOfClock(stamp time.Time) time.Duration {
+	// Round(0) strips the monotonic readings, so that wall times are compared.
 	return max(0, stamp.Round(0).Sub(m.n.cfg.Now().Round(0)))
 }

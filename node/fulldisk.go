@@ -31,9 +31,13 @@ func fill(path string, size int) error {
 // later makes room for a session on a full disk.
 func (sys *system) keepReserve() {
 	path := sys.dir.File(reserveFile)
-	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize || sys.cfg.Memory || sys.disk.Check() != nil {
+	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize {
 		return
 	}
+	if sys.cfg.Memory || sys.disk.Check() != nil {
+		return
+	}
+
 	if err := fill(path, reserveSize); err != nil {
 		sys.log.Warn("cannot reserve disk space for sessions", "err", err)
 	}
@@ -51,6 +55,7 @@ func (sys *system) diskIsFull() bool {
 	if sys.disk.Check() == nil {
 		return false
 	}
+
 	path := sys.dir.File(reserveFile + ".probe")
 	defer os.Remove(path)
 	err := fill(path, voterSpace)

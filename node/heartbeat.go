@@ -41,31 +41,47 @@ func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.T
 
 // Excused reports whether a voter needs no heartbeat now.
 func (hb *heartbeats) Excused(voter fleet.NodeID) bool {
-	return hb.gone.Load() == nil && hb.sender.Excused(hb.rpc, voter, func(voter fleet.NodeID) *rpc.HeartbeatRequest { return hb.request(voter, hb.member.Load()) })
+	if hb.gone.Load() != nil {
+		return false
+	}
+	return hb.sender.Excused(hb.rpc, voter, func(voter fleet.NodeID) *rpc.HeartbeatRequest {
+		return hb.request(voter, hb.member.Load())
+	})
 }
 
 // request returns a heartbeat without its nonce. half is nil unless this host is a quorum member.
 func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRequest {
 	trust := hb.trust.Load()
 	req := &rpc.HeartbeatRequest{
-		Version: hb.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: hb.view.At(voter, trust.VoterIDs()), Boot: hb.boot, Warnings: hb.warnings(),
-		Quorum:  hb.quorumRole.addedToRaft(half),
-		Program: hb.program.Digest(),
-		Keys:    hb.gossipRing.ringKeys.Wanted(),
+		Version:      hb.cfg.Version,
+		TrustVersion: trust.Version,
+		TrustEpoch:   trust.Epoch,
+		ViewIndex:    hb.view.At(voter, trust.VoterIDs()),
+		Boot:         hb.boot,
+		Warnings:     hb.warnings(),
+		Quorum:       hb.quorumRole.addedToRaft(half),
+		Program:      hb.program.Digest(),
+		Keys:         hb.gossipRing.ringKeys.Wanted(),
 
-		Inventory: hb.inventory.Digest(), Assignments: hb.assignments.Digest(), Unpacks: true, Level: entry.MaxLevel,
-		Regular: half == nil && slices.Contains(hb.beats.Regular(), voter),
+		Inventory:   hb.inventory.Digest(),
+		Assignments: hb.assignments.Digest(),
+		Unpacks:     true,
+		Level:       entry.MaxLevel,
+		Regular:     half == nil && slices.Contains(hb.beats.Regular(), voter),
 	}
+
 	if trust.Succession == nil && hb.program.Unconfirmed.Load() {
 		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
 	}
 	return req
 }
 
+// askVoter exchanges one heartbeat with a voter, and returns the voter's fleet time.
 func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
 	half := hb.member.Load()
 	req := hb.request(voter, half)
 	rand.Read(req.Nonce[:])
+
 	sent := hb.cfg.Now()
 	resp, err := hb.sender.Send(ctx, hb.rpc, voter, req)
 	if fleetErr, ok := errors.AsType[*fleet.Error](err); ok && fleetErr.Code == fleet.CodeNotOfQuorum {
@@ -81,15 +97,28 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	if resp.Nonce != req.Nonce {
 		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.nameOf(voter))
 	}
+
+	hb.applyReply(voter, half, req, resp, sent)
+	hb.life.MarkReady()
+	return time.Unix(0, resp.Time), nil
+}
+
+// applyReply applies the updates in a voter's response. half is the member for which req was built.
+func (hb *heartbeats) applyReply(
+	voter fleet.NodeID, half *member, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse, sent time.Time,
+) {
+	// trust.json comes first, because the Raft removal and the node record are checked against it.
 	if len(resp.Trust) > 0 {
 		if err := hb.trustStore.setTrust(resp.Trust); err != nil {
 			hb.log.Warn("rejected trust.json from a voter", "peer", voter, "err", err)
 		}
 	}
+
 	hb.nextRoot.RecordAnnouncement(voter, resp.NextRoot)
 	hb.gossipRing.ringKeys.Update(resp.Keys, req.Keys)
-	hb.lastReply.Store(&heartbeatReply{resp.Starts, resp.Clones, resp.Level})
+	hb.lastReply.Store(&heartbeatReply{starts: resp.Starts, clones: resp.Clones, level: resp.Level})
 	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
+
 	if hb.view.Merge(voter, resp) {
 		hb.trustStore.recheck()
 	}
@@ -98,9 +127,14 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	}
 	hb.syncName()
 	hb.assignments.ObserveDigest(voter, resp.Assignments)
-	if hb.view.Leads(voter, hb.trust.Load().K) && hb.gossipRing.inbound.set(presence.Dial(resp.Dial)) {
-		hb.log.Info("the leader tested inbound connectivity to this host", "answered", presence.Dial(resp.Dial) == presence.DialOK)
+
+	if hb.view.Leads(voter, hb.trust.Load().K) {
+		dial := presence.Dial(resp.Dial)
+		if changed := hb.gossipRing.inbound.set(dial); changed {
+			hb.log.Info("the leader tested inbound connectivity to this host", "answered", dial == presence.DialOK)
+		}
 	}
+
 	hb.heard.RecordVersion(voter, resp.Version, hb.cfg.Now())
 	if len(resp.NodeRecord) > 0 {
 		hb.credentials.setRecord(resp.NodeRecord)
@@ -108,17 +142,17 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	if err := hb.addressBook.savePeers(); err != nil {
 		hb.log.Warn("cannot save the voters' addresses", "err", err)
 	}
-	hb.life.MarkReady()
-	return time.Unix(0, resp.Time), nil
 }
 
 // syncName adopts this host's name from the registry, and saves it in case the agent starts
 // without a quorum.
 func (hb *heartbeats) syncName() {
-	name, was := hb.view.Name(hb.info.Node), hb.Name()
+	name := hb.view.Name(hb.info.Node)
+	was := hb.Name()
 	if name == "" || name == was {
 		return
 	}
+
 	hb.nodeName.Store(&name)
 	hb.log.Info("this host was renamed", "name", name, "was", was)
 	if err := hb.dir.SaveName(hb.info, name); err != nil {
@@ -145,9 +179,12 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 	if gone := hb.gone.Load(); gone != nil {
 		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	voters, leader := hb.Voters(), hb.Leader()
+
+	voters := hb.Voters()
+	leader := hb.Leader()
 	members := make([]fleet.QuorumMember, len(voters))
 	var wg sync.WaitGroup
 	for i, voter := range voters {
@@ -157,25 +194,30 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 			m.Address = at[0]
 		}
 		if voter == hb.info.Node && hb.member.Load() != nil {
-			m.Name, m.Reachable = hb.Name(), true
+			m.Name = hb.Name()
+			m.Reachable = true
 			continue
 		}
+
 		wg.Go(func() {
 			_, err := hb.askVoter(ctx, voter)
 			m.Reachable = err == nil
 		})
 	}
 	wg.Wait()
+
 	answering := 0
 	for _, m := range members {
 		if m.Reachable {
 			answering++
 		}
 	}
+
 	h := fleet.HealthOf(len(voters), answering, leader != "")
 	if m := hb.member.Load(); m != nil && h.Status != fleet.HealthCritical {
 		if err := m.checks.Disagreement(); err != nil {
-			h.Status, h.Message = fleet.HealthCritical, err.Error()
+			h.Status = fleet.HealthCritical
+			h.Message = err.Error()
 		}
 	}
 	h.Members = members

@@ -55,7 +55,8 @@ func (sys *system) Fleet() fleet.ID { return sys.info.Fleet }
 func (sys *system) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
 	var s *identity.Succession
 	if len(certificate) > 0 {
-		if s, err = identity.ParseSuccession(certificate, sys.info.Fleet); err != nil {
+		s, err = identity.ParseSuccession(certificate, sys.info.Fleet)
+		if err != nil {
 			return fleet.PublicKey{}, err
 		}
 	}
@@ -69,7 +70,10 @@ func (sys *system) RootKeys() []fleet.PublicKey { return sys.Trust().Succession.
 // a journal entry.
 func (sys *system) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
 	spec.Cgroups = sys.cfg.Cgroups
-	spec.Limits.Tasks, spec.Limits.Memory, spec.Limits.CPU = sys.cfg.Limits.Tasks, sys.cfg.Limits.Memory, sys.cfg.Limits.CPU
+	spec.Limits.Tasks = sys.cfg.Limits.Tasks
+	spec.Limits.Memory = sys.cfg.Limits.Memory
+	spec.Limits.CPU = sys.cfg.Limits.CPU
+
 	if sys.cfg.Starter != nil {
 		return sys.cfg.Starter(ctx, spec)
 	}
@@ -278,6 +282,7 @@ func (sys *system) prepareStore() (genesis []byte, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
+
 	if _, err := os.Stat(sys.dir.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
 		return genesis, err
 	}

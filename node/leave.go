@@ -31,19 +31,11 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is already leaving the fleet")
 	}
 	defer d.leaveMu.Unlock()
-	if gone := d.gone.Load(); gone != nil {
-		return nil, nil, errGone(gone)
+
+	if err := d.checkMayLeave(req.Force); err != nil {
+		return nil, nil, err
 	}
-	if p := d.cloneGuard.provisional.Load(); p != nil && !req.Force && d.dir.Machine().Provisional(d.cfg.Now()) {
-		return nil, nil, fleet.Errorf(fleet.Conflict, "this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.Name(), p.Original).
-			WithHint("%s", warning.MachineChanged.Remedy)
-	}
-	if d.member.Load() != nil {
-		return nil, nil, raftfsm.VoterRemovalError(&fleet.Node{ID: d.info.Node, Name: d.Name()})
-	}
-	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
-		return nil, nil, errStillInFleet(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
-	}
+
 	d.leaving.Store(true) // no new commands start after this
 	defer func() {
 		if err != nil {
@@ -54,29 +46,60 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		return nil, nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
 			WithHint("wait for them to finish (fleet status shows the count), or cancel them with: fleet leave --force")
 	}
+
 	departing, cancel := context.WithTimeout(ctx, drainTimeout)
 	ended, left := d.orders.Depart(departing)
 	cancel()
 	if left > 0 {
 		d.log.Warn("some command results were not reported before leaving", "results", left)
 	}
+
 	at, err := d.requestLeave(ctx)
 	if err != nil {
 		return nil, nil, errStillInFleet(d.info.Name, ended, err)
 	}
+
 	d.gone.Store(nil) // a removal detected in the meantime was caused by this request
 	d.end(enrol.Gone{
 		How:     enrol.GoneLeft,
 		Message: fmt.Sprintf("this host left fleet %s on %s", d.info.Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
 	})
+
 	result = &fleet.LeaveResult{
-		FleetName: d.info.Name, InstanceId: d.info.Node, Name: d.Name(), DataDir: d.dir.Path(), At: fleet.InstantOf(at),
-		Cancelled: ended, Unreported: left,
+		FleetName:  d.info.Name,
+		InstanceId: d.info.Node,
+		Name:       d.Name(),
+		DataDir:    d.dir.Path(),
+		At:         fleet.InstantOf(at),
+		Cancelled:  ended,
+		Unreported: left,
 	}
 	return result, func() {
 		d.life.MarkStopping()
 		d.life.End(life.ErrStopped)
 	}, nil
+}
+
+// checkMayLeave runs the checks that must pass before any command is blocked or canceled.
+func (d *departure) checkMayLeave(force bool) error {
+	if gone := d.gone.Load(); gone != nil {
+		return errGone(gone)
+	}
+
+	p := d.cloneGuard.provisional.Load()
+	if p != nil && !force && d.dir.Machine().Provisional(d.cfg.Now()) {
+		return fleet.Errorf(fleet.Conflict,
+			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.Name(), p.Original).
+			WithHint("%s", warning.MachineChanged.Remedy)
+	}
+
+	if d.member.Load() != nil {
+		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.info.Node, Name: d.Name()})
+	}
+	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
+		return errStillInFleet(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
+	}
+	return nil
 }
 
 // errStillInFleet wraps err to explain that the host has not left the fleet.
@@ -85,6 +108,7 @@ func errStillInFleet(name string, cancelled int, err error) error {
 	if cancelled > 0 {
 		changed = fmt.Sprintf("its %d commands were cancelled, and nothing else changed", cancelled)
 	}
+
 	e := fleet.Errorf(fleet.KindOf(err), "this host is still in fleet %s, %s: %w", name, changed, err)
 	if fleet.KindOf(err) == fleet.NoQuorum {
 		return e.WithHint("leaving requires a quorum: try again when fleet status shows that the quorum is reachable")
@@ -99,10 +123,13 @@ func errStillInFleet(name string, cancelled int, err error) error {
 func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
-	signed, err := identity.NewLeave(identity.Leave{Fleet: d.info.Fleet, Node: d.info.Node, Epoch: uint32(d.fleetNow().Unix())}, d.key)
+
+	leave := identity.Leave{Fleet: d.info.Fleet, Node: d.info.Node, Epoch: uint32(d.fleetNow().Unix())}
+	signed, err := identity.NewLeave(leave, d.key)
 	if err != nil {
 		return 0, err
 	}
+
 	var failures []error
 	for _, voter := range d.Voters() {
 		resp, err := rpc.MethodLeave.Call(ctx, d.rpc, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: signed})
@@ -115,8 +142,10 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 			return 0, err // the other voters would return the same error
 		}
 	}
+
 	// The request may have been committed and the response lost. If so, k voters confirm the removal.
-	if d.askIfRemoved(ctx); d.gone.Load() != nil {
+	d.askIfRemoved(ctx)
+	if d.gone.Load() != nil {
 		return d.cfg.Now().UnixNano(), nil
 	}
 	return 0, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request to leave: %w", errors.Join(failures...))

@@ -24,6 +24,7 @@ func (h *hostServices) listenLocal() error {
 	if err := os.MkdirAll(filepath.Dir(h.cfg.Socket), 0o755); err != nil {
 		return fmt.Errorf("open local socket: %w", err)
 	}
+
 	pipe, err := adminpipe.Listen(h.cfg.Socket)
 	hasPipe := err == nil
 	if hasPipe {
@@ -31,6 +32,7 @@ func (h *hostServices) listenLocal() error {
 	} else if !errors.Is(err, errors.ErrUnsupported) {
 		h.log.Warn("cannot create the named pipe for administrators", "err", err)
 	}
+
 	l, err := api.ListenLocal(h.cfg.Socket)
 	if runtime.GOOS == "windows" && errors.Is(err, noUnixSockets) {
 		h.log.Info("this version of Windows has no Unix sockets: only administrators can query the agent locally")
@@ -43,6 +45,7 @@ func (h *hostServices) listenLocal() error {
 	if err != nil {
 		return err
 	}
+
 	h.life.Run("local socket", func(ctx context.Context) error {
 		return api.ServeLocal(ctx, l, h, h.Log("api"))
 	})

@@ -25,11 +25,18 @@ import (
 // retired. Renewals start one day after the rotation and are spread over three days. The old
 // key stays valid for seven days (enrol.IssuerOverlap).
 func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey, now time.Time) bool {
-	for _, i := range trust.Issuers {
-		if i.Key == issuer {
-			spread := time.Duration(fleet.Sum([]byte(node))[1]) * (3 * 24 * time.Hour) / 256
-			return i.Until != 0 && now.After(time.Unix(0, i.Until).Add(24*time.Hour-enrol.IssuerOverlap+spread))
+	const day = 24 * time.Hour
+	for _, listed := range trust.Issuers {
+		if listed.Key != issuer {
+			continue
 		}
+		if listed.Until == 0 { // the key is not being retired
+			return false
+		}
+
+		rotatedAt := time.Unix(0, listed.Until).Add(-enrol.IssuerOverlap)
+		spread := hostJitter(node, jitterRetiringIssuer, 3*day)
+		return now.After(rotatedAt.Add(day + spread))
 	}
 	return true
 }
@@ -37,14 +44,22 @@ func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 // issuing returns the key and certificates with which this host issues agent certificates.
 func (m *member) issuing() (*enrol.Issuing, error) {
 	store := m.fsm.Store()
-	trust, issuer := store.Trust(), m.issuer.Load()
+	trust := store.Trust()
+	issuer := m.issuer.Load()
 	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host is not a voter yet: its issuing key is not in trust.json")
 	}
+
 	info := store.Fleet()
 	return &enrol.Issuing{
-		FleetName: info.Name, Key: issuer.Key, Issuer: issuer.Chain[0], Root: issuer.Chain[len(issuer.Chain)-1],
-		Trust: trust.Raw(), LegacyTrust: trust.Legacy().Raw(), RootPin: trust.Succession.Pin(), GossipKeys: store.GossipKeys().Raw(),
+		FleetName:   info.Name,
+		Key:         issuer.Key,
+		Issuer:      issuer.Chain[0],
+		Root:        issuer.Chain[len(issuer.Chain)-1],
+		Trust:       trust.Raw(),
+		LegacyTrust: trust.Legacy().Raw(),
+		RootPin:     trust.Succession.Pin(),
+		GossipKeys:  store.GossipKeys().Raw(),
 	}, nil
 }
 
@@ -194,7 +209,8 @@ func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error)
 
 // askVouch asks another quorum member whether this host's Raft store has lost data.
 func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
-	resp, err := rpc.MethodVouch.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote})
+	req := &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote}
+	resp, err := rpc.MethodVouch.Call(ctx, m.rpc, rpc.QuorumHost(node), req)
 	if err != nil {
 		return "", err
 	}
@@ -205,6 +221,7 @@ func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Stand
 func (m *member) followIssuer(trust *identity.Trust) error {
 	m.issuerMu.Lock()
 	defer m.issuerMu.Unlock()
+
 	next, err := m.n.dir.LoadIdentity(enrol.NextIssuer)
 	if err != nil {
 		return nil //nolint:nilerr // there is no pending key, or it has no certificate yet
@@ -212,6 +229,7 @@ func (m *member) followIssuer(trust *identity.Trust) error {
 	if !slices.Contains(trust.Issuers, identity.TrustIssuer{Node: m.n.info.Node, Key: next.Key.Public()}) {
 		return nil
 	}
+
 	if err := m.n.dir.UseNextIssuer(); err != nil {
 		return err
 	}

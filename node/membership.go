@@ -61,6 +61,7 @@ func (ms *membership) runQuorumEnd(ctx context.Context) error {
 func (ms *membership) leaveQuorum(why string) error {
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
+
 	m := ms.member.Load()
 	if m == nil {
 		if ms.fenced.Load() == nil || ms.isVoterBy(ms.trust.Load()) {
@@ -70,13 +71,19 @@ func (ms *membership) leaveQuorum(why string) error {
 		ms.fenced.Store(nil)
 		return err
 	}
+
 	if ms.trust.Load().IsVoter(ms.info.Node, m.key.Public()) {
 		m.ending.Store(false)
 		return nil
 	}
-	if own := m.Store().Trust(); own != nil && own.Epoch > firstEpoch && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
-		why = fencedText(ms.Trust()) // this host's log still lists it as the only voter, so a competing restore replaced it
+
+	// If this host's log still lists it as the only voter, a competing restore replaced it.
+	own := m.Store().Trust()
+	wasRestored := own != nil && own.Epoch > firstEpoch
+	if wasRestored && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
+		why = fencedText(ms.Trust())
 	}
+
 	ms.member.Store(nil)
 	ms.quorumTLS.Store(nil)
 	m.abandon.Store(true)
@@ -92,6 +99,22 @@ func (ms *membership) leaveQuorum(why string) error {
 // restarting one by one after a full outage can form a quorum.
 func (ms *membership) recoveredWithout() bool {
 	before := ms.trust.Load()
+	ms.refreshTrustAtStartup(before)
+
+	after := ms.trust.Load()
+	if after.Epoch <= before.Epoch || ms.isVoterBy(after) {
+		return false
+	}
+
+	ms.quorumTLS.Store(nil)
+	if err := ms.retire(fencedText(after)); err != nil {
+		ms.life.Fatal(err)
+	}
+	return true
+}
+
+// refreshTrustAtStartup asks other hosts for a trust.json that replaces before, for up to fenceTime.
+func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 	others := ms.Voters()
 	if len(others) == 1 {
 		for _, i := range before.Issuers {
@@ -99,8 +122,10 @@ func (ms *membership) recoveredWithout() bool {
 		}
 	}
 	slices.Sort(others)
+
 	ctx, cancel := context.WithTimeout(ms.life.Context(), fenceTime)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	hosts := slices.DeleteFunc(ms.others(), before.HasVoter)
 	wg.Go(func() {
@@ -108,30 +133,22 @@ func (ms *membership) recoveredWithout() bool {
 		defer cancel()
 		ms.swapTrustWithSome(ctx, hosts)
 	})
+
 	for _, id := range slices.Compact(others) {
 		if id == ms.info.Node {
 			continue
 		}
 		wg.Go(func() {
+			if err := ms.exchangeTrust(ctx, ms.rpc, rpc.QuorumHost(id)); err == nil {
+				return
+			}
 			// After weeks offline, this host's certificates may be invalid, leaving only the join endpoint.
-			if ms.exchangeTrust(ctx, ms.rpc, rpc.QuorumHost(id)) != nil && !ms.swapTrust(ctx, id) {
+			if !ms.swapTrust(ctx, id) {
 				_, _, _ = ms.checkEnrollment(ctx, id) // unreachable hosts are ignored
 			}
 		})
 	}
 	wg.Wait()
-	now := ms.trust.Load()
-	if now.Epoch <= before.Epoch {
-		return false
-	}
-	if ms.isVoterBy(now) {
-		return false
-	}
-	ms.quorumTLS.Store(nil)
-	if err := ms.retire(fencedText(now)); err != nil {
-		ms.life.Fatal(err)
-	}
-	return true
 }
 
 // checkRoomForLog fails if this host could not create a Raft log.
@@ -143,10 +160,14 @@ func (ms *membership) checkRoomForLog() error {
 		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.dir.Path()).
 			WithHint("free some space on %s, then try again", ms.Name())
 	}
+
 	entries, _ := os.ReadDir(ms.dir.File("quorum")) // the directory usually does not exist
 	for _, e := range entries {
-		if name := "quorum/" + e.Name(); !enrol.Owns(name) && !enrol.Owns(name+"/") && !enrol.HasLog(ms.dir.Path()) {
-			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create", ms.Name(), ms.dir.File("quorum")).
+		name := "quorum/" + e.Name()
+		owned := enrol.Owns(name) || enrol.Owns(name+"/")
+		if !owned && !enrol.HasLog(ms.dir.Path()) {
+			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create",
+				ms.Name(), ms.dir.File("quorum")).
 				WithHint("move that directory away, then try again")
 		}
 	}
@@ -162,59 +183,52 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 	if err := ms.setTrust(req.Trust); err != nil {
 		return err
 	}
+
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
+
 	now := ms.cfg.Now()
 	key, err := ms.dir.LoadOrCreateKey(enrol.Quorum)
 	if err != nil {
 		return err
 	}
-	if err := identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.info.Node, key.Public(), now); err != nil {
+	err = identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.info.Node, key.Public(), now)
+	if err != nil {
 		return err
 	}
 	issuer, err := ms.issuerOf(req.IssuerCert, now)
 	if err != nil {
 		return err
 	}
+
 	m := ms.member.Load()
 	if m != nil && m.ending.Load() {
-		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", ms.Name()).WithHint("run the command again")
+		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", ms.Name()).
+			WithHint("run the command again")
 	}
-	if m == nil && !ms.isVoterBy(ms.Trust()) {
-		if err := crosscheck.BeginUnconfirmed(ms.File(crosscheck.UnconfirmedFile), ms.Trust()); err != nil {
+	if m == nil {
+		if err := ms.prepareNewMember(); err != nil {
 			return err
 		}
 	}
-	if m == nil && !ms.cfg.Memory {
-		if err := quorum.Create(ms.dir.File("quorum"), false, ms.info.Node); err != nil && fleet.KindOf(err) != fleet.Conflict {
-			return err
-		}
-	}
-	if err := errors.Join(
-		ms.dir.SaveChain(issuer, req.IssuerCert, ms.rootCertificate()),
-		ms.dir.SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())); err != nil {
+
+	issuerErr := ms.dir.SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
+	quorumErr := ms.dir.SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())
+	if err := errors.Join(issuerErr, quorumErr); err != nil {
 		return err
 	}
+
 	id, err := ms.dir.LoadIdentity(enrol.Quorum)
 	if err != nil {
 		return err
 	}
 	cert := id.TLS()
 	ms.quorumTLS.Store(&cert)
+
 	if m == nil {
-		if err := ms.dir.ForgetRetired(); err != nil {
-			return err
-		}
-		ms.retired.Store(nil)
-		if err := ms.startMember(true); err != nil {
-			if ms.fenced.Load() != nil {
-				ms.quorumTLS.Store(nil)
-			}
-			return err
-		}
-		ms.fenced.Store(nil)
-		return nil
+		return ms.startNewMember()
 	}
+
 	ms.log.Info("quorum certificate renewed", "until", cert.Leaf.NotAfter)
 	if issuer == enrol.Issuer {
 		renewed, err := ms.dir.LoadIssuer()
@@ -225,6 +239,42 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 		return nil
 	}
 	return m.followIssuer(ms.trust.Load()) // on a retry, trust.json may already list the new key
+}
+
+// prepareNewMember creates the files that a host needs before it joins the quorum.
+func (ms *membership) prepareNewMember() error {
+	if !ms.isVoterBy(ms.Trust()) {
+		if err := crosscheck.BeginUnconfirmed(ms.File(crosscheck.UnconfirmedFile), ms.Trust()); err != nil {
+			return err
+		}
+	}
+	if ms.cfg.Memory {
+		return nil
+	}
+
+	err := quorum.Create(ms.dir.File("quorum"), false, ms.info.Node)
+	if err != nil && fleet.KindOf(err) != fleet.Conflict {
+		return err
+	}
+	return nil
+}
+
+// startNewMember starts the quorum services of a host that has just received its certificates.
+func (ms *membership) startNewMember() error {
+	if err := ms.dir.ForgetRetired(); err != nil {
+		return err
+	}
+	ms.retired.Store(nil)
+
+	if err := ms.startMember(true); err != nil {
+		// A host that remains fenced must not present a quorum certificate.
+		if ms.fenced.Load() != nil {
+			ms.quorumTLS.Store(nil)
+		}
+		return err
+	}
+	ms.fenced.Store(nil)
+	return nil
 }
 
 // rootCertificate returns the certificate of the current root key.
@@ -241,10 +291,13 @@ func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err erro
 		} else {
 			key, err = identity.LoadKey(ms.dir.File("keys/" + name + ".key"))
 		}
+		if err != nil {
+			continue
+		}
+
+		err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.info.Node, key.Public(), now)
 		if err == nil {
-			if err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.info.Node, key.Public(), now); err == nil {
-				return name, nil
-			}
+			return name, nil
 		}
 	}
 	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
@@ -257,12 +310,14 @@ func (ms *membership) voteWhenThereIsSpace() {
 	warning := new(warning.VoterDiskFull.With(ms.dir.Path()))
 	ms.fenced.Store(warning)
 	ms.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
+
 	ms.life.Run("disk space", func(ctx context.Context) error {
 		for ms.disk.Check() != nil {
 			if !sleep.For(ctx, spaceCheckTime) {
 				return nil
 			}
 		}
+
 		ms.installMu.Lock()
 		defer ms.installMu.Unlock()
 		if !ms.fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile

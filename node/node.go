@@ -50,8 +50,15 @@ func New(cfg Config) (_ *Node, err error) {
 		cfg.Now = time.Now
 	}
 	cfg.DiskBudget = cmp.Or(cfg.DiskBudget, DefaultDiskBudget)
+
 	own, err := program.Begin(program.Config{
-		DataDir: cfg.DataDir, Path: cfg.Program, Version: cfg.Version, ServiceManager: cfg.Keeper, Signers: cfg.Signers, Now: cfg.Now, Logger: cfg.Logger,
+		DataDir:        cfg.DataDir,
+		Path:           cfg.Program,
+		Version:        cfg.Version,
+		ServiceManager: cfg.Keeper,
+		Signers:        cfg.Signers,
+		Now:            cfg.Now,
+		Logger:         cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -60,19 +67,27 @@ func New(cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{&membership{hostServices: newServices(&system{
-		cfg: cfg, dir: dir, info: info,
-		log: cfg.Logger, started: cfg.Now(),
-		seen: presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, presence.DefaultInterval)),
-		life: life.New(cfg.Logger),
-	})}}
+
+	sys := &system{
+		cfg:     cfg,
+		dir:     dir,
+		info:    info,
+		log:     cfg.Logger,
+		started: cfg.Now(),
+		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, presence.DefaultInterval)),
+		life:    life.New(cfg.Logger),
+	}
+	n := &Node{&membership{hostServices: newServices(sys)}}
 	n.nodeName.Store(&info.NodeName)
 	n.lastReply.Store(new(heartbeatReply))
-	n.program, n.ringKeys = own.Of(n), gossipkeys.New(n, dir)
+	n.program = own.Of(n)
+	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view = roster.NewView(n.cfg.Now)
-	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping) // created early, so that its level can be set before gossip starts
+	// This logger is created early, so that its level can be set before gossip starts.
+	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping)
 	n.inFleet, n.leaveFleet = context.WithCancel(n.life.Context())
+
 	var undo []func() error
 	defer func() {
 		if err == nil {
@@ -83,10 +98,12 @@ func New(cfg Config) (_ *Node, err error) {
 			err = errors.Join(err, undo[i]())
 		}
 	}()
+
 	if err := n.loadIdentities(); err != nil {
 		return nil, err
 	}
 	n.nextRoot = nextroot.Open(n)
+
 	gone, err := dir.Gone()
 	if err != nil {
 		return nil, err
@@ -95,45 +112,99 @@ func New(cfg Config) (_ *Node, err error) {
 		n.gone.Store(gone)
 		n.leaveFleet()
 	}
-	if n.boot, err = newInstance(); err != nil {
+
+	n.boot, err = newInstance()
+	if err != nil {
 		return nil, err
 	}
-	if n.transport, err = transport.New(transport.Config{
-		Fleet: info.Fleet, Listen: cfg.Listen, Listener: cfg.Listener, Packet: cfg.Packet, Dial: cfg.Dial,
-		Agent: n.agentTLS.Load, Quorum: n.quorumTLS.Load, Admit: n.admit, Splice: n.splices.Open, Votes: n.Votes, Now: cfg.Now,
-		Logger: n.Log("transport"),
-	}); err != nil {
+	n.transport, err = n.openTransport()
+	if err != nil {
 		return nil, err
 	}
 	undo = append(undo, n.transport.Close)
+
 	if err := n.checkMachine(n.life.Context()); err != nil {
 		return nil, err
 	}
+
 	n.rpc = rpc.NewClient(n.dialRPC(fleet.RoleAgent))
 	undo = append(undo, n.rpc.Close)
 	if err := n.openBlobs(); err != nil {
 		return nil, err
 	}
+
 	n.parts = n.hostParts()
 	if cfg.parts != nil {
 		n.parts = append(n.parts, cfg.parts(n)...)
 	}
-	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.trust.Load().K }
-	n.clock, n.wallClocks = presence.NewClock(cfg.Now, voters), presence.NewClock(cfg.Now, voters)
-	n.beats = presence.NewBeats(presence.BeatsConfig{
-		Self: info.Node, Interval: cfg.Timing.Heartbeat, Voters: n.Voters, Leader: n.Leader,
-		Send: n.Heartbeat, Excused: n.Excused, Clock: n.clock, Now: cfg.Now, Logger: n.Log("heartbeats"),
-	})
-	if n.orders, err = orders.New(n, runcmd.Config{
-		Blobs: n.blobs, Starter: cfg.Starter, Now: cfg.Now, Cgroups: cfg.Cgroups, Limits: cfg.Limits, Outlive: cfg.Outlive, Restart: cfg.Restart,
-		Space: n.disk.Check, UseReserve: n.useReserve, Plugins: n.plugins(), Secret: n.apps.Secret, Rollout: n.assignments.Rollout, Guard: rebootGuard{n.system},
-		Boot:      n.bootSystem().BootID,
-		KeepTails: func() bool { return n.lastReply.Load().level >= entry.TailLevel },
-	}, journal.Hooks{At: cfg.At, Sync: cfg.Sync}); err != nil {
+	n.buildHeartbeats()
+
+	// The parts must exist by now, because they provide plugins and RPC handlers.
+	n.orders, err = n.openOrders()
+	if err != nil {
 		return nil, err
 	}
 	n.buildRPC()
 	return n, nil
+}
+
+// openTransport opens the port that all protocols share.
+func (n *Node) openTransport() (*transport.Transport, error) {
+	return transport.New(transport.Config{
+		Fleet:    n.info.Fleet,
+		Listen:   n.cfg.Listen,
+		Listener: n.cfg.Listener,
+		Packet:   n.cfg.Packet,
+		Dial:     n.cfg.Dial,
+		Agent:    n.agentTLS.Load,
+		Quorum:   n.quorumTLS.Load,
+		Admit:    n.admit,
+		Splice:   n.splices.Open,
+		Votes:    n.Votes,
+		Now:      n.cfg.Now,
+		Logger:   n.Log("transport"),
+	})
+}
+
+// buildHeartbeats builds the heartbeat sender, and the clocks that the voters' replies set.
+func (n *Node) buildHeartbeats() {
+	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.trust.Load().K }
+	n.clock = presence.NewClock(n.cfg.Now, voters)
+	n.wallClocks = presence.NewClock(n.cfg.Now, voters)
+
+	n.beats = presence.NewBeats(presence.BeatsConfig{
+		Self:     n.info.Node,
+		Interval: n.cfg.Timing.Heartbeat,
+		Voters:   n.Voters,
+		Leader:   n.Leader,
+		Send:     n.Heartbeat,
+		Excused:  n.Excused,
+		Clock:    n.clock,
+		Now:      n.cfg.Now,
+		Logger:   n.Log("heartbeats"),
+	})
+}
+
+// openOrders opens the journal and builds the command runner.
+func (n *Node) openOrders() (*orders.Orders, error) {
+	runner := runcmd.Config{
+		Blobs:      n.blobs,
+		Starter:    n.cfg.Starter,
+		Now:        n.cfg.Now,
+		Cgroups:    n.cfg.Cgroups,
+		Limits:     n.cfg.Limits,
+		Outlive:    n.cfg.Outlive,
+		Restart:    n.cfg.Restart,
+		Space:      n.disk.Check,
+		UseReserve: n.useReserve,
+		Plugins:    n.plugins(),
+		Secret:     n.apps.Secret,
+		Rollout:    n.assignments.Rollout,
+		Guard:      rebootGuard{n.system},
+		Boot:       n.bootSystem().BootID,
+		KeepTails:  func() bool { return n.lastReply.Load().level >= entry.TailLevel },
+	}
+	return orders.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }
 
 // cloneBeats is the number of heartbeat intervals for which a duplicate identity is remembered.
@@ -161,21 +232,25 @@ func (n *Node) loadIdentities() error {
 		return err
 	}
 	n.retired.Store(retired)
+
 	agent, err := n.dir.LoadIdentity(enrol.Agent)
 	if err != nil {
 		return fmt.Errorf("agent identity: %w", err)
 	}
 	n.key = agent.Key
 	if id := fleet.NodeIDOf(agent.Key.Public()); id != n.info.Node {
-		return fleet.Errorf(fleet.Corrupt, "the agent key in %s belongs to %s, but fleet.json specifies %s", n.dir.Path(), id, n.info.Node)
+		return fleet.Errorf(fleet.Corrupt, "the agent key in %s belongs to %s, but fleet.json specifies %s",
+			n.dir.Path(), id, n.info.Node)
 	}
 	cert := agent.TLS()
 	n.agentTLS.Store(&cert)
+
 	trust, err := n.dir.Trust(n.info.Root())
 	if err != nil {
 		return err
 	}
 	n.trust.Store(trust)
+
 	peers, err := n.dir.Peers()
 	if err != nil {
 		return err
@@ -186,6 +261,8 @@ func (n *Node) loadIdentities() error {
 	}
 	at := n.enrolledAt()
 	n.own.Store(&at)
+
+	// Only quorum members have this identity.
 	quorum, err := n.dir.LoadIdentity(enrol.Quorum)
 	switch {
 	case err == nil:
@@ -199,14 +276,18 @@ func (n *Node) loadIdentities() error {
 
 // Start starts every component and returns. Use Ready to wait until a voter has responded.
 func (n *Node) Start(context.Context) error {
-	go n.finish(n.startTransport())
+	endTransport := n.startTransport()
+	go n.finish(endTransport)
+
 	if err := n.listenLocal(); err != nil {
 		return errors.Join(err, n.Stop(context.Background()))
 	}
+
 	n.life.Run("rpc", func(ctx context.Context) error { return n.rpcServer.Serve(ctx, n.transport.Listener(transport.RPC)) })
 	n.life.Run("join", func(ctx context.Context) error {
 		return n.joinServer().Serve(ctx, n.transport.Listener(transport.Join))
 	})
+
 	n.life.Run("seat", n.runQuorumEnd)
 	if n.quorumTLS.Load() != nil && !n.recoveredWithout() {
 		if n.diskIsFull() {
@@ -215,6 +296,7 @@ func (n *Node) Start(context.Context) error {
 			return errors.Join(err, n.Stop(context.Background()))
 		}
 	}
+
 	n.detectMove(n.life.Context())
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()
@@ -227,6 +309,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.runRecheck)
 	n.life.Run("parts", func(ctx context.Context) error { return runParts(ctx, n.parts) })
+
 	if gone := n.gone.Load(); gone != nil {
 		n.log.Error("this host is no longer in the fleet and will not run commands", "reason", gone.Message)
 	}
@@ -274,11 +357,13 @@ func (n *Node) finish(endTransport func()) {
 func (n *Node) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
+
 	n.life.MarkStopping()
 	if m := n.member.Load(); m != nil && n.life.Context().Err() == nil {
 		m.HandOver(ctx)
 	}
 	n.life.End(life.ErrStopped)
+
 	select {
 	case <-n.life.Done():
 		return nil

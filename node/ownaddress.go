@@ -36,8 +36,17 @@ func (w *addressWatch) detectMove(ctx context.Context) {
 	if w.cfg.Advertise != "" {
 		return
 	}
+
 	at := w.addressBook.findAddress(ctx)
-	if at != "" && at != w.addressBook.Address() && sleep.For(ctx, addressPollInterval) && at == w.addressBook.findAddress(ctx) {
+	if at == "" || at == w.addressBook.Address() {
+		return
+	}
+
+	// As in runAddress, a move requires two equal readings.
+	if !sleep.For(ctx, addressPollInterval) {
+		return
+	}
+	if at == w.addressBook.findAddress(ctx) {
 		w.move(at)
 	}
 }
@@ -49,27 +58,48 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 	for {
 		if w.cfg.Advertise == "" {
 			at := w.addressBook.findAddress(ctx)
-			if at != "" && at != w.addressBook.Address() && at == last { // require two equal readings, to ignore the gap between DHCP leases
+			changed := at != "" && at != w.addressBook.Address()
+			// Require two equal readings, to ignore the gap between DHCP leases.
+			if changed && at == last {
 				w.move(at)
 			}
 			last = at
 		}
-		if m := w.member.Load(); m != nil && w.Votes() && !(w.credentials.recordCurrent() && w.credentials.signedRecord()) {
-			if err := w.credentials.signOwnRecord(m); err != nil {
-				w.log.Debug("cannot sign this host's node record", "err", err)
+
+		if m := w.member.Load(); m != nil && w.Votes() {
+			usable := w.credentials.recordCurrent() && w.credentials.signedRecord()
+			if !usable {
+				w.trySignRecord(m)
 			}
 		}
-		row := w.registeredAddress(w.info.Node)
-		if time.Now().After(retryAt) && (row != "" && row != w.addressBook.Address() || !w.credentials.recordCurrent()) {
+
+		if time.Now().After(retryAt) && w.needsCommit() {
 			if err := w.commitAddress(ctx); err != nil {
 				w.log.Debug("cannot commit this host's address", "err", err)
 				retryAt = time.Now().Add(addressRetryDelay)
 			}
 			w.beats.Kick() // refresh the registry view, or the request would repeat until the next heartbeat
 		}
+
 		if !sleep.For(ctx, addressPollInterval) {
 			return nil
 		}
+	}
+}
+
+// needsCommit reports whether this host's registered address or its node record is out of date.
+func (w *addressWatch) needsCommit() bool {
+	registered := w.registeredAddress(w.info.Node)
+	if registered != "" && registered != w.addressBook.Address() {
+		return true
+	}
+	return !w.credentials.recordCurrent()
+}
+
+// trySignRecord signs this voter's node record. It only logs a failure, because runAddress retries.
+func (w *addressWatch) trySignRecord(m *member) {
+	if err := w.credentials.signOwnRecord(m); err != nil {
+		w.log.Debug("cannot sign this host's node record", "err", err)
 	}
 }
 
@@ -79,14 +109,16 @@ func (w *addressWatch) move(to string) {
 	w.addressBook.own.Store(&to)
 	w.cloneGuard.noteMachine(to)
 	w.log.Info("this host's address changed", "addr", to, "was", was)
+
 	if m := w.member.Load(); m != nil && w.Votes() {
-		if err := w.credentials.signOwnRecord(m); err != nil {
-			w.log.Debug("cannot sign this host's node record", "err", err)
-		}
+		w.trySignRecord(m)
 	}
+
+	// TCP would take minutes to detect that the connections from the old address are dead.
 	if before, err := netip.ParseAddrPort(was); err == nil {
 		w.transport.Abandon(func(c *transport.Conn) bool { return transport.AddrOf(c.LocalAddr()) == before.Addr() })
 	}
+
 	w.addressBook.seekNow()
 	w.gossipRing.inbound.wake()
 	w.beats.Kick()
@@ -95,11 +127,15 @@ func (w *addressWatch) move(to string) {
 // commitAddress asks the quorum to store this host's address in the registry.
 func (w *addressWatch) commitAddress(ctx context.Context) error {
 	change, err := identity.NewAddressChange(identity.AddressChange{
-		Fleet: w.info.Fleet, Node: w.info.Node, Address: w.addressBook.Address(), Epoch: uint32(w.fleetNow().Unix()),
+		Fleet:   w.info.Fleet,
+		Node:    w.info.Node,
+		Address: w.addressBook.Address(),
+		Epoch:   uint32(w.fleetNow().Unix()),
 	}, w.key)
 	if err != nil {
 		return err
 	}
+
 	var failures []error
 	for _, voter := range w.Voters() {
 		resp, err := rpc.MethodChangeAddress.Call(ctx, w.rpc, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})

@@ -47,8 +47,10 @@ const partsStopTimeout = 5 * time.Second
 // runParts starts parts in order and stops them in reverse, because a part may depend on
 // earlier ones until it has stopped.
 func runParts(ctx context.Context, parts []namedPart) error {
+	// The parts must not inherit the cancellation of ctx, which would stop them all at once.
 	all, endAll := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer endAll(nil)
+
 	failed := make(chan error, len(parts))
 	var ends []func(why error)
 	for _, p := range parts {
@@ -65,11 +67,13 @@ func runParts(ctx context.Context, parts []namedPart) error {
 			<-ended
 		})
 	}
+
 	var err error
 	select {
 	case <-ctx.Done():
 	case err = <-failed:
 	}
+
 	late := time.AfterFunc(partsStopTimeout, func() { endAll(context.Cause(ctx)) })
 	defer late.Stop()
 	for i := len(ends) - 1; i >= 0; i-- {

@@ -45,6 +45,8 @@ func (h *hostServices) hostParts() []namedPart {
 	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
 	h.files = filestore.New(h)
 	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart, h.cfg.PatchRoot)
+	values := resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}
+
 	parts := []namedPart{
 		{"upgrade", h.program},
 		{"inventory", h.inventory},
@@ -53,7 +55,7 @@ func (h *hostServices) hostParts() []namedPart {
 		{"patches", h.patches},
 		{"hardening", hardening.New(h, h.inventory, h.files)},
 		{"software packages", installer.New(h, h.inventory, h.files)},
-		{"resources", resource.New(h).WithValues(resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}).WithSnapshots(h.patches)},
+		{"resources", resource.New(h).WithValues(values).WithSnapshots(h.patches)},
 		{"associations", h.assignments},
 		{"sessions", sessions},
 		{"file copies", transfer.New(h, sessions.Admit)},
@@ -75,10 +77,12 @@ func (h quorumHalf) quorumParts() []namedPart {
 	if h.cfg.index != nil {
 		index = h.cfg.index
 	}
+
 	h.puller = inventory.NewPuller(h, index)
 	h.assigner = assignments.NewAssigner(h)
 	h.excuses = h.newExcuses()
 	scheduler, triggers := h.newScheduler()
+
 	return slices.Concat([]namedPart{
 		{"audit trail", h.audit},
 		{"crosscheck", h.checks},
@@ -120,10 +124,15 @@ func (h *hostServices) plugins() runcmd.Plugins {
 }
 
 func (h quorumHalf) eventParts() []namedPart {
-	return []namedPart{{"events", &events.Watcher{
-		Store: h.Store, Observe: h.api.Observe, Commit: h.Notes().SetConditions,
-		Stamp: h.Stamp, Heartbeat: h.heartbeatInterval(), Log: h.Log("events"),
-	}}}
+	watcher := &events.Watcher{
+		Store:     h.Store,
+		Observe:   h.api.Observe,
+		Commit:    h.Notes().SetConditions,
+		Stamp:     h.Stamp,
+		Heartbeat: h.heartbeatInterval(),
+		Log:       h.Log("events"),
+	}
+	return []namedPart{{"events", watcher}}
 }
 
 // newScheduler returns the scheduler and the triggers, which call each other.
@@ -131,8 +140,15 @@ func (h quorumHalf) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers
 	s = scheduler.New(h, func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
 		return t.Observe(ctx, store, key)
 	})
-	s.Versions, s.Platform = h.referenceVersions, h.facts.Platform
-	return s, triggers.New(h, triggers.Config{
-		Visible: api.VisibleEvents, Findings: h.newMonitor().Findings, Reports: h.facts.Watch, Starter: s.Starter, Note: h.Notes().Add,
+	s.Versions = h.referenceVersions
+	s.Platform = h.facts.Platform
+
+	t = triggers.New(h, triggers.Config{
+		Visible:  api.VisibleEvents,
+		Findings: h.newMonitor().Findings,
+		Reports:  h.facts.Watch,
+		Starter:  s.Starter,
+		Note:     h.Notes().Add,
 	})
+	return s, t
 }

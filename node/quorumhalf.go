@@ -42,36 +42,50 @@ func (h *hostServices) startMember(fresh bool) error {
 	if err != nil {
 		return err
 	}
-	m := quorumHalf{h, &member{n: h.system, key: quorumID.Key, fsm: raftfsm.New(h.info.Fleet), createdAt: h.cfg.Now(), fresh: fresh}}
+
+	m := quorumHalf{h, &member{
+		n:         h.system,
+		key:       quorumID.Key,
+		fsm:       raftfsm.New(h.info.Fleet),
+		createdAt: h.cfg.Now(),
+		fresh:     fresh,
+	}}
 	m.issuer.Store(issuer)
 	m.keyring = keyring.New(m)
 	m.audit = audit.New(m, h.dir.File(audit.Dir), cmp.Or(h.cfg.AuditRetention, config.DefaultAuditRetention))
 	m.fsm.SetTrail(m.audit)
+
 	m.ctx, m.cancel = context.WithCancel(h.life.Context())
 	m.rpc = rpc.NewClient(h.dialRPC(fleet.RoleQuorum))
 	m.rpc.UseRelays(m.OtherVoters)
-	m.copies, m.checks, m.reach = copies.New(m), crosscheck.New(m), reach.New(m)
+	m.copies = copies.New(m)
+	m.checks = crosscheck.New(m)
+	m.reach = reach.New(m)
 	m.gossipKeys = gossipkeys.NewRotation(m, h.heartbeatInterval(), h.keyGrace())
+
 	m.quorum, err = m.openRaft(genesis)
 	if err != nil {
 		err = errors.Join(err, m.rpc.Close())
 		m.cancel()
-	}
-	if kind := fleet.KindOf(err); kind == fleet.Corrupt || kind == fleet.NotFound {
-		return &refusedStore{err}
-	}
-	if err != nil {
+		if kind := fleet.KindOf(err); kind == fleet.Corrupt || kind == fleet.NotFound {
+			return &refusedStore{err}
+		}
 		return err
 	}
-	if m.histories, err = blob.Open(h.dir.File("quorum/history"), archive.Room); err != nil {
+
+	m.histories, err = blob.Open(h.dir.File("quorum/history"), archive.Room)
+	if err != nil {
 		err = errors.Join(err, m.quorum.Close(m.ctx), m.rpc.Close())
 		m.cancel()
 		return err
 	}
 	h.disk.Part("history", m.histories.Used)
+
 	m.buildControl()
 	m.buildFeatures()
 	m.buildServers()
+
+	// Incoming requests use the member as soon as it is stored, so it must be complete by now.
 	h.member.Store(m.member)
 	m.start(genesis)
 	h.followTrust(nil, h.trust.Load())
@@ -89,6 +103,7 @@ func (m quorumHalf) start(genesis []byte) {
 		}
 		return errors.Join(end(closing), m.rpc.Close(), m.histories.Close())
 	})
+
 	m.run("leader", func(ctx context.Context) error {
 		return m.quorum.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
 	})
@@ -96,11 +111,13 @@ func (m quorumHalf) start(genesis []byte) {
 		return m.dispatch.DeliverCancels(ctx, func() bool { return m.quorum.Leader() == m.info.Node })
 	})
 	m.run("trust", m.followTrust)
+
 	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
 	m.run("duplex", func(ctx context.Context) error { return m.rpc.ServeDuplex(ctx, duplex, m.rpcServer) })
 	m.run("reverse", func(ctx context.Context) error {
 		return m.rpc.ServeReverse(ctx, m.transport.Listener(transport.Reverse), peerOf)
 	})
+
 	m.run("heap", m.limitHeap)
 	m.run("removals", m.followRemovals)
 	m.run("parts", func(ctx context.Context) error { return runParts(ctx, m.parts) })
@@ -118,9 +135,11 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	if !m.fsm.Store().Fleet().Genesis {
 		if genesis == nil {
-			return fleet.Errorf(fleet.Corrupt, "this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
+			return fleet.Errorf(fleet.Corrupt,
+				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
 		}
 		a, err := m.control.Propose(ctx, &entry.Genesis{Payload: genesis})
 		if err = errors.Join(err, a.Err); err != nil {
@@ -128,11 +147,13 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 		}
 		m.n.log.Info("fleet created", "fleet", m.n.info.Name)
 	}
+
 	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
 	// mistaken for a new fleet.
 	if err := os.Remove(m.n.dir.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)
 	}
+
 	m.n.beats.Kick()
 	wg.Go(func() { m.control.Reconcile(ctx) })
 	wg.Go(func() { m.pushTrust(ctx) })

@@ -41,15 +41,19 @@ func (st *quorumRole) fence(err error) {
 // It must not wait for the member's components, because one of them calls it.
 func (st *quorumRole) followTrust(held, next *identity.Trust) {
 	st.beats.Kick() // contact any new voters, and find out if this host was removed from the quorum
+
 	m := st.member.Load()
 	if m == nil {
 		st.endFenced(next)
 		return
 	}
-	if held != nil && (next.Epoch > held.Epoch || next.Rivals(held)) && !next.IsVoter(st.info.Node, m.key.Public()) {
+
+	recovered := held != nil && (next.Epoch > held.Epoch || next.Rivals(held))
+	if recovered && !next.IsVoter(st.info.Node, m.key.Public()) {
 		st.endMember(m, fencedText(next))
 		return
 	}
+
 	if next.IsVoter(st.info.Node, m.key.Public()) {
 		m.settled.Store(true)
 	}
@@ -59,7 +63,9 @@ func (st *quorumRole) followTrust(held, next *identity.Trust) {
 }
 
 func fencedText(trust *identity.Trust) string {
-	return fmt.Sprintf(fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost", trust.Epoch)
+	return fmt.Sprintf(
+		fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost",
+		trust.Epoch)
 }
 
 // addedToRaft reports whether this host should have been added to the Raft configuration by
@@ -79,7 +85,14 @@ func (st *quorumRole) addedToRaft(m *member) bool {
 // Raft configuration, and trust.json already omits it. The heartbeat must have been sent after
 // m was added to Raft.
 func (st *quorumRole) handleRaftRemoval(m *member, voter fleet.NodeID, resp *rpc.HeartbeatResponse) {
-	if !resp.Outside || resp.Leader != voter || m != st.member.Load() || st.trust.Load().IsVoter(st.info.Node, m.key.Public()) {
+	removedByLeader := resp.Outside && resp.Leader == voter
+	if !removedByLeader {
+		return
+	}
+	if m != st.member.Load() { // the response is about an earlier membership
+		return
+	}
+	if st.trust.Load().IsVoter(st.info.Node, m.key.Public()) {
 		return
 	}
 	st.endMember(m, "an operator removed this host from the quorum")
@@ -130,6 +143,7 @@ func (st *quorumRole) candidate(newIssuer bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := enrol.Issuer
 	if newIssuer {
 		if st.member.Load() == nil {
@@ -141,8 +155,12 @@ func (st *quorumRole) candidate(newIssuer bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return identity.NewCandidate(identity.Candidate{
-		Fleet: st.info.Fleet, Node: st.info.Node, Quorum: quorumKey.Public(), Issuer: issuerKey.Public(),
+		Fleet:  st.info.Fleet,
+		Node:   st.info.Node,
+		Quorum: quorumKey.Public(),
+		Issuer: issuerKey.Public(),
 	}, st.key, quorumKey, issuerKey)
 }
 

@@ -42,17 +42,23 @@ func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait stri
 	if err := g.bootSystem().CheckBootable(ctx); err != nil {
 		return "", err
 	}
-	if holders := g.bootSystem().Inhibitors(ctx); holders != "" && waited < g.cfg.InhibitorWait {
-		g.Abandon()
-		return "the shutdown inhibitor of " + holders, nil
-	} else if holders != "" {
+
+	if holders := g.bootSystem().Inhibitors(ctx); holders != "" {
+		if waited < g.cfg.InhibitorWait {
+			g.Abandon()
+			return "the shutdown inhibitor of " + holders, nil
+		}
 		g.log.Warn("ignoring a shutdown inhibitor that is still held after the inhibitor-wait timeout", "holders", holders)
 	}
+
 	absent := g.absentVoters(ctx)
 	if len(absent) == 0 {
 		return "", nil
 	}
-	if g.Abandon(); waited > g.cfg.InhibitorWait+quorumWait {
+
+	// Clear the rebooting flag while waiting, or the other voters would count this one as absent.
+	g.Abandon()
+	if waited > g.cfg.InhibitorWait+quorumWait {
 		return "", fmt.Errorf("the quorum would be lost without %s", fleet.FewOf(absent))
 	}
 	return fleet.FewOf(absent) + ", without which the quorum would be lost", nil
@@ -62,16 +68,20 @@ func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait stri
 // this host can reboot without loss of quorum. A voter sets its rebooting flag before it
 // queries the others, so if two check concurrently, at least one sees the other's flag.
 func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
-	m, voters := g.member.Load(), g.Voters()
+	m := g.member.Load()
+	voters := g.Voters()
 	if m == nil || !slices.Contains(voters, g.ID()) {
 		return nil
 	}
+
 	g.rebooting.Store(true)
 	for _, id := range m.OtherVoters() {
 		if !m.staysUp(ctx, id) {
 			names = append(names, g.NameOf(id))
 		}
 	}
+
+	// The voters that stay up, without this host, must still be a majority.
 	if len(voters)-1-len(names) > len(voters)/2 {
 		return nil
 	}

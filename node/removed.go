@@ -47,10 +47,12 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 		if d.gone.Load() != nil {
 			return nil
 		}
+
 		heard := d.beats.LastHeard()
 		if !heard.IsZero() && d.cfg.Now().Sub(heard).Abs() < 2*every { // simulated clocks are not monotonic
 			continue
 		}
+
 		d.trustExchange.seekTrust(ctx)
 		d.askIfRemoved(ctx)
 	}
@@ -62,10 +64,28 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 func (d *departure) askIfRemoved(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	trust := d.trust.Load()
+	removals, renewals := d.pollEnrollment(ctx, trust)
+	if len(removals) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
+		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
+			if text, ok := removals[v.Node]; ok {
+				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
+				return
+			}
+		}
+	}
+
+	d.replaceInvalidCertificate(renewals)
+}
+
+// pollEnrollment returns the messages of the voters that report this host as removed, and the
+// certificates that the other voters offer.
+func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (map[fleet.NodeID]string, []*enrol.Renewal) {
 	var mu sync.Mutex // guards removals and renewals
 	removals := map[fleet.NodeID]string{}
 	var renewals []*enrol.Renewal
+
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
 		wg.Go(func() {
@@ -73,6 +93,7 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 			if responder.Node != v.Node || responder.Key != v.Key {
 				return // no response, or a different host has that address
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			var refused *fleet.Error
@@ -85,26 +106,33 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 		})
 	}
 	wg.Wait()
-	if len(removals) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
-		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
-			if text, ok := removals[v.Node]; ok {
-				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
-				return
-			}
-		}
-	}
-	trust = d.trust.Load() // the responses may have updated trust.json
+	return removals, renewals
+}
+
+// replaceInvalidCertificate installs the first renewal from a trusted issuer, unless the current
+// certificate is valid.
+func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
+	trust := d.trust.Load() // the responses may have updated trust.json
 	now := d.cfg.Now()
-	if leaf := d.agentTLS.Load().Leaf; !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter) && trust.Issuer(d.credentials.issuedBy(), now) {
+	leaf := d.agentTLS.Load().Leaf
+	inValidityPeriod := !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter)
+	if inValidityPeriod && trust.Issuer(d.credentials.issuedBy(), now) {
 		return // the certificate is valid, so heartbeats fail for another reason
 	}
+
 	i := slices.IndexFunc(renewals, func(r *enrol.Renewal) bool { return trust.Issuer(r.IssuedBy, now) })
 	if i < 0 {
 		return
 	}
-	if err := d.credentials.install(&rpc.RenewResponse{
-		Certificate: renewals[i].Certificate, Issuer: renewals[i].Issuer, Root: renewals[i].Root, NodeRecord: renewals[i].NodeRecord,
-	}); err != nil {
+
+	renewal := renewals[i]
+	err := d.credentials.install(&rpc.RenewResponse{
+		Certificate: renewal.Certificate,
+		Issuer:      renewal.Issuer,
+		Root:        renewal.Root,
+		NodeRecord:  renewal.NodeRecord,
+	})
+	if err != nil {
 		d.log.Warn("cannot replace this host's invalid certificate", "err", err)
 		return
 	}
@@ -119,10 +147,12 @@ func (d *departure) end(g enrol.Gone) {
 	if !d.gone.CompareAndSwap(nil, &g) {
 		return
 	}
+
 	d.leaveFleet()
 	if err := d.dir.SaveGone(g); err != nil {
 		d.log.Warn("cannot record that this host is no longer in the fleet", "err", err)
 	}
+
 	if g.How == enrol.GoneLeft {
 		d.log.Info("this host left the fleet")
 		return
@@ -139,6 +169,7 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 	if p.Fleet != m.n.info.Fleet {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.info.Fleet)
 	}
+
 	id := fleet.NodeIDOf(p.Key)
 	if err := m.refuseRemoved(id); err != nil {
 		return nil, err // removal is permanent, so no consistent read is needed
@@ -146,13 +177,16 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 	if _, err := m.issuing(); err != nil {
 		return nil, err
 	}
+
 	store, err := m.control.Read(ctx, false)
 	if err != nil {
 		return nil, err
 	}
+	// Check again, because the removal may have been applied during the read.
 	if err := m.refuseRemoved(id); err != nil {
 		return nil, err
 	}
+
 	row := store.Node(id)
 	if row == nil || row.Key != p.Key {
 		return nil, fleet.Errorf(fleet.NotFound, "host %s is not enrolled in this fleet", id).

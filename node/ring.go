@@ -50,9 +50,12 @@ type inbound struct {
 func (i *inbound) set(dial presence.Dial) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if dial == i.dial || dial != presence.DialOK && dial != presence.DialFailed {
+
+	known := dial == presence.DialOK || dial == presence.DialFailed
+	if !known || dial == i.dial {
 		return false
 	}
+
 	i.dial = dial
 	close(i.changed)
 	i.changed = make(chan struct{})
@@ -79,6 +82,7 @@ func (i *inbound) get() (presence.Dial, <-chan struct{}) {
 func (g *gossipRing) runRing(context.Context) error {
 	ctx := g.inFleet // also canceled when the host leaves the fleet
 	g.settle(ctx)
+
 	for ctx.Err() == nil {
 		dial, changed := g.inbound.get()
 		if why := g.exclusionReason(dial); why != "" {
@@ -89,6 +93,7 @@ func (g *gossipRing) runRing(context.Context) error {
 			}
 			continue
 		}
+
 		if err := g.inRing(ctx); err != nil && ctx.Err() == nil {
 			// Gossip is only advisory, so a failure does not stop the host.
 			g.log.Warn("gossip failed, will retry", "err", err, "again", ringWait)
@@ -105,17 +110,21 @@ func (g *gossipRing) exclusionReason(dial presence.Dial) string {
 	if dial == presence.DialFailed {
 		return "this host is not reachable for inbound connections"
 	}
-	own, others := family(g.addressBook.Address()), false
+
+	ownFamily := family(g.addressBook.Address())
+	sawOtherFamily := false
 	for _, id := range g.Voters() {
-		switch at := g.registeredAddress(id); {
-		case at == "":
-		case id == g.info.Node, family(at) == own:
-			return ""
-		default:
-			others = true
+		addr := g.registeredAddress(id)
+		if addr == "" {
+			continue
 		}
+		if id == g.info.Node || family(addr) == ownFamily {
+			return ""
+		}
+		sawOtherFamily = true
 	}
-	if others {
+
+	if sawOtherFamily {
 		return "this host and the voters use different address families (IPv4, IPv6)"
 	}
 	return ""
@@ -135,11 +144,15 @@ func (g *gossipRing) settle(ctx context.Context) {
 	case <-timer.C:
 	case <-ctx.Done():
 	}
+
 	if g.lastReply.Load().starts < fleet.UnstableStarts {
 		return
 	}
 	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.lastReply.Load().starts)
-	for g.lastReply.Load().starts >= fleet.UnstableStarts && sleep.For(ctx, time.Second) {
+	for g.lastReply.Load().starts >= fleet.UnstableStarts {
+		if !sleep.For(ctx, time.Second) {
+			return
+		}
 	}
 }
 
@@ -157,8 +170,12 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("advertised address: %w", err)
 	}
+
 	ring, err := gossip.New(gossip.Config{
-		Fleet: g.info.Fleet, Cell: Cell, Self: g.info.Node, Keys: keys,
+		Fleet:  g.info.Fleet,
+		Cell:   Cell,
+		Self:   g.info.Node,
+		Keys:   keys,
 		Record: func() []byte { return *g.credentials.record.Load() },
 		Verify: func(b []byte) (identity.NodeRecord, error) {
 			r, err := g.credentials.verified(b)
@@ -167,13 +184,19 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 			}
 			return r, err
 		},
-		Blocked: g.isRemoved,
-		Packet:  g.transport.Packet(), Listener: g.transport.Listener(transport.Gossip),
+		Blocked:  g.isRemoved,
+		Packet:   g.transport.Packet(),
+		Listener: g.transport.Listener(transport.Gossip),
 		Dial: func(ctx context.Context, node fleet.NodeID, _ string) (net.Conn, error) {
 			return g.addressBook.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
 		},
-		Seeds: g.seeds, Listed: g.isListedBy, Renew: g.credentials.renewRecord, Advertise: advertise, Fast: g.cfg.Timing.Fast, Crowded: g.cfg.Timing.Crowded,
-		Logger: g.ringLog,
+		Seeds:     g.seeds,
+		Listed:    g.isListedBy,
+		Renew:     g.credentials.renewRecord,
+		Advertise: advertise,
+		Fast:      g.cfg.Timing.Fast,
+		Crowded:   g.cfg.Timing.Crowded,
+		Logger:    g.ringLog,
 	})
 	if err != nil {
 		return err
@@ -181,10 +204,13 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 	if err := ring.Start(); err != nil {
 		return err
 	}
+
 	g.ringRef.Store(ring)
 	defer g.ringRef.Store(nil)
 	g.ringKeys.Use() // the keys may have changed during startup
 	g.whileInRing(ctx, ring, advertise.String())
+
+	// ctx is already canceled at shutdown, but the peers should still get the leave message.
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := ring.Leave(leaving); err != nil {
@@ -215,8 +241,10 @@ func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr st
 // isListedBy asks another host whether this host is in its member list, and accepts a newer
 // trust.json from it.
 func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held, to := g.trust.Load(), rpc.Agent(node)
+	held := g.trust.Load()
+	to := rpc.Agent(node)
 	defer g.rpc.Forget(to) // the next check will probably pick other hosts
+
 	resp, err := rpc.MethodListed.Call(ctx, g.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
 	if err != nil {
 		return false, err
@@ -235,6 +263,7 @@ func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.List
 	if ring == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not a gossip member", g.Name())
 	}
+
 	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
 	if held := g.trust.Load(); held.NewerThan(req.Epoch, req.Version) {
 		resp.Trust = held.Raw()
@@ -270,6 +299,7 @@ func (g *gossipRing) seeds() []gossip.Seed {
 			seeds = append(seeds, gossip.Seed{Node: node, Address: addr})
 		}
 	}
+
 	for _, p := range g.addressBook.quorumPeers() {
 		add(p.Node, p.Address)
 		known[p.Node] = true

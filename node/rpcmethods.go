@@ -40,6 +40,8 @@ func (ms *membership) buildRPC() {
 	rpc.MethodGetBlob.Handle(s, ms.getBlob)
 
 	registerHandlers(s, ms.parts)
+
+	// All other methods belong to the quorum member, which can start and stop while this server runs.
 	s.SetFallback(func(peer identity.Peer) (*rpc.Server, error) {
 		m, err := ms.memberFor(peer)
 		if err != nil {
@@ -55,6 +57,7 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 	if err != nil {
 		return err
 	}
+
 	r, err := ms.blobs.Get(h.Digest)
 	if m := ms.member.Load(); err != nil && m != nil {
 		r, err = m.histories.Get(h.Digest)
@@ -63,6 +66,7 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 		return fleet.Errorf(fleet.NotFound, "blob %s is not on this host", h.Digest)
 	}
 	defer r.Close() //nolint:errcheck // read only
+
 	_, err = io.Copy(w, r)
 	return err
 }
@@ -71,7 +75,8 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 // any other host refers them to the voters.
 func (ms *membership) joinServer() *enrol.Server {
 	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
-	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) func(context.Context, []byte) (*fleet.Node, error) {
+	type handler = func(context.Context, []byte) (*fleet.Node, error)
+	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) handler {
 		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
 			if m := ms.member.Load(); m != nil {
 				return decide(m, ctx, request)
@@ -79,22 +84,12 @@ func (ms *membership) joinServer() *enrol.Server {
 			return nil, outside
 		}
 	}
+
 	return enrol.NewServer(enrol.ServerConfig{
-		Peers: ms.quorumPeers,
-		Enrol: ifMember((*member).enrol), Rejoin: ifMember((*member).rejoin),
-		Twins: func(node *fleet.Node) []fleet.NodeID {
-			m := ms.member.Load()
-			if m == nil {
-				return nil
-			}
-			var twins []fleet.NodeID
-			for _, other := range m.fsm.Store().NodesByName(node.Name) {
-				if other.ID != node.ID {
-					twins = append(twins, other.ID)
-				}
-			}
-			return twins
-		},
+		Peers:  ms.quorumPeers,
+		Enrol:  ifMember((*member).enrol),
+		Rejoin: ifMember((*member).rejoin),
+		Twins:  ms.hostsWithSameName,
 		Issuing: func() (*enrol.Issuing, error) {
 			if m := ms.member.Load(); m != nil {
 				return m.issuing()
@@ -110,16 +105,35 @@ func (ms *membership) joinServer() *enrol.Server {
 			ms.offerTrust(raw)
 			return ms.Trust().Raw()
 		},
-		OnRecord: ms.handleAnnouncement, Locate: ms.locate, Instance: ms.instance(),
-		Reaches: ms.transport.Reaches,
+		OnRecord: ms.handleAnnouncement,
+		Locate:   ms.locate,
+		Instance: ms.instance(),
+		Reaches:  ms.transport.Reaches,
 		FleetTime: func() time.Time {
 			if m := ms.member.Load(); m != nil {
 				return m.Stamp()
 			}
 			return ms.cfg.Now()
 		},
-		Now: ms.cfg.Now, Logger: ms.Log("join"),
+		Now:    ms.cfg.Now,
+		Logger: ms.Log("join"),
 	})
+}
+
+// hostsWithSameName returns the other enrolled hosts that have node's name.
+func (ms *membership) hostsWithSameName(node *fleet.Node) []fleet.NodeID {
+	m := ms.member.Load()
+	if m == nil {
+		return nil
+	}
+
+	var twins []fleet.NodeID
+	for _, other := range m.fsm.Store().NodesByName(node.Name) {
+		if other.ID != node.ID {
+			twins = append(twins, other.ID)
+		}
+	}
+	return twins
 }
 
 // enrol commits a join request.

@@ -34,14 +34,49 @@ func newServices(sys *system) *hostServices {
 	h.credentials = &credentials{system: sys, addressBook: h.addressBook, trustStore: h.trustStore}
 	h.trustExchange = &trustExchange{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
 	h.cloneGuard = &cloneGuard{system: sys, addressBook: h.addressBook, credentials: h.credentials, trustExchange: h.trustExchange}
-	h.voterSearch = &voterSearch{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials, trustExchange: h.trustExchange}
+
+	h.voterSearch = &voterSearch{
+		system:        sys,
+		addressBook:   h.addressBook,
+		trustStore:    h.trustStore,
+		credentials:   h.credentials,
+		trustExchange: h.trustExchange,
+	}
 	h.gossipRing = &gossipRing{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
-	h.addressWatch = &addressWatch{system: sys, addressBook: h.addressBook, credentials: h.credentials, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
-	h.statusReport = &statusReport{system: sys, addressBook: h.addressBook, quorumRole: h.quorumRole, cloneGuard: h.cloneGuard, gossipRing: h.gossipRing}
-	h.heartbeats = &heartbeats{system: sys, addressBook: h.addressBook, quorumRole: h.quorumRole, trustStore: h.trustStore, credentials: h.credentials,
-		trustExchange: h.trustExchange, gossipRing: h.gossipRing, statusReport: h.statusReport}
-	h.departure = &departure{system: sys, credentials: h.credentials, trustExchange: h.trustExchange, cloneGuard: h.cloneGuard, statusReport: h.statusReport}
+	h.addressWatch = &addressWatch{
+		system:      sys,
+		addressBook: h.addressBook,
+		credentials: h.credentials,
+		cloneGuard:  h.cloneGuard,
+		gossipRing:  h.gossipRing,
+	}
+
+	h.statusReport = &statusReport{
+		system:      sys,
+		addressBook: h.addressBook,
+		quorumRole:  h.quorumRole,
+		cloneGuard:  h.cloneGuard,
+		gossipRing:  h.gossipRing,
+	}
+	h.heartbeats = &heartbeats{
+		system:        sys,
+		addressBook:   h.addressBook,
+		quorumRole:    h.quorumRole,
+		trustStore:    h.trustStore,
+		credentials:   h.credentials,
+		trustExchange: h.trustExchange,
+		gossipRing:    h.gossipRing,
+		statusReport:  h.statusReport,
+	}
+	h.departure = &departure{
+		system:        sys,
+		credentials:   h.credentials,
+		trustExchange: h.trustExchange,
+		cloneGuard:    h.cloneGuard,
+		statusReport:  h.statusReport,
+	}
 	h.linkProbe = &linkProbe{system: sys, addressBook: h.addressBook}
+
 	h.inbound.changed = make(chan struct{})
 	return h
 }
@@ -61,6 +96,7 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 	if err := h.awaitSearch(peer); err != nil {
 		return err
 	}
+
 	trust := h.trust.Load()
 	m := h.member.Load()
 	switch peer.Role {
@@ -72,19 +108,27 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
 		}
 		if !trust.Issuer(peer.Issuer, h.cfg.Now()) {
-			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d", peer.Node, trust.Version)
+			return fleet.Errorf(fleet.Denied, "the certificate of %s was issued by a key that is not in trust.json version %d",
+				peer.Node, trust.Version)
 		}
+
 	case fleet.RoleQuorum:
 		for _, v := range trust.Voters {
 			if v.Node == peer.Node && v.Key != peer.Key {
-				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s does not match its key in trust.json version %d", peer.Node, trust.Version)
+				return fleet.Errorf(fleet.Denied, "the quorum certificate of %s does not match its key in trust.json version %d",
+					peer.Node, trust.Version)
 			}
 		}
+
 		// A quorum certificate is valid for 400 days, so it does not prove current membership. Check
 		// trust.json and, on quorum members, the Raft configuration, which includes hosts that are
 		// joining or leaving.
-		if !trust.IsVoter(peer.Node, peer.Key) && (m == nil || !m.admitRaft(peer, trust)) {
-			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum according to trust.json version %d", peer.Node, trust.Version)
+		if trust.IsVoter(peer.Node, peer.Key) {
+			return nil
+		}
+		if m == nil || !m.admitRaft(peer, trust) {
+			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum according to trust.json version %d",
+				peer.Node, trust.Version)
 		}
 	}
 	return nil

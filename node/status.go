@@ -31,11 +31,24 @@ type statusReport struct {
 func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	now := sr.cfg.Now()
 	s := fleet.LocalStatus{
-		Version: sr.cfg.Version, FleetId: sr.info.Fleet, FleetName: sr.info.Name, InstanceId: sr.info.Node, Name: sr.Name(),
-		Role: sr.role(), DataDir: sr.dir.Path(), Address: sr.addressBook.Address(), Leader: sr.Leader(), HeartbeatAge: -1,
-		RingAlive: sr.gossipRing.ringAlive(), OpenInvocations: sr.orders.Open(), Disk: sr.disk.State(), Warnings: sr.ownWarnings(),
-		Containment: sr.cfg.Cgroups.String(), Settings: sr.cfg.Settings,
+		Version:         sr.cfg.Version,
+		FleetId:         sr.info.Fleet,
+		FleetName:       sr.info.Name,
+		InstanceId:      sr.info.Node,
+		Name:            sr.Name(),
+		Role:            sr.role(),
+		DataDir:         sr.dir.Path(),
+		Address:         sr.addressBook.Address(),
+		Leader:          sr.Leader(),
+		HeartbeatAge:    -1, // until a voter has responded
+		RingAlive:       sr.gossipRing.ringAlive(),
+		OpenInvocations: sr.orders.Open(),
+		Disk:            sr.disk.State(),
+		Warnings:        sr.ownWarnings(),
+		Containment:     sr.cfg.Cgroups.String(),
+		Settings:        sr.cfg.Settings,
 	}
+
 	switch dial, _ := sr.gossipRing.inbound.get(); dial {
 	case presence.DialOK:
 		s.Reach = fleet.ReachDirect
@@ -46,9 +59,11 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		s.FleetTime = fleet.InstantOf(at.UnixNano())
 	}
 	if heard := sr.beats.LastHeard(); !heard.IsZero() {
-		s.HeartbeatAge = now.Sub(heard).Seconds()
-		s.QuorumReachable = now.Sub(heard) < 3*sr.heartbeatInterval() && s.Leader != "" && sr.gone.Load() == nil
+		age := now.Sub(heard)
+		s.HeartbeatAge = age.Seconds()
+		s.QuorumReachable = age < sr.LostAfter() && s.Leader != "" && !sr.Left()
 	}
+
 	if m := sr.member.Load(); m != nil {
 		s.Warnings = append(s.Warnings, m.quorumWarnings()...)
 		s.Warnings = append(s.Warnings, m.warnings()...)
@@ -56,11 +71,13 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.Name(), left))
 		}
 		s.Warnings = append(s.Warnings, m.api.StandingWarnings(sr.Life(), m.Store().Snapshot())...)
+
 		silences, _ := m.Store().Silences(now.UnixNano())
 		s.Warnings, _ = warning.Silences(silences).Split(s.Warnings)
 	} else {
 		s.Warnings = append(s.Warnings, sr.nextRoot.Warnings()...)
 	}
+
 	if s.Role != fleet.RoleNameVoter {
 		if fingerprint, err := sr.quorumRole.fingerprint(); err == nil {
 			s.Candidate = fingerprint
@@ -85,7 +102,8 @@ func (sr *statusReport) LocalWarnings(ctx context.Context) (list fleet.WarningLi
 		ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 		defer cancel()
 		var err error
-		if list, err = m.api.Warnings(ctx, m.Store().Snapshot()); err != nil {
+		list, err = m.api.Warnings(ctx, m.Store().Snapshot())
+		if err != nil {
 			own = append(own, warning.WarningsUnknown.With(err))
 		}
 	}
@@ -112,6 +130,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 	if !asOf.IsZero() {
 		out.AsOf = fleet.InstantOf(asOf.UnixNano())
 	}
+
 	voters := sr.Voters()
 	ring := map[fleet.NodeID]string{}
 	if r := sr.ringRef.Load(); r != nil {
@@ -119,6 +138,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 			ring[m.Node] = m.State.String()
 		}
 	}
+
 	for _, row := range rows {
 		role := fleet.RoleNameAgent
 		if slices.Contains(voters, row.ID) {
@@ -129,7 +149,12 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 			address = sr.addressBook.Address()
 		}
 		out.Nodes = append(out.Nodes, fleet.LocalNode{
-			InstanceId: row.ID, Name: row.Name, Labels: row.Labels, Address: address, Role: role, Gossip: ring[row.ID],
+			InstanceId: row.ID,
+			Name:       row.Name,
+			Labels:     row.Labels,
+			Address:    address,
+			Role:       role,
+			Gossip:     ring[row.ID],
 		})
 	}
 	return out
@@ -144,6 +169,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
 		ws = append(ws, *fenced)
 	}
+
 	if m := sr.member.Load(); m != nil {
 		if delay := m.quorum.DiskDelay(); delay > quorum.SlowDisk {
 			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.dir.Path()))
@@ -151,6 +177,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 		ws = append(ws, warningsOf(m.parts)...)
 	}
 	ws = append(ws, warningsOf(sr.parts)...)
+
 	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.dir.File(enrol.RetiredDir)) {
 		ws = append(ws, warning.Fenced.With(r.Message, sr.dir.File(enrol.RetiredDir), sr.Name()))
 	}
@@ -160,22 +187,36 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if offset, ok := sr.wallClocks.Offset(); ok && offset.Abs() > enrol.ClockWarning {
 		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
 	}
+
 	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
 		left := leaf.NotAfter.Sub(sr.cfg.Now())
-		if left < leaf.NotAfter.Sub(leaf.NotBefore)/6 {
+		lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+		// Renewal is due before the last sixth of the lifetime (see RenewalDue), so it is now overdue.
+		if left < lifetime/6 {
 			ws = append(ws, warning.CertificateExpiring.With(leaf.NotAfter.UTC().Format(time.DateOnly)))
 		}
 	}
+
 	ws = append(ws, sr.cloneGuard.machineWarnings()...)
 	ws = append(ws, sr.disk.Warnings()...)
 	ws = append(ws, sr.gossipRing.gossipWarnings()...)
+
 	if sr.gone.Load() != nil {
 		return ws // voters reject a removed host, so connectivity warnings would mislead
 	}
-	where := func(id fleet.NodeID) string {
-		return strings.Join(sr.addressBook.addresses(id)[:min(1, len(sr.addressBook.addresses(id)))], "")
+	return append(ws, sr.connectivityWarnings()...)
+}
+
+// connectivityWarnings returns the warnings about this host's heartbeats to the voters.
+func (sr *statusReport) connectivityWarnings() []fleet.Warning {
+	bestAddress := func(id fleet.NodeID) string {
+		if addrs := sr.addressBook.addresses(id); len(addrs) > 0 {
+			return addrs[0]
+		}
+		return ""
 	}
-	return append(ws, sr.heard.Warnings(sr.Voters(), sr.Trust().Epoch > 1, sr.nameOf, where, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())...)
+	recovered := sr.Trust().Epoch > firstEpoch
+	return sr.heard.Warnings(sr.Voters(), recovered, sr.nameOf, bestAddress, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())
 }
 
 // pathExists reports false only if path is known not to exist.
@@ -203,6 +244,7 @@ func (m *member) quorumWarnings() []fleet.Warning {
 func (m *member) outage() *fleet.Warning {
 	switch err := m.checks.Disagreement(); {
 	case !m.n.trust.Load().HasVoter(m.n.info.Node):
+		return nil
 	case err != nil:
 		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
 	case m.quorum.Leader() == "":
@@ -224,6 +266,7 @@ func (m *member) warnings() []fleet.Warning {
 			ws = append(ws, p.FleetWarnings()...)
 		}
 	}
+
 	if m.n.Leads() {
 		ws = append(ws, m.relayWarnings()...)
 		refusals := m.signer.Refusals()
@@ -235,6 +278,7 @@ func (m *member) warnings() []fleet.Warning {
 			}
 		}
 	}
+
 	if trust := m.n.trust.Load(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
 		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
@@ -255,6 +299,7 @@ func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 		sr.beats.Kick()
 		return errors.New("not enough voters have responded to establish fleet time")
 	}
+
 	m := sr.member.Load()
 	switch {
 	case m == nil && voted:
@@ -267,6 +312,7 @@ func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 	case m == nil:
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	_, err := m.control.Read(ctx, false)

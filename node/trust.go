@@ -25,17 +25,21 @@ type trustStore struct {
 func (t *trustStore) setTrust(raw []byte) error {
 	t.trustMu.Lock()
 	defer t.trustMu.Unlock()
+
 	next, err := identity.ParseTrust(raw, t.info.Root())
 	if err != nil {
 		return err
 	}
+
 	held := t.trust.Load()
 	if !next.Replaces(held) {
 		return nil
 	}
-	if held.Succession == nil && next.Succession != nil && t.program.Unconfirmed.Load() {
+	firstRootChange := held.Succession == nil && next.Succession != nil
+	if firstRootChange && t.program.Unconfirmed.Load() {
 		return nil // after a rollback the previous binary could not read it; a later heartbeat delivers it again
 	}
+
 	if err := t.dir.SaveTrust(next); err != nil {
 		return err
 	}
@@ -43,6 +47,7 @@ func (t *trustStore) setTrust(raw []byte) error {
 	close(t.trustUpdated)
 	t.trustUpdated = make(chan struct{})
 	t.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
+
 	if t.member.Load() == nil {
 		t.recheck() // quorum members do this after a delay; see runRecheck
 	}
@@ -91,6 +96,7 @@ const (
 func (t *trustStore) runRecheck(ctx context.Context) error {
 	ticker := time.NewTicker(recheckEvery)
 	defer ticker.Stop()
+
 	var soon <-chan time.Time // non-nil during trustGrace
 	for {
 		changed := t.TrustChanged()

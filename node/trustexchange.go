@@ -48,14 +48,7 @@ func (x *trustExchange) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 	var wg sync.WaitGroup
 	for _, addr := range x.addressBook.addresses(id) {
 		wg.Go(func() {
-			var theirs []byte
-			o := x.visitOptions(addr)
-			o.Adopt = func(raw []byte) { theirs = raw; x.trustStore.offerTrust(raw) }
-			if responder, _, err := enrol.Visit(ctx, o); err != nil || responder.Node != id {
-				return
-			}
-			// Releases before 0.4.0 return no trust.json here, but accept the agent's certificate.
-			if bytes.Equal(theirs, x.Trust().Raw()) || theirs == nil && x.exchangeTrust(ctx, x.rpc, rpc.Agent(id)) == nil {
+			if x.swapTrustAt(ctx, id, addr) {
 				swapped.Store(true)
 			}
 		})
@@ -64,10 +57,35 @@ func (x *trustExchange) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 	return swapped.Load()
 }
 
+// swapTrustAt is swapTrust for one of the peer's addresses.
+func (x *trustExchange) swapTrustAt(ctx context.Context, id fleet.NodeID, addr string) bool {
+	var theirs []byte
+	options := x.visitOptions(addr)
+	options.Adopt = func(raw []byte) {
+		theirs = raw
+		x.trustStore.offerTrust(raw)
+	}
+
+	responder, _, err := enrol.Visit(ctx, options)
+	if err != nil || responder.Node != id {
+		return false
+	}
+	if bytes.Equal(theirs, x.Trust().Raw()) {
+		return true
+	}
+	if theirs != nil {
+		return false
+	}
+
+	// Releases before 0.4.0 return no trust.json here, but accept the agent's certificate.
+	return x.exchangeTrust(ctx, x.rpc, rpc.Agent(id)) == nil
+}
+
 // swapTrustWithSome calls swapTrust for a random sample of hosts.
 func (x *trustExchange) swapTrustWithSome(ctx context.Context, ids []fleet.NodeID) {
 	var wg sync.WaitGroup
-	for _, i := range rand.Perm(len(ids))[:min(len(ids), askHosts)] {
+	order := rand.Perm(len(ids))
+	for _, i := range order[:min(len(ids), askHosts)] {
 		wg.Go(func() { x.swapTrust(ctx, ids[i]) })
 	}
 	wg.Wait()
@@ -87,10 +105,12 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 	}
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	ids = append(x.Voters(), ids[:min(len(ids), seekHosts)]...) // former voters still respond as agents
+
 	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for _, id := range ids {
 		if id == x.info.Node {
 			continue
@@ -104,7 +124,14 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 }
 
 func (x *trustExchange) visitOptions(addr string) enrol.VisitOptions {
-	o := enrol.VisitOptions{Address: addr, Root: x.info.Root(), Now: x.cfg.Now, Dial: x.cfg.Dial, Trust: x.Trust().Raw(), Adopt: x.trustStore.offerTrust}
+	o := enrol.VisitOptions{
+		Address: addr,
+		Root:    x.info.Root(),
+		Now:     x.cfg.Now,
+		Dial:    x.cfg.Dial,
+		Trust:   x.Trust().Raw(),
+		Adopt:   x.trustStore.offerTrust,
+	}
 	if record := x.credentials.record.Load(); record != nil && x.Votes() {
 		o.Record = *record
 	}
@@ -122,6 +149,7 @@ func (x *trustExchange) checkEnrollment(ctx context.Context, voter fleet.NodeID)
 	if len(addrs) == 0 {
 		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.nameOf(voter))
 	}
+
 	r := &enrol.Rejoiner{Dir: x.dir, Info: x.info, Key: x.key, Now: x.cfg.Now, Dial: x.cfg.Dial}
 	responder, got, err := r.Ask(ctx, addrs[:1])
 	if got != nil && len(got.Trust) > 0 {

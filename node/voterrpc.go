@@ -23,6 +23,7 @@ func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rp
 	if row == nil {
 		return nil, m.errNotEnrolled(peer.Node)
 	}
+
 	issuing, err := m.issuing()
 	if err != nil {
 		return nil, err
@@ -35,31 +36,58 @@ func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rp
 }
 
 // answerHeartbeat is a voter's side of a heartbeat.
-func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
-	finish, store := m.excuses.Begin(peer.Node, req), m.fsm.Store()
+func (m quorumHalf) answerHeartbeat(
+	ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest,
+) (*rpc.HeartbeatResponse, error) {
+	finish := m.excuses.Begin(peer.Node, req)
+	store := m.fsm.Store()
 	if store.Node(peer.Node) == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
 	}
+
 	now := m.n.cfg.Now()
-	if before, heard := m.n.seen.Get(peer.Node); !heard || before.Boot != req.Boot || before.Source != peer.Source || !m.n.Live(before) {
+	before, heard := m.n.seen.Get(peer.Node)
+	restartedOrMoved := before.Boot != req.Boot || before.Source != peer.Source
+	if !heard || restartedOrMoved || !m.n.Live(before) {
 		m.rpc.ResetDialState(peer.Node)
 	}
 	m.addressBook.noteSourceAddress(peer)
+
 	trust := store.Trust()
 	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
-		trust, req.Warnings = trust.Legacy(), append(req.Warnings[:min(len(req.Warnings), rpc.MaxWarnings-1)], fleet.WarnRootKeyOutdated)
+		// This host cannot accept a new root key. The warning about that must fit in a full list.
+		trust = trust.Legacy()
+		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
+		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
 	}
+
 	m.n.seen.Record(peer.Node, presence.Seen{
-		LastSeen: now, Version: req.Version, Program: req.Program, Boot: req.Boot, Source: peer.Source, Trust: req.TrustVersion, Warnings: req.Warnings, Keys: req.Keys,
+		LastSeen:     now,
+		Version:      req.Version,
+		Program:      req.Program,
+		Boot:         req.Boot,
+		Source:       peer.Source,
+		Trust:        req.TrustVersion,
+		Warnings:     req.Warnings,
+		Keys:         req.Keys,
 		Associations: req.Assignments != nil,
 	})
 	m.n.seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
 	pulling := m.puller.ObserveDigest(peer.Node, req.Inventory)
+
 	stamp := m.Stamp()
 	resp := &rpc.HeartbeatResponse{
-		Nonce: req.Nonce, Time: stamp.UnixNano(), Ahead: int64(m.aheadOfClock(stamp)), Leader: m.quorum.Leader(), Clones: m.n.seen.Clones(peer.Node, now), Version: m.n.cfg.Version,
-		Keys: m.gossipKeys.For(req.Keys), Starts: uint32(m.n.seen.Starts(peer.Node, now)),
-		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments), NextRoot: m.n.nextRoot.Pending(), Level: store.Features(),
+		Nonce:       req.Nonce,
+		Time:        stamp.UnixNano(),
+		Ahead:       int64(m.aheadOfClock(stamp)),
+		Leader:      m.quorum.Leader(),
+		Clones:      m.n.seen.Clones(peer.Node, now),
+		Version:     m.n.cfg.Version,
+		Keys:        m.gossipKeys.For(req.Keys),
+		Starts:      uint32(m.n.seen.Starts(peer.Node, now)),
+		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments),
+		NextRoot:    m.n.nextRoot.Pending(),
+		Level:       store.Features(),
 	}
 	if resp.Leader == m.n.info.Node {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
@@ -69,15 +97,36 @@ func (m quorumHalf) answerHeartbeat(ctx context.Context, peer identity.Peer, req
 	}
 	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
 	listed := m.changes.Answer(store, req, resp)
-	assigned := req.Assignments == nil || resp.Assignments != nil && *resp.Assignments == *req.Assignments
-	finish(resp, listed && !pulling && assigned && resp.Leader != "" && resp.Trust == nil && resp.Keys == nil && resp.Clones == nil && resp.Starts < fleet.UnstableStarts)
+
+	// Only a host with nothing left to exchange can be excused from heartbeats.
+	settled := listed && !pulling && isUneventful(req, resp)
+	finish(resp, settled)
 	return resp, nil
+}
+
+// isUneventful reports whether a heartbeat shows a stable host that has a leader and is up to date.
+func isUneventful(req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) bool {
+	switch {
+	case resp.Leader == "":
+		return false
+	case resp.Trust != nil, resp.Keys != nil:
+		return false
+	case resp.Clones != nil, resp.Starts >= fleet.UnstableStarts:
+		return false
+	case req.Assignments == nil:
+		return true
+	}
+	return resp.Assignments != nil && *resp.Assignments == *req.Assignments
 }
 
 // newExcuses returns the part that excuses the hosts of a large fleet from unchanged heartbeats.
 func (m quorumHalf) newExcuses() *quiet.Voter {
 	return quiet.NewVoter(quiet.Config{
-		RPC: m.rpc, Seen: m.n.seen, Now: m.n.cfg.Now, HostsPerBeat: m.cfg.hostsPerBeat, News: m.heartbeatNews,
+		RPC:          m.rpc,
+		Seen:         m.n.seen,
+		Now:          m.n.cfg.Now,
+		HostsPerBeat: m.cfg.hostsPerBeat,
+		News:         m.heartbeatNews,
 		Hosts: func() int {
 			if store := m.Store(); store.Features() >= entry.QuietLevel && m.heartbeatInterval() == presence.DefaultInterval {
 				return store.NodeCount()
@@ -98,7 +147,14 @@ func (m quorumHalf) heartbeatNews() any {
 		leader   fleet.NodeID
 		level    uint32
 		nextRoot string
-	}{store.Trust(), store.GossipKeys(), m.changes.LastRemoval(store), m.quorum.Leader(), store.Features(), string(wire.MustMarshal(m.n.nextRoot.Pending()))}
+	}{
+		trust:    store.Trust(),
+		keys:     store.GossipKeys(),
+		removal:  m.changes.LastRemoval(store),
+		leader:   m.quorum.Leader(),
+		level:    store.Features(),
+		nextRoot: string(wire.MustMarshal(m.n.nextRoot.Pending())),
+	}
 }
 
 // handleLeave handles a request to leave the fleet. A host can remove only itself.
@@ -110,6 +166,7 @@ func (m *member) handleLeave(ctx context.Context, peer identity.Peer, req *rpc.L
 	if l.Node != peer.Node {
 		return nil, fleet.Errorf(fleet.Denied, "%s cannot act on behalf of %s", peer.Node, l.Node)
 	}
+
 	r, err := m.control.Leave(ctx, req.Farewell)
 	if err != nil {
 		return nil, err
@@ -122,6 +179,7 @@ func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressReques
 	if err != nil {
 		return nil, err
 	}
+
 	issuing, err := m.issuing()
 	if err != nil {
 		return nil, err
@@ -158,7 +216,13 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 		if !m.checks.Confirmed() {
 			index = 0
 		}
-		return &rpc.AppliedResponse{Index: index, Time: m.n.cfg.Now().UnixNano(), Level: m.n.level(), Expires: m.expires().UnixNano(), Rebooting: m.n.rebooting.Load()}, nil
+		return &rpc.AppliedResponse{
+			Index:     index,
+			Time:      m.n.cfg.Now().UnixNano(),
+			Level:     m.n.level(),
+			Expires:   m.expires().UnixNano(),
+			Rebooting: m.n.rebooting.Load(),
+		}, nil
 	}))
 	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
 		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
@@ -167,7 +231,9 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
 		return m.n.nextRoot.Approve(m.QuorumKey()), nil
 	})
-	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) { return &rpc.Empty{}, m.takeOver(ctx) }))
+	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) {
+		return &rpc.Empty{}, m.takeOver(ctx)
+	}))
 	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.rpc.Relay))
 	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
 		if m.Store().Features() < entry.QuietLevel {
@@ -182,9 +248,12 @@ func (m *member) appoint(ctx context.Context, peer identity.Peer, req *rpc.Appoi
 	result, err := m.control.Appoint(ctx, req.Request, req.Proof)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.Unauthenticated {
 		m.Notes().Add(fleet.Activity{
-			Kind: fleet.AuditDenial, Action: entry.KindAppointOperator.Operation(), Outcome: fleet.OutcomeDenied, Address: peer.Source,
-			Hosts:  raftfsm.AuditHosts(m.fsm.Store().View, peer.Node),
-			Detail: map[string]string{"Error": kind.String(), "ClaimedOperator": fleet.RootOperator},
+			Kind:    fleet.AuditDenial,
+			Action:  entry.KindAppointOperator.Operation(),
+			Outcome: fleet.OutcomeDenied,
+			Address: peer.Source,
+			Hosts:   raftfsm.AuditHosts(m.fsm.Store().View, peer.Node),
+			Detail:  map[string]string{"Error": kind.String(), "ClaimedOperator": fleet.RootOperator},
 		})
 	}
 	return &rpc.AppointResponse{Result: result}, err

@@ -36,22 +36,26 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 	var parted <-chan time.Time // nil unless a host is leaving
 	for {
 		store := m.fsm.Store()
-		changed, abandoned := store.WatchRemovals(), store.Abandoned()
-		any := false
+		changed := store.WatchRemovals()
+		abandoned := store.Abandoned()
+
+		removedByOperator := false
 		for _, r := range store.Removals() {
-			if !known[r.Node.ID] {
-				known[r.Node.ID] = true
-				if r.Operator == "" {
-					parted = time.After(leaveGrace)
-				} else {
-					any = true
-				}
-				m.n.seen.Forget(r.Node.ID)
+			if known[r.Node.ID] {
+				continue
 			}
+			known[r.Node.ID] = true
+			if r.Operator == "" {
+				parted = time.After(leaveGrace)
+			} else {
+				removedByOperator = true
+			}
+			m.n.seen.Forget(r.Node.ID)
 		}
-		if any {
+		if removedByOperator {
 			m.trustStore.recheck()
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -67,8 +71,13 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 // probeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
 // this leader may have missed a restore.
 func (m quorumHalf) probeOfflineHosts(ctx context.Context) {
-	for ok := true; ok; ok = sleep.For(ctx, unreachablePollInterval) {
-		m.trustExchange.swapTrustWithSome(ctx, slices.DeleteFunc(m.addressBook.others(), func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }))
+	isLive := func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }
+	for {
+		offline := slices.DeleteFunc(m.addressBook.others(), isLive)
+		m.trustExchange.swapTrustWithSome(ctx, offline)
+		if !sleep.For(ctx, unreachablePollInterval) {
+			return
+		}
 	}
 }
 
@@ -85,28 +94,8 @@ func (m quorumHalf) pushTrust(ctx context.Context) {
 			m.broadcastTrust(ctx)
 		}
 		last = trust
-		var wg sync.WaitGroup
-		var mu sync.Mutex // guards delivered
-		callCtx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
-		for _, i := range trust.Issuers {
-			id := i.Node
-			mu.Lock()
-			upToDate := delivered[id] == trust
-			mu.Unlock()
-			if i.Until == 0 || upToDate || trust.HasVoter(id) {
-				continue
-			}
-			wg.Go(func() {
-				if m.trustExchange.exchangeTrust(callCtx, m.rpc, rpc.Agent(id)) != nil && !m.trustExchange.swapTrust(callCtx, id) {
-					return // retry in the next round
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				delivered[id] = trust
-			})
-		}
-		wg.Wait()
-		cancel()
+		m.pushToFormerVoters(ctx, trust, delivered)
+
 		select {
 		case <-ctx.Done():
 			return
@@ -114,6 +103,36 @@ func (m quorumHalf) pushTrust(ctx context.Context) {
 		case <-time.After(trustPushInterval):
 		}
 	}
+}
+
+// pushToFormerVoters sends trust.json to the former voters that lack it, and updates delivered.
+func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trust, delivered map[fleet.NodeID]*identity.Trust) {
+	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
+	defer cancel()
+
+	var wg sync.WaitGroup
+	var mu sync.Mutex // guards delivered
+	for _, issuer := range trust.Issuers {
+		id := issuer.Node
+		isFormerVoter := issuer.Until != 0 && !trust.HasVoter(id)
+		mu.Lock()
+		upToDate := delivered[id] == trust
+		mu.Unlock()
+		if !isFormerVoter || upToDate {
+			continue
+		}
+
+		wg.Go(func() {
+			err := m.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id))
+			if err != nil && !m.trustExchange.swapTrust(ctx, id) {
+				return // retry in the next round
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			delivered[id] = trust
+		})
+	}
+	wg.Wait()
 }
 
 // probeOfflineVoters makes the leader ask unresponsive voters, at their join endpoints,
@@ -131,6 +150,7 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 						return
 					}
 				}
+
 				if _, _, err := m.trustExchange.checkEnrollment(callCtx, id); err != nil {
 					m.n.log.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 				}
@@ -147,10 +167,13 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 func (m quorumHalf) broadcastTrust(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
 	defer cancel()
+
 	slots := make(chan struct{}, trustPushConcurrency)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	heard, trust := m.n.seen.All(), m.n.trust.Load()
+
+	heard := m.n.seen.All()
+	trust := m.n.trust.Load()
 	for _, id := range m.rpc.Reversed() {
 		if heard[id].Trust == trust.Version {
 			continue
@@ -171,16 +194,21 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 func (m quorumHalf) followTrust(ctx context.Context) error {
 	for {
 		store := m.fsm.Store()
-		changed, abandoned := store.WatchTrust(), store.Abandoned()
+		changed := store.WatchTrust()
+		abandoned := store.Abandoned()
+
 		if t := store.Trust(); t != nil {
 			if err := m.trustStore.setTrust(t.Raw()); err != nil {
 				return err
 			}
 			// The host may have learned of a new epoch while its quorum services were not running.
-			if held := m.n.Trust(); (held.Epoch > t.Epoch || held.Rivals(t)) && !m.n.Votes() {
+			held := m.n.Trust()
+			superseded := held.Epoch > t.Epoch || held.Rivals(t)
+			if superseded && !m.n.Votes() {
 				m.quorumRole.endMember(m.member, fencedText(held))
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

@@ -33,62 +33,107 @@ import (
 
 func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 	return quorum.Open(quorum.Config{
-		Dir: m.dir.File("quorum"), Self: m.info.Node, FSM: m.fsm, Listener: m.transport.Listener(transport.Raft),
+		Dir:      m.dir.File("quorum"),
+		Self:     m.info.Node,
+		FSM:      m.fsm,
+		Listener: m.transport.Listener(transport.Raft),
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
 			return m.Dial(ctx, transport.Raft, fleet.RoleQuorum, node, fleet.RoleQuorum)
 		},
-		Applied: m.applied, Ask: m.askVouch, Voters: m.Voters, Mark: func(node fleet.NodeID) fleet.VoterMark {
+		Applied: m.applied,
+		Ask:     m.askVouch,
+		Voters:  m.Voters,
+		Mark: func(node fleet.NodeID) fleet.VoterMark {
 			if mark := m.fsm.Store().Mark(node); mark != nil {
 				return *mark
 			}
 			return fleet.VoterMark{}
 		},
-		Timing: m.raftTiming(), Memory: m.cfg.Memory, Bootstrap: m.cfg.Memory && genesis != nil,
-		Fatal: m.life.Fatal, Logger: logging.QuietOnShutdown(m.Log("quorum"), func() bool { return m.life.Stopping() || m.abandon.Load() }),
+		Timing:    m.raftTiming(),
+		Memory:    m.cfg.Memory,
+		Bootstrap: m.cfg.Memory && genesis != nil,
+		Fatal:     m.life.Fatal,
+		Logger:    logging.QuietOnShutdown(m.Log("quorum"), func() bool { return m.life.Stopping() || m.abandon.Load() }),
 	})
 }
 
 // buildControl builds the components that commit, sign and deliver commands.
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
-		Self: m.info.Node, Quorum: m.quorum, FSM: m.fsm, RPC: m.rpc, Presence: m.presence, Blobs: m.blobs,
-		Expires: m.expires, Clock: m.checks.MayStamp, Probe: m.probeHost, Level: m.level, At: m.cfg.At, Farewell: m.broadcastTrust, TakeOver: m.takeOver,
+		Self:     m.info.Node,
+		Quorum:   m.quorum,
+		FSM:      m.fsm,
+		RPC:      m.rpc,
+		Presence: m.presence,
+		Blobs:    m.blobs,
+		Expires:  m.expires,
+		Clock:    m.checks.MayStamp,
+		Probe:    m.probeHost,
+		Level:    m.level,
+		At:       m.cfg.At,
+		Farewell: m.broadcastTrust,
+		TakeOver: m.takeOver,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return copies.Send(ctx, m.rpc, m.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
-		Histories: m.histories, NextSecretKey: m.keyring.Next,
-		Now: m.Stamp, Wall: m.cfg.Now, Logger: m.Log("control"),
+		Histories:     m.histories,
+		NextSecretKey: m.keyring.Next,
+		Now:           m.Stamp,
+		Wall:          m.cfg.Now,
+		Logger:        m.Log("control"),
 	})
+
 	m.signer = cosign.New(cosign.Config{
-		Self: m.info.Node, Key: m.QuorumKey, Store: m.fsm.Store, WaitApplied: m.fsm.WaitApplied,
+		Self:        m.info.Node,
+		Key:         m.QuorumKey,
+		Store:       m.fsm.Store,
+		WaitApplied: m.fsm.WaitApplied,
 		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
 			return rpc.MethodCoSign.Call(ctx, m.rpc, rpc.QuorumHost(voter), req)
 		},
-		Now: m.Stamp, Logger: m.Log("cosign"),
+		Now:    m.Stamp,
+		Logger: m.Log("cosign"),
 	})
+
 	m.dispatch = m.dispatcher()
 }
 
 // buildFeatures builds the parts that the API or other parts refer to.
 func (m quorumHalf) buildFeatures() {
 	m.backups = backup.NewScheduler(backup.SchedulerConfig{
-		Self: m.info.Node, Fleet: m.info.Fleet, DataDir: m.dir.Path(), Store: m.fsm.Store, Trail: m.audit.Store,
+		Self:    m.info.Node,
+		Fleet:   m.info.Fleet,
+		DataDir: m.dir.Path(),
+		Store:   m.fsm.Store,
+		Trail:   m.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
 			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
 		},
-		Key: func() (identity.PrivateKey, bool) { return m.key, m.trust.Load().IsVoter(m.info.Node, m.key.Public()) },
-		Now: m.cfg.Now, Others: m.OtherVoters, RPC: m.rpc, Logger: m.Log("backups"),
+		Key:    func() (identity.PrivateKey, bool) { return m.key, m.trust.Load().IsVoter(m.info.Node, m.key.Public()) },
+		Now:    m.cfg.Now,
+		Others: m.OtherVoters,
+		RPC:    m.rpc,
+		Logger: m.Log("backups"),
 	})
 	m.disk.Part("audit trail", m.audit.Used)
-	m.sessionRoutes, m.recordings = rendezvous.NewReverseDialer(m), recordings.NewStore(m)
+
+	m.sessionRoutes = rendezvous.NewReverseDialer(m)
+	m.recordings = recordings.NewStore(m)
 	m.disk.Part("recordings", m.recordings.Used)
 	m.disk.Part("session summaries", m.recordings.IndexUsed)
+
 	m.notifier = notifier.New(m, notifier.Config{
-		OpenSecret: m.keyring.Open, Visible: api.VisibleEvents, NewSink: sinks.New, PatchReport: m.patchReport, Outage: m.outage,
+		OpenSecret:  m.keyring.Open,
+		Visible:     api.VisibleEvents,
+		NewSink:     sinks.New,
+		PatchReport: m.patchReport,
+		Outage:      m.outage,
 		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(m, cfg) },
 	})
-	m.facts, m.patchGate = facts.New(m), patchgate.New(m)
+
+	m.facts = facts.New(m)
+	m.patchGate = patchgate.New(m)
 	m.stores = filestore.NewRegistry(m, 2*m.heartbeatInterval())
 	m.advisories = advisories.New(m, m.files)
 	m.disk.Part("inventories", m.facts.Used)
@@ -98,9 +143,22 @@ func (m quorumHalf) buildFeatures() {
 func (m quorumHalf) buildServers() {
 	signOn := &signon.Service{Host: m, OpenSecret: m.keyring.Open, Commit: m.control.Login}
 	m.api = api.NewServer(api.Config{
-		OpenSecret: m.keyring.Open, Reach: m.sessionRoutes.Reach, Recording: m.recordings.Read, Sessions: m.recordings.List, Address: m.addressBook.Address,
-		Control: m.control, Self: m.info.Node, Version: m.cfg.Version, Warnings: m.warnings, Backups: m.backups.VoterStatuses, Facts: m.facts,
-		Files: m.files, Stores: m.stores, Advisories: m.advisories,
+		OpenSecret: m.keyring.Open,
+		Reach:      m.sessionRoutes.Reach,
+		Recording:  m.recordings.Read,
+		Sessions:   m.recordings.List,
+		Address:    m.addressBook.Address,
+		Control:    m.control,
+		Self:       m.info.Node,
+		Version:    m.cfg.Version,
+		Warnings:   m.warnings,
+		Backups:    m.backups.VoterStatuses,
+		Facts:      m.facts,
+		Files:      m.files,
+		Stores:     m.stores,
+		Advisories: m.advisories,
+
+		// quorumParts creates the puller and the assigner later, so method values would bind nil.
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return m.puller.Pull(ctx, node, true)
 		},
@@ -109,9 +167,20 @@ func (m quorumHalf) buildServers() {
 			return rpc.MethodRuns.Call(ctx, m.rpc, rpc.Agent(node), &rpc.RunsRequest{Name: name})
 		},
 		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
-		Trail:    m.audit.Store, Notes: m.audit.Notes, CheckAudit: m.checkAudit, TestSink: m.notifier.Test, SignOn: signOn,
-		RPC: m.rpc, AskFrom: m.cfg.AskFrom, Lost: m.LostAfter(), Now: m.cfg.Now, FleetTime: m.Stamp, Logger: m.Log("api"),
+
+		Trail:      m.audit.Store,
+		Notes:      m.audit.Notes,
+		CheckAudit: m.checkAudit,
+		TestSink:   m.notifier.Test,
+		SignOn:     signOn,
+		RPC:        m.rpc,
+		AskFrom:    m.cfg.AskFrom,
+		Lost:       m.LostAfter(),
+		Now:        m.cfg.Now,
+		FleetTime:  m.Stamp,
+		Logger:     m.Log("api"),
 	})
+
 	m.rpcHandlers = rpc.NewServer(m.Log("rpc"), rpc.Methods, peerOf)
 	m.parts = m.quorumParts()
 	m.registerRPC(m.rpcHandlers)

@@ -37,8 +37,10 @@ func (p *linkProbe) Witnesses() links.Witnesses {
 	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.info.Node })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
-		return links.Witnesses{Hosts: others, Need: majority - (len(voters) - len(others)), Voter: len(others) < len(voters), Probe: p.probeLinks}
+		ownVote := len(voters) - len(others) // 1 if this host is a voter
+		return links.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
 	}
+
 	others = slices.DeleteFunc(p.addressBook.others(), func(id fleet.NodeID) bool { return !p.Live(p.Heard(id)) })
 	if len(others) == 0 {
 		others = p.addressBook.others()
@@ -51,8 +53,10 @@ func (p *linkProbe) Witnesses() links.Witnesses {
 func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
 	var udp sync.WaitGroup
 	udp.Go(func() {
-		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.addresses(witness), func(addr string) bool { return p.answersUDP(ctx, addr) })
+		answers := func(addr string) bool { return p.answersUDP(ctx, addr) }
+		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.addresses(witness), answers)
 	})
+
 	var connected atomic.Bool
 	client := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
@@ -62,6 +66,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 		return conn, err
 	})
 	defer client.Close()
+
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
 	found[links.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
@@ -70,8 +75,10 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 		resp, err = rpc.MethodDialBack.Call(ctx, m.rpc, to, &rpc.Empty{})
 	}
 	if err == nil {
-		found[links.InboundTCP], found[links.InboundUDP] = resp.TCP, resp.UDP
+		found[links.InboundTCP] = resp.TCP
+		found[links.InboundUDP] = resp.UDP
 	}
+
 	udp.Wait()
 	return found
 }
@@ -84,18 +91,22 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 			return nil, err
 		}
 	}
+
 	addr := p.registeredAddress(peer.Node)
 	if addr == "" {
 		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
 	defer cancel()
+
 	var resp rpc.DialBackResponse
 	// Require the caller's certificate at that address, so that the response reveals nothing about
 	// other services.
 	if conn, err := p.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
 		_ = conn.Close() // only the handshake matters
-		resp.TCP, resp.UDP = true, p.answersUDP(ctx, addr)
+		resp.TCP = true
+		resp.UDP = p.answersUDP(ctx, addr)
 	}
 	return &resp, nil
 }
@@ -108,8 +119,10 @@ func (p *linkProbe) probeHost(ctx context.Context, id fleet.NodeID) (offset time
 		return 0, err
 	}
 	defer conn.Close()
-	if a, err := enrol.Probe(ctx, enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: p.cfg.Now, Dial: p.cfg.Dial}); err == nil {
-		offset = a.Offset
+
+	options := enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: p.cfg.Now, Dial: p.cfg.Dial}
+	if answer, err := enrol.Probe(ctx, options); err == nil {
+		offset = answer.Offset
 	}
 	return offset, nil
 }
