@@ -13,8 +13,10 @@ import (
 )
 
 var accessRoutes = personal(
-	read("access.list", listOwnAccess), action("access.request", requestAccess),
-	action("access.withdraw", withdrawRequest), action("access.end", endOwnLease),
+	read("access.list", listOwnAccess),
+	action("access.request", requestAccess),
+	action("access.withdraw", withdrawRequest),
+	action("access.end", endOwnLease),
 )
 
 type ownAccess struct {
@@ -30,18 +32,21 @@ type ownRequest struct {
 }
 
 func listOwnAccess(ctx context.Context, c *caller, _ none) (a ownAccess, err error) {
-	if a.Roles, err = approvals.RequestableRoles(ctx, c.api); err != nil {
+	a.Roles, err = approvals.RequestableRoles(ctx, c.api)
+	if err != nil {
 		return a, err
 	}
 	all, err := approvals.Own(ctx, c.api)
 	if err != nil {
 		return a, err
 	}
+
 	leases, err := access.Leases(ctx, c.api, fleet.DescribeLeasesRequest{Ended: true, Parent: string(c.api.Operator())})
 	granted := map[string]*fleet.LeaseView{}
 	for i, l := range leases {
 		granted[l.Request] = &leases[i]
 	}
+
 	for _, e := range first(all, maxExecutions) {
 		if row := approvalRowOf(e); row != nil {
 			_, hasKey := c.keys.Find(c.api, fleet.OperatorName(e.Lease))

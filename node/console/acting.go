@@ -34,6 +34,7 @@ func (a acting) resolve(ctx context.Context, own *user, route Route) (context.Co
 		}
 		ctx = context.WithValue(ctx, zoneKey{}, zone)
 	}
+
 	if a.Lease == "" || route.personal {
 		return ctx, own, nil
 	}
@@ -46,10 +47,13 @@ func (u *user) holder(ctx context.Context, lease fleet.OperatorName) (*user, err
 	if held, ok := u.holders.Load(lease); ok {
 		return held.(*user), nil
 	}
+
 	cred, ok := u.keys.Find(u.live, lease)
 	if !ok {
-		return nil, fleet.Errorf(fleet.NotFound, "this console does not have the key of lease %.80q", lease).WithHint("request the access again")
+		return nil, fleet.Errorf(fleet.NotFound, "this console does not have the key of lease %.80q", lease).
+			WithHint("request the access again")
 	}
+
 	cfg := u.cfg
 	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) { return cfg.Open(ctx, cred, stale) }
 	held, err := newUser(ctx, cfg)
@@ -57,6 +61,8 @@ func (u *user) holder(ctx context.Context, lease fleet.OperatorName) (*user, err
 		return nil, err
 	}
 	held.loginUntil = u.loginUntil
+
+	// Another request may have connected with the same lease in the meantime.
 	if other, raced := u.holders.LoadOrStore(lease, held); raced {
 		held.close()
 		return other.(*user), nil

@@ -15,8 +15,10 @@ import (
 )
 
 var activationRoutes = []Route{
-	read("activations.list", listActivations), read("activations.hosts", listJoinedHosts),
-	action("activations.create", createActivation), action("activations.revoke", revokeActivation),
+	read("activations.list", listActivations),
+	read("activations.hosts", listJoinedHosts),
+	action("activations.create", createActivation),
+	action("activations.revoke", revokeActivation),
 }
 
 type activationList struct {
@@ -44,15 +46,18 @@ type joinToken struct {
 
 func createActivation(ctx context.Context, c *caller, f activationForm) (t joinToken, err error) {
 	o := access.ActivationOptions{Limit: f.Limit, Name: strings.TrimSpace(f.Name), Description: strings.TrimSpace(f.Description)}
-	if o.Lifetime, err = operator.ParseDuration(f.Lifetime); err != nil {
+	o.Lifetime, err = operator.ParseDuration(f.Lifetime)
+	if err != nil {
 		return t, err
 	}
-	if o.Labels, err = access.ParseLabels(f.Labels); err != nil {
+	o.Labels, err = access.ParseLabels(f.Labels)
+	if err != nil {
 		return t, err
 	}
 	if f.Limit < 1 || f.Limit > 1000 {
 		return t, operator.Usagef("the number of hosts must be 1 to 1000")
 	}
+
 	made, err := access.CreateActivation(ctx, c.api, o)
 	if err != nil {
 		return t, err

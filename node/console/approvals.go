@@ -10,8 +10,12 @@ import (
 )
 
 var approvalRoutes = personal(
-	read("approvals.list", listApprovals), read("approvals.count", countApprovals), read("approvals.show", showApproval),
-	action("approvals.approve", approve), action("approvals.deny", deny), read("approvals.history", listAnswered),
+	read("approvals.list", listApprovals),
+	read("approvals.count", countApprovals),
+	read("approvals.show", showApproval),
+	action("approvals.approve", approve),
+	action("approvals.deny", deny),
+	read("approvals.history", listAnswered),
 )
 
 // An approvalRow is an execution that has asked for an approval.
@@ -28,9 +32,18 @@ func approvalRowOf(e fleet.ExecutionView) *approvalRow {
 	if e.Approval == nil {
 		return nil
 	}
+
 	row := &approvalRow{
-		ID: e.ExecutionId, Type: e.Type, Name: e.Name, Role: e.Role, Lease: e.Lease, Reason: e.Reason, Status: e.Status, Due: e.Due,
-		Approval: *e.Approval, Missing: approvals.Missing(e.Approval),
+		ID:       e.ExecutionId,
+		Type:     e.Type,
+		Name:     e.Name,
+		Role:     e.Role,
+		Lease:    e.Lease,
+		Reason:   e.Reason,
+		Status:   e.Status,
+		Due:      e.Due,
+		Approval: *e.Approval,
+		Missing:  approvals.Missing(e.Approval),
 	}
 	row.Approval.Subject = ""
 	return row
@@ -79,6 +92,7 @@ func showApproval(ctx context.Context, c *caller, req executionID) (approvalDeta
 	if err != nil {
 		return approvalDetail{}, err
 	}
+
 	row := approvalRowOf(r.Execution)
 	if row == nil {
 		return approvalDetail{}, fleet.Errorf(fleet.NotFound, "%s has not asked for an approval", r.Execution.ExecutionId)

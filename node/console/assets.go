@@ -33,6 +33,7 @@ func staticFiles(files fs.FS) http.Handler {
 			http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
 			return
 		}
+
 		name := "index.html"
 		if strings.HasPrefix(r.URL.Path, "/static/") {
 			name = r.URL.Path[1:]
@@ -42,7 +43,9 @@ func staticFiles(files fs.FS) http.Handler {
 			http.NotFound(w, r)
 			return
 		}
-		if strings.Contains(name, "-") { // names with a hash are safe to cache; uncached, Chrome refetches the icon on every URL change
+
+		// Names with a hash are safe to cache. Without caching, Chrome refetches the icon on every URL change.
+		if strings.Contains(name, "-") {
 			w.Header().Set("Cache-Control", "max-age=86400, immutable")
 		}
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(b))

@@ -13,10 +13,14 @@ import (
 )
 
 var associationRoutes = []Route{
-	read("associations.list", listAssociations), read("associations.describe", describeAssociation),
-	read("associations.history", listAssociationRollouts), read("associations.ofHost", listHostAssociations),
-	read("associations.hostRuns", listAssociationHostRuns), action("associations.preview", previewAssociation),
-	action("associations.start", startAssociation), action("associations.pause", pauseAssociation),
+	read("associations.list", listAssociations),
+	read("associations.describe", describeAssociation),
+	read("associations.history", listAssociationRollouts),
+	read("associations.ofHost", listHostAssociations),
+	read("associations.hostRuns", listAssociationHostRuns),
+	action("associations.preview", previewAssociation),
+	action("associations.start", startAssociation),
+	action("associations.pause", pauseAssociation),
 	action("associations.delete", deleteAssociation),
 }
 
@@ -49,6 +53,7 @@ func listAssociations(ctx context.Context, c *caller, _ none) (associationList, 
 	if err != nil {
 		return associationList{}, err
 	}
+
 	list := associationList{Total: len(all)}
 	for _, v := range first(all, maxDefinitions) {
 		list.Associations = append(list.Associations, c.associationRowOf(ctx, v))
@@ -77,10 +82,15 @@ func describeAssociation(ctx context.Context, c *caller, req definitionName) (as
 	if err != nil {
 		return associationDetail{}, err
 	}
-	rollout, groups := association.Rollout(d.Content), associations.Groups(d.HostStatus)
+
+	rollout := association.Rollout(d.Content)
+	groups := associations.Groups(d.HostStatus)
 	detail := associationDetail{
-		associationRow: c.associationRowOf(ctx, d.AssociationView), Task: windowTaskOf(rollout, &rollout.Tasks[0]),
-		ScheduleText: associations.ScheduleText(d.Content), TotalGroups: len(groups), Warnings: associations.ProblemWarnings(&d.AssociationView),
+		associationRow: c.associationRowOf(ctx, d.AssociationView),
+		Task:           windowTaskOf(rollout, &rollout.Tasks[0]),
+		ScheduleText:   associations.ScheduleText(d.Content),
+		TotalGroups:    len(groups),
+		Warnings:       associations.ProblemWarnings(&d.AssociationView),
 	}
 	detail.Warnings = append(detail.Warnings, associations.ShellWarnings(req.Name, d.Content)...)
 
@@ -90,6 +100,7 @@ func describeAssociation(ctx context.Context, c *caller, req definitionName) (as
 		group.Hosts = first(g.Hosts, maxAssociationNames)
 		detail.Groups = append(detail.Groups, group)
 	}
+
 	for _, h := range d.HostStatus {
 		if h.RecurringDrift && len(detail.Drift) < maxAssociationGroups {
 			detail.Drift = append(detail.Drift, h)
@@ -102,6 +113,8 @@ func listAssociationRollouts(ctx context.Context, c *caller, req executionQuery)
 	if err := window.CheckName(req.Name); err != nil { // an empty name would match all associations
 		return executionList{}, err
 	}
+
+	// One extra rollout shows whether there are older ones.
 	all, err := associations.History(ctx, c.api, req.Name, req.limit()+1)
 	list := executionListOf(all, req.limit())
 	for i := range list.Runs {
@@ -122,7 +135,9 @@ func listHostAssociations(ctx context.Context, c *caller, req struct{ ID fleet.N
 	}), err
 }
 
-func listAssociationHostRuns(ctx context.Context, c *caller, req struct{ Name, Host string }) (fleet.DescribeAssociationRunsResult, error) {
+func listAssociationHostRuns(
+	ctx context.Context, c *caller, req struct{ Name, Host string },
+) (fleet.DescribeAssociationRunsResult, error) {
 	_, runs, err := associations.HostRuns(ctx, c.api, req.Name, req.Host)
 	if err != nil {
 		return fleet.DescribeAssociationRunsResult{}, err
@@ -140,12 +155,18 @@ func previewAssociation(ctx context.Context, c *caller, req definitionName) (tar
 
 func startAssociation(ctx context.Context, c *caller, req definitionVersion) (none, error) {
 	v, err := associations.State(ctx, c.api, req.Name)
-	if err == nil {
-		err = req.require(v.Version)
+	if err != nil {
+		return none{}, err
 	}
-	if err == nil && (!associations.Busy(v) || v.Paused) { // otherwise reuse the rollout in progress, as "fleet state run" does
-		_, err = associations.Start(ctx, c.api, req.Name)
+	if err := req.require(v.Version); err != nil {
+		return none{}, err
 	}
+
+	// Reuse a rollout in progress, as "fleet state run" does.
+	if associations.Busy(v) && !v.Paused {
+		return none{}, nil
+	}
+	_, err = associations.Start(ctx, c.api, req.Name)
 	return none{}, err
 }
 

@@ -11,7 +11,9 @@ import (
 )
 
 var auditRoutes = []Route{
-	read("audit.choices", listAuditChoices), read("audit.search", searchAudit), read("audit.verify", verifyAudit),
+	read("audit.choices", listAuditChoices),
+	read("audit.search", searchAudit),
+	read("audit.verify", verifyAudit),
 }
 
 const maxAuditLines = 1000
@@ -19,7 +21,8 @@ const maxAuditLines = 1000
 type auditChoices struct{ Actions, Kinds, Outcomes []string }
 
 func listAuditChoices(context.Context, *caller, none) (auditChoices, error) {
-	return auditChoices{slices.Compact(slices.Sorted(slices.Values(audit.Actions()))), audit.Kinds, audit.Outcomes}, nil
+	actions := slices.Sorted(slices.Values(audit.Actions()))
+	return auditChoices{Actions: slices.Compact(actions), Kinds: audit.Kinds, Outcomes: audit.Outcomes}, nil
 }
 
 type auditSearch struct {
@@ -49,19 +52,26 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	if err != nil {
 		return auditPage{}, err
 	}
-	if req.Period, err = audit.ParsePeriod(search.Since, search.Until, now(ctx)); err != nil {
+	req.Period, err = audit.ParsePeriod(search.Since, search.Until, now(ctx))
+	if err != nil {
 		return auditPage{}, err
 	}
 	req.Limit = min(max(search.Limit, 1), maxAuditLines)
-	if access, err := targets.AccessOf(ctx, c.api); err != nil {
+
+	// Check locally first, because opening the page must not add a denial to the trail.
+	access, err := targets.AccessOf(ctx, c.api)
+	if err != nil {
 		return auditPage{}, err
-	} else if !access.ReadsAll() { // opening the page must not add a denial to the trail
+	}
+	if !access.ReadsAll() {
 		return auditPage{}, policy.Denied("the audit trail requires Read without limits, as in the role viewer")
 	}
+
 	p := auditPage{Period: req.Period, Brief: req.Brief}
 	found, err := audit.List(ctx, c.api, req, func(r *fleet.AuditRecord, _ []byte) error {
 		line := auditLine{AuditRecord: *r, Who: audit.Who(r), Summary: audit.Summary(r, req.Targets)}
-		if id, err := fleet.ParseCommandID(r.Target); err == nil && (r.Detail["Document"] != "" || r.Action == "CancelCommand") {
+		aboutCommand := r.Detail["Document"] != "" || r.Action == "CancelCommand"
+		if id, err := fleet.ParseCommandID(r.Target); err == nil && aboutCommand {
 			line.Command = id
 		}
 		p.Lines = append(p.Lines, line)
@@ -70,8 +80,10 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	if err != nil {
 		return auditPage{}, err
 	}
+
 	slices.Reverse(p.Lines)
-	p.Result, p.Gaps = *found, audit.Gaps(found)
+	p.Result = *found
+	p.Gaps = audit.Gaps(found)
 	if len(p.Lines) == 0 {
 		p.Notes = audit.Misspellings(ctx, c.api, &req)
 	}

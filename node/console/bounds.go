@@ -25,8 +25,9 @@ type paging struct{ Page, Size, Total int }
 
 // pageOf returns a page of a list, or the nearest one that exists.
 func pageOf[T any](all []T, page, size int) ([]T, paging) {
-	page = max(0, min(page, (len(all)-1)/size))
-	return first(all[page*size:], size), paging{page, size, len(all)}
+	lastPage := (len(all) - 1) / size
+	page = max(0, min(page, lastPage))
+	return first(all[page*size:], size), paging{Page: page, Size: size, Total: len(all)}
 }
 
 // A hostSet is a list of hosts in node set notation, such as web[1-3].
@@ -39,5 +40,5 @@ type hostSet struct {
 func hostSetOf(names []string, limit int) hostSet {
 	set := nodeset.Fold(names)
 	shown := clip(set, limit)
-	return hostSet{len(names), shown, shown != set}
+	return hostSet{Count: len(names), Set: shown, Cut: shown != set}
 }

@@ -34,28 +34,44 @@ func showCalendar(ctx context.Context, c *caller, req struct{ Month string }) ([
 	if err != nil {
 		return nil, operator.Usagef("invalid month %.40q: expected YYYY-MM", req.Month)
 	}
-	runs, err := windows.Daily(ctx, c.api, from, from.AddDate(0, 1, -1).Day(), time.Now(), calendarRuns)
+
+	daysInMonth := from.AddDate(0, 1, -1).Day()
+	runs, err := windows.Daily(ctx, c.api, from, daysInMonth, time.Now(), calendarRuns)
 	if err != nil {
 		return nil, err
 	}
+
 	frozen, err := freezes.List(ctx, c.api)
 	days := make([]calendarDay, len(runs))
 	for i := range days {
-		d, start, end := &days[i], from.AddDate(0, 0, i), from.AddDate(0, 0, i+1)
-		for _, o := range runs[i] {
-			if j := slices.IndexFunc(d.Runs, func(r calendarRun) bool { return r.Window == o.Window }); j >= 0 {
-				d.Runs[j].Repeats = true
-			} else {
-				d.Runs = append(d.Runs, calendarRun{Occurrence: o})
-			}
-		}
-		for _, f := range frozen {
-			if slices.ContainsFunc(f.Periods, func(p fleet.FreezePeriod) bool { return p.From.Before(end) && p.Until.After(start) }) {
-				d.Freezes = append(d.Freezes, f.Name)
-			}
-		}
-		d.Date, d.More = start.Format(time.DateOnly), max(0, len(d.Runs)-calendarEntries)
-		d.Runs, d.Freezes = first(d.Runs, calendarEntries), first(d.Freezes, calendarEntries)
+		start := from.AddDate(0, 0, i)
+		end := from.AddDate(0, 0, i+1)
+		days[i] = calendarDayOf(start, end, runs[i], frozen)
 	}
 	return days, err
+}
+
+// calendarDayOf lists each window once, and the freezes that overlap the day from start to end.
+func calendarDayOf(start, end time.Time, runs []windows.Occurrence, frozen []*freezes.Freeze) calendarDay {
+	day := calendarDay{Date: start.Format(time.DateOnly)}
+	for _, occurrence := range runs {
+		earlier := slices.IndexFunc(day.Runs, func(r calendarRun) bool { return r.Window == occurrence.Window })
+		if earlier >= 0 {
+			day.Runs[earlier].Repeats = true
+		} else {
+			day.Runs = append(day.Runs, calendarRun{Occurrence: occurrence})
+		}
+	}
+
+	overlaps := func(p fleet.FreezePeriod) bool { return p.From.Before(end) && p.Until.After(start) }
+	for _, freeze := range frozen {
+		if slices.ContainsFunc(freeze.Periods, overlaps) {
+			day.Freezes = append(day.Freezes, freeze.Name)
+		}
+	}
+
+	day.More = max(0, len(day.Runs)-calendarEntries)
+	day.Runs = first(day.Runs, calendarEntries)
+	day.Freezes = first(day.Freezes, calendarEntries)
+	return day
 }

@@ -29,11 +29,14 @@ func (s *Server) serveCall(route Route) func(http.ResponseWriter, *http.Request,
 			writeError(w, http.StatusRequestEntityTooLarge, err)
 			return
 		}
+
 		var result any
-		ctx, u, err := acting{r.Header.Get("Fleet-Zone"), r.Header.Get("Fleet-Lease")}.resolve(r.Context(), s.userOf(in), route)
+		chosen := acting{Zone: r.Header.Get("Fleet-Zone"), Lease: r.Header.Get("Fleet-Lease")}
+		ctx, u, err := chosen.resolve(r.Context(), s.userOf(in), route)
 		if err == nil {
 			result, err = u.serveWithOmissions(ctx, route, body, w.Header())
 		}
+
 		s.reportIdle(w, in)
 		switch {
 		case err == nil:
@@ -69,10 +72,13 @@ func problemOf(err error) *problem {
 	if err == nil {
 		return nil
 	}
+
 	p := &problem{Kind: fleet.KindOf(err).String(), Message: err.Error(), Hint: fleet.HintOf(err)}
 	if usage, ok := errors.AsType[*operator.UsageError](err); ok {
-		p.Kind, p.Hint = fleet.Invalid.String(), usage.Hint
+		p.Kind = fleet.Invalid.String()
+		p.Hint = usage.Hint
 	}
+
 	switch {
 	case errors.Is(err, errLoggedOut):
 		p.Kind = "logged out"
@@ -90,6 +96,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 		writeError(w, http.StatusInternalServerError, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_, _ = w.Write(b) // the browser may have disconnected

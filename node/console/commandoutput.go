@@ -53,28 +53,40 @@ func commandOutput(ctx context.Context, c *caller, ref commandStreamRef) (o comm
 	if err != nil {
 		return o, err
 	}
+
 	// Read the status before the output. In the other order, a host that finished between the two
 	// calls would appear finished but without output.
-	if o.Unfinished = run.Unfinished(ctx, c.api, req.CommandId, req.InstanceId); o.Unfinished != "" {
+	o.Unfinished = run.Unfinished(ctx, c.api, req.CommandId, req.InstanceId)
+	if o.Unfinished != "" {
 		return o, nil
 	}
-	x, err := run.ReadExcerpt(ctx, c.api, req, commandMaxOutput)
-	o.commandText = commandText{run.Plain(x.Start), x.Cut, x.Total, run.Plain(x.End)}
+
+	excerpt, err := run.ReadExcerpt(ctx, c.api, req, commandMaxOutput)
+	o.commandText = commandText{
+		Text:  run.Plain(excerpt.Start),
+		Cut:   excerpt.Cut,
+		Total: excerpt.Total,
+		End:   run.Plain(excerpt.End),
+	}
 	return o, err
 }
 
 // commandDownload sends a host's stored stdout or stderr, followed by an event with the byte
 // counts. Without a host, it sends the results of all hosts.
-func commandDownload(ctx context.Context, c *caller, ref commandStreamRef, send func(struct{ Kept, Total uint64 }) error, s *socket) error {
+func commandDownload(
+	ctx context.Context, c *caller, ref commandStreamRef, send func(struct{ Kept, Total uint64 }) error, s *socket,
+) error {
 	if ref.Host == "" {
 		return run.WriteResults(ctx, c.api, ref.ID, &limitedDownload{s, commandMaxDownload})
 	}
+
 	req, err := ref.request(ctx, c)
 	if err != nil {
 		return err
 	}
 	kept, total, err := run.CopyWithEnd(ctx, c.api, req, s) // a write fails once the page has closed the socket
-	return cmp.Or(err, send(struct{ Kept, Total uint64 }{kept, total}))
+	sendErr := send(struct{ Kept, Total uint64 }{kept, total})
+	return cmp.Or(err, sendErr)
 }
 
 type limitedDownload struct {
@@ -83,8 +95,10 @@ type limitedDownload struct {
 }
 
 func (w *limitedDownload) Write(b []byte) (int, error) {
-	if w.left -= len(b); w.left < 0 {
-		return 0, fleet.Errorf(fleet.TooLarge, "the output of all hosts is larger than %s", operator.Size(commandMaxDownload)).WithHint("download single hosts")
+	w.left -= len(b)
+	if w.left < 0 {
+		return 0, fleet.Errorf(fleet.TooLarge, "the output of all hosts is larger than %s", operator.Size(commandMaxDownload)).
+			WithHint("download single hosts")
 	}
 	return w.to.Write(b)
 }
@@ -105,7 +119,8 @@ func commandFind(ctx context.Context, c *caller, req struct {
 	Text string
 }) (m commandMatches, _ error) {
 	found, err := run.FindText(ctx, c.api, req.ID, strings.TrimSpace(req.Text), commandMaxMatches)
-	m.More, m.Notes = found.More, first(found.Unread, commandPageSize)
+	m.More = found.More
+	m.Notes = first(found.Unread, commandPageSize)
 	m.Matches = operator.Map(found.Matches, func(g run.GroupMatch) commandMatch {
 		g.Text = clip(run.Plain(g.Text), commandMaxSet)
 		return commandMatch{g.Match, commandHostsOf(g.Hosts)}

@@ -13,8 +13,12 @@ import (
 )
 
 var commandRoutes = []Route{
-	read("commands.list", commandList), read("commands.get", commandGet), stream("commands.watch", commandWatch),
-	read("commands.output", commandOutput), duplex("commands.download", commandDownload), read("commands.find", commandFind),
+	read("commands.list", commandList),
+	read("commands.get", commandGet),
+	stream("commands.watch", commandWatch),
+	read("commands.output", commandOutput),
+	duplex("commands.download", commandDownload),
+	read("commands.find", commandFind),
 	action("commands.cancel", commandCancel),
 }
 
@@ -37,7 +41,9 @@ type commandRow struct {
 
 func commandRowOf(cmd ssm.Command) commandRow {
 	summary := clip(strings.TrimSpace(run.Summary(cmd)), commandMaxLine)
-	cmd.Parameters, cmd.InstanceIds, cmd.Targets = nil, nil, nil
+	cmd.Parameters = nil
+	cmd.InstanceIds = nil
+	cmd.Targets = nil
 	return commandRow{cmd, summary}
 }
 
@@ -55,12 +61,18 @@ func commandList(ctx context.Context, c *caller, req commandSearch) (commandHist
 	if err != nil {
 		return commandHistory{}, err
 	}
+
+	// One extra command shows whether there are more.
 	all, err := run.History(ctx, c.api, filters, req.Node, req.Limit+1)
 	if err != nil {
 		return commandHistory{}, err
 	}
 	shown := first(all.Commands, req.Limit)
-	return commandHistory{operator.Map(shown, commandRowOf), len(shown) < len(all.Commands), run.Statuses}, nil
+	return commandHistory{
+		Commands: operator.Map(shown, commandRowOf),
+		More:     len(shown) < len(all.Commands),
+		Statuses: run.Statuses,
+	}, nil
 }
 
 type commandRef struct{ ID fleet.CommandID }
@@ -78,6 +90,7 @@ func commandGet(ctx context.Context, c *caller, req struct{ ID string }) (comman
 	if err != nil {
 		return commandRow{}, err
 	}
+
 	row := commandRowOf(*cmd)
 	row.Parameters = cmd.Parameters
 	maps.DeleteFunc(row.Parameters, func(name string, _ []string) bool { return document.IsCarried(name) })

@@ -100,10 +100,15 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := &commandWatcher{answers: run.NewAnswers(req.ID), live: &run.Live{Command: req.ID, MaxHosts: commandLiveHosts, Keep: commandGroupOutput}}
+
+	w := &commandWatcher{
+		answers: run.NewAnswers(req.ID),
+		live:    &run.Live{Command: req.ID, MaxHosts: commandLiveHosts, Keep: commandGroupOutput},
+	}
 	if req.Host != "" {
 		w.live.Keep = commandMaxOutput
 	}
+
 	ended := make(chan error, 1)
 	tasks.Go(func() {
 		watch := fleet.WatchCommandRequest{CommandId: req.ID, Output: true}
@@ -111,20 +116,25 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 	})
 	tasks.Go(func() { w.findOffline(ctx, c, req.ID) })
 	tasks.Go(func() { w.followOutput(ctx, c, req.Host) })
-	for pause, done := commandInterval, false; !done; {
+
+	pause := commandInterval
+	for done := false; !done; {
 		select {
 		case err := <-ended:
-			if done = true; err != nil {
+			if err != nil {
 				return err
 			}
+			done = true // the final snapshot must still be sent
 		case <-time.After(pause):
 		}
+
 		began := time.Now()
 		if s, ok := w.snapshot(req.Page); ok {
 			if err := send(s); err != nil {
 				return err
 			}
 		}
+		// Spend at most a fifth of the time on snapshots, however large the command is.
 		pause = max(commandInterval, 4*time.Since(began))
 	}
 	return nil
@@ -133,15 +143,23 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 // followOutput keeps w.live on the running hosts until ctx is done.
 func (w *commandWatcher) followOutput(ctx context.Context, c *caller, host string) {
 	defer w.live.Stop()
-	for pause := commandInterval; sleep.For(ctx, pause); {
+
+	unwanted := func(i fleet.InvocationEvent) bool {
+		selected := host == "" || host == i.Name || host == string(i.InstanceId)
+		return !isRunning(i) || !selected
+	}
+	markChanged := func() { w.update(func() {}) }
+
+	pause := commandInterval
+	for sleep.For(ctx, pause) {
 		w.mu.Lock()
-		running := slices.DeleteFunc(slices.Collect(maps.Values(w.answers.Open)), func(i fleet.InvocationEvent) bool {
-			return !isRunning(i) || host != "" && host != i.Name && host != string(i.InstanceId)
-		})
-		pause = 2*commandInterval + time.Duration(w.answers.Counts.TargetCount)*time.Millisecond // each new watch lists all targets
+		running := slices.DeleteFunc(slices.Collect(maps.Values(w.answers.Open)), unwanted)
+		// Wait longer for a large command, because each new watch lists all targets.
+		pause = 2*commandInterval + time.Duration(w.answers.Counts.TargetCount)*time.Millisecond
 		w.mu.Unlock()
+
 		slices.SortFunc(running, func(x, y fleet.InvocationEvent) int { return nodeset.Compare(x.Name, y.Name) })
-		w.live.Follow(ctx, c.api, running, func() { w.update(func() {}) })
+		w.live.Follow(ctx, c.api, running, markChanged)
 	}
 }
 
@@ -161,6 +179,7 @@ func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.Co
 			pending := run.Pending(ctx, c.api, id)
 			w.update(func() { a.Expected = pending })
 		}
+
 		offline, err := c.offlineHosts(ctx)
 		if fleet.KindOf(err) == fleet.Denied {
 			return // every repetition would add a denial to the audit trail
@@ -176,7 +195,7 @@ func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.Co
 // stream's client needs a quorum, and a lookup by ID fails if any of the hosts was removed.
 func (u *user) offlineHosts(ctx context.Context) (map[fleet.NodeID]bool, error) {
 	offline := map[fleet.NodeID]bool{}
-	_, err := u.serve(ctx, read("", func(ctx context.Context, c *caller, _ none) (none, error) {
+	collect := read("", func(ctx context.Context, c *caller, _ none) (none, error) {
 		nodes, err := c.allHosts(ctx)
 		for _, n := range nodes {
 			if n.PingStatus != fleet.PingOnline {
@@ -184,7 +203,10 @@ func (u *user) offlineHosts(ctx context.Context) (map[fleet.NodeID]bool, error) 
 			}
 		}
 		return none{}, err
-	}), []byte("{}"))
+	})
+
+	// Serving it as a read route provides the fallback to one voter's copy.
+	_, err := u.serve(ctx, collect, []byte("{}"))
 	return offline, err
 }
 
@@ -192,16 +214,19 @@ func (u *user) offlineHosts(ctx context.Context) (map[fleet.NodeID]bool, error) 
 func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	a := w.answers
 	if !w.changed || a.Counts.Status == "" {
 		return commandSnapshot{}, false
 	}
 	w.changed = false
+
 	s := commandSnapshot{Counts: a.Counts, Totals: a.Totals(), States: w.states(), Unfinished: commandHostsOf(a.Missing())}
 	s.Unfinished.Count = max(0, a.Counts.TargetCount-len(a.Final))
 
 	live, err := w.live.Groups(a)
-	s.Live, s.LiveProblem = operator.Map(first(live, commandPageSize), commandGroupOf), problemOf(err)
+	s.Live = operator.Map(first(live, commandPageSize), commandGroupOf)
+	s.LiveProblem = problemOf(err)
 	for _, i := range a.Open {
 		if isRunning(i) {
 			s.Unshown++
@@ -210,46 +235,78 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	for _, g := range s.Live {
 		s.Unshown -= g.Count
 	}
+
 	failures := a.Failures()
 	s.FailureCount = len(failures)
 	for _, f := range first(failures, commandPageSize) {
-		s.Failures = append(s.Failures, commandFailure{commandHostsOf(f.Hosts), f.State, f.Outcome, clip(fleet.PlainReason(f.Reason), commandMaxSet), f.Remedy})
+		s.Failures = append(s.Failures, commandFailure{
+			hostSet: commandHostsOf(f.Hosts),
+			State:   f.State,
+			Outcome: f.Outcome,
+			Reason:  clip(fleet.PlainReason(f.Reason), commandMaxSet),
+			Remedy:  f.Remedy,
+		})
 	}
+
 	remarks := a.Remarks()
 	for _, reason := range first(slices.Sorted(maps.Keys(remarks)), commandPageSize) {
 		s.Warnings = append(s.Warnings, commandFailure{hostSet: commandHostsOf(remarks[reason]), Reason: clip(reason, commandMaxSet)})
 	}
 
-	var failed, succeeded []run.Group
-	for _, g := range a.Groups(nil, true) {
-		if i := g.Example; i.Status == "Success" {
-			succeeded = append(succeeded, g)
-		} else if i.OutputError != "" || i.Stdout.Total+i.Stderr.Total > 0 { // a failure without output is listed only in Failures
-			failed = append(failed, g)
-		}
-	}
 	var groups []run.Group
-	groups, s.Paging = pageOf(slices.Concat(failed, succeeded), page, commandPageSize)
+	groups, s.Paging = pageOf(outputGroups(a), page, commandPageSize)
 	s.Groups = operator.Map(groups, commandGroupOf)
 	return s, true
 }
 
+// outputGroups returns the groups of finished hosts, the failed ones first. It omits failures
+// without output, which a snapshot lists only in Failures.
+func outputGroups(answers *run.Answers) []run.Group {
+	var failed, succeeded []run.Group
+	for _, group := range answers.Groups(nil, true) {
+		example := group.Example
+		switch {
+		case example.Status == "Success":
+			succeeded = append(succeeded, group)
+		case example.OutputError != "", example.Stdout.Total+example.Stderr.Total > 0:
+			failed = append(failed, group)
+		}
+	}
+	return slices.Concat(failed, succeeded)
+}
+
 func commandGroupOf(g run.Group) commandGroup {
 	text := func(o fleet.OutputText) commandText {
-		return commandText{run.Plain(run.Text(o)), o.Truncated, o.Total, run.Plain(o.End[max(0, len(o.End)-commandGroupOutput):])}
+		tail := o.End[max(0, len(o.End)-commandGroupOutput):]
+		return commandText{Text: run.Plain(run.Text(o)), Cut: o.Truncated, Total: o.Total, End: run.Plain(tail)}
 	}
-	i := g.Example
-	return commandGroup{commandHostsOf(g.Hosts), i.InstanceId, i.Name, i.StatusDetails, run.Outcome(i), i.OutputError, text(i.Stdout), text(i.Stderr)}
+
+	example := g.Example
+	return commandGroup{
+		hostSet:     commandHostsOf(g.Hosts),
+		Example:     example.InstanceId,
+		Name:        example.Name,
+		State:       example.StatusDetails,
+		Outcome:     run.Outcome(example),
+		OutputError: example.OutputError,
+		Stdout:      text(example.Stdout),
+		Stderr:      text(example.Stderr),
+	}
 }
 
 // states returns the hosts by state: finished ones first, and successes first among those.
 func (w *commandWatcher) states() (states []commandState) {
 	a := w.answers
 	pending := fleet.Pending.Details()
-	finished, unfinished := map[string][]string{}, map[string][]string{}
+
+	finished := map[string][]string{}
 	for id, label := range a.Labels() {
-		finished[a.Final[id].StatusDetails] = append(finished[a.Final[id].StatusDetails], label)
+		state := a.Final[id].StatusDetails
+		finished[state] = append(finished[state], label)
 	}
+
+	// Targets whose names are not known yet count as pending.
+	unfinished := map[string][]string{}
 	unnamed := a.Counts.TargetCount - len(a.Final)
 	add := func(id fleet.NodeID, name, state string) {
 		if w.offline[id] {
@@ -267,6 +324,7 @@ func (w *commandWatcher) states() (states []commandState) {
 	if unnamed > 0 && unfinished[pending] == nil {
 		unfinished[pending] = []string{}
 	}
+
 	if names := finished["Success"]; names != nil {
 		states = append(states, commandState{commandHostsOf(names), "Success"})
 		delete(finished, "Success")

@@ -34,8 +34,16 @@ type complianceRule struct {
 
 func complianceRuleOf(s *compliance.Standing) complianceRule {
 	return complianceRule{
-		Rule: s.Rule, Title: s.Title, Severity: s.Severity, Version: s.Version, Association: s.Association(), Problem: s.Problem,
-		Warnings: s.Warnings, Compliant: s.Compliant, NonCompliant: hostSetOf(s.NonCompliant, overviewMaxSet), Unknown: hostSetOf(s.Unknown, overviewMaxSet),
+		Rule:         s.Rule,
+		Title:        s.Title,
+		Severity:     s.Severity,
+		Version:      s.Version,
+		Association:  s.Association(),
+		Problem:      s.Problem,
+		Warnings:     s.Warnings,
+		Compliant:    s.Compliant,
+		NonCompliant: hostSetOf(s.NonCompliant, overviewMaxSet),
+		Unknown:      hostSetOf(s.Unknown, overviewMaxSet),
 	}
 }
 
@@ -72,6 +80,7 @@ func complianceEvaluate(ctx context.Context, c *caller, req complianceQuery) (li
 	if err := complianceCheckAccess(ctx, c); err != nil {
 		return nil, err
 	}
+
 	if req.Patches {
 		s, err := compliance.Patches(ctx, c.api, req.At, time.Now(), patching.MaxAge{})
 		if err != nil {
@@ -79,6 +88,7 @@ func complianceEvaluate(ctx context.Context, c *caller, req complianceQuery) (li
 		}
 		list = append(list, s)
 	}
+
 	stored, err := compliance.Evaluate(ctx, c.api, req.At)
 	return compliance.NewReport(slices.Concat(list, stored)).Rules, err
 }
@@ -111,13 +121,16 @@ func complianceShowRule(ctx context.Context, c *caller, req complianceRuleQuery)
 		return p, err
 	}
 	p = complianceRulePage{Rule: complianceRuleOf(s), Query: s.Query}
+
 	text := strings.ToLower(strings.TrimSpace(req.Text))
 	found := slices.DeleteFunc(s.Hosts, func(v compliance.Verdict) bool {
-		return req.Status != "" && v.Status != req.Status || !strings.Contains(strings.ToLower(v.Name), text)
+		statusMatches := req.Status == "" || v.Status == req.Status
+		return !statusMatches || !strings.Contains(strings.ToLower(v.Name), text)
 	})
 	slices.SortStableFunc(found, func(a, b compliance.Verdict) int {
 		return slices.Index(compliance.WorstFirst, a.Status) - slices.Index(compliance.WorstFirst, b.Status)
 	})
+
 	found, p.Paging = pageOf(found, req.Page, pageSize)
 	p.Hosts = operator.Map(found, complianceVerdictOf)
 	return p, nil

@@ -41,7 +41,11 @@ func LimitConnections(dial transport.DialFunc) func(fleet.OperatorName) transpor
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	l := &connLimit{dial, quota.NewSlots[string](math.MaxInt, maxVoterConns), quota.NewSlots[personAt](math.MaxInt, maxPersonConns)}
+	l := &connLimit{
+		dial:    dial,
+		voters:  quota.NewSlots[string](math.MaxInt, maxVoterConns),
+		persons: quota.NewSlots[personAt](math.MaxInt, maxPersonConns),
+	}
 	return l.dialer
 }
 
@@ -55,6 +59,8 @@ func (l *connLimit) dialer(name fleet.OperatorName) transport.DialFunc {
 				return nil, fmt.Errorf("you or the console have too many connections to this voter: %w", ctx.Err())
 			}
 		}
+
+		// A connection can be closed more than once, but must release its slots only once.
 		leave := sync.OnceFunc(func() {
 			l.voters.Release(address)
 			l.persons.Release(who)

@@ -77,12 +77,19 @@ func Listen(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp4", net.JoinHostPort("127.0.0.1", strconv.Itoa(cfg.Port)))
 	if err != nil {
 		u.close()
 		return nil, fleet.Errorf(fleet.Conflict, "%w", err).WithHint("choose another --port, or omit it to use a free one")
 	}
-	return &Server{cfg: cfg, listener: netutil.LimitListener(listener, maxConnections), user: u, logins: newLogins(cfg.IdleTimeout)}, nil
+
+	return &Server{
+		cfg:      cfg,
+		listener: netutil.LimitListener(listener, maxConnections),
+		user:     u,
+		logins:   newLogins(cfg.IdleTimeout),
+	}, nil
 }
 
 // URL returns the console's address. It grants no access.
@@ -104,9 +111,14 @@ func (s *Server) LoginLink() (link string, used <-chan struct{}) {
 func (s *Server) Serve(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	server := &http.Server{
-		Handler: s.handler(), ErrorLog: s.cfg.ErrorLog, BaseContext: func(net.Listener) context.Context { return ctx },
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler:           s.handler(),
+		ErrorLog:          s.cfg.ErrorLog,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    64 << 10,
 	}
 	listener := s.listener
 	if s.shared != nil {
@@ -114,6 +126,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	} else {
 		defer s.user.close()
 	}
+
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
 	var err error
@@ -123,6 +136,8 @@ func (s *Server) Serve(ctx context.Context) error {
 		err = ErrIdle
 	case err = <-failed:
 	}
+
+	// End the sessions first. That cancels the requests and streams that the steps below wait for.
 	s.logins.close()
 	stop()
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -140,6 +155,7 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, _ *http.Request) {
 		writeError(w, http.StatusNotFound, fleet.Errorf(fleet.NotFound, "no such route").WithHint("reload the page"))
 	})
+
 	mux.HandleFunc("POST /api/logout", s.withSession(func(w http.ResponseWriter, _ *http.Request, in *session) {
 		s.logins.end(in)
 		writeJSON(w, http.StatusOK, none{})
@@ -149,6 +165,7 @@ func (s *Server) handler() http.Handler {
 		s.reportIdle(w, in)
 		writeJSON(w, http.StatusOK, none{})
 	}))
+
 	streams := map[string]Route{}
 	mux.HandleFunc("POST /api/poll", s.withSession(s.poll(streams)))
 	for _, r := range Routes() {
@@ -159,6 +176,7 @@ func (s *Server) handler() http.Handler {
 			mux.HandleFunc("POST /api/"+r.Name, s.withSession(s.serveCall(r)))
 		}
 	}
+
 	if s.shared != nil {
 		s.handleSignOn(mux)
 		return s.shared.guard(s.logins.onlyOwn(mux))

@@ -18,8 +18,13 @@ import (
 )
 
 var draftRoutes = slices.Concat([]Route{
-	read("drafts.open", openDraft), read("drafts.owners", listOwners), action("drafts.preview", previewDraft), action("drafts.save", saveDraft),
-	read("documents.list", listDocuments), read("notifications.list", listNotifications), action("notifications.test", testNotification),
+	read("drafts.open", openDraft),
+	read("drafts.owners", listOwners),
+	action("drafts.preview", previewDraft),
+	action("drafts.save", saveDraft),
+	read("documents.list", listDocuments),
+	read("notifications.list", listNotifications),
+	action("notifications.test", testNotification),
 }, previewed("drafts.remove", removeDefinition))
 
 type definitionRef struct{ Type, Name string }
@@ -52,15 +57,24 @@ type draftPreview struct {
 }
 
 func previewDraft(ctx context.Context, c *caller, d folders.Draft) (p draftPreview, err error) {
-	if p.Text, err = d.File(); err != nil {
+	p.Text, err = d.File()
+	if err != nil {
 		return p, err
 	}
+
 	o, err := d.Preview(ctx, c.api, now(ctx))
-	if p.Problem = problemOf(err); err != nil {
+	if err != nil {
+		// The call succeeds, so that the page still gets the text of an invalid draft.
+		p.Problem = problemOf(err)
 		return p, nil
 	}
+
 	p.Notes = first(o.Notes, pageSize)
-	p.Unchanged, p.Diff, p.Warnings, p.Runs = o.Unchanged, o.Diff, first(o.Warnings, pageSize), first(o.Runs, pageSize)
+	p.Unchanged = o.Unchanged
+	p.Diff = o.Diff
+	p.Warnings = first(o.Warnings, pageSize)
+	p.Runs = first(o.Runs, pageSize)
+
 	if o.Tasks != nil {
 		hosts, err := c.previewTasks(ctx, o.Tasks)
 		if err != nil {
@@ -95,8 +109,9 @@ type documentPage struct {
 
 func listDocuments(ctx context.Context, c *caller, req textSearch) (p documentPage, _ error) {
 	all, err := definitions.List(ctx, c.api, folder.Document)
-	all, p.Paging = pageOf(slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !req.matches(v.Name) }), req.Page, pageSize)
-	p.Documents = operator.Map(all, func(v fleet.DefinitionView) documentRow {
+	found := slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !req.matches(v.Name) })
+	found, p.Paging = pageOf(found, req.Page, pageSize)
+	p.Documents = operator.Map(found, func(v fleet.DefinitionView) documentRow {
 		return documentRow{v.Name, v.Version, v.Operator, v.Modified}
 	})
 	return p, err

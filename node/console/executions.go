@@ -67,11 +67,18 @@ type executionStep struct {
 }
 
 func executionStepOf(s fleet.StepView) executionStep {
-	step := executionStep{Name: windows.StepName(&s), Summary: windows.StepSummary(&s), Status: s.Status, Command: s.CommandId, Child: s.Child}
+	step := executionStep{
+		Name:    windows.StepName(&s),
+		Summary: windows.StepSummary(&s),
+		Status:  s.Status,
+		Command: s.CommandId,
+		Child:   s.Child,
+	}
 	if s.CommandHidden { // do not link to a command that the caller cannot read
 		step.Command = ""
 	}
-	if n := s.Hosts; s.Child != "" {
+	if s.Child != "" {
+		n := s.Hosts
 		step.Runs = n.Succeeded + n.Failed + n.Offline + n.NotStarted + n.Partial + n.Running
 	}
 	return step
@@ -83,14 +90,27 @@ type executionList struct {
 }
 
 func executionListOf(runs []fleet.ExecutionView, limit int) executionList {
-	return executionList{More: len(runs) > limit, Runs: operator.Map(first(runs, limit), func(r fleet.ExecutionView) executionRow {
-		return executionRow{
-			ID: r.ExecutionId, Version: r.Version, Due: r.Due, Status: r.Status, Activated: r.Activated,
-			StartedBy: string(r.StartedBy), StoppedBy: string(r.StoppedBy), Person: string(r.Person),
-			Summary: windows.Summary(&r), Failed: nodeset.Fold(r.Failed), Offline: nodeset.Fold(r.Offline),
-			Steps: operator.Map(r.Steps, executionStepOf),
-		}
-	})}
+	return executionList{
+		Runs: operator.Map(first(runs, limit), executionRowOf),
+		More: len(runs) > limit,
+	}
+}
+
+func executionRowOf(r fleet.ExecutionView) executionRow {
+	return executionRow{
+		ID:        r.ExecutionId,
+		Version:   r.Version,
+		Due:       r.Due,
+		Status:    r.Status,
+		Activated: r.Activated,
+		StartedBy: string(r.StartedBy),
+		StoppedBy: string(r.StoppedBy),
+		Person:    string(r.Person),
+		Summary:   windows.Summary(&r),
+		Failed:    nodeset.Fold(r.Failed),
+		Offline:   nodeset.Fold(r.Offline),
+		Steps:     operator.Map(r.Steps, executionStepOf),
+	}
 }
 
 // briefExecution leaves out the lists of hosts and steps.
@@ -99,6 +119,10 @@ func briefExecution(r *fleet.ExecutionView) *fleet.ExecutionView {
 		return nil
 	}
 	brief := *r
-	brief.Failed, brief.Offline, brief.NotStarted, brief.Partial, brief.Steps = nil, nil, nil, nil, nil
+	brief.Failed = nil
+	brief.Offline = nil
+	brief.NotStarted = nil
+	brief.Partial = nil
+	brief.Steps = nil
 	return &brief
 }

@@ -26,12 +26,11 @@ var loopbackHost = lazyregexp.New(`^(127\.0\.0\.1|localhost|\[::1\])(:[0-9]{1,5}
 func guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setSecurityHeaders(w)
-		origins := r.Header.Values("Origin")
-		own := len(origins) == 1 && origins[0] == "http://"+r.Host
+
 		switch {
 		case !loopbackHost.MatchString(r.Host):
 			http.Error(w, "The fleet console answers only at 127.0.0.1 and localhost.", http.StatusMisdirectedRequest)
-		case !own && (len(origins) > 0 || strings.HasPrefix(r.URL.Path, "/api/")):
+		case !originAllowed(r, "http://"+r.Host):
 			http.Error(w, "The fleet console answers only its own page.", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
@@ -39,17 +38,24 @@ func guard(next http.Handler) http.Handler {
 	})
 }
 
-func setSecurityHeaders(w http.ResponseWriter) {
-	for name, value := range map[string]string{
-		"Content-Security-Policy":      contentPolicy,
-		"Cross-Origin-Opener-Policy":   "same-origin",
-		"Cross-Origin-Resource-Policy": "same-origin",
-		"Referrer-Policy":              "same-origin", // "no-referrer" would make the page's own Origin "null"
-		"X-Content-Type-Options":       "nosniff",
-		"Cache-Control":                "no-store",
-	} {
-		w.Header().Set(name, value)
+// originAllowed reports whether a request has exactly the origin own. Only requests outside the
+// API may omit Origin, which browsers do when they navigate to a page.
+func originAllowed(r *http.Request, own string) bool {
+	origins := r.Header.Values("Origin")
+	if len(origins) == 0 {
+		return !strings.HasPrefix(r.URL.Path, "/api/")
 	}
+	return len(origins) == 1 && origins[0] == own
+}
+
+func setSecurityHeaders(w http.ResponseWriter) {
+	header := w.Header()
+	header.Set("Content-Security-Policy", contentPolicy)
+	header.Set("Cross-Origin-Opener-Policy", "same-origin")
+	header.Set("Cross-Origin-Resource-Policy", "same-origin")
+	header.Set("Referrer-Policy", "same-origin") // "no-referrer" would make the page's own Origin "null"
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Cache-Control", "no-store")
 }
 
 // guard admits only the URL of a shared console as Origin. It passes the browser's address on to
@@ -57,20 +63,23 @@ func setSecurityHeaders(w http.ResponseWriter) {
 func (s *sharedState) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setSecurityHeaders(w)
-		origins := r.Header.Values("Origin")
-		own := len(origins) == 1 && origins[0] == s.URL
-		callback := r.Method == http.MethodGet && r.URL.Path == CallbackPath // exempt from the Origin check: it comes from the provider's login form, and only serves the page
+
+		// The callback comes from the provider's login form, and only serves the page.
+		isCallback := r.Method == http.MethodGet && r.URL.Path == CallbackPath
+		anyOrigin := isCallback || strings.HasPrefix(r.URL.Path, "/static/")
+
 		switch {
 		case r.Method == http.MethodOptions || r.URL.Path == HealthPath: // haproxy sends OPTIONS by default
 			w.WriteHeader(http.StatusOK)
 		case r.Method == http.MethodGet && s.isAlias(r.Host):
 			http.Redirect(w, r, s.URL+"/"+strings.TrimPrefix(r.URL.RequestURI(), "/"), http.StatusFound)
-		case !own && !callback && (len(origins) > 0 || strings.HasPrefix(r.URL.Path, "/api/")) && !strings.HasPrefix(r.URL.Path, "/static/"):
+		case !anyOrigin && !originAllowed(r, s.URL):
 			writeError(w, http.StatusForbidden, fleet.Errorf(fleet.Invalid, "this fleet console answers only at %s", s.URL).
 				WithHint("open that address, or ask an administrator to correct the console's --url"))
 		default:
 			r.Host = s.host // the WebSocket handshake compares Host with Origin
-			next.ServeHTTP(w, r.WithContext(clientaddr.With(r.Context(), inbound.Source(r).String())))
+			ctx := clientaddr.With(r.Context(), inbound.Source(r).String())
+			next.ServeHTTP(w, r.WithContext(ctx))
 		}
 	})
 }
@@ -80,6 +89,14 @@ const HealthPath = "/healthz"
 
 // isAlias reports whether a host is another name in the certificate from which the URL was taken.
 func (s *sharedState) isAlias(host string) bool {
+	if s.aliases == nil {
+		return false
+	}
+	if strings.TrimSuffix(strings.ToLower(host), ":443") == s.host {
+		return false
+	}
+
 	name := (&url.URL{Host: host}).Hostname()
-	return s.aliases != nil && strings.TrimSuffix(strings.ToLower(host), ":443") != s.host && net.ParseIP(name) == nil && s.aliases.VerifyHostname(name) == nil
+	isAddress := net.ParseIP(name) != nil
+	return !isAddress && s.aliases.VerifyHostname(name) == nil
 }

@@ -13,8 +13,11 @@ import (
 )
 
 var hostRoutes = []Route{
-	read("host.find", lookUpHost), read("host.summary", summarizeHost),
-	read("host.reports", listHostReports), read("host.inventory", getHostInventory), read("host.changes", listHostChanges),
+	read("host.find", lookUpHost),
+	read("host.summary", summarizeHost),
+	read("host.reports", listHostReports),
+	read("host.inventory", getHostInventory),
+	read("host.changes", listHostChanges),
 }
 
 const maxHostNamesakes = 200
@@ -34,15 +37,18 @@ func lookUpHost(ctx context.Context, c *caller, req hostLookup) (hostMatches, er
 	n, err := targets.OneOrRemoved(ctx, c.api, name, false)
 	if err == nil {
 		shells, err := c.shellsOn(ctx, []fleet.NodeView{*n})
-		return hostMatches{[]fleet.NodeView{*n}, 1, shells}, err
-	} else if fleet.KindOf(err) != fleet.Conflict {
+		return hostMatches{Hosts: []fleet.NodeView{*n}, Total: 1, Shells: shells}, err
+	}
+	if fleet.KindOf(err) != fleet.Conflict {
 		return hostMatches{}, err
 	}
+
+	// The name is ambiguous, so return all hosts that have it.
 	all, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: []string{name}})
 	if targets.IsMissing(err) {
 		all, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
 	}
-	return hostMatches{first(all, maxHostNamesakes), len(all), nil}, err
+	return hostMatches{Hosts: first(all, maxHostNamesakes), Total: len(all)}, err
 }
 
 type hostRef struct{ ID fleet.NodeID }
@@ -70,10 +76,15 @@ func (c *caller) hostInventory(ctx context.Context, id fleet.NodeID, tables ...s
 	if err != nil {
 		return hostInventory{}, err
 	}
-	inv := hostInventory{map[string]hostTable{}, query.UnknownNotes(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1}, time.Now())}
+
+	inv := hostInventory{
+		Tables: map[string]hostTable{},
+		Notes:  query.UnknownNotes(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1}, time.Now()),
+	}
 	for i, p := range h.Parts {
 		inv.Tables[tables[i]] = hostTable{queryColumnsOf(p.Schema.Attributes), p.Rows, p.More, p.Unknown}
 	}
+
 	problems, err := h.Problems(ctx, c.api, "the host")
 	inv.Notes = append(inv.Notes, problems...)
 	return inv, err
@@ -95,15 +106,21 @@ type hostSummary struct {
 
 func summarizeHost(ctx context.Context, c *caller, req hostRef) (s hostSummary, err error) {
 	tables := []string{"instance", "system", "kernel", "disk", "mount"}
-	if s.Inventory, err = c.hostInventory(ctx, req.ID, tables...); err != nil {
+	s.Inventory, err = c.hostInventory(ctx, req.ID, tables...)
+	if err != nil {
 		return s, err
 	}
+
 	reports, err := query.Reports(ctx, c.api, req.ID)
 	for _, r := range reports {
-		if slices.Contains(tables, r.Table) && r.Captured != 0 && (s.Captured == 0 || r.Captured < s.Captured) {
+		if !slices.Contains(tables, r.Table) || r.Captured == 0 {
+			continue
+		}
+		if s.Captured == 0 || r.Captured < s.Captured {
 			s.Captured = r.Captured
 		}
 	}
+
 	s.Sessions = sessions.PolicyOf(ctx, c.api, req.ID).String()
 	return s, err
 }
@@ -134,10 +151,12 @@ func listHostChanges(ctx context.Context, c *caller, req hostChangesRequest) (ho
 	if err != nil {
 		return hostChanges{}, err
 	}
+
 	a, err := query.Diff(ctx, c.api, tables, n, n, past)
 	if err != nil {
 		return hostChanges{}, err
 	}
 	rows := query.Texts(a)
-	return hostChanges{first(rows, maxHostChanges), len(rows), append(notes, query.UnknownNotes(a, time.Now())...)}, nil
+	notes = append(notes, query.UnknownNotes(a, time.Now())...)
+	return hostChanges{Rows: first(rows, maxHostChanges), Total: len(rows), Notes: notes}, nil
 }

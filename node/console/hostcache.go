@@ -50,17 +50,26 @@ func (c *caller) preloadHosts(ctx context.Context) (stop func()) {
 			_, _ = c.allHosts(ctx)
 		}
 	})
-	return func() { cancel(); preload.Wait() }
+	return func() {
+		cancel()
+		preload.Wait()
+	}
 }
 
 func (h *hostCache) get(ctx context.Context, load func(context.Context) ([]fleet.NodeView, error)) ([]fleet.NodeView, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
+	// Round(0) selects the wall clock, which keeps running while a laptop is suspended.
 	overdue := time.Now().Round(0).Sub(h.until)
-	if (overdue > 0 || h.err != nil) && h.loading == nil {
+	needsLoad := overdue > 0 || h.err != nil
+	if needsLoad && h.loading == nil {
 		h.startLocked(ctx, load)
 	}
-	if loading := h.loading; overdue > hostGrace || h.err != nil {
+
+	mustWait := overdue > hostGrace || h.err != nil
+	if mustWait {
+		loading := h.loading
 		h.mu.Unlock()
 		select {
 		case <-loading:
@@ -68,6 +77,7 @@ func (h *hostCache) get(ctx context.Context, load func(context.Context) ([]fleet
 		}
 		h.mu.Lock()
 	}
+
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -78,16 +88,22 @@ func (h *hostCache) get(ctx context.Context, load func(context.Context) ([]fleet
 func (h *hostCache) startLocked(ctx context.Context, load func(context.Context) ([]fleet.NodeView, error)) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan struct{})
-	h.loading, h.cancel = done, cancel
+	h.loading = done
+	h.cancel = cancel
+
 	go func() {
 		defer close(done)
 		defer cancel()
 		began := time.Now()
 		nodes, err := load(ctx)
+
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.nodes, h.err, h.loading = nodes, err, nil
-		h.until = time.Now().Add(min(max(minHostAge, 10*time.Since(began)), hostGrace))
+		h.nodes = nodes
+		h.err = err
+		h.loading = nil
+		freshFor := max(minHostAge, 10*time.Since(began))
+		h.until = time.Now().Add(min(freshFor, hostGrace))
 	}()
 }
 

@@ -54,17 +54,22 @@ func searchHosts(ctx context.Context, c *caller, req hostSearch) (hostPage, erro
 	if err != nil {
 		return hostPage{}, err
 	}
+
 	p := hostPage{Total: len(all), Statuses: map[string]int{}, Notes: notes}
-	found = slices.DeleteFunc(found, func(n fleet.NodeView) bool {
+	for _, n := range found {
 		p.Statuses[n.PingStatus]++
+	}
+	found = slices.DeleteFunc(found, func(n fleet.NodeView) bool {
 		return req.Status != "" && n.PingStatus != req.Status
 	})
 	p.Hosts, p.Paging = pageOf(found, req.Page, pageSize)
+
 	if len(found) == len(all) {
 		p.Set = "@*"
 	} else if hosts := hostSetOf(targets.Names(found), maxSetInURL); !hosts.Cut {
 		p.Set = hosts.Set
 	}
+
 	p.Shells, err = c.shellsOn(ctx, p.Hosts)
 	return p, err
 }

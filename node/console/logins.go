@@ -64,16 +64,22 @@ func newLogins(timeout time.Duration) *loginTable { return startLogins(timeout, 
 
 func startLogins(timeout time.Duration, idle chan struct{}) *loginTable {
 	l := &loginTable{
-		prefix: rand.Text()[:8] + ".", timeout: timeout, now: func() time.Time { return time.Now().Round(0) },
-		idle: idle, links: map[digest]link{}, sessions: map[digest]*session{},
+		prefix:   rand.Text()[:8] + ".",
+		timeout:  timeout,
+		now:      func() time.Time { return time.Now().Round(0) }, // the wall clock; see checkEvery
+		idle:     idle,
+		links:    map[digest]link{},
+		sessions: map[digest]*session{},
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.until = l.now().Add(timeout)
 	l.timer = time.AfterFunc(checkEvery, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.expireLocked(); !l.closed {
+		l.expireLocked()
+		if !l.closed {
 			l.timer.Reset(checkEvery)
 		}
 	})
@@ -86,12 +92,14 @@ func (l *loginTable) expireLocked() {
 		l.closed = true
 		close(l.idle)
 	}
+
 	for key, k := range l.links {
 		if l.closed || !now.Before(k.until) {
 			delete(l.links, key)
 			close(k.used)
 		}
 	}
+
 	for _, s := range l.sessions {
 		switch {
 		case s.person != nil && !now.Before(s.person.until):
@@ -106,11 +114,15 @@ func (l *loginTable) expireLocked() {
 func (l *loginTable) issue() (token string, used <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	token, k := rand.Text(), link{l.now().Add(LinkLifetime), make(chan struct{})}
-	l.links[sha256.Sum256([]byte(token))] = k
+
+	token = rand.Text()
+	issued := link{until: l.now().Add(LinkLifetime), used: make(chan struct{})}
+	l.links[sha256.Sum256([]byte(token))] = issued
+
+	// Expire before extending the deadline, so that a new link cannot revive an idle console.
 	l.expireLocked()
 	l.until = l.now().Add(l.timeout)
-	return token, k.used
+	return token, issued.used
 }
 
 // redeem exchanges a login token for a session token, once.
@@ -118,6 +130,7 @@ func (l *loginTable) redeem(token string) (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expireLocked()
+
 	key := sha256.Sum256([]byte(token))
 	k, ok := l.links[key]
 	if !ok {
@@ -125,6 +138,7 @@ func (l *loginTable) redeem(token string) (string, bool) {
 	}
 	delete(l.links, key)
 	close(k.used)
+
 	token, s := l.startLocked()
 	l.until = s.until
 	return token, true
@@ -180,18 +194,23 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 // withSession admits only requests with a session token, and ends them with the session.
 func (s *Server) withSession(next func(http.ResponseWriter, *http.Request, *session)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		in := s.logins.find(tokenOf(r))
+		token := tokenOf(r)
+		in := s.logins.find(token)
 		if in == nil {
-			writeError(w, http.StatusUnauthorized, s.logins.whyEnded(sha256.Sum256([]byte(tokenOf(r)))))
+			writeError(w, http.StatusUnauthorized, s.logins.whyEnded(sha256.Sum256([]byte(token))))
 			return
 		}
 		if in.person != nil && !inbound.Admit(w, r, string(in.person.name)) {
-			writeError(w, http.StatusTooManyRequests, fleet.Errorf(fleet.Throttled, "you or the console have too many connections").WithHint("close some tabs or terminals"))
+			err := fleet.Errorf(fleet.Throttled, "you or the console have too many connections").
+				WithHint("close some tabs or terminals")
+			writeError(w, http.StatusTooManyRequests, err)
 			return
 		}
+
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
-		defer context.AfterFunc(in.ctx, cancel)()
+		stop := context.AfterFunc(in.ctx, cancel)
+		defer stop()
 		next(w, r.WithContext(ctx), in)
 	}
 }
@@ -200,8 +219,10 @@ func (s *Server) withSession(next func(http.ResponseWriter, *http.Request, *sess
 // load balancer, it thereby reaches the console that has its session.
 func (l *loginTable) onlyOwn(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch token := tokenOf(r); {
-		case !strings.Contains(token, ".") || strings.HasPrefix(token, l.prefix):
+		token := tokenOf(r)
+		ofOtherConsole := strings.Contains(token, ".") && !strings.HasPrefix(token, l.prefix)
+		switch {
+		case !ofOtherConsole:
 			next.ServeHTTP(w, r)
 		case r.Header.Get("Upgrade") == "":
 			_, _ = readBody(w, r, maxRequest) // closing with unread input would reset the connection

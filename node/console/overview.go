@@ -75,15 +75,23 @@ func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string 
 	if err != nil {
 		return overviewHosts{}, err
 	}
+
 	h := overviewHosts{States: map[string][]int{}, ReadsAll: access.ReadsAll()}
-	names, keys := map[string][]string{}, map[string]bool{}
+	names := map[string][]string{} // by state
+	keys := map[string]bool{}
 	for i, n := range all {
-		name, state := cmp.Or(n.Name, string(n.InstanceId)), cmp.Or(n.PingStatus, fleet.PingUnknown)
+		name := cmp.Or(n.Name, string(n.InstanceId))
+		h.IDs = append(h.IDs, n.InstanceId)
+		h.Names = append(h.Names, name)
+
+		state := cmp.Or(n.PingStatus, fleet.PingUnknown)
 		if state == fleet.PingOnline && len(n.Warnings) > 0 {
-			state, h.Warnings = "Warning", append(h.Warnings, n.Warnings...)
+			state = "Warning"
+			h.Warnings = append(h.Warnings, n.Warnings...)
 		}
-		h.IDs, h.Names = append(h.IDs, n.InstanceId), append(h.Names, name)
-		h.States[state], names[state] = append(h.States[state], i), append(names[state], name)
+		h.States[state] = append(h.States[state], i)
+		names[state] = append(names[state], name)
+
 		for key := range n.Labels {
 			keys[key] = true
 		}
@@ -93,9 +101,11 @@ func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string 
 			h.Values = append(h.Values, "")
 		}
 	}
+
 	slices.Sort(h.Warnings)
-	h.Warnings, h.Labels, h.Sets = slices.Compact(h.Warnings), slices.Sorted(maps.Keys(keys)), overviewSetsOf(names)
-	h.Warnings, h.Labels = first(h.Warnings, overviewMaxLabels), first(h.Labels, overviewMaxLabels)
+	h.Warnings = first(slices.Compact(h.Warnings), overviewMaxLabels)
+	h.Labels = first(slices.Sorted(maps.Keys(keys)), overviewMaxLabels)
+	h.Sets = overviewSetsOf(names)
 	return h, nil
 }
 
@@ -137,14 +147,18 @@ func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatc
 	if err != nil {
 		return p, err
 	}
+
 	p.overviewVerdicts = overviewNewVerdicts()
 	names := map[string][]string{}
 	for _, d := range digests {
+		p.Tally.add(d.Verdict)
+
 		state := d.Verdict
-		if p.Tally.add(d.Verdict); d.Critical {
+		if d.Critical {
 			state = "Critical"
 		}
-		p.States[state], names[state] = append(p.States[state], d.ID), append(names[state], d.Name)
+		p.States[state] = append(p.States[state], d.ID)
+		names[state] = append(names[state], d.Name)
 		if d.Reboot {
 			names["Reboot"] = append(names["Reboot"], d.Name)
 		}
@@ -163,6 +177,7 @@ func overviewReadCompliance(ctx context.Context, c *caller, _ none) (overviewCom
 	if err != nil {
 		return overviewCompliance{}, err
 	}
+
 	r := overviewCompliance{overviewNewVerdicts(), operator.Map(list, complianceRuleOf)}
 	for id, verdict := range compliance.ByHost(list) {
 		r.Tally.add(verdict)
@@ -204,6 +219,7 @@ func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overvie
 	a.Unhealthy = operator.Map(all, func(v fleet.AssociationView) overviewAssociation {
 		return overviewAssociation{v.Name, v.Problem, v.Paused, v.Hosts}
 	})
+
 	a.FailedOn, err = associations.FailedHosts(ctx, c.api, all)
 	slices.Sort(a.FailedOn)
 	a.FailedOn = slices.Compact(a.FailedOn)
@@ -242,7 +258,8 @@ type overviewCommands struct {
 
 func overviewReadCommands(ctx context.Context, c *caller, _ none) (overviewCommands, error) {
 	failed, more, err := run.FailedSince(ctx, c.api, time.Now().Add(-24*time.Hour))
-	return overviewCommands{operator.Map(failed, func(cmd ssm.Command) overviewCommand {
-		return overviewCommand{cmd.CommandId, cmp.Or(cmd.Comment, cmd.DocumentName), cmd.RequestedDateTime}
-	}), more}, err
+	rows := operator.Map(failed, func(cmd ssm.Command) overviewCommand {
+		return overviewCommand{ID: cmd.CommandId, Title: cmp.Or(cmd.Comment, cmd.DocumentName), Sent: cmd.RequestedDateTime}
+	})
+	return overviewCommands{Failed: rows, More: more}, err
 }

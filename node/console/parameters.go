@@ -19,8 +19,11 @@ import (
 )
 
 var parameterRoutes = []Route{
-	read("parameters.list", listParameters), read("parameters.describe", describeParameter),
-	action("parameters.reveal", revealParameter), action("parameters.put", putParameter), action("parameters.delete", deleteParameter),
+	read("parameters.list", listParameters),
+	read("parameters.describe", describeParameter),
+	action("parameters.reveal", revealParameter),
+	action("parameters.put", putParameter),
+	action("parameters.delete", deleteParameter),
 }
 
 const (
@@ -43,10 +46,17 @@ type parameterVersion struct {
 
 func parameterOf(v fleet.DefinitionView) parameterVersion {
 	p := parameterVersion{
-		Name: v.Name, Version: v.Version, Newest: v.Newest, Labels: v.Labels, Operator: v.Operator, Modified: v.Modified,
+		Name:        v.Name,
+		Version:     v.Version,
+		Newest:      v.Newest,
+		Labels:      v.Labels,
+		Operator:    v.Operator,
+		Modified:    v.Modified,
 		Type:        cmp.Or(v.Attributes[definition.ParameterType], definition.TypeString),
-		Description: v.Attributes[definition.ParameterDescription], Pattern: v.Attributes[definition.ParameterPattern],
-		Removed: v.Removed, Secret: definitions.IsSecret(v.Attributes),
+		Description: v.Attributes[definition.ParameterDescription],
+		Pattern:     v.Attributes[definition.ParameterPattern],
+		Removed:     v.Removed,
+		Secret:      definitions.IsSecret(v.Attributes),
 	}
 	if !p.Secret {
 		p.Value = v.Content
@@ -58,8 +68,10 @@ func parameterOf(v fleet.DefinitionView) parameterVersion {
 // first line.
 func briefParameterOf(v fleet.DefinitionView) parameterVersion {
 	p := parameterOf(v)
-	line, _, _ := strings.Cut(strings.TrimSpace(p.Value), "\n")
-	if line = fmt.Sprintf("%.*s", parameterExcerpt, strings.TrimSpace(line)); line != strings.TrimSpace(p.Value) {
+	whole := strings.TrimSpace(p.Value)
+	line, _, _ := strings.Cut(whole, "\n")
+	line = fmt.Sprintf("%.*s", parameterExcerpt, strings.TrimSpace(line))
+	if line != whole {
 		line += "…"
 	}
 	p.Value = line
@@ -90,7 +102,9 @@ func listParameters(ctx context.Context, c *caller, req parameterSearch) (parame
 		return parameterPage{}, err
 	}
 	found := params.Search(all, req.Text)
-	counts, parent := map[string]int{}, cmp.Or(req.Path, "/")
+
+	parent := cmp.Or(req.Path, "/")
+	counts := map[string]int{} // matches by child path
 	for _, v := range found {
 		rest, below := strings.CutPrefix(v.Name, parent)
 		if level, _, deeper := strings.Cut(rest, "/"); below && deeper {
@@ -101,6 +115,7 @@ func listParameters(ctx context.Context, c *caller, req parameterSearch) (parame
 	for _, path := range first(slices.Sorted(maps.Keys(counts)), maxParameterPaths) {
 		p.Paths = append(p.Paths, parameterPath{path, counts[path]})
 	}
+
 	found, p.Paging = pageOf(found, req.Page, pageSize)
 	shown, err := params.WithValues(ctx, c.api, found)
 	p.Parameters = operator.Map(shown, briefParameterOf)
@@ -122,6 +137,7 @@ func describeParameter(ctx context.Context, c *caller, req definitionName) (para
 	if err != nil {
 		return parameterDetail{}, err
 	}
+
 	slices.Reverse(all)
 	return parameterDetail{Selected: parameterOf(*v), Newest: parameterOf(all[0]), Versions: operator.Map(all, briefParameterOf)}, nil
 }
@@ -157,12 +173,17 @@ func (req parameterChange) store(ctx context.Context, api *client.Client) (done 
 		done, err = params.PutSecretAttributes(ctx, api, req.Name, req.Version, req.Description, req.Pattern)
 		return done, true, err
 	}
+
 	items := []client.Change{definitions.NewVersion(req.Name, []byte(*req.Value), nil)}
-	if err := params.Prepare(items, map[string]string{
-		definition.ParameterType: req.Type, definition.ParameterDescription: req.Description, definition.ParameterPattern: req.Pattern,
-	}); err != nil {
+	attributes := map[string]string{
+		definition.ParameterType:        req.Type,
+		definition.ParameterDescription: req.Description,
+		definition.ParameterPattern:     req.Pattern,
+	}
+	if err := params.Prepare(items, attributes); err != nil {
 		return nil, false, err
 	}
+
 	done, err = params.Put(ctx, api, items, params.PutOptions{IfVersion: &req.Version})
 	return done, definitions.IsSecret(items[0].Attributes), err
 }
@@ -170,11 +191,13 @@ func (req parameterChange) store(ctx context.Context, api *client.Client) (done 
 func putParameter(ctx context.Context, c *caller, req parameterChange) (parameterChanged, error) {
 	done, secret, err := req.store(ctx, c.api)
 	if req.Version == 0 && fleet.KindOf(err) == fleet.Conflict {
-		return parameterChanged{}, fleet.Errorf(fleet.Conflict, "parameter %s already exists", req.Name).WithHint("choose another name, or open that parameter and edit it")
+		return parameterChanged{}, fleet.Errorf(fleet.Conflict, "parameter %s already exists", req.Name).
+			WithHint("choose another name, or open that parameter and edit it")
 	}
 	if err != nil {
 		return parameterChanged{}, err
 	}
+
 	warnings := definitions.PinWarnings(ctx, c.api, definition.Parameter, done)
 	if secret {
 		warnings = append(warnings, params.PlaintextWarnings(ctx, c.api, req.Name)...)

@@ -32,7 +32,8 @@ func writeRefusal(w http.ResponseWriter, err error) {
 
 func (s *Server) passwordOfCLI(ctx context.Context, source netip.Addr, req logins.PasswordRequest) (*fleet.PlanLoginResult, error) {
 	if req.Fleet != s.shared.Fleet.ID() {
-		return nil, operator.Usagef("the console at %s belongs to another fleet", s.shared.URL).WithHint("an administrator must correct the provider's console URL")
+		return nil, operator.Usagef("the console at %s belongs to another fleet", s.shared.URL).
+			WithHint("an administrator must correct the provider's console URL")
 	}
 	if len(req.PublicKey) != len(fleet.PublicKey{}) || req.Seconds < 0 {
 		return nil, operator.Usagef("invalid public key or lifetime")
@@ -40,16 +41,26 @@ func (s *Server) passwordOfCLI(ctx context.Context, source netip.Addr, req login
 	return s.logInWithPassword(ctx, source, &req)
 }
 
-func (s *Server) passwordOfPage(ctx context.Context, source netip.Addr, req struct{ Provider, User, Password string }) (in sessionToken, _ error) {
+func (s *Server) passwordOfPage(
+	ctx context.Context, source netip.Addr, req struct{ Provider, User, Password string },
+) (in sessionToken, _ error) {
 	key, err := identity.GenerateKey()
 	if err != nil {
 		return in, err
 	}
+
 	public := key.Public()
-	lease, err := s.logInWithPassword(ctx, source, &logins.PasswordRequest{Provider: req.Provider, User: req.User, Password: req.Password, PublicKey: public[:]})
-	if err == nil {
-		in.Token, err = s.startSession(ctx, lease, key)
+	lease, err := s.logInWithPassword(ctx, source, &logins.PasswordRequest{
+		Provider:  req.Provider,
+		User:      req.User,
+		Password:  req.Password,
+		PublicKey: public[:],
+	})
+	if err != nil {
+		return in, err
 	}
+
+	in.Token, err = s.startSession(ctx, lease, key)
 	return in, err
 }
 
@@ -57,18 +68,22 @@ func (s *Server) passwordOfPage(ctx context.Context, source netip.Addr, req stru
 // credential.
 func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *logins.PasswordRequest) (*fleet.PlanLoginResult, error) {
 	if s.shared.Credential == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "this console cannot check passwords").WithHint("an administrator must start it with --credential FILE")
+		return nil, fleet.Errorf(fleet.Unavailable, "this console cannot check passwords").
+			WithHint("an administrator must start it with --credential FILE")
 	}
 	offer, err := s.findOffer(ctx, req.Provider, false)
 	if err != nil {
 		return nil, err
 	}
 	req.Provider = offer.Name
+
 	// The client is not authenticated yet, so log the details of an error and return a generic one.
 	unavailable := func(err error) error {
 		s.shared.logf("cannot check a password: source %s, provider %s: %s %s", source, offer.Name, err, fleet.HintOf(err))
-		return fleet.Errorf(fleet.Unavailable, "the console cannot check passwords at the moment").WithHint("try again later; the console's log has the reason")
+		return fleet.Errorf(fleet.Unavailable, "the console cannot check passwords at the moment").
+			WithHint("try again later; the console's log has the reason")
 	}
+
 	select {
 	case s.shared.checking <- none{}:
 		defer func() { <-s.shared.checking }()
@@ -78,11 +93,15 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 	if err := s.shared.CheckHost(ctx); err != nil {
 		return nil, unavailable(err)
 	}
+
+	// The attempt is counted in advance, so that concurrent guesses cannot exceed the limit. It is
+	// refunded if the password is correct or was never tried.
 	refund, err := s.shared.passwords.Begin(source, offer.Name, req.User, time.Now())
 	if err != nil {
 		s.shared.throttled.Print(s.shared.Log, fmt.Sprintf("login throttled: source %s, provider %s", source, offer.Name))
 		return nil, err
 	}
+
 	api, err := s.shared.Fleet.Open(ctx, *s.shared.Credential, false)
 	if err != nil {
 		refund()
@@ -94,6 +113,7 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 		refund()
 		return nil, unavailable(err)
 	}
+
 	who, err := d.Authenticate(ctx, req.User, req.Password)
 	if err == nil || directory.Untried(err) {
 		refund()
@@ -105,6 +125,7 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 	case err != nil:
 		return nil, unavailable(err)
 	}
+
 	lease, err := logins.Issue(ctx, api, d, who, req)
 	if err != nil {
 		s.shared.logf("login failed: source %s, provider %s, user %q: %s", source, offer.Name, who.User, err)

@@ -41,12 +41,19 @@ func listPatchCommands(ctx context.Context, c *caller, _ none) (patchCommandList
 	if err != nil {
 		return patchCommandList{}, err
 	}
-	return patchCommandList{operator.Map(list.Commands, func(c ssm.Command) patchCommand {
-		return patchCommand{
-			ID: c.CommandId, Operation: strings.Join(c.Parameters["Operation"], ""), Status: cmp.Or(c.StatusDetails, c.Status), Comment: c.Comment,
-			Sent: fleet.Instant(c.RequestedDateTime), Hosts: c.TargetCount, Failed: c.ErrorCount,
-		}
-	}), maxPatchCommands}, nil
+	return patchCommandList{Commands: operator.Map(list.Commands, patchCommandOf), Limit: maxPatchCommands}, nil
+}
+
+func patchCommandOf(cmd ssm.Command) patchCommand {
+	return patchCommand{
+		ID:        cmd.CommandId,
+		Operation: strings.Join(cmd.Parameters["Operation"], ""),
+		Status:    cmp.Or(cmd.StatusDetails, cmd.Status),
+		Comment:   cmd.Comment,
+		Sent:      fleet.Instant(cmd.RequestedDateTime),
+		Hosts:     cmd.TargetCount,
+		Failed:    cmd.ErrorCount,
+	}
 }
 
 type patchChangesRequest struct {
@@ -77,7 +84,8 @@ type patchRolloutList struct {
 func listPatchRollouts(ctx context.Context, c *caller, _ none) (patchRolloutList, error) {
 	runs, err := windows.Runs.History(ctx, c.api, "", maxPatchRuns)
 	cut := len(runs) == maxPatchRuns
-	return patchRolloutList{slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return !patching.IsDetached(r) }), maxPatchRuns, cut}, err
+	rollouts := slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return !patching.IsDetached(r) })
+	return patchRolloutList{Rollouts: rollouts, Limit: maxPatchRuns, Cut: cut}, err
 }
 
 type patchRolloutRequest struct {
@@ -113,6 +121,7 @@ func showPatchRollout(ctx context.Context, c *caller, req patchRolloutRequest) (
 	if err != nil {
 		return patchRollout{}, err
 	}
+
 	result := patchRollout{Run: *r, Final: r.Status.Final()}
 	var hosts []patchRolloutHost
 	var running, waiting []string
@@ -125,9 +134,17 @@ func showPatchRollout(ctx context.Context, c *caller, req patchRolloutRequest) (
 			result.Notes = append(result.Notes, "some hosts are not listed: "+err.Error())
 			continue
 		}
+
 		for _, i := range d.CommandInvocations {
 			name := cmp.Or(i.InstanceName, i.InstanceId)
-			hosts = append(hosts, patchRolloutHost{i.InstanceId, name, cmp.Or(i.StatusDetails, i.Status), i.TraceOutput, i.CommandId, step.Canaries})
+			hosts = append(hosts, patchRolloutHost{
+				ID:      i.InstanceId,
+				Name:    name,
+				Status:  cmp.Or(i.StatusDetails, i.Status),
+				Reason:  i.TraceOutput,
+				Command: i.CommandId,
+				Canary:  step.Canaries,
+			})
 			switch i.Status {
 			case "InProgress":
 				running = append(running, name)
@@ -136,19 +153,28 @@ func showPatchRollout(ctx context.Context, c *caller, req patchRolloutRequest) (
 			}
 		}
 	}
+
+	// Any other status needs attention. It has the index -1, and so comes first.
 	last := []string{"InProgress", "Delayed", "Pending", "Terminated", "Success"}
 	slices.SortFunc(hosts, func(a, b patchRolloutHost) int {
-		return cmp.Or(slices.Index(last, a.Status)-slices.Index(last, b.Status), nodeset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+		return cmp.Or(
+			slices.Index(last, a.Status)-slices.Index(last, b.Status),
+			nodeset.Compare(a.Name, b.Name),
+			strings.Compare(a.ID, b.ID),
+		)
 	})
+
 	result.Hosts, result.Paging = pageOf(hosts, req.Page, pageSize)
-	result.Running, result.Waiting = foldPatchHosts(running), foldPatchHosts(waiting)
+	result.Running = foldPatchHosts(running)
+	result.Waiting = foldPatchHosts(waiting)
 	return result, nil
 }
 
 func stopPatchRollout(ctx context.Context, c *caller, req patchRolloutRequest) (none, error) {
 	r, err := c.findPatchRollout(ctx, req.ID)
-	if err == nil {
-		_, err = windows.Stop(ctx, c.api, r.ExecutionId)
+	if err != nil {
+		return none{}, err
 	}
+	_, err = windows.Stop(ctx, c.api, r.ExecutionId)
 	return none{}, err
 }

@@ -16,10 +16,17 @@ import (
 )
 
 var patchRoutes = []Route{
-	read("patch.hosts", listPatchHosts), read("patch.missing", listMissingPatches), read("patch.host", showPatchHost),
-	read("patch.commands", listPatchCommands), read("patch.changes", listPatchChanges), read("patch.rollouts", listPatchRollouts),
-	stream("patch.scan", scanPatches), stream("patch.plan", planPatches), action("patch.install", installPatches),
-	read("patch.rollout", showPatchRollout), action("patch.stop", stopPatchRollout),
+	read("patch.hosts", listPatchHosts),
+	read("patch.missing", listMissingPatches),
+	read("patch.host", showPatchHost),
+	read("patch.commands", listPatchCommands),
+	read("patch.changes", listPatchChanges),
+	read("patch.rollouts", listPatchRollouts),
+	stream("patch.scan", scanPatches),
+	stream("patch.plan", planPatches),
+	action("patch.install", installPatches),
+	read("patch.rollout", showPatchRollout),
+	action("patch.stop", stopPatchRollout),
 }
 
 func foldPatchHosts(names []string) hostSet { return hostSetOf(names, maxSetInURL) }
@@ -33,10 +40,16 @@ type patchSearch struct {
 
 func (s patchSearch) load(ctx context.Context, c *caller, nodes []fleet.NodeView, brief bool) (*patching.Set, error) {
 	p := patching.NewSet(nodes, time.Now())
-	if p.Brief = brief; len(nodes) == 0 {
+	p.Brief = brief
+	if len(nodes) == 0 {
 		return p, nil
 	}
-	return p, p.Load(ctx, c.api, patching.MaxAge{Duration: time.Duration(s.MaxAgeDays) * 24 * time.Hour, Text: fmt.Sprintf("%dd", s.MaxAgeDays)})
+
+	maxAge := patching.MaxAge{
+		Duration: time.Duration(s.MaxAgeDays) * 24 * time.Hour,
+		Text:     fmt.Sprintf("%dd", s.MaxAgeDays),
+	}
+	return p, p.Load(ctx, c.api, maxAge)
 }
 
 type patchHost struct {
@@ -59,8 +72,13 @@ func newPatchHost(h *patching.Host) patchHost {
 	row := patchHost{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict(), Remarks: h.Remarks()}
 	if r := h.Report; r != nil && r.Product != "" {
 		row.Evidence = &patchEvidence{
-			System: r.Product, Baseline: r.Baseline, Scanned: r.Ended.Unix(), Counts: map[string]int{},
-			Critical: patching.CountCritical(r), Reboot: len(r.Reboot) > 0, Restart: len(r.Restart) > 0,
+			System:   r.Product,
+			Baseline: r.Baseline,
+			Scanned:  r.Ended.Unix(),
+			Counts:   map[string]int{},
+			Critical: patching.CountCritical(r),
+			Reboot:   len(r.Reboot) > 0,
+			Restart:  len(r.Restart) > 0,
 		}
 		for state, n := range r.Counts {
 			row.Evidence.Counts[string(state)] = n
@@ -87,10 +105,14 @@ func listPatchHosts(ctx context.Context, c *caller, req patchSearch) (page patch
 	if err != nil {
 		return page, err
 	}
-	p, err := req.load(ctx, c, found, len(found) > pageSize)
+
+	// Verdicts are needed for all matches, but patches only for the hosts on one page.
+	brief := len(found) > pageSize
+	p, err := req.load(ctx, c, found, brief)
 	if err != nil {
 		return page, err
 	}
+
 	page = patchHostPage{Readable: len(all), Verdicts: map[string]int{}, Notes: notes}
 	found = slices.DeleteFunc(found, func(n fleet.NodeView) bool {
 		verdict := p.Hosts[n.InstanceId].Verdict()
@@ -98,8 +120,11 @@ func listPatchHosts(ctx context.Context, c *caller, req patchSearch) (page patch
 		return req.Verdict != "" && verdict != req.Verdict
 	})
 	page.Matches = foldPatchHosts(targets.Names(found))
-	if found, page.Paging = pageOf(found, req.Page, pageSize); p.Brief { // only this page's patches are needed
-		if p, err = req.load(ctx, c, found, false); err != nil {
+
+	found, page.Paging = pageOf(found, req.Page, pageSize)
+	if p.Brief {
+		p, err = req.load(ctx, c, found, false)
+		if err != nil {
 			return page, err
 		}
 	}
@@ -119,9 +144,18 @@ type patchRow struct {
 
 func newPatchRow(m *patching.Missing) patchRow {
 	return patchRow{
-		Name: m.Name, Installed: m.Version, Offered: m.Offered, Replacement: m.Replacement, State: string(m.State),
-		Classification: m.Classification, Severity: m.Severity, Reason: m.Reason, Critical: m.Critical(),
-		Since: max(0, m.Since.Unix()), IDs: m.IDs, Hosts: foldPatchHosts(m.Hosts),
+		Name:           m.Name,
+		Installed:      m.Version,
+		Offered:        m.Offered,
+		Replacement:    m.Replacement,
+		State:          string(m.State),
+		Classification: m.Classification,
+		Severity:       m.Severity,
+		Reason:         m.Reason,
+		Critical:       m.Critical(),
+		Since:          max(0, m.Since.Unix()),
+		IDs:            m.IDs,
+		Hosts:          foldPatchHosts(m.Hosts),
 	}
 }
 
@@ -140,12 +174,14 @@ func listMissingPatches(ctx context.Context, c *caller, req patchSearch) (patchR
 	if err != nil {
 		return patchRowPage{}, err
 	}
+
 	words := strings.Fields(strings.ToLower(req.Text))
-	found, paging := pageOf(slices.DeleteFunc(p.Outstanding(), func(m *patching.Missing) bool {
+	found := slices.DeleteFunc(p.Outstanding(), func(m *patching.Missing) bool {
 		text := strings.ToLower(m.Name + " " + strings.Join(m.IDs, " "))
 		return slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
-	}), req.Page, pageSize)
-	return patchRowPage{operator.Map(found, newPatchRow), paging, p.Sums()}, nil
+	})
+	shown, page := pageOf(found, req.Page, pageSize)
+	return patchRowPage{Patches: operator.Map(shown, newPatchRow), Paging: page, Sums: p.Sums()}, nil
 }
 
 type patchHostRequest struct{ Host string }

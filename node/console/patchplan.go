@@ -30,10 +30,17 @@ type patchOptions struct {
 }
 
 func (o patchOptions) parse() (patching.Options, error) {
-	parsed := patching.Options{Only: o.Only, Baseline: o.Baseline, AllowRemove: o.AllowRemove, Reboot: patching.RebootOptions[cmp.Or(o.Reboot, "if-needed")]}
+	parsed := patching.Options{
+		Only:        o.Only,
+		Baseline:    o.Baseline,
+		AllowRemove: o.AllowRemove,
+		Reboot:      patching.RebootOptions[cmp.Or(o.Reboot, "if-needed")],
+	}
+
 	switch {
 	case o.Only != "" && strings.Trim(o.Only, ", \t\r\n") == "":
-		return parsed, operator.Usagef("--only requires at least one patch").WithHint("leave it empty to install everything that the baseline approves")
+		return parsed, operator.Usagef("--only requires at least one patch").
+			WithHint("leave it empty to install everything that the baseline approves")
 	case parsed.Reboot == "":
 		return parsed, operator.Usagef("invalid --reboot %q: expected if-needed or never", o.Reboot)
 	}
@@ -84,23 +91,34 @@ type patchStep struct {
 
 // patchScan scans the selected hosts and sends progress events. The caller sends the result in
 // the final event.
-func (c *caller) patchScan(ctx context.Context, s selection, o patching.Options, event *patchEvent, send func(patchEvent) error) (*patching.Set, error) {
+func (c *caller) patchScan(
+	ctx context.Context, s selection, o patching.Options, event *patchEvent, send func(patchEvent) error,
+) (*patching.Set, error) {
 	hosts, err := c.resolve(ctx, s, policy.Request{})
 	if err != nil {
 		return nil, err
 	}
+
 	p := patching.NewSet(hosts.Nodes, time.Now())
-	p.Selection, p.Notes = hosts, slices.Clone(hosts.Notes)
+	p.Selection = hosts
+	p.Notes = slices.Clone(hosts.Notes)
 	p.Scanned = func(h *patching.Host) {
-		if event.Done++; h.Status != "Success" {
+		event.Done++
+		if h.Status != "Success" {
 			event.Failed++
 		}
 		_ = send(*event) // a closed page also ends ctx
 	}
+
+	reportTotal := func(hosts int) {
+		event.Hosts = hosts
+		_ = send(*event)
+	}
 	preview := o.Only != "" || o.Baseline != "" || o.AllowRemove != ""
-	if err := p.Scan(ctx, c.api, o, preview, func(hosts int) { event.Hosts = hosts; _ = send(*event) }); err != nil {
+	if err := p.Scan(ctx, c.api, o, preview, reportTotal); err != nil {
 		return nil, err
 	}
+
 	r := &patchResult{Sums: p.Sums(), Notes: p.Notes}
 	r.Remarks = limitPatchRows(r, "remarks", patchRemarks(p, (*patching.Host).Remarks))
 	event.Result = r
@@ -138,6 +156,7 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 			return err
 		}
 	}
+
 	var event patchEvent
 	p, err := c.patchScan(ctx, req.Selection, options, &event, send)
 	if err != nil {
@@ -147,14 +166,18 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 	if err != nil {
 		return err
 	}
+
 	r := event.Result
 	for _, pattern := range p.Unmatched() {
 		r.Notes = append(r.Notes, "--only "+pattern+" matches nothing: no installed package, update or advisory has that name")
 	}
+
 	r.Plan = &patchPlan{Approval: approval}
+	// setOrder comes first, so that the steps omit the hosts that it leaves out.
 	r.Plan.setOrder(p, order)
 	r.Plan.setSteps(p, req.Options.Reboot != "never")
-	r.Plan.Steps, r.Plan.LeftOut = limitPatchRows(r, "changes", r.Plan.Steps), limitPatchRows(r, "reasons to leave hosts out", r.Plan.LeftOut)
+	r.Plan.Steps = limitPatchRows(r, "changes", r.Plan.Steps)
+	r.Plan.LeftOut = limitPatchRows(r, "reasons to leave hosts out", r.Plan.LeftOut)
 	r.Plan.Patches = len(p.Wanted())
 	return send(event)
 }
@@ -166,7 +189,8 @@ func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
 	var all []string
 	for _, phase := range order.Phases {
 		names := rollout.Names(phase.Hosts)
-		if all = append(all, names...); phase.Name == rollout.Canaries {
+		all = append(all, names...)
+		if phase.Name == rollout.Canaries {
 			plan.Canaries = nodeset.Fold(names)
 		}
 		plan.Phases = append(plan.Phases, patchPhase{phase.Name, foldPatchHosts(names), phase.AtOnce, phase.MaxErrors})
@@ -175,6 +199,7 @@ func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
 		}
 	}
 	plan.Hosts = nodeset.Fold(all)
+
 	maps.DeleteFunc(p.Hosts, func(id fleet.NodeID, _ *patching.Host) bool { return out.Hosts[id] != nil })
 	plan.LeftOut = patchRemarks(out, func(h *patching.Host) []string {
 		if h.Reviewable() || h.Status == "" {
@@ -196,11 +221,17 @@ func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
 	for step, names := range by {
 		plan.Steps = append(plan.Steps, patchStep{step, foldPatchHosts(names)})
 	}
+
 	// List the most disruptive changes first, so that truncation does not hide them.
 	order := []string{patching.Reboot, patch.Remove, patch.Downgrade, patching.Repair, patching.Skip, patch.Add, patch.Upgrade}
 	slices.SortFunc(plan.Steps, func(a, b patchStep) int {
-		return cmp.Or(slices.Index(order, a.Action)-slices.Index(order, b.Action),
-			slices.Compare([]string{a.Name, a.From, a.To, a.Reason}, []string{b.Name, b.From, b.To, b.Reason}))
+		return cmp.Or(
+			slices.Index(order, a.Action)-slices.Index(order, b.Action),
+			strings.Compare(a.Name, b.Name),
+			strings.Compare(a.From, b.From),
+			strings.Compare(a.To, b.To),
+			strings.Compare(a.Reason, b.Reason),
+		)
 	})
 	plan.Reboots = foldPatchHosts(reboots)
 }
@@ -218,12 +249,15 @@ func groupPatchHosts[T comparable](p *patching.Set, values func(*patching.Host) 
 
 func patchRemarks(p *patching.Set, texts func(*patching.Host) []string) []patchRemark {
 	by := groupPatchHosts(p, texts)
-	return operator.Map(slices.Sorted(maps.Keys(by)), func(text string) patchRemark { return patchRemark{text, foldPatchHosts(by[text])} })
+	return operator.Map(slices.Sorted(maps.Keys(by)), func(text string) patchRemark {
+		return patchRemark{Text: text, Hosts: foldPatchHosts(by[text])}
+	})
 }
 
 func limitPatchRows[T any](r *patchResult, what string, rows []T) []T {
 	if len(rows) > maxPatchRows {
-		r.Notes = append(r.Notes, fmt.Sprintf("only the first %d of %d %s are shown; select fewer hosts to see all", maxPatchRows, len(rows), what))
+		note := fmt.Sprintf("only the first %d of %d %s are shown; select fewer hosts to see all", maxPatchRows, len(rows), what)
+		r.Notes = append(r.Notes, note)
 	}
 	return first(rows, maxPatchRows)
 }

@@ -12,7 +12,9 @@ import (
 )
 
 var patchReportRoutes = []Route{
-	read("patch.runs", listPatchRuns), read("patch.report", showPatchReport), read("patch.reportFile", exportPatchReport),
+	read("patch.runs", listPatchRuns),
+	read("patch.report", showPatchReport),
+	read("patch.reportFile", exportPatchReport),
 }
 
 const (
@@ -72,6 +74,7 @@ func showPatchReport(ctx context.Context, c *caller, req patchRolloutRequest) (p
 	if err != nil {
 		return p, err
 	}
+
 	r := &report.Runs[0]
 	hosts, page := pageOf(r.Hosts, req.Page, pageSize)
 	p = patchReport{Run: r.PatchRun, Summary: r.Summary, Problem: r.Problem(), Paging: page, Notes: report.Notes}
@@ -90,6 +93,7 @@ func exportPatchReport(ctx context.Context, c *caller, req struct{ ID, Format st
 	if req.Format == "html" {
 		return report.HTML(), nil
 	}
+
 	var b strings.Builder
 	err = operator.WriteCSV(&b, report.Records())
 	return b.String(), err

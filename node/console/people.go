@@ -18,11 +18,17 @@ import (
 
 var peopleRoutes = slices.Concat(
 	[]Route{
-		read("people.operators", listOperators), read("people.leases", listLeases), read("people.roles", listRoles),
-		read("people.providers", listIdentityProviders), read("people.reach", listHostAccess), action("people.add", addOperator),
-		action("people.remove", removeOperator), action("people.remove.preview", previewRemoval),
+		read("people.operators", listOperators),
+		read("people.leases", listLeases),
+		read("people.roles", listRoles),
+		read("people.providers", listIdentityProviders),
+		read("people.reach", listHostAccess),
+		action("people.add", addOperator),
+		action("people.remove", removeOperator),
+		action("people.remove.preview", previewRemoval),
 	},
-	previewed("people.setRoles", setOperatorRoles), previewed("people.revoke", revokeLease),
+	previewed("people.setRoles", setOperatorRoles),
+	previewed("people.revoke", revokeLease),
 )
 
 // readsPeople predicts the denial, so that an open page adds nothing to the audit trail.
@@ -38,7 +44,12 @@ type textSearch struct {
 // matches reports whether every word of the search is in one of the texts, in any case.
 func (s textSearch) matches(texts ...string) bool {
 	all := strings.ToLower(strings.Join(texts, " "))
-	return !slices.ContainsFunc(strings.Fields(strings.ToLower(s.Text)), func(word string) bool { return !strings.Contains(all, word) })
+	for word := range strings.FieldsSeq(strings.ToLower(s.Text)) {
+		if !strings.Contains(all, word) {
+			return false
+		}
+	}
+	return true
 }
 
 type operatorPage struct {
@@ -51,9 +62,11 @@ func listOperators(ctx context.Context, c *caller, req textSearch) (p operatorPa
 	if err != nil {
 		return p, err
 	}
-	p.Operators, p.Paging = pageOf(slices.DeleteFunc(all.Operators, func(o fleet.OperatorView) bool {
+
+	found := slices.DeleteFunc(all.Operators, func(o fleet.OperatorView) bool {
 		return !req.matches(slices.Concat([]string{string(o.Name)}, o.Roles, o.May)...)
-	}), req.Page, pageSize)
+	})
+	p.Operators, p.Paging = pageOf(found, req.Page, pageSize)
 	return p, nil
 }
 
@@ -69,9 +82,11 @@ type leasePage struct {
 
 func listLeases(ctx context.Context, c *caller, req leaseSearch) (p leasePage, _ error) {
 	all, err := access.Leases(ctx, c.api, fleet.DescribeLeasesRequest{Ended: req.Ended})
-	p.Leases, p.Paging = pageOf(slices.DeleteFunc(all, func(l fleet.LeaseView) bool {
-		return !req.matches(append([]string{string(l.Name), string(l.Parent)}, l.Roles...)...)
-	}), req.Page, pageSize)
+	found := slices.DeleteFunc(all, func(l fleet.LeaseView) bool {
+		texts := append([]string{string(l.Name), string(l.Parent)}, l.Roles...)
+		return !req.matches(texts...)
+	})
+	p.Leases, p.Paging = pageOf(found, req.Page, pageSize)
 	return p, err
 }
 
@@ -142,40 +157,52 @@ type newOperator struct {
 
 func addOperator(ctx context.Context, c *caller, req newOperator) (none, error) {
 	put, err := req.request()
-	if put.Service = req.Service; err == nil && !req.Service {
-		var key fleet.PublicKey
-		key, err = credentials.ParsePublicKeyText(req.PublicKey)
+	if err != nil {
+		return none{}, err
+	}
+
+	put.Service = req.Service
+	if !req.Service {
+		key, err := credentials.ParsePublicKeyText(req.PublicKey)
+		if err != nil {
+			return none{}, err
+		}
 		put.PublicKey = key[:]
 	}
-	if err == nil {
-		_, err = access.AsOperator(c.api).Add(ctx, put, "")
-	}
+
+	_, err = access.AsOperator(c.api).Add(ctx, put, "")
 	return none{}, err
 }
 
 func setOperatorRoles(ctx context.Context, c *caller, req operatorRoles) (outcome, error) {
 	put, err := req.request()
-	if err == nil {
-		_, _, err = access.Update(ctx, c.api, put, false)
+	if err != nil {
+		return outcome{}, err
 	}
+	_, _, err = access.Update(ctx, c.api, put, false)
 	return outcome{}, err
 }
 
 // previewRemoval also lists paused work, which a rehearsal does not.
 func previewRemoval(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
 	name := fleet.OperatorName(req.Name)
-	if _, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
+	_, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
 		o, err = removeOperator(ctx, c, req)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return outcome{}, err
 	}
+
 	dependents, err := access.Dependents(ctx, c.api, name)
 	if err != nil {
 		return outcome{}, err
 	}
-	others, err := standing.IndirectEffects(ctx, c.api, []fleet.OperatorName{name}, operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent }))
-	return outcome{Warnings: slices.Concat(operator.Map(dependents, access.Dependent.Warning), standing.SideEffects(others), o.Warnings)}, err
+	direct := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
+	indirect, err := standing.IndirectEffects(ctx, c.api, []fleet.OperatorName{name}, direct)
+
+	warnings := slices.Concat(operator.Map(dependents, access.Dependent.Warning), standing.SideEffects(indirect), o.Warnings)
+	return outcome{Warnings: warnings}, err
 }
 
 func removeOperator(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {

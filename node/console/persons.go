@@ -60,6 +60,7 @@ func (s *Server) startSession(ctx context.Context, lease *fleet.PlanLoginResult,
 	if err != nil {
 		return "", err
 	}
+
 	cfg := s.cfg
 	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
 		return s.shared.Fleet.Open(ctx, cred, stale)
@@ -68,13 +69,18 @@ func (s *Server) startSession(ctx context.Context, lease *fleet.PlanLoginResult,
 	if err != nil {
 		return "", err
 	}
+
+	// All sessions of a person share one keyring, so that their access requests outlast a logout.
 	keys, _ := s.shared.keyrings.LoadOrStore(lease.Name, u.keys)
-	u.loginUntil, u.keys = lease.Until, keys.(*approvals.Keyring)
+	u.keys = keys.(*approvals.Keyring)
+	u.loginUntil = lease.Until
+
 	token, in, err := s.logins.add(&person{name: lease.Name, until: time.Unix(lease.Until, 0), user: u})
 	if err != nil {
 		u.close()
 		return "", err
 	}
+
 	checks := time.NewTicker(s.shared.leaseCheck)
 	s.streams.Go(func() { s.watch(in, checks) })
 	return token, nil
@@ -88,6 +94,7 @@ func (s *Server) watch(in *session, lease *time.Ticker) {
 	idle := time.NewTicker(checkEvery)
 	defer idle.Stop()
 	defer lease.Stop()
+
 	for {
 		select {
 		case <-in.ctx.Done():
@@ -97,7 +104,9 @@ func (s *Server) watch(in *session, lease *time.Ticker) {
 		case <-idle.C:
 			in.person.user.hosts.dropOutdated()
 		}
-		if s.logins.timeout-s.logins.left(in) > keepConnections {
+
+		sinceInput := s.logins.timeout - s.logins.left(in)
+		if sinceInput > keepConnections {
 			in.person.user.closeIdle()
 		}
 	}
@@ -109,11 +118,13 @@ func (s *Server) checkLease(ctx context.Context, in *session) {
 	if err == nil {
 		return
 	}
+
 	reason := endedRejected
 	if time.Until(in.person.until) < 2*time.Second { // the voters' clocks may be ahead
 		reason = endedExpired
 	}
 	s.shared.logf("ended a session of %s: %s", in.person.name, err)
+
 	s.logins.mu.Lock()
 	defer s.logins.mu.Unlock()
 	s.logins.endLocked(in, reason)
@@ -124,21 +135,25 @@ func (l *loginTable) add(p *person) (string, *session, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expireLocked()
+
 	var own []*session
 	for _, s := range l.sessions {
 		if s.person.name == p.name {
 			own = append(own, s)
 		}
 	}
+
 	switch {
 	case l.closed:
 		return "", nil, fleet.Errorf(fleet.Unavailable, "the console is stopping")
 	case len(own) >= maxPersonSessions:
-		l.endLocked(slices.MinFunc(own, func(a, b *session) int { return a.until.Compare(b.until) }), endedReplaced)
+		leastRecent := slices.MinFunc(own, func(a, b *session) int { return a.until.Compare(b.until) })
+		l.endLocked(leastRecent, endedReplaced)
 	case len(l.sessions) >= maxSessions:
 		return "", nil, fleet.Errorf(fleet.Throttled, "the console has reached its limit of %d sessions", maxSessions).
 			WithHint("try again later, or use the command line: fleet login --sso")
 	}
+
 	token, s := l.startLocked()
 	s.person = p
 	return token, s, nil
@@ -155,8 +170,10 @@ func (l *loginTable) startLocked() (string, *session) {
 // endLocked ends a session. In a shared console it stores the reason, so that the page can
 // show why the user was logged out.
 func (l *loginTable) endLocked(s *session, reason ending) {
-	if l.sessions[s.key] == s && s.person != nil && !l.closed {
-		l.endings = append(l.endings[max(0, len(l.endings)-maxEndings+1):], endedSession{s.key, reason})
+	stillOpen := l.sessions[s.key] == s
+	if stillOpen && s.person != nil && !l.closed {
+		excess := max(0, len(l.endings)+1-maxEndings)
+		l.endings = append(l.endings[excess:], endedSession{s.key, reason})
 	}
 	delete(l.sessions, s.key)
 	s.cancel()

@@ -35,10 +35,12 @@ func getQuerySchema(ctx context.Context, c *caller, _ none) (querySchema, error)
 	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return querySchema{}, err
 	}
+
 	tables, err := query.Tables(ctx, c.api)
-	return querySchema{operator.Map(tables, func(t inventory.Type) queryTable {
-		return queryTable{t.Table, t.Help, queryColumnsOf(query.Columns(t))}
-	}), problemOf(err)}, nil
+	described := operator.Map(tables, func(t inventory.Type) queryTable {
+		return queryTable{Name: t.Table, Help: t.Help, Columns: queryColumnsOf(query.Columns(t))}
+	})
+	return querySchema{Tables: described, Problem: problemOf(err)}, nil
 }
 
 type queryRequest struct {
@@ -65,22 +67,33 @@ func runQuery(ctx context.Context, c *caller, req queryRequest) (queryResult, er
 	if err != nil {
 		return queryResult{}, err
 	}
+
 	a, err := query.Ask(ctx, c.api, fleet.QueryInventoryRequest{Query: req.SQL, At: day})
 	if err != nil {
 		return queryResult{}, err
 	}
-	r := queryResult{Columns: a.Columns, Numeric: make([]bool, len(a.Columns)), Rows: a.Rows, More: a.More, Day: day,
-		Notes: slices.Concat(query.Advice(req.SQL), a.Warnings, query.UnknownNotes(a, time.Now()))}
+
+	r := queryResult{
+		Columns: a.Columns,
+		Numeric: make([]bool, len(a.Columns)),
+		Rows:    a.Rows,
+		More:    a.More,
+		Day:     day,
+		Notes:   slices.Concat(query.Advice(req.SQL), a.Warnings, query.UnknownNotes(a, time.Now())),
+	}
 	if a.NoData {
 		r.Notes = append(r.Notes, "no data for "+day)
 	}
+
 	for _, row := range r.Rows {
 		for i, cell := range row {
 			if _, ok := cell.(float64); ok {
-				row[i], r.Numeric[i] = operator.CellText(cell), true
+				row[i] = operator.CellText(cell)
+				r.Numeric[i] = true
 			}
 		}
 	}
+
 	var b strings.Builder
 	err = query.WriteCSV(&b, a)
 	r.CSV = b.String()

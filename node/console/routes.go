@@ -44,14 +44,18 @@ type none struct{}
 
 // action returns a call that needs a quorum: a change, a preview of one, or reading a secret.
 func action[Req, Resp any](name string, f func(context.Context, *caller, Req) (Resp, error)) Route {
-	return Route{Name: name, Request: reflect.TypeFor[Req](), Response: reflect.TypeFor[Resp](),
+	return Route{
+		Name:     name,
+		Request:  reflect.TypeFor[Req](),
+		Response: reflect.TypeFor[Resp](),
 		call: func(ctx context.Context, c *caller, body []byte) (any, error) {
 			req, err := decode[Req](body)
 			if err != nil {
 				return nil, err
 			}
 			return f(ctx, c, req)
-		}}
+		},
+	}
 }
 
 // read returns a call that changes nothing. Without a quorum, it reads one voter's copy.
@@ -80,13 +84,14 @@ func (o *outcome) note(text string) { o.Notes = append(o.Notes, text) }
 // previewed returns an action, and NAME.preview, which only reports what it would stop or narrow.
 // f must change nothing except through signed requests.
 func previewed[Req any](name string, f func(context.Context, *caller, Req) (outcome, error)) []Route {
-	return []Route{action(name, f), action(name+".preview", func(ctx context.Context, c *caller, req Req) (o outcome, _ error) {
+	preview := func(ctx context.Context, c *caller, req Req) (o outcome, _ error) {
 		consequences, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
 			o, err = f(ctx, c, req)
 			return err
 		})
 		return outcome{Warnings: append(consequences, o.Warnings...)}, err
-	})}
+	}
+	return []Route{action(name, f), action(name+".preview", preview)}
 }
 
 // stream returns a route that sends events until f returns or the page closes it.
@@ -104,15 +109,22 @@ func stream[Req, Event any](name string, f func(ctx context.Context, c *caller, 
 
 // duplex returns a stream whose handler also sends bytes and receives messages.
 // It must keep calling receive in order to notice that the page has closed it.
-func duplex[Req, Event any](name string, f func(ctx context.Context, c *caller, req Req, send func(Event) error, s *socket) error) Route {
-	return Route{Name: name, Request: reflect.TypeFor[Req](), Response: reflect.TypeFor[Event](),
+func duplex[Req, Event any](
+	name string, f func(ctx context.Context, c *caller, req Req, send func(Event) error, s *socket) error,
+) Route {
+	return Route{
+		Name:     name,
+		Request:  reflect.TypeFor[Req](),
+		Response: reflect.TypeFor[Event](),
 		stream: func(ctx context.Context, c *caller, body []byte, s *socket) error {
 			req, err := decode[Req](body)
 			if err != nil {
 				return err
 			}
-			return f(ctx, c, req, func(e Event) error { return s.sendEvent(e) }, s)
-		}}
+			send := func(e Event) error { return s.sendEvent(e) }
+			return f(ctx, c, req, send, s)
+		},
+	}
 }
 
 // decode parses a request. It rejects input that could make the request affect more than
@@ -124,6 +136,7 @@ func decode[Req any](body []byte) (req Req, _ error) {
 	if err := d.Decode(&req); err != nil {
 		return req, operator.Usagef("invalid request: %s", err).WithHint("reload the page")
 	}
+
 	if v := reflect.ValueOf(req); v.Kind() == reflect.Struct {
 		if id := v.FieldByName("ID"); id.Kind() == reflect.String && strings.TrimSpace(id.String()) == "" {
 			return req, operator.Usagef("an ID is required")

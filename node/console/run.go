@@ -17,8 +17,10 @@ import (
 )
 
 var runRoutes = []Route{
-	read("run.documents", runListDocuments), read("run.document", runGetDocument),
-	action("run.preview", runPreview), action("run.send", runSend),
+	read("run.documents", runListDocuments),
+	read("run.document", runGetDocument),
+	action("run.preview", runPreview),
+	action("run.send", runSend),
 }
 
 const runMaxDocuments = 1000
@@ -31,7 +33,7 @@ type runDocuments struct {
 func runListDocuments(ctx context.Context, c *caller, _ none) (runDocuments, error) {
 	stored, builtIn, err := run.Documents(ctx, c.api)
 	shown := min(len(stored), runMaxDocuments)
-	return runDocuments{stored[:shown], builtIn, len(stored) - shown}, err
+	return runDocuments{Stored: stored[:shown], BuiltIn: builtIn, Omitted: len(stored) - shown}, err
 }
 
 type runDocument struct {
@@ -56,15 +58,26 @@ func runGetDocument(ctx context.Context, c *caller, req struct{ Reference string
 
 // runParametersOf returns the required parameters first.
 func runParametersOf(all map[string]document.Parameter) []runParameter {
-	byRequired := map[bool][]runParameter{}
+	var required, optional []runParameter
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		p := all[name]
-		byRequired[p.Default == nil] = append(byRequired[p.Default == nil], runParameter{
-			Name: name, Type: string(p.Type), Description: p.Description, Pattern: p.AllowedPattern,
-			Required: p.Default == nil, Multiline: p.DisplayType == "textarea", Default: p.DefaultValues(), Allowed: p.AllowedValues,
-		})
+		parameter := runParameter{
+			Name:        name,
+			Type:        string(p.Type),
+			Description: p.Description,
+			Pattern:     p.AllowedPattern,
+			Required:    p.Default == nil,
+			Multiline:   p.DisplayType == "textarea",
+			Default:     p.DefaultValues(),
+			Allowed:     p.AllowedValues,
+		}
+		if parameter.Required {
+			required = append(required, parameter)
+		} else {
+			optional = append(optional, parameter)
+		}
 	}
-	return append(byRequired[true], byRequired[false]...)
+	return append(required, optional...)
 }
 
 // A runForm holds the arguments of "fleet run". If Again is set, it holds those of "fleet
@@ -110,19 +123,29 @@ func (p *runPlan) build(ctx context.Context, c *caller, f runForm) (*run.Command
 	if f.MaxErrors != "" {
 		p.check("MaxErrors", run.CheckMaxErrors(f.MaxErrors))
 	}
+
 	if f.Document == "" {
-		timeout, err := run.ParseTimeout(f.Timeout)
-		p.check("Timeout", err)
-		text, err := run.ScriptText([]byte(f.Script), "the script")
-		switch {
-		case len(f.Script) > run.MaxScript:
-			err = operator.Usagef("the script is larger than the limit of %s", operator.Size(run.MaxScript))
-		case err == nil && strings.TrimSpace(text) == "":
-			err = operator.Usagef("a script is required")
-		}
-		p.check("Script", err)
-		return run.Shell(run.Script{Text: text, Timeout: timeout}, options)
+		return p.buildScript(f, options)
 	}
+	return p.buildDocument(ctx, c, f, options)
+}
+
+func (p *runPlan) buildScript(f runForm, options run.Options) (*run.Command, error) {
+	timeout, err := run.ParseTimeout(f.Timeout)
+	p.check("Timeout", err)
+
+	text, err := run.ScriptText([]byte(f.Script), "the script")
+	switch {
+	case len(f.Script) > run.MaxScript:
+		err = operator.Usagef("the script is larger than the limit of %s", operator.Size(run.MaxScript))
+	case err == nil && strings.TrimSpace(text) == "":
+		err = operator.Usagef("a script is required")
+	}
+	p.check("Script", err)
+	return run.Shell(run.Script{Text: text, Timeout: timeout}, options)
+}
+
+func (p *runPlan) buildDocument(ctx context.Context, c *caller, f runForm, options run.Options) (*run.Command, error) {
 	if f.Timeout != "" {
 		return nil, operator.Usagef("--timeout cannot be used with --document")
 	}
@@ -134,6 +157,7 @@ func (p *runPlan) build(ctx context.Context, c *caller, f runForm) (*run.Command
 	if err != nil {
 		return nil, err
 	}
+
 	for name, parameter := range d.Parameters {
 		p.check("Parameters."+name, parameter.Check(parameters[name]))
 	}
@@ -146,21 +170,28 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, sending bool) 
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// An incomplete form still gets a preview of its hosts, based on a partial permission check.
 	complete := len(p.Fields) == 0
 	name, _ := fleet.CutSelector(cmp.Or(f.Document, command.Permission().Document))
 	need := policy.Request{Operation: policy.SendCommand, Account: policy.Account(f.User), Document: name, Partial: true}
 	if complete {
-		if notes, err = command.BindDocument(ctx, c.api); err != nil {
+		notes, err = command.BindDocument(ctx, c.api)
+		if err != nil {
 			return nil, nil, err
 		}
 		need = command.Permission()
 	}
+
 	if !sending {
-		err = p.predict(ctx, c, f.Hosts, need)
+		if err := p.predict(ctx, c, f.Hosts, need); err != nil {
+			return nil, nil, err
+		}
 	}
-	if err != nil || f.Hosts == nil {
-		return nil, nil, err
+	if f.Hosts == nil {
+		return nil, nil, nil
 	}
+
 	hosts, err := c.resolve(ctx, *f.Hosts, need)
 	if err != nil {
 		return nil, nil, err
@@ -184,6 +215,7 @@ func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need pol
 		p.Accounts = access.Accounts(need, nil)
 		return err
 	}
+
 	if s == nil {
 		return nil
 	}
@@ -202,7 +234,8 @@ func (p *runPlan) bindAgain(ctx context.Context, c *caller, f runForm) (nodes []
 	if err != nil {
 		return nil, nil, err
 	}
-	if p.command, notes, err = run.Again(ctx, c.api, d.Command, d.CommandInvocations, run.Rerun{Failed: f.Failed}); err != nil {
+	p.command, notes, err = run.Again(ctx, c.api, d.Command, d.CommandInvocations, run.Rerun{Failed: f.Failed})
+	if err != nil {
 		return nil, nil, err
 	}
 	return p.command.Nodes, notes, nil
@@ -218,12 +251,16 @@ func (p *runPlan) prepare(ctx context.Context, c *caller, f runForm, sending boo
 
 func runPreview(ctx context.Context, c *caller, f runForm) (p runPlan, _ error) {
 	nodes, notes, err := p.prepare(ctx, c, f, false)
-	if p.Problem = problemOf(err); err != nil || len(nodes) == 0 {
+	p.Problem = problemOf(err)
+	if err != nil || len(nodes) == 0 {
 		return p, nil
 	}
+
 	preview, err := c.preview(ctx, &targets.Selection{Nodes: nodes, Notes: notes})
-	if p.Targets = &preview; p.command != nil {
-		p.Fingerprint, p.Warning = p.command.Fingerprint(), p.command.PatchWarning()
+	p.Targets = &preview
+	if p.command != nil {
+		p.Fingerprint = p.command.Fingerprint()
+		p.Warning = p.command.PatchWarning()
 		p.Confirm = p.Warning != "" || run.NeedsConfirmation(c.api, len(nodes))
 	}
 	return p, err
@@ -235,9 +272,11 @@ func runSend(ctx context.Context, c *caller, f runForm) (id string, _ error) {
 		return "", err
 	}
 	if p.command == nil || p.command.Fingerprint() != f.Fingerprint {
-		return "", fleet.Errorf(fleet.Conflict, "nothing was run: the hosts, the document or its stored parameters changed after the preview").
+		return "", fleet.Errorf(fleet.Conflict,
+			"nothing was run: the hosts, the document or its stored parameters changed after the preview").
 			WithHint("check the new preview, then run the command again")
 	}
+
 	sent, err := p.command.Pinned().Send(ctx, c.api)
 	return sent.CommandId, err
 }

@@ -11,8 +11,11 @@ import (
 )
 
 var runbookRunRoutes = []Route{
-	read("runbooks.history", listRunbookRuns), read("runbooks.run", showRunbookRun), read("runbooks.children", listChildRuns),
-	action("runbooks.stop", stopRunbookRun), action("runbooks.resume", resumeRunbookRun),
+	read("runbooks.history", listRunbookRuns),
+	read("runbooks.run", showRunbookRun),
+	read("runbooks.children", listChildRuns),
+	action("runbooks.stop", stopRunbookRun),
+	action("runbooks.resume", resumeRunbookRun),
 }
 
 const maxSummary = 200 // characters in a row of a list
@@ -30,11 +33,20 @@ type runbookRunRow struct {
 
 func runbookRunRowOf(e fleet.ExecutionView) runbookRunRow {
 	row := runbookRunRow{
-		ID: e.ExecutionId, Name: e.Name, Version: e.Version, Status: e.Status, Due: e.Due, Ended: e.Ended,
-		StartedBy: e.StartedBy, Person: e.Person, Summary: clip(runbooks.Summary(&e), maxSummary),
+		ID:        e.ExecutionId,
+		Name:      e.Name,
+		Version:   e.Version,
+		Status:    e.Status,
+		Due:       e.Due,
+		Ended:     e.Ended,
+		StartedBy: e.StartedBy,
+		Person:    e.Person,
+		Summary:   clip(runbooks.Summary(&e), maxSummary),
 	}
 	if e.Run != nil {
-		row.Parent, row.Event, row.Target = e.Run.Parent, e.Run.Event, clip(e.Run.Target, maxSummary)
+		row.Parent = e.Run.Parent
+		row.Event = e.Run.Event
+		row.Target = clip(e.Run.Target, maxSummary)
 	}
 	return row
 }
@@ -46,7 +58,8 @@ type runbookHistory struct {
 
 func listRunbookRuns(ctx context.Context, c *caller, req executionQuery) (runbookHistory, error) {
 	runs, err := runbooks.Runs.History(ctx, c.api, req.Name, req.limit()+1)
-	return runbookHistory{operator.Map(first(runs, req.limit()), runbookRunRowOf), len(runs) > req.limit()}, err
+	shown := first(runs, req.limit())
+	return runbookHistory{Runs: operator.Map(shown, runbookRunRowOf), More: len(runs) > len(shown)}, err
 }
 
 type runbookRun struct {
@@ -76,23 +89,51 @@ func showRunbookRun(ctx context.Context, c *caller, req executionID) (runbookRun
 	if e == nil {
 		return runbookRun{}, fleet.Errorf(fleet.NotFound, "no run has the ID %.40q", req.ID)
 	}
+
 	r := runbookRun{
-		runbookRunRow: runbookRunRowOf(*e), Owner: e.Owner, StoppedBy: e.StoppedBy, Type: e.Type, Role: e.Role, Reason: cmp.Or(runbooks.Stopping(e), e.Reason),
-		Approval: approvalRowOf(*e), PausedAt: runbooks.PausedAt(e),
-		Steps: []runbookStep{},
+		runbookRunRow: runbookRunRowOf(*e),
+		Owner:         e.Owner,
+		StoppedBy:     e.StoppedBy,
+		Type:          e.Type,
+		Role:          e.Role,
+		Reason:        cmp.Or(runbooks.Stopping(e), e.Reason),
+		Approval:      approvalRowOf(*e),
+		PausedAt:      runbooks.PausedAt(e),
+		Steps:         []runbookStep{},
 	}
-	for i, s := range e.Steps {
-		step := executionStepOf(s)
-		step.Name = runbooks.StepName(&fleet.StepView{Task: s.Task, Canaries: s.Canaries, Round: s.Round, Iteration: s.Iteration}) // the page adds the attempt
-		if s.Status.Final() || s.Offline != nil {                                                                                  // otherwise the page writes the summary, to use the browser's time zone
-			step.Summary = runbooks.StepSummary(e, i)
-		}
-		r.Steps = append(r.Steps, runbookStep{step, s.Action, s.Runbook, s.Attempt, s.Started, s.Ended, s.Deadline, s.Outputs})
+	for i := range e.Steps {
+		r.Steps = append(r.Steps, runbookStepOf(e, i))
 	}
 	if e.Run != nil {
-		r.Parameters, r.Variables, r.Outputs = e.Run.Parameters, e.Run.Variables, e.Run.Outputs
+		r.Parameters = e.Run.Parameters
+		r.Variables = e.Run.Variables
+		r.Outputs = e.Run.Outputs
 	}
 	return r, nil
+}
+
+func runbookStepOf(e *fleet.ExecutionView, index int) runbookStep {
+	s := e.Steps[index]
+	step := executionStepOf(s)
+
+	// The name omits the attempt, which the page adds.
+	step.Name = runbooks.StepName(&fleet.StepView{Task: s.Task, Canaries: s.Canaries, Round: s.Round, Iteration: s.Iteration})
+
+	// For other steps the page writes the summary, to use the browser's time zone.
+	if s.Status.Final() || s.Offline != nil {
+		step.Summary = runbooks.StepSummary(e, index)
+	}
+
+	return runbookStep{
+		executionStep: step,
+		Action:        s.Action,
+		Runbook:       s.Runbook,
+		Attempt:       s.Attempt,
+		Started:       s.Started,
+		Ended:         s.Ended,
+		Deadline:      s.Deadline,
+		Outputs:       s.Outputs,
+	}
 }
 
 type childRunQuery struct {

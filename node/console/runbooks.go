@@ -12,7 +12,9 @@ import (
 )
 
 var runbookRoutes = []Route{
-	read("runbooks.list", listRunbooks), read("runbooks.describe", describeRunbook), read("runbooks.roles", listRequestableRoles),
+	read("runbooks.list", listRunbooks),
+	read("runbooks.describe", describeRunbook),
+	read("runbooks.roles", listRequestableRoles),
 	action("runbooks.start", startRunbook),
 }
 
@@ -26,7 +28,8 @@ func listRunbooks(ctx context.Context, c *caller, _ none) (runbookList, error) {
 	list := runbookList{first(all, maxDefinitions), len(all)}
 	for i := range list.Runbooks {
 		rb := &list.Runbooks[i]
-		rb.Last, rb.Description = briefExecution(rb.Last), clip(rb.Description, maxSummary)
+		rb.Last = briefExecution(rb.Last)
+		rb.Description = clip(rb.Description, maxSummary)
 	}
 	return list, err
 }
@@ -49,10 +52,14 @@ func describeRunbook(ctx context.Context, c *caller, req struct{ Reference strin
 	if err != nil {
 		return runbookDetail{}, err
 	}
+
 	state.Last = nil
 	return runbookDetail{
 		runDocument: runDocument{rb.Description, v.Version, v.Newest, runParametersOf(rb.Parameters)},
-		Text:        string(v.Bytes()), Author: v.Operator, Modified: v.Modified, State: *state,
+		Text:        string(v.Bytes()),
+		Author:      v.Operator,
+		Modified:    v.Modified,
+		State:       *state,
 	}, nil
 }
 
@@ -75,7 +82,11 @@ func startRunbook(ctx context.Context, c *caller, req runbookStart) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	return runbooks.Start(ctx, c.api, runbooks.Request{
-		Runbook: fmt.Sprintf("%s:%d", req.Name, req.Version), Input: fleet.RunbookInput{Parameters: parameters}, Role: req.Role, Reason: req.Reason,
+		Runbook: fmt.Sprintf("%s:%d", req.Name, req.Version),
+		Input:   fleet.RunbookInput{Parameters: parameters},
+		Role:    req.Role,
+		Reason:  req.Reason,
 	})
 }

@@ -16,8 +16,10 @@ import (
 )
 
 var securityRoutes = []Route{
-	read("cves.list", listVulnerabilities), read("cves.show", showVulnerability),
-	read("hardening.hosts", listHardeningScans), read("hardening.rules", listHardeningRules),
+	read("cves.list", listVulnerabilities),
+	read("cves.show", showVulnerability),
+	read("hardening.hosts", listHardeningScans),
+	read("hardening.rules", listHardeningRules),
 }
 
 // exposureBasis is what a list of vulnerabilities rests on.
@@ -37,10 +39,14 @@ func (c *caller) exposure(ctx context.Context, req fleet.DescribeExposureRequest
 	if err != nil {
 		return nil, exposureBasis{}, err
 	}
-	b, byCause := exposureBasis{Hosts: r.Hosts, DataUntil: r.DataUntil, Unknowns: len(r.Unknown), Warnings: r.Warnings}, map[string][]string{}
+
+	byCause := map[string][]string{}
 	for _, u := range r.Unknown {
-		byCause[query.UnknownCause(u)] = append(byCause[query.UnknownCause(u)], u.Name)
+		cause := query.UnknownCause(u)
+		byCause[cause] = append(byCause[cause], u.Name)
 	}
+
+	b := exposureBasis{Hosts: r.Hosts, DataUntil: r.DataUntil, Unknowns: len(r.Unknown), Warnings: r.Warnings}
 	for _, cause := range first(slices.Sorted(maps.Keys(byCause)), pageSize) {
 		b.Unknown = append(b.Unknown, patchRemark{cause, foldPatchHosts(byCause[cause])})
 	}
@@ -61,9 +67,15 @@ type vulnerabilityPage struct {
 func listVulnerabilities(ctx context.Context, c *caller, req vulnerabilitySearch) (p vulnerabilityPage, _ error) {
 	all, basis, err := c.exposure(ctx, fleet.DescribeExposureRequest{Exploited: req.Exploited})
 	p.exposureBasis = basis
-	p.Vulnerabilities, p.Paging = pageOf(slices.DeleteFunc(all, func(v fleet.Vulnerability) bool {
-		return req.Fixable && !cves.Fixable(&v) || !req.matches(append([]string{v.CVE, v.Summary}, v.Packages...)...)
-	}), req.Page, pageSize)
+
+	found := slices.DeleteFunc(all, func(v fleet.Vulnerability) bool {
+		if req.Fixable && !cves.Fixable(&v) {
+			return true
+		}
+		texts := append([]string{v.CVE, v.Summary}, v.Packages...)
+		return !req.matches(texts...)
+	})
+	p.Vulnerabilities, p.Paging = pageOf(found, req.Page, pageSize)
 	return p, err
 }
 
@@ -86,19 +98,26 @@ func showVulnerability(ctx context.Context, c *caller, req struct{ ID string }) 
 		return d, err
 	}
 	all, basis, err := c.exposure(ctx, fleet.DescribeExposureRequest{CVE: id})
-	if d.exposureBasis = basis; err != nil || len(all) == 0 {
+	d.exposureBasis = basis
+	if err != nil || len(all) == 0 {
 		return d, err
 	}
+
+	findings := all[0].Findings
+	d.Vulnerability = all[0]
+	d.Vulnerability.Findings = nil
+
 	var fixable []string
-	for _, f := range all[0].Findings {
+	for _, f := range findings {
 		if f.Status == fleet.FixAvailable && !f.Accepted {
 			fixable = append(fixable, f.Hosts...)
 		}
 	}
 	slices.Sort(fixable)
-	d.Vulnerability, d.Total, d.Fixable = all[0], len(all[0].Findings), foldPatchHosts(slices.Compact(fixable))
-	d.Vulnerability.Findings = nil
-	d.Findings = operator.Map(first(all[0].Findings, maxDefinitions), func(f fleet.ExposureFinding) vulnerabilityFinding {
+	d.Fixable = foldPatchHosts(slices.Compact(fixable))
+
+	d.Total = len(findings)
+	d.Findings = operator.Map(first(findings, maxDefinitions), func(f fleet.ExposureFinding) vulnerabilityFinding {
 		hosts := foldPatchHosts(f.Hosts)
 		f.Hosts = nil
 		return vulnerabilityFinding{f, hosts}
@@ -116,8 +135,10 @@ func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p harde
 	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return p, err
 	}
+
 	all, err := hardening.Summaries(ctx, c.api, "", nil)
-	all, p.Statuses = slices.DeleteFunc(all, func(s hardening.Summary) bool { return !req.matches(s.Name, s.Profile) }), map[string]int{}
+	all = slices.DeleteFunc(all, func(s hardening.Summary) bool { return !req.matches(s.Name, s.Profile) })
+	p.Statuses = map[string]int{}
 	for _, s := range all {
 		p.Statuses[s.Status]++
 	}
@@ -146,7 +167,9 @@ func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch)
 	if err != nil {
 		return r, err
 	}
+
 	r.More = found.More
-	r.Rows, r.Paging = pageOf(slices.DeleteFunc(query.Texts(found), func(row []string) bool { return !req.matches(row...) }), req.Page, pageSize)
+	rows := slices.DeleteFunc(query.Texts(found), func(row []string) bool { return !req.matches(row...) })
+	r.Rows, r.Paging = pageOf(rows, req.Page, pageSize)
 	return r, nil
 }

@@ -26,9 +26,11 @@ type selection struct {
 func (c *caller) resolve(ctx context.Context, s selection, request policy.Request) (*targets.Selection, error) {
 	sel := targets.Selector{For: request}
 	var err error
-	if sel.Labels, sel.Without, err = targets.ParseLabels(s.Labels); err != nil {
+	sel.Labels, sel.Without, err = targets.ParseLabels(s.Labels)
+	if err != nil {
 		return nil, err
 	}
+
 	switch set := strings.TrimSpace(s.Node); set {
 	case "":
 	case "@*":
@@ -39,6 +41,7 @@ func (c *caller) resolve(ctx context.Context, s selection, request policy.Reques
 	if set := strings.TrimSpace(s.Exclude); set != "" {
 		sel.Exclude = []string{set}
 	}
+
 	notes, err := targets.CheckLabels(ctx, c.api, sel.Labels, sel.Without)
 	if err != nil {
 		return nil, err
@@ -47,23 +50,34 @@ func (c *caller) resolve(ctx context.Context, s selection, request policy.Reques
 	if err != nil {
 		return nil, err
 	}
+
 	hosts.Notes = append(hosts.Notes, notes...)
 	for _, t := range hosts.Saved {
-		// ChangedTargets reports a modified saved target only once. Remember the warning, so that
-		// every preview shows it.
-		if notes := c.cfg.Directory.ChangedTargets(c.api, []fleet.TargetView{t}); notes != nil {
-			c.changedTargets.Store(t.Name, notes[0])
-		}
-		if c.loginUntil != 0 { // a shared console has no per-user directory, so track changes in memory
-			if last, seen := c.seenTargets.Swap(t.Name, t.Modified); seen && last != t.Modified && t.Operator != c.api.Operator() {
-				c.changedTargets.Store(t.Name, credentials.TargetChange(t))
-			}
-		}
+		c.noteTargetChange(t)
 		if note, ok := c.changedTargets.Load(t.Name); ok {
 			hosts.Notes = append(hosts.Notes, note.(string))
 		}
 	}
 	return hosts, hosts.Require()
+}
+
+// noteTargetChange stores a warning if a saved target has changed since the user last saw it. A
+// change is detected only once, but every preview must show it.
+func (c *caller) noteTargetChange(t fleet.TargetView) {
+	if notes := c.cfg.Directory.ChangedTargets(c.api, []fleet.TargetView{t}); notes != nil {
+		c.changedTargets.Store(t.Name, notes[0])
+	}
+
+	// A shared console has no per-user directory, so it tracks changes in memory.
+	isShared := c.loginUntil != 0
+	if !isShared {
+		return
+	}
+	last, seen := c.seenTargets.Swap(t.Name, t.Modified)
+	changed := seen && last != t.Modified
+	if changed && t.Operator != c.api.Operator() {
+		c.changedTargets.Store(t.Name, credentials.TargetChange(t))
+	}
 }
 
 // predict returns the denial that a request would get on every host, without recording it.
@@ -86,6 +100,7 @@ type targetPreview struct {
 
 func (c *caller) preview(ctx context.Context, hosts *targets.Selection) (targetPreview, error) {
 	p := targetPreview{Count: len(hosts.Nodes), Set: nodeset.Fold(targets.Names(hosts.Nodes)), Notes: hosts.Notes}
+
 	all, err := c.allHosts(ctx)
 	selected := targets.NamesByID(hosts.Nodes)
 	var offline []string
@@ -123,6 +138,7 @@ func listChoices(ctx context.Context, c *caller, _ none) (choices, error) {
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		return choices{}, err
 	}
+
 	var labels []string
 	for _, n := range all {
 		for key, value := range n.Labels {
@@ -131,6 +147,8 @@ func listChoices(ctx context.Context, c *caller, _ none) (choices, error) {
 	}
 	slices.Sort(labels)
 	labels = slices.Compact(labels)
-	sets := append(operator.Map(saved, func(t fleet.TargetView) string { return "@" + string(t.Name) }), targets.Names(all)...)
+
+	sets := operator.Map(saved, func(t fleet.TargetView) string { return "@" + string(t.Name) })
+	sets = append(sets, targets.Names(all)...)
 	return choices{first(labels, maxChoices), first(sets, maxChoices)}, nil
 }

@@ -14,8 +14,10 @@ import (
 )
 
 var sessionRoutes = []Route{
-	read("sessions.list", listSessions), read("sessions.show", showSession),
-	action("sessions.kill", killSession), action("sessions.replay", replaySession),
+	read("sessions.list", listSessions),
+	read("sessions.show", showSession),
+	action("sessions.kill", killSession),
+	action("sessions.replay", replaySession),
 }
 
 const (
@@ -41,9 +43,11 @@ func sessionRowOf(s sessions.View) sessionRow {
 
 // sessionReader returns a reader that adds its warnings to notes.
 func (c *caller) sessionReader(notes *[]string) sessions.Reader {
-	return sessions.Reader{API: c.api, Now: time.Now, Incomplete: func(voters []string) {
-		*notes = []string{"Session details may be incomplete. Voters that are unreachable or need an upgrade: " + strings.Join(voters, ", ")}
-	}}
+	warn := func(voters []string) {
+		names := strings.Join(voters, ", ")
+		*notes = []string{"Session details may be incomplete. Voters that are unreachable or need an upgrade: " + names}
+	}
+	return sessions.Reader{API: c.api, Now: time.Now, Incomplete: warn}
 }
 
 type sessionSearch struct {
@@ -65,6 +69,7 @@ func listSessions(ctx context.Context, c *caller, req sessionSearch) (list sessi
 	if err != nil {
 		return list, err
 	}
+
 	all, err := c.sessionReader(&list.Notes).List(ctx, q, filters, req.Limit+1)
 	list.More = len(all) > req.Limit
 	for _, s := range first(all, req.Limit) {
@@ -90,7 +95,10 @@ func showSession(ctx context.Context, c *caller, req sessionName) (d sessionDeta
 	if err != nil {
 		return d, err
 	}
-	d.Row, d.Events, d.HasIdentity = sessionRowOf(*s), len(s.Did), len(c.cfg.Identities) > 0
+
+	d.Events = len(s.Did)
+	d.HasIdentity = len(c.cfg.Identities) > 0
+	d.Row = sessionRowOf(*s)
 	d.Row.Session.Did = first(s.Did, maxSessionEvents)
 	return d, nil
 }
@@ -107,6 +115,7 @@ func replaySession(ctx context.Context, c *caller, req struct{ ID fleet.CommandI
 	if len(c.cfg.Identities) == 0 {
 		return nil, operator.Usagef("the console has no key to decrypt recordings").WithHint(hint)
 	}
+
 	replay, err := sessions.LoadReplay(ctx, c.api, req.ID, c.cfg.Identities, maxSessionReplay)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, operator.Usagef("this recording is not encrypted to the console's key").WithHint(hint)

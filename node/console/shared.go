@@ -1,7 +1,7 @@
 package console
 
 // A shared console serves many people over TLS. Each session has the key of its own lease, and
-// its own user (people.go). The console's credential only issues leases (password.go).
+// its own user (persons.go). The console's credential only issues leases (password.go).
 
 import (
 	"cmp"
@@ -66,15 +66,23 @@ type sharedState struct {
 func ListenShared(cfg Config, shared Shared) (*Server, error) {
 	listener, err := net.ListenTCP("tcp", shared.Address)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Conflict, "%w", err).WithHint("choose another --listen; ports below 1024 need root, or --install")
+		return nil, fleet.Errorf(fleet.Conflict, "%w", err).
+			WithHint("choose another --listen; ports below 1024 need root, or --install")
 	}
+
 	state := &sharedState{
-		Shared: shared, passwords: directory.NewLimiter(), checking: make(chan none, maxPasswordChecks),
-		reads: quota.New[netip.Prefix](readRate, maxSources), starts: quota.New[netip.Prefix](startRate, maxSources),
-		leaseCheck: leaseCheckEvery, openStreams: quota.NewSlots[fleet.OperatorName](maxStreams, maxPersonStreams),
+		Shared:      shared,
+		passwords:   directory.NewLimiter(),
+		checking:    make(chan none, maxPasswordChecks),
+		reads:       quota.New[netip.Prefix](readRate, maxSources),
+		starts:      quota.New[netip.Prefix](startRate, maxSources),
+		leaseCheck:  leaseCheckEvery,
+		openStreams: quota.NewSlots[fleet.OperatorName](maxStreams, maxPersonStreams),
 	}
+
 	if shared.URL == "" {
-		if state.URL, err = DefaultURL(shared.TLS, listener.Addr().(*net.TCPAddr).Port); err != nil {
+		state.URL, err = DefaultURL(shared.TLS, listener.Addr().(*net.TCPAddr).Port)
+		if err != nil {
 			_ = listener.Close() // nothing was accepted
 			return nil, err
 		}
@@ -82,7 +90,16 @@ func ListenShared(cfg Config, shared Shared) (*Server, error) {
 	}
 	state.host = strings.TrimPrefix(state.URL, "https://")
 	_, _ = rand.Read(state.attemptKey[:]) // it never fails
-	cfg = Config{IdleTimeout: cfg.IdleTimeout, Dial: cfg.Dial, Assets: cfg.Assets, ErrorLog: cfg.ErrorLog, Identities: cfg.Identities, Open: shared.Fleet.Open}
+
+	// Every session inherits this configuration, so it must not have one operator's client or directory.
+	cfg = Config{
+		IdleTimeout: cfg.IdleTimeout,
+		Dial:        cfg.Dial,
+		Assets:      cfg.Assets,
+		ErrorLog:    cfg.ErrorLog,
+		Identities:  cfg.Identities,
+		Open:        shared.Fleet.Open,
+	}
 	return &Server{cfg: cfg, listener: listener, shared: state, logins: startLogins(cfg.IdleTimeout, nil)}, nil
 }
 
@@ -100,10 +117,12 @@ func DefaultURL(config *tls.Config, port int) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	names := slices.Concat(leaf.DNSNames, operator.Map(leaf.IPAddresses, net.IP.String))
 	i := slices.IndexFunc(names, func(name string) bool { return !strings.Contains(name, "*") })
 	if i < 0 {
-		return "", operator.Usagef("--url is required, because the certificate names no single host").WithHint("for example --url https://fleet.example.org")
+		return "", operator.Usagef("--url is required, because the certificate names no single host").
+			WithHint("for example --url https://fleet.example.org")
 	}
 	return ParseURL(net.JoinHostPort(names[i], strconv.Itoa(port)))
 }
@@ -114,25 +133,33 @@ func ParseURL(text string) (string, error) {
 	if !strings.Contains(full, "://") {
 		full = "https://" + full
 	}
+
 	invalid := operator.Usagef("invalid --url %.200q: expected https://NAME or https://NAME:PORT, without a path", text)
 	u, err := url.Parse(full)
 	if err != nil || strings.TrimSuffix(full, "/") != "https://"+u.Host {
 		return "", invalid
 	}
+
 	name := u.Hostname()
 	if addr, err := netip.ParseAddr(name); err == nil && addr.Zone() == "" {
 		name = addr.String()
 	} else if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
 		return "", invalid.WithHint("write an international name in its xn-- form")
 	}
+
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), "443"), 10, 16)
 	if err != nil || port == 0 {
 		return "", invalid
 	}
-	return "https://" + strings.TrimSuffix(net.JoinHostPort(name, strconv.FormatUint(port, 10)), ":443"), nil
+
+	// Browsers omit the default port from Origin.
+	hostPort := net.JoinHostPort(name, strconv.FormatUint(port, 10))
+	return "https://" + strings.TrimSuffix(hostPort, ":443"), nil
 }
 
 // logf writes one log line, escaping untrusted input from users and providers.
 func (s *sharedState) logf(format string, args ...any) {
-	s.Log.Print(operator.Escape(fmt.Sprintf("%.1000s", strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " "))))
+	words := strings.Fields(fmt.Sprintf(format, args...))
+	line := fmt.Sprintf("%.1000s", strings.Join(words, " "))
+	s.Log.Print(operator.Escape(line))
 }

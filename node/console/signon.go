@@ -59,6 +59,7 @@ func anonymous[Req, Resp any](limit *quota.Limiter[netip.Prefix], refuse func(ht
 		if limit.Take(inbound.Network(source), time.Now()) > 0 {
 			return resp, fleet.Errorf(fleet.Throttled, "too many requests from %s", source).WithHint("try again in a few seconds")
 		}
+
 		body, err := readBody(w, r, maxAnonymousRequest)
 		if err != nil {
 			return resp, err
@@ -67,10 +68,12 @@ func anonymous[Req, Resp any](limit *quota.Limiter[netip.Prefix], refuse func(ht
 		if err != nil {
 			return resp, operator.Usagef("invalid request") // the details can quote a password
 		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), anonymousTimeout)
 		defer cancel()
 		return f(ctx, source, req)
 	}
+
 	return func(w http.ResponseWriter, r *http.Request) {
 		if resp, err := serve(w, r); err != nil {
 			refuse(w, err)
@@ -86,7 +89,8 @@ func (s *Server) hideOutage(err error) error {
 		return err
 	}
 	s.shared.outages.Print(s.cfg.ErrorLog, "cannot reach the fleet: "+err.Error())
-	return fleet.Errorf(fleet.NoQuorum, "the console cannot reach the fleet's voters").WithHint("try again later; the console's log has the details")
+	return fleet.Errorf(fleet.NoQuorum, "the console cannot reach the fleet's voters").
+		WithHint("try again later; the console's log has the details")
 }
 
 func (s *Server) findOffer(ctx context.Context, name string, oidc bool) (*fleet.ProviderOffer, error) {
@@ -94,6 +98,7 @@ func (s *Server) findOffer(ctx context.Context, name string, oidc bool) (*fleet.
 	if err != nil {
 		return nil, s.hideOutage(err)
 	}
+
 	offer, err := logins.Choose(offers, name)
 	if err == nil && offer.IsOIDC() != oidc {
 		return nil, operator.Usagef("identity provider %s does not support this kind of login", offer.Name)
@@ -130,13 +135,20 @@ func (s *Server) attempt(ctx context.Context, handle string) (*logins.Attempt, e
 	if until, err := strconv.ParseInt(expiry, 10, 64); err != nil || time.Now().Unix() > until {
 		return nil, fleet.Errorf(fleet.Expired, "this login took too long, or was started in another tab").WithHint("log in again")
 	}
+
 	offer, err := s.findOffer(ctx, provider, true)
 	if err != nil {
 		return nil, err
 	}
+
 	mac := hmac.New(sha256.New, s.shared.attemptKey[:])
 	mac.Write([]byte(handle))
-	return &logins.Attempt{Provider: offer.Name, Issuer: offer.Issuer, RedirectURL: s.shared.URL + CallbackPath, Secret: [32]byte(mac.Sum(nil))}, nil
+	return &logins.Attempt{
+		Provider:    offer.Name,
+		Issuer:      offer.Issuer,
+		RedirectURL: s.shared.URL + CallbackPath,
+		Secret:      [32]byte(mac.Sum(nil)),
+	}, nil
 }
 
 type attemptRequest struct {
@@ -152,11 +164,13 @@ type startedAttempt struct {
 func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequest) (started startedAttempt, _ error) {
 	started.Handle = fmt.Sprintf("%d %s %s", time.Now().Add(attemptLifetime).Unix(), rand.Text(), req.Provider)
 	started.Console = s.logins.prefix
+
 	attempt, err := s.attempt(ctx, started.Handle)
-	if err == nil {
-		attempt.Reauthenticate = req.Reauthenticate
-		started.URL, err = attempt.URL(ctx, s.shared.Fleet.Guest())
+	if err != nil {
+		return started, s.hideOutage(err)
 	}
+	attempt.Reauthenticate = req.Reauthenticate
+	started.URL, err = attempt.URL(ctx, s.shared.Fleet.Guest())
 	return started, s.hideOutage(err)
 }
 
@@ -167,18 +181,21 @@ func (s *Server) finishAttempt(ctx context.Context, source netip.Addr, req struc
 	if err != nil {
 		return in, err
 	}
+
 	query, _ := url.ParseQuery(strings.TrimPrefix(req.Query, "?")) // Finish reports what is missing
 	result, err := attempt.Finish(ctx, s.shared.Fleet.Guest(), query, false)
 	if err != nil {
 		s.shared.logf("login failed: source %s, provider %s: %s", source, attempt.Provider, err)
 		return in, s.hideOutage(err)
 	}
+
 	s.logLogin(source, attempt.Provider, &result.Person, &result.PlanLoginResult)
 	in.Token, err = s.startSession(ctx, &result.PlanLoginResult, attempt.Key())
 	return in, err
 }
 
 func (s *Server) logLogin(source netip.Addr, provider string, who *fleet.Person, lease *fleet.PlanLoginResult) {
-	s.shared.logf("logged in: source %s, provider %s, user %q, as %s with roles %s until %s", source, provider, who.User, lease.Name,
-		strings.Join(lease.Roles, ","), time.Unix(lease.Until, 0).UTC().Format(time.RFC3339))
+	until := time.Unix(lease.Until, 0).UTC().Format(time.RFC3339)
+	s.shared.logf("logged in: source %s, provider %s, user %q, as %s with roles %s until %s",
+		source, provider, who.User, lease.Name, strings.Join(lease.Roles, ","), until)
 }

@@ -86,14 +86,17 @@ func (s *socket) attach() (context.Context, context.CancelFunc) {
 }
 
 func (s *socket) appendLocked(f frame) {
-	s.outbox, s.size = append(s.outbox, f), s.size+len(f.Text)+len(f.Bytes)
+	s.outbox = append(s.outbox, f)
+	s.size += len(f.Text) + len(f.Bytes)
 }
 
 func (s *socket) send(f frame) error {
 	for s.ctx.Err() == nil {
 		s.mu.Lock()
-		full, changed := s.size >= maxUnconfirmedBytes || len(s.outbox) >= maxUnconfirmedFrames, s.changed
+		full := s.size >= maxUnconfirmedBytes || len(s.outbox) >= maxUnconfirmedFrames
+		changed := s.changed
 		s.mu.Unlock()
+
 		if !full {
 			s.update(func() { s.appendLocked(f) })
 			return nil
@@ -156,6 +159,7 @@ func (s *socket) deliver(number int64, f frame) {
 	if number != s.received.Load() {
 		return
 	}
+
 	select {
 	case s.inbox <- f:
 	case <-s.finished:
@@ -167,10 +171,12 @@ func (s *socket) deliver(number int64, f frame) {
 // confirm records that the page has received count frames. The last one closes the socket.
 func (s *socket) confirm(count int64) {
 	s.update(func() {
-		for ; s.confirmed < count && len(s.outbox) > 0; s.confirmed++ {
+		for s.confirmed < count && len(s.outbox) > 0 {
 			s.size -= len(s.outbox[0].Text) + len(s.outbox[0].Bytes)
 			s.outbox = s.outbox[1:]
+			s.confirmed++
 		}
+
 		select {
 		case <-s.finished:
 			if len(s.outbox) == 0 {
@@ -193,5 +199,10 @@ func (s *socket) pending(from int64) (batch, <-chan none) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	skip := min(max(0, from-s.confirmed), int64(len(s.outbox)))
-	return batch{s.confirmed + skip, slices.Clone(s.outbox[skip:]), s.received.Load()}, s.changed
+	unconfirmed := batch{
+		First:    s.confirmed + skip,
+		Frames:   slices.Clone(s.outbox[skip:]),
+		Received: s.received.Load(),
+	}
+	return unconfirmed, s.changed
 }

@@ -16,7 +16,8 @@ import (
 
 var softwareRoutes = slices.Concat(
 	[]Route{read("snapshots.list", listSnapshots), read("packages.list", listPackages)},
-	previewed("snapshots.label", labelSnapshot), previewed("packages.setDefault", setDefaultPackage),
+	previewed("snapshots.label", labelSnapshot),
+	previewed("packages.setDefault", setDefaultPackage),
 )
 
 type snapshotRow struct {
@@ -30,13 +31,22 @@ type snapshotRow struct {
 func listSnapshots(ctx context.Context, c *caller, _ none) ([]snapshotRow, error) {
 	all, _, err := snapshots.WithCopies(ctx, c.api)
 	return operator.Map(all, func(v *snapshots.View) snapshotRow {
-		return snapshotRow{v.Name, v.Origin, v.Labels, v.Time().Unix(), v.Expires().Unix(), v.Size, v.Copies}
+		return snapshotRow{
+			Name:    v.Name,
+			Origin:  v.Origin,
+			Labels:  v.Labels,
+			Created: v.Time().Unix(),
+			Expires: v.Expires().Unix(),
+			Size:    v.Size,
+			Copies:  v.Copies,
+		}
 	}), err
 }
 
 func labelSnapshot(ctx context.Context, c *caller, req struct{ Name, Label string }) (o outcome, _ error) {
 	lines, warnings, err := snapshots.Label(ctx, c.api, req.Name, []string{strings.TrimSpace(req.Label)}, false, now(ctx))
-	o.Notes, o.Warnings = lines, operator.Map(warnings, func(text string) fleet.Warning { return fleet.Warning{Message: text} })
+	o.Notes = lines
+	o.Warnings = operator.Map(warnings, func(text string) fleet.Warning { return fleet.Warning{Message: text} })
 	return o, err
 }
 
@@ -58,8 +68,18 @@ func listPackages(ctx context.Context, c *caller, req definitionName) (_ []packa
 		all, err = packages.Versions(ctx, c.api, req.Name)
 		slices.Reverse(all)
 	}
+
 	return operator.Map(first(all, maxDefinitions), func(v packages.Version) packageRow {
-		return packageRow{v.Name, v.Version, v.Status, v.Default, v.Size, slices.Sorted(maps.Keys(v.Manifest.Packages)), v.Operator, v.Modified}
+		return packageRow{
+			Name:      v.Name,
+			Version:   v.Version,
+			Status:    v.Status,
+			Default:   v.Default,
+			Size:      v.Size,
+			Platforms: slices.Sorted(maps.Keys(v.Manifest.Packages)),
+			Operator:  v.Operator,
+			Modified:  v.Modified,
+		}
 	}), err
 }
 

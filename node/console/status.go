@@ -45,9 +45,21 @@ func getStatus(ctx context.Context, c *caller, req struct{ Lease fleet.OperatorN
 	if c.loginUntil != 0 && fleet.KindOf(err) == fleet.Unauthenticated {
 		return status{}, err // returning this error logs the user out
 	}
-	s := status{Until: c.loginUntil, Fleet: c.api.FleetName(), Operator: c.api.Operator(), NoQuorum: lacksQuorum(err), Status: result, Problem: problemOf(err)}
-	if c.noQuorum.Store(s.NoQuorum); err == nil || fleet.KindOf(err) == fleet.Denied {
-		if s.Access, err = c.accessWith(ctx, req.Lease); err != nil {
+
+	s := status{
+		Until:    c.loginUntil,
+		Fleet:    c.api.FleetName(),
+		Operator: c.api.Operator(),
+		NoQuorum: lacksQuorum(err),
+		Status:   result,
+		Problem:  problemOf(err),
+	}
+	c.noQuorum.Store(s.NoQuorum)
+
+	// A user who cannot read the fleet's status may still have other permissions.
+	if err == nil || fleet.KindOf(err) == fleet.Denied {
+		s.Access, err = c.accessWith(ctx, req.Lease)
+		if err != nil {
 			s.Problem = problemOf(err)
 		}
 	}
@@ -59,12 +71,17 @@ func (c *caller) accessWith(ctx context.Context, lease fleet.OperatorName) (*sta
 	if err != nil {
 		return nil, err
 	}
-	a, api := &statusAccess{May: may, Requestable: requestable}, c.api
+
+	a := &statusAccess{May: may, Requestable: requestable}
 	if len(requestable) > 0 {
-		if a.Leases, err = c.keys.Usable(ctx, c.api); err != nil {
+		a.Leases, err = c.keys.Usable(ctx, c.api)
+		if err != nil {
 			return nil, err
 		}
 	}
+
+	// The permissions of a lease in use replace the user's own.
+	api := c.api
 	if slices.ContainsFunc(a.Leases, func(l approvals.Lease) bool { return l.Name == lease }) {
 		held, err := c.holder(ctx, lease)
 		if err != nil {
@@ -72,10 +89,12 @@ func (c *caller) accessWith(ctx context.Context, lease fleet.OperatorName) (*sta
 		}
 		api = held.live
 		held.noQuorum.Store(false)
-		if a.May, _, err = access.Abilities(ctx, api); err != nil {
+		a.May, _, err = access.Abilities(ctx, api)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	limits, err := targets.AccessOf(ctx, api)
 	if err != nil {
 		return nil, err

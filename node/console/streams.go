@@ -46,6 +46,7 @@ var errStreamLost = fleet.Errorf(fleet.Unavailable, "the connection to the conso
 func (s *Server) findStream(ctx context.Context, in *session, route Route, h hello) (*socket, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	if sock := in.sockets[h.ID]; sock != nil {
 		sock.touch()
 		sock.confirm(h.Received)
@@ -54,10 +55,14 @@ func (s *Server) findStream(ctx context.Context, in *session, route Route, h hel
 	if len(h.Request) == 0 || route.stream == nil {
 		return nil, errStreamLost
 	}
+
 	// A shared console limits streams, because each one holds buffers and a client.
 	if in.person != nil && !s.shared.openStreams.Acquire(in.person.name) {
-		return nil, fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").WithHint("close some tabs or terminals")
+		return nil, fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").
+			WithHint("close some tabs or terminals")
 	}
+
+	// The stream outlives this request, so that the page can resume it on another connection.
 	sock := newSocket(context.WithoutCancel(ctx))
 	in.sockets[h.ID] = sock
 	s.streams.Go(func() {
@@ -76,11 +81,14 @@ func (s *Server) findStream(ctx context.Context, in *session, route Route, h hel
 func (s *Server) runStream(in *session, route Route, h hello, sock *socket) {
 	ctx, cancel := context.WithCancel(sock.ctx)
 	defer cancel()
+
 	// The socket outlives the session briefly, so that the page learns why it ended.
-	defer context.AfterFunc(in.ctx, func() {
+	stop := context.AfterFunc(in.ctx, func() {
 		cancel()
 		time.AfterFunc(time.Second, sock.close)
-	})()
+	})
+	defer stop()
+
 	ctx, u, err := h.resolve(ctx, s.userOf(in), route)
 	if err == nil {
 		err = u.serveStream(ctx, route, h.Request, sock)
@@ -88,6 +96,7 @@ func (s *Server) runStream(in *session, route Route, h hello, sock *socket) {
 	if err != nil && s.hasEnded(ctx, in, err) {
 		err = s.logins.whyEnded(in.key)
 	}
+
 	sock.finish(err)
 	<-sock.ctx.Done()
 }
@@ -100,11 +109,13 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 	return func(w http.ResponseWriter, r *http.Request, in *session) {
 		s.streams.Add(1)
 		defer s.streams.Done()
+
 		conn, err := acceptSocket(w, r)
 		if err != nil {
 			return // Accept has written the error response
 		}
 		defer conn.CloseNow() //nolint:errcheck // the connection is over
+
 		conn.SetReadLimit(maxRequest)
 		greeting, cancel := context.WithTimeout(r.Context(), readTimeout)
 		defer cancel()
@@ -112,6 +123,7 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 		if err != nil {
 			return
 		}
+
 		h, err := decode[hello](body)
 		var sock *socket
 		if err == nil {
@@ -123,6 +135,7 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 			}
 			return
 		}
+
 		conn.SetReadLimit(terminalMessageSize) // terminals queue input messages, so keep each one small
 		ctx, detach := sock.attach()
 		defer detach()
@@ -147,11 +160,16 @@ func readFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next in
 	for {
 		kind, b, err := conn.Read(ctx)
 		if err != nil {
-			if code := websocket.CloseStatus(err); code != -1 && code != closeResuming || errors.Is(err, websocket.ErrMessageTooBig) {
+			// A lost connection has no close code. It leaves the stream open for the page to resume.
+			const noCloseCode = -1
+			code := websocket.CloseStatus(err)
+			closedByPage := code != noCloseCode && code != closeResuming
+			if closedByPage || errors.Is(err, websocket.ErrMessageTooBig) {
 				sock.close()
 			}
 			return
 		}
+
 		f := frame{Bytes: b}
 		if kind == websocket.MessageText {
 			f = frame{Text: string(b)}
@@ -160,6 +178,7 @@ func readFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next in
 			sock.confirm(count)
 			continue
 		}
+
 		sock.deliver(next, f)
 		next++
 	}
@@ -168,72 +187,87 @@ func readFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next in
 func writeFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next int64) {
 	heartbeat := time.NewTicker(heartbeatEvery)
 	defer heartbeat.Stop()
-	for reported := int64(-1); ctx.Err() == nil; sock.touch() {
+
+	const unreported int64 = -1
+	reported := unreported // the last count of received frames that was confirmed to the page
+	for ctx.Err() == nil {
 		b, changed := sock.pending(next)
 		next = b.First + int64(len(b.Frames))
 		if b.Received != reported {
-			reported, b.Frames = b.Received, append(b.Frames, frame{Text: strconv.FormatInt(b.Received, 10)})
+			reported = b.Received
+			b.Frames = append(b.Frames, frame{Text: strconv.FormatInt(b.Received, 10)})
 		}
+
 		for _, f := range b.Frames {
 			if writeFrame(ctx, conn, f) != nil {
 				return
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-heartbeat.C:
-			reported = -1
+			reported = unreported // a repeated confirmation serves as the heartbeat
 		case <-ctx.Done():
 		}
+		sock.touch()
 	}
 }
 
 // poll exchanges the frames of a stream in an ordinary request.
 func (s *Server) poll(routes map[string]Route) func(http.ResponseWriter, *http.Request, *session) {
-	exchange := func(w http.ResponseWriter, r *http.Request, in *session) (b batch, _ error) {
-		body, err := readBody(w, r, maxRequest)
-		if err != nil {
-			return b, err
-		}
-		h, err := decode[hello](body)
-		if err != nil {
-			return b, err
-		}
-		sock, err := s.findStream(r.Context(), in, routes[h.Route], h)
-		if err != nil {
-			return b, err
-		}
-		if h.Close {
-			sock.close()
-		}
-		for i, f := range h.Frames {
-			if len(f.Text)+len(f.Bytes) > terminalMessageSize {
-				sock.close()
-				return b, operator.Usagef("the page sent too large a message").WithHint("reload the page")
-			}
-			sock.deliver(h.First+int64(i), f)
-		}
-		for timeout := time.After(heartbeatEvery); ; {
-			b, changed := sock.pending(h.Received)
-			if !h.Wait || len(b.Frames) > 0 {
-				return b, nil
-			}
-			select {
-			case <-changed:
-			case <-timeout:
-				h.Wait = false
-			case <-sock.ctx.Done():
-				h.Wait = false
-			}
-		}
-	}
 	return func(w http.ResponseWriter, r *http.Request, in *session) {
 		s.streams.Add(1)
 		defer s.streams.Done()
-		if b, err := exchange(w, r, in); err != nil {
+
+		b, err := s.exchangeFrames(w, r, in, routes)
+		if err != nil {
 			writeProblem(w, err)
-		} else {
-			writeJSON(w, http.StatusOK, b)
+			return
+		}
+		writeJSON(w, http.StatusOK, b)
+	}
+}
+
+// exchangeFrames delivers the frames of a poll, and returns those that the page has not received.
+func (s *Server) exchangeFrames(w http.ResponseWriter, r *http.Request, in *session, routes map[string]Route) (b batch, _ error) {
+	body, err := readBody(w, r, maxRequest)
+	if err != nil {
+		return b, err
+	}
+	h, err := decode[hello](body)
+	if err != nil {
+		return b, err
+	}
+	sock, err := s.findStream(r.Context(), in, routes[h.Route], h)
+	if err != nil {
+		return b, err
+	}
+
+	if h.Close {
+		sock.close()
+	}
+	for i, f := range h.Frames {
+		if len(f.Text)+len(f.Bytes) > terminalMessageSize {
+			sock.close()
+			return b, operator.Usagef("the page sent too large a message").WithHint("reload the page")
+		}
+		sock.deliver(h.First+int64(i), f)
+	}
+
+	// Respond even if there are no frames, before a proxy closes the quiet request.
+	timeout := time.After(heartbeatEvery)
+	for {
+		b, changed := sock.pending(h.Received)
+		if !h.Wait || len(b.Frames) > 0 {
+			return b, nil
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			h.Wait = false
+		case <-sock.ctx.Done():
+			h.Wait = false
 		}
 	}
 }

@@ -58,9 +58,14 @@ func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func
 	defer tasks.Wait()
 	ctx, leave := context.WithCancelCause(ctx)
 	defer leave(nil)
+
 	page := &terminalPage{
-		ctx: ctx, socket: s, send: send, input: make(chan []byte, terminalInputWindow),
-		unshown: make(chan none, terminalOutputWindow), size: make(chan terminalControl, 1),
+		ctx:     ctx,
+		socket:  s,
+		send:    send,
+		input:   make(chan []byte, terminalInputWindow),
+		unshown: make(chan none, terminalOutputWindow),
+		size:    make(chan terminalControl, 1),
 	}
 	go func() { leave(page.listen()) }() // ends when the socket is closed
 
@@ -68,23 +73,28 @@ func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func
 	if err != nil {
 		return err
 	}
+
 	reader := sessions.Reader{API: c.api, Now: time.Now}
 	report := func(ctx context.Context, ready func(*sessions.View) bool) {
 		if view := reader.Await(ctx, remote.ID, terminalReportWait, ready); view != nil {
 			_ = send(terminalEvent{Report: view}) // listen notices a closed socket
 		}
 	}
+
 	running, stop := context.WithCancel(ctx)
-	tasks.Go(func() { report(running, func(v *sessions.View) bool { return v.Recorded != sessions.Unknown }) })
+	recordingKnown := func(v *sessions.View) bool { return v.Recorded != sessions.Unknown }
+	tasks.Go(func() { report(running, recordingKnown) })
 	code, err := page.run(remote, req)
 	stop()
 	tasks.Wait()
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err := send(terminalEvent{Ended: &terminalEnded{code, problemOf(err)}}); err != nil {
 		return err
 	}
+
 	// Only the host's report distinguishes a kill or a timeout from an ordinary exit.
 	report(ctx, func(v *sessions.View) bool { return v.Ending != sessions.EndingOpen && v.Ending != sessions.Unknown })
 	return nil
@@ -95,6 +105,7 @@ func (c *caller) terminalSession(ctx context.Context, req terminalRequest, send 
 	if err != nil {
 		return nil, err
 	}
+
 	accounts, err := sessions.Accounts(ctx, c.api, host)
 	if err != nil {
 		return nil, err
@@ -105,6 +116,7 @@ func (c *caller) terminalSession(ctx context.Context, req terminalRequest, send 
 	if err := send(terminalEvent{Accounts: accounts}); err != nil {
 		return nil, err
 	}
+
 	return sessions.Open(ctx, c.api, host, sessions.Options{User: user, Reason: strings.TrimSpace(req.Reason), Dial: c.cfg.Dial})
 }
 
@@ -134,6 +146,7 @@ func (p *terminalPage) listen() error {
 				return operator.Usagef("the page sent input faster than it was confirmed").WithHint("reload the page")
 			}
 		}
+
 		control, err := decode[terminalControl](b)
 		switch {
 		case err != nil:
@@ -141,6 +154,7 @@ func (p *terminalPage) listen() error {
 		case control.Shown:
 			terminalDiscard(p.unshown)
 		default:
+			// Only the latest size matters. Dropping an older one also keeps this send from blocking.
 			terminalDiscard(p.size)
 			p.size <- control
 		}
@@ -180,14 +194,17 @@ func (p *terminalPage) run(remote *sessions.Session, req terminalRequest) (code 
 		<-ctx.Done()
 		remote.Close() // interrupts everything that waits for the host
 	})
+
 	if err := p.send(terminalEvent{Opened: &terminalOpened{string(remote.ID), remote.Host, remote.User}}); err != nil {
 		return 0, err
 	}
+
 	remote.Silent = func(silent bool) { _ = p.send(terminalEvent{Silent: &silent}) } // listen notices a closed socket
 	shell, err := remote.StartShell(ctx, abort, int(req.Columns), int(req.Rows), p)
 	if err != nil {
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
+
 	// These two goroutines ignore errors: an error means that the shell or the page is gone, which
 	// shell.Wait reports.
 	tasks.Go(func() {
@@ -199,6 +216,7 @@ func (p *terminalPage) run(remote *sessions.Session, req terminalRequest) (code 
 			_ = p.send(terminalEvent{Typed: true})
 		})
 	})
+
 	code, err = shell.Wait()
 	return code, cmp.Or(context.Cause(ctx), err)
 }

@@ -45,6 +45,7 @@ func newUser(ctx context.Context, cfg Config) (*user, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	u := &user{cfg: cfg, live: live, keys: &approvals.Keyring{Dir: cfg.Directory}}
 	u.stopPreload = (&caller{u, live}).preloadHosts(ctx)
 	return u, nil
@@ -69,6 +70,7 @@ func (u *user) closeIdle() {
 	for api := range u.streaming.Range {
 		api.(*client.Client).Close()
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.stale != nil {
@@ -91,13 +93,19 @@ func (u *user) staleCaller(ctx context.Context) (*caller, error) {
 }
 
 func (u *user) serve(ctx context.Context, route Route, body []byte) (any, error) {
-	if !route.stale || !u.noQuorum.Load() {
+	if !route.stale {
+		return route.call(ctx, &caller{u, u.live}, body)
+	}
+
+	// A read changes nothing, so it is safe to repeat it on one voter's copy.
+	if !u.noQuorum.Load() {
 		result, err := route.call(ctx, &caller{u, u.live}, body)
-		if !route.stale || !lacksQuorum(err) {
+		if !lacksQuorum(err) {
 			return result, err
 		}
 		u.noQuorum.Store(true)
 	}
+
 	c, err := u.staleCaller(ctx)
 	if err != nil {
 		return nil, err

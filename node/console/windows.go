@@ -18,9 +18,15 @@ import (
 )
 
 var windowRoutes = []Route{
-	read("windows.list", listWindows), read("windows.freezes", listWindowFreezes), read("windows.describe", describeWindow),
-	read("windows.history", listWindowRuns), action("windows.preview", previewWindow), action("windows.start", startWindow),
-	action("windows.stop", stopWindow), action("windows.pause", pauseWindow), action("windows.delete", deleteWindow),
+	read("windows.list", listWindows),
+	read("windows.freezes", listWindowFreezes),
+	read("windows.describe", describeWindow),
+	read("windows.history", listWindowRuns),
+	action("windows.preview", previewWindow),
+	action("windows.start", startWindow),
+	action("windows.stop", stopWindow),
+	action("windows.pause", pauseWindow),
+	action("windows.delete", deleteWindow),
 	read("windows.calendar", showCalendar),
 }
 
@@ -53,12 +59,17 @@ type windowFreezes struct {
 func listWindowFreezes(ctx context.Context, c *caller, _ none) (windowFreezes, error) {
 	all, err := freezes.List(ctx, c.api)
 	now := time.Now()
-	return windowFreezes{Total: len(all), Freezes: operator.Map(first(all, maxDefinitions), func(f *freezes.Freeze) windowFreeze {
+	shown := operator.Map(first(all, maxDefinitions), func(f *freezes.Freeze) windowFreeze {
 		return windowFreeze{
-			Name: f.Name, Description: f.Description, State: freezes.State(&f.Freeze, now),
-			Windows: f.Windows, Periods: len(f.Periods), Nearest: freezes.Nearest(&f.Freeze, now),
+			Name:        f.Name,
+			Description: f.Description,
+			State:       freezes.State(&f.Freeze, now),
+			Windows:     f.Windows,
+			Periods:     len(f.Periods),
+			Nearest:     freezes.Nearest(&f.Freeze, now),
 		}
-	})}, err
+	})
+	return windowFreezes{Freezes: shown, Total: len(all)}, err
 }
 
 // A windowTask is a task of a window, or what an association applies.
@@ -74,10 +85,13 @@ type windowTask struct {
 func windowTaskOf(w *fleet.Window, t *fleet.WindowTask) windowTask {
 	typed := bashism.TypedTask(*t)
 	task := windowTask{
-		Name: t.Name, Priority: t.Priority, Script: typed.Script, Parameters: typed.Parameters,
-		Action:  windows.TaskAction(t, func(string) string { return "script" }),
-		Targets: strings.Join(operator.Map(window.TargetsOf(w, t), windows.TargetText), "; "),
-		Limits:  windows.TaskLimits(t),
+		Name:       t.Name,
+		Priority:   t.Priority,
+		Script:     typed.Script,
+		Parameters: typed.Parameters,
+		Action:     windows.TaskAction(t, func(string) string { return "script" }),
+		Targets:    strings.Join(operator.Map(window.TargetsOf(w, t), windows.TargetText), "; "),
+		Limits:     windows.TaskLimits(t),
 	}
 	if windows.RunsOnce(t) {
 		task.Targets = ""
@@ -102,6 +116,7 @@ func describeWindow(ctx context.Context, c *caller, req definitionName) (windowD
 	if err != nil {
 		return windowDetail{}, err
 	}
+
 	d.Last = briefExecution(d.Last)
 	w := d.Content
 	tasks := operator.Map(windows.OrderedTasks(w), func(t fleet.WindowTask) windowTask {
@@ -111,9 +126,15 @@ func describeWindow(ctx context.Context, c *caller, req definitionName) (windowD
 		}
 		return task
 	})
+
 	return windowDetail{
-		WindowView: d.WindowView, StartDate: w.StartDate, EndDate: w.EndDate, Cutoff: w.Cutoff,
-		Tasks: tasks, Upcoming: d.Upcoming, Warnings: d.Warnings,
+		WindowView: d.WindowView,
+		StartDate:  w.StartDate,
+		EndDate:    w.EndDate,
+		Cutoff:     w.Cutoff,
+		Tasks:      tasks,
+		Upcoming:   d.Upcoming,
+		Warnings:   d.Warnings,
 	}, nil
 }
 
@@ -130,6 +151,7 @@ func listWindowRuns(ctx context.Context, c *caller, req executionQuery) (windowH
 	if state != nil {
 		state.Last = briefExecution(state.Last)
 	}
+
 	runs, err := windows.Runs.History(ctx, c.api, req.Name, req.limit()+1)
 	return windowHistory{executionListOf(runs, req.limit()), state}, err
 }
@@ -152,6 +174,7 @@ func (c *caller) previewTasks(ctx context.Context, w *fleet.Window) (targetPrevi
 	if err != nil {
 		return targetPreview{}, err
 	}
+
 	hosts := &targets.Selection{Nodes: windows.Matching(nodes, w)}
 	if access.HidesHosts() {
 		hosts.Notes = []string{"Other hosts may be affected too. You see only those " + access.Extent(policy.ReadHosts)}
@@ -169,12 +192,14 @@ type windowStart struct {
 
 func startWindow(ctx context.Context, c *caller, req windowStart) (none, error) {
 	state, err := windows.State(ctx, c.api, req.Name)
-	if err == nil {
-		err = req.require(state.Version)
+	if err != nil {
+		return none{}, err
 	}
-	if err == nil {
-		_, err = windows.Start(ctx, c.api, req.Name, req.IgnoreFreeze)
+	if err := req.require(state.Version); err != nil {
+		return none{}, err
 	}
+
+	_, err = windows.Start(ctx, c.api, req.Name, req.IgnoreFreeze)
 	return none{}, err
 }
 
