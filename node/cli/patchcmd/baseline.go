@@ -52,10 +52,13 @@ baselines: fleet baseline show AWS-DebianDefaultPatchBaseline.
 Examples:
   fleet baseline put web.yaml
   fleet baseline put --name web - < baseline.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{
+			stored.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return stored.On(e.Env).PutFiles(c, baselines, definition.CheckBaselineName, e.CheckBaseline)
 	})
+
 	return &cli.Command{
 		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
 		Subcommands: append([]*cli.Command{put}, stored.On(e.Env).DefinitionVerbs(baselines)...),

@@ -55,7 +55,7 @@ func installFlags() []cli.Flag {
 
 func (e *CLI) PatchCommand() *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
-		return kit.Flags(append([][]cli.Flag{kit.SelectFlags()}, append(groups, kit.OutputFlag(), kit.ClientFlags())...)...)
+		return kit.Flags(kit.SelectFlags(), kit.Flags(groups...), kit.OutputFlag(), kit.ClientFlags())
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
@@ -66,6 +66,7 @@ func (e *CLI) PatchCommand() *cli.Command {
 			opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
 		}
 	}
+
 	return &cli.Command{
 		Name: "patch", Aliases: []string{"patches"}, Category: kit.CategoryNouns, Usage: "scan for and install operating system patches",
 		Subcommands: []*cli.Command{
@@ -80,7 +81,10 @@ Examples:
   fleet patch status
   fleet patch status --label env=prod --max-age 7d
   fleet patch status --at 2026-11-30 -o csv` + kit.RequestExits,
-				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{querycmd.On(e.Env).AtFlag(), querycmd.MaxAgeFlag()}, querycmd.RowsFlag(), kit.ClientFlags()),
+				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+					querycmd.On(e.Env).AtFlag(),
+					querycmd.MaxAgeFlag(),
+				}, querycmd.RowsFlag(), kit.ClientFlags()),
 			}, 0, 1, e.patchStatus),
 			kit.Leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
@@ -176,7 +180,8 @@ type patchView struct {
 
 func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{CLI: e, Set: patching.NewSet(nodes, e.Now()), c: c, api: api}
-	p.At, p.Delayed = opt.At.Get(c), func(host, why string) { e.Say("  " + host + "  " + why) }
+	p.At = opt.At.Get(c)
+	p.Delayed = func(host, why string) { e.Say("  " + host + "  " + why) }
 	return p
 }
 
@@ -185,6 +190,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 	if err := kit.CheckForm(c); err != nil {
 		return nil, err
 	}
+
 	if set := c.Args().First(); set != "" {
 		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
 			return nil, err
@@ -200,6 +206,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 		return nil, err
 	}
 	selector.Role = sending.Opt.Request.Get(c)
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return nil, err
@@ -213,6 +220,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 		api.Close()
 		return nil, err
 	}
+
 	p := e.viewPatches(c, api, s.Nodes)
 	p.Selection = s
 	return p, nil
@@ -220,8 +228,14 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 
 // PatchOptions reads the flags that scans and installations share.
 func PatchOptions(c *cli.Context) (o patching.Options, err error) {
-	o = patching.Options{Only: opt.Only.Get(c), AllowRemove: opt.AllowRemove.Get(c), Baseline: opt.Baseline.Get(c), Snapshot: strings.TrimSpace(opt.Snapshot.Get(c))}
-	o.Reboot = patching.RebootOptions[opt.Reboot.Get(c)]
+	o = patching.Options{
+		Only:        opt.Only.Get(c),
+		AllowRemove: opt.AllowRemove.Get(c),
+		Baseline:    opt.Baseline.Get(c),
+		Snapshot:    strings.TrimSpace(opt.Snapshot.Get(c)),
+		Reboot:      patching.RebootOptions[opt.Reboot.Get(c)],
+	}
+
 	for flag, sets := range map[string]*[]string{opt.Like.Name: &o.Like, opt.Via.Name: &o.Via} {
 		if !c.IsSet(flag) {
 			continue
@@ -233,8 +247,13 @@ func PatchOptions(c *cli.Context) (o patching.Options, err error) {
 			return o, err
 		}
 	}
-	switch o.Timeout, err = kit.Opt.Timeout.Duration(c); {
-	case err != nil:
+
+	o.Timeout, err = kit.Opt.Timeout.Duration(c)
+	if err != nil {
+		return o, err
+	}
+
+	switch {
 	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
 		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
 	case opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
@@ -257,11 +276,16 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 		return err
 	}
 	defer p.api.Close()
+
 	options, err := PatchOptions(c)
 	if err != nil {
 		return err
 	}
-	preview := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove) || plan && opt.Snapshot.IsSet(c)
+
+	// A preview does not update the patch status of the hosts.
+	otherSelection := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove)
+	plansSnapshot := plan && opt.Snapshot.IsSet(c)
+	preview := otherSelection || plansSnapshot
 
 	stopProgress := func() {}
 	err = p.Scan(c.Context, p.api, options, preview, func(int) {
@@ -278,10 +302,19 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 	} else {
 		err = p.printStatus()
 	}
-	if err == nil && (plan && p.wouldFail() && opt.Strict.Get(c) || p.matchedNothing() || slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool { return h.Status != "Success" })) {
+	if err != nil {
+		return err
+	}
+
+	// wouldFail comes first, because it prints its warnings even without --strict.
+	if plan && p.wouldFail() && opt.Strict.Get(c) {
 		return kit.ExitError(kit.ExitSome)
 	}
-	return err
+	unsuccessful := func(h *patching.Host) bool { return h.Status != "Success" }
+	if p.matchedNothing() || slices.ContainsFunc(p.Sorted(), unsuccessful) {
+		return kit.ExitError(kit.ExitSome)
+	}
+	return nil
 }
 
 // wouldFail warns about patches that would fail to install, and reports whether there are any.
@@ -331,14 +364,17 @@ func (e *CLI) patchStatus(c *cli.Context) error {
 		return err
 	}
 	defer p.api.Close()
+
 	if opt.At.IsSet(c) {
-		if err := p.HostsOfTheDay(c.Context, p.api, !kit.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)); err != nil {
+		allHosts := !kit.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)
+		if err := p.HostsOfTheDay(c.Context, p.api, allHosts); err != nil {
 			return err
 		}
 	}
 	if err := p.load(); err != nil {
 		return err
 	}
+
 	p.notesToStderr = true
 	return p.printStatus()
 }
@@ -346,35 +382,52 @@ func (e *CLI) patchStatus(c *cli.Context) error {
 // writeCSV writes the patch state for auditors, one record per host. Counts that are not known are empty.
 func (p *patchView) writeCSV() error {
 	header := []string{
-		"as_of", "host", "host_id", "status", "reason", "patch_group", "system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical",
-		"patches", "pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved", "snapshot", "snapshot_created",
+		"as_of", "host", "host_id", "status", "reason", "patch_group",
+		"system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical", "patches",
+		"pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved",
+		"snapshot", "snapshot_created",
 	}
-	rows, asOf := [][]string{header}, p.AsOf()
+
+	rows := [][]string{header}
+	asOf := p.AsOf()
 	for _, h := range p.Sorted() {
 		row := []string{asOf.UTC().Format(time.RFC3339), h.Name, string(h.InstanceId), h.Verdict(), h.Explain(), h.PatchGroup}
-		numbers := func(all ...int) {
-			for _, n := range all {
-				row = append(row, strconv.Itoa(n))
-			}
+		if h.Report != nil && h.Report.Product != "" {
+			row = append(row, reportCells(h.Report, asOf)...)
 		}
-		if r := h.Report; r != nil && r.Product != "" {
-			var names []string
-			critical := 0
-			for _, one := range patching.Offending(r) {
-				if names = append(names, one.Name+"="+kit.FirstOf(one.Offered, one.Version)); one.Critical() {
-					critical++
-				}
-			}
-			row = append(row, r.Product, r.Baseline, r.Ended.Format(time.RFC3339))
-			numbers(max(0, int(asOf.Sub(r.Ended).Hours())), r.Counts[patch.Missing], r.Counts[patch.Failed], critical)
-			if row = append(row, strings.Join(names, " ")); !r.Legacy() {
-				numbers(r.Pending, r.Security.Waiting, r.Security.Rejected, r.Security.Pinned, r.Security.Unapproved)
-			}
-			if r.Snapshot != nil && !r.Legacy() {
-				row = append(row, r.Snapshot.Name, r.Snapshot.Created.Format(time.RFC3339))
-			}
-		}
-		rows = append(rows, append(row, make([]string, len(header)-len(row))...))
+		unknown := make([]string, len(header)-len(row))
+		rows = append(rows, append(row, unknown...))
 	}
 	return kit.WriteRows(p.Out, rows)
+}
+
+// reportCells returns the CSV cells from "system" on, as far as r has data for them.
+func reportCells(r *patch.Report, asOf time.Time) []string {
+	var names []string
+	critical := 0
+	for _, one := range patching.Offending(r) {
+		names = append(names, one.Name+"="+kit.FirstOf(one.Offered, one.Version))
+		if one.Critical() {
+			critical++
+		}
+	}
+
+	cells := []string{r.Product, r.Baseline, r.Ended.Format(time.RFC3339)}
+	addNumbers := func(all ...int) {
+		for _, n := range all {
+			cells = append(cells, strconv.Itoa(n))
+		}
+	}
+	ageHours := max(0, int(asOf.Sub(r.Ended).Hours()))
+	addNumbers(ageHours, r.Counts[patch.Missing], r.Counts[patch.Failed], critical)
+	cells = append(cells, strings.Join(names, " "))
+	if r.Legacy() {
+		return cells
+	}
+
+	addNumbers(r.Pending, r.Security.Waiting, r.Security.Rejected, r.Security.Pinned, r.Security.Unapproved)
+	if r.Snapshot != nil {
+		cells = append(cells, r.Snapshot.Name, r.Snapshot.Created.Format(time.RFC3339))
+	}
+	return cells
 }

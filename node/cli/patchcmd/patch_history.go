@@ -29,18 +29,26 @@ func (e *CLI) patchHistory(c *cli.Context, api *client.Client) error {
 	if opt.Since.IsSet(c) || kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.Usagef("--since and -o csv require --packages")
 	}
+
 	list, err := patching.Commands(c.Context, api, ids, opt.Limit.Get(c))
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
 	t := kit.NewTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
 	for _, command := range list.Commands {
 		what := strings.Join(command.Parameters["Operation"], "")
 		like, via := patching.Sources(&command)
-		t.Add(kit.Date(fleet.Instant(command.RequestedDateTime)), command.CommandId, what, kit.StatusText(command.Status, command.StatusDetails), strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
+		sent := kit.Date(fleet.Instant(command.RequestedDateTime))
+		status := kit.StatusText(command.Status, command.StatusDetails)
+		t.Add(sent, command.CommandId, what, status,
+			strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
 	}
-	if !slices.ContainsFunc(list.Commands, func(c ssm.Command) bool { return len(c.Parameters["Like"])+len(c.Parameters["Via"]) > 0 }) {
+
+	// LIKE and VIA, the last two columns, appear only if a command uses one of them.
+	hasSources := func(c ssm.Command) bool { return len(c.Parameters["Like"]) > 0 || len(c.Parameters["Via"]) > 0 }
+	if !slices.ContainsFunc(list.Commands, hasSources) {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-2] })
 	}
 	return e.Print(c, kit.Result{Value: list, Names: names, Table: t.Write})
@@ -59,17 +67,24 @@ func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string)
 	if opt.Limit.IsSet(c) {
 		limit = opt.Limit.Get(c)
 	}
+
 	h, err := patching.Changes(c.Context, api, hosts, since, limit)
 	if err != nil {
 		return err
 	}
 	e.Notes(h.Notes())
+
 	var names []string
-	rows := [][]string{{"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator", "command_id", "host_id", "ids", "reason"}}
+	rows := [][]string{{
+		"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator",
+		"command_id", "host_id", "ids", "reason", // not in the table
+	}}
 	for _, change := range h.Changes {
 		row := operator.Map(h.Columns, func(column string) string { return change[column] })
-		rows, names = append(rows, row), append(names, change["Package"])
+		rows = append(rows, row)
+		names = append(names, change["Package"])
 	}
+
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.WriteRows(e.Out, rows)
 	}

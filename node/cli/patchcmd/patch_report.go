@@ -43,7 +43,8 @@ Examples:
 func patchRunArgument(c *cli.Context) (string, error) {
 	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
 	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), 35)]) {
-		return "", kit.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).WithHint("find it with: fleet patch report --window NAME, or --since 7d")
+		return "", kit.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
+			WithHint("find it with: fleet patch report --window NAME, or --since 7d")
 	}
 	return id, nil
 }
@@ -53,6 +54,7 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	req := fleet.DescribePatchRunsRequest{RunId: id, Window: opt.Window.Get(c)}
 	if id != "" && (opt.Since.IsSet(c) || opt.Window.IsSet(c)) {
 		return kit.Usagef("RUN cannot be used with --since or --window")
@@ -62,7 +64,8 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 		if err != nil {
 			return err
 		}
-		if req.Since = fleet.InstantOf(max(since.UnixNano(), int64(time.Second))); e.Now().Sub(since) > 31*24*time.Hour {
+		req.Since = fleet.InstantOf(max(since.UnixNano(), int64(time.Second)))
+		if e.Now().Sub(since) > 31*24*time.Hour {
 			e.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
 		}
 	}
@@ -74,11 +77,13 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 			return err
 		}
 	}
+
 	report, err := patchreport.Read(c.Context, api, req, e.Now())
 	if err != nil {
 		return err
 	}
-	if e.Notes(report.Notes); len(report.Runs) == 0 {
+	e.Notes(report.Notes)
+	if len(report.Runs) == 0 {
 		e.Notes([]string{"no patches were installed in this period"})
 	}
 	return e.printPatchReport(c, report)
@@ -92,15 +97,21 @@ func (e *CLI) printPatchReport(c *cli.Context, report *patchreport.Report) error
 		_, err := io.WriteString(e.Out, report.HTML())
 		return err
 	}
+
 	ids := operator.Map(report.Runs, func(r patchreport.Run) string { return r.RunId })
 	return e.Print(c, kit.Result{Value: report, Names: ids, Table: func(w io.Writer) {
 		for i, r := range report.Runs {
-			fmt.Fprintln(w, strings.Repeat("\n", min(i, 1))+kit.EscapeCell(r.Title()))
+			if i > 0 {
+				fmt.Fprintln(w)
+			}
+			fmt.Fprintln(w, kit.EscapeCell(r.Title()))
+
 			t := kit.NewTable("HOST", "OUTCOME", "DETAILS")
 			for _, h := range r.Hosts {
+				const leftToDo = 4 // index in cells
 				cells := h.Cells(2)
-				if cells[4] != "" {
-					cells[4] = "left to do: " + cells[4]
+				if cells[leftToDo] != "" {
+					cells[leftToDo] = "left to do: " + cells[leftToDo]
 				}
 				t.Add(cells[0], cells[1], kit.JoinSet("; ", cells[2:]...))
 			}

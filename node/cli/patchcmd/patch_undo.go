@@ -54,6 +54,7 @@ func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, erro
 	if !kit.SelectsHosts(c) {
 		return patching.NewUndo(c.Context, api, id, nil, e.Now())
 	}
+
 	selector, err := kit.ReadSelection(c)
 	if err != nil {
 		return nil, err
@@ -62,18 +63,23 @@ func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, erro
 	if err != nil {
 		return nil, err
 	}
-	if e.Notes(s.Notes); s.Require() != nil {
-		return nil, s.Require()
+	e.Notes(s.Notes)
+	if err := s.Require(); err != nil {
+		return nil, err
 	}
 	return patching.NewUndo(c.Context, api, id, s.Nodes, e.Now())
 }
 
 func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 	install, err := readInstallation(c)
-	options, invalid := PatchOptions(c)
-	if err := cmp.Or(err, invalid); err != nil {
+	if err != nil {
 		return err
 	}
+	options, err := PatchOptions(c)
+	if err != nil {
+		return err
+	}
+
 	u, err := e.findUndo(c, api)
 	if err == nil && !kit.Opt.DryRun.Get(c) {
 		err = u.CheckStopped()
@@ -81,25 +87,31 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	p := &patchView{CLI: e, c: c, api: api}
 	planning := e.WhileWaiting("waiting for the hosts' plans")
 	p.Set, err = u.Plan(c.Context, api, options)
 	planning()
-	if p.report(err); err != nil {
+	p.report(err)
+	if err != nil {
 		return err
 	}
+
 	incomplete := p.failures("cannot plan the undo")
 	for _, h := range p.Hosts {
 		if h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0 {
 			incomplete = kit.ExitError(kit.ExitSome)
 		}
 	}
+
 	if kit.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
 		p.notesToStderr = true
-		return cmp.Or(p.show(func(w io.Writer) { p.writeUndoPlan(w, u) }), incomplete)
+		err = p.show(func(w io.Writer) { p.writeUndoPlan(w, u) })
+	} else {
+		p.writeUndoPlan(e.Err, u)
+		err = p.runUndo(u, options, install)
 	}
-	p.writeUndoPlan(e.Err, u)
-	return cmp.Or(p.runUndo(u, options, install), incomplete)
+	return cmp.Or(err, incomplete)
 }
 
 // runUndo carries out the plan that p holds.
@@ -110,6 +122,7 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	if err != nil {
 		return err
 	}
+
 	plan, limits, err := changed.order()
 	if err == nil {
 		err = p.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, kit.Count(plan.Hosts(), "host")))
@@ -117,8 +130,10 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	if err != nil {
 		return err
 	}
+
 	p.IgnoreBrokenPipe()
-	if others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set); err != nil {
+	others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set)
+	if err != nil {
 		return err
 	}
 	unheld := others.failures("cannot put the versions on hold")
@@ -128,8 +143,10 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 }
 
 func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
-	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n", u.Run.RunId, len(u.Changed.Hosts),
-		kit.Count(len(slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil })), "host"))
+	answered := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil })
+	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n",
+		u.Run.RunId, len(u.Changed.Hosts), kit.Count(len(answered), "host"))
+
 	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patch.Report) (rows [][]string) {
 		plan := cmp.Or(r.Plan, new(patch.Plan))
 		for _, s := range slices.Concat(plan.Steps, plan.Kept, plan.Added) {
@@ -140,8 +157,10 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 		}
 		return rows
 	})
+
 	if len(u.Others) > 0 && len(u.Changed.Hosts) > 0 {
-		fmt.Fprintln(w, "also puts these versions on hold on:", kit.EscapeCell(nodeset.Fold(slices.Collect(maps.Values(targets.NamesByID(u.Others))))))
+		others := slices.Collect(maps.Values(targets.NamesByID(u.Others)))
+		fmt.Fprintln(w, "also puts these versions on hold on:", kit.EscapeCell(nodeset.Fold(others)))
 	}
 	for _, name := range []string{"Before", "After", "Health"} {
 		if flag := strings.ToLower(name); u.Inherited[name] != nil && !p.c.IsSet(flag) {
@@ -185,16 +204,23 @@ func (e *CLI) patchRelease(c *cli.Context) error {
 		return err
 	}
 	defer p.api.Close()
+
 	err = p.Release(c.Context, p.api, options)
-	if p.report(err); err != nil {
+	p.report(err)
+	if err != nil {
 		return err
 	}
+
 	p.notesToStderr = true
-	return cmp.Or(p.show(func(w io.Writer) {
-		released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil || len(h.Report.Released) == 0 })
+	err = p.show(func(w io.Writer) {
+		released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool {
+			return h.Report == nil || len(h.Report.Released) == 0
+		})
 		fmt.Fprintln(w, "ended holds on", kit.Count(len(released), "host"))
 		p.hostTable(w, []string{"RELEASED"}, func(r *patch.Report) [][]string {
 			return operator.Map(r.Released, func(version string) []string { return []string{version} })
 		})
-	}), p.failures("cannot release"))
+	})
+	failed := p.failures("cannot release")
+	return cmp.Or(err, failed)
 }

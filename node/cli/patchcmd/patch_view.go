@@ -23,15 +23,18 @@ import (
 // show prints the hosts in the selected output format. table renders the default format.
 func (p *patchView) show(table func(io.Writer)) error {
 	for _, h := range p.Hosts {
-		h.Compliance, h.Legacy = h.Verdict(), h.Report != nil && h.Report.Legacy()
+		h.Compliance = h.Verdict()
+		h.Legacy = h.Report != nil && h.Report.Legacy()
 	}
 	if kit.Opt.Output.Get(p.c) == kit.FormCSV {
 		return p.writeCSV()
 	}
-	return p.Print(p.c, kit.Result{Value: struct {
+
+	value := struct {
 		Hosts patching.Sums    `json:"Hosts"`
 		Nodes []*patching.Host `json:"Nodes"`
-	}{p.Sums(), p.Sorted()}, Names: p.noncompliant(), Table: func(w io.Writer) {
+	}{p.Sums(), p.Sorted()}
+	return p.Print(p.c, kit.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
 		table(w)
 		p.remarks(w)
 	}})
@@ -64,6 +67,7 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	if len(all) == 0 {
 		return
 	}
+
 	fmt.Fprintln(w)
 	t := kit.NewTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
 	for _, m := range all {
@@ -79,7 +83,8 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 		if !m.Since.IsZero() {
 			since = m.Since.Format(time.DateOnly)
 		}
-		t.Add(m.Name, strings.TrimSpace(m.Replacement+" "+kit.FirstOf(m.Offered, m.Version)), m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
+		version := strings.TrimSpace(m.Replacement + " " + kit.FirstOf(m.Offered, m.Version))
+		t.Add(m.Name, version, m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
 	}
 	t.Write(w)
 }
@@ -101,6 +106,7 @@ func (p *patchView) hostNotes(h *patching.Host) []string {
 	if h.Report == nil {
 		return all
 	}
+
 	if h.CommandId == "" { // the report is from an earlier scan, so show its age
 		all = append(all, "scanned "+p.age(h.Report))
 	}
@@ -123,6 +129,7 @@ func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) 
 			by[text] = append(by[text], h.Name)
 		}
 	}
+
 	if len(by) > 0 {
 		fmt.Fprintln(w)
 	}
@@ -136,6 +143,7 @@ func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	p := e.viewPatches(c, api, []fleet.NodeView{*node})
 	p.notesToStderr = true
 	h := p.Hosts[node.InstanceId]
@@ -145,9 +153,15 @@ func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
 	if h.Report == nil {
 		return fleet.Errorf(fleet.NotFound, "no patch data for %s", h.Name).WithHint("scan it with: fleet patch scan %s", h.Name)
 	}
+
 	return e.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
 		r := h.Report
-		kit.Properties(w, "host", h.Name, "system", r.Product, "baseline", r.Baseline, "state", r.Summary(), "seen", kit.Date(fleet.InstantOf(r.Ended.UnixNano())),
+		kit.Properties(w,
+			"host", h.Name,
+			"system", r.Product,
+			"baseline", r.Baseline,
+			"state", r.Summary(),
+			"seen", kit.Date(fleet.InstantOf(r.Ended.UnixNano())),
 			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
 		p.patchTable(w, p.Listed())
 		p.remarks(w)
@@ -171,21 +185,24 @@ func (p *patchView) age(r *patch.Report) string {
 
 // hostTable prints the rows of all hosts, each distinct row once with its hosts.
 func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
+	// A row's key is its cells joined by newlines, so no cell may contain one.
 	hosts := map[string][]string{}
 	for _, h := range p.Sorted() {
-		if h.Report != nil {
-			for _, row := range rows(h.Report) {
-				for i := range row {
-					row[i] = kit.FirstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
-				}
-				key := strings.Join(row, "\n")
-				hosts[key] = append(hosts[key], h.Name)
+		if h.Report == nil {
+			continue
+		}
+		for _, row := range rows(h.Report) {
+			for i := range row {
+				row[i] = kit.FirstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
 			}
+			key := strings.Join(row, "\n")
+			hosts[key] = append(hosts[key], h.Name)
 		}
 	}
 	if len(hosts) == 0 {
 		return
 	}
+
 	t := kit.NewTable(append(header, "HOSTS")...)
 	for _, key := range slices.Sorted(maps.Keys(hosts)) {
 		t.Add(append(strings.Split(key, "\n"), nodeset.Fold(hosts[key]))...)

@@ -36,6 +36,7 @@ func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
 	if plan, err = p.Plan(p.c.Context, p.api, o); err != nil {
 		return plan, o, err
 	}
+
 	sending.On(p.Env).Phases(plan)
 	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
 	p.CLI.Notes(warnings)
@@ -48,7 +49,7 @@ func (p *patchView) printPlan() error {
 	}
 	return p.show(func(w io.Writer) {
 		wanted := p.Wanted()
-		on, with := map[string]bool{}, map[string][]string{}
+		on := map[string]bool{}
 		for _, m := range wanted {
 			for _, name := range m.Hosts {
 				on[name] = true
@@ -56,6 +57,8 @@ func (p *patchView) printPlan() error {
 		}
 		fmt.Fprintf(w, "%s would be brought up to date on %s\n", kit.Count(len(wanted), "package"), kit.Count(len(on), "host"))
 		p.patchTable(w, wanted)
+
+		with := map[string][]string{} // host names by additional package
 		for _, h := range p.Sorted() {
 			if h.Report == nil {
 				continue
@@ -67,6 +70,7 @@ func (p *patchView) printPlan() error {
 		for _, name := range slices.Sorted(maps.Keys(with)) {
 			fmt.Fprintf(w, "%s  comes with them: %s\n", kit.EscapeCell(nodeset.Fold(with[name])), kit.EscapeCell(name))
 		}
+
 		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
 }
@@ -86,9 +90,13 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 // PatchScript reads the lines of the hook script named by flag f, to send with the command.
 func PatchScript(c *cli.Context, f kit.String) ([]string, error) {
 	flag, path := f.Name, f.Get(c)
-	if path == "" && (f != opt.Health || !f.IsSet(c)) {
+
+	// An empty path means no script, except that --health "" is an error.
+	required := f == opt.Health && f.IsSet(c)
+	if path == "" && !required {
 		return nil, nil
 	}
+
 	b, err := bounded.ReadFile(path, maxHook)
 	if err == nil {
 		b, err = savedtext.Decode(b)
@@ -111,9 +119,12 @@ func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 	if err != nil || watch > 10*time.Minute {
 		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
 	}
-	if install.Watch, install.CanaryWatch = watch, watch; !opt.Watch.IsSet(c) {
+	install.Watch = watch
+	install.CanaryWatch = watch
+	if !opt.Watch.IsSet(c) {
 		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
+
 	var errs [3]error
 	install.Before, errs[0] = PatchScript(c, opt.Before)
 	install.After, errs[1] = PatchScript(c, opt.After)
@@ -126,9 +137,11 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if install.Role, install.Reason, err = sending.RequestedRole(c); err != nil {
+	install.Role, install.Reason, err = sending.RequestedRole(c)
+	if err != nil {
 		return err
 	}
+
 	p, err := e.newPatching(c, false)
 	if err != nil {
 		return err
@@ -144,18 +157,23 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 	}
 	e.Notes(p.Notes)
 	p.Notes = nil
+
 	plan, limits, err := p.order()
 	if err != nil {
 		return err
 	}
 	if plan.Hosts() == 0 {
-		return fleet.Errorf(fleet.Unavailable, "none of the selected hosts is online").WithHint("see when they were last seen with: fleet node ls")
+		return fleet.Errorf(fleet.Unavailable, "none of the selected hosts is online").
+			WithHint("see when they were last seen with: fleet node ls")
 	}
+
 	e.WarningLines(access.Outlives(c.Context, p.api, "", e.Now()))
 	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
-	if e.IgnoreBrokenPipe(); sending.Opt.Detach.Get(c) || install.Role != "" {
+
+	e.IgnoreBrokenPipe()
+	if sending.Opt.Detach.Get(c) || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
@@ -170,6 +188,7 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 		fmt.Fprintf(p.Err, "  %s  %s\n", kit.EscapeCell(host), text)
 	}
 	p.Delayed = func(host, why string) { line(host, kit.EscapeCell(why)) }
+
 	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
 			fmt.Fprintf(p.Err, "%s: %s\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)))
@@ -183,19 +202,27 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 // approval and --detach is not set, it instead waits for the approval and follows the rollout.
 func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
 	id, err := i.Detach(p.c.Context, p.api, plan, limits)
-	if p.CLI.Notes(p.Notes); err != nil {
+	p.CLI.Notes(p.Notes)
+	if err != nil {
 		return err
 	}
-	if i.Role != "" && sending.Opt.Detach.Get(p.c) {
-		return sending.On(p.Env).PrintRequestID(p.c, id)
-	} else if i.Role != "" {
+
+	if i.Role != "" {
+		if sending.Opt.Detach.Get(p.c) {
+			return sending.On(p.Env).PrintRequestID(p.c, id)
+		}
 		if _, err := sending.On(p.Env).AwaitApproval(p.c, p.api, id); err != nil {
 			return err
 		}
 		return sending.On(p.Env).FollowRun(p.c, p.api, id)
 	}
+
 	fmt.Fprintf(p.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
-	return p.Print(p.c, kit.Result{Value: fleet.SignalExecutionResult{ExecutionId: id}, Names: []string{id}, Table: func(w io.Writer) { fmt.Fprintln(w, id) }})
+	return p.Print(p.c, kit.Result{
+		Value: fleet.SignalExecutionResult{ExecutionId: id},
+		Names: []string{id},
+		Table: func(w io.Writer) { fmt.Fprintln(w, id) },
+	})
 }
 
 // installed describes the result of one host.
@@ -212,7 +239,9 @@ func (p *patchView) installed(h *patching.Host) string {
 	case h.Report != nil && h.Report.Rebooted:
 		mark = "ok, rebooted"
 	}
-	if remark := fleet.ParsePatchRemark(h.Reason); remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
+
+	remark := fleet.ParsePatchRemark(h.Reason)
+	if remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
 		mark += ", but " + kit.EscapeCell(remark.Left)
 	}
 	return mark
@@ -225,7 +254,8 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 	if err != nil && !early {
 		return err
 	}
-	good, partly, bad, untouched := 0, 0, 0, 0
+
+	var good, partly, bad, untouched int
 	for _, phase := range plan.Phases {
 		for _, host := range phase.Hosts {
 			switch h := p.Hosts[host.ID]; {
@@ -240,14 +270,21 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 			}
 		}
 	}
+
 	done := "patched"
 	if p.c.Command.Name == "undo" {
 		done = "undone"
 	}
-	fmt.Fprintln(p.Err, kit.Count(good, "host")+" "+done+sending.CountIfAny(partly, "not fully "+done)+sending.CountIfAny(bad, "failed")+sending.CountIfAny(untouched, "not started")+sending.CountIfAny(len(plan.Away), "offline"))
+	summary := kit.Count(good, "host") + " " + done +
+		sending.CountIfAny(partly, "not fully "+done) +
+		sending.CountIfAny(bad, "failed") +
+		sending.CountIfAny(untouched, "not started") +
+		sending.CountIfAny(len(plan.Away), "offline")
+	fmt.Fprintln(p.Err, summary)
 	if early {
 		fmt.Fprintln(p.Err, kit.EscapeCell(stopped.Error()))
 	}
+
 	if err := p.printStatus(); err != nil {
 		return err
 	}
