@@ -57,6 +57,7 @@ Examples:
 			opt.Description.Define("describe the freeze with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.freezePut)
+
 	ls := kit.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list change freezes",
 		Description: `Shows the current or next period of each freeze, or the last one if all have ended.
@@ -66,13 +67,17 @@ Examples:
   fleet freeze ls
   fleet freeze ls -o name` + kit.RequestExits, Flags: kit.ReadFlags(),
 	}, 0, 0, e.Connected(e.freezeLs))
+
 	show := kit.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
-		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
+		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + kit.RequestExits,
+		Flags:       kit.ReadFlags(),
 	}, 1, 1, e.Connected(e.freezeShow))
+
 	rm := kit.Find(stored.On(e.Env).DefinitionVerbs(freezeNoun), "rm")
 	rm.Usage = "delete change freezes"
 	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
+
 	return &cli.Command{
 		Name: "freeze", Aliases: []string{"freezes"}, Category: kit.CategoryNouns, Usage: "manage change freezes, during which windows do not start",
 		Subcommands: []*cli.Command{put, ls, show, rm},
@@ -83,16 +88,19 @@ Examples:
 func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
 	switch imported := opt.Calendar.IsSet(c); {
 	case imported && (opt.From.IsSet(c) || kit.Opt.Until.IsSet(c)):
-		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").WithHint("to limit recurring events, use --horizon")
+		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").
+			WithHint("to limit recurring events, use --horizon")
 	case !imported && opt.Horizon.IsSet(c):
 		return nil, nil, kit.Usagef("--horizon requires --calendar")
 	case !imported && !kit.Opt.Until.IsSet(c):
-		return nil, nil, kit.Usagef("specify the period with --until, or use --calendar").WithHint("for example: --from 2027-12-20 --until 2028-01-03")
+		return nil, nil, kit.Usagef("specify the period with --until, or use --calendar").
+			WithHint("for example: --from 2027-12-20 --until 2028-01-03")
 	}
 	zone, err := schedule.Zone(strings.TrimSpace(opt.Timezone.Get(c)))
 	if err != nil {
 		return nil, nil, kit.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
 	}
+
 	f = &fleet.Freeze{Description: opt.Description.Get(c)}
 	for _, patterns := range opt.Window.Get(c) {
 		for pattern := range strings.SplitSeq(patterns, ",") {
@@ -101,6 +109,7 @@ func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, 
 	}
 	slices.Sort(f.Windows)
 	f.Windows = slices.Compact(f.Windows)
+
 	if opt.Calendar.IsSet(c) {
 		notes, err = e.importCalendar(c, f, zone)
 	} else {
@@ -114,18 +123,21 @@ func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, 
 	if err == nil {
 		_, err = freezes.Check(c.Args().First(), f)
 	}
+
 	if named, ok := errors.AsType[*window.FieldError](err); ok {
-		return nil, nil, kit.Usagef("--%s: %v", strings.TrimSuffix(strings.ToLower(named.Field), "s"), named.Err)
+		flag := strings.TrimSuffix(strings.ToLower(named.Field), "s") // --window sets the field Windows
+		return nil, nil, kit.Usagef("--%s: %v", flag, named.Err)
 	}
 	if fleet.KindOf(err) == fleet.TooLarge && opt.Calendar.IsSet(c) {
-		return nil, nil, kit.Usagef("the calendar is too large for one freeze: %v", err).WithHint("use an earlier --horizon, or export only the freeze events")
+		return nil, nil, kit.Usagef("the calendar is too large for one freeze: %v", err).
+			WithHint("use an earlier --horizon, or export only the freeze events")
 	}
 	return f, notes, err
 }
 
 // importCalendar sets the periods of f.
 func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
-	now, path := e.Now().In(zone), opt.Calendar.Get(c)
+	now := e.Now().In(zone)
 	horizon := kit.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
 	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
 	if err != nil {
@@ -134,13 +146,17 @@ func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Locatio
 	if !span.Until.After(now) {
 		return nil, kit.Usagef("--horizon: %s is in the past", horizon)
 	}
+
+	path := opt.Calendar.Get(c)
 	if strings.Contains(path, "://") {
-		return nil, kit.Usagef("--calendar takes a file, not a URL").WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
+		return nil, kit.Usagef("--calendar takes a file, not a URL").
+			WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
 	}
 	b, err := e.ReadBytes(path, icalendar.MaxFile)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
+
 	options := icalendar.Options{Now: now, Horizon: span.Until}
 	if opt.Timezone.Get(c) != "" {
 		options.Zone = zone
@@ -152,12 +168,18 @@ func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Locatio
 		}
 		return nil, fleet.Errorf(fleet.KindOf(err), "%s: %w", path, err)
 	}
+
 	var omitted []string
-	for i, n := range []int{calendar.Past, calendar.Cancelled, calendar.Superseded, calendar.Others} {
+	count := func(n int, noun string) {
 		if n > 0 {
-			omitted = append(omitted, kit.Count(n, []string{"past event", "cancelled event", "superseded event", "non-event item"}[i]))
+			omitted = append(omitted, kit.Count(n, noun))
 		}
 	}
+	count(calendar.Past, "past event")
+	count(calendar.Cancelled, "cancelled event")
+	count(calendar.Superseded, "superseded event")
+	count(calendar.Others, "non-event item")
+
 	if len(omitted) > 0 {
 		notes = append(notes, "not imported: "+strings.Join(omitted, ", "))
 	}
@@ -167,6 +189,7 @@ func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Locatio
 	if calendar.Continues {
 		notes = append(notes, fmt.Sprintf("recurring events are imported up to %s; run this command again before then", horizon))
 	}
+
 	f.Periods = calendar.Periods
 	return append(notes, freezes.Fit(f, span.Until)...), nil
 }
@@ -176,12 +199,16 @@ func (e *CLI) freezePut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	now := e.Now()
+	_, localOffset := now.Zone()
+	mayExpectLocalTime := localOffset != 0 && !opt.Timezone.IsSet(c)
 	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
 		notes = append(notes, "the freeze has no effect, because it has no current or future period")
-	} else if _, local := now.Zone(); local != 0 && !opt.Timezone.IsSet(c) && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
+	} else if mayExpectLocalTime && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
 		notes = append(notes, "times are in UTC; for local time, use --timezone")
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
 		if err != nil {
@@ -189,8 +216,11 @@ func (e *CLI) freezePut(c *cli.Context) error {
 		}
 		effect, unknown := freezes.EffectOf(c.Context, api, f, now)
 		if unknown == nil {
-			notes = append(notes, operator.Map(effect.Unmatched, func(pattern string) string { return "no window matches " + pattern })...)
+			for _, pattern := range effect.Unmatched {
+				notes = append(notes, "no window matches "+pattern)
+			}
 		}
+
 		defer e.Notes(notes)
 		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
@@ -213,15 +243,18 @@ func (e *CLI) freezeLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
 	return e.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
-		t, now := kit.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION"), e.Now()
+		t := kit.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION")
+		now := e.Now()
 		for _, f := range all {
 			var from, until string
 			if p := freezes.Nearest(&f.Freeze, now); p != nil {
 				from, until = periodTime(p.From), periodTime(p.Until)
 			}
-			t.Add(f.Name, freezes.State(&f.Freeze, now), from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), kit.FirstLine(f.Description))
+			state := freezes.State(&f.Freeze, now)
+			t.Add(f.Name, state, from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), kit.FirstLine(f.Description))
 		}
 		t.Write(w)
 	}})
@@ -233,8 +266,14 @@ func (e *CLI) freezeShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return e.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", f.Name, "version", fmt.Sprint(f.Version), "description", f.Description, "windows", frozenWindows(&f.Freeze),
-			"state", freezes.State(&f.Freeze, e.Now()), "changed", kit.Date(f.Modified), "by", string(f.Operator))
+		kit.Properties(w,
+			"name", f.Name,
+			"version", fmt.Sprint(f.Version),
+			"description", f.Description,
+			"windows", frozenWindows(&f.Freeze),
+			"state", freezes.State(&f.Freeze, e.Now()),
+			"changed", kit.Date(f.Modified),
+			"by", string(f.Operator))
 		writePeriods(w, f.Periods)
 		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, e.Now())
 		writeSkipped(w, effect, unknown)
@@ -258,7 +297,8 @@ func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
 	}
 	t := kit.NewTable("STARTS", "ENDS", "LAST DAY", "SUMMARY")
 	for _, p := range periods {
-		t.Add(periodTime(p.From), periodTime(p.Until), p.Until.Add(-time.Nanosecond).Format("Mon 2006-01-02"), p.Summary)
+		lastMoment := p.Until.Add(-time.Nanosecond) // Until is not part of the period
+		t.Add(periodTime(p.From), periodTime(p.Until), lastMoment.Format("Mon 2006-01-02"), p.Summary)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)
@@ -274,9 +314,11 @@ func writeSkipped(w io.Writer, effect *freezes.Effect, unknown error) {
 	default:
 		t := kit.NewTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
 		for _, s := range effect.Skipped {
-			runs, last := fmt.Sprint(len(s.Runs)), s.Runs[len(s.Runs)-1].Format(window.TimeLayout)
+			runs := fmt.Sprint(len(s.Runs))
+			last := s.Runs[len(s.Runs)-1].Format(window.TimeLayout)
 			if len(s.Runs) == freezes.MaxSkipped {
-				runs, last = runs+" or more", ""
+				runs += " or more"
+				last = ""
 			}
 			t.Add(s.Window, runs, s.Runs[0].Format(window.TimeLayout), last)
 		}

@@ -3,7 +3,6 @@ package windowcmd
 // What "window put" and "state put" share.
 
 import (
-	"cmp"
 	"math"
 	"path/filepath"
 	"slices"
@@ -23,7 +22,8 @@ import (
 // ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
 // define the content, and so cannot be combined with a file.
 func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
-	l, words := stored.PutLine{Noun: noun, Path: opt.File.Get(c)}, c.Args().Slice()
+	l := stored.PutLine{Noun: noun, Path: opt.File.Get(c)}
+	words := c.Args().Slice()
 	if i := slices.Index(words, "--"); i >= 0 {
 		words, l.Command = words[:i], words[i+1:]
 	}
@@ -33,17 +33,23 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLin
 	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
 		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
 	}
-	if i := slices.IndexFunc(l.Parameters, func(w string) bool {
-		return !sending.Opt.Document.IsSet(c) && !stored.Opt.Runbook.IsSet(c) || !strings.Contains(w, "=")
-	}); i >= 0 {
-		return l, kit.Usagef("unexpected argument %.80q", l.Parameters[i]).WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
+
+	takesParameters := sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c)
+	for _, word := range l.Parameters {
+		if !takesParameters || !strings.Contains(word, "=") {
+			return l, kit.Usagef("unexpected argument %.80q", word).
+				WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
+		}
 	}
+
 	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	switch l.OwnerOnly = !defined && kit.Opt.Owner.IsSet(c); {
+	l.OwnerOnly = !defined && kit.Opt.Owner.IsSet(c)
+	switch {
 	case l.Path != "" && defined:
 		return l, kit.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
 	case l.Path == "" && l.Name == "":
-		return l, kit.Usagef("fleet %s requires a NAME or --file FILE", kit.CommandName(c)).WithHint("fleet %s --help", kit.CommandName(c))
+		command := kit.CommandName(c)
+		return l, kit.Usagef("fleet %s requires a NAME or --file FILE", command).WithHint("fleet %s --help", command)
 	}
 	return l, nil
 }
@@ -59,31 +65,52 @@ func TaskScriptFlags() []cli.Flag {
 
 // TasksOfFlags returns the hosts and the tasks that the flags define, with their rate control.
 func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+	patches := opt.Patch.Get(c) || opt.Scan.Get(c)
+	hasCommand := sending.Opt.Script.IsSet(c) || len(l.Command) > 0
+	onlyRunbook := stored.Opt.Runbook.IsSet(c) && !patches && !hasCommand
+
+	// Without --each, a runbook runs once and needs no hosts.
 	var selected []fleet.WindowTarget
-	if onlyRunbook := stored.Opt.Runbook.IsSet(c) && !opt.Patch.Get(c) && !opt.Scan.Get(c) && !sending.Opt.Script.IsSet(c) && len(l.Command) == 0; !onlyRunbook || stored.Opt.Each.IsSet(c) {
+	if !onlyRunbook || stored.Opt.Each.IsSet(c) {
 		hosts, err := kit.ReadSelection(c)
 		if err != nil {
 			return nil, nil, err
 		}
-		selected = []fleet.WindowTarget{{All: hosts.All, Labels: hosts.Labels, Without: hosts.Without, Nodes: hosts.Sets, Exclude: hosts.Exclude}}
+		selected = []fleet.WindowTarget{{
+			All:     hosts.All,
+			Labels:  hosts.Labels,
+			Without: hosts.Without,
+			Nodes:   hosts.Sets,
+			Exclude: hosts.Exclude,
+		}}
 	}
+
 	tasks, err := e.windowTasks(c, l.Parameters, l.Command)
 	if err != nil {
 		return nil, nil, err
 	}
-	var canary rollout.Options
-	if err := cmp.Or(sending.CheckRateControl(c), sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more")); err != nil {
+	if err := sending.CheckRateControl(c); err != nil {
 		return nil, nil, err
 	}
+	var canary rollout.Options
+	if err := sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more"); err != nil {
+		return nil, nil, err
+	}
+
 	for i := range tasks {
 		t := &tasks[i]
-		if t.Priority, t.StopOnFailure = i+1, opt.StopOnFailure.Get(c); !windows.RunsOnce(t) {
-			t.MaxConcurrency, t.MaxErrors = sending.Opt.Concurrency.Get(c), sending.Opt.MaxErrors.Get(c)
+		t.Priority = i + 1
+		t.StopOnFailure = opt.StopOnFailure.Get(c)
+		if !windows.RunsOnce(t) {
+			t.MaxConcurrency = sending.Opt.Concurrency.Get(c)
+			t.MaxErrors = sending.Opt.MaxErrors.Get(c)
 		}
 		if t.Runbook != "" {
 			continue
 		}
-		if t.DeliverWithin = sending.Opt.DeliverWithin.Get(c); sending.Opt.Canary.IsSet(c) {
+
+		t.DeliverWithin = sending.Opt.DeliverWithin.Get(c)
+		if sending.Opt.Canary.IsSet(c) {
 			t.Canary = canary.Canary
 		}
 		if canary.CanarySets != nil {

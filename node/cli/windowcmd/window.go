@@ -152,9 +152,13 @@ func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
 	for _, w := range all {
 		t.Add(w.Name, w.Schedule, w.Duration, string(w.Owner), nextText(&w), lastText(&w))
 		if w.Problem != "" {
-			problems = append(problems, fleet.Warning{Message: fmt.Sprintf("window %s cannot run: %s", w.Name, w.Problem), Remedy: "fleet window show " + w.Name})
+			problems = append(problems, fleet.Warning{
+				Message: fmt.Sprintf("window %s cannot run: %s", w.Name, w.Problem),
+				Remedy:  "fleet window show " + w.Name,
+			})
 		}
 	}
+
 	defer e.WarningLines(problems)
 	names := operator.Map(all, func(w fleet.WindowView) string { return w.Name })
 	return e.Print(c, kit.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
@@ -169,6 +173,7 @@ func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
 		}
 		return err
 	}
+
 	run, err := windows.Runs.FindRun(c.Context, api, name)
 	if err != nil {
 		return err
@@ -176,6 +181,7 @@ func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
 	if run != nil {
 		return sending.On(e.Env).PrintRun(c, api, run)
 	}
+
 	d, err := windows.Describe(c.Context, api, name, e.Now())
 	if err != nil {
 		return err
@@ -189,6 +195,7 @@ func (e *CLI) windowNext(c *cli.Context, api *client.Client) error {
 	if limit < 1 || limit > maxUpcoming {
 		return kit.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
 	}
+
 	all, err := windows.Next(c.Context, api, c.Args().First(), e.Now(), limit)
 	if err != nil {
 		return err
@@ -196,8 +203,10 @@ func (e *CLI) windowNext(c *cli.Context, api *client.Client) error {
 	if len(all) == 0 {
 		e.Notes([]string{"no runs are scheduled"})
 	}
+
 	names := operator.Map(all, func(o windows.Occurrence) string { return o.Window })
-	return e.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: func(w io.Writer) { writeUpcoming(w, all, c.NArg() == 0) }})
+	table := func(w io.Writer) { writeUpcoming(w, all, c.NArg() == 0) }
+	return e.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: table})
 }
 
 func (e *CLI) windowPause(c *cli.Context, api *client.Client, paused bool) error {
@@ -207,7 +216,10 @@ func (e *CLI) windowPause(c *cli.Context, api *client.Client, paused bool) error
 		if err != nil {
 			return err
 		}
-		if changed = changed || before.Paused != paused; paused && windows.Running(before) {
+		if before.Paused != paused {
+			changed = true
+		}
+		if paused && windows.Running(before) {
 			e.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", kit.ShortRunID(before.Last), name)})
 		}
 	}
@@ -219,14 +231,19 @@ func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	gone, err := definitions.Remove(c.Context, api, fleet.WindowType, c.Args().Slice())
 	for _, note := range gone {
 		_ = e.IgnoreNotFound(note) // called only to print the note
 	}
+	if err != nil {
+		return err
+	}
+
 	for _, w := range all {
-		if err == nil && windows.Running(&w) && slices.Contains(c.Args().Slice(), w.Name) {
+		if windows.Running(&w) && slices.Contains(c.Args().Slice(), w.Name) {
 			e.noteStopping(w.Last.ExecutionId)
 		}
 	}
-	return err
+	return nil
 }

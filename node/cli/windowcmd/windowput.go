@@ -101,10 +101,27 @@ func windowFlags() []cli.Flag {
 
 // flagOfField names the flag that sets each field of a window or association.
 var flagOfField = map[string]string{
-	"Schedule": "schedule", "ScheduleTimezone": "timezone", "ScheduleOffset": "offset", "StartDate": "start-date", "EndDate": "end-date",
-	"Duration": "duration", "Cutoff": "cutoff", "Description": "description", "Nodes": "node", "Exclude": "exclude", "CanaryHosts": "canary",
-	"Document": "document", "Runbook": "runbook", "TargetParameter": "each", "Baseline": "baseline", "RunAs": "user", "DeliverWithin": "deliver-within",
-	"ApplyOnlyAtCronInterval": "only-at-schedule", "ComplianceSeverity": "severity", "Like": "like", "Via": "via",
+	"Schedule":                "schedule",
+	"ScheduleTimezone":        "timezone",
+	"ScheduleOffset":          "offset",
+	"StartDate":               "start-date",
+	"EndDate":                 "end-date",
+	"Duration":                "duration",
+	"Cutoff":                  "cutoff",
+	"Description":             "description",
+	"Nodes":                   "node",
+	"Exclude":                 "exclude",
+	"CanaryHosts":             "canary",
+	"Document":                "document",
+	"Runbook":                 "runbook",
+	"TargetParameter":         "each",
+	"Baseline":                "baseline",
+	"RunAs":                   "user",
+	"DeliverWithin":           "deliver-within",
+	"ApplyOnlyAtCronInterval": "only-at-schedule",
+	"ComplianceSeverity":      "severity",
+	"Like":                    "like",
+	"Via":                     "via",
 }
 
 // ByFlag replaces the field that an error starts with by its flag.
@@ -125,16 +142,25 @@ func ByFlag(err error) error {
 
 func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ error) {
 	line, err := ReadPutLine(c, "window", windowFlags())
-	in.Name, in.Explain = line.Name, func(err error) error { return err }
+	in.Name = line.Name
+	in.Explain = func(err error) error { return err }
+	if err != nil {
+		return in, err
+	}
+
 	switch {
-	case err != nil:
 	case line.Path != "":
 		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Window], _ error) {
 			f, err := folder.ParseWindowFile(content)
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Window]{Name: f.Name, Content: &f.Window, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
+			return stored.PutInput[fleet.Window]{
+				Name:    f.Name,
+				Content: &f.Window,
+				Owner:   fleet.OperatorName(f.Owner),
+				Paused:  f.Paused,
+			}, nil
 		})
 	case !line.OwnerOnly:
 		in.Explain = ByFlag
@@ -151,17 +177,29 @@ func (e *CLI) windowOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Window,
 	if err != nil {
 		return nil, err
 	}
+
 	return &fleet.Window{
-		Description: opt.Description.Get(c), Schedule: stored.Opt.Schedule.Get(c), ScheduleTimezone: opt.Timezone.Get(c), ScheduleOffset: opt.Offset.Get(c),
-		StartDate: opt.StartDate.Get(c), EndDate: opt.EndDate.Get(c), Duration: opt.Duration.Get(c), Cutoff: opt.Cutoff.Get(c), Tasks: tasks,
-		Targets: hosts,
+		Description:      opt.Description.Get(c),
+		Schedule:         stored.Opt.Schedule.Get(c),
+		ScheduleTimezone: opt.Timezone.Get(c),
+		ScheduleOffset:   opt.Offset.Get(c),
+		StartDate:        opt.StartDate.Get(c),
+		EndDate:          opt.EndDate.Get(c),
+		Duration:         opt.Duration.Get(c),
+		Cutoff:           opt.Cutoff.Get(c),
+		Tasks:            tasks,
+		Targets:          hosts,
 	}, nil
 }
 
 // checkWindowFlags rejects missing flags, and flags that would have no effect.
 func checkWindowFlags(c *cli.Context, command bool) error {
-	install, scan, document, runbook := opt.Patch.Get(c), opt.Scan.Get(c), sending.Opt.Document.IsSet(c), stored.Opt.Runbook.IsSet(c)
+	install := opt.Patch.Get(c)
+	scan := opt.Scan.Get(c)
+	document := sending.Opt.Document.IsSet(c)
+	runbook := stored.Opt.Runbook.IsSet(c)
 	onHosts := install || scan || document || command
+
 	switch {
 	case document && runbook:
 		return kit.Usagef("--runbook cannot be used with --document").WithHint("define both tasks in a file, and put it with --file")
@@ -172,6 +210,7 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	case !opt.Duration.IsSet(c):
 		return kit.Usagef("--duration is required").WithHint("for example, --duration 3h")
 	}
+
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--schedule", stored.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
 		stored.Require("--patch", install,
@@ -198,17 +237,28 @@ func (e *CLI) windowTasks(c *cli.Context, parameters, command []string) (tasks [
 		}
 		tasks = append(tasks, t)
 	}
+
 	if sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
 		values, err := sending.DocumentParameters(kit.WithArgs(c, parameters))
 		if err != nil {
 			return nil, err
 		}
-		t := fleet.WindowTask{Name: "document", Document: sending.Opt.Document.Get(c), Parameters: values, FollowDocuments: opt.FollowDocuments.Get(c), RunAs: opt.User.Get(c)}
+		t := fleet.WindowTask{
+			Name:            "document",
+			Document:        sending.Opt.Document.Get(c),
+			Parameters:      values,
+			FollowDocuments: opt.FollowDocuments.Get(c),
+			RunAs:           opt.User.Get(c),
+		}
 		if stored.Opt.Runbook.IsSet(c) {
-			t.Name, t.Runbook, t.TargetParameter, t.RunAs = "runbook", stored.Opt.Runbook.Get(c), stored.Opt.Each.Get(c), ""
+			t.Name = "runbook"
+			t.Runbook = stored.Opt.Runbook.Get(c)
+			t.TargetParameter = stored.Opt.Each.Get(c)
+			t.RunAs = "" // --user applies only to documents and commands
 		}
 		tasks = append(tasks, t)
 	}
+
 	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
 		script, err := sending.On(e.Env).ScriptToRun(kit.WithArgs(c, command), run.Options{})
 		if err != nil {
@@ -216,7 +266,12 @@ func (e *CLI) windowTasks(c *cli.Context, parameters, command []string) (tasks [
 		}
 		values := maps.Clone(script.Parameters())
 		delete(values, "commands")
-		tasks = append(tasks, fleet.WindowTask{Name: "command", Script: strings.Join(script.Parameters()["commands"], "\n"), Parameters: values, RunAs: opt.User.Get(c)})
+		tasks = append(tasks, fleet.WindowTask{
+			Name:       "command",
+			Script:     strings.Join(script.Parameters()["commands"], "\n"),
+			Parameters: values,
+			RunAs:      opt.User.Get(c),
+		})
 	}
 	return tasks, nil
 }
@@ -226,9 +281,12 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	if err != nil {
 		return t, err
 	}
+
 	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
 	if opt.Scan.Get(c) {
-		t.Name, t.Patch, t.Canary = "scan", fleet.PatchScan, 0
+		t.Name = "scan"
+		t.Patch = fleet.PatchScan
+		t.Canary = 0
 	}
 	if o.Like != nil {
 		t.Like = &fleet.WindowTarget{Nodes: o.Like}
@@ -236,27 +294,45 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	if o.Via != nil {
 		t.Via = &fleet.WindowTarget{Nodes: o.Via}
 	}
+
 	watch, err := opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
 		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
 	}
-	for name, d := range map[string]time.Duration{"executionTimeout": o.Timeout, "WatchServices": watch} {
-		if d != 0 {
-			t.Parameters[name] = run.Seconds(d)
-		}
+	if o.Timeout != 0 {
+		t.Parameters["executionTimeout"] = run.Seconds(o.Timeout)
 	}
-	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot, "Snapshot": o.Snapshot} {
+	if watch != 0 {
+		t.Parameters["WatchServices"] = run.Seconds(watch)
+	}
+
+	optional := map[string]string{
+		"InstallOverrideList": o.Only,
+		"AllowRemove":         o.AllowRemove,
+		"RebootOption":        o.Reboot,
+		"Snapshot":            o.Snapshot,
+	}
+	for name, value := range optional {
 		if value != "" {
 			t.Parameters[name] = []string{value}
 		}
 	}
-	for i, name := range []string{"Before", "After", "Health"} {
-		lines, err := patchcmd.PatchScript(c, []kit.String{opt.Before, opt.After, opt.Health}[i])
+
+	hooks := []struct {
+		parameter string
+		flag      kit.String
+	}{
+		{"Before", opt.Before},
+		{"After", opt.After},
+		{"Health", opt.Health},
+	}
+	for _, hook := range hooks {
+		lines, err := patchcmd.PatchScript(c, hook.flag)
 		if err != nil {
 			return t, err
 		}
 		if lines != nil {
-			t.Parameters[name] = lines
+			t.Parameters[hook.parameter] = lines
 		}
 	}
 	return t, nil
@@ -268,29 +344,39 @@ func (e *CLI) windowPut(c *cli.Context) error {
 		return err
 	}
 	owner, err := kit.OwnerOption(c)
-	if err := cmp.Or(err, window.CheckName(in.Name)); err != nil {
+	if err != nil {
 		return err
 	}
+	if err := window.CheckName(in.Name); err != nil {
+		return err
+	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := e.storeWindow(c, api, in, cmp.Or(owner, in.Owner))
 		if err != nil {
 			return in.Explain(err)
 		}
+
 		d, err := windows.Describe(c.Context, api, in.Name, e.Now())
 		if err != nil {
 			e.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
 			return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "" })
 		}
-		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(d.Owner) }); err != nil {
+		runsAs := func(string) string { return "runs as " + string(d.Owner) }
+		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 		if kit.Opt.Output.Get(c) == kit.FormTable {
 			writePlan(e.Out, d)
 		}
+
 		if d.Schedule == "" {
 			e.Notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
 		} else if d.ScheduleTimezone == "" && !strings.HasPrefix(d.Schedule, "rate") {
-			d.Warnings = append(d.Warnings, fleet.Warning{Message: "the schedule has no time zone, so it is in UTC", Remedy: "set one with --timezone, or ScheduleTimezone in a file"})
+			d.Warnings = append(d.Warnings, fleet.Warning{
+				Message: "the schedule has no time zone, so it is in UTC",
+				Remedy:  "set one with --timezone, or ScheduleTimezone in a file",
+			})
 		}
 		e.WarningLines(d.Warnings)
 		return nil
@@ -300,11 +386,13 @@ func (e *CLI) windowPut(c *cli.Context) error {
 func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
+		// Only the owner changes, so the current content is stored again.
 		in.Content, err = windows.Content(c.Context, api, in.Name)
 	} else {
 		notes, err = windows.Resolve(c.Context, api, in.Content)
 	}
-	if e.Notes(notes); err != nil {
+	e.Notes(notes)
+	if err != nil {
 		return none, err
 	}
 

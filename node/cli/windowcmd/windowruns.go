@@ -17,10 +17,12 @@ import (
 )
 
 func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
-	name, limit := c.Args().First(), opt.Limit.Get(c)
+	name := c.Args().First()
+	limit := opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
+
 	runs, err := windows.Runs.History(c.Context, api, name, limit)
 	if err != nil {
 		return err
@@ -28,14 +30,21 @@ func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
 	if len(runs) == 0 {
 		e.Notes([]string{"there are no runs yet"})
 	}
+
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
-		t, zone, first := kit.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON"), sending.RunZones(c, api, name), min(1, c.NArg())
+		t := kit.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
+		zone := sending.RunZones(c, api, name)
 		for _, r := range runs {
-			t.Add(runSource(&r), kit.ShortRunID(&r), sending.RunTime(r.Due, zone(&r)), string(r.Status), windows.Summary(&r), kit.PersonCell(r.Person, r.StartedBy))
+			due := sending.RunTime(r.Due, zone(&r))
+			person := kit.PersonCell(r.Person, r.StartedBy)
+			t.Add(runSource(&r), kit.ShortRunID(&r), due, string(r.Status), windows.Summary(&r), person)
 		}
+
 		t.DropEmpty(1)
-		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[first:] })
+		if c.NArg() > 0 { // WINDOW would be the same in every row
+			t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
+		}
 		t.Write(w)
 	}})
 }
@@ -70,6 +79,7 @@ func (e *CLI) windowAttach(c *cli.Context, api *client.Client) error {
 	if run == nil {
 		return fleet.Errorf(fleet.NotFound, "window %s has not run yet", name).WithHint("see when it will with: fleet window next %s", name)
 	}
+
 	if run.Type == fleet.RunbookType {
 		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
 	}
@@ -78,14 +88,16 @@ func (e *CLI) windowAttach(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) windowStop(c *cli.Context, api *client.Client) error {
 	id, err := windows.Stop(c.Context, api, c.Args().First())
-	switch {
-	case err != nil:
-	case id == "":
+	if err != nil {
+		return err
+	}
+
+	if id == "" {
 		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
-	default:
+	} else {
 		e.noteStopping(id)
 	}
-	return err
+	return nil
 }
 
 func (e *CLI) noteStopping(id string) {

@@ -36,7 +36,8 @@ func lastText(w *fleet.WindowView) string {
 func writeWindow(w io.Writer, d *windows.Detail) {
 	var last, offset, zone string
 	if d.Last != nil {
-		last = strings.TrimSuffix(fmt.Sprintf("%s %s: %s", kit.ShortRunID(d.Last), lastText(&d.WindowView), windows.Summary(d.Last)), ": ")
+		last = fmt.Sprintf("%s %s: %s", kit.ShortRunID(d.Last), lastText(&d.WindowView), windows.Summary(d.Last))
+		last = strings.TrimSuffix(last, ": ")
 	}
 	if days := d.Content.ScheduleOffset; days != 0 {
 		offset = kit.Count(days, "day")
@@ -44,9 +45,21 @@ func writeWindow(w io.Writer, d *windows.Detail) {
 	if d.Schedule != "" {
 		zone = sending.WindowZone(&d.WindowView).String()
 	}
-	kit.Properties(w, "name", d.Name, "description", d.Description, "version", fmt.Sprint(d.Version), "changed", kit.Date(d.Modified), "owner", string(d.Owner),
-		"schedule", kit.FirstOf(d.Schedule, "none"), "time zone", zone, "offset", offset, "start date", d.Content.StartDate, "end date", d.Content.EndDate,
-		"duration", d.Duration, "cutoff", d.Content.Cutoff, "last run", last)
+
+	kit.Properties(w,
+		"name", d.Name,
+		"description", d.Description,
+		"version", fmt.Sprint(d.Version),
+		"changed", kit.Date(d.Modified),
+		"owner", string(d.Owner),
+		"schedule", kit.FirstOf(d.Schedule, "none"),
+		"time zone", zone,
+		"offset", offset,
+		"start date", d.Content.StartDate,
+		"end date", d.Content.EndDate,
+		"duration", d.Duration,
+		"cutoff", d.Content.Cutoff,
+		"last run", last)
 	writePlan(w, d)
 }
 
@@ -62,10 +75,12 @@ func writePlan(w io.Writer, d *windows.Detail) {
 		if windows.RunsOnce(&task) {
 			hosts, selected = "", ""
 		}
-		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, MaxHostList), windows.TaskLimits(&task), windows.TaskAction(&task, ScriptCell))
+		action := windows.TaskAction(&task, ScriptCell)
+		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, MaxHostList), windows.TaskLimits(&task), action)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)
+
 	if len(d.Upcoming) > 0 {
 		fmt.Fprintln(w)
 		writeUpcoming(w, d.Upcoming, false)
@@ -87,6 +102,7 @@ func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
 		}
 		t.Add(o.Window, o.Start.Format("Mon "+window.TimeLayout), o.Cutoff.Format("15:04"), o.End.Format("15:04 MST"), skipped)
 	}
+
 	if !named {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
 	}
