@@ -40,6 +40,7 @@ func (e *CLI) StateCommand() *cli.Command {
 	strict := func() cli.Flag {
 		return opt.Strict.Define("exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start")
 	}
+
 	return &cli.Command{
 		Name: "state", Aliases: []string{"association", "associations"}, Category: kit.CategoryNouns, Usage: "keep hosts in a desired state with associations",
 		Subcommands: []*cli.Command{
@@ -139,11 +140,13 @@ func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t, healthy := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES"), true
+	t := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES")
+	healthy := true
 	for _, v := range all {
 		t.Add(v.Name, syncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
 		healthy = healthy && associations.Healthy(&v)
 	}
+
 	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
 	err = e.Print(c, kit.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
 	for _, v := range all {
@@ -165,24 +168,31 @@ func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	t, healthy := kit.NewTable("NAME", "STATUS", "VERSION", "SINCE", "DETAILS"), true
+
+	t := kit.NewTable("NAME", "STATUS", "VERSION", "SINCE", "DETAILS")
+	healthy := true
 	for _, h := range all {
 		t.Add(h.Name, syncWords[h.Status], versionNumber(h.Version), kit.Date(h.Since), associations.HostDetails(&h))
 		healthy = healthy && associations.Compliant(&h)
 	}
+
 	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	return strictExit(c, healthy, e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write}))
+	err = e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
+	return strictExit(c, healthy, err)
 }
 
 func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if stored.Opt.Content.Get(c) {
 		a, err := associations.Content(c.Context, api, name)
-		if err == nil {
-			_, err = e.Out.Write((&folder.AssociationFile{Name: name, Association: *a}).Format())
+		if err != nil {
+			return err
 		}
+		file := &folder.AssociationFile{Name: name, Association: *a}
+		_, err = e.Out.Write(file.Format())
 		return err
 	}
+
 	d, err := associations.Describe(c.Context, api, name)
 	if err != nil {
 		return err
@@ -198,6 +208,7 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 			e.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
 		}
 	}})
+
 	draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(name, d.Content, definitions.File{})
 	e.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
 	e.WarningLines(associations.ShellWarnings(name, d.Content))
@@ -206,7 +217,8 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
-	name, limit := c.Args().First(), opt.Limit.Get(c)
+	name := c.Args().First()
+	limit := opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
@@ -216,6 +228,7 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 	if c.NArg() == 2 {
 		return e.stateRuns(c, api, limit)
 	}
+
 	read := limit
 	if limit > 0 {
 		read++ // read one extra, because each rollout is compared with the previous one
@@ -224,6 +237,7 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	all := known
 	if limit > 0 {
 		all = known[:min(limit, len(known))]
@@ -231,8 +245,10 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 	if len(all) == 0 {
 		e.Notes([]string{"there are no rollouts yet"})
 	}
+
 	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }})
+	table := func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }
+	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
 }
 
 func (e *CLI) stateRuns(c *cli.Context, api *client.Client, limit int) error {
@@ -247,6 +263,7 @@ func (e *CLI) stateRuns(c *cli.Context, api *client.Client, limit int) error {
 	if limit > 0 {
 		own.Runs = own.Runs[:min(limit, len(own.Runs))]
 	}
+
 	ids := operator.Map(own.Runs, func(r fleet.AssociationRun) string { return string(r.CommandId) })
 	return e.Print(c, kit.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
 }
@@ -261,12 +278,15 @@ func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error 
 		if before.Paused == paused {
 			continue
 		}
-		if changed = true; paused {
+
+		changed = true
+		if paused {
 			e.noteCancelled(before)
 		} else if before.ActiveVersion != before.Version {
 			e.noteResumed(c, api, name)
 		}
 	}
+
 	if changed && paused {
 		e.Notes([]string{"offline hosts continue until they reconnect"})
 	}
@@ -276,11 +296,14 @@ func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error 
 // noteResumed explains whether an inactive version will be rolled out. A failed rollout does
 // not restart.
 func (e *CLI) noteResumed(c *cli.Context, api *client.Client, name string) {
-	switch v, err := associations.State(c.Context, api, name); {
-	case err != nil:
-	case associations.Busy(v) || associations.Passed(v):
+	v, err := associations.State(c.Context, api, name)
+	if err != nil {
+		return // the association is resumed, and the note is only advice
+	}
+
+	if associations.Busy(v) || associations.Passed(v) {
 		e.Notes([]string{fmt.Sprintf("version %d is rolled out automatically; see the result with: fleet state show %s", v.Version, name)})
-	default:
+	} else {
 		e.Notes([]string{fmt.Sprintf("the rollout of version %d did not pass; try again with: fleet state run %s", v.Version, name)})
 	}
 }
@@ -296,6 +319,7 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
 	for _, note := range gone {
 		_ = e.IgnoreNotFound(note) // called only to print the note
@@ -304,6 +328,7 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
+
 	for _, v := range all {
 		e.noteCancelled(&v)
 	}

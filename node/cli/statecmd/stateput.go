@@ -3,8 +3,6 @@ package statecmd
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -88,16 +86,26 @@ func stateFlags() []cli.Flag {
 
 func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
 	line, err := windowcmd.ReadPutLine(c, "association", stateFlags())
-	in.Name, in.Explain = line.Name, func(err error) error { return err }
+	in.Name = line.Name
+	in.Explain = func(err error) error { return err }
+	if err != nil {
+		return in, err
+	}
+
 	switch {
-	case err != nil:
 	case line.Path != "":
 		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Association], _ error) {
 			f, err := folder.ParseAssociationFile(content)
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Association]{Name: f.Name, Content: &f.Association, Explain: f.Locate, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
+			return stored.PutInput[fleet.Association]{
+				Name:    f.Name,
+				Content: &f.Association,
+				Explain: f.Locate,
+				Owner:   fleet.OperatorName(f.Owner),
+				Paused:  f.Paused,
+			}, nil
 		})
 	case !line.OwnerOnly:
 		in.Explain = windowcmd.ByFlag
@@ -114,16 +122,24 @@ func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.As
 	if err != nil {
 		return nil, err
 	}
+
 	a := &fleet.Association{
-		Description: opt.Description.Get(c), Schedule: stored.Opt.Schedule.Get(c), ScheduleTimezone: opt.Timezone.Get(c), ScheduleOffset: opt.Offset.Get(c),
-		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c), ComplianceSeverity: opt.Severity.Get(c),
+		Description:             opt.Description.Get(c),
+		Schedule:                stored.Opt.Schedule.Get(c),
+		ScheduleTimezone:        opt.Timezone.Get(c),
+		ScheduleOffset:          opt.Offset.Get(c),
+		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
+		ComplianceSeverity:      opt.Severity.Get(c),
 	}
-	t := &tasks[0]
+	t := &tasks[0] // checkStateFlags allows exactly one
 	t.Targets = hosts
 	association.SetTask(a, t, sending.Opt.Canary.IsSet(c) && t.CanaryHosts == nil)
+
 	if opt.Check.Get(c) {
-		if slices.ContainsFunc(slices.Collect(maps.Keys(a.Parameters)), func(name string) bool { return strings.EqualFold(name, "Check") }) {
-			return nil, kit.Usagef("--check and the parameter Check set the same value: remove one")
+		for name := range a.Parameters {
+			if strings.EqualFold(name, "Check") {
+				return nil, kit.Usagef("--check and the parameter Check set the same value: remove one")
+			}
 		}
 		a.Parameters["Check"] = []string{"True"}
 	}
@@ -132,13 +148,15 @@ func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.As
 
 // checkStateFlags rejects missing flags, and flags that would have no effect.
 func checkStateFlags(c *cli.Context, command bool) error {
-	scan, document := opt.Scan.Get(c), sending.Opt.Document.IsSet(c)
+	scan := opt.Scan.Get(c)
+	document := sending.Opt.Document.IsSet(c)
 	switch {
 	case !scan && !document && !command:
 		return kit.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
 	case scan && document, scan && command, document && command:
 		return kit.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
 	}
+
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--patch-scan", scan, opt.Baseline),
 		stored.Require("--document", document,
@@ -155,24 +173,35 @@ func (e *CLI) statePut(c *cli.Context) error {
 		return err
 	}
 	owner, err := kit.OwnerOption(c)
-	if err := cmp.Or(err, window.CheckName(in.Name)); err != nil {
+	if err != nil {
 		return err
 	}
+	owner = cmp.Or(owner, in.Owner)
+	if err := window.CheckName(in.Name); err != nil {
+		return err
+	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		a, err := e.resolveAssociation(c, api, in)
 		if err != nil {
 			return in.Explain(err)
 		}
+
 		e.WarningLines(associations.ShellWarnings(in.Name, a))
 		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
-		if err := stored.On(e.Env).ReportMistakes(append(draft.Mistakes(), draft.MissingGrants()...), opt.Strict.Get(c)); err != nil {
+		mistakes := append(draft.Mistakes(), draft.MissingGrants()...)
+		if err := stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
+
+		// An association that could change hosts despite --check must not be rolled out.
 		pause := opt.Paused.Get(c) || in.Paused || len(draft.UnsafeCheck()) > 0
-		if err := e.confirmImpact(c, in.Name, associations.ImpactOf(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner)), pause); err != nil {
+		impact := associations.ImpactOf(c.Context, api, in.Name, a, owner)
+		if err := e.confirmImpact(c, in.Name, impact, pause); err != nil {
 			return err
 		}
-		done, err := associations.Put(c.Context, api, in.Name, a, cmp.Or(owner, in.Owner), pause)
+
+		done, err := associations.Put(c.Context, api, in.Name, a, owner, pause)
 		if err != nil {
 			return in.Explain(err)
 		}
@@ -184,14 +213,16 @@ func (e *CLI) statePut(c *cli.Context) error {
 func (e *CLI) confirmImpact(c *cli.Context, name string, impact associations.Impact, pause bool) error {
 	e.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
+		dropped := kit.Cut(nodeset.Fold(impact.Dropped), windowcmd.MaxHostList)
 		e.WarningLines([]fleet.Warning{{
-			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), kit.Cut(nodeset.Fold(impact.Dropped), windowcmd.MaxHostList)),
+			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), dropped),
 			Remedy:  "if that is not intended, correct the labels or host names and put it again",
 		}})
 	}
 	if pause {
 		return nil
 	}
+
 	if impact.Repeats {
 		e.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
 		if e.InTTY {
@@ -225,15 +256,20 @@ func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)
 	}
 	if kit.Opt.Output.Get(c) == kit.FormTable {
-		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "runs as " + string(v.Owner) }); err != nil {
+		runsAs := func(string) string { return "runs as " + string(v.Owner) }
+		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 	}
-	switch settled := done.Unchanged && !associations.Busy(v); {
+
+	settled := done.Unchanged && !associations.Busy(v)
+	// A retry would run such a version outside its schedule.
+	awaitsSchedule := a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version
+	switch {
 	case v.Paused:
 		e.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
 		return e.printState(c, stateResult{AssociationView: v, Unchanged: done.Unchanged}, "")
-	case settled && (associations.Passed(v) || a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version):
+	case settled && (associations.Passed(v) || awaitsSchedule):
 		return e.printState(c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
 	case settled:
 		e.Say("the last rollout did not pass; trying again")

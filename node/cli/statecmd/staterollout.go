@@ -58,13 +58,16 @@ func (e *CLI) stateRun(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	n, put := v.Hosts, definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
+
+	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
 	if associations.Busy(v) && !v.Paused {
 		if associations.Rolling(v) || v.Problem == "" { // otherwise followRollout reports v.Problem instead
 			e.Notes([]string{"a rollout is already running or waiting to start"})
 		}
 		return e.followRollout(c, api, put, "")
 	}
+
+	n := v.Hosts
 	if err := e.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
 		return err
 	}
@@ -90,6 +93,7 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 		e.Notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
 		return e.printState(c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
 	}
+
 	p := sending.ProgressLog{Env: sending.On(e.Env), Last: map[string]string{}}
 	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
 		Pending: func(v *fleet.AssociationView) {
@@ -114,11 +118,15 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 		}
 		return err
 	}
+
+	if v.Version > put.Version {
+		return fleet.Errorf(fleet.Conflict, "version %d replaced version %d", v.Version, put.Version).
+			WithHint("see the rollouts with: fleet state history %s", v.Name)
+	}
+
 	r := stateResult{AssociationView: v, Unchanged: put.Unchanged}
-	switch {
-	case v.Version > put.Version:
-		return fleet.Errorf(fleet.Conflict, "version %d replaced version %d", v.Version, put.Version).WithHint("see the rollouts with: fleet state history %s", v.Name)
-	case v.Pending || v.Rollout == nil || v.Rollout.Version != 0 && v.Rollout.Version != put.Version:
+	ofOtherVersion := v.Rollout != nil && v.Rollout.Version != 0 && v.Rollout.Version != put.Version
+	if v.Pending || v.Rollout == nil || ofOtherVersion {
 		return e.notStarted(c, r)
 	}
 	return e.rolloutEnded(c, api, r)
@@ -136,10 +144,13 @@ func inEffect(v *fleet.AssociationView) string {
 }
 
 func (e *CLI) notStarted(c *cli.Context, r stateResult) error {
-	if err := e.printState(c, r, fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))); err != nil {
+	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
+	if err := e.printState(c, r, line); err != nil {
 		return err
 	}
-	if e.WarningLines(associations.ProblemWarnings(r.AssociationView)); associations.WaitsForCanaries(r.AssociationView) {
+
+	e.WarningLines(associations.ProblemWarnings(r.AssociationView))
+	if associations.WaitsForCanaries(r.AssociationView) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return kit.ExitError(kit.ExitFailed)
@@ -147,10 +158,12 @@ func (e *CLI) notStarted(c *cli.Context, r stateResult) error {
 
 func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (err error) {
 	rollout := r.Rollout
-	if r.Failures, err = associations.Failures(c.Context, api, rollout); err != nil {
+	r.Failures, err = associations.Failures(c.Context, api, rollout)
+	if err != nil {
 		e.Notes([]string{"cannot read why hosts failed: " + err.Error()})
 	}
 	e.printDiffs(c, api, rollout)
+
 	ending := "passed"
 	if !rollout.Activated {
 		ending = associations.RolloutEnding(rollout)
@@ -159,6 +172,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
 		lines = append(lines, fmt.Sprintf("  %s: %s", kit.Cut(nodeset.Fold(f.Hosts), windowcmd.MaxHostList), f.Reason))
 	}
+
 	switch {
 	case !rollout.Activated:
 		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
@@ -176,6 +190,7 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		}
 		lines = append(lines, activeText(r.AssociationView))
 	}
+
 	if err := e.printState(c, r, lines...); err != nil {
 		return err
 	}
@@ -188,8 +203,15 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 			"older agents count as offline until you upgrade them",
 		})
 	}
-	switch n := rollout.Hosts; {
-	case rollout.Status != fleet.ExecutionCancelled && (n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped):
+	return rolloutExit(rollout)
+}
+
+// rolloutExit returns the exit code for a rollout that has ended; see rolloutExits.
+func rolloutExit(rollout *fleet.ExecutionView) error {
+	n := rollout.Hosts
+	incomplete := n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
+	switch {
+	case incomplete && rollout.Status != fleet.ExecutionCancelled:
 		return kit.ExitError(kit.ExitSome)
 	case !rollout.Activated:
 		return kit.ExitError(kit.ExitFailed)
@@ -223,6 +245,7 @@ func (e *CLI) printDiffs(c *cli.Context, api *client.Client, rollout *fleet.Exec
 			fmt.Fprintln(e.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}
+
 	if err != nil {
 		e.Notes([]string{"cannot read the diffs of files: " + err.Error()})
 	} else if more != "" && len(diffs) > 0 {
@@ -238,18 +261,22 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 		if err != nil {
 			return err
 		}
+
 		settled := !associations.Busy(v) && slices.ContainsFunc(before, func(old fleet.AssociationView) bool {
 			return old.Name == name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
 		})
 		if v.Paused {
 			e.Notes([]string{name + " is paused, so nothing is rolled out"})
-		} else if settled && v.Problem != "" {
+			continue
+		}
+		if settled && v.Problem != "" {
 			e.WarningLines(associations.ProblemWarnings(v))
 			failure = cmp.Or(failure, error(kit.ExitError(kit.ExitFailed)))
 		}
-		if v.Paused || settled && associations.Passed(v) {
+		if settled && associations.Passed(v) {
 			continue
 		}
+
 		if settled && v.ActiveVersion == v.Version { // as in afterPut, a retry must not run it outside its schedule
 			a, err := associations.Active(c.Context, api, v)
 			if err != nil {
@@ -257,8 +284,10 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 			}
 			settled = !a.ApplyOnlyAtCronInterval
 		}
+
 		fmt.Fprintf(e.Out, "association %s:\n", name)
-		if put := (definitions.PutResult{Name: name, Version: v.Version}); settled {
+		put := definitions.PutResult{Name: name, Version: v.Version}
+		if settled {
 			e.Say("the last rollout did not pass; trying again")
 			err = e.startRollout(c, api, put)
 		} else {

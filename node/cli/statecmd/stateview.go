@@ -21,7 +21,11 @@ import (
 )
 
 var syncWords = map[fleet.SyncStatus]string{
-	fleet.SyncInSync: "in sync", fleet.SyncCorrected: "corrected", fleet.SyncDrifted: "drifted", fleet.SyncFailed: "failed", fleet.SyncUnknown: "unknown",
+	fleet.SyncInSync:    "in sync",
+	fleet.SyncCorrected: "corrected",
+	fleet.SyncDrifted:   "drifted",
+	fleet.SyncFailed:    "failed",
+	fleet.SyncUnknown:   "unknown",
 }
 
 func versionNumber(version uint32) string {
@@ -40,32 +44,54 @@ func syncText(n fleet.SyncCounts) string {
 }
 
 func parametersText(values map[string][]string) string {
-	return strings.Join(operator.Map(slices.Sorted(maps.Keys(values)), func(name string) string {
-		return kit.Cut(kit.WithoutSecrets(name+"="+strings.Join(values[name], ",")), windowcmd.MaxHostList)
-	}), " ")
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		pair := kit.WithoutSecrets(name + "=" + strings.Join(values[name], ","))
+		pairs = append(pairs, kit.Cut(pair, windowcmd.MaxHostList))
+	}
+	return strings.Join(pairs, " ")
 }
 
 func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
-	a, task := d.Content, &association.Rollout(d.Content).Tasks[0]
+	a := d.Content
+	task := &association.Rollout(a).Tasks[0]
 	var last string
 	if r := d.Rollout; r != nil {
 		last = kit.JoinSet(": ", kit.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
 	}
-	kit.Properties(w, "name", d.Name, "description", d.Description, "version", fmt.Sprint(d.Version), "active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
-		"changed", kit.Date(d.Modified), "owner", string(d.Owner), "action", windows.TaskAction(task, windowcmd.ScriptCell), "parameters", parametersText(a.Parameters),
-		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "), "schedule", associations.ScheduleText(a), "severity", strings.ToLower(d.Severity),
-		"rollout limits", windows.TaskLimits(task), "last rollout", last, "hosts", syncText(d.Hosts), "notes", associations.Notes(&d.AssociationView, unapplied))
-	statuses, drift := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS"), kit.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
+
+	kit.Properties(w,
+		"name", d.Name,
+		"description", d.Description,
+		"version", fmt.Sprint(d.Version),
+		"active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
+		"changed", kit.Date(d.Modified),
+		"owner", string(d.Owner),
+		"action", windows.TaskAction(task, windowcmd.ScriptCell),
+		"parameters", parametersText(a.Parameters),
+		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "),
+		"schedule", associations.ScheduleText(a),
+		"severity", strings.ToLower(d.Severity),
+		"rollout limits", windows.TaskLimits(task),
+		"last rollout", last,
+		"hosts", syncText(d.Hosts),
+		"notes", associations.Notes(&d.AssociationView, unapplied))
+
+	statuses := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")
 	for _, g := range associations.Groups(d.HostStatus) {
-		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), kit.Cut(nodeset.Fold(g.Hosts), windowcmd.MaxHostList), kit.JoinSet("; ", g.Reason, g.Changes))
+		hosts := kit.Cut(nodeset.Fold(g.Hosts), windowcmd.MaxHostList)
+		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, kit.JoinSet("; ", g.Reason, g.Changes))
 	}
+
+	drift := kit.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
 	for _, h := range d.HostStatus {
 		if h.RecurringDrift {
 			drift.Add(h.Host, fmt.Sprint(h.Corrections), kit.Date(h.LastCorrected), h.Changes)
 		}
 	}
+
 	for _, t := range []*kit.Table{statuses, drift} {
-		if len(t.Rows) > 1 {
+		if len(t.Rows) > 1 { // the first row is the header
 			fmt.Fprintln(w)
 			t.Write(w)
 		}
@@ -81,8 +107,10 @@ func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 		if r.Activated {
 			activated = "yes"
 		}
-		t.Add(r.Name, kit.ShortRunID(&r), kit.Date(r.Due), versionNumber(r.Version), by, string(r.Status), activated, windows.Summary(&r), kit.PersonCell(r.Person, r.StartedBy))
+		t.Add(r.Name, kit.ShortRunID(&r), kit.Date(r.Due), versionNumber(r.Version), by,
+			string(r.Status), activated, windows.Summary(&r), kit.PersonCell(r.Person, r.StartedBy))
 	}
+
 	t.DropEmpty(1)
 	if !named {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
@@ -93,20 +121,28 @@ func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 func writeHostRuns(w io.Writer, runs []fleet.AssociationRun, next fleet.Instant) {
 	t := kit.NewTable("STARTED", "TOOK", "VERSION", "STARTED BY", "STATUS", "DETAILS")
 	for _, r := range runs {
-		took, by, status := "", "the host", "running"
+		var took string
+		status := "running"
 		if r.Ended != 0 {
-			took, status = kit.Short(time.Duration(r.Ended.Nanos()-r.Started.Nanos())), syncWords[r.Status]
+			took = kit.Short(time.Duration(r.Ended.Nanos() - r.Started.Nanos()))
+			status = syncWords[r.Status]
 		}
+		by := "the host"
 		if r.Rollout {
 			by = "a rollout"
 		}
-		t.Add(kit.Date(r.Started), took, versionNumber(r.Version), by, status, kit.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; ")))
+		details := kit.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; "))
+		t.Add(kit.Date(r.Started), took, versionNumber(r.Version), by, status, details)
 	}
 	t.Write(w)
+
 	if next != 0 {
 		fmt.Fprintf(w, "\nnext run: %s\n", kit.Date(next))
 	}
-	if i := slices.IndexFunc(runs, func(r fleet.AssociationRun) bool { return r.Ended != 0 }); i >= 0 && runs[i].Output != "" {
-		fmt.Fprintf(w, "\noutput of the run at %s:\n%s\n", kit.Date(runs[i].Started), kit.Escape(strings.TrimRight(runs[i].Output, "\n")))
+
+	latest := slices.IndexFunc(runs, func(r fleet.AssociationRun) bool { return r.Ended != 0 })
+	if latest >= 0 && runs[latest].Output != "" {
+		output := kit.Escape(strings.TrimRight(runs[latest].Output, "\n"))
+		fmt.Fprintf(w, "\noutput of the run at %s:\n%s\n", kit.Date(runs[latest].Started), output)
 	}
 }
