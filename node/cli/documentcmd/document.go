@@ -40,6 +40,7 @@ func (e *CLI) DocumentCommand() *cli.Command {
 	e.Offer(kit.StoredNames(documents.Type), "--document")
 	e.Offer(parameterAssignments, "--param")
 	e.Offer(parameterNames, "--each")
+
 	put := kit.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",
 		Description: `Stores SSM documents, in JSON or YAML. The name is the file name without its
@@ -49,12 +50,15 @@ Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)")}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags([]cli.Flag{
+			stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
+		}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(c *cli.Context) error {
 		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
 			return e.checkDocument(c, path, content)
 		})
 	})
+
 	validate := kit.Leaf(&cli.Command{
 		Name: "validate", Aliases: []string{"lint"}, ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
 		Description: `Example:
@@ -64,6 +68,7 @@ Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mi
 64 usage error`,
 		Flags: strictFlag(),
 	}, 1, -1, e.documentValidate)
+
 	return &cli.Command{
 		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
 		Subcommands: append([]*cli.Command{put, validate}, stored.On(e.Env).DefinitionVerbs(documents)...),
@@ -80,6 +85,7 @@ func (e *CLI) documentValidate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+
 		summary, err := e.checkDocument(c, path, content)
 		if err != nil {
 			bad = true
@@ -88,6 +94,7 @@ func (e *CLI) documentValidate(c *cli.Context) error {
 		}
 		fmt.Fprintln(e.Out, kit.EscapeCell(path+": "+summary))
 	}
+
 	if bad {
 		return kit.ExitError(kit.ExitFailed)
 	}
@@ -100,8 +107,12 @@ func showDocument(w io.Writer, v *fleet.DefinitionView) {
 		kit.Properties(w, "unreadable", err.Error())
 		return
 	}
+
 	t, needed := sending.ParameterTable(d.Parameters)
-	kit.Properties(w, "about", kit.FirstLine(d.Description), "steps", fmt.Sprint(len(d.Steps)), "run it", "fleet run SET --document "+v.Name+needed)
+	kit.Properties(w,
+		"about", kit.FirstLine(d.Description),
+		"steps", fmt.Sprint(len(d.Steps)),
+		"run it", "fleet run SET --document "+v.Name+needed)
 	kit.WriteTables(w, t)
 }
 
@@ -113,6 +124,7 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	} else if rb, err := runbook.Parse(v.Bytes()); err == nil {
 		parameters = rb.Parameters
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		all = append(all, name+"=\t"+kit.FirstLine(parameters[name].Description))
 	}
@@ -122,8 +134,12 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 func (e *CLI) checkDocument(c *cli.Context, path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
 	mistakes := definitions.DocumentMistakes(path, content)
-	e.Notes(slices.DeleteFunc(notes, func(note string) bool { return slices.Contains(mistakes, fleet.Warning{Message: note}) }))
-	return summary, cmp.Or(err, stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c)))
+
+	// A note that is also a mistake is printed only once, as a mistake.
+	isMistake := func(note string) bool { return slices.Contains(mistakes, fleet.Warning{Message: note}) }
+	e.Notes(slices.DeleteFunc(notes, isMistake))
+	strictErr := stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c))
+	return summary, cmp.Or(err, strictErr)
 }
 
 // parameterAssignments completes "NAME=" for the document or runbook that the line names.
@@ -132,6 +148,7 @@ func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
 	if c.Given["runbook"] != "" {
 		typ, name = fleet.RunbookType, c.Given["runbook"]
 	}
+
 	s := kit.Source{Key: typ + " " + name, Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) ([]string, error) {
 		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Contents: true})
 		if err != nil || len(found.Definitions) == 0 {
@@ -139,6 +156,7 @@ func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
 		}
 		return parametersOf(&found.Definitions[0]), nil
 	}}
+
 	if v, err := bind.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
 		return kit.Completion{Mode: kit.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
 	}

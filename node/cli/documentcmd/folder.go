@@ -52,7 +52,9 @@ Examples:
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
 2 hosts failed (with --wait), 3 no quorum, 4 permission denied,
 5 skipped definitions of a newer release, 64 usage error`,
-		Flags: kit.Flags(pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"), confirmFlag(), strictFlag(),
+		Flags: kit.Flags(
+			pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"),
+			confirmFlag(), strictFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error {
@@ -85,7 +87,8 @@ func (e *CLI) DiffCommand() *cli.Command {
 Exit codes: 0 no differences, 1 differences found, 2 request failed or --strict found a
 mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer release,
 64 usage error`,
-		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"), strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"),
+			strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, func(c *cli.Context) error { return e.diffError(e.withPlan(c, true, e.diff)) })
 }
 
@@ -102,6 +105,7 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		found, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, diff)
 		if err != nil {
@@ -112,11 +116,13 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 		e.WarningLines(operator.UnreadableWarnings(found.Unreadable))
 		e.ReportUnreadable(found.Skipped)
 
-		if err := found.CheckLimits(c.Context, api); err != nil && !diff {
-			return err
-		} else if err != nil {
+		if err := found.CheckLimits(c.Context, api); err != nil {
+			if !diff {
+				return err
+			}
 			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: kit.HintOf(err)})
 		}
+
 		switch {
 		case !diff && opt.Wait.Get(c): // it reports or retries those rollouts
 		case len(found.Changes) == 0:
@@ -174,17 +180,18 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool {
-		return f.Change != folders.Remove && (f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType)
-	}) {
+
+	if slices.ContainsFunc(found.Changes, storesWork) {
 		e.Notes(platforms.OfFleet(c.Context, api))
 	}
+
 	if err := kit.Rehearse(c, api, found.Rehearsal(api)); err != nil {
 		return err
 	}
 	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
 		return err
 	}
+
 	suspended := func() []fleet.Warning { return nil }
 	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.ProviderType }) {
 		suspended = providers.WatchLogins(c.Context, api)
@@ -193,11 +200,21 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 		return err
 	}
 	defer e.WarningLines(suspended())
-	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }) {
+
+	startsRollout := func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }
+	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, startsRollout) {
 		defer e.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
 	defer stored.On(e.Env).NoteStaleRoles(c, api, changedDocuments, found.RoleFiles)
 	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })
+}
+
+// storesWork reports whether f adds or changes an association, a window or a runbook.
+func storesWork(f folders.Change) bool {
+	if f.Change == folders.Remove {
+		return false
+	}
+	return f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType
 }
 
 func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
@@ -208,6 +225,7 @@ func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 			show(w, &changes[i])
 		}
 	}})
+
 	total := kit.Count(len(changes), "change")
 	if len(changes) == 0 {
 		total = "no changes"
@@ -224,6 +242,7 @@ func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
 		}
 	}
+
 	fmt.Fprintln(e.Err, total)
 	e.WarningLines(found.Warnings())
 	return err
@@ -242,17 +261,19 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 			fmt.Fprintln(w, "    "+kit.EscapeCell(line))
 		}
 	})
-	if err == nil && len(found.Changes) > 0 {
-		e.WarningLines(found.Obstacles(c.Context, api))
-		if _, err := api.Review(client.WithReviewer(c.Context, e.WarnOfConsequences), found.Rehearsal(api)); err != nil {
-			e.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
-		}
-		if len(found.Skipped) > 0 {
-			return kit.ExitError(kit.ExitPart) // there may be more differences
-		}
-		return kit.ExitError(kit.ExitFailed) // like diff(1)
+	if err != nil || len(found.Changes) == 0 {
+		return err
 	}
-	return err
+
+	e.WarningLines(found.Obstacles(c.Context, api))
+	if _, err := api.Review(client.WithReviewer(c.Context, e.WarnOfConsequences), found.Rehearsal(api)); err != nil {
+		e.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
+	}
+
+	if len(found.Skipped) > 0 {
+		return kit.ExitError(kit.ExitPart) // there may be more differences
+	}
+	return kit.ExitError(kit.ExitFailed) // like diff(1)
 }
 
 // diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".
@@ -288,6 +309,7 @@ func (e *CLI) confirmPrune(c *cli.Context, removals []string, where string) erro
 	for _, line := range removals {
 		fmt.Fprintln(e.Err, kit.EscapeCell(line))
 	}
+
 	if !e.InTTY {
 		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", kit.Count(len(removals), "definition")).
 			WithHint("if the list is correct, run the command again without --confirm")
@@ -310,7 +332,8 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
 4 permission denied, 5 skipped definitions of a newer release, 64 usage error`,
-		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"), confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"),
+			confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, 1, e.Connected(e.exportFolder))
 }
 
@@ -323,12 +346,14 @@ func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	for _, item := range x.Extra {
 		fmt.Fprintf(e.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
 	}
 	e.Notes(x.Notes)
 	e.ReportUnreadable(x.Skipped)
 	e.WarningLines(x.Warnings)
+
 	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
 	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {
 		return err
@@ -341,6 +366,7 @@ func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
 func (e *CLI) writeFolder(x *folders.Edit) error {
 	f := x.Folder
 	w, err := f.Write(x.Items, x.Remove)
+	// Files that were written before a failure are reported too.
 	if w != nil {
 		for _, file := range w.Files {
 			fmt.Fprintln(e.Out, kit.EscapeCell(f.Path(file)))
@@ -355,6 +381,7 @@ func (e *CLI) writeFolder(x *folders.Edit) error {
 			}})
 		}
 	}
+
 	if err != nil {
 		return err
 	}

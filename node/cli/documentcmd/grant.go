@@ -85,6 +85,7 @@ func (e *CLI) grantRm(c *cli.Context) error {
 		}
 		reader = &r
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		return stored.On(e.Env).IfUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
 	})(c)
@@ -95,16 +96,20 @@ func (e *CLI) grantLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	head := []string{"PATH", "HOSTS", "ACCOUNTS", "GIVES", "CHANGED", "BY"}
 	if slices.ContainsFunc(access, func(a params.Access) bool { return params.ServiceOwner(a.Grant) != "" }) {
 		head = append(head, "OWNER")
 	}
+
 	t := kit.NewTable(head...)
 	for _, a := range access {
-		t.Add([]string{
-			params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(append([]string{"root"}, a.Reader.Users...), " "), a.Gives,
+		accounts := append([]string{"root"}, a.Reader.Users...)
+		row := []string{
+			params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(accounts, " "), a.Gives,
 			kit.Date(a.Grant.Modified), string(a.Grant.Operator), string(params.ServiceOwner(a.Grant)),
-		}[:len(head)]...)
+		}
+		t.Add(row[:len(head)]...)
 	}
 	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
 }
@@ -118,6 +123,8 @@ func (e *CLI) grantPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// With --owner alone there is no new reader, and only the owner changes.
 	var reader *fleet.Reader
 	if owner == "" || kit.AnySet(c, kit.Opt.Label, kit.Opt.All, opt.User) {
 		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), operator.SplitCommas(opt.User.Get(c)))
@@ -126,6 +133,7 @@ func (e *CLI) grantPut(c *cli.Context) error {
 		}
 		reader = &r
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := params.PutGrant(c.Context, api, name, reader, owner, e.WarningLines)
 		if err != nil {

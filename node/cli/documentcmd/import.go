@@ -47,8 +47,10 @@ Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 func (e *CLI) importFiles(c *cli.Context) error {
 	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
 	if opt.To.Get(c) == "" && !im.WithSecrets {
-		return kit.Usagef("specify the destination folder with --to").WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
+		return kit.Usagef("specify the destination folder with --to").
+			WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
+
 	for _, name := range c.Args().Slice() {
 		b, err := e.ReadBytes(name, folder.MaxImport)
 		if err != nil {
@@ -56,6 +58,7 @@ func (e *CLI) importFiles(c *cli.Context) error {
 		}
 		im.File(name, b)
 	}
+
 	x, err := folders.PlanImport(im, opt.To.Get(c))
 	if err != nil {
 		return err
@@ -65,6 +68,7 @@ func (e *CLI) importFiles(c *cli.Context) error {
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
+
 	e.IgnoreBrokenPipe()
 	if len(im.Secrets) > 0 {
 		err = e.Connected(func(c *cli.Context, api *client.Client) error { return e.importSecrets(c, api, im.Secrets) })(c)
@@ -86,6 +90,7 @@ func (e *CLI) importNotes(label string, notes []folder.Note) {
 		}
 		texts[n.Next] = append(texts[n.Next], n.Text)
 	}
+
 	for _, next := range steps {
 		for _, text := range texts[next] {
 			fmt.Fprintln(e.Err, label, kit.EscapeCell(text))
@@ -104,16 +109,19 @@ func (e *CLI) importSecrets(c *cli.Context, api *client.Client, items []*folder.
 	if err != nil {
 		return err
 	}
+
 	written := 0
 	for _, d := range done {
-		if !d.Unchanged {
-			written++
-			fmt.Fprintf(e.Out, "%s version %d\n", d.Name, d.Version)
-			if d.Version > 1 {
-				e.WarningLines(params.PlaintextWarnings(c.Context, api, d.Name))
-			}
+		if d.Unchanged {
+			continue
+		}
+		written++
+		fmt.Fprintf(e.Out, "%s version %d\n", d.Name, d.Version)
+		if d.Version > 1 {
+			e.WarningLines(params.PlaintextWarnings(c.Context, api, d.Name))
 		}
 	}
+
 	fmt.Fprintf(e.Err, "%s, %d stored in the fleet, %d unchanged\n", kit.Count(len(done), "secret"), written, len(done)-written)
 	stored.On(e.Env).WarnOfPinnedPuts(c, api, definition.Parameter, done)
 	return nil

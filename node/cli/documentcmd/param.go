@@ -27,7 +27,7 @@ import (
 var parameters = &stored.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
-	Cells:   func(v *fleet.DefinitionView) []string { return []string{kit.Cut(kit.FirstLine(shownValue(v)), 60)} },
+	Cells:   func(v *fleet.DefinitionView) []string { return []string{shortValue(v)} },
 	Show:    func(w io.Writer, v *fleet.DefinitionView) { kit.Properties(w, "value", shownValue(v)) },
 	LsFlags: []cli.Flag{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
@@ -88,7 +88,9 @@ Examples:
 			Flags: append(kit.ReadFlags(), sending.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
 		}, 1, -1, e.paramGet),
 		kit.Leaf(&cli.Command{
-			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree", Description: "Example:\n  fleet param tree /app" + kit.RequestExits, Flags: kit.ReadFlags(),
+			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree",
+			Description: "Example:\n  fleet param tree /app" + kit.RequestExits,
+			Flags:       kit.ReadFlags(),
 		}, 0, 1, e.paramTree),
 		kit.Leaf(&cli.Command{
 			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
@@ -121,20 +123,28 @@ Examples:
 	}
 }
 
+// valueInArguments reports whether param put got NAME VALUE or NAME=VALUE, and not only a NAME.
+func valueInArguments(c *cli.Context) bool {
+	return c.NArg() > 1 || strings.Contains(c.Args().First(), "=")
+}
+
 // assignments reads the arguments of param put.
 func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
-	if opt.Secret.Get(c) && (len(args) > 1 || strings.Contains(args[0], "=")) {
+
+	if opt.Secret.Get(c) && valueInArguments(c) {
 		return nil, kit.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
 			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
 	}
-	if opt.File.IsSet(c) && (len(args) > 1 || strings.Contains(args[0], "=")) {
+	if opt.File.IsSet(c) && valueInArguments(c) {
 		return nil, kit.Usagef("specify either a value argument or --file, not both")
 	}
+
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
-			return nil, kit.Usagef("fleet param put takes one value, got %d", len(args)-1).WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
+			return nil, kit.Usagef("fleet param put takes one value, got %d", len(args)-1).
+				WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
 		}
 		if len(args) == 2 {
 			return []client.Change{change(args[0], args[1])}, nil
@@ -142,6 +152,7 @@ func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 		b, err := e.readValue(c, args[0])
 		return []client.Change{change(args[0], string(b))}, err
 	}
+
 	var all []client.Change
 	for i, arg := range args { // arg may be a secret, so errors must not include it
 		name, value, ok := strings.Cut(arg, "=")
@@ -161,10 +172,14 @@ func (e *CLI) paramPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
+	attributeOfFlag := map[string]string{
+		opt.Type.Name:        definition.ParameterType,
+		opt.Description.Name: definition.ParameterDescription,
+		opt.Pattern.Name:     definition.ParameterPattern,
+	}
 	given := map[string]string{}
-	for flag, key := range map[string]string{
-		opt.Type.Name: definition.ParameterType, opt.Description.Name: definition.ParameterDescription, opt.Pattern.Name: definition.ParameterPattern,
-	} {
+	for flag, key := range attributeOfFlag {
 		if c.IsSet(flag) {
 			given[key] = c.String(flag)
 		}
@@ -175,8 +190,9 @@ func (e *CLI) paramPut(c *cli.Context) error {
 	if err := params.Prepare(items, given); err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		opts := params.PutOptions{FromArguments: c.NArg() > 1 || strings.Contains(c.Args().First(), "=")}
+		opts := params.PutOptions{FromArguments: valueInArguments(c)}
 		if opt.IfVersion.IsSet(c) {
 			n := uint32(max(0, opt.IfVersion.Get(c)))
 			opts.IfVersion = &n
@@ -185,6 +201,7 @@ func (e *CLI) paramPut(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+
 		for _, i := range items {
 			if definitions.IsSecret(i.Attributes) {
 				e.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
@@ -203,7 +220,9 @@ func (e *CLI) paramGet(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: &fleet.DescribeDefinitionsResult{Definitions: all}, Names: definitions.Names(all), Table: func(w io.Writer) {
+
+	value := &fleet.DescribeDefinitionsResult{Definitions: all}
+	return e.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
 			fmt.Fprint(w, v.Content) // unescaped, because scripts read it
 			if !sending.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
@@ -222,12 +241,14 @@ func (e *CLI) values(c *cli.Context, path string, names []string, decrypt bool) 
 		all, err = params.Get(c.Context, api, path, names, decrypt)
 		api.Close()
 	}
+
 	if err != nil && decrypt && e.shouldUseGrants(c, err) {
 		all, err = e.granted(c, err, path, names)
 	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
 		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
 			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
 	}
+
 	if err == nil && len(all) == 0 {
 		err = fleet.Errorf(fleet.NotFound, "no parameters found under %s", path).WithHint("list them with: fleet param ls")
 	}
@@ -249,12 +270,15 @@ func (e *CLI) paramTree(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
 		fmt.Fprintln(w, path)
 		var last []string
 		for i := range all {
 			v := &all[i]
 			parts := strings.Split(strings.TrimPrefix(v.Name, path), "/")
+
+			// The folders that this name shares with the previous one are already printed.
 			same := 0
 			for same < len(parts)-1 && same < len(last)-1 && parts[same] == last[same] {
 				same++
@@ -262,10 +286,18 @@ func (e *CLI) paramTree(c *cli.Context) error {
 			for ; same < len(parts)-1; same++ {
 				fmt.Fprintf(w, "%s%s/\n", strings.Repeat("  ", same+1), parts[same])
 			}
-			fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("%s%s = %s", strings.Repeat("  ", same+1), parts[same], kit.Cut(kit.FirstLine(shownValue(v)), 60))))
+
+			line := fmt.Sprintf("%s%s = %s", strings.Repeat("  ", same+1), parts[same], shortValue(v))
+			fmt.Fprintln(w, kit.EscapeCell(line))
 			last = parts
 		}
 	}})
+}
+
+// shortValue returns as much of shownValue as a list shows.
+func shortValue(v *fleet.DefinitionView) string {
+	const columns = 60
+	return kit.Cut(kit.FirstLine(shownValue(v)), columns)
 }
 
 // shownValue returns a parameter's value for display, or a placeholder for a secret.
@@ -316,6 +348,7 @@ func (e *CLI) shouldUseGrants(c *cli.Context, err error) bool {
 	if kit.ExitCode(kit.UnavailableAsNoQuorum(err)) != kit.ExitNoQuorum {
 		return kit.IsNoCredential(err)
 	}
+
 	cred, _, err := e.Credential(c)
 	if err != nil {
 		return false
@@ -340,11 +373,13 @@ func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []st
 		if !kit.IsNoCredential(operatorErr) {
 			return nil, operatorErr
 		}
-		return nil, fleet.Errorf(fleet.Denied, "%w", err).WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
+		return nil, fleet.Errorf(fleet.Denied, "%w", err).
+			WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	if age > 0 {
 		fmt.Fprintf(e.Err, "no voter is reachable: these cached values are %s old\n", age)
 	}

@@ -34,15 +34,19 @@ func (e *CLI) paramExec(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	env := os.Environ()
 	for _, v := range vars {
-		env = append(slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, v.Name+"=") }), v.Name+"="+v.Value)
+		prefix := v.Name + "="
+		env = slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, prefix) })
+		env = append(env, prefix+v.Value)
 	}
 	return process.Exec(c.Args().Tail(), env)
 }
 
 func (e *CLI) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {
-	vars, warnings, err := params.Variables(paths, func(path string) ([]fleet.DefinitionView, string, error) { return e.valuesUnder(c, path, true) })
+	read := func(path string) ([]fleet.DefinitionView, string, error) { return e.valuesUnder(c, path, true) }
+	vars, warnings, err := params.Variables(paths, read)
 	e.WarningLines(warnings)
 	return vars, err
 }
