@@ -22,18 +22,23 @@ const (
 func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err error) {
 	f := audit.Filter{Text: opt.Grep.Get(c), All: kit.Opt.All.Get(c)}
 	for _, list := range f.Lists() {
-		if *list.Values = c.StringSlice(list.Flag); c.IsSet(list.Flag) && len(operator.SplitCommas(*list.Values)) == 0 {
+		*list.Values = c.StringSlice(list.Flag)
+		if c.IsSet(list.Flag) && len(operator.SplitCommas(*list.Values)) == 0 {
 			return req, kit.Usagef("--%s is empty", list.Flag)
 		}
 	}
 	if req, err = f.Request(); err != nil {
 		return req, err
 	}
-	if req.Limit = opt.Limit.Get(c); req.Limit < 0 {
+
+	req.Limit = opt.Limit.Get(c)
+	if req.Limit < 0 {
 		return req, kit.Usagef("--limit must not be negative")
-	} else if !opt.Limit.IsSet(c) && !opt.Since.IsSet(c) {
+	}
+	if !opt.Limit.IsSet(c) && !opt.Since.IsSet(c) {
 		req.Limit = auditLimit
 	}
+
 	req.Period, err = e.auditPeriod(c)
 	return req, err
 }
@@ -48,10 +53,14 @@ func (e *CLI) auditLs(c *cli.Context) error {
 		return err
 	}
 	defer end()
-	form, out, listed := kit.Opt.Output.Get(c), bufio.NewWriter(e.Out), 0
+
+	form := kit.Opt.Output.Get(c)
+	out := bufio.NewWriter(e.Out)
+	listed := 0
 	t := kit.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
 	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
-		switch listed++; form {
+		listed++
+		switch form {
 		case kit.FormJSON:
 			_, err = fmt.Fprintln(out, kit.EscapeJSON(string(line)))
 		case kit.FormName:
@@ -62,19 +71,24 @@ func (e *CLI) auditLs(c *cli.Context) error {
 				_, err = fmt.Fprint(out, "---\n", text)
 			}
 		default:
-			if t.Add(audit.Date(r.Time), audit.Who(r), r.Action, r.Outcome, audit.Summary(r, req.Targets)); len(t.Rows) == auditRows {
+			t.Add(audit.Date(r.Time), audit.Who(r), r.Action, r.Outcome, audit.Summary(r, req.Targets))
+			if len(t.Rows) == auditRows {
 				t.Write(e.Out)
 				t.Rows = t.Rows[:0]
 			}
 		}
 		return err
 	})
+
+	// Lines that arrived before a failure are printed too.
 	if form == kit.FormTable && listed > 0 {
 		t.Write(e.Out)
 	}
-	if err = cmp.Or(err, out.Flush()); err != nil {
+	flushErr := out.Flush()
+	if err := cmp.Or(err, flushErr); err != nil {
 		return err
 	}
+
 	err = e.auditLsNotes(&req, found, listed)
 	if listed == 0 {
 		for _, note := range audit.Misspellings(c.Context, api, &req) {
@@ -97,8 +111,10 @@ func (e *CLI) auditLsNotes(req *fleet.ListAuditRequest, found *fleet.ListAuditRe
 	if found.Oldest != "" {
 		e.Say(fmt.Sprintf("the audit trail on %s starts at %s", found.Voter, audit.Date(found.Oldest)))
 	}
+
 	warnings := audit.Gaps(found)
-	if e.WarningLines(warnings); len(warnings) > 0 {
+	e.WarningLines(warnings)
+	if len(warnings) > 0 {
 		return kit.ExitError(kit.ExitPart)
 	}
 	return nil

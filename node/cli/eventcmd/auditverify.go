@@ -27,11 +27,13 @@ func (e *CLI) auditExport(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
+
 	var report *audit.Report
 	switch path := c.Args().First(); {
 	case c.Args().Present() && path != "-":
@@ -44,7 +46,9 @@ func (e *CLI) auditExport(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s", kit.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
+
+	e.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s",
+		kit.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
 	return e.auditGaps(report)
 }
 
@@ -52,7 +56,9 @@ func (e *CLI) auditGaps(report *audit.Report) error {
 	if len(report.Gaps) == 0 {
 		return nil
 	}
-	e.WarningLines([]fleet.Warning{{Message: "the export lacks Seq " + audit.Ranges(report.Gaps) + ", which the voter did not have; the checkpoint declares this"}})
+	e.WarningLines([]fleet.Warning{{
+		Message: "the export lacks Seq " + audit.Ranges(report.Gaps) + ", which the voter did not have; the checkpoint declares this",
+	}})
 	return kit.ExitError(kit.ExitPart)
 }
 
@@ -66,6 +72,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	if kit.TrustFloorOption.IsSet(c) {
 		return kit.Usagef("--trust-floor requires FILE")
 	}
+
 	api, end, err := e.ConnectWithin(c)
 	if err != nil {
 		return err
@@ -75,6 +82,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	t := kit.NewTable("VOTER", "STATUS", "SEQ")
 	for _, v := range found.Voters {
 		lines := ""
@@ -95,8 +103,10 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	unverified, err := audit.Verdict(found)
-	if e.WarningLines(unverified); len(unverified) > 0 {
+	e.WarningLines(unverified)
+	if len(unverified) > 0 {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
@@ -143,7 +153,9 @@ func (e *CLI) auditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
 	named := kit.Opt.Credential.IsSet(c) || kit.Opt.Context.IsSet(c)
 	switch {
 	case !kit.IsNoCredential(err) || named:
-		anchor.fleet, anchor.source, anchor.credential = cred.Fleet, "your credential", cred.TrustFloor
+		anchor.fleet = cred.Fleet
+		anchor.source = "your credential"
+		anchor.credential = cred.TrustFloor
 		return anchor, err
 	case !anchor.required.IsZero():
 		return anchor, kit.Usagef("--trust-floor requires --fleet-id or a credential")
@@ -156,7 +168,7 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	expected, source := anchor.fleet, anchor.source
+
 	e.Sent = true // later errors concern the file and are not usage errors
 	in := e.In
 	if path != "-" {
@@ -167,7 +179,8 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 		defer f.Close()
 		in = f
 	}
-	report, err := audit.Verify(in, expected)
+
+	report, err := audit.Verify(in, anchor.fleet)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
@@ -175,34 +188,60 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 	for i := range report.Problems {
 		report.Problems[i].File = path
 	}
+
 	var intact []string
 	if len(report.Problems) == 0 {
 		intact = []string{path}
 	}
-	if err := e.Print(c, kit.Result{Value: report, Names: intact, Table: func(w io.Writer) {
-		if writeAuditProblems(w, "", report.Problems, report.MoreProblems); intact == nil {
-			return
-		}
-		status, origin := fleet.AuditIntact, "matches "+source
-		if !report.Anchored {
-			status, origin = "consistent, but its origin is not verified", "as the file claims"
-		}
-		kit.Properties(w, "status", status, "fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
-			"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
-			"lines", fmt.Sprintf("%d (Seq %s)", report.Lines, report.Seq), "gaps", audit.Ranges(report.Gaps),
-			"first", audit.Date(report.From), "last", audit.Date(report.To), "epoch", strings.TrimPrefix(fmt.Sprint(report.Epoch), "0"))
-	}}); err != nil {
+	table := func(w io.Writer) { writeAuditReport(w, report, anchor) }
+	if err := e.Print(c, kit.Result{Value: report, Names: intact, Table: table}); err != nil {
 		return err
 	}
-	if intact == nil {
+	return e.auditFileVerdict(path, report, anchor)
+}
+
+// writeAuditReport lists the problems of an export, or describes it if it has none.
+func writeAuditReport(w io.Writer, report *audit.Report, anchor auditAnchor) {
+	writeAuditProblems(w, "", report.Problems, report.MoreProblems)
+	if len(report.Problems) > 0 {
+		return
+	}
+
+	status := fleet.AuditIntact
+	origin := "matches " + anchor.source
+	if !report.Anchored {
+		status = "consistent, but its origin is not verified"
+		origin = "as the file claims"
+	}
+	var epoch string
+	if report.Epoch != 0 {
+		epoch = fmt.Sprint(report.Epoch)
+	}
+
+	kit.Properties(w,
+		"status", status,
+		"fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
+		"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
+		"lines", fmt.Sprintf("%d (Seq %s)", report.Lines, report.Seq),
+		"gaps", audit.Ranges(report.Gaps),
+		"first", audit.Date(report.From),
+		"last", audit.Date(report.To),
+		"epoch", epoch)
+}
+
+// auditFileVerdict fails if an export has problems. Otherwise it warns about what is not proven.
+func (e *CLI) auditFileVerdict(path string, report *audit.Report, anchor auditAnchor) error {
+	if len(report.Problems) > 0 {
 		hint := "do not rely on it; export the period again, and compare the two files"
-		if expected != "" && report.FleetId != "" && !report.Anchored {
-			hint = "the expected fleet is that of " + source + "; to check another fleet's export, pass its ID with --fleet-id"
+		ofOtherFleet := anchor.fleet != "" && report.FleetId != "" && !report.Anchored
+		if ofOtherFleet {
+			hint = "the expected fleet is that of " + anchor.source + "; to check another fleet's export, pass its ID with --fleet-id"
 		} else if report.UTF16 {
 			hint = "the file is UTF-16, and PowerShell's > can change non-ASCII text; write it with: fleet audit export FILE"
 		}
 		return fleet.Errorf(fleet.Conflict, "%s does not verify", path).WithHint("%s", hint)
 	}
+
 	if !report.Anchored {
 		e.WarningLines([]fleet.Warning{{
 			Message: "anyone can create a fleet and sign an export; this one was not compared with a fleet that you know",

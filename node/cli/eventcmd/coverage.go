@@ -35,24 +35,34 @@ func (e *CLI) coverage(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if len(all) == 0 && c.NArg() > 0 {
-		return fleet.Errorf(fleet.NotFound, "no standing work that you can see is named %.140q", c.Args().First()).WithHint("list it with: fleet coverage")
+		return fleet.Errorf(fleet.NotFound, "no standing work that you can see is named %.140q", c.Args().First()).
+			WithHint("list it with: fleet coverage")
 	}
+
 	t := kit.NewTable("TYPE", "NAME", "OWNER", "HOSTS", "UNTIL", "LEFT OUT", "WHY")
 	var warnings []fleet.Warning
 	for _, w := range all {
-		hosts, leftOut, reasons := "", []string{}, []string{w.Stopped}
+		var hosts string
 		if w.Hosts != nil {
 			hosts = fmt.Sprint(*w.Hosts)
 		}
+
+		var leftOut []string
+		reasons := []string{w.Stopped}
 		for _, g := range w.LeftOut {
-			leftOut, reasons = append(leftOut, g.Hosts), append(reasons, g.Reason)
+			leftOut = append(leftOut, g.Hosts)
+			reasons = append(reasons, g.Reason)
 		}
 		if len(w.Frozen) > 0 {
 			reasons = append(reasons, "it skips its runs "+w.Frozen[0])
 		}
-		t.Add(w.Type, w.Name, string(w.Owner), hosts, kit.Date(w.Until), strings.Join(leftOut, "; "), kit.JoinSet("; ", slices.Compact(reasons)...))
+
+		why := kit.JoinSet("; ", slices.Compact(reasons)...)
+		t.Add(w.Type, w.Name, string(w.Owner), hosts, kit.Date(w.Until), strings.Join(leftOut, "; "), why)
 		warnings = append(warnings, w.Warnings...)
 	}
+
 	defer e.WarningLines(warnings)
-	return e.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: operator.Map(all, func(w fleet.Coverage) string { return w.Name }), Table: t.Write})
+	names := operator.Map(all, func(w fleet.Coverage) string { return w.Name })
+	return e.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
 }

@@ -70,10 +70,14 @@ Examples:
 
 // eventLs prints tables and names as they arrive, because the list can be long.
 func (e *CLI) eventLs(c *cli.Context) error {
-	form, n := kit.Opt.Output.Get(c), 0
-	whole, all := form == kit.FormJSON || form == kit.FormYAML, []fleet.Event{}
+	form := kit.Opt.Output.Get(c)
+	whole := form == kit.FormJSON || form == kit.FormYAML // one document, printed at the end
+
+	n := 0
+	all := []fleet.Event{}
 	missing, err := e.eachEvent(c, false, func(event *fleet.Event) error {
-		if n++; whole {
+		n++
+		if whole {
 			all = append(all, *event)
 			return nil
 		}
@@ -85,11 +89,13 @@ func (e *CLI) eventLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if n == 0 {
 		e.Say("no events match")
 	} else if n == opt.Limit.Get(c) && !opt.Limit.IsSet(c) {
 		e.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
 	}
+
 	if whole {
 		err = e.Print(c, kit.Result{Value: fleet.ListEventsResult{Events: all}})
 	}
@@ -102,7 +108,8 @@ func (e *CLI) eventLs(c *cli.Context) error {
 
 func (e *CLI) warnOfMissingLines(n uint64) {
 	e.WarningLines([]fleet.Warning{{
-		Message: "the voters that answered lack " + kit.Count(int(n), "line") + " of the audit trail, so events may be missing", Remedy: "fleet audit verify",
+		Message: "the voters that answered lack " + kit.Count(int(n), "line") + " of the audit trail, so events may be missing",
+		Remedy:  "fleet audit verify",
 	}})
 }
 
@@ -110,13 +117,15 @@ func (e *CLI) warnOfMissingLines(n uint64) {
 const eventRow = "%-19s  %1s %s\n"
 
 func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
-	when, mark := event.Time, ""
+	when := event.Time
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		when = t.Local().Format(time.DateTime)
 	}
+	var mark string
 	if event.Failure() {
 		mark = "!"
 	}
+
 	return e.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, eventRow, kit.EscapeCell(when), mark, kit.EscapeCell(event.Summary()))
 	}})
@@ -155,6 +164,7 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 		return 0, err
 	}
 	defer api.Close()
+
 	if opt.Host.IsSet(c) {
 		nodes, err := kit.NodesOf(c, api, opt.Host.Get(c))
 		if err != nil {
@@ -165,17 +175,21 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 		}
 		req.InstanceIds = operator.Map(targets.IDs(nodes), func(id string) fleet.NodeID { return fleet.NodeID(id) })
 	}
+
 	req.Follow = follow
-	left := opt.Limit.Get(c)
+	limit := opt.Limit.Get(c) // 0 is no limit
+	seen := 0
 	err = api.Events(c.Context, req, func(b *client.EventBatch) error {
-		if missing += b.Missing; follow && b.Missing > 0 {
+		missing += b.Missing
+		if follow && b.Missing > 0 {
 			e.warnOfMissingLines(b.Missing)
 		}
 		for i := range b.Events {
 			if err := each(&b.Events[i]); err != nil {
 				return err
 			}
-			if left--; left == 0 {
+			seen++
+			if seen == limit {
 				return errEnoughEvents
 			}
 		}
@@ -187,28 +201,45 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 	return missing, err
 }
 
+// eventTime reads --since or --until. It returns 0 if the flag is not set.
+func (e *CLI) eventTime(c *cli.Context, flag string) (fleet.Instant, error) {
+	if !c.IsSet(flag) {
+		return 0, nil
+	}
+	t, err := kit.ParseWhen(flag, c.String(flag), e.Now(), flag == "until")
+	if err != nil {
+		return 0, err
+	}
+
+	const (
+		earliest = 1   // 0 means that the flag is not set
+		latest   = 9e9 // still fits in int64 nanoseconds
+	)
+	seconds := float64(t.UnixMilli()) / 1000
+	return fleet.Instant(min(max(seconds, earliest), latest)), nil
+}
+
 // eventRequest reads and checks the flags that need no connection.
 func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err error) {
 	if opt.Limit.Get(c) < 0 {
 		return req, kit.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
 	}
-	for _, flag := range []struct {
-		name string
-		to   *fleet.Instant
-	}{{opt.Since.Name, &req.Since}, {kit.Opt.Until.Name, &req.Until}} {
-		if c.IsSet(flag.name) {
-			t, err := kit.ParseWhen(flag.name, c.String(flag.name), e.Now(), flag.name == "until")
-			if err != nil {
-				return req, err
-			}
-			*flag.to = fleet.Instant(min(max(float64(t.UnixMilli())/1000, 1), 9e9)) // clamp to what fits in int64 nanoseconds
-		}
+
+	req.Since, err = e.eventTime(c, opt.Since.Name)
+	if err != nil {
+		return req, err
+	}
+	req.Until, err = e.eventTime(c, kit.Opt.Until.Name)
+	if err != nil {
+		return req, err
 	}
 	if req.Until != 0 && req.Until <= req.Since {
 		return req, kit.Usagef("--until must be later than --since")
 	}
+
 	filter := &fleet.Notification{On: opt.On.Get(c)}
-	if notification.Normalize(filter); opt.On.IsSet(c) && len(filter.On) == 0 {
+	notification.Normalize(filter)
+	if opt.On.IsSet(c) && len(filter.On) == 0 {
 		return req, kit.Usagef("--on is empty")
 	}
 	if opt.Pattern.IsSet(c) {
@@ -222,7 +253,9 @@ func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err err
 			return req, err
 		}
 	}
-	req.On, req.Pattern = filter.On, filter.Pattern
+
+	req.On = filter.On
+	req.Pattern = filter.Pattern
 	_, err = notification.NewFilter(filter)
 	return req, err
 }

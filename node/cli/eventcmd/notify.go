@@ -29,6 +29,7 @@ func (e *CLI) NotifyCommand() *cli.Command {
 	e.Offer(kit.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
 	e.Offer(kit.StoredNames(definition.Parameter), "notify SECRET")
 	e.Offer(kit.CommaList(kit.OneOf(notification.PresetNames()...)), "PRESET")
+
 	return &cli.Command{
 		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: kit.CategoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
 		Subcommands: []*cli.Command{
@@ -92,9 +93,13 @@ func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
 		status, reason := deliveryStatus(v)
 		t.Add(v.Name, status, fmt.Sprint(v.Sent), kit.Ago(e.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
 		if reason != "" {
-			problems = append(problems, fleet.Warning{Message: fmt.Sprintf("notification %s: %s", v.Name, reason), Remedy: "fleet notify show " + v.Name})
+			problems = append(problems, fleet.Warning{
+				Message: fmt.Sprintf("notification %s: %s", v.Name, reason),
+				Remedy:  "fleet notify show " + v.Name,
+			})
 		}
 	}
+
 	defer e.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.NotificationView) string { return v.Name })
 	return e.Print(c, kit.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
@@ -131,6 +136,7 @@ func sinkText(n *fleet.Notification) string {
 		}
 		return notification.SecretName(text)
 	}
+
 	switch {
 	case n.Webhook != nil:
 		return "webhook " + host(n.Webhook.URL)
@@ -160,7 +166,8 @@ func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
 	}
 
 	if stored.Opt.Content.Get(c) {
-		_, err := e.Out.Write((&folder.NotificationFile{Name: v.Name, Notification: v.Notification}).Format())
+		file := &folder.NotificationFile{Name: v.Name, Notification: v.Notification}
+		_, err := e.Out.Write(file.Format())
 		return err
 	}
 	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
@@ -168,14 +175,20 @@ func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
 
 func writeNotification(w io.Writer, v *fleet.NotificationView) {
 	rows := []string{
-		"notification", fmt.Sprintf("%s, version %d", v.Name, v.Version), "description", v.Description, "owner", string(v.Owner),
-		"on", strings.Join(v.On, ", "), "lead", v.Lead, "pattern", v.Pattern, "sink", sinkText(&v.Notification),
+		"notification", fmt.Sprintf("%s, version %d", v.Name, v.Version),
+		"description", v.Description,
+		"owner", string(v.Owner),
+		"on", strings.Join(v.On, ", "),
+		"lead", v.Lead,
+		"pattern", v.Pattern,
+		"sink", sinkText(&v.Notification),
 	}
 	add := func(present bool, name, text string) {
 		if present {
 			rows = append(rows, name, text)
 		}
 	}
+
 	switch {
 	case v.Webhook != nil:
 		rows = append(rows, "signing key", cmp.Or(v.Webhook.SigningKey, "none"), "authorization", v.Webhook.Authorization)
@@ -188,21 +201,29 @@ func writeNotification(w io.Writer, v *fleet.NotificationView) {
 		add(v.S3.Output, "output", "of all commands")
 		add(v.S3.Recordings, "recordings", "of all recorded sessions")
 	}
+
 	add(v.CA != "", "CA", kit.Count(strings.Count(v.CA, "-----BEGIN"), "certificate"))
 	rows = append(rows, "client cert", certificateText(v.ClientCert), "client key", v.ClientKey)
 	status, reason := deliveryStatus(v)
 	rows = append(rows, "proxy", v.Proxy, "status", status, "error", reason)
 	add(v.Backlog > 0, "waiting", kit.Count(int(v.Backlog), "audit line")+", not all of which match")
 	add(v.Sent > 0, "sent", fmt.Sprintf("%s, most recently at %s", kit.Count(int(v.Sent), "event"), kit.Date(v.LastSent)))
-	if kit.Properties(w, rows...); len(v.Failures) == 0 {
+	kit.Properties(w, rows...)
+	writeDeliveryFailures(w, v)
+}
+
+func writeDeliveryFailures(w io.Writer, v *fleet.NotificationView) {
+	if len(v.Failures) == 0 {
 		return
 	}
+
 	t := kit.NewTable("SINCE", "UNTIL", "RESULT", "ATTEMPTS", "LINES", "ERROR")
 	for _, f := range v.Failures {
-		outcome, lines := "recovered", fmt.Sprint(f.FirstSeq)
+		outcome := "recovered"
 		if f.Dropped {
 			outcome = "dropped"
 		}
+		lines := fmt.Sprint(f.FirstSeq)
 		if f.LastSeq > f.FirstSeq {
 			lines += fmt.Sprint("-", f.LastSeq)
 		}
@@ -238,6 +259,7 @@ func (e *CLI) notifyRm(c *cli.Context, api *client.Client) error {
 	if _, err := api.Notifications(c.Context, ""); err != nil { // with an older voter, this error advises upgrading
 		return err
 	}
+
 	gone, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())
 	for _, note := range gone {
 		_ = e.IgnoreNotFound(note) // called only to print the note

@@ -95,11 +95,34 @@ func notificationFlags() []cli.Flag {
 
 // flagOfNotificationField names the flag that sets each field.
 var flagOfNotificationField = map[string]string{
-	"On": "on", "Lead": "lead", "Pattern": "pattern", "Description": "description", "CA": "ca", "Proxy": "proxy",
-	"Webhook.URL": "webhook", "Webhook.SigningKey": "signing-key", "Webhook.Authorization": "authorization", "Slack.URL": "slack", "Syslog.Server": "syslog",
-	"Teams.URL": "teams", "Syslog.Framing": "syslog-framing", "ClientCert": "client-cert", "ClientKey": "client-key",
-	"Mail.To": "mail-to", "Mail.From": "mail-from", "Mail.Server": "smtp", "Mail.User": "smtp-user", "Mail.Password": "smtp-password",
-	"S3.Location": "s3", "S3.Endpoint": "s3-endpoint", "S3.Region": "s3-region", "S3.AccessKey": "s3-access-key", "S3.SecretKey": "s3-secret-key",
+	"On":          "on",
+	"Lead":        "lead",
+	"Pattern":     "pattern",
+	"Description": "description",
+	"CA":          "ca",
+	"Proxy":       "proxy",
+	"ClientCert":  "client-cert",
+	"ClientKey":   "client-key",
+
+	"Webhook.URL":           "webhook",
+	"Webhook.SigningKey":    "signing-key",
+	"Webhook.Authorization": "authorization",
+	"Slack.URL":             "slack",
+	"Teams.URL":             "teams",
+	"Syslog.Server":         "syslog",
+	"Syslog.Framing":        "syslog-framing",
+
+	"Mail.To":       "mail-to",
+	"Mail.From":     "mail-from",
+	"Mail.Server":   "smtp",
+	"Mail.User":     "smtp-user",
+	"Mail.Password": "smtp-password",
+
+	"S3.Location":  "s3",
+	"S3.Endpoint":  "s3-endpoint",
+	"S3.Region":    "s3-region",
+	"S3.AccessKey": "s3-access-key",
+	"S3.SecretKey": "s3-secret-key",
 }
 
 // byNotificationFlag replaces the field that an error names with its flag.
@@ -111,7 +134,9 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 		line.Path, line.Name = line.Name, ""
 	}
 	defined := slices.ContainsFunc(notificationFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	in.Name, in.Explain = line.Name, func(err error) error { return err }
+
+	in.Name = line.Name
+	in.Explain = func(err error) error { return err }
 	switch {
 	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted credential
 		err = kit.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
@@ -136,18 +161,28 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 
 func checkNotificationFlags(c *cli.Context) error {
 	for _, f := range notificationFlags() {
-		if text, ok := f.(*cli.StringFlag); ok && text.Name != "description" && c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
+		text, ok := f.(*cli.StringFlag)
+		if !ok || text.Name == "description" {
+			continue
+		}
+		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
 			return kit.Usagef("--%s is empty", text.Name)
 		}
 	}
-	switch sinks := slices.DeleteFunc(kit.FlagNames(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3), func(name string) bool { return !c.IsSet(name) }); {
+
+	sinks := kit.FlagNames(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3)
+	sinks = slices.DeleteFunc(sinks, func(name string) bool { return !c.IsSet(name) })
+	switch {
 	case len(sinks) == 0:
-		return kit.Usagef("specify a sink: --webhook, --slack, --teams, --mail-to, --syslog or --s3").WithHint("put replaces the whole notification")
+		return kit.Usagef("specify a sink: --webhook, --slack, --teams, --mail-to, --syslog or --s3").
+			WithHint("put replaces the whole notification")
 	case len(sinks) > 1:
-		return kit.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).WithHint("create one notification for each sink")
+		return kit.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).
+			WithHint("create one notification for each sink")
 	case opt.Pattern.IsSet(c) && opt.PatternFile.IsSet(c):
 		return kit.Usagef("--pattern cannot be used with --pattern-file")
 	}
+
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--webhook", opt.Webhook.IsSet(c), opt.SigningKey, opt.Authorization),
 		stored.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
@@ -157,28 +192,56 @@ func checkNotificationFlags(c *cli.Context) error {
 	})
 }
 
-func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
-	if err := checkNotificationFlags(c); err != nil {
-		return nil, err
-	}
-	n := &fleet.Notification{Description: opt.Description.Get(c), On: opt.On.Get(c), Lead: opt.Lead.Get(c), Proxy: opt.Proxy.Get(c), ClientKey: opt.ClientKey.Get(c)}
+// setSink gives n the sink that the flags define. checkNotificationFlags allows exactly one.
+func setSink(c *cli.Context, n *fleet.Notification) {
 	switch {
 	case opt.Webhook.IsSet(c):
-		n.Webhook = &fleet.WebhookSink{URL: opt.Webhook.Get(c), SigningKey: opt.SigningKey.Get(c), Authorization: opt.Authorization.Get(c)}
+		n.Webhook = &fleet.WebhookSink{
+			URL:           opt.Webhook.Get(c),
+			SigningKey:    opt.SigningKey.Get(c),
+			Authorization: opt.Authorization.Get(c),
+		}
 	case opt.Slack.IsSet(c):
 		n.Slack = &fleet.SlackSink{URL: opt.Slack.Get(c)}
 	case opt.Teams.IsSet(c):
 		n.Teams = &fleet.TeamsSink{URL: opt.Teams.Get(c)}
 	case opt.MailTo.IsSet(c):
-		n.Mail = &fleet.MailSink{Server: opt.SMTP.Get(c), From: opt.MailFrom.Get(c), To: opt.MailTo.Get(c), User: opt.SMTPUser.Get(c), Password: opt.SMTPPassword.Get(c)}
+		n.Mail = &fleet.MailSink{
+			Server:   opt.SMTP.Get(c),
+			From:     opt.MailFrom.Get(c),
+			To:       opt.MailTo.Get(c),
+			User:     opt.SMTPUser.Get(c),
+			Password: opt.SMTPPassword.Get(c),
+		}
 	case opt.Syslog.IsSet(c):
 		n.Syslog = &fleet.SyslogSink{Server: opt.Syslog.Get(c), Framing: opt.SyslogFraming.Get(c)}
 	default:
 		n.S3 = &fleet.S3Sink{
-			Location: opt.S3.Get(c), Endpoint: opt.S3Endpoint.Get(c), Region: opt.S3Region.Get(c), AccessKey: opt.S3AccessKey.Get(c),
-			SecretKey: opt.S3SecretKey.Get(c), Output: opt.S3Output.Get(c), Recordings: opt.S3Recordings.Get(c),
+			Location:   opt.S3.Get(c),
+			Endpoint:   opt.S3Endpoint.Get(c),
+			Region:     opt.S3Region.Get(c),
+			AccessKey:  opt.S3AccessKey.Get(c),
+			SecretKey:  opt.S3SecretKey.Get(c),
+			Output:     opt.S3Output.Get(c),
+			Recordings: opt.S3Recordings.Get(c),
 		}
 	}
+}
+
+func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
+	if err := checkNotificationFlags(c); err != nil {
+		return nil, err
+	}
+
+	n := &fleet.Notification{
+		Description: opt.Description.Get(c),
+		On:          opt.On.Get(c),
+		Lead:        opt.Lead.Get(c),
+		Proxy:       opt.Proxy.Get(c),
+		ClientKey:   opt.ClientKey.Get(c),
+	}
+	setSink(c, n)
+
 	pattern := []byte(opt.Pattern.Get(c))
 	var ca, cert []byte
 	var err error
@@ -194,13 +257,21 @@ func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.CA, n.ClientCert = string(ca), string(cert); len(pattern) > 0 {
-		n.Pattern, err = folder.ParsePattern(pattern)
+	n.CA = string(ca)
+	n.ClientCert = string(cert)
+
+	var patternErr error
+	if len(pattern) > 0 {
+		n.Pattern, patternErr = folder.ParsePattern(pattern)
 	}
-	if notification.Normalize(n); opt.On.IsSet(c) && len(n.On) == 0 {
+	notification.Normalize(n)
+	if opt.On.IsSet(c) && len(n.On) == 0 {
 		return nil, kit.Usagef("--on is empty")
 	}
-	return n, byNotificationFlag(cmp.Or(window.In("Pattern", err), notification.Check(n)))
+	if patternErr != nil {
+		return n, byNotificationFlag(window.In("Pattern", patternErr))
+	}
+	return n, byNotificationFlag(notification.Check(n))
 }
 
 func (e *CLI) notifyPut(c *cli.Context) error {
@@ -209,11 +280,16 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 		return err
 	}
 	owner, err := kit.OwnerOption(c)
-	if err := cmp.Or(err, window.CheckName(in.Name)); err != nil {
+	if err != nil {
 		return err
 	}
+	if err := window.CheckName(in.Name); err != nil {
+		return err
+	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		if in.Content == nil {
+			// Only the owner changes, so the current content is stored again.
 			v, err := notifications.State(c.Context, api, in.Name)
 			if err != nil {
 				return err
@@ -224,6 +300,7 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
+
 		var notes []string
 		if v, err := notifications.State(c.Context, api, in.Name); err == nil { // best effort: the notification is already stored
 			notes = v.Notes
@@ -232,6 +309,7 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 			notes = slices.Concat(notes, notification.Notes(in.Content), []string{"check the sink with: fleet notify test " + in.Name})
 		}
 		defer e.Notes(notes)
-		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "sends to " + sinkText(in.Content) })
+		sendsTo := func(string) string { return "sends to " + sinkText(in.Content) }
+		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, sendsTo)
 	})(c)
 }

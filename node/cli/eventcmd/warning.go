@@ -59,6 +59,7 @@ func (e *CLI) warningLs(c *cli.Context, api *client.Client) error {
 	if list == nil {
 		return stale
 	}
+
 	t := kit.NewTable("CODE", "SUBJECT", "SEVERITY", "SILENCED", "MESSAGE")
 	add := func(w fleet.Warning, silenced string) {
 		kind, _ := warning.Of(w.Code)
@@ -68,27 +69,49 @@ func (e *CLI) warningLs(c *cli.Context, api *client.Client) error {
 		add(w, "")
 	}
 	for _, s := range list.Silences {
-		hidden := operator.Map(slices.DeleteFunc(slices.Clone(list.Silenced), func(w fleet.Warning) bool { return !s.Hides(w) }), func(w fleet.Warning) string { return w.Message })
+		var hidden []string
+		for _, w := range list.Silenced {
+			if s.Hides(w) {
+				hidden = append(hidden, w.Message)
+			}
+		}
 		add(fleet.Warning{Code: s.Code, Subject: s.Subject, Message: fleet.FewOf(hidden)}, "until "+kit.Date(s.Until)+": "+s.Reason)
 	}
-	return cmp.Or(e.Print(c, kit.Result{Value: list, Names: operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code }), Table: t.Write}), stale)
+
+	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
+	err := e.Print(c, kit.Result{Value: list, Names: codes, Table: t.Write})
+	return cmp.Or(err, stale)
 }
 
 // silence starts a silence or, without --until, ends one.
 func (e *CLI) silence(c *cli.Context) error {
 	code, err := standing.ParseCode(c.Args().First())
-	until, invalid := kit.UntilFlag(c, e.Now())
-	s := fleet.Silence{Code: code, Subject: strings.TrimSpace(c.Args().Get(1)), Until: fleet.Instant(until), Reason: strings.TrimSpace(opt.Reason.Get(c))}
-	if err := cmp.Or(err, invalid, warning.CheckSilence(s, e.Now())); err != nil {
+	if err != nil {
+		return err
+	}
+	until, err := kit.UntilFlag(c, e.Now())
+	if err != nil {
+		return err
+	}
+
+	s := fleet.Silence{
+		Code:    code,
+		Subject: strings.TrimSpace(c.Args().Get(1)),
+		Until:   fleet.Instant(until),
+		Reason:  strings.TrimSpace(opt.Reason.Get(c)),
+	}
+	if err := warning.CheckSilence(s, e.Now()); err != nil {
 		return err
 	}
 	if c.NArg() > 1 && s.Subject == "" {
 		return kit.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		if err := ops.SilenceWarning.Call(c.Context, api, s, nil); err != nil {
 			return err
 		}
+
 		list, err := standing.Warnings(c.Context, api)
 		if err != nil {
 			return fmt.Errorf("the change is stored, but the warnings cannot be read: %w", err)
