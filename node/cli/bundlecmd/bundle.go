@@ -71,7 +71,8 @@ and --max-age are those of the newest snapshot, or else the voters and 35d.
 Example:
   fleet bundle import /media/disk --name dec` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"), kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
+					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"),
+					kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
 				}, storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.bundleImport)),
 			kit.Leaf(&cli.Command{
@@ -91,7 +92,8 @@ Example:
 				key, created, err := bundles.Key(c.Args().First(), true)
 				if err != nil {
 					return err
-				} else if created {
+				}
+				if created {
 					e.Say("created " + c.Args().First())
 				}
 				_, err = fmt.Fprintln(e.Out, key.Public().Text())
@@ -123,6 +125,7 @@ func (e *CLI) bundleRequest(c *cli.Context, api *client.Client) error {
 	if _, err := e.Out.Write(request.Encode()); err != nil {
 		return err
 	}
+
 	e.Say("the request describes " + kit.Count(request.Hosts, "host") + ", and names these repositories:")
 	seen := map[string]bool{}
 	for _, s := range request.Systems {
@@ -142,13 +145,25 @@ func (e *CLI) bundleRequest(c *cli.Context, api *client.Client) error {
 
 func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	o := bundles.CreateOptions{
-		Request: opt.Request.Get(c), After: opt.After.Get(c), Full: opt.Full.Get(c), Folder: opt.Folder.Get(c), Binaries: opt.Binary.Get(c), Now: e.Now(),
+		Request:    opt.Request.Get(c),
+		After:      opt.After.Get(c),
+		Full:       opt.Full.Get(c),
+		Folder:     opt.Folder.Get(c),
+		Binaries:   opt.Binary.Get(c),
+		Now:        e.Now(),
 		Advisories: opt.Advisories.Get(c),
 	}
-	switch o.ExportOptions, err = exportOptions(c); {
-	case err != nil:
+	o.ExportOptions, err = exportOptions(c)
+	if err != nil {
 		return err
-	case o.Request == "" && (o.Folder == "" && len(o.Binaries)+len(o.Advisories) == 0 || kit.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)):
+	}
+
+	// A bundle of only definitions, binaries or advisories needs no request.
+	hasOtherFiles := o.Folder != "" || len(o.Binaries) > 0 || len(o.Advisories) > 0
+	hasPackageFlags := kit.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)
+	needsRequest := hasPackageFlags || !hasOtherFiles
+	switch {
+	case needsRequest && o.Request == "":
 		return kit.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
 	case o.Full && len(o.After) > 0:
 		return kit.Usagef("--full cannot be used with --after")
@@ -156,6 +171,7 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	if o.Key, err = signingKey(c); err != nil {
 		return err
 	}
+
 	var done func()
 	o.Progress, done = e.Progress()
 	var f *bundles.Folder
@@ -166,7 +182,8 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 		return err
 	})
 	done()
-	if e.warn(notes); err != nil {
+	e.warn(notes)
+	if err != nil {
 		return err
 	}
 	return e.printBundle(c, f)
@@ -178,7 +195,13 @@ func (e *CLI) printBundle(c *cli.Context, f *bundles.Folder) error {
 }
 
 func writeSummary(w io.Writer, dir string, s bundles.Summary) {
-	pairs := []string{"bundle", dir, "created", s.Created.Format(time.RFC3339), "signer", s.Signer, "size", size(s.Size), "packages", fmt.Sprint(s.Packages)}
+	pairs := []string{
+		"bundle", dir,
+		"created", s.Created.Format(time.RFC3339),
+		"signer", s.Signer,
+		"size", size(s.Size),
+		"packages", fmt.Sprint(s.Packages),
+	}
 	if len(s.Needs) > 0 {
 		pairs[len(pairs)-1] += fmt.Sprintf(", of which %d are on this disk", s.Carried)
 		pairs = append(pairs, "continues", strings.Join(s.Needs, ", "))
@@ -203,31 +226,55 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if f, err := bundles.OpenTrusted(c.Context, api, c.Args().First()); err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0 {
-		releases, err := e.importAdvisories(c, api, f, o)
-		if done(); len(releases) == 0 {
-			return err
-		}
-		value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
-		return cmp.Or(e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) { writeSummary(w, f.Dir, f.Summary()); writeAdvisories(w, releases) }}), err)
+
+	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
+	onlyAdvisories := err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0
+	if !onlyAdvisories {
+		return e.importSnapshot(c, api, o, done)
 	}
+
+	releases, importErr := e.importAdvisories(c, api, f, o)
+	done()
+	if len(releases) == 0 {
+		return importErr
+	}
+
+	value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
+	err = e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) {
+		writeSummary(w, f.Dir, f.Summary())
+		writeAdvisories(w, releases)
+	}})
+	return cmp.Or(err, importErr)
+}
+
+// importSnapshot imports a bundle's packages, and then any advisories.
+func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
+	dryRun := kit.Opt.DryRun.Get(c)
+	changed := false
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
-	changed, dryRun := false, kit.Opt.DryRun.Get(c)
 	if err == nil && !dryRun {
 		changed, err = im.Run(c.Context)
 	}
-	releases, notImported := []*cves.Data{}, error(nil)
+
+	releases := []*cves.Data{}
+	var notImported error
 	if err == nil && len(im.Bundle.Summary().Advisories) > 0 {
-		if releases, notImported = e.importAdvisories(c, api, im.Bundle, o); errors.Is(notImported, cves.ErrOlder) { // an earlier disk can repair a snapshot
-			im.Notes, notImported = append(im.Notes, notImported.Error()), nil
+		releases, notImported = e.importAdvisories(c, api, im.Bundle, o)
+		// Older advisories are not an error, because an earlier disk can repair a snapshot.
+		if errors.Is(notImported, cves.ErrOlder) {
+			im.Notes = append(im.Notes, notImported.Error())
+			notImported = nil
 		}
 	}
-	if done(); im != nil {
+
+	endProgress()
+	if im != nil {
 		e.warn(im.Notes)
 	}
 	if err != nil {
 		return err
 	}
+
 	value := struct {
 		Snapshot snapshots.View  `json:"Snapshot"`
 		Bundle   bundles.Summary `json:"Bundle"`
@@ -246,10 +293,14 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 			}
 			fmt.Fprintln(w, "  "+kit.EscapeCell(line))
 		}
-		if dryRun {
+
+		switch {
+		case dryRun:
 			fmt.Fprintln(w, "\nthe bundle is intact; nothing was stored")
-		} else {
-			fmt.Fprintln(w, "\n"+storedText(im.Storing, cmp.Or(map[bool]string{true: "imported"}[changed], "unchanged")))
+		case changed:
+			fmt.Fprintln(w, "\n"+storedText(im.Storing, "imported"))
+		default:
+			fmt.Fprintln(w, "\n"+storedText(im.Storing, "unchanged"))
 		}
 		writeAdvisories(w, releases)
 	}})
@@ -262,16 +313,19 @@ func (e *CLI) importAdvisories(c *cli.Context, api *client.Client, f *bundles.Fo
 	if err == nil {
 		releases, err = im.Run(c.Context, api, paths)
 	}
+
 	o.Progress("")
-	if e.warn(im.Notes); err != nil {
+	e.warn(im.Notes)
+	if err != nil {
 		err = fmt.Errorf("cannot import all advisories: %w", err)
 	}
-	return append([]*cves.Data{}, releases...), err
+	return append([]*cves.Data{}, releases...), err // never nil, so that JSON has [] and not null
 }
 
 func writeAdvisories(w io.Writer, releases []*cves.Data) {
 	for _, d := range releases {
-		fmt.Fprintf(w, "advisories for %s %s: %s until %s\n", d.Release, d.Result, kit.Count(d.Records, "record"), d.Newest.UTC().Format(time.DateOnly))
+		newest := d.Newest.UTC().Format(time.DateOnly)
+		fmt.Fprintf(w, "advisories for %s %s: %s until %s\n", d.Release, d.Result, kit.Count(d.Records, "record"), newest)
 	}
 }
 

@@ -49,8 +49,15 @@ func exportFlags() []cli.Flag {
 }
 
 func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
-	o = patch.ExportOptions{Add: opt.Add.Get(c), Skip: opt.Skip.Get(c), Undo: opt.WithUndo.Get(c), Mirrors: map[string]string{}}
-	o.Allow, o.KnownOnly = opt.Allow.Get(c), opt.KnownOnly.Get(c)
+	o = patch.ExportOptions{
+		Add:       opt.Add.Get(c),
+		Skip:      opt.Skip.Get(c),
+		Undo:      opt.WithUndo.Get(c),
+		Mirrors:   map[string]string{},
+		Allow:     opt.Allow.Get(c),
+		KnownOnly: opt.KnownOnly.Get(c),
+	}
+
 	for _, url := range o.Allow {
 		if !strings.Contains(url, ":/") {
 			return o, kit.Usagef("invalid --allow %q: expected a URL, such as https://packages.example.org", url)
@@ -59,10 +66,12 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	for _, pair := range opt.Mirror.Get(c) {
 		from, to, _ := strings.Cut(pair, "=")
 		if from == "" || !strings.Contains(to, ":/") || strings.ContainsAny(to, "@ \t\r\n\"") {
-			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").WithHint("configure credentials in apt or dnf on the machine that downloads")
+			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").
+				WithHint("configure credentials in apt or dnf on the machine that downloads")
 		}
 		o.Mirrors[from] = to
 	}
+
 	if len(o.Add) > 0 {
 		_, err = patch.ParseNames(patch.Present, o.Add)
 	}
@@ -114,10 +123,13 @@ func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), er
 	o = snapshots.Options{Transfer: stores.Transfer{Dial: e.Dial, Now: e.Now}}
 	o.Progress, done = e.Progress()
 	o.MaxAgeDays, err = opt.MaxAge.Days(c, snapshot.MaxMaxAgeDays)
-	if err == nil && opt.Store.IsSet(c) {
-		if o.Stores, err = kit.HostSets(opt.Store.Get(c)); err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
-			err = kit.Usagef("--store is empty")
-		}
+	if err != nil || !opt.Store.IsSet(c) {
+		return o, done, err
+	}
+
+	o.Stores, err = kit.HostSets(opt.Store.Get(c))
+	if err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
+		err = kit.Usagef("--store is empty")
 	}
 	return o, done, err
 }
@@ -152,6 +164,7 @@ func (e *CLI) collect(c *cli.Context, api *client.Client) (*snapshots.Collected,
 	if selector.For, err = snapshots.Permission(); err != nil {
 		return nil, err
 	}
+
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err == nil {
 		e.Notes(hosts.Notes)
@@ -160,11 +173,14 @@ func (e *CLI) collect(c *cli.Context, api *client.Client) (*snapshots.Collected,
 	if err != nil {
 		return nil, err
 	}
+
 	finished := e.WhileWaiting("waiting for the hosts to describe their packages")
 	request, err := snapshots.Collect(c.Context, api, hosts.Nodes, e.Now())
-	if finished(); err != nil {
+	finished()
+	if err != nil {
 		return nil, err
 	}
+
 	e.warn(request.Warnings)
 	for _, text := range request.LeftOut {
 		e.Say("warning: left out " + text)

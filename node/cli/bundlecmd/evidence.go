@@ -69,6 +69,7 @@ func (e *CLI) bundleEvidence(c *cli.Context, api *client.Client) (err error) {
 	if err := cmp.Or(errs[:]...); err != nil {
 		return err
 	}
+
 	f, notes, err := bundles.WriteEvidence(c.Context, api, c.Args().First(), o)
 	if err != nil {
 		return err
@@ -94,26 +95,30 @@ func (e *CLI) bundleVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	evidence := bundles.FindEvidence(c.Args().First())
 	if f, err := bundles.Open(c.Args().First(), bundles.KindBundle); err == nil {
 		show, done := e.Progress()
 		if err = f.CheckSigner(keys, bundles.SignerHint); err == nil {
 			err = f.Verify(c.Context, show)
 		}
-		if done(); err != nil {
+		done()
+		if err != nil {
 			return err
 		}
 		fmt.Fprintf(e.Out, "%s: intact bundle of %s\n", kit.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
 	} else if fleet.KindOf(err) != fleet.NotFound || len(evidence) == 0 {
 		return err
 	}
+
 	for _, dir := range evidence {
 		room, err := bundles.ReadEvidence(c.Context, dir, keys)
 		if err != nil {
 			return err
 		}
 		e.warn(room.Notes)
-		fmt.Fprintln(e.Out, kit.EscapeCell(fmt.Sprintf("%s: intact evidence of %s, %s", dir, room.Name, room.Collected.Format(time.RFC3339))))
+		line := fmt.Sprintf("%s: intact evidence of %s, %s", dir, room.Name, room.Collected.Format(time.RFC3339))
+		fmt.Fprintln(e.Out, kit.EscapeCell(line))
 	}
 	return nil
 }
@@ -123,11 +128,13 @@ func (e *CLI) bundleReport(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var rooms []*bundles.Room
 	for _, arg := range c.Args().Slice() {
 		dirs := bundles.FindEvidence(arg)
 		if len(dirs) == 0 {
-			return fleet.Errorf(fleet.NotFound, "%s has no evidence", arg).WithHint("in the air-gapped fleet, run: fleet bundle evidence DIR --key FILE")
+			return fleet.Errorf(fleet.NotFound, "%s has no evidence", arg).
+				WithHint("in the air-gapped fleet, run: fleet bundle evidence DIR --key FILE")
 		}
 		for _, dir := range dirs {
 			room, err := bundles.ReadEvidence(c.Context, dir, keys)
@@ -137,35 +144,49 @@ func (e *CLI) bundleReport(c *cli.Context) error {
 			rooms = append(rooms, room)
 		}
 	}
+
 	rooms = bundles.Newest(rooms)
 	for _, room := range rooms {
 		e.warn(operator.Map(room.Notes, func(text string) string { return room.Name + ": " + text }))
 	}
+
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
 		err = kit.WriteRows(e.Out, reportRows(rooms))
 	} else {
 		names := operator.Map(rooms, func(r *bundles.Room) string { return r.Name })
-		err = e.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: func(w io.Writer) { reportTables(w, rooms) }})
+		table := func(w io.Writer) { reportTables(w, rooms) }
+		err = e.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
 	}
-	if err == nil && opt.Strict.Get(c) && slices.ContainsFunc(rooms, func(r *bundles.Room) bool { return r.Count(patching.Compliant) < len(r.Hosts) }) {
+	if err != nil {
+		return err
+	}
+
+	hasFindings := func(r *bundles.Room) bool { return r.Count(patching.Compliant) < len(r.Hosts) }
+	if opt.Strict.Get(c) && slices.ContainsFunc(rooms, hasFindings) {
 		return kit.ExitError(kit.ExitSome)
 	}
-	return err
+	return nil
 }
 
 func reportRows(rooms []*bundles.Room) [][]string {
-	rows := [][]string{{"room", "fleet_id", "collected", "host", "host_id", "status", "patches", "missing", "snapshot", "snapshot_created", "rules_broken", "rules_unknown", "reason"}}
+	rows := [][]string{{
+		"room", "fleet_id", "collected",
+		"host", "host_id", "status", "patches", "missing", "snapshot", "snapshot_created",
+		"rules_broken", "rules_unknown", "reason",
+	}}
 	for _, r := range rooms {
 		for _, h := range r.Hosts {
-			missing, name, created := "", "", ""
+			var missing, name, created string
 			if h.Patches != patching.Unknown {
 				missing = strconv.Itoa(h.Missing)
 			}
 			if h.Snapshot != nil {
-				name, created = h.Snapshot.Name, h.Snapshot.Created.Format(time.RFC3339)
+				name = h.Snapshot.Name
+				created = h.Snapshot.Created.Format(time.RFC3339)
 			}
 			rows = append(rows, []string{
-				r.Name, string(r.Fleet), r.Collected.Format(time.RFC3339), h.Name, string(h.InstanceId), h.Status, h.Patches, missing, name, created,
+				r.Name, string(r.Fleet), r.Collected.Format(time.RFC3339),
+				h.Name, string(h.InstanceId), h.Status, h.Patches, missing, name, created,
 				strings.Join(h.Broken, " "), strings.Join(h.Unknown, " "), h.Reason,
 			})
 		}
@@ -181,14 +202,21 @@ func reportTables(w io.Writer, rooms []*bundles.Room) {
 		for _, h := range r.Hosts {
 			if h.Snapshot != nil {
 				date := h.Snapshot.Created.Format(time.DateOnly)
-				oldest = min(cmp.Or(oldest, date), date)
+				if oldest == "" || date < oldest {
+					oldest = date
+				}
 			}
 			if h.Status == patching.Compliant {
 				continue
 			}
+
 			var findings []string
 			if h.Patches != patching.Compliant {
-				findings = append(findings, "patches: "+kit.JoinSet("; ", map[bool]string{true: fmt.Sprint(h.Missing, " missing")}[h.Missing > 0], h.Reason))
+				var missing string
+				if h.Missing > 0 {
+					missing = fmt.Sprint(h.Missing, " missing")
+				}
+				findings = append(findings, "patches: "+kit.JoinSet("; ", missing, h.Reason))
 			}
 			for _, rule := range h.Broken {
 				findings = append(findings, "violates "+rule)
@@ -198,9 +226,13 @@ func reportTables(w io.Writer, rooms []*bundles.Room) {
 			}
 			hosts.Add(r.Name, h.Name, h.Status, strings.Join(findings, "; "))
 		}
-		numbers := operator.Map([]int{len(r.Hosts), r.Count(patching.Compliant), r.Count(patching.NonCompliant), r.Count(patching.Unknown)}, strconv.Itoa)
-		sums.Add(slices.Concat([]string{r.Name, r.Collected.Format(time.DateOnly)}, numbers, []string{oldest, strconv.Itoa(r.Changes), strconv.Itoa(r.AuditLines)})...)
+
+		count := func(status string) string { return strconv.Itoa(r.Count(status)) }
+		sums.Add(r.Name, r.Collected.Format(time.DateOnly), strconv.Itoa(len(r.Hosts)),
+			count(patching.Compliant), count(patching.NonCompliant), count(patching.Unknown),
+			oldest, strconv.Itoa(r.Changes), strconv.Itoa(r.AuditLines))
 	}
+
 	sums.Write(w)
 	kit.WriteTables(w, hosts)
 }

@@ -1,7 +1,6 @@
 package bundlecmd
 
 import (
-	"cmp"
 	"io"
 	"strings"
 
@@ -36,7 +35,8 @@ Example:
 			}, 0, 0, e.Connected(e.signerLs)),
 			kit.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "stop trusting keys",
-				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits,
+				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
 				return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.BundleSignerType})
 			})),
@@ -55,15 +55,20 @@ func publicKey(text string) (string, error) {
 
 func (e *CLI) signerPut(c *cli.Context) error {
 	key, err := publicKey(c.Args().Get(1))
-	if err := cmp.Or(err, checkNames(c.Args().First())); err != nil {
+	if err != nil {
 		return err
 	}
+	if err := checkNames(c.Args().First()); err != nil {
+		return err
+	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		// This only checks that the voters support signers, so an unreadable one does not matter.
 		listing, _ := operator.WithOmissions(c.Context)
 		if _, err := snapshots.Stored(listing, api, fleet.BundleSignerType); err != nil {
 			return err
 		}
+
 		item := definitions.NewVersion(c.Args().First(), snapshot.Encode(&snapshot.Signer{Key: key}), nil)
 		done, err := definitions.Put(c.Context, api, fleet.BundleSignerType, []client.Change{item}, nil)
 		if err != nil {
@@ -78,7 +83,9 @@ func (e *CLI) signerLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: definitions.Names(all), Table: func(w io.Writer) {
+
+	value := fleet.DescribeDefinitionsResult{Definitions: all}
+	return e.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		t := kit.NewTable("NAME", "KEY", "CHANGED", "BY")
 		for i := range all {
 			if s, err := snapshot.ParseSigner(all[i].Bytes()); err == nil {

@@ -33,6 +33,7 @@ func (e *CLI) SnapshotCommand() *cli.Command {
 		r.Values = append(r.Values, kit.Choices(snapshot.None).Values...)
 		return r
 	}, "--snapshot")
+
 	return &cli.Command{
 		Name: "snapshot", Aliases: []string{"snapshots"}, Category: kit.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
 		Subcommands: []*cli.Command{
@@ -55,7 +56,9 @@ and 35d.
 
 Example:
   fleet snapshot create dec --from gateway1 --add nginx` + someExits,
-				Flags: kit.Flags([]cli.Flag{opt.From.Define("download on `HOST`")}, kit.SelectFlags(), exportFlags(), storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
+				Flags: kit.Flags([]cli.Flag{
+					opt.From.Define("download on `HOST`"),
+				}, kit.SelectFlags(), exportFlags(), storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.snapshotCreate)),
 			kit.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
@@ -95,7 +98,9 @@ Example:
 }
 
 // namesAndLabels completes a reference to a snapshot.
-var namesAndLabels = kit.Source{Key: "snapshots", Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) (values []string, _ error) {
+var namesAndLabels = kit.Source{Key: "snapshots", Valid: kit.ValidName, Ask: listNamesAndLabels}
+
+func listNamesAndLabels(ctx context.Context, api *client.Client) (values []string, _ error) {
 	all, err := snapshots.List(ctx, api)
 	for _, v := range all {
 		values = append(values, kit.Described(v.Name, v.Time().Format(time.DateOnly)))
@@ -104,10 +109,11 @@ var namesAndLabels = kit.Source{Key: "snapshots", Valid: kit.ValidName, Ask: fun
 		}
 	}
 	return values, err
-}}
+}
 
 func (e *CLI) age(v *snapshots.View) string {
-	text := kit.Count(max(0, int(e.Now().Sub(v.Time()).Hours()/24)), "day")
+	days := int(e.Now().Sub(v.Time()).Hours() / 24)
+	text := kit.Count(max(0, days), "day")
 	if e.Now().After(v.Expires()) {
 		text += ", too old"
 	}
@@ -119,11 +125,13 @@ func (e *CLI) snapshotLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	names := operator.Map(all, func(v *snapshots.View) string { return v.Name })
 	return e.Print(c, kit.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
 		for _, v := range all {
-			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), e.age(v), size(v.Size), fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies)))
+			copies := fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies))
+			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), e.age(v), size(v.Size), copies)
 		}
 		t.Write(w)
 	}})
@@ -141,9 +149,19 @@ func (e *CLI) snapshotShow(c *cli.Context, api *client.Client) error {
 	if opt.Packages.Get(c) {
 		return e.printPackages(c, api, v)
 	}
+
 	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", v.Name, "labels", strings.Join(v.Labels, " "), "created", v.Created, "age", e.age(v), "max age", kit.Count(v.MaxAgeDays, "day"),
-			"size", size(v.Size), "origin", v.Origin, "left out", strings.Join(v.Skip, " "), "by", string(v.By))
+		kit.Properties(w,
+			"name", v.Name,
+			"labels", strings.Join(v.Labels, " "),
+			"created", v.Created,
+			"age", e.age(v),
+			"max age", kit.Count(v.MaxAgeDays, "day"),
+			"size", size(v.Size),
+			"origin", v.Origin,
+			"left out", strings.Join(v.Skip, " "),
+			"by", string(v.By))
+
 		t := kit.NewTable("STORE", "COPY")
 		for _, one := range v.Copies {
 			t.Add(one.Name, cmp.Or(one.Problem, "complete"))
@@ -157,13 +175,15 @@ func (e *CLI) printPackages(c *cli.Context, api *client.Client, v *snapshots.Vie
 	if err != nil {
 		return err
 	}
+
 	type row struct {
 		Name    string `json:"Name"`
 		Version string `json:"Version"`
 		SHA256  string `json:"SHA256"`
 		Size    int64  `json:"Size"`
 	}
-	rows, t := []row{}, kit.NewTable("PACKAGE", "VERSION", "SIZE")
+	rows := []row{}
+	t := kit.NewTable("PACKAGE", "VERSION", "SIZE")
 	for _, file := range m.Files {
 		if line, ok := strings.CutPrefix(file.Name, patch.PackagePrefix); ok {
 			name, version, _ := strings.Cut(line, " ")
@@ -171,18 +191,27 @@ func (e *CLI) printPackages(c *cli.Context, api *client.Client, v *snapshots.Vie
 			t.Add(name, version, size(file.Size))
 		}
 	}
-	return e.Print(c, kit.Result{Value: map[string]any{"Packages": rows}, Names: operator.Map(rows, func(r row) string { return r.Name }), Table: t.Write})
+
+	names := operator.Map(rows, func(r row) string { return r.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Packages": rows}, Names: names, Table: t.Write})
 }
 
 func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
-	export, err1 := exportOptions(c)
-	o, done, err2 := e.storeOptions(c)
-	if err := cmp.Or(checkNames(c.Args().First()), err1, err2); err != nil {
+	if err := checkNames(c.Args().First()); err != nil {
+		return err
+	}
+	export, err := exportOptions(c)
+	if err != nil {
+		return err
+	}
+	o, done, err := e.storeOptions(c)
+	if err != nil {
 		return err
 	}
 	if opt.From.Get(c) == "" {
 		return kit.Usagef("--from is required").WithHint("specify a host that can reach the repositories")
 	}
+
 	peer, err := targets.One(c.Context, api, opt.From.Get(c), true)
 	if err != nil {
 		return err
@@ -190,9 +219,11 @@ func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 	s, err := snapshots.Begin(c.Context, api, c.Args().First(), o)
 	if err != nil {
 		return err
-	} else if s.Exists() {
+	}
+	if s.Exists() {
 		return fleet.Errorf(fleet.Conflict, "snapshot %s exists, and its files cannot change", s.Name).WithHint("choose another name")
 	}
+
 	request, err := e.collect(c, api)
 	if err != nil {
 		return err
@@ -201,28 +232,38 @@ func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 		return s.Create(c.Context, *peer, request.Request, export)
 	})
 	done()
-	if e.warn(s.Notes); err != nil {
+	e.warn(s.Notes)
+	if err != nil {
 		return err
 	}
-	return cmp.Or(e.printStored(c, s, "created"), exitFor(request))
+
+	if err := e.printStored(c, s, "created"); err != nil {
+		return err
+	}
+	return exitFor(request)
 }
 
 func storedText(s *snapshots.Storing, what string) string {
 	hosts := operator.Map(s.Copies, func(c snapshots.Copy) string { return c.Name })
-	return kit.EscapeCell(fmt.Sprintf("snapshot %s %s: %s on %s, usable until %s", s.Name, what, size(s.Size), nodeset.Fold(hosts), s.Expires().Format(time.DateOnly)))
+	text := fmt.Sprintf("snapshot %s %s: %s on %s, usable until %s",
+		s.Name, what, size(s.Size), nodeset.Fold(hosts), s.Expires().Format(time.DateOnly))
+	return kit.EscapeCell(text)
 }
 
 func (e *CLI) printStored(c *cli.Context, s *snapshots.Storing, what string) error {
-	return e.Print(c, kit.Result{Value: s.View, Names: []string{s.Name}, Table: func(w io.Writer) { fmt.Fprintln(w, storedText(s, what)) }})
+	table := func(w io.Writer) { fmt.Fprintln(w, storedText(s, what)) }
+	return e.Print(c, kit.Result{Value: s.View, Names: []string{s.Name}, Table: table})
 }
 
 func (e *CLI) snapshotLabel(c *cli.Context, api *client.Client) error {
 	labels := slices.DeleteFunc(operator.SplitCommas(c.Args().Tail()), func(label string) bool { return label == "" })
 	if len(labels) == 0 {
 		return kit.Usagef("specify at least one label")
-	} else if err := checkNames(labels...); err != nil {
+	}
+	if err := checkNames(labels...); err != nil {
 		return err
 	}
+
 	lines, warnings, err := snapshots.Label(c.Context, api, c.Args().First(), labels, opt.Remove.Get(c), e.Now())
 	if err != nil {
 		return err
@@ -238,13 +279,20 @@ func (e *CLI) snapshotSet(c *cli.Context, api *client.Client) error {
 	o, done, err := e.storeOptions(c)
 	if err != nil {
 		return err
-	} else if !kit.AnySet(c, opt.Store, opt.MaxAge) {
+	}
+	if !kit.AnySet(c, opt.Store, opt.MaxAge) {
 		return kit.Usagef("specify --store or --max-age").WithHint("the default age limit is %dd", snapshot.DefaultMaxAgeDays)
 	}
+
 	s, changed, err := snapshots.Set(c.Context, api, c.Args().First(), o)
-	if done(); err != nil {
+	done()
+	if err != nil {
 		return err
 	}
 	e.warn(s.Notes)
-	return e.printStored(c, s, map[bool]string{true: "changed", false: "unchanged"}[changed])
+
+	if changed {
+		return e.printStored(c, s, "changed")
+	}
+	return e.printStored(c, s, "unchanged")
 }
