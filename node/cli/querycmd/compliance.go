@@ -35,11 +35,9 @@ var rules = &stored.Noun{
 }
 
 func (e *CLI) RuleCommand() *cli.Command {
-	return &cli.Command{
-		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
-		Subcommands: append([]*cli.Command{kit.Leaf(&cli.Command{
-			Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
-			Description: `Runs each rule once, then stores it under the name of its file. The query must return
+	put := kit.Leaf(&cli.Command{
+		Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
+		Description: `Runs each rule once, then stores it under the name of its file. The query must return
 the non-compliant hosts in the column "node". Comments set the title and severity:
 
   -- title: OpenSSL has the fixed version
@@ -51,8 +49,14 @@ Severities are critical, high, medium, low, informational and unspecified.
 Examples:
   fleet rule put old-openssl.sql
   fleet rule put - --name old-openssl < question.sql` + kit.RequestExits,
-			Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, -1, e.rulePut)}, stored.On(e.Env).DefinitionVerbs(rules)...),
+		Flags: kit.Flags([]cli.Flag{
+			stored.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
+		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.rulePut)
+
+	return &cli.Command{
+		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
+		Subcommands: append([]*cli.Command{put}, stored.On(e.Env).DefinitionVerbs(rules)...),
 	}
 }
 
@@ -68,6 +72,7 @@ func (e *CLI) rulePut(c *cli.Context) error {
 		case name == "":
 			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 		}
+
 		b, err := e.ReadInput(path, entry.MaxDocument)
 		if err != nil {
 			return err
@@ -77,11 +82,14 @@ func (e *CLI) rulePut(c *cli.Context) error {
 		}
 		items = append(items, definitions.NewVersion(name, b, nil))
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
+	// Run all queries first, so that no rule is stored if one of them fails.
 	found := map[string]string{}
 	for _, i := range items {
 		s, err := compliance.Judge(c.Context, api, "", i.Name, i.Content)
@@ -91,6 +99,7 @@ func (e *CLI) rulePut(c *cli.Context) error {
 		e.RuleWarnings(s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", kit.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
+
 	done, err := definitions.Put(c.Context, api, rules.Type, items, nil)
 	if err != nil {
 		return err
@@ -142,6 +151,7 @@ func (e *CLI) compliance(c *cli.Context, api *client.Client, account events.Acco
 	if api.Limited() {
 		e.NoteHidden(c, api)
 	}
+
 	var list []*compliance.Standing
 	if opt.Patches.Get(c) {
 		age, err := opt.MaxAge.Duration(c)
@@ -156,6 +166,7 @@ func (e *CLI) compliance(c *cli.Context, api *client.Client, account events.Acco
 	} else if opt.MaxAge.IsSet(c) {
 		return kit.Usagef("--max-age requires --patches")
 	}
+
 	stored, err := compliance.Evaluate(c.Context, api, opt.At.Get(c))
 	if err != nil {
 		return err
@@ -177,6 +188,7 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 	for _, s := range list {
 		e.RuleWarnings(s)
 	}
+
 	r := compliance.NewReport(list)
 	switch asCSV := kit.Opt.Output.Get(c) == kit.FormCSV; {
 	case opt.ASFF.Get(c):
@@ -187,22 +199,15 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 		x := r.Evidence(opt.At.Get(c), e.Now())
 		err = e.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
 	case asCSV:
-		rows := [][]string{{"host", "rule", "severity", "title", "status"}}
-		for _, s := range r.Rules {
-			for _, host := range s.NonCompliant {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.NonCompliant})
-			}
-			for _, host := range s.Unknown {
-				rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.Unknown})
-			}
-		}
-		err = kit.WriteRows(e.Out, rows)
+		err = complianceCSV(e.Out, r)
 	default:
 		err = e.Print(c, kit.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+
+	switch {
 	case len(list) == 0:
 		e.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
 	case r.Failed:
@@ -213,19 +218,35 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 	return nil
 }
 
+// complianceCSV writes a record per rule and host, except for hosts that comply.
+func complianceCSV(w io.Writer, r *compliance.Report) error {
+	rows := [][]string{{"host", "rule", "severity", "title", "status"}}
+	for _, s := range r.Rules {
+		for _, host := range s.NonCompliant {
+			rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.NonCompliant})
+		}
+		for _, host := range s.Unknown {
+			rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.Unknown})
+		}
+	}
+	return kit.WriteRows(w, rows)
+}
+
 func complianceTable(w io.Writer, r *compliance.Report) {
 	t := kit.NewTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
 	for _, s := range r.Rules {
+		severity := strings.ToLower(s.Severity)
 		if s.Problem != "" {
-			t.Add(s.Rule, strings.ToLower(s.Severity), "?", "?", "?", "cannot be asked: "+s.Problem)
+			t.Add(s.Rule, severity, "?", "?", "?", "cannot be asked: "+s.Problem)
 			continue
 		}
-		t.Add(s.Rule, strings.ToLower(s.Severity), fmt.Sprint(s.Compliant), fmt.Sprint(len(s.NonCompliant)), fmt.Sprint(len(s.Unknown)), s.Title)
+		t.Add(s.Rule, severity, fmt.Sprint(s.Compliant), fmt.Sprint(len(s.NonCompliant)), fmt.Sprint(len(s.Unknown)), s.Title)
 	}
 	t.Write(w)
 	if len(r.Hosts) == 0 {
 		return
 	}
+
 	// Group hosts that violate the same rules on one line.
 	fmt.Fprintln(w)
 	var order []string
@@ -237,6 +258,7 @@ func complianceTable(w io.Writer, r *compliance.Report) {
 		}
 		same[key] = append(same[key], host)
 	}
+
 	t = kit.NewTable("HOSTS", "DO NOT COMPLY WITH")
 	for _, key := range order {
 		t.Add(nodeset.Fold(same[key]), key)
@@ -247,7 +269,10 @@ func complianceTable(w io.Writer, r *compliance.Report) {
 // evidenceCSV writes a record per offending row, because all of a host's rows may not fit
 // into one spreadsheet cell. A host without such rows has one record.
 func evidenceCSV(w io.Writer, x compliance.Evidence) error {
-	records := [][]string{{"host", "rule", "severity", "title", "status", "host_id", "rule_version", "reason", "captured", "as_of", "generated", "row"}}
+	records := [][]string{{
+		"host", "rule", "severity", "title", "status", "host_id",
+		"rule_version", "reason", "captured", "as_of", "generated", "row",
+	}}
 	for _, r := range x.Rules {
 		for _, h := range r.Hosts {
 			cells := make([]string, max(1, len(h.Rows)))
@@ -258,9 +283,11 @@ func evidenceCSV(w io.Writer, x compliance.Evidence) error {
 				}
 				cells[i] = kit.EscapeJSON(string(b))
 			}
+
 			for _, cell := range cells {
 				records = append(records, []string{
-					h.Name, r.Rule, r.Severity, r.Title, h.Status, string(h.ID), fmt.Sprint(r.Version), h.Reason, evidenceTime(h.Captured), x.AsOf, x.Generated, cell,
+					h.Name, r.Rule, r.Severity, r.Title, h.Status, string(h.ID),
+					fmt.Sprint(r.Version), h.Reason, evidenceTime(h.Captured), x.AsOf, x.Generated, cell,
 				})
 			}
 		}

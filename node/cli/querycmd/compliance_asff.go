@@ -29,13 +29,16 @@ func asffAccount(c *cli.Context) (events.Account, error) {
 		Region: strings.ToLower(strings.TrimSpace(opt.AwsRegion.Get(c))),
 	}
 	named := opt.AwsAccount.IsSet(c) || opt.AwsRegion.IsSet(c)
+	otherForm := kit.Opt.Output.IsSet(c) && kit.Opt.Output.Get(c) != kit.FormJSON
+
 	switch {
 	case !opt.ASFF.Get(c) && named:
 		return a, kit.Usagef("--aws-account and --aws-region require --asff")
 	case !opt.ASFF.Get(c):
+		return a, nil
 	case opt.At.IsSet(c):
 		return a, kit.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
-	case opt.Evidence.Get(c), kit.Opt.Output.IsSet(c) && kit.Opt.Output.Get(c) != kit.FormJSON:
+	case opt.Evidence.Get(c) || otherForm:
 		return a, kit.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")
 	case named && !regexp.MustCompile(`^\d{12}$`).MatchString(a.ID):
 		return a, kit.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", opt.AwsAccount.Get(c))

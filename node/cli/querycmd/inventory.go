@@ -51,8 +51,10 @@ Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
   fleet inventory diff web1 --since 2026-11-30 --type application` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{typeFlag(), opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)")},
-					RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{
+					typeFlag(),
+					opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"),
+				}, read()),
 			}, 1, 2, e.inventoryDiff),
 			kit.Leaf(&cli.Command{
 				Name: "outliers", Usage: "show packages that differ from the majority of hosts",
@@ -61,7 +63,9 @@ minority of them has, and those that a minority lacks.
 
 Example:
   fleet inventory outliers --label role=web` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{kit.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l")}, read()),
+				Flags: kit.Flags([]cli.Flag{
+					kit.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
+				}, read()),
 			}, 0, 0, e.inventoryOutliers),
 			kit.Leaf(&cli.Command{
 				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
@@ -87,8 +91,10 @@ and hosts need no SSH keys. Save this as an executable file and pass it with -i:
 
 Example:
   fleet inventory ansible --list` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{opt.List.Define("print all groups and hosts"),
-					opt.Host.Define("print the variables of the host `NAME`")}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: kit.Flags([]cli.Flag{
+					opt.List.Define("print all groups and hosts"),
+					opt.Host.Define("print the variables of the host `NAME`"),
+				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, e.inventoryAnsible),
 		},
 	}
@@ -119,48 +125,64 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	err = e.Print(c, kit.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
 		for _, p := range h.Parts {
 			if len(p.Rows) == 0 {
 				continue
 			}
 			fmt.Fprintln(w, e.Paint(e.OutTTY, kit.Bold, p.Schema.Table))
-			if len(p.Rows) == 1 {
-				var pairs []string
-				for _, a := range p.Schema.Attributes {
-					pairs = append(pairs, "  "+a.Name, p.Rows[0][a.Name])
-				}
-				kit.Properties(w, pairs...)
-				fmt.Fprintln(w)
-				continue
-			}
-			var used []string
+			var attributes []string
 			for _, a := range p.Schema.Attributes {
-				if slices.ContainsFunc(p.Rows, func(r map[string]string) bool { return r[a.Name] != "" }) {
-					used = append(used, a.Name)
-				}
+				attributes = append(attributes, a.Name)
 			}
-			t := kit.NewTable(append([]string{" "}, used...)...)
-			for _, row := range p.Rows {
-				cells := []string{" "}
-				for _, name := range used {
-					cells = append(cells, row[name])
-				}
-				t.Add(cells...)
-			}
-			t.Write(w)
+			writeInventoryRows(w, attributes, p.Rows)
 			fmt.Fprintln(w)
 		}
 	}})
-	if err == nil && !opt.At.IsSet(c) { // current problems do not apply to a past date
-		var notes []string
-		notes, err = h.Problems(c.Context, api, host.Name)
+	if err != nil {
+		return err
+	}
+
+	if !opt.At.IsSet(c) { // current problems do not apply to a past date
+		notes, err := h.Problems(c.Context, api, host.Name)
 		e.Notes(notes)
+		if err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		e.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
+	e.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
+	return nil
+}
+
+// writeInventoryRows writes one row as properties, and several as a table without empty columns.
+func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]string) {
+	if len(rows) == 1 {
+		var pairs []string
+		for _, name := range attributes {
+			pairs = append(pairs, "  "+name, rows[0][name])
+		}
+		kit.Properties(w, pairs...)
+		return
 	}
-	return err
+
+	var used []string
+	for _, name := range attributes {
+		if slices.ContainsFunc(rows, func(r map[string]string) bool { return r[name] != "" }) {
+			used = append(used, name)
+		}
+	}
+
+	// The blank first column indents the table under its heading.
+	t := kit.NewTable(append([]string{" "}, used...)...)
+	for _, row := range rows {
+		cells := []string{" "}
+		for _, name := range used {
+			cells = append(cells, row[name])
+		}
+		t.Add(cells...)
+	}
+	t.Write(w)
 }
 
 func (e *CLI) inventoryDiff(c *cli.Context) error {
@@ -168,32 +190,39 @@ func (e *CLI) inventoryDiff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if (since == "") == (c.Args().Len() == 1) {
-		return kit.Usagef("specify either a second host or --since").WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
+	withPast := since != ""
+	withOtherHost := c.NArg() > 1
+	if withPast == withOtherHost {
+		return kit.Usagef("specify either a second host or --since").
+			WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
 	}
 	tables, err := query.DiffTables(opt.Type.Get(c))
 	if err != nil {
 		return err
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
 	a, err := findHost(c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
 	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), e.Now())
-	if e.Notes(notes); err != nil {
+	e.Notes(notes)
+	if err != nil {
 		return err
 	}
 	b := a
-	if since == "" {
+	if withOtherHost {
 		if b, err = findHost(c, api, c.Args().Get(1)); err != nil {
 			return err
 		}
 	}
+
 	out, err := query.Diff(c.Context, api, tables, a, b, past)
 	if err != nil {
 		return err
@@ -211,7 +240,8 @@ func (e *CLI) inventoryOutliers(c *cli.Context) error {
 
 func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	var nodes []fleet.NodeView
-	switch need := (policy.Request{Operation: policy.SendCommand, Partial: true}); {
+	need := policy.Request{Operation: policy.SendCommand, Partial: true}
+	switch {
 	case c.Args().Present():
 		nodes, err = e.NodesFor(c, api, c.Args().Slice(), need)
 	case api.Limited():
@@ -222,10 +252,12 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	if err != nil {
 		return err
 	}
+
 	all, err := query.Collect(c.Context, api, nodes)
 	if err != nil {
 		return err
 	}
+
 	var collected []string
 	hosts := map[string][]string{} // host names by outcome
 	for _, n := range all.Nodes {
@@ -235,6 +267,7 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 		outcome := cmp.Or(n.Problem, "collected")
 		hosts[outcome] = append(hosts[outcome], n.Name)
 	}
+
 	err = e.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
 		t := kit.NewTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
@@ -252,11 +285,13 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	if opt.List.Get(c) == (opt.Host.Get(c) != "") {
 		return kit.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
+
 	api, err := e.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
+
 	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return err
@@ -265,6 +300,7 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	list, byHost, warnings := query.Ansible(nodes, cred.Name)
 	var answer any = list
 	switch host := opt.Host.Get(c); {
@@ -278,6 +314,7 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	default:
 		answer = byHost[host]
 	}
+
 	b, err := json.MarshalIndent(answer, "", "  ")
 	if err != nil {
 		return err

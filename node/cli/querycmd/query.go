@@ -41,30 +41,36 @@ Examples:
 
 // AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
 func (e *CLI) AtFlag() cli.Flag {
-	return &cli.StringFlag{Name: opt.At.Name, Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
+	return &cli.StringFlag{
+		Name:  opt.At.Name,
+		Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
 		Action: func(c *cli.Context, _ string) error {
 			day, err := query.ParseDay("at", opt.At.Get(c), e.Now())
 			if err != nil {
 				return err
 			}
 			return c.Set(opt.At.Name, day)
-		}}
+		},
+	}
 }
 
 func (e *CLI) query(c *cli.Context) error {
 	if opt.Schema.Get(c) {
 		return e.schema(c)
 	}
+
 	sql := strings.Join(c.Args().Slice(), " ")
 	if sql == "-" {
-		b, err := e.ReadInput("-", 64<<10)
+		const maxQuery = 64 << 10 // bytes
+		b, err := e.ReadInput("-", maxQuery)
 		if err != nil {
 			return err
 		}
 		sql = string(b)
 	}
 	if strings.TrimSpace(sql) == "" {
-		return kit.Usagef("fleet query requires an SQL query").WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
+		return kit.Usagef("fleet query requires an SQL query").
+			WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
 	return e.askAndPrint(c, sql, query.Advice(sql)...)
 }
@@ -76,6 +82,7 @@ func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 		return err
 	}
 	defer api.Close()
+
 	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
 	if err != nil {
 		return err
@@ -84,28 +91,36 @@ func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 	return e.printRows(c, a)
 }
 
-// printRows prints a query result, and notes on stderr if it is incomplete.
-func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
-	cells, names := query.Texts(a), make([]string, len(a.Rows))
+// writeRows prints the rows of a query result in the selected form. A row's name is its first cell.
+func (e *CLI) writeRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
+	if kit.Opt.Output.Get(c) == kit.FormCSV {
+		return query.WriteCSV(e.Out, a)
+	}
+
+	cells := query.Texts(a)
+	names := make([]string, len(a.Rows))
 	for i, row := range cells {
 		if len(row) > 0 {
 			names[i] = row[0]
 		}
 	}
-	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		if err := query.WriteCSV(e.Out, a); err != nil {
-			return err
-		}
-	} else if err := e.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
+
+	return e.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
 		t := &kit.Table{}
 		t.Add(operator.Map(a.Columns, strings.ToUpper)...)
 		for _, row := range cells {
 			t.Add(row...)
 		}
 		t.Write(w)
-	}}); err != nil {
+	}})
+}
+
+// printRows prints a query result, and notes on stderr if it is incomplete.
+func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
+	if err := e.writeRows(c, a); err != nil {
 		return err
 	}
+
 	if a.More {
 		e.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
@@ -127,7 +142,8 @@ func RowsFlag() []cli.Flag {
 func (e *CLI) schema(c *cli.Context) error {
 	named := c.Args().Slice()
 	tables := slices.Concat(query.FleetTables, inventory.Types)
-	if len(named) == 0 || slices.ContainsFunc(named, func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }) {
+	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
+	if len(named) == 0 || slices.ContainsFunc(named, isCustom) {
 		api, err := e.Connect(c)
 		if err == nil {
 			defer api.Close()
@@ -140,6 +156,7 @@ func (e *CLI) schema(c *cli.Context) error {
 			e.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
 		}
 	}
+
 	if len(named) == 0 {
 		return e.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
 			t := kit.NewTable("TABLE", "ROWS", "TYPE")
@@ -150,6 +167,7 @@ func (e *CLI) schema(c *cli.Context) error {
 			fmt.Fprintln(w, "\nColumns: fleet query --schema application")
 		}})
 	}
+
 	types, err := query.FindTables(tables, named)
 	if err != nil {
 		return err
@@ -160,6 +178,7 @@ func (e *CLI) schema(c *cli.Context) error {
 			names = append(names, a.Name)
 		}
 	}
+
 	return e.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
 		for _, typ := range types {
