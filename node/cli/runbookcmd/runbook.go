@@ -28,10 +28,15 @@ func (e *CLI) RunbookCommand() *cli.Command {
 	e.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
 	e.Offer(completeRun, "runbook ID")
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
-	versionVerbs := slices.DeleteFunc(stored.On(e.Env).DefinitionVerbs(runbookNoun), func(c *cli.Command) bool {
-		c.Aliases = nil // drop the alias "history", because "runbook history" lists runs
-		return !slices.Contains([]string{"versions", "diff", "label"}, c.Name)
-	})
+
+	var versionVerbs []*cli.Command
+	for _, verb := range stored.On(e.Env).DefinitionVerbs(runbookNoun) {
+		if slices.Contains([]string{"versions", "diff", "label"}, verb.Name) {
+			verb.Aliases = nil // drop the alias "history", because "runbook history" lists runs
+			versionVerbs = append(versionVerbs, verb)
+		}
+	}
+
 	return &cli.Command{
 		Name: "runbook", Aliases: []string{"runbooks"}, Category: kit.CategoryNouns, Usage: "automate multi-step procedures",
 		Subcommands: append([]*cli.Command{
@@ -137,9 +142,11 @@ func (e *CLI) runbookLs(c *cli.Context, api *client.Client) error {
 	var problems []fleet.Warning
 	for i := range all {
 		v := &all[i]
-		t.Add(v.Name, fmt.Sprint(v.Version), fmt.Sprint(v.Steps), triggersText(v), string(v.Owner), lastRunText(v.Last), kit.FirstLine(v.Description))
+		t.Add(v.Name, fmt.Sprint(v.Version), fmt.Sprint(v.Steps), triggersText(v),
+			string(v.Owner), lastRunText(v.Last), kit.FirstLine(v.Description))
 		problems = append(problems, runbooks.Problems(v)...)
 	}
+
 	defer e.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
 	return e.Print(c, kit.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
@@ -157,7 +164,11 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 		if err != nil {
 			return err
 		}
-		if changed = changed || before.Paused != paused; paused && before.Triggers == 0 {
+
+		if before.Paused != paused {
+			changed = true
+		}
+		if paused && before.Triggers == 0 {
 			e.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
 		}
 	}
@@ -165,13 +176,16 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 }
 
 func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
-	if opt.Stop.Get(c) && kit.Opt.DryRun.Get(c) {
-		return kit.Usagef("--stop cannot be used with --dry-run").WithHint("list the runs that it would stop with: fleet runbook history NAME")
-	} else if opt.Stop.Get(c) {
+	if opt.Stop.Get(c) {
+		if kit.Opt.DryRun.Get(c) {
+			return kit.Usagef("--stop cannot be used with --dry-run").
+				WithHint("list the runs that it would stop with: fleet runbook history NAME")
+		}
 		if err := runbooks.StopAll(c.Context, api, c.Args().Slice(), e.reportStop); err != nil {
 			return err
 		}
 	}
+
 	var open []fleet.ExecutionView
 	for _, name := range c.Args().Slice() {
 		if window.CheckName(name) == nil {
@@ -179,16 +193,22 @@ func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
 			open = append(open, runs...)
 		}
 	}
-	err := stored.On(e.Env).DefinitionRm(c, api, runbookNoun)
-	if err == nil {
-		e.WarningLines(operator.Map(open, func(r fleet.ExecutionView) fleet.Warning {
-			return fleet.Warning{
-				Message: fmt.Sprintf("run %s of %s starts no further step, not even onCancel or onFailure; --stop would have run onCancel first", kit.ShortRunID(&r), r.Name),
-				Remedy:  fmt.Sprintf("check what it left unfinished: fleet runbook show %s --follow", kit.ShortRunID(&r)),
-			}
-		}))
+
+	if err := stored.On(e.Env).DefinitionRm(c, api, runbookNoun); err != nil {
+		return err
 	}
-	return err
+	e.WarningLines(operator.Map(open, abandonedRunWarning))
+	return nil
+}
+
+// abandonedRunWarning is the warning for an unfinished run whose runbook was deleted.
+func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
+	id := kit.ShortRunID(&r)
+	return fleet.Warning{
+		Message: fmt.Sprintf("run %s of %s starts no further step, not even onCancel or onFailure; --stop would have run onCancel first",
+			id, r.Name),
+		Remedy: fmt.Sprintf("check what it left unfinished: fleet runbook show %s --follow", id),
+	}
 }
 
 func (e *CLI) reportStop(r *fleet.ExecutionView) {
@@ -199,7 +219,9 @@ func (e *CLI) reportStop(r *fleet.ExecutionView) {
 	}
 }
 
-var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) (all []string, _ error) {
+var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: listUnfinishedRuns}
+
+func listUnfinishedRuns(ctx context.Context, api *client.Client) (all []string, _ error) {
 	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
 	for i := range runs {
 		if r := &runs[i]; !r.Status.Final() {
@@ -207,7 +229,7 @@ var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: func(ctx
 		}
 	}
 	return all, err
-}}
+}
 
 func completeRun(c *kit.Completer, typed string) kit.Completion {
 	if c.Argument > 0 {

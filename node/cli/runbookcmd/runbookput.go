@@ -1,7 +1,6 @@
 package runbookcmd
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -53,23 +52,35 @@ func (e *CLI) runbookPut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		done, err := runbooks.Put(c.Context, api, d)
 		if err != nil {
 			return err
 		}
+
 		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
 			e.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
 		} else {
 			summary = kit.JoinSet(", ", summary, runsAsText(v))
 			defer e.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
 		}
+
 		if len(d.Name) < 3 {
 			e.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
 		}
 		defer e.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
 		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return summary })
 	})(c)
+}
+
+// isRunbookName reports whether the argument of "runbook put" looks like a name, and not like a file.
+func isRunbookName(arg string) bool {
+	if _, err := os.Stat(arg); err == nil {
+		return false
+	}
+	hasFileExtension := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(arg)))
+	return !hasFileExtension && window.CheckName(arg) == nil
 }
 
 // readRunbook returns the draft that the command line describes, and a summary of its file.
@@ -82,28 +93,40 @@ func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err
 	if opt.Host.IsSet(c) && d.Host == "" {
 		return d, "", kit.Usagef("--host is empty")
 	}
-	if _, missing := os.Stat(path); missing != nil && (d.Owner != "" || d.Host != "") && !stored.Opt.Name.IsSet(c) && window.CheckName(path) == nil &&
-		!slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))) {
+
+	// With a name instead of a file, only the owner or the host changes.
+	setsOwnerOrHost := d.Owner != "" || d.Host != ""
+	if setsOwnerOrHost && !stored.Opt.Name.IsSet(c) && isRunbookName(path) {
 		d.Name = path
 		return d, "", nil
 	}
+
 	name, content, err := e.ReadDocument(path)
 	if err != nil {
 		return d, "", err
 	}
-	if d.Name, d.Content, d.Path = kit.FirstOf(stored.Opt.Name.Get(c), name), content, path; d.Name == "" {
+	d.Name = kit.FirstOf(stored.Opt.Name.Get(c), name)
+	d.Content = content
+	d.Path = path
+	if d.Name == "" {
 		return d, "", kit.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
 	}
+
 	summary, err = e.checkRunbook(path, content)
-	return d, summary, cmp.Or(err, window.CheckName(d.Name))
+	if err != nil {
+		return d, "", err
+	}
+	return d, summary, window.CheckName(d.Name)
 }
 
 // checkRunbook prints the warnings of a runbook and returns a summary.
 func (e *CLI) checkRunbook(path string, content []byte) (string, error) {
 	rb, warnings, err := runbooks.Check(path, content)
-	if e.Notes(warnings); err != nil {
+	e.Notes(warnings)
+	if err != nil {
 		return "", err
 	}
+
 	summary := kit.Count(len(rb.Steps), "step")
 	if len(rb.Triggers) > 0 {
 		summary += ", " + kit.Count(len(rb.Triggers), "trigger")
@@ -145,10 +168,16 @@ func delegationWarnings(c *cli.Context, api *client.Client, v *fleet.RunbookView
 // pausedWarnings returns warnings that explain why a runbook's triggers will not start runs.
 func pausedWarnings(v *fleet.RunbookView) (all []fleet.Warning) {
 	for _, note := range v.Notes {
-		all = append(all, fleet.Warning{Message: note, Remedy: "allow that, or choose another owner: fleet runbook put " + v.Name + " --owner NAME"})
+		all = append(all, fleet.Warning{
+			Message: note,
+			Remedy:  "allow that, or choose another owner: fleet runbook put " + v.Name + " --owner NAME",
+		})
 	}
 	if v.Paused {
-		all = append(all, fleet.Warning{Message: "the runbook is paused: its triggers start nothing", Remedy: "resume it with: fleet runbook resume " + v.Name})
+		all = append(all, fleet.Warning{
+			Message: "the runbook is paused: its triggers start nothing",
+			Remedy:  "resume it with: fleet runbook resume " + v.Name,
+		})
 	}
 	return all
 }

@@ -56,27 +56,43 @@ Examples:
 // readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
 func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
 	words := slices.DeleteFunc(c.Args().Tail(), func(word string) bool { return word == "--" })
-	if i := slices.IndexFunc(words, func(word string) bool { return !strings.Contains(word, "=") }); i >= 0 {
-		return req, nil, kit.Usagef("unexpected argument %.80q: expected KEY=VALUE", words[i]).WithHint("to run it for some hosts: --each PARAMETER --node SET")
+	for _, word := range words {
+		if !strings.Contains(word, "=") {
+			return req, nil, kit.Usagef("unexpected argument %.80q: expected KEY=VALUE", word).
+				WithHint("to run it for some hosts: --each PARAMETER --node SET")
+		}
 	}
+
 	if sending.Opt.Request.IsSet(c) && strings.TrimSpace(sending.Opt.Request.Get(c)) == "" {
 		return req, nil, kit.Usagef("--request is empty")
 	}
-	if err := stored.CheckTaskFlags(c, []stored.FlagGroup{
+	err = stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--each PARAMETER", stored.Opt.Each.IsSet(c),
-			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, opt.Values, sending.Opt.Concurrency, sending.Opt.MaxErrors),
+			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label,
+			opt.Values, sending.Opt.Concurrency, sending.Opt.MaxErrors),
 		stored.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), stored.Opt.Each),
 		stored.Require("--request", sending.Opt.Request.IsSet(c), sending.Opt.Reason),
 		stored.Require("--reason", strings.TrimSpace(sending.Opt.Reason.Get(c)) != "", sending.Opt.Request),
-	}); err != nil {
+	})
+	if err != nil {
 		return req, nil, err
 	}
-	req = runbooks.Request{Runbook: c.Args().First(), Role: sending.Opt.Request.Get(c), Reason: sending.Opt.Reason.Get(c), Input: fleet.RunbookInput{
-		TargetParameterName: stored.Opt.Each.Get(c), MaxConcurrency: sending.Opt.Concurrency.Get(c), MaxErrors: sending.Opt.MaxErrors.Get(c),
-	}}
-	if req.Input.Parameters, err = sending.DocumentParameters(kit.WithArgs(c, words)); err != nil {
+
+	req = runbooks.Request{
+		Runbook: c.Args().First(),
+		Role:    sending.Opt.Request.Get(c),
+		Reason:  sending.Opt.Reason.Get(c),
+		Input: fleet.RunbookInput{
+			TargetParameterName: stored.Opt.Each.Get(c),
+			MaxConcurrency:      sending.Opt.Concurrency.Get(c),
+			MaxErrors:           sending.Opt.MaxErrors.Get(c),
+		},
+	}
+	req.Input.Parameters, err = sending.DocumentParameters(kit.WithArgs(c, words))
+	if err != nil {
 		return req, nil, err
 	}
+
 	switch values := operator.SplitCommas(opt.Values.Get(c)); {
 	case opt.Values.IsSet(c) && kit.SelectsHosts(c):
 		return req, nil, kit.Usagef("--values cannot be used with flags that select hosts")
@@ -85,10 +101,11 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 	case opt.Values.IsSet(c):
 		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: e.withoutRepeats(values)}}
 	case stored.Opt.Each.IsSet(c):
-		hosts = new(targets.Selector)
-		if *hosts, err = kit.ReadSelection(c); err != nil {
+		selector, err := kit.ReadSelection(c)
+		if err != nil {
 			return req, nil, err
 		}
+		hosts = &selector
 	}
 	return req, hosts, sending.CheckRateControl(c)
 }
@@ -96,7 +113,8 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 func (e *CLI) withoutRepeats(values []string) (unique []string) {
 	seen := map[string]int{}
 	for _, value := range values {
-		switch seen[value]++; seen[value] {
+		seen[value]++
+		switch seen[value] {
 		case 1:
 			unique = append(unique, value)
 		case 2:
@@ -111,16 +129,19 @@ func (e *CLI) runbookRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return e.Connected(func(c *cli.Context, api *client.Client) error {
 		if hosts != nil {
 			var notes []string
 			req.Input.Targets, notes, err = runbooks.HostTargets(c.Context, api, *hosts)
-			if e.Notes(notes); err != nil {
+			e.Notes(notes)
+			if err != nil {
 				return err
 			}
 		}
 		e.Notes(platforms.OfFleet(c.Context, api))
 		e.warnIfOutlived(c, api, req.Runbook)
+
 		id, err := runbooks.Start(c.Context, api, req)
 		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && fleet.BadParameter.For(req.Input.TargetParameterName).In(err) {
 			e.Notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
@@ -128,6 +149,7 @@ func (e *CLI) runbookRun(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if sending.Opt.Detach.Get(c) {
 			return sending.On(e.Env).PrintStarted(c, id)
 		}
@@ -139,10 +161,18 @@ func (e *CLI) runbookRun(c *cli.Context) error {
 // warnIfOutlived warns if a run needs the caller's permissions, and may take longer than they last.
 func (e *CLI) warnIfOutlived(c *cli.Context, api *client.Client, reference string) {
 	name, version := fleet.CutSelector(reference)
-	if warnings := access.Outlives(c.Context, api, name, e.Now()); len(warnings) > 0 {
-		if book, err := runbooks.State(c.Context, api, name); err == nil && (!book.Delegated || version != "" && version != fmt.Sprint(book.Version)) {
-			e.WarningLines(warnings)
-		}
+	warnings := access.Outlives(c.Context, api, name, e.Now())
+	if len(warnings) == 0 {
+		return
+	}
+	book, err := runbooks.State(c.Context, api, name)
+	if err != nil {
+		return
+	}
+
+	otherVersion := version != "" && version != fmt.Sprint(book.Version)
+	if !book.Delegated || otherVersion {
+		e.WarningLines(warnings)
 	}
 }
 
@@ -151,6 +181,7 @@ func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
+
 	runs, err := runbooks.Runs.History(c.Context, api, c.Args().First(), limit)
 	if err != nil {
 		return err
@@ -158,12 +189,14 @@ func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
 	if len(runs) == 0 {
 		e.Notes([]string{"there are no runs yet"})
 	}
+
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := kit.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
 		for i := range runs {
 			r := &runs[i]
-			t.Add(kit.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), kit.Date(r.Due), runbooks.Starter(r), string(r.Status), runbooks.Summary(r), kit.PersonCell(r.Person, r.StartedBy))
+			t.Add(kit.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), kit.Date(r.Due), runbooks.Starter(r),
+				string(r.Status), runbooks.Summary(r), kit.PersonCell(r.Person, r.StartedBy))
 		}
 		t.DropEmpty(1).Write(w)
 	}})
@@ -176,17 +209,19 @@ func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
 	} else if run != nil {
 		run, err = runbooks.Stop(c.Context, api, run.ExecutionId)
 	}
-	switch {
-	case err != nil:
-	case run == nil || run.Status.Final():
-		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
-	default:
-		if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
-			e.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
-		}
-		e.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	if err != nil {
+		return err
 	}
-	return err
+	if run == nil || run.Status.Final() {
+		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
+		return nil
+	}
+
+	if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
+		e.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
+	}
+	e.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	return nil
 }
 
 func (e *CLI) runbookContinue(c *cli.Context, api *client.Client) error {

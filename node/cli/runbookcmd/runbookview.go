@@ -35,6 +35,12 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 	case run != nil:
 		return sending.On(e.Env).PrintRunbookRun(c, api, run)
 	}
+	return e.showDefinition(c, api, reference)
+}
+
+// showDefinition shows the runbook version that reference names.
+func (e *CLI) showDefinition(c *cli.Context, api *client.Client, reference string) error {
+	// --content needs only the stored text, so it works even if that cannot be parsed.
 	v, rb, err := runbooks.Content(c.Context, api, reference)
 	if v != nil && stored.Opt.Content.Get(c) {
 		_, err = e.Out.Write(v.Bytes())
@@ -43,6 +49,7 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := runbooks.State(c.Context, api, v.Name)
 	if err != nil {
 		return err
@@ -52,6 +59,7 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	defer e.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...))
+
 	value := struct {
 		fleet.RunbookView
 		Definition *fleet.DefinitionView `json:"Definition"` // the version that was asked for
@@ -65,10 +73,20 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 		if v.Version == state.Version {
 			runsAs = runsAsText(state)
 		}
-		kit.Properties(w, "name", v.Name, "description", kit.FirstLine(rb.Description), "version", stored.VersionText(v), "labels", strings.Join(v.Labels, " "),
-			"changed", kit.Date(v.Modified), "owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
-			"permissions", kit.FirstOf(runsAs, "runs as whoever starts it"), "host", sending.HostNamer(c, api)(v.Attributes[runbook.HostAttribute]),
-			"outputs", strings.Join(rb.Outputs, " "), "last run", last, "run it", "fleet runbook run "+reference+needed)
+
+		hostName := sending.HostNamer(c, api)
+		kit.Properties(w,
+			"name", v.Name,
+			"description", kit.FirstLine(rb.Description),
+			"version", stored.VersionText(v),
+			"labels", strings.Join(v.Labels, " "),
+			"changed", kit.Date(v.Modified),
+			"owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
+			"permissions", kit.FirstOf(runsAs, "runs as whoever starts it"),
+			"host", hostName(v.Attributes[runbook.HostAttribute]),
+			"outputs", strings.Join(rb.Outputs, " "),
+			"last run", last,
+			"run it", "fleet runbook run "+reference+needed)
 		kit.WriteTables(w, parameters, runbookSteps(rb), runbookTriggers(rb), runbookPins(pins))
 	}})
 }
@@ -76,10 +94,12 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 func runbookSteps(rb *runbook.Runbook) *kit.Table {
 	t := kit.NewTable("STEP", "ACTION", "ATTEMPTS", "ON FAILURE", "DESCRIPTION")
 	for _, s := range rb.Steps {
-		name, onFailure := s.Name, "abort"
+		name := s.Name
 		for loop := s.Loop; loop != nil; loop = loop.Loop {
 			name = "  " + name
 		}
+
+		onFailure := "abort"
 		if s.OnFailure != nil {
 			onFailure = "step " + s.OnFailure.Name
 		} else if s.Continue {
