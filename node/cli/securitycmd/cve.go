@@ -65,11 +65,13 @@ func (e *CLI) exposure(c *cli.Context, api *client.Client, req fleet.DescribeExp
 	if r, err = cves.Exposure(c.Context, api, req); err != nil {
 		return nil, err
 	}
+
 	var dates []string
 	for release, at := range r.DataUntil {
 		dates = append(dates, release+" until "+time.Unix(0, at.Nanos()).UTC().Format(time.DateOnly))
 	}
-	if slices.Sort(dates); e.ErrTTY && len(dates) > 0 {
+	slices.Sort(dates)
+	if e.ErrTTY && len(dates) > 0 {
 		e.Say("advisory data: " + strings.Join(dates, ", "))
 	}
 	e.QueryWarnings(r.Warnings...)
@@ -86,10 +88,12 @@ func (e *CLI) noteUnknown(unknown []fleet.UnknownFacts) {
 		if u.Reported == 0 {
 			why = "no report yet"
 		}
-		if hosts[why] = append(hosts[why], u.Name); len(hosts[why]) == 1 {
+		if hosts[why] == nil {
 			reasons = append(reasons, why)
 		}
+		hosts[why] = append(hosts[why], u.Name)
 	}
+
 	for _, why := range reasons[:min(len(reasons), maxReasons)] {
 		e.Say("unknown: " + kit.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
 	}
@@ -99,50 +103,75 @@ func (e *CLI) noteUnknown(unknown []fleet.UnknownFacts) {
 }
 
 func exitIfStrict(c *cli.Context, r *fleet.DescribeExposureResult) error {
-	if opt.Strict.Get(c) && (len(r.Unknown) > 0 || slices.ContainsFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool { return v.Hosts > 0 })) {
+	affected := slices.ContainsFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool { return v.Hosts > 0 })
+	if opt.Strict.Get(c) && (affected || len(r.Unknown) > 0) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return nil
 }
 
-func yes(is bool) string { return map[bool]string{true: "yes"}[is] }
+func yes(is bool) string {
+	if is {
+		return "yes"
+	}
+	return ""
+}
 
 func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	level := slices.Index(ratings, strings.ToLower(opt.Severity.Get(c)))
 	if opt.Severity.IsSet(c) && level < 0 {
 		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
 	}
+
 	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
 	if err != nil {
 		return err
 	}
+
 	accepted := 0
 	r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool {
-		switch {
-		case level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level:
-		case opt.Fixable.Get(c) && !cves.Fixable(&v):
-		case v.Hosts == 0 && !opt.Accepted.Get(c):
-			accepted++
-		default:
-			return false
+		// Severities are ordered from the highest down. Unrated vulnerabilities pass this filter.
+		belowLevel := level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level
+		if belowLevel {
+			return true
 		}
-		return true
+		if opt.Fixable.Get(c) && !cves.Fixable(&v) {
+			return true
+		}
+		if v.Hosts == 0 && !opt.Accepted.Get(c) {
+			accepted++
+			return true
+		}
+		return false
 	})
+
 	t := newTable("CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY")
 	for _, v := range r.Vulnerabilities {
-		status := kit.JoinSet(", ", fleet.ExposureCounts(v.ByStatus), map[bool]string{true: fmt.Sprint(v.Accepted, " accepted")}[v.Accepted > 0])
-		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, strings.Join(v.Packages, " "), v.Summary})
+		status := fleet.ExposureCounts(v.ByStatus)
+		if v.Accepted > 0 {
+			status = kit.JoinSet(", ", status, fmt.Sprint(v.Accepted, " accepted"))
+		}
+		packages := strings.Join(v.Packages, " ")
+		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, packages, v.Summary})
 	}
+
+	// Unlike the table, CSV has a row for each unknown host, and no shortened cells.
 	withUnknown := slices.Clip(t)
 	for _, u := range r.Unknown {
-		withUnknown = append(withUnknown, []string{"", "", "", "1", string(fleet.ExposureUnknown), "", u.Name + ": " + query.UnknownCause(u)})
+		summary := u.Name + ": " + query.UnknownCause(u)
+		withUnknown = append(withUnknown, []string{"", "", "", "1", string(fleet.ExposureUnknown), "", summary})
 	}
-	err = e.print(c, withUnknown, kit.Result{Value: r, Names: operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE }), Table: func(w io.Writer) {
+
+	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
+	err = e.print(c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
-			row[5], row[6] = kit.Cut(row[5], 30), kit.Cut(row[6], 60)
+			row[packagesColumn] = kit.Cut(row[packagesColumn], 30)
+			row[summaryColumn] = kit.Cut(row[summaryColumn], 60)
 		}
 		t.write(w)
 	}})
+
 	if accepted > 0 {
 		e.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", accepted))
 	}
@@ -159,11 +188,19 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	v, columns := r.Vulnerabilities[0], []string{"PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING"}
-	folded, perHost := newTable(append([]string{"HOSTS"}, columns...)...), newTable(slices.Concat([]string{"HOST"}, columns, []string{"REASON"})...)
+	v := r.Vulnerabilities[0]
+
+	// The table has a row for each finding, and CSV a row for each of its hosts.
+	columns := []string{"PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING"}
+	folded := newTable(append([]string{"HOSTS"}, columns...)...)
+	perHost := newTable(slices.Concat([]string{"HOST"}, columns, []string{"REASON"})...)
 	var affected []string
 	for _, f := range v.Findings {
-		cells := []string{f.Package, f.Version, string(f.Status) + map[bool]string{true: ", accepted"}[f.Accepted], f.FixedVersion, f.Advisory, f.Running}
+		status := string(f.Status)
+		if f.Accepted {
+			status += ", accepted"
+		}
+		cells := []string{f.Package, f.Version, status, f.FixedVersion, f.Advisory, f.Running}
 		folded = append(folded, append([]string{nodeset.Fold(f.Hosts)}, cells...))
 		for _, host := range f.Hosts {
 			perHost = append(perHost, slices.Concat([]string{host}, cells, []string{""}))
@@ -175,9 +212,16 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 	for _, u := range r.Unknown {
 		perHost = append(perHost, []string{u.Name, "", "", string(fleet.ExposureUnknown), "", "", "", query.UnknownCause(u)})
 	}
+
 	slices.SortFunc(affected, nodeset.Compare)
 	err = e.print(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
-		kit.Properties(w, "cve", v.CVE, "summary", v.Summary, "severity", v.Severity, "exploited", yes(v.Exploited), "hosts", tally(r), "accepted", v.Acceptance)
+		kit.Properties(w,
+			"cve", v.CVE,
+			"summary", v.Summary,
+			"severity", v.Severity,
+			"exploited", yes(v.Exploited),
+			"hosts", tally(r),
+			"accepted", v.Acceptance)
 		if len(v.Findings) > 0 {
 			fmt.Fprintln(w)
 			folded.write(w)
@@ -192,13 +236,20 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 
 // tally counts the hosts of one CVE. A host that is affected despite incomplete data is not also unknown.
 func tally(r *fleet.DescribeExposureResult) string {
-	v, found := r.Vulnerabilities[0], map[string]bool{}
+	v := r.Vulnerabilities[0]
+	found := map[string]bool{}
 	for _, f := range v.Findings {
 		for _, host := range f.Hosts {
 			found[host] = true
 		}
 	}
-	unknown := len(slices.DeleteFunc(slices.Clone(r.Unknown), func(u fleet.UnknownFacts) bool { return found[u.Name] }))
+	unknown := 0
+	for _, u := range r.Unknown {
+		if !found[u.Name] {
+			unknown++
+		}
+	}
+
 	text := fmt.Sprintf("%d affected", v.Hosts)
 	if v.Hosts > 0 {
 		text += " (" + fleet.ExposureCounts(v.ByStatus) + ")"

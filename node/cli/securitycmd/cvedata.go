@@ -39,7 +39,8 @@ Examples:
 		Flags: kit.Flags([]cli.Flag{
 			opt.Release.Define("also keep the data for `RELEASE`, such as debian-13; comma-separated"),
 			opt.MaxAge.Define("report hosts as unknown once the newest record is older than `DURATION` (default: unchanged, or 35d)"),
-			opt.Force.Define("replace data even with older or fewer records"), kit.Opt.DryRun.Define("read and check the data, but store nothing"),
+			opt.Force.Define("replace data even with older or fewer records"),
+			kit.Opt.DryRun.Define("read and check the data, but store nothing"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, -1, e.Connected(e.cveImport)))
 }
@@ -58,14 +59,19 @@ func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
 	if err != nil {
 		return err
 	}
+
 	var done func()
 	im.Transfer, done = e.transfer()
 	imported, err := im.Run(c.Context, api, sources)
 	done()
-	if e.QueryWarnings(im.Notes...); len(imported) == 0 {
+	e.QueryWarnings(im.Notes...)
+	if len(imported) == 0 {
 		return err
 	}
-	return cmp.Or(e.printData(c, imported), err)
+
+	// Some releases can be imported although others were rejected.
+	printErr := e.printData(c, imported)
+	return cmp.Or(printErr, err)
 }
 
 func (e *CLI) transfer() (t stores.Transfer, done func()) {
@@ -77,16 +83,21 @@ func (e *CLI) transfer() (t stores.Transfer, done func()) {
 func (e *CLI) printData(c *cli.Context, all []*cves.Data) error {
 	t := kit.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
 	for _, d := range all {
-		row := []string{string(d.Release), strconv.Itoa(d.Hosts), "", "", "", kit.FirstOf(kit.JoinSet(", ", d.Result, d.Problem), "current")}
+		var hosts, records, newest, maxAge string
+		if d.Release != advisory.KEV {
+			hosts = strconv.Itoa(d.Hosts)
+		}
 		if d.Records > 0 {
-			row[2], row[3], row[4] = strconv.Itoa(d.Records), d.Newest.UTC().Format(time.DateOnly), fmt.Sprintf("%dd", d.MaxAgeDays)
+			records = strconv.Itoa(d.Records)
+			newest = d.Newest.UTC().Format(time.DateOnly)
+			maxAge = fmt.Sprintf("%dd", d.MaxAgeDays)
 		}
-		if d.Release == advisory.KEV {
-			row[1] = ""
-		}
-		t.Add(row...)
+		status := kit.FirstOf(kit.JoinSet(", ", d.Result, d.Problem), "current")
+		t.Add(string(d.Release), hosts, records, newest, maxAge, status)
 	}
-	return e.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: operator.Map(all, func(d *cves.Data) string { return string(d.Release) }), Table: t.Write})
+
+	names := operator.Map(all, func(d *cves.Data) string { return string(d.Release) })
+	return e.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: names, Table: t.Write})
 }
 
 func (e *CLI) dataCommand() *cli.Command {
@@ -104,7 +115,8 @@ func (e *CLI) dataCommand() *cli.Command {
 				}
 				return e.printData(c, cves.Sorted(all))
 			})),
-			e.rmCommand(fleet.AdvisoriesType, "RELEASE...", "delete the data of releases", "Hosts that have the release become unknown.\n\nExample:\n  fleet cve data rm debian-11"),
+			e.rmCommand(fleet.AdvisoriesType, "RELEASE...", "delete the data of releases",
+				"Hosts that have the release become unknown.\n\nExample:\n  fleet cve data rm debian-11"),
 		},
 	}
 }
@@ -122,12 +134,15 @@ on any host. This replaces an earlier acceptance of the same CVE.
 Example:
   fleet cve risk accept CVE-2024-6387 --label env=lab --until 2027-03-31 --reason "sshd is firewalled"` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Reason.Define("record `TEXT` as the reason"), kit.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
+					opt.Reason.Define("record `TEXT` as the reason"),
+					kit.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
 					kit.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, e.Connected(e.riskAccept)),
 			kit.Leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks", Description: "Example:\n  fleet cve risk ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks",
+				Description: "Example:\n  fleet cve risk ls" + kit.RequestExits,
+				Flags:       kit.ReadFlags(),
 			}, 0, 0, e.Connected(e.riskLs)),
 			e.rmCommand(fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
 		},
@@ -142,14 +157,20 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 	until, err := kit.UntilFlag(c, e.Now())
 	if err != nil {
 		return err
-	} else if until == 0 || strings.TrimSpace(opt.Reason.Get(c)) == "" {
+	}
+	reason := strings.TrimSpace(opt.Reason.Get(c))
+	if until == 0 || reason == "" {
 		return kit.Usagef("--reason and --until are required")
 	}
-	a := &advisory.Acceptance{Reason: strings.TrimSpace(opt.Reason.Get(c)), Until: time.Unix(until, 0).UTC().Format(time.RFC3339)}
+
+	a := &advisory.Acceptance{Reason: reason, Until: time.Unix(until, 0).UTC().Format(time.RFC3339)}
 	with, without, err := kit.LabelFilters(c)
 	if err != nil {
 		return err
-	} else if len(without) > 0 || kit.Opt.Label.IsSet(c) && len(with) == 0 {
+	}
+	// An empty --label would otherwise accept the risk on all hosts.
+	emptyFilter := kit.Opt.Label.IsSet(c) && len(with) == 0
+	if emptyFilter || len(without) > 0 {
 		return kit.Usagef("--label must name the labels that hosts have")
 	}
 	for _, l := range with {
@@ -158,6 +179,7 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 		}
 		a.Labels = append(a.Labels, kit.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
 	}
+
 	before, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id})
 	if err != nil {
 		return err
@@ -166,11 +188,13 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	if earlier := before.Vulnerabilities[0].Acceptance; changed && earlier != "" {
 		e.Say("warning: this replaces the acceptance " + earlier)
 	}
 	if r, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id}); err == nil {
-		if fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r)); r.Vulnerabilities[0].Accepted == 0 {
+		fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r))
+		if r.Vulnerabilities[0].Accepted == 0 {
 			e.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
 		}
 	}
@@ -182,21 +206,30 @@ func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	type risk struct {
 		CVE string `json:"CVE"`
 		*advisory.Acceptance
 		Expired bool               `json:"Expired"`
 		By      fleet.OperatorName `json:"By"`
 	}
-	all, t := []risk{}, kit.NewTable("CVE", "UNTIL", "LABELS", "BY", "REASON")
+	all := []risk{}
+	t := kit.NewTable("CVE", "UNTIL", "LABELS", "BY", "REASON")
 	for i := range stored {
 		a, err := advisory.ParseAcceptance(stored[i].Bytes())
 		if err != nil {
 			return fmt.Errorf("%s: %w", stored[i].Name, err)
 		}
-		r := risk{stored[i].Name, a, !e.Now().Before(a.End()), stored[i].Operator}
+		r := risk{CVE: stored[i].Name, Acceptance: a, Expired: !e.Now().Before(a.End()), By: stored[i].Operator}
 		all = append(all, r)
-		t.Add(r.CVE, a.Until+map[bool]string{true: ", expired"}[r.Expired], strings.Join(a.Labels, " "), string(r.By), a.Reason)
+
+		until := a.Until
+		if r.Expired {
+			until += ", expired"
+		}
+		t.Add(r.CVE, until, strings.Join(a.Labels, " "), string(r.By), a.Reason)
 	}
-	return e.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: operator.Map(all, func(r risk) string { return r.CVE }), Table: t.Write})
+
+	names := operator.Map(all, func(r risk) string { return r.CVE })
+	return e.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: names, Table: t.Write})
 }

@@ -43,7 +43,8 @@ the document Fleet-HardeningScan in an association or window.
 Example:
   fleet hardening scan --all --content ssg-debian12-ds.xml --profile cis_level1_server` + scanExits,
 				Flags: kit.Flags([]cli.Flag{
-					opt.Content.Define("use the source data stream in `FILE`, or the stored one with this name"), opt.Profile.Define("check the rules of `PROFILE`"),
+					opt.Content.Define("use the source data stream in `FILE`, or the stored one with this name"),
+					opt.Profile.Define("check the rules of `PROFILE`"),
 					opt.Memory.Define("stop a scan that uses more than `N` MiB of memory (default 1024)"),
 					opt.MaxAge.Define("report a host as unknown once its scan is older than `DURATION` (default 35d)"),
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
@@ -73,13 +74,22 @@ Example:
 }
 
 func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
-	s := &hardening.Scan{Content: strings.TrimSpace(opt.Content.Get(c)), MemoryMiB: opt.Memory.Get(c), Concurrency: opt.Concurrency.Get(c)}
-	if s.MaxAgeDays, err = opt.MaxAge.Days(c, 3650); err != nil {
+	s := &hardening.Scan{
+		Content:     strings.TrimSpace(opt.Content.Get(c)),
+		MemoryMiB:   opt.Memory.Get(c),
+		Concurrency: opt.Concurrency.Get(c),
+	}
+	const tenYears = 3650 // days
+	s.MaxAgeDays, err = opt.MaxAge.Days(c, tenYears)
+	if err != nil {
 		return err
 	}
-	switch s.Timeout, err = kit.Opt.Timeout.Duration(c); {
-	case err != nil:
+	s.Timeout, err = kit.Opt.Timeout.Duration(c)
+	if err != nil {
 		return err
+	}
+
+	switch {
 	case s.Timeout != 0 && (s.Timeout < 5*time.Second || s.Timeout > 48*time.Hour):
 		return kit.Usagef("invalid --timeout %s: expected 5s to 48h", kit.Opt.Timeout.Get(c))
 	case s.Content == "":
@@ -91,21 +101,27 @@ func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
 }
 
 func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) error {
-	if s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c))); s.Profile == "" {
+	s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c)))
+	if s.Profile == "" {
 		return kit.Usagef("--profile is required").WithHint("list the profiles of stored content with: fleet hardening content ls")
-	} else if err := scap.CheckName(s.Profile); err != nil {
+	}
+	if err := scap.CheckName(s.Profile); err != nil {
 		return kit.Usagef("--profile: %v", err)
-	} else if !kit.SelectsHosts(c) {
+	}
+	if !kit.SelectsHosts(c) {
 		return kit.Usagef("specify the hosts with --all, --node or --label")
 	}
+
 	if !s.Remove {
 		t, done := e.transfer()
 		err := s.Prepare(c.Context, api, t)
-		if done(); err != nil {
+		done()
+		if err != nil {
 			return err
 		}
 		e.QueryWarnings(s.Notes...)
 	}
+
 	permission, err := s.Permission()
 	if err != nil {
 		return err
@@ -114,9 +130,12 @@ func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) err
 	if err != nil {
 		return err
 	}
+
 	finished := e.WhileWaiting("waiting for " + kit.Count(len(hosts), "host") + "; a scan can take several minutes")
 	results, failures, err := s.Run(c.Context, api, hosts)
-	if finished(); err == nil && !s.Remove {
+	finished()
+
+	if err == nil && !s.Remove {
 		err = e.printSummaries(c, results)
 	}
 	for _, text := range failures {
@@ -135,10 +154,16 @@ func (e *CLI) printSummaries(c *cli.Context, all []hardening.Summary) error {
 		if s.ResultFile == "" {
 			clear(cells)
 		}
-		scanned := map[bool]string{false: s.Scanned.Format(time.RFC3339)}[s.Scanned.IsZero()]
+		var scanned string
+		if !s.Scanned.IsZero() {
+			scanned = s.Scanned.Format(time.RFC3339)
+		}
 		t = append(t, slices.Concat([]string{s.Name, s.Profile, s.Status}, cells, []string{scanned, s.Reason}))
 	}
-	return e.print(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: slices.Compact(operator.Map(all, func(s hardening.Summary) string { return s.Name })), Table: t.write})
+
+	names := operator.Map(all, func(s hardening.Summary) string { return s.Name })
+	names = slices.Compact(names) // a host has one summary for each profile
+	return e.print(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
 }
 
 func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
@@ -147,13 +172,18 @@ func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	all, err := hardening.Summaries(c.Context, api, opt.Profile.Get(c), hosts)
-	if err == nil {
-		err = e.printSummaries(c, all)
+	if err != nil {
+		return err
 	}
-	if err == nil && opt.Strict.Get(c) && slices.ContainsFunc(all, func(s hardening.Summary) bool { return s.Status != patching.Compliant }) {
+	if err := e.printSummaries(c, all); err != nil {
+		return err
+	}
+
+	notCompliant := func(s hardening.Summary) bool { return s.Status != patching.Compliant }
+	if opt.Strict.Get(c) && slices.ContainsFunc(all, notCompliant) {
 		return kit.ExitError(kit.ExitSome)
 	}
-	return err
+	return nil
 }
 
 func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
@@ -165,9 +195,15 @@ func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	t := append(newTable(operator.Map(r.Columns, strings.ToUpper)...), query.Texts(r)...)
-	err = e.print(c, t, kit.Result{Value: r, Names: operator.Map(t[1:], func(row []string) string { return row[0] }), Table: t.write})
-	if e.noteUnknown(r.Unknown); r.More {
+
+	rows := query.Texts(r)
+	t := newTable(operator.Map(r.Columns, strings.ToUpper)...)
+	t = append(t, rows...)
+	names := operator.Map(rows, func(row []string) string { return row[0] })
+	err = e.print(c, t, kit.Result{Value: r, Names: names, Table: t.write})
+
+	e.noteUnknown(r.Unknown)
+	if r.More {
 		e.Say(fmt.Sprintf("only the first %d rows are shown: add --profile", len(r.Rows)))
 	}
 	return err
@@ -187,7 +223,9 @@ Example:
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.contentPut))),
 			kit.Leaf(&cli.Command{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles", Description: "Example:\n  fleet hardening content ls" + kit.RequestExits, Flags: kit.ReadFlags(),
+				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles",
+				Description: "Example:\n  fleet hardening content ls" + kit.RequestExits,
+				Flags:       kit.ReadFlags(),
 			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
 				all, err := hardening.Contents(c.Context, api)
 				if err != nil {
@@ -195,7 +233,8 @@ Example:
 				}
 				return e.printContents(c, all)
 			})),
-			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content", "You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
+			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content",
+				"You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
 		},
 	}
 }
@@ -205,13 +244,18 @@ func (e *CLI) contentPut(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	t, done := e.transfer()
 	changed, notes, err := content.Put(c.Context, api, c.Args().First(), t)
-	if done(); err != nil {
+	done()
+	if err != nil {
 		return err
 	}
 	e.QueryWarnings(notes...)
-	return cmp.Or(e.printContents(c, []hardening.Content{*content}), stored.On(e.Env).IfUnchanged(changed, nil))
+
+	printErr := e.printContents(c, []hardening.Content{*content})
+	err = stored.On(e.Env).IfUnchanged(changed, nil)
+	return cmp.Or(printErr, err)
 }
 
 func (e *CLI) printContents(c *cli.Context, all []hardening.Content) error {
@@ -219,5 +263,6 @@ func (e *CLI) printContents(c *cli.Context, all []hardening.Content) error {
 	for _, one := range all {
 		t.Add(one.Name, one.SHA256, strings.Join(one.Profiles, " "))
 	}
-	return e.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: operator.Map(all, func(c hardening.Content) string { return c.Name }), Table: t.Write})
+	names := operator.Map(all, func(c hardening.Content) string { return c.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: names, Table: t.Write})
 }

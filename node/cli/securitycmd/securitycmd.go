@@ -70,12 +70,18 @@ func (e *CLI) selected(c *cli.Context, api *client.Client) ([]fleet.NodeID, erro
 // rmCommand returns the command that removes definitions of a type.
 func (e *CLI) rmCommand(typ, args, usage, description string) *cli.Command {
 	return kit.Leaf(&cli.Command{
-		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage, Description: description + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage,
+		Description: description + kit.RequestExits,
+		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
 		names := c.Args().Slice()
-		for i := 0; typ == fleet.RiskAcceptanceType && i < len(names); i++ {
-			if names[i], err = cves.ParseID(names[i]); err != nil {
-				return err
+		if typ == fleet.RiskAcceptanceType {
+			for i, name := range names {
+				id, err := cves.ParseID(name)
+				if err != nil {
+					return err
+				}
+				names[i] = id
 			}
 		}
 		return stored.On(e.Env).DefinitionRm(kit.WithArgs(c, names), api, &stored.Noun{Type: typ})
