@@ -42,7 +42,9 @@ For packages from apt or dnf repositories, use the document Fleet-Package instea
 Examples:
   fleet package put ./my-agent
   fleet run --all --document AWS-ConfigureAWSPackage action=Install name=my-agent` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{stored.Opt.Name.Define("the package's `NAME` (default: the name of DIR)")}, kit.OutputFlag(), kit.ClientFlags()),
+				Flags: kit.Flags([]cli.Flag{
+					stored.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
+				}, kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, e.Connected(e.put))),
 			kit.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored packages",
@@ -86,29 +88,35 @@ func (e *CLI) put(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	source.Name = kit.FirstOf(stored.Opt.Name.Get(c), source.Name)
+
 	progress, stop := e.Progress()
 	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 		stop() // the upload has ended
 		return e.WarnOfConsequences(ctx, api, changes)
 	})
 	u, done, err := packages.Put(ctx, api, source, stores.Transfer{Dial: e.Dial, Now: e.Now, Progress: progress})
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	e.QueryWarnings(u.Notes...)
+
 	all, err := packages.Versions(c.Context, api, source.Name)
 	if err != nil {
 		return err
 	}
 	for _, v := range all {
+		pushedOut := !done.Unchanged && v.Number+distributor.MaxVersions == done.Version
 		if v.Default && v.Number != done.Version {
 			e.Say(fmt.Sprintf("the default version remains %s; change it with: fleet package default %s %s", v.Version, v.Name, u.Version))
-		} else if v.Status == packages.Expired && !done.Unchanged && v.Number+distributor.MaxVersions == done.Version {
+		} else if v.Status == packages.Expired && pushedOut {
 			e.Say(fmt.Sprintf("version %s has expired: a package keeps its newest %d versions", v.Version, distributor.MaxVersions))
 		}
 	}
+
 	all = slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != done.Version })
-	return stored.On(e.Env).IfUnchanged(!done.Unchanged || u.Restored, e.print(c, all))
+	err = e.print(c, all)
+	return stored.On(e.Env).IfUnchanged(!done.Unchanged || u.Restored, err)
 }
 
 func (e *CLI) ls(c *cli.Context, api *client.Client) error {
@@ -124,7 +132,8 @@ func (e *CLI) print(c *cli.Context, all []packages.Version) error {
 	for _, v := range all {
 		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, kit.Date(v.Modified), string(v.Operator))
 	}
-	return e.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: operator.Map(all, func(v packages.Version) string { return v.Name }), Table: t.Write})
+	names := operator.Map(all, func(v packages.Version) string { return v.Name })
+	return e.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
 }
 
 func (e *CLI) show(c *cli.Context, api *client.Client) error {
@@ -133,11 +142,18 @@ func (e *CLI) show(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	slices.Reverse(all)
-	return e.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: operator.Map(all, func(v packages.Version) string { return v.Version }), Table: func(w io.Writer) {
+
+	names := operator.Map(all, func(v packages.Version) string { return v.Version })
+	return e.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
 		for _, v := range all {
-			t.Add(v.Version, map[bool]string{true: "yes"}[v.Default], operator.Size(uint64(v.Size)), v.Status, kit.Date(v.Modified), string(v.Operator),
-				kit.JoinSet(" ", operator.Map(v.Manifest.Platforms(), distributor.Platform.String)...))
+			var isDefault string
+			if v.Default {
+				isDefault = "yes"
+			}
+			size := operator.Size(uint64(v.Size))
+			platforms := operator.Map(v.Manifest.Platforms(), distributor.Platform.String)
+			t.Add(v.Version, isDefault, size, v.Status, kit.Date(v.Modified), string(v.Operator), kit.JoinSet(" ", platforms...))
 		}
 		t.Write(w)
 	}})
