@@ -26,6 +26,11 @@ type Keys struct {
 	Targets int          // how many saved targets
 }
 
+// verbMix has each verb as often as it should be chosen.
+var verbMix = []Verb{Read, Read, Write, Write, Delete}
+
+const maxActivations = 20 // per client
+
 // Work runs random operations on labels, saved targets, a node's name, activations and a
 // parameter until ctx is done. It counts those with a known outcome in done.
 func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand.Rand, done *atomic.Int64) {
@@ -33,9 +38,12 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 	made := 0
 	seen := "" // last value read from the parameter
 	var activation fleet.ActivationID
+
 	for ctx.Err() == nil {
 		value := fmt.Sprintf("v%d", r.next.Add(1)) // unique value for each write
-		verb := []Verb{Read, Read, Write, Write, Delete}[seed.IntN(5)]
+		verb := verbMix[seed.IntN(len(verbMix))]
+
+		// Of 12 operations, 5 use a label, 3 a target, 2 the parameter, 1 the name and 1 an activation.
 		var res Result
 		switch n := seed.IntN(12); {
 		case n > 9 && verb == Read:
@@ -50,14 +58,16 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 			res = target(ctx, p, c, fmt.Sprintf("t%d", seed.IntN(keys.Targets)), verb, value)
 		case n == 8:
 			res = name(ctx, p, c, keys.Node, verb, value)
-		case activation == "" && made < 20:
+		case activation == "" && made < maxActivations:
 			made++
 			activation = activate(ctx, p, c, value)
 		case activation != "":
-			if res = useActivation(ctx, p, c, activation, verb); verb == Delete {
+			res = useActivation(ctx, p, c, activation, verb)
+			if verb == Delete {
 				activation = "" // regardless of the outcome
 			}
 		}
+
 		if !res.Unknown {
 			done.Add(1)
 		}
@@ -86,6 +96,7 @@ func label(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key str
 			return call(ctx, c, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
 				ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node), TagKeys: []string{key}}, nil)
 		}
+
 		var list ssm.ListTagsForResourceResult
 		res := call(ctx, c, "ListTagsForResource", ssm.ListTagsForResourceRequest{
 			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node)}, &list)
@@ -106,6 +117,7 @@ func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, v
 		case Delete:
 			return call(ctx, c, "DeleteTarget", fleet.DeleteTargetRequest{Name: fleet.TargetName(name)}, nil)
 		}
+
 		var list fleet.DescribeTargetsResult
 		res := call(ctx, c, "DescribeTargets", fleet.DescribeTargetsRequest{Names: []string{name}}, &list)
 		for _, t := range list.Targets {
@@ -140,7 +152,8 @@ const parameterName = "/history"
 func parameter(ctx context.Context, p *Process, c Caller) Result {
 	return p.Do(Op{Key: "parameter", Verb: Read}, func() Result {
 		var list fleet.DescribeDefinitionsResult
-		res := call(ctx, c, "DescribeDefinitions", fleet.DescribeDefinitionsRequest{Type: "Parameter", Names: []string{parameterName}, Contents: true}, &list)
+		req := fleet.DescribeDefinitionsRequest{Type: "Parameter", Names: []string{parameterName}, Contents: true}
+		res := call(ctx, c, "DescribeDefinitions", req, &list)
 		for _, v := range list.Definitions {
 			res.Value = fmt.Sprintf("%d %s", v.Version, v.Content)
 		}
@@ -151,9 +164,12 @@ func parameter(ctx context.Context, p *Process, c Caller) Result {
 // setParameter writes the parameter with compare-and-swap on the last seen version.
 func setParameter(ctx context.Context, p *Process, c Caller, seen, value string) Result {
 	version := uint32(0)
-	fmt.Sscan(seen, &version) //nolint:errcheck // there was none
-	return p.Do(Op{Key: "parameter", Verb: Swap, Expect: seen, Value: fmt.Sprintf("%d %s", version+1, value)}, func() Result {
-		_, err := c.Define(ctx, "Parameter", []client.Change{{DefineItem: fleet.DefineItem{Name: parameterName, Expect: version}, Content: []byte(value)}})
+	fmt.Sscan(seen, &version) //nolint:errcheck // if no value was seen, the version stays 0
+
+	op := Op{Key: "parameter", Verb: Swap, Expect: seen, Value: fmt.Sprintf("%d %s", version+1, value)}
+	return p.Do(op, func() Result {
+		change := client.Change{DefineItem: fleet.DefineItem{Name: parameterName, Expect: version}, Content: []byte(value)}
+		_, err := c.Define(ctx, "Parameter", []client.Change{change})
 		conflict := fleet.KindOf(err) == fleet.Conflict
 		return Result{Absent: conflict, Unknown: err != nil && !conflict}
 	})
@@ -165,8 +181,10 @@ func activate(ctx context.Context, p *Process, c Caller, value string) (id fleet
 		if err != nil {
 			return "", "", false
 		}
+
 		var made ssm.CreateActivationResult
-		err = c.Call(ctx, "CreateActivation", ssm.CreateActivationRequest{Description: value, RegistrationLimit: 1, PublicKey: key}, &made)
+		req := ssm.CreateActivationRequest{Description: value, RegistrationLimit: 1, PublicKey: key}
+		err = c.Call(ctx, "CreateActivation", req, &made)
 		id = fleet.ActivationID(made.ActivationId)
 		return "activation " + made.ActivationId, value, err == nil
 	})
@@ -182,6 +200,7 @@ func useActivation(ctx context.Context, p *Process, c Caller, id fleet.Activatio
 		if verb == Delete {
 			return call(ctx, c, "DeleteActivation", ssm.DeleteActivationRequest{ActivationId: string(id)}, nil)
 		}
+
 		var list ssm.DescribeActivationsResult
 		res := call(ctx, c, "DescribeActivations", ssm.DescribeActivationsRequest{
 			Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}}}, &list)

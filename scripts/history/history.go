@@ -70,17 +70,20 @@ func (p *Process) Do(op Op, do func() Result) Result {
 	call := p.r.clock.Add(1)
 	res := do()
 	end := p.r.clock.Add(1)
+	record := porcupine.Operation{ClientId: int(p.id), Input: op, Call: call, Output: res, Return: end}
+
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
 	if res.Unknown {
 		p.r.unknown++
 		if op.Verb != Read { // a read that failed did nothing
-			p.r.ops = append(p.r.ops, porcupine.Operation{ClientId: int(p.id), Input: op, Call: call, Output: res, Return: math.MaxInt64})
+			record.Return = math.MaxInt64 // it may still take effect
+			p.r.ops = append(p.r.ops, record)
 		}
 		p.id = p.r.next.Add(1)
 		return res
 	}
-	p.r.ops = append(p.r.ops, porcupine.Operation{ClientId: int(p.id), Input: op, Call: call, Output: res, Return: end})
+	p.r.ops = append(p.r.ops, record)
 	return res
 }
 
@@ -90,6 +93,7 @@ func (p *Process) Created(make func() (key, value string, ok bool)) {
 	call := p.r.clock.Add(1)
 	key, value, ok := make()
 	end := p.r.clock.Add(1)
+
 	p.r.mu.Lock()
 	defer p.r.mu.Unlock()
 	if !ok {
@@ -121,6 +125,7 @@ func (r *Recorder) Check(limit time.Duration) Verdict {
 	ops := slices.Clone(r.ops)
 	v := Verdict{Operations: len(ops), Unknown: r.unknown}
 	r.mu.Unlock()
+
 	began := time.Now()
 	byKey := map[string][]porcupine.Operation{}
 	for _, o := range ops {
@@ -128,6 +133,7 @@ func (r *Recorder) Check(limit time.Duration) Verdict {
 		byKey[key] = append(byKey[key], o)
 	}
 	v.Keys = len(byKey)
+
 	for key, ops := range byKey {
 		switch porcupine.CheckOperationsTimeout(register, ops, limit) {
 		case porcupine.Illegal:
@@ -162,17 +168,26 @@ func (r *Recorder) Of(key string) string {
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		was, op, res := state.(string), input.(Op), output.(Result)
-		switch {
-		case op.Verb == Read:
+		was := state.(string)
+		op := input.(Op)
+		res := output.(Result)
+
+		switch op.Verb {
+		case Read:
 			return res.Value == was, was
-		case op.Verb == Write, op.Verb == Swap && !res.Absent && was == op.Expect:
+		case Write:
 			return true, op.Value
-		case op.Verb == Swap:
-			return res.Unknown || res.Absent && was != op.Expect, was
-		case res.Unknown:
-			return true, ""
-		case op.Strict:
+		case Swap:
+			matches := was == op.Expect
+			if matches && !res.Absent {
+				return true, op.Value
+			}
+			rightlyRejected := res.Absent && !matches
+			return rightlyRejected || res.Unknown, was
+		}
+
+		// Only a strict delete reports whether the key existed.
+		if op.Strict && !res.Unknown {
 			return res.Absent == (was == ""), ""
 		}
 		return true, ""
