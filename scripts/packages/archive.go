@@ -24,6 +24,7 @@ func archiveFiles(stage string, create func(name string, mode fs.FileMode, size 
 		if err != nil {
 			return err
 		}
+
 		mode := fs.FileMode(0o644)
 		if name == "fleet" || path.Ext(name) == ".sh" {
 			mode = 0o755
@@ -54,9 +55,18 @@ func writeZip(o options) error {
 func writeTar(o options) error {
 	var b bytes.Buffer
 	compressed := gzip.NewWriter(&b)
-	archive, top := tar.NewWriter(compressed), strings.TrimSuffix(filepath.Base(o.out), ".tar.gz")
+	archive := tar.NewWriter(compressed)
+	top := strings.TrimSuffix(filepath.Base(o.out), ".tar.gz")
+
 	err := archiveFiles(o.stage, func(name string, mode fs.FileMode, size int) (io.Writer, error) {
-		return archive, archive.WriteHeader(&tar.Header{Name: top + "/" + name, Mode: int64(mode), Size: int64(size), ModTime: o.time, Uname: "root", Gname: "root"})
+		return archive, archive.WriteHeader(&tar.Header{
+			Name:    top + "/" + name,
+			Mode:    int64(mode),
+			Size:    int64(size),
+			ModTime: o.time,
+			Uname:   "root",
+			Gname:   "root",
+		})
 	})
 	if err := errors.Join(err, archive.Close(), compressed.Close()); err != nil {
 		return err

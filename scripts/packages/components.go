@@ -33,11 +33,13 @@ func goComponents(binary string) ([]component, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	std := component{ecosystem: "golang", name: "stdlib", version: strings.TrimPrefix(info.GoVersion, "go")}
 	// Distributions move GOROOT/LICENSE. The standard library's vendored modules have copies of it.
 	if err := std.readLicenses(filepath.Join(root, "src", "vendor", "golang.org", "x", "crypto")); err != nil {
 		return nil, err
 	}
+
 	all := []component{std}
 	for _, module := range info.Deps {
 		dir, err := goOutput("list", "-m", "-f", "{{.Dir}}", module.Path)
@@ -83,7 +85,9 @@ var punctuation = regexp.MustCompile(`\W+`)
 func (c *component) recognize(text string) {
 	words := punctuation.ReplaceAllString(strings.ToLower(text), " ")
 	for _, l := range accepted {
-		if strings.Contains(words, l.phrase) && (l.unless == "" || !strings.Contains(words, l.unless)) && !slices.Contains(c.licenses, l.id) {
+		isVariant := l.unless != "" && strings.Contains(words, l.unless)
+		matches := strings.Contains(words, l.phrase) && !isVariant
+		if matches && !slices.Contains(c.licenses, l.id) {
 			c.licenses = append(c.licenses, l.id)
 		}
 	}
@@ -93,14 +97,22 @@ func (c *component) recognize(text string) {
 // copied into subdirectories. A module without an accepted license is an error.
 func (c *component) readLicenses(dir string) error {
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case d.IsDir() && name != "." && (d.Name() == "testdata" || d.Name()[0] == '.'):
-			return fs.SkipDir
-		case d.IsDir() || !licenseFile.MatchString(d.Name()) || path.Ext(name) == ".go" || path.Ext(name) == ".license":
+		}
+		if d.IsDir() {
+			hidden := name != "." && d.Name()[0] == '.'
+			testData := name != "." && d.Name() == "testdata"
+			if hidden || testData {
+				return fs.SkipDir
+			}
 			return nil
 		}
+		ext := path.Ext(name)
+		if !licenseFile.MatchString(d.Name()) || ext == ".go" || ext == ".license" {
+			return nil
+		}
+
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		c.text += fmt.Sprintf("--- %s\n\n%s\n\n", name, strings.TrimRight(string(text), "\n"))
 		c.recognize(string(text))
@@ -120,14 +132,22 @@ func pageComponents(file string) ([]component, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []component
 	texts := pageHeading.Split(string(b), -1)
 	for i, m := range pageHeading.FindAllStringSubmatch(string(b), -1) {
-		text := strings.TrimSpace(texts[i+1])
-		if m[3] == "" || text == "" {
-			return nil, fmt.Errorf("%s has no license for %s", file, m[1])
+		name, version, licenseID := m[1], m[2], m[3]
+		text := strings.TrimSpace(texts[i+1]) // texts[0] precedes the first heading
+		if licenseID == "" || text == "" {
+			return nil, fmt.Errorf("%s has no license for %s", file, name)
 		}
-		all = append(all, component{ecosystem: "npm", name: m[1], version: m[2], licenses: []string{m[3]}, text: text + "\n\n"})
+		all = append(all, component{
+			ecosystem: "npm",
+			name:      name,
+			version:   version,
+			licenses:  []string{licenseID},
+			text:      text + "\n\n",
+		})
 	}
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%s lists no packages", file)

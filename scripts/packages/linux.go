@@ -39,6 +39,7 @@ func write(o options, name string, packager nfpm.Packager) (err error) {
 	if err := nfpm.PrepareForPackager(info, name); err != nil {
 		return err
 	}
+
 	path := filepath.Join(o.out, packager.ConventionalFileName(info))
 	f, err := os.Create(path)
 	if err != nil {
@@ -54,19 +55,32 @@ func describe(o options, name string) (*nfpm.Info, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	info := &nfpm.Info{
-		Name: "fleet", Arch: o.arch, Platform: "linux", Version: o.version, Section: "admin", Priority: "optional",
-		Maintainer: o.maintainer, Homepage: o.homepage, Description: summary + "\n" + description, License: license, MTime: o.time,
+		Name:        "fleet",
+		Arch:        o.arch,
+		Platform:    "linux",
+		Version:     o.version,
+		Section:     "admin",
+		Priority:    "optional",
+		Maintainer:  o.maintainer,
+		Homepage:    o.homepage,
+		Description: summary + "\n" + description,
+		License:     license,
+		MTime:       o.time,
 		Overridables: nfpm.Overridables{
 			Contents: contents,
 			Scripts: nfpm.Scripts{
-				PostInstall: filepath.Join(o.scripts, "postinst"), PreRemove: filepath.Join(o.scripts, "prerm"),
-				PostRemove: filepath.Join(o.scripts, "postrm"),
+				PostInstall: filepath.Join(o.scripts, "postinst"),
+				PreRemove:   filepath.Join(o.scripts, "prerm"),
+				PostRemove:  filepath.Join(o.scripts, "postrm"),
 			},
 		},
 	}
 	info.Depends = groupadd[name]
-	info.RPM.Group, info.RPM.Summary, info.RPM.BuildHost = "System Environment/Daemons", summary, "localhost"
+	info.RPM.Group = "System Environment/Daemons"
+	info.RPM.Summary = summary
+	info.RPM.BuildHost = "localhost" // a reproducible package must not name the build machine
 	return info, nil
 }
 
@@ -87,6 +101,7 @@ func stage(o options, packager string) (files.Contents, error) {
 		if err != nil {
 			return err
 		}
+
 		at := "/" + filepath.ToSlash(rel)
 		if rest, ok := strings.CutPrefix(at, "/usr/share/zsh/"); ok {
 			at = zshDirs[packager] + "/" + filepath.Base(rest)
@@ -99,12 +114,14 @@ func stage(o options, packager string) (files.Contents, error) {
 		if strings.HasPrefix(at, "/etc/") {
 			kind = files.TypeConfigNoReplace
 		}
+
 		contents = append(contents, &files.Content{
 			Source: path, Destination: at, Type: kind,
 			FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: o.time},
 		})
 		return nil
 	})
+
 	contents = append(contents, &files.Content{
 		Destination: "/etc/fleet", Type: files.TypeDir,
 		FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: o.time},

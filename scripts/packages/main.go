@@ -36,8 +36,10 @@ func main() {
 	epoch := flag.Int64("epoch", 0, "the timestamp of every file, in `SECONDS` since 1970")
 	flag.Parse()
 	o.time = time.Unix(*epoch, 0).UTC()
+
 	err := errors.New("usage: packages -version VERSION -epoch SECONDS -out PATH [FLAGS] linux|zip|tar|notices")
-	if action := actions[flag.Arg(0)]; action != nil && o.version != "" && *epoch != 0 && o.out != "" {
+	hasRequiredFlags := o.version != "" && *epoch != 0 && o.out != ""
+	if action := actions[flag.Arg(0)]; action != nil && hasRequiredFlags {
 		err = action(o)
 	}
 	if err != nil {

@@ -29,7 +29,9 @@ func writeNotices(o options) error {
 		return err
 	}
 	all = append(all, page...)
-	text, rule := []byte(noticesIntroduction), strings.Repeat("=", 78)
+
+	text := []byte(noticesIntroduction)
+	rule := strings.Repeat("=", 78)
 	for _, c := range all {
 		text = fmt.Appendf(text, "%s\n%s %s (%s)\n%s\n\n%s", rule, c.name, c.version, strings.Join(c.licenses, ", "), rule, c.text)
 	}
@@ -44,20 +46,28 @@ func writeSBOM(o options, all []component) error {
 	if err != nil {
 		return err
 	}
-	fleet := component{ecosystem: "generic", name: "fleet", version: o.version, licenses: []string{license}}.describe(cdx.ComponentTypeApplication)
+
+	self := component{ecosystem: "generic", name: "fleet", version: o.version, licenses: []string{license}}
+	fleet := self.describe(cdx.ComponentTypeApplication)
 	fleet.Hashes = &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(binary))}}
 	fleet.Supplier = &cdx.OrganizationalEntity{Name: o.maintainer}
+
 	var libraries []cdx.Component
 	var refs []string
 	for _, c := range all {
 		library := c.describe(cdx.ComponentTypeLibrary)
-		libraries, refs = append(libraries, library), append(refs, library.BOMRef)
+		libraries = append(libraries, library)
+		refs = append(refs, library.BOMRef)
 	}
+
 	bom := cdx.NewBOM()
 	bom.Metadata = &cdx.Metadata{Timestamp: o.time.Format(time.RFC3339), Component: &fleet}
-	bom.Components, bom.Dependencies = &libraries, &[]cdx.Dependency{{Ref: fleet.BOMRef, Dependencies: &refs}}
+	bom.Components = &libraries
+	bom.Dependencies = &[]cdx.Dependency{{Ref: fleet.BOMRef, Dependencies: &refs}}
+
 	var b bytes.Buffer
-	if err := cdx.NewBOMEncoder(&b, cdx.BOMFileFormatJSON).SetPretty(true).SetEscapeHTML(false).EncodeVersion(bom, cdx.SpecVersion1_5); err != nil {
+	encoder := cdx.NewBOMEncoder(&b, cdx.BOMFileFormatJSON).SetPretty(true).SetEscapeHTML(false)
+	if err := encoder.EncodeVersion(bom, cdx.SpecVersion1_5); err != nil {
 		return err
 	}
 	return os.WriteFile(o.sbom, b.Bytes(), 0o644)
