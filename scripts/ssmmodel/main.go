@@ -70,6 +70,7 @@ func generate(args []string) error {
 	if err := json.Unmarshal(b, s); err != nil {
 		return err
 	}
+
 	operations := map[string]any{}
 	for name := range s.Operations {
 		operations[name] = nil
@@ -87,16 +88,20 @@ func generate(args []string) error {
 		}
 		operations[name] = map[string]any{"Input": op.Input.Shape, "Output": op.Output.Shape, "Errors": codes}
 	}
+
 	shapes := map[string]any{}
 	for name := range s.used {
 		shapes[name] = s.Shapes[name].compact()
 	}
+
 	source, err := format.Source(s.types())
 	if err != nil {
 		return err
 	}
 	model := fmt.Appendf(nil, "{\"Operations\":{\n%s\n},\"Shapes\":{\n%s\n}}\n", lines(operations), lines(shapes))
-	return errors.Join(os.WriteFile("node/gateway/model/ssm.json", model, 0o644), os.WriteFile("node/gateway/model/shapes.gen.go", source, 0o644))
+	modelErr := os.WriteFile("node/gateway/model/ssm.json", model, 0o644)
+	sourceErr := os.WriteFile("node/gateway/model/shapes.gen.go", source, 0o644)
+	return errors.Join(modelErr, sourceErr)
 }
 
 // lines returns the members of a JSON object, one per line.
@@ -109,6 +114,7 @@ func lines(members map[string]any) string {
 	return strings.Join(all, ",\n")
 }
 
+// use marks a shape as used, with all shapes that it refers to.
 func (s *service) use(name string) {
 	if name == "" || s.used[name] {
 		return
@@ -125,12 +131,14 @@ func (s *shape) compact() any {
 	for name, r := range s.Members {
 		members[name] = r.Shape
 	}
+
 	// Go's regexp does not support lookahead. Rewrite the most common lookahead pattern, and drop
 	// any pattern that still does not compile, which leaves validation to the operation's handler.
 	pattern := strings.Replace(s.Pattern, `^(?!\s*$).+`, `.*\S.*`, 1)
 	if _, err := regexp.Compile(pattern); err != nil {
 		pattern = ""
 	}
+
 	return struct {
 		Type               string
 		Members            map[string]string `json:",omitempty"`
@@ -152,34 +160,56 @@ func (s *service) types() []byte {
 		if one.Type != "structure" {
 			continue
 		}
+
 		fmt.Fprintf(out, "\ntype %s struct {", name)
 		for _, member := range slices.Sorted(maps.Keys(one.Members)) {
-			r, required := one.Members[member], slices.Contains(one.Required, member)
-			typ, omit := s.goType(r.Shape), ",omitzero"
-			switch inner := s.Shapes[r.Shape]; inner.Type {
-			case "integer", "long", "boolean":
-				if !required && (r.Box || inner.Box) {
-					typ = "*" + typ
-				} else {
-					omit = ""
-				}
-			case "structure":
-				if !required {
-					typ = "*" + typ
-				}
-			case "string":
-				if slices.Contains(completeShapes, name) && (inner.Min == nil || *inner.Min == 0) {
-					omit = ""
-				}
-			}
-			if required {
-				omit = ""
-			}
-			fmt.Fprintf(out, "\n%s%s %s `json:\"%s%s\"`", strings.ToUpper(member[:1]), member[1:], typ, member, omit)
+			fmt.Fprintf(out, "\n%s", s.field(name, member))
 		}
 		out.WriteString("}\n")
 	}
 	return out.Bytes()
+}
+
+// field returns the Go declaration of a member of the structure name.
+func (s *service) field(name, member string) string {
+	structure := s.Shapes[name]
+	r := structure.Members[member]
+	required := slices.Contains(structure.Required, member)
+
+	typ := s.goType(r.Shape)
+	omit := ",omitzero"
+	switch inner := s.Shapes[r.Shape]; inner.Type {
+	case "integer", "long", "boolean":
+		if !required && (r.Box || inner.Box) {
+			typ = "*" + typ
+		} else {
+			omit = ""
+		}
+	case "structure":
+		if !required {
+			typ = "*" + typ
+		}
+	case "string":
+		mayBeEmpty := inner.Min == nil || *inner.Min == 0
+		if mayBeEmpty && slices.Contains(completeShapes, name) {
+			omit = ""
+		}
+	}
+	if required {
+		omit = ""
+	}
+
+	return fmt.Sprintf("%s%s %s `json:\"%s%s\"`", strings.ToUpper(member[:1]), member[1:], typ, member, omit)
+}
+
+// scalarTypes maps botocore's scalar types to Go's.
+var scalarTypes = map[string]string{
+	"string":    "string",
+	"integer":   "int",
+	"long":      "int64",
+	"boolean":   "bool",
+	"timestamp": "ssm.Time",
+	"blob":      "[]byte",
 }
 
 func (s *service) goType(name string) string {
@@ -191,6 +221,6 @@ func (s *service) goType(name string) string {
 	case "map":
 		return "map[string]" + s.goType(one.Value.Shape)
 	default:
-		return map[string]string{"string": "string", "integer": "int", "long": "int64", "boolean": "bool", "timestamp": "ssm.Time", "blob": "[]byte"}[one.Type]
+		return scalarTypes[one.Type]
 	}
 }
