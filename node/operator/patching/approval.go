@@ -31,11 +31,14 @@ func (h *Host) Reviewable() bool {
 
 // Propose plans an installation on the hosts that are Reviewable after Scan.
 func (p *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, Approval, error) {
-	o.For, o.VoterCanary = p.need, true
+	o.For = p.need
+	o.VoterCanary = true
+
 	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { return !p.Hosts[n.InstanceId].Reviewable() })
 	if len(nodes) == 0 {
 		return rollout.Plan{}, Approval{}, nil
 	}
+
 	plan, err := rollout.New(ctx, api, nodes, o)
 	return plan, approvalOf(plan), err
 }
@@ -60,21 +63,30 @@ func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watc
 	if len(a.Hosts) == 0 {
 		return "", nil, fleet.Errorf(fleet.Invalid, "the plan has no hosts")
 	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return "", nil, err
 	}
-	absent, known := map[fleet.NodeID]string{}, targets.NamesByID(nodes)
+
+	// Every approved host counts as absent until the new plan includes it.
+	absent := map[fleet.NodeID]string{}
+	known := targets.NamesByID(nodes)
 	for _, id := range a.Hosts {
 		absent[id] = cmp.Or(known[id], string(id))
 	}
 	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return absent[n.InstanceId] == "" })
+
 	p := NewSet(nodes, time.Now())
 	p.Selection = targets.Named(nodes)
-	i, err := p.Prepare(ctx, api, o, Installation{Watch: cmp.Or(watch, DefaultWatch), CanaryWatch: cmp.Or(watch, DefaultCanaryWatch)})
+	i, err := p.Prepare(ctx, api, o, Installation{
+		Watch:       cmp.Or(watch, DefaultWatch),
+		CanaryWatch: cmp.Or(watch, DefaultCanaryWatch),
+	})
 	if err != nil {
 		return "", nil, err
 	}
+
 	limits := rollout.Options{AtOnce: rollout.Portion{N: a.Concurrency}, MaxErrors: rollout.Portion{N: a.MaxErrors}}
 	for _, id := range a.Canaries {
 		limits.CanarySets = append(limits.CanarySets, string(id))
@@ -83,13 +95,17 @@ func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watc
 	if err != nil {
 		return "", nil, err
 	}
+
 	for _, id := range approvalOf(plan).Hosts {
 		delete(absent, id)
 	}
 	if len(absent) > 0 {
-		return "", nil, fleet.Errorf(fleet.Conflict, "hosts of the plan are offline, removed, or outside your roles: %.200s",
-			nodeset.Fold(slices.Collect(maps.Values(absent)))).WithHint("%s", strings.Join(append(p.Notes, "nothing was installed; plan again"), "; "))
+		names := nodeset.Fold(slices.Collect(maps.Values(absent)))
+		hint := strings.Join(append(p.Notes, "nothing was installed; plan again"), "; ")
+		return "", nil, fleet.Errorf(fleet.Conflict, "hosts of the plan are offline, removed, or outside your roles: %.200s", names).
+			WithHint("%s", hint)
 	}
+
 	id, err = i.Detach(ctx, api, plan, limits)
 	return id, p.Notes, err
 }

@@ -45,32 +45,56 @@ type Options struct {
 // RebootOptions maps the values of --reboot to those of Options.Reboot.
 var RebootOptions = map[string]string{"if-needed": "RebootIfNeeded", "never": "NoReboot"}
 
+// parameterFlags maps parameters of the patch document to the flags that set them.
+var parameterFlags = map[string]string{
+	"InstallOverrideList": "--only",
+	"AllowRemove":         "--allow-remove",
+	"Before":              "--before",
+	"After":               "--after",
+	"Like":                "--like",
+	"Via":                 "--via",
+	"Snapshot":            "--snapshot",
+	"Health":              "--health",
+}
+
+// parameters converts options to parameters of the patch document.
 func (p *Set) parameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
 	maps.Copy(params, o.extra)
 	if o.Timeout != 0 {
 		params["executionTimeout"] = run.Seconds(o.Timeout)
 	}
-	for name, value := range map[string]string{"InstallOverrideList": o.Only, "AllowRemove": o.AllowRemove, "RebootOption": o.Reboot, "Snapshot": o.Snapshot} {
+	optional := map[string]string{
+		"InstallOverrideList": o.Only,
+		"AllowRemove":         o.AllowRemove,
+		"RebootOption":        o.Reboot,
+		"Snapshot":            o.Snapshot,
+	}
+	for name, value := range optional {
 		if value != "" {
 			params[name] = []string{value}
 		}
 	}
+
 	err := p.checkSnapshot(ctx, api, operation, o)
 	if err != nil {
 		return nil, err
 	}
 	if len(o.Like) > 0 {
-		if params["Like"], err = p.like(ctx, api, o.Like); err != nil {
+		params["Like"], err = p.like(ctx, api, o.Like)
+		if err != nil {
 			return nil, fmt.Errorf("--like: %w", err)
 		}
 	}
 	if len(o.Via) > 0 {
-		if params["Via"], err = p.via(ctx, api, o.Via); err != nil {
+		params["Via"], err = p.via(ctx, api, o.Via)
+		if err != nil {
 			return nil, fmt.Errorf("--via: %w", err)
 		}
 	}
-	if p.baseline = o.Baseline; o.Baseline == "" {
+
+	p.baseline = o.Baseline
+	if o.Baseline == "" {
 		return params, nil
 	}
 	v, err := bind.BuiltInBaseline(o.Baseline)
@@ -94,16 +118,20 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	if err != nil {
 		return err
 	}
+
 	reported := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
-		for name, flag := range map[string]string{"InstallOverrideList": "--only", "AllowRemove": "--allow-remove", "Before": "--before", "After": "--after", "Like": "--like", "Via": "--via", "Snapshot": "--snapshot", "Health": "--health"} {
+		for name, flag := range parameterFlags {
 			if policy.DeniesParameter(err, name) {
 				return fmt.Errorf("%s: %w", flag, err)
 			}
 		}
 		return err
 	}
-	p.nodes, p.need, p.Notes = s.Nodes, append(p.need, command.Permission()), append(p.Notes, s.Notes[reported:]...)
+
+	p.nodes = s.Nodes
+	p.need = append(p.need, command.Permission())
+	p.Notes = append(p.Notes, s.Notes[reported:]...)
 	p.Hosts = NewSet(p.nodes, p.Now).Hosts
 	return nil
 }
@@ -121,6 +149,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 	if err := p.restrict(ctx, api, params); err != nil {
 		return err
 	}
+
 	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), false)
 	if err != nil {
 		return err
@@ -128,36 +157,54 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 	for id := range offline {
 		p.Hosts[id].Reason = "the host is offline"
 	}
-	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { _, is := offline[n.InstanceId]; return is })
-	if started(len(online)); len(online) > 0 {
-		scanned := p.Scanned
-		if scanned == nil {
-			scanned = func(*Host) {}
-		}
-		// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
-		options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
-		if p.beingPatched(ctx, api) {
-			options.DeliverWithin = run.PatchDelivery
-		}
-		err := p.run(ctx, api, online, params, options, runPart{}, func(string, []fleet.NodeView) {}, scanned)
-		if errors.Is(err, client.ErrOldVoters) && o.AllowRemove == "" && len(o.Like)+len(o.Via)+len(o.Snapshot)+len(o.extra) == 0 {
-			p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
-			delete(params, "Preview")
-			err = p.run(ctx, api, online, params, options, runPart{}, func(string, []fleet.NodeView) {}, scanned)
-		}
-		if err != nil {
+	online := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool {
+		_, isOffline := offline[n.InstanceId]
+		return isOffline
+	})
+
+	started(len(online))
+	if len(online) > 0 {
+		if err := p.sendScan(ctx, api, online, params, o); err != nil {
 			return err
 		}
 	}
+
 	if params["Preview"] == nil {
 		p.awaitIndex(ctx, api)
 	}
 	return p.checkBaselines(ctx, api, false)
 }
 
+// sendScan scans nodes and waits for their reports. If it has to fall back to a plain scan for
+// older voters, it deletes Preview from params.
+func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o Options) error {
+	sent := func(string, []fleet.NodeView) {}
+	scanned := p.Scanned
+	if scanned == nil {
+		scanned = func(*Host) {}
+	}
+
+	// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
+	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
+	if p.beingPatched(ctx, api) {
+		options.DeliverWithin = run.PatchDelivery
+	}
+
+	err := p.run(ctx, api, nodes, params, options, runPart{}, sent, scanned)
+	needsNewVoters := o.AllowRemove != "" || len(o.Like) > 0 || len(o.Via) > 0 || o.Snapshot != "" || len(o.extra) > 0
+	if !errors.Is(err, client.ErrOldVoters) || needsNewVoters {
+		return err
+	}
+
+	p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
+	delete(params, "Preview")
+	return p.run(ctx, api, nodes, params, options, runPart{}, sent, scanned)
+}
+
 // Plan returns the order in which Install would patch the hosts.
 func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
-	o.For, o.VoterCanary = p.need, true
+	o.For = p.need
+	o.VoterCanary = true
 	return rollout.New(ctx, api, p.nodes, o)
 }
 
@@ -182,7 +229,9 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	if err != nil {
 		return nil, err
 	}
-	for name, lines := range map[string][]string{"Before": i.Before, "After": i.After, "Health": i.Health} {
+
+	hooks := map[string][]string{"Before": i.Before, "After": i.After, "Health": i.Health}
+	for name, lines := range hooks {
 		if lines == nil {
 			continue
 		}
@@ -195,7 +244,8 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	}
 
 	params["WatchServices"] = run.Seconds(i.Watch)
-	i.set, i.params = p, params
+	i.set = p
+	i.params = params
 	err = p.restrict(ctx, api, params)
 	p.Notes = append(p.Notes, platforms.OfAction(p.nodes, patch.Action)...)
 	return &i, err
@@ -204,8 +254,10 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 // Run patches the canaries with one command and all other hosts with a second. A command that
 // is too large is split (see inHalves). The leader orders the hosts within each command (see
 // package patchgate). If a canary fails, the error is *rollout.Stopped.
-func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options, progress rollout.Progress[Host]) error {
-	p, comment := i.set, "install missing patches: "
+func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options,
+	progress rollout.Progress[Host]) error {
+	p := i.set
+	comment := "install missing patches: "
 	if i.params["Undo"] != nil {
 		comment = "undo patches: "
 	}
@@ -216,25 +268,38 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 		return err
 	}
 
-	plan, p.RunID = plan.LeaderOrdered(), ""
+	plan = plan.LeaderOrdered()
+	p.RunID = ""
 	err = plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
+		canaries := phase.Name == rollout.Canaries
 		o := run.Options{
-			DeliverWithin: run.PatchDelivery, Comment: comment + phase.Name,
-			Concurrency: limits.AtOnce.String(), MaxErrors: limits.MaxErrors.String(),
+			DeliverWithin: run.PatchDelivery,
+			Comment:       comment + phase.Name,
+			Concurrency:   limits.AtOnce.String(),
+			MaxErrors:     limits.MaxErrors.String(),
 		}
 		i.params["WatchServices"] = run.Seconds(i.Watch)
-		if phase.Name == rollout.Canaries {
-			o.Concurrency, o.MaxErrors, i.params["WatchServices"] = fleet.Unlimited, "0", run.Seconds(i.CanaryWatch)
+		if canaries {
+			o.Concurrency = fleet.Unlimited
+			o.MaxErrors = "0"
+			i.params["WatchServices"] = run.Seconds(i.CanaryWatch)
 		}
-		part := runPart{typed: typed, canaries: phase.Name == rollout.Canaries && i.params["Undo"] == nil}
-		waiting, params := hosts, i.params
+
+		// The first command identifies the run, and lists the hosts that it does not target.
+		part := runPart{typed: typed, canaries: canaries && i.params["Undo"] == nil}
+		params := i.params
 		if p.RunID == "" {
 			part.others, params = i.listOthers(ctx, api, plan, typed)
 		}
+
+		// An oversized command is sent in rounds, in the order of hosts.
+		waiting := hosts
 		sent := func(id string, to []fleet.NodeView) {
 			p.RunID = cmp.Or(p.RunID, id)
-			name, round := phase.Name, waiting[:len(to)]
-			if waiting = waiting[len(to):]; len(waiting) > 0 {
+			round := waiting[:len(to)]
+			waiting = waiting[len(to):]
+			name := phase.Name
+			if len(waiting) > 0 {
 				name += fmt.Sprintf(" (keep this client running to start %d more)", len(waiting))
 			}
 			progress.Sent(name, round, id)
@@ -242,8 +307,9 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, part, sent, progress.Finished); err != nil {
 			return 0, err
 		}
+
 		for _, host := range hosts {
-			if h := p.Hosts[host.ID]; h.Status != "Success" && phase.Name == rollout.Canaries {
+			if h := p.Hosts[host.ID]; h.Status != "Success" && canaries {
 				return 0, &rollout.Stopped{Phase: phase.Name, Reason: h.Name + ": " + cmp.Or(h.Reason, h.Status)}
 			}
 		}
@@ -252,6 +318,7 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 	if _, stopped := errors.AsType[*rollout.Stopped](err); err != nil && !stopped {
 		return err
 	}
+
 	maps.DeleteFunc(p.Hosts, func(_ fleet.NodeID, h *Host) bool { return h.Report == nil && h.Untouched() })
 	p.awaitIndex(ctx, api)
 	if err := p.checkBaselines(ctx, api, false); err != nil {
@@ -271,8 +338,8 @@ type runPart struct {
 }
 
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
-func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o run.Options, part runPart,
-	sent func(id string, to []fleet.NodeView), done func(*Host)) error {
+func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string,
+	o run.Options, part runPart, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
 	// The comment is the same in both forms, because "patch history" prints it.
 	position := patchrun.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
 	linked := o
@@ -291,18 +358,24 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 			return p.run(ctx, api, half, params, o, part, sent, done)
 		})
 	}
-	if p.Notes = append(p.Notes, notes...); err != nil {
+	p.Notes = append(p.Notes, notes...)
+	if err != nil {
 		return err
 	}
+
 	result, err := command.Send(ctx, api)
 	if err != nil {
 		return err
 	}
 	id := result.CommandId
-	if sent(id, nodes); p.RunID != "" {
-		defer p.followDelays(ctx, api, id)()
+	sent(id, nodes) // sets p.RunID, unless this is a scan
+	if p.RunID != "" {
+		stop := p.followDelays(ctx, api, id)
+		defer stop()
 	}
-	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}, maxRollout, func(i *fleet.InvocationEvent) error {
+
+	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}
+	err = run.Wait(ctx, api, watch, maxRollout, func(i *fleet.InvocationEvent) error {
 		h := p.Hosts[i.InstanceId]
 		if h == nil {
 			return nil
@@ -311,10 +384,14 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		if err != nil {
 			return err
 		}
-		h.CommandId, h.Status, h.Reason = id, i.StatusDetails, i.Reason
+
+		h.CommandId = id
+		h.Status, h.Reason = i.StatusDetails, i.Reason
 		if r != nil {
-			if h.Report = r; r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
-				h.Status, h.Reason = "Failed", r.Doubt() // an old agent reports success where a current one would report a failure
+			h.Report = r
+			// An old agent reports success where a current one would report a failure.
+			if r.Legacy() && r.Doubt() != "" && h.Status == "Success" {
+				h.Status, h.Reason = "Failed", r.Doubt()
 			}
 		}
 		done(h)
@@ -338,10 +415,12 @@ func readReport(ctx context.Context, api *client.Client, command string, i *flee
 			return nil, err
 		}
 		text, err = bounded.Read(out, maxPatchReport)
-		if err := cmp.Or(err, out.Close()); err != nil {
+		closeErr := out.Close()
+		if err := cmp.Or(err, closeErr); err != nil {
 			return nil, err
 		}
 	}
+
 	r := new(patch.Report)
 	if json.Unmarshal(text, r) != nil || r.Operation == "" {
 		return nil, nil // the command was run with text output, or never started

@@ -32,20 +32,22 @@ const taskName = "patch"
 // offline take part, so that the run reports them.
 func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (id string, _ error) {
 	task := fleet.WindowTask{Name: taskName, Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
-	for _, name := range []string{"Operation", "Format"} { // the task sets Operation, and its output should be human-readable
-		delete(task.Parameters, name)
-	}
+	delete(task.Parameters, "Operation") // the task sets it
+	delete(task.Parameters, "Format")    // the task's output should be human-readable
 	if i.Watch == DefaultWatch && i.CanaryWatch == DefaultCanaryWatch {
 		delete(task.Parameters, "WatchServices")
 	}
+
 	hosts := slices.Clone(plan.Away)
 	for _, phase := range plan.Phases {
-		if hosts = append(hosts, phase.Hosts...); phase.Name == rollout.Canaries {
+		hosts = append(hosts, phase.Hosts...)
+		if phase.Name == rollout.Canaries {
 			task.CanaryHosts = &fleet.WindowTarget{InstanceIds: hostIDs(phase.Hosts)}
 		}
 	}
 	task.Targets = []fleet.WindowTarget{{InstanceIds: hostIDs(hosts)}}
 	task.MaxConcurrency, task.MaxErrors = plan.Limits(limits)
+
 	err := i.addFirstSeen(ctx, api, &task)
 	if err == nil {
 		id, err = i.start(ctx, api, task, len(hosts), nil)
@@ -53,6 +55,7 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	if fleet.KindOf(err) != fleet.TooLarge || len(hosts) < minSplit {
 		return id, err
 	}
+
 	// Voters that accept packed IDs also split a command that is too large.
 	tooLarge := err
 	packed, err := entry.PackIDs(operator.Map(hosts, func(h rollout.Host) string { return string(h.ID) }))
@@ -74,10 +77,17 @@ func (i *Installation) start(ctx context.Context, api *client.Client, task fleet
 	}
 	if len(content) > document.MaxContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the rollout's scripts, baseline, approval dates and %d host IDs total %s; the limit is %s",
-			hosts, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).WithHint("select fewer hosts, or omit --detach")
+			hosts, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).
+			WithHint("select fewer hosts, or omit --detach")
 	}
+
 	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
-		Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(content), PackedInstanceIds: base64.StdEncoding.EncodeToString(packed), Role: i.Role, Comment: i.Reason,
+		Action:            fleet.SignalStart,
+		Type:              fleet.RolloutType,
+		Content:           string(content),
+		PackedInstanceIds: base64.StdEncoding.EncodeToString(packed),
+		Role:              i.Role,
+		Comment:           i.Reason,
 	})
 }
 

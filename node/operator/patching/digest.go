@@ -44,6 +44,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		reports  = map[fleet.NodeID]*patch.Report{}
 		critical = map[fleet.NodeID]bool{}
 	)
+
 	reads, reading := errgroup.WithContext(ctx)
 	reads.Go(func() (err error) {
 		nodes, err = hosts(reading)
@@ -51,12 +52,14 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 	})
 	reads.Go(func() (err error) {
 		take := func(row patch.Row) {
+			// Each host gets its own copy, because reports are later marked as stale individually.
 			shared := row.Report()
 			for id := range strings.SplitSeq(row["node_id"], ",") {
 				reports[fleet.NodeID(id)] = new(*shared)
 			}
 		}
-		if summary, err = query.EachRow(reading, api, digestQuery, "", take); query.Rejected(err) { // older voters lack some columns
+		summary, err = query.EachRow(reading, api, digestQuery, "", take)
+		if query.Rejected(err) { // older voters lack some columns
 			summary, err = query.EachRow(reading, api, "SELECT * FROM patch_summary ORDER BY node_id", "", take)
 		}
 		return err
@@ -71,20 +74,24 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 	if err := reads.Wait(); err != nil {
 		return nil, err
 	}
+
 	p := NewSet(nodes, now)
 	for id, h := range p.Hosts {
 		h.Report = reports[id]
 	}
 	p.markUnknown(summary.Unknown)
 	err := p.checkBaselines(ctx, api, true)
-	return operator.Map(nodes, func(n fleet.NodeView) HostDigest {
+
+	digests := operator.Map(nodes, func(n fleet.NodeView) HostDigest {
 		h := p.Hosts[n.InstanceId]
 		d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict()}
 		if d.Verdict == NonCompliant {
-			d.Critical, d.Reboot = critical[d.ID], len(h.Report.Reboot)+h.Report.Counts[patch.PendingReboot] > 0
+			d.Critical = critical[d.ID]
+			d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patch.PendingReboot] > 0
 		}
 		return d
-	}), err
+	})
+	return digests, err
 }
 
 // VerdictsOn returns each host's verdict at the end of a past day, or nil if the history does
@@ -94,6 +101,7 @@ func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil || len(p.Hosts) == 0 {
 		return nil, err
 	}
+
 	a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patch.Row) {
 		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
 			h.Report = row.Report()
@@ -107,6 +115,7 @@ func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.
 			h.Silent = !u.Current
 		}
 	}
+
 	verdicts := map[fleet.NodeID]string{}
 	for id, h := range p.Hosts {
 		verdicts[id] = h.Verdict()

@@ -27,14 +27,18 @@ type earlierBaseline struct {
 
 // approvals returns the parts of a baseline that affect the result of a scan.
 func approvals(b definition.Baseline) string {
-	b.Description, b.PatchGroups, b.Default = "", nil, false
+	b.Description = ""
+	b.PatchGroups = nil
+	b.Default = false
 	return string(b.JSON())
 }
 
 // equivalentBaselines returns, by NAME:VERSION, the versions in the hosts' reports that were
 // replaced without a change to their approvals. A version that is no longer stored is left out.
-func (p *Set) equivalentBaselines(ctx context.Context, api *client.Client, current map[string]currentBaseline) (map[string]earlierBaseline, error) {
-	replaced, equivalent := map[string]bool{}, map[string]earlierBaseline{}
+func (p *Set) equivalentBaselines(ctx context.Context, api *client.Client,
+	current map[string]currentBaseline) (map[string]earlierBaseline, error) {
+	replaced := map[string]bool{}
+	equivalent := map[string]earlierBaseline{}
 	for _, h := range p.Hosts {
 		if h.Report == nil {
 			continue
@@ -47,13 +51,23 @@ func (p *Set) equivalentBaselines(ctx context.Context, api *client.Client, curre
 	if len(replaced) == 0 {
 		return equivalent, nil
 	}
-	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Names: slices.Sorted(maps.Keys(replaced)), Contents: true})
+
+	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     baselineType,
+		Names:    slices.Sorted(maps.Keys(replaced)),
+		Contents: true,
+	})
 	if err != nil {
 		return nil, err
 	}
 	for _, v := range found.Definitions {
-		if b, err := definition.ParseBaseline(v.Bytes()); err == nil && approvals(*b) == current[v.Name].approvals {
-			equivalent[fmt.Sprintf("%s:%d", v.Name, v.Version)] = earlierBaseline{current[v.Name].reference, !b.Default && len(b.PatchGroups) == 0}
+		b, err := definition.ParseBaseline(v.Bytes())
+		if err != nil || approvals(*b) != current[v.Name].approvals {
+			continue
+		}
+		equivalent[fmt.Sprintf("%s:%d", v.Name, v.Version)] = earlierBaseline{
+			successor:  current[v.Name].reference,
+			unassigned: !b.Default && len(b.PatchGroups) == 0,
 		}
 	}
 	return equivalent, nil

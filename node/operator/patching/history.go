@@ -25,27 +25,43 @@ func Commands(ctx context.Context, api *client.Client, hosts []string, limit int
 	if len(hosts) == 0 {
 		return run.Newest(ctx, api, req, limit)
 	}
-	all, seen := []ssm.Command{}, map[string]bool{}
-	for _, req.InstanceId = range hosts {
+
+	// A request can filter by only one host, so merge the hosts' lists.
+	all := []ssm.Command{}
+	seen := map[string]bool{}
+	for _, host := range hosts {
+		req.InstanceId = host
 		some, err := run.Newest(ctx, api, req, limit)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range some.Commands {
 			if !seen[c.CommandId] {
-				all, seen[c.CommandId] = append(all, c), true
+				seen[c.CommandId] = true
+				all = append(all, c)
 			}
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
 	return &ssm.ListCommandsResult{Commands: all[:min(len(all), max(limit, 0))]}, nil
 }
 
 // Sources names the reference hosts and the peers of a patch command.
 func Sources(c *ssm.Command) (like, via string) {
-	hosts := func(entry string) string { return append(strings.SplitN(entry, "\n", 4), "", "")[2] }
+	hosts := func(entry string) string {
+		// patch.CarryVersions puts the host names on the third line.
+		lines := strings.SplitN(entry, "\n", 4)
+		if len(lines) < 3 {
+			return ""
+		}
+		return lines[2]
+	}
 	peer := func(entry string) string { return pkgshare.Peer(entry).String() }
-	return strings.Join(operator.Map(c.Parameters["Like"], hosts), ","), strings.Join(operator.Map(c.Parameters["Via"], peer), ",")
+
+	like = strings.Join(operator.Map(c.Parameters["Like"], hosts), ",")
+	via = strings.Join(operator.Map(c.Parameters["Via"], peer), ",")
+	return like, via
 }
 
 // History is the packages that installations changed, newest first.
@@ -81,13 +97,17 @@ Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, 
 	if limit > 0 {
 		sql = fmt.Sprintf("SELECT * FROM (%s LIMIT %d)", sql, limit)
 	}
+
 	h := &History{Changes: []patch.Row{}}
 	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) { h.Changes = append(h.Changes, row) })
 	if query.Rejected(err) {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", err).WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a SET or --since")
-	} else if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err).
+			WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a SET or --since")
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	h.Columns = a.Columns
 	for _, u := range a.Unknown {
 		if len(hosts) == 0 || slices.Contains(hosts, string(u.InstanceId)) {

@@ -84,11 +84,16 @@ func (h *Host) Explain() string {
 		for _, name := range r.Restart {
 			all = append(all, "needs a restart: "+name)
 		}
-		if all = append(all, r.Notes...); r.Legacy() {
+		all = append(all, r.Notes...)
+		if r.Legacy() {
 			all = append(all, LegacyResult)
 		}
 	}
-	return strings.Join(slices.DeleteFunc(slices.Compact(append(all, h.Warnings...)), func(s string) bool { return s == "" }), "; ")
+	all = append(all, h.Warnings...)
+
+	all = slices.Compact(all) // the doubt can be the report's error
+	all = slices.DeleteFunc(all, func(s string) bool { return s == "" })
+	return strings.Join(all, "; ")
 }
 
 // Offending returns the patches that make a host non-compliant.
@@ -101,5 +106,6 @@ func Withheld(s patch.Withheld) string {
 	if s == (patch.Withheld{}) {
 		return ""
 	}
-	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved", s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
+	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved",
+		s.Waiting, s.Rejected, s.Pinned, s.Unapproved)
 }

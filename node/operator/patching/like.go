@@ -54,6 +54,7 @@ func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error
 	if err := p.Load(ctx, api, MaxAge{}); err != nil {
 		return nil, err
 	}
+
 	var hosts []referenceHost
 	for _, h := range p.Sorted() {
 		versions, err := installedVersions(ctx, api, h)
@@ -68,10 +69,13 @@ func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error
 	return carryVersions(hosts)
 }
 
+// installedVersions returns the newest installed version of each package, by name.arch.
+// It fails if h is not fit to be a reference host.
 func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[string]string, error) {
 	unusable := func(why string) error {
 		return fleet.Errorf(fleet.Conflict, "reference host %s %s", h.Name, why).WithHint("fix and scan that host, or leave it out")
 	}
+
 	if h.Report != nil && fleet.NewlyApproved.In(h.Report.Stale) {
 		h.Report.Stale = "" // a stale scan affects the missing patches, not the installed versions
 	}
@@ -85,9 +89,11 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	if h.Report.Counts[patch.Failed]+len(h.Report.Stopped) > 0 {
 		return nil, unusable("has failed patches or services")
 	}
-	if problem := cmp.Or(h.Report.Drained, h.Report.Error); h.Report.Operation == patch.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
+	problem := cmp.Or(h.Report.Drained, h.Report.Error)
+	if h.Report.Operation == patch.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
 		return nil, unusable("failed its last installation: " + problem)
 	}
+
 	manager, compare := "rpm", pkgversion.RPM
 	if definition.UsesApt(h.Report.System()) {
 		manager, compare = "dpkg", pkgversion.Deb
@@ -96,7 +102,8 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	sql := fmt.Sprintf("SELECT Name, Architecture, FullVersion FROM application WHERE node_id = %s AND Manager = '%s' AND Name != 'gpg-pubkey' ORDER BY 1, 2, 3",
 		query.Literal(string(h.InstanceId)), manager)
 	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) {
-		id, version := row["Name"]+"."+row["Architecture"], strings.TrimPrefix(row["FullVersion"], "0:")
+		id := row["Name"] + "." + row["Architecture"]
+		version := strings.TrimPrefix(row["FullVersion"], "0:") // 0 is the default epoch
 		if versions[id] == "" || compare(version, versions[id]) > 0 {
 			versions[id] = version
 		}
@@ -104,6 +111,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	if err != nil {
 		return nil, err
 	}
+
 	for _, u := range a.Unknown {
 		if u.InstanceId == h.InstanceId {
 			return nil, unusable("is unknown: " + query.UnknownCause(u))
@@ -126,17 +134,22 @@ func carryVersions(hosts []referenceHost) (entries []string, err error) {
 		platform := patch.PlatformOf(h.product, versionLines(h.versions))
 		platforms[platform] = append(platforms[platform], h)
 	}
+
 	for _, platform := range slices.Sorted(maps.Keys(platforms)) {
-		versions, from := map[string]string{}, map[string]string{}
+		versions := map[string]string{}
+		from := map[string]string{} // the host that has each version
 		for _, h := range platforms[platform] {
 			for _, id := range slices.Sorted(maps.Keys(h.versions)) {
 				if other, ok := versions[id]; ok && other != h.versions[id] {
-					return nil, fleet.Errorf(fleet.Conflict, "the reference hosts disagree: %s is %s on %s and %s on %s", id, other, from[id], h.versions[id], h.name).
+					return nil, fleet.Errorf(fleet.Conflict, "the reference hosts disagree: %s is %s on %s and %s on %s",
+						id, other, from[id], h.versions[id], h.name).
 						WithHint("see all differences with: fleet inventory diff %s %s", from[id], h.name)
 				}
-				versions[id], from[id] = h.versions[id], h.name
+				versions[id] = h.versions[id]
+				from[id] = h.name
 			}
 		}
+
 		names := nodeset.Fold(operator.Map(platforms[platform], func(h referenceHost) string { return h.name }))
 		entry, err := patch.CarryVersions(platform, names, versionLines(versions))
 		if err != nil {

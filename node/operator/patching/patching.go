@@ -77,16 +77,19 @@ func (p *Set) Patches(states ...patch.State) []*Missing {
 			if one.State == patch.InstalledRejects {
 				one.Offered = "" // the state is that of the installed version
 			}
+
 			key := strings.Join([]string{one.Name, cmp.Or(one.Offered, one.Version), string(one.State), one.Reason}, "\n")
 			if by[key] == nil {
 				by[key] = &Missing{Patch: one}
 			}
 			m := by[key]
-			if m.Hosts = append(m.Hosts, h.Name); one.Since.Before(m.Since) {
+			m.Hosts = append(m.Hosts, h.Name)
+			if one.Since.Before(m.Since) {
 				m.Since = one.Since
 			}
 		}
 	}
+
 	rank := func(m *Missing) int {
 		switch {
 		case m.Critical():
@@ -97,7 +100,12 @@ func (p *Set) Patches(states ...patch.State) []*Missing {
 		return 2
 	}
 	return slices.SortedFunc(maps.Values(by), func(a, b *Missing) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), strings.Compare(a.Reason, b.Reason))
+		return cmp.Or(
+			cmp.Compare(rank(a), rank(b)),
+			a.Since.Compare(b.Since),
+			strings.Compare(a.Name, b.Name),
+			strings.Compare(a.Reason, b.Reason),
+		)
 	})
 }
 
@@ -113,7 +121,8 @@ type Sums struct {
 
 // String returns the summary line, in which each host is counted once.
 func (s Sums) String() string {
-	text := fmt.Sprintf("hosts: %d compliant, %d missing (%d critical), %d unknown", s.Compliant, s.Missing-s.PendingReboot, s.Critical, s.Unknown)
+	text := fmt.Sprintf("hosts: %d compliant, %d missing (%d critical), %d unknown",
+		s.Compliant, s.Missing-s.PendingReboot, s.Critical, s.Unknown)
 	if s.PendingReboot > 0 {
 		text += fmt.Sprintf(", %d pending a reboot or restart", s.PendingReboot)
 	}
@@ -130,7 +139,9 @@ func (p *Set) Sums() (s Sums) {
 			s.Compliant++
 		default:
 			s.Missing++
-			if r := h.Report; r.Error == "" && r.Counts[patch.Missing]+r.Counts[patch.Failed]+r.Counts[patch.InstalledRejects] == 0 {
+			counts := h.Report.Counts
+			outstanding := counts[patch.Missing] + counts[patch.Failed] + counts[patch.InstalledRejects]
+			if h.Report.Error == "" && outstanding == 0 {
 				s.PendingReboot++
 			}
 			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
@@ -144,7 +155,8 @@ func (p *Set) Sums() (s Sums) {
 // Unmatched returns the patterns of Options.Only that match on no host. Matching on only
 // some hosts is normal: not every host has every package.
 func (p *Set) Unmatched() (patterns []string) {
-	hosts, misses := 0, map[string]int{}
+	hosts := 0
+	misses := map[string]int{}
 	for _, h := range p.Hosts {
 		if h.Report != nil && h.Report.Product != "" {
 			hosts++
@@ -153,6 +165,7 @@ func (p *Set) Unmatched() (patterns []string) {
 			}
 		}
 	}
+
 	for _, pattern := range slices.Sorted(maps.Keys(misses)) {
 		if misses[pattern] >= hosts {
 			patterns = append(patterns, pattern)

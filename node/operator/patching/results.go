@@ -23,6 +23,7 @@ func Steps(r *patch.Report, mayReboot bool) []patch.Step {
 	if r.Plan == nil {
 		return nil
 	}
+
 	steps := slices.Clone(r.Plan.Steps)
 	for _, why := range r.Plan.Reboot {
 		steps = append(steps, patch.Step{Action: Reboot, Reason: why})
@@ -39,14 +40,19 @@ func Steps(r *patch.Report, mayReboot bool) []patch.Step {
 
 // planned reports whether a host's plan installs a patch.
 func planned(r *patch.Report, one patch.Patch) bool {
-	return r != nil && r.Plan != nil && slices.ContainsFunc(r.Plan.Steps, func(s patch.Step) bool { return s.Name == one.Name && s.To == one.Offered })
+	if r == nil || r.Plan == nil {
+		return false
+	}
+	return slices.ContainsFunc(r.Plan.Steps, func(s patch.Step) bool { return s.Name == one.Name && s.To == one.Offered })
 }
 
 // Wanted returns the patches that an installation would install.
 func (p *Set) Wanted() []*Missing {
 	wanted := slices.DeleteFunc(p.Patches(patch.Missing), func(m *Missing) bool { return m.Reason != "" })
+
+	// Include a partly installed package if the plan upgrades it to a newer version.
 	hosts := p.Sorted()
-	for _, m := range p.Patches(patch.Failed) { // include a partly installed package if the plan upgrades it to a newer version
+	for _, m := range p.Patches(patch.Failed) {
 		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && planned(h.Report, m.Patch) }) {
 			wanted = append(wanted, m)
 		}

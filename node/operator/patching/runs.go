@@ -22,11 +22,13 @@ import (
 // one with req.RunId, or else the newest.
 func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRequest) ([]fleet.PatchRun, error) {
 	const hint = "list recent runs with: fleet patch report --since 30d"
-	limit := 2
+	limit := 2 // a second run reveals an ambiguous ID
 	if req.Since != 0 {
 		limit = 0
 	}
-	switch runs, err := api.PatchRuns(ctx, req, limit); {
+
+	runs, err := api.PatchRuns(ctx, req, limit)
+	switch {
 	case fleet.KindOf(err) == fleet.NotFound:
 		return nil, entry.ErrPatchLevel
 	case err != nil || req.Since != 0:
@@ -34,7 +36,8 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	case len(runs) == 0 && req.RunId != "":
 		return nil, fleet.Errorf(fleet.NotFound, "no patch installation has the ID %.64q", req.RunId).WithHint(hint)
 	case len(runs) == 0:
-		return nil, fleet.Errorf(fleet.NotFound, "no patch installation is on record").WithHint("runs are kept for 30 days; for earlier changes, see: fleet patch history --packages")
+		return nil, fleet.Errorf(fleet.NotFound, "no patch installation is on record").
+			WithHint("runs are kept for 30 days; for earlier changes, see: fleet patch history --packages")
 	case len(runs) > 1 && req.RunId != "":
 		return nil, fleet.Errorf(fleet.Conflict, "several runs have an ID that starts with %s", req.RunId).WithHint(hint)
 	default:
@@ -52,7 +55,8 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 			runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, 1) //nolint:errcheck // the wait for results reports failures
 			for _, run := range runs {
 				for _, h := range run.Hosts {
-					if open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning; open && h.Cause != "" && h.Cause != reported[h.Name] {
+					open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning
+					if open && h.Cause != "" && h.Cause != reported[h.Name] {
 						reported[h.Name] = h.Cause
 						p.Delayed(h.Name, h.Cause)
 					}
@@ -69,7 +73,8 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 // listOthers returns the hosts that a rollout's first command does not target, and that command's
 // parameters. Unless typed is set, those list the hosts. If the rollout stops early, the voters then
 // know which hosts it did not reach.
-func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan, typed bool) (patchrun.Others, map[string][]string) {
+func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan,
+	typed bool) (patchrun.Others, map[string][]string) {
 	others := patchrun.Others{Offline: hostIDs(plan.Away)}
 	for _, phase := range plan.Phases[1:] {
 		others.Later = append(others.Later, hostIDs(phase.Hosts)...)
@@ -90,7 +95,11 @@ func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan 
 		trial.Selection = new(*i.set.Selection)
 		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
 	}
-	if count > entry.MaxPatchRunHosts || trial.restrict(ctx, api, params) != nil || len(trial.nodes) != len(i.set.nodes) {
+	permitted := func() bool {
+		err := trial.restrict(ctx, api, params)
+		return err == nil && len(trial.nodes) == len(i.set.nodes)
+	}
+	if count > entry.MaxPatchRunHosts || !permitted() {
 		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
 		return patchrun.Others{}, i.params
 	}
@@ -103,16 +112,24 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 	for _, n := range p.nodes {
 		clusters[n.Labels[fleet.ClusterLabel]] = true
 	}
-	if delete(clusters, ""); len(clusters) == 0 {
+	delete(clusters, "")
+	if len(clusters) == 0 {
 		return nil, nil
 	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 	for _, n := range nodes {
-		cluster, limit := n.Labels[fleet.ClusterLabel], n.Labels[fleet.MaxDownLabel]
-		if number, err := strconv.Atoi(limit); clusters[cluster] && limit != "" && (err != nil || number < 1) {
-			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1", fleet.MaxDownLabel, limit, n.Name))
+		cluster := n.Labels[fleet.ClusterLabel]
+		if !clusters[cluster] {
+			continue
 		}
-		if clusters[cluster] && n.PingStatus != fleet.PingOnline {
+
+		limit := n.Labels[fleet.MaxDownLabel]
+		if number, err := strconv.Atoi(limit); limit != "" && (err != nil || number < 1) {
+			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1",
+				fleet.MaxDownLabel, limit, n.Name))
+		}
+		if n.PingStatus != fleet.PingOnline {
 			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; this delays patching of the other members only if the outage was caused by "+
 				"patching or the %s limit would be exceeded",
 				n.Name, cluster, fleet.MaxDownLabel))
@@ -123,11 +140,13 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 
 // beingPatched reports whether a scan will have to wait for an installation on one of the hosts.
 func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
-	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}, 0) //nolint:errcheck // older voters lack this operation
+	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}
+	runs, _ := api.PatchRuns(ctx, req, 0) //nolint:errcheck // older voters lack this operation
 	for _, run := range runs {
 		for _, h := range run.Hosts {
 			if h.Outcome == fleet.PatchRunning && p.Hosts[h.InstanceId] != nil {
-				if waits = true; p.Delayed != nil {
+				waits = true
+				if p.Delayed != nil {
 					p.Delayed(h.Name, "waiting up to 10 minutes for its installation to end")
 				}
 			}

@@ -47,6 +47,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 	if len(p.Hosts) == 0 {
 		return noData
 	}
+
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
 	ids := slices.Sorted(maps.Keys(p.Hosts))
 	var patches map[fleet.NodeID][]patch.Patch
@@ -58,16 +59,23 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 		})
 	}
 	reads.Go(func() error {
-		summaries := query.HostRows{Table: "patch_summary", At: p.At, Own: []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"}}
+		summaries := query.HostRows{
+			Table: "patch_summary",
+			At:    p.At,
+			Own:   []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
+		}
 		a, err := summaries.Each(reading, api, ids, func(id fleet.NodeID, row patch.Row) {
 			h := p.Hosts[id]
-			if h.Report, h.Summary = row.Report(), row; past {
+			h.Report = row.Report()
+			h.Summary = row
+			if past {
 				h.PatchGroup = row["PatchGroup"]
 			}
 			if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
 				h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
 			}
 		})
+
 		if err != nil {
 			return err
 		}
@@ -83,6 +91,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 	if err := reads.Wait(); err != nil {
 		return err
 	}
+
 	for id, list := range patches {
 		if r := p.Hosts[id].Report; r != nil { // otherwise the host was scanned after its summary was read
 			r.Patches = list
@@ -114,8 +123,9 @@ func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.NodeID) (map[fleet.NodeID][]patch.Patch, error) {
 	lists := map[fleet.NodeID][]patch.Patch{}
 	rows := query.HostRows{Table: "patch", OrderBy: "Title", At: p.At, Own: []string{"Since", "InstalledTime"}, RowsOnly: true}
+	add := func(id fleet.NodeID, row patch.Row) { lists[id] = append(lists[id], row.Patch()) }
 	for some := range slices.Chunk(hosts, patchListHosts) {
-		if _, err := rows.Each(ctx, api, some, func(id fleet.NodeID, row patch.Row) { lists[id] = append(lists[id], row.Patch()) }); err != nil {
+		if _, err := rows.Each(ctx, api, some, add); err != nil {
 			return nil, err
 		}
 	}
@@ -130,8 +140,9 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	}
 	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
 
-	type claim struct{ system, group string }
-	assigned, unassigned := map[claim]string{}, map[string]bool{"BaselineOverride": true}
+	type claim struct{ system, group string } // an empty group is the system's default
+	assigned := map[claim]string{}
+	unassigned := map[string]bool{"BaselineOverride": true}
 	current := map[string]currentBaseline{}
 	for _, v := range all.Definitions {
 		b, err := definition.ParseBaseline(v.Bytes())
@@ -148,6 +159,7 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 		unassigned[name] = !b.Default && len(b.PatchGroups) == 0
 		current[v.Name] = currentBaseline{name, approvals(*b)}
 	}
+
 	var equivalent map[string]earlierBaseline
 	if stored {
 		if equivalent, err = p.equivalentBaselines(ctx, api, current); err != nil {
@@ -157,27 +169,39 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	for name, old := range equivalent {
 		unassigned[name] = old.unassigned && unassigned[old.successor]
 	}
+
 	chosen, _ := fleet.CutSelector(p.baseline)
 	for _, h := range p.Hosts {
 		r := h.Report
 		if r == nil || r.System() == "" {
 			continue
 		}
+
 		warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
 		used, _ := fleet.CutSelector(r.Baseline)
 		own := assigned[claim{r.System(), h.PatchGroup}]
 		if own == "" && h.PatchGroup != "" && chosen == "" {
 			warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
 		}
-		switch own = cmp.Or(own, assigned[claim{system: r.System()}]); {
+
+		own = cmp.Or(own, assigned[claim{system: r.System()}])
+		switch {
 		case chosen != "" && !strings.EqualFold(chosen, used):
 			warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
-		case !stored || own == r.Baseline || own == "" && definition.BuiltIn(used):
+		case !stored:
+		// The report comes from the command that just ran.
+		case own == r.Baseline:
+		// The host's baseline has not changed.
+		case own == "" && definition.BuiltIn(used):
+		// The host still uses a predefined baseline.
 		case own != "" && own == equivalent[r.Baseline].successor:
+			// The new version approves the same patches.
 		case unassigned[r.Baseline] && own == "":
 			warn("scanned with %s instead of the default baseline", r.Baseline)
 		default:
-			r.Stale = cmp.Or(r.Stale, fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan", r.Baseline, cmp.Or(own, "the default")))
+			changed := fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan",
+				r.Baseline, cmp.Or(own, "the default"))
+			r.Stale = cmp.Or(r.Stale, changed)
 		}
 	}
 	return nil
@@ -195,14 +219,27 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 			waiting[string(id)] = h.Report.Ended
 		}
 	}
-	for deadline := time.Now().Add(indexWait); len(waiting) > 0; {
-		_, err := query.EachRow(ctx, api, "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1", p.At, func(row patch.Row) {
-			id, r := row["node_id"], row.Report()
-			if ended, ok := waiting[id]; ok && (r.Command == p.Hosts[fleet.NodeID(id)].CommandId || r.Ended.After(ended)) {
+
+	const sql = "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1"
+	deadline := time.Now().Add(indexWait)
+	for len(waiting) > 0 {
+		_, err := query.EachRow(ctx, api, sql, p.At, func(row patch.Row) {
+			id := row["node_id"]
+			ended, ok := waiting[id]
+			if !ok {
+				return
+			}
+
+			// A later scan may already have replaced this command's result.
+			indexed := row.Report()
+			if indexed.Command == p.Hosts[fleet.NodeID(id)].CommandId || indexed.Ended.After(ended) {
 				delete(waiting, id)
 			}
 		})
-		if len(waiting) > 0 && (err != nil || time.Now().After(deadline) || !sleep.For(ctx, 250*time.Millisecond)) {
+		if len(waiting) == 0 {
+			return
+		}
+		if err != nil || time.Now().After(deadline) || !sleep.For(ctx, 250*time.Millisecond) {
 			p.Notes = append(p.Notes, "fleet patch status does not have the results of "+operator.Count(len(waiting), "host")+" yet")
 			return
 		}
@@ -214,7 +251,8 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 func (p *Set) HostsOfTheDay(ctx context.Context, api *client.Client, all bool) error {
 	selected := p.Hosts
 	p.Hosts = map[fleet.NodeID]*Host{}
-	_, err := query.EachRow(ctx, api, "SELECT node_id, node, labels->>'PatchGroup' AS PatchGroup FROM node ORDER BY 1", p.At, func(row patch.Row) {
+	const sql = "SELECT node_id, node, labels->>'PatchGroup' AS PatchGroup FROM node ORDER BY 1"
+	_, err := query.EachRow(ctx, api, sql, p.At, func(row patch.Row) {
 		if id := fleet.NodeID(row["node_id"]); all || selected[id] != nil {
 			p.Hosts[id] = &Host{InstanceId: id, Name: cmp.Or(row["node"], string(id)), PatchGroup: row["PatchGroup"]}
 		}

@@ -37,9 +37,12 @@ func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.N
 	if err := u.check(); err != nil {
 		return nil, err
 	}
-	commands, inRun := map[fleet.NodeID]fleet.CommandID{}, map[fleet.NodeID]bool{}
+
+	commands := map[fleet.NodeID]fleet.CommandID{}
+	inRun := map[fleet.NodeID]bool{}
 	for _, h := range u.Run.Hosts {
-		if inRun[h.InstanceId] = true; h.Outcome != fleet.PatchNotStarted && h.Outcome != fleet.PatchOffline {
+		inRun[h.InstanceId] = true
+		if h.Outcome != fleet.PatchNotStarted && h.Outcome != fleet.PatchOffline {
 			commands[h.InstanceId] = h.CommandId
 		}
 	}
@@ -49,18 +52,22 @@ func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.N
 		}
 		nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !inRun[n.InstanceId] })
 	}
+
 	var changed []fleet.NodeView
 	used := map[fleet.CommandID]bool{}
 	for _, n := range nodes {
 		if command := commands[n.InstanceId]; command != "" {
-			changed, used[command] = append(changed, n), true
+			changed = append(changed, n)
+			used[command] = true
 		} else {
 			u.Others = append(u.Others, n)
 		}
 	}
 	if len(changed) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "run %.8s did not start on any of these hosts", u.Run.RunId).WithHint("see its hosts with: fleet patch report %.8s", u.Run.RunId)
+		return nil, fleet.Errorf(fleet.NotFound, "run %.8s did not start on any of these hosts", u.Run.RunId).
+			WithHint("see its hosts with: fleet patch report %.8s", u.Run.RunId)
 	}
+
 	u.Changed = NewSet(changed, now)
 	return u, u.inherit(ctx, api, slices.Collect(maps.Keys(used)))
 }
@@ -68,7 +75,8 @@ func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.N
 func (u *Undo) check() error {
 	switch {
 	case u.Run.Undo:
-		return fleet.Errorf(fleet.Invalid, "run %.8s is itself an undo", u.Run.RunId).WithHint("to install those versions again, use fleet patch release and fleet patch install")
+		return fleet.Errorf(fleet.Invalid, "run %.8s is itself an undo", u.Run.RunId).
+			WithHint("to install those versions again, use fleet patch release and fleet patch install")
 	case len(u.Run.Commands) == 0:
 		return fleet.Errorf(fleet.NotFound, "run %.8s has no commands that you can read: %s", u.Run.RunId, u.Run.Reason)
 	}
@@ -81,6 +89,8 @@ func (u *Undo) CheckStopped() error {
 	if waiting < 0 {
 		return nil
 	}
+
+	// A run that a client drives has the ID of its first command.
 	stop := "fleet window stop " + u.Run.RunId
 	if u.Run.RunId == string(u.Run.Commands[0]) {
 		stop = "fleet command cancel " + string(u.Run.Hosts[waiting].CommandId)
@@ -100,9 +110,11 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
 			continue
 		}
+
 		for _, name := range []string{"Before", "After", "Health", "Via", "Snapshot", "RebootOption", "executionTimeout"} {
 			if i > 0 && !slices.Equal(u.Inherited[name], c.Parameters[name]) {
-				return fleet.Errorf(fleet.Conflict, "the tasks of run %.8s differ in %s", u.Run.RunId, name).WithHint("undo the hosts of one task at a time")
+				return fleet.Errorf(fleet.Conflict, "the tasks of run %.8s differ in %s", u.Run.RunId, name).
+					WithHint("undo the hosts of one task at a time")
 			}
 			if len(c.Parameters[name]) > 0 {
 				u.Inherited[name] = c.Parameters[name]
@@ -122,8 +134,10 @@ func (u *Undo) Options(o Options) Options {
 
 // inheritSource uses the run's peers or snapshot, unless o names others.
 func (u *Undo) inheritSource(o *Options) {
+	overridden := len(o.Via) > 0 || o.Snapshot != ""
 	for _, name := range []string{"Via", "Snapshot"} {
-		if delete(o.extra, name); u.Inherited[name] != nil && len(o.Via) == 0 && o.Snapshot == "" {
+		delete(o.extra, name)
+		if u.Inherited[name] != nil && !overridden {
 			o.extra[name] = u.Inherited[name]
 		}
 	}
@@ -135,6 +149,7 @@ func (u *Undo) Plan(ctx context.Context, api *client.Client, o Options) (*Set, e
 	if err := planned.Scan(ctx, api, u.Options(o), true, func(int) {}); err != nil {
 		return planned, err
 	}
+
 	var changed []fleet.NodeView
 	for _, n := range planned.nodes {
 		switch r := planned.Hosts[n.InstanceId].Report; {
@@ -158,6 +173,7 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 		}
 	}
 	slices.Sort(versions)
+
 	o.extra = map[string][]string{"Hold": slices.Compact(versions)}
 	u.inheritSource(&o)
 	others := NewSet(u.Others, planned.Now)
@@ -166,6 +182,7 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 
 // Release ends the holds on the packages that match o.Only, or on all, and scans the hosts.
 func (p *Set) Release(ctx context.Context, api *client.Client, o Options) error {
-	o.extra, o.Only = map[string][]string{"Release": {cmp.Or(o.Only, "*")}}, ""
+	o.extra = map[string][]string{"Release": {cmp.Or(o.Only, "*")}}
+	o.Only = ""
 	return p.Scan(ctx, api, o, false, func(int) {})
 }
