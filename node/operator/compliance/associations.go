@@ -43,16 +43,19 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	if err != nil || len(views) == 0 {
 		return nil, err
 	}
+
 	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{InstanceId: host})
 	if err != nil {
 		return nil, err
 	}
 	var problem error
 	if at != "" {
-		if hosts, problem = pastHosts(ctx, api, at, hosts); problem != nil && !query.Rejected(problem) {
+		hosts, problem = pastHosts(ctx, api, at, hosts)
+		if problem != nil && !query.Rejected(problem) {
 			return nil, problem
 		}
 	}
+
 	byName := map[string][]fleet.AssociationHost{}
 	for _, h := range hosts {
 		byName[h.Name] = append(byName[h.Name], h)
@@ -82,7 +85,10 @@ func describeActive(ctx context.Context, api *client.Client, v *fleet.Associatio
 	if err != nil {
 		return
 	}
-	v.Description, v.Severity, v.Document = a.Description, association.Severity(a), cmp.Or(a.Document, "Fleet-RunShellScript")
+
+	v.Description = a.Description
+	v.Severity = association.Severity(a)
+	v.Document = cmp.Or(a.Document, "Fleet-RunShellScript")
 	if a.Patch != "" {
 		v.Document = definition.PatchDocument
 	}
@@ -94,13 +100,16 @@ func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost
 		verdicts = append(verdicts, associationVerdict(&hosts[i]))
 	}
 	s := newStanding(events.AssociationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
-	s.Version, s.Document = v.ActiveVersion, v.Document
+	s.Version = v.ActiveVersion
+	s.Document = v.Document
+
 	for _, h := range hosts {
 		if h.RecurringDrift {
 			s.RecurringDrift = append(s.RecurringDrift, h.Host)
 		}
 	}
-	if slices.SortFunc(s.RecurringDrift, nodeset.Compare); len(s.RecurringDrift) > 0 {
+	slices.SortFunc(s.RecurringDrift, nodeset.Compare)
+	if len(s.RecurringDrift) > 0 {
 		s.Warnings = append(s.Warnings, "recurring drift on "+nodeset.Fold(s.RecurringDrift)+": something keeps undoing this association")
 	}
 	return s
@@ -124,14 +133,17 @@ func associationVerdict(h *fleet.AssociationHost) Verdict {
 	if h.Captured != 0 {
 		v.Captured = time.Unix(0, h.Captured.Nanos())
 	}
+
 	reasons := []string{h.Reason}
 	switch h.Status {
 	case fleet.SyncInSync:
 		v.Status = patching.Compliant
 	case fleet.SyncCorrected:
-		v.Status, reasons = patching.Compliant, append(reasons, strings.TrimSuffix("corrected: "+h.Changes, ": "))
+		v.Status = patching.Compliant
+		reasons = append(reasons, strings.TrimSuffix("corrected: "+h.Changes, ": "))
 	case fleet.SyncDrifted, fleet.SyncFailed:
-		v.Status, v.Rows = patching.NonCompliant, []map[string]any{{"Status": h.Status, "Version": h.Version, "Reason": h.Reason, "Changes": h.Changes}}
+		v.Status = patching.NonCompliant
+		v.Rows = []map[string]any{{"Status": h.Status, "Version": h.Version, "Reason": h.Reason, "Changes": h.Changes}}
 		if h.Status == fleet.SyncDrifted {
 			reasons = append(reasons, strings.TrimSuffix("would change: "+h.Changes, ": "))
 		}
@@ -140,6 +152,7 @@ func associationVerdict(h *fleet.AssociationHost) Verdict {
 			reasons = append(reasons, "last reported "+string(h.Reported))
 		}
 	}
+
 	if h.RecurringDrift {
 		reasons = append(reasons, fmt.Sprintf("recurring drift: %d corrections in 7 days", h.Corrections))
 	}
@@ -158,32 +171,56 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 	if day.NoData {
 		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", at)
 	}
-	nodes, gaps, reported := map[fleet.NodeID]fleet.QueriedNode{}, map[fleet.NodeID]string{}, map[[2]string]bool{}
+
+	nodes := map[fleet.NodeID]fleet.QueriedNode{}
 	for _, n := range day.Nodes {
 		nodes[n.InstanceId] = n
 	}
+	gaps := map[fleet.NodeID]string{}
 	for _, u := range day.Unknown {
 		if !u.Current { // for hosts with current data, the rows queried below give the reason
 			gaps[u.InstanceId] = query.UnknownCause(u)
 		}
 	}
+
+	type pair struct {
+		association string
+		host        fleet.NodeID
+	}
+	reported := map[pair]bool{}
 	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patch.Row) {
-		id, status := fleet.NodeID(row["node_id"]), fleet.SyncStatus(row["Status"])
+		id := fleet.NodeID(row["node_id"])
+		status := fleet.SyncStatus(row["Status"])
 		version, _ := strconv.ParseUint(row["Version"], 10, 32) // 0 if there is none
 		corrections, _ := strconv.Atoi(row["Corrections"])
 		h := fleet.AssociationHost{
-			Name: row["Name"], InstanceId: id, Host: row["node"], Status: status, Reason: row["Reason"], Reported: status, Captured: nodes[id].Captured,
-			Version: uint32(version), Changes: row["Changes"], Corrections: corrections, RecurringDrift: corrections >= fleet.RecurringDrift,
+			Name:           row["Name"],
+			InstanceId:     id,
+			Host:           row["node"],
+			Status:         status,
+			Reason:         row["Reason"],
+			Reported:       status,
+			Captured:       nodes[id].Captured,
+			Version:        uint32(version),
+			Changes:        row["Changes"],
+			Corrections:    corrections,
+			RecurringDrift: corrections >= fleet.RecurringDrift,
 		}
 		if gaps[id] != "" {
 			h.Status, h.Reason = fleet.SyncUnknown, gaps[id]
 		}
-		hosts, reported[[2]string{h.Name, string(id)}] = append(hosts, h), true
+		hosts = append(hosts, h)
+		reported[pair{h.Name, id}] = true
 	})
+
 	for _, h := range present {
-		if _, existed := nodes[h.InstanceId]; existed && !reported[[2]string{h.Name, string(h.InstanceId)}] {
+		if _, existed := nodes[h.InstanceId]; existed && !reported[pair{h.Name, h.InstanceId}] {
 			hosts = append(hosts, fleet.AssociationHost{
-				Name: h.Name, InstanceId: h.InstanceId, Host: h.Host, Status: fleet.SyncUnknown, Reason: "the host did not report it on that day",
+				Name:       h.Name,
+				InstanceId: h.InstanceId,
+				Host:       h.Host,
+				Status:     fleet.SyncUnknown,
+				Reason:     "the host did not report it on that day",
 			})
 		}
 	}

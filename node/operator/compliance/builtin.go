@@ -45,14 +45,22 @@ func builtInRules(ctx context.Context, api *client.Client, at string, scans bool
 	if !scans {
 		return rules, nil
 	}
-	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100", At: at, RowsOnly: true})
-	for _, row := range query.Texts(profiles) {
-		if scap.CheckName(row[0]) == nil { // hosts report the names
-			rules = append(rules, fleet.DefinitionView{Name: HardeningPrefix + row[0], Content: fmt.Sprintf(hardeningQuery, row[0], query.Literal(row[0]))})
-		}
-	}
+
+	const sql = "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100"
+	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, RowsOnly: true})
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the hardening profiles: %w", err)
+	}
+	for _, row := range query.Texts(profiles) {
+		// Hosts report the names, so validate them before they become part of a query.
+		profile := row[0]
+		if scap.CheckName(profile) != nil {
+			continue
+		}
+		rules = append(rules, fleet.DefinitionView{
+			Name:    HardeningPrefix + profile,
+			Content: fmt.Sprintf(hardeningQuery, profile, query.Literal(profile)),
+		})
 	}
 	return rules, nil
 }

@@ -99,17 +99,21 @@ func Judge(ctx context.Context, api *client.Client, at, name string, content []b
 	}
 	hosts, warnings, err := ruleVerdicts(ctx, api, at, r.Query)
 	s := newStanding(name, r.Title, r.Severity, hosts)
-	s.Query, s.Warnings = r.Query, warnings
+	s.Query = r.Query
+	s.Warnings = warnings
 	return s, err
 }
 
 // Rules evaluates stored rules. A rule that cannot be evaluated gets a Problem.
 func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.DefinitionView) (list []*Standing, err error) {
-	if len(rules) == 0 { // a caller who may read no hosts sees no rules, which must not count as a pass
-		if _, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1"}); err != nil && fleet.KindOf(err) == fleet.Denied {
+	// A caller who may read no hosts sees no rules, which must not count as a pass.
+	if len(rules) == 0 {
+		_, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1"})
+		if err != nil && fleet.KindOf(err) == fleet.Denied {
 			return nil, err
 		}
 	}
+
 	for _, v := range rules {
 		s, err := Judge(ctx, api, at, v.Name, v.Bytes())
 		if s == nil {
@@ -151,10 +155,12 @@ type foundHost struct{ id, name string }
 
 func runRule(ctx context.Context, api *client.Client, at string, req fleet.QueryInventoryRequest) (*findings, error) {
 	f := &findings{rows: map[foundHost][]map[string]any{}}
-	req.At, req.MaxRows = at, fleet.MaxHosts // every host may break a rule
+	req.At = at
+	req.MaxRows = fleet.MaxHosts // every host may break a rule
 	if err := ops.QueryInventory.Call(ctx, api, req, &f.QueryInventoryResult); err != nil {
 		return nil, err
 	}
+
 	column := func(name string) int {
 		return slices.IndexFunc(f.Columns, func(s string) bool { return strings.EqualFold(s, name) })
 	}
@@ -167,20 +173,31 @@ func runRule(ctx context.Context, api *client.Client, at string, req fleet.Query
 	case f.NoData, f.Hosts == 0 && req.At != "":
 		return nil, fleet.Errorf(fleet.Invalid, "no data for %s: the history starts later", req.At)
 	}
+
 	for _, row := range f.Rows {
-		host, values := foundHost{name: operator.CellText(row[name])}, map[string]any{}
+		host := foundHost{name: operator.CellText(row[name])}
 		if id >= 0 {
 			host.id = operator.CellText(row[id])
 		}
-		for i, key := range f.Columns {
-			for _, taken := values[key]; taken; _, taken = values[key] { // joins repeat column names
-				key += "_"
-			}
-			values[key] = row[i]
-		}
-		f.rows[host] = append(f.rows[host], values)
+		f.rows[host] = append(f.rows[host], valuesByColumn(f.Columns, row))
 	}
 	return f, nil
+}
+
+// valuesByColumn converts a row to a map. Joins repeat column names, so a repeated name gets
+// underscores until it is unique.
+func valuesByColumn(columns []string, row []any) map[string]any {
+	values := map[string]any{}
+	for i, key := range columns {
+		for {
+			if _, taken := values[key]; !taken {
+				break
+			}
+			key += "_"
+		}
+		values[key] = row[i]
+	}
+	return values
 }
 
 var readsPatchScans = lazyregexp.New(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
@@ -193,6 +210,7 @@ func runRuleOnOldVoter(ctx context.Context, api *client.Client, at, sql string) 
 	if err != nil {
 		return nil, err
 	}
+
 	f.Warnings = append(f.Warnings, problem)
 	f.Nodes, err = queriedNodes(ctx, api, at)
 	if readsPatchScans.MatchString(sql) {
@@ -212,6 +230,8 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// A rule's query returns violations, so every host starts as compliant.
 	hosts = make([]Verdict, len(f.Nodes))
 	named := map[string][]*Verdict{} // by ID, and by name in lower case
 	for i, n := range f.Nodes {
@@ -228,6 +248,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 			h.Status, h.Reason = patching.Unknown, query.UnknownCause(u)
 		}
 	}
+
 	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
 		return nil, nil, err
 	}
@@ -238,7 +259,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 			others = append(others, Verdict{ID: fleet.NodeID(found.id), Name: found.name, Status: patching.NonCompliant, Rows: rows})
 		}
 		if len(matches) > 1 && slices.ContainsFunc(matches, func(h *Verdict) bool { return h.Rows != nil }) {
-			continue
+			continue // separateNamesakes has already judged these hosts
 		}
 		for _, h := range matches {
 			h.Status, h.Rows = patching.NonCompliant, rows
@@ -274,6 +295,7 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 		if len(kept) == 0 {
 			break
 		}
+
 		f, err := runRule(ctx, api, at, req)
 		if round == 0 && query.Rejected(err) {
 			break // an older voter
@@ -282,7 +304,8 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 			return err
 		}
 		for _, h := range kept {
-			if rows := slices.Concat(f.rows[foundHost{"", h.Name}], f.rows[foundHost{string(h.ID), h.Name}]); len(rows) > 0 {
+			rows := slices.Concat(f.rows[foundHost{name: h.Name}], f.rows[foundHost{id: string(h.ID), name: h.Name}])
+			if len(rows) > 0 {
 				h.Status, h.Rows = patching.NonCompliant, rows
 			}
 		}
@@ -302,20 +325,21 @@ func Patches(ctx context.Context, api *client.Client, at string, now time.Time, 
 const patchHosts = 1000
 
 func patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
-	const name, title, severity = PatchRule, PatchTitle, PatchSeverity
 	p := patching.NewSet(nil, now)
 	p.At = at
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
 		return nil, err
 	}
+
 	verdicts, err := patchVerdicts(ctx, api, p, maxAge, keepRows)
 	if query.Rejected(err) {
-		s := newStanding(name, title, severity, nil)
+		s := newStanding(PatchRule, PatchTitle, PatchSeverity, nil)
 		return s, s.fail(ctx, api, at, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
-	return newStanding(name, title, severity, verdicts), nil
+	return newStanding(PatchRule, PatchTitle, PatchSeverity, verdicts), nil
 }
 
 // patchVerdicts loads the hosts of p and returns their verdicts. It empties p to bound memory.
@@ -324,6 +348,7 @@ func patchVerdicts(ctx context.Context, api *client.Client, p *patching.Set, max
 	if err := p.Load(ctx, api, maxAge); err != nil {
 		return nil, err
 	}
+
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(p.Hosts)), patchHosts) {
 		lists, err := p.PatchLists(ctx, api, some)
 		if err != nil {
@@ -331,7 +356,8 @@ func patchVerdicts(ctx context.Context, api *client.Client, p *patching.Set, max
 		}
 		for _, id := range some {
 			h := p.Hosts[id]
-			if delete(p.Hosts, id); h.Report != nil {
+			delete(p.Hosts, id)
+			if h.Report != nil {
 				h.Report.Patches = lists[id]
 			}
 			v := PatchVerdict(h)
@@ -346,25 +372,44 @@ func patchVerdicts(ctx context.Context, api *client.Client, p *patching.Set, max
 
 // PatchVerdict returns the verdict of PatchRule for a host whose report and patches are loaded.
 func PatchVerdict(h *patching.Host) Verdict {
-	v, r := Verdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}, h.Report
+	v := Verdict{ID: h.InstanceId, Name: h.Name, Status: h.Verdict(), Reason: h.Explain()}
+	r := h.Report
 	if r == nil {
 		return v
 	}
-	if v.Captured = r.Ended; r.Baseline != "" {
+
+	v.Captured = r.Ended
+	if r.Baseline != "" {
 		v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
 		v.Scan = &events.PatchSummary{
-			Baseline: r.Baseline, Operation: strings.ToUpper(r.Operation), RebootOption: r.RebootOption, Started: r.Started, Ended: r.Ended,
-			Installed: r.Counts[patch.Installed], Missing: r.Counts[patch.Missing], Failed: r.Counts[patch.Failed],
-			InstalledOther: r.Counts[patch.InstalledOther], InstalledRejected: r.Counts[patch.InstalledRejects], PendingReboot: r.Counts[patch.PendingReboot],
+			Baseline:          r.Baseline,
+			Operation:         strings.ToUpper(r.Operation),
+			RebootOption:      r.RebootOption,
+			Started:           r.Started,
+			Ended:             r.Ended,
+			Installed:         r.Counts[patch.Installed],
+			Missing:           r.Counts[patch.Missing],
+			Failed:            r.Counts[patch.Failed],
+			InstalledOther:    r.Counts[patch.InstalledOther],
+			InstalledRejected: r.Counts[patch.InstalledRejects],
+			PendingReboot:     r.Counts[patch.PendingReboot],
 		}
 	}
+
 	if r.Legacy() && v.Status == patching.Compliant { // legacy scans did not validate their data
 		v.Status = patching.Unknown
 	}
 	for _, one := range patching.Offending(r) {
-		v.Status, v.Rows = patching.NonCompliant, append(v.Rows, map[string]any{
-			"Package": one.Name, "Installed": one.Version, "Offered": strings.TrimSpace(one.Replacement + " " + one.Offered), "State": one.State,
-			"Classification": one.Classification, "Severity": one.Severity, "IDs": strings.Join(one.IDs, ","), "Reason": one.Reason,
+		v.Status = patching.NonCompliant
+		v.Rows = append(v.Rows, map[string]any{
+			"Package":        one.Name,
+			"Installed":      one.Version,
+			"Offered":        strings.TrimSpace(one.Replacement + " " + one.Offered),
+			"State":          one.State,
+			"Classification": one.Classification,
+			"Severity":       one.Severity,
+			"IDs":            strings.Join(one.IDs, ","),
+			"Reason":         one.Reason,
 		})
 	}
 	return v

@@ -74,13 +74,17 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 		list, err = Associations(ctx, api, at)
 	default:
 		var rules []fleet.DefinitionView
-		if rules, err = allRules(ctx, api, at, true); err == nil {
-			list, err = Rules(ctx, api, at, slices.DeleteFunc(rules, func(v fleet.DefinitionView) bool { return v.Name != name }))
+		rules, err = allRules(ctx, api, at, true)
+		if err != nil {
+			return nil, err
 		}
+		rules = slices.DeleteFunc(rules, func(v fleet.DefinitionView) bool { return v.Name != name })
+		list, err = Rules(ctx, api, at, rules)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	if i := slices.IndexFunc(list, func(s *Standing) bool { return s.Rule == name }); i >= 0 {
 		return list[i], nil
 	}
@@ -106,11 +110,14 @@ func ByHost(list []*Standing) map[fleet.NodeID]string {
 	if slices.ContainsFunc(list, func(s *Standing) bool { return s.Problem != "" }) {
 		best = patching.Unknown
 	}
+
 	worst := map[fleet.NodeID]string{}
 	for _, s := range list {
 		for _, v := range s.Hosts {
 			id := cmp.Or(v.ID, fleet.NodeID(v.Name))
-			worst[id] = WorstFirst[min(slices.Index(WorstFirst, cmp.Or(worst[id], best)), slices.Index(WorstFirst, v.Status))]
+			rankSoFar := slices.Index(WorstFirst, cmp.Or(worst[id], best))
+			rank := slices.Index(WorstFirst, v.Status)
+			worst[id] = WorstFirst[min(rankSoFar, rank)]
 		}
 	}
 	return worst

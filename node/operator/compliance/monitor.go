@@ -28,6 +28,12 @@ const (
 	// restFactor limits the load on the leader: after an evaluation, it pauses for at least this
 	// multiple of the time that the evaluation took.
 	restFactor = 10
+
+	// warnAfterFailures is the number of consecutive failed evaluations that raises a warning.
+	warnAfterFailures = 3
+
+	// noDigest matches the digest of no finding.
+	noDigest = "-"
 )
 
 // Reports is the leader's inventory index; see package facts.
@@ -76,20 +82,32 @@ func (m *Monitor) Run(ctx context.Context) error {
 func (m *Monitor) Lead(ctx context.Context) {
 	defer m.last.Store(nil)
 	defer m.warning.Store(nil)
-	for pause, failures := m.Settle, 0; sleep.For(ctx, pause); {
-		store, began := m.Store(), time.Now()
-		reports, definitions, nodes := m.Reports.Watch(), store.WatchDefinitions(), store.WatchNodes()
+
+	pause := m.Settle
+	failures := 0
+	for sleep.For(ctx, pause) {
+		store := m.Store()
+		began := time.Now()
+
+		// Watch first, so that a change during the evaluation triggers another one.
+		reports := m.Reports.Watch()
+		definitions := store.WatchDefinitions()
+		nodes := store.WatchNodes()
+
 		err := m.evaluate(ctx)
 		rest := max(m.Settle/3, restFactor*time.Since(began))
 		if err != nil && ctx.Err() == nil {
 			m.last.Store(nil)
-			if failures++; failures == 3 {
+			failures++
+			if failures == warnAfterFailures {
 				m.Log.Warn("cannot evaluate compliance", "err", err)
 				m.warning.Store(new(warning.FindingsIncomplete.With(err)))
 			}
 			pause = max(rest, min(time.Duration(failures)*m.Settle, maxInterval))
 			continue
 		}
+		failures = 0
+
 		ended := time.Now()
 		select {
 		case <-ctx.Done():
@@ -99,7 +117,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 		case <-store.Abandoned():
 		case <-time.After(maxInterval):
 		}
-		pause, failures = max(m.Settle/9, rest-time.Since(ended)), 0 // debounce: a burst of reports causes one evaluation
+		pause = max(m.Settle/9, rest-time.Since(ended)) // debounce: a burst of reports causes one evaluation
 	}
 }
 
@@ -115,26 +133,44 @@ func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, 
 		}
 		return err
 	}
+
 	scanned, err := m.Reports.HasPatchScans(ctx)
-	if err == nil && (scanned || hadPatches) {
-		s, failure := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, false)
-		err = takeAll([]*Standing{s}, failure)
-	}
-	if err == nil && defined(fleet.AssociationType) {
-		err = takeAll(Associations(ctx, m.API, ""))
-	}
-	hardened := false
-	if err == nil {
-		hardened, err = m.Reports.HasHardeningScans(ctx)
-	}
-	if err != nil || !hardened && !defined(definition.RuleType) && !defined(fleet.AdvisoriesType) {
+	if err != nil {
 		return err
 	}
-	rules, err := allRules(ctx, m.API, "", hardened)
-	for i := 0; err == nil && i < len(rules); i++ {
-		err = takeAll(Rules(ctx, m.API, "", rules[i:i+1]))
+	if scanned || hadPatches {
+		s, err := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, false)
+		if err != nil {
+			return err
+		}
+		if err := take(s); err != nil {
+			return err
+		}
 	}
-	return err
+
+	if defined(fleet.AssociationType) {
+		if err := takeAll(Associations(ctx, m.API, "")); err != nil {
+			return err
+		}
+	}
+
+	hardened, err := m.Reports.HasHardeningScans(ctx)
+	if err != nil {
+		return err
+	}
+	if !hardened && !defined(definition.RuleType) && !defined(fleet.AdvisoriesType) {
+		return nil
+	}
+	rules, err := allRules(ctx, m.API, "", hardened)
+	if err != nil {
+		return err
+	}
+	for i := range rules {
+		if err := takeAll(Rules(ctx, m.API, "", rules[i:i+1])); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // round is one evaluation.
@@ -152,13 +188,16 @@ func (m *Monitor) newRound() *round {
 		r.reported[n.ID] = m.Reports.Reported(n.ID)
 	}
 	all, count := recordedFindings(r.view)
-	r.recorded, r.room = all, maxFindings-count
+	r.recorded = all
+	r.room = maxFindings - count
 	return r
 }
 
 func (m *Monitor) evaluate(ctx context.Context) error {
-	r, result := m.newRound(), &metrics.Compliance{Time: m.Now()}
-	err := m.standings(ctx, r.view, len(r.recorded[events.PatchRule]) > 0, func(s *Standing) error {
+	r := m.newRound()
+	result := &metrics.Compliance{Time: m.Now()}
+	hadPatches := len(r.recorded[events.PatchRule]) > 0
+	err := m.standings(ctx, r.view, hadPatches, func(s *Standing) error {
 		count, changes := r.compare(s)
 		result.Rules = append(result.Rules, count)
 		return m.commit(ctx, changes)
@@ -166,6 +205,8 @@ func (m *Monitor) evaluate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// compare deletes each rule from r.recorded, so the remaining rules no longer exist.
 	var removed transitions
 	for _, rule := range slices.Sorted(maps.Keys(r.recorded)) {
 		removed.archive(r.view, rule, "", r.recorded[rule])
@@ -173,6 +214,7 @@ func (m *Monitor) evaluate(ctx context.Context) error {
 	if err := m.commit(ctx, &removed); err != nil {
 		return err
 	}
+
 	m.last.Store(result)
 	if r.room < 0 {
 		m.warning.Store(new(warning.TooManyFindings.With(maxFindings)))
@@ -194,9 +236,11 @@ func (m *Monitor) commit(ctx context.Context, t *transitions) error {
 // compare counts a rule's hosts by status and collects those whose finding has changed. A host
 // with an unknown status keeps its previous finding.
 func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
-	count, changes := metrics.RuleCount{Rule: s.Rule, Type: events.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}, &transitions{}
+	count := metrics.RuleCount{Rule: s.Rule, Type: events.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}
+	changes := &transitions{}
 	unseen := r.recorded[s.Rule]
 	delete(r.recorded, s.Rule)
+
 	for i := range s.Hosts {
 		v := &s.Hosts[i]
 		f := s.finding(v)
@@ -208,35 +252,47 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 		if enrolled && reported < old.reported { // an earlier leader had a newer report
 			f.Status = events.Unknown
 		}
+
 		switch {
 		case f.Status == events.Compliant:
 			count.Compliant++
 		case f.Status.Violated():
 			count.NonCompliant++
 		default:
-			if count.Unknown++; s.Rule == ExploitedRule && v.Status == patching.Unknown && old.status.Violated() && old.digest != "-" {
-				old.digest = "-" // its CVEs are gone, so report them if they return; some hosts are always unknown
-				changes.groups = append(changes.groups, []entry.Note{{Condition: conditionPrefix + string(v.ID) + "/" + s.Rule, Value: old.String()}})
+			count.Unknown++
+
+			// Some hosts are always unknown. Forget the CVEs that such a host no longer has, so
+			// that they are reported if they return.
+			cvesGone := s.Rule == ExploitedRule && v.Status == patching.Unknown && old.status.Violated()
+			if cvesGone && old.digest != noDigest {
+				old.digest = noDigest
+				note := entry.Note{Condition: conditionPrefix + string(v.ID) + "/" + s.Rule, Value: old.String()}
+				changes.groups = append(changes.groups, []entry.Note{note})
 			}
 			continue
 		}
+
 		switch {
 		case !enrolled: // the query returned a name that matches no host
 		case reported == 0 && v.Reason != "": // no inventory yet, so a rule that requires a package would flag the host wrongly
-		case f.Status == events.Compliant && !old.status.Violated():
-		case f.Status == old.status && digest(f) == old.digest:
+		case f.Status == events.Compliant && !old.status.Violated(): // there is no violation to resolve
+		case f.Status == old.status && digest(f) == old.digest: // unchanged
 		default:
 			if !exists {
-				if r.room--; r.room < 0 {
+				r.room--
+				if r.room < 0 {
 					continue
 				}
 			}
+
 			// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
 			// be ignored as older than this one.
-			value := recorded{f.Status, f.Severity, digest(f), min(r.Reports.Reported(v.ID), r.Now().UnixNano())}
+			reportTime := min(r.Reports.Reported(v.ID), r.Now().UnixNano())
+			value := recorded{status: f.Status, severity: f.Severity, digest: digest(f), reported: reportTime}
 			changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
 		}
 	}
+
 	changes.archive(r.view, s.Rule, s.Title, unseen)
 	return count, changes
 }

@@ -27,8 +27,10 @@ func NewReport(list []*Standing) *Report {
 		for _, host := range slices.Compact(slices.Clone(s.NonCompliant)) {
 			r.Broken[host] = append(r.Broken[host], s.Rule)
 		}
-		r.Failed, r.Unknown = r.Failed || s.Problem != "", r.Unknown || len(s.Unknown) > 0
+		r.Failed = r.Failed || s.Problem != ""
+		r.Unknown = r.Unknown || len(s.Unknown) > 0
 	}
+
 	slices.SortStableFunc(r.Rules, func(a, b *Standing) int {
 		return slices.Index(definition.Severities, a.Severity) - slices.Index(definition.Severities, b.Severity)
 	})

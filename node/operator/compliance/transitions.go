@@ -78,15 +78,18 @@ func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.
 	line := f.Activity(previous)
 	key, _ := json.Marshal(line) // cannot fail: the line has only strings
 	note := entry.Note{Condition: conditionPrefix + string(h.ID) + "/" + f.Rule, Value: value}
+
 	if i, ok := t.open[string(key)]; ok && len(t.groups[i]) < entry.MaxLineHosts {
 		t.groups[i][0].Hosts = append(t.groups[i][0].Hosts, h)
 		t.groups[i] = append(t.groups[i], note)
 		return
 	}
+
 	if t.open == nil {
 		t.open = map[string]int{}
 	}
-	note.Activity, t.open[string(key)] = line, len(t.groups)
+	t.open[string(key)] = len(t.groups)
+	note.Activity = line
 	note.Hosts = []fleet.AuditHost{h}
 	t.groups = append(t.groups, []entry.Note{note})
 }
@@ -94,11 +97,14 @@ func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.
 // archive ends the findings of a rule on some hosts.
 func (t *transitions) archive(v state.View, rule, title string, hosts map[fleet.NodeID]recorded) {
 	for _, id := range slices.Sorted(maps.Keys(hosts)) {
-		h, old := fleet.AuditHost{ID: id, Name: v.NodeName(id)}, hosts[id]
+		h := fleet.AuditHost{ID: id, Name: v.NodeName(id)}
 		if r := v.Removal(id); r != nil {
 			h.Name = r.Node.Name
 		}
-		t.add(h, &events.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}, old.status, "")
+
+		old := hosts[id]
+		finding := &events.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}
+		t.add(h, finding, old.status, "")
 	}
 }
 
@@ -108,10 +114,14 @@ func (t *transitions) entries() (all [][]entry.Note) {
 	size := 0
 	for _, group := range t.groups {
 		bytes := len(wire.MustMarshal(group))
-		if last := len(all) - 1; last >= 0 && size+bytes <= maxEntry && len(all[last])+len(group) <= entry.MaxNotes {
-			all[last], size = append(all[last], group...), size+bytes
+		last := len(all) - 1
+		fits := last >= 0 && size+bytes <= maxEntry && len(all[last])+len(group) <= entry.MaxNotes
+		if fits {
+			all[last] = append(all[last], group...)
+			size += bytes
 		} else {
-			all, size = append(all, group), bytes
+			all = append(all, group)
+			size = bytes
 		}
 	}
 	return all

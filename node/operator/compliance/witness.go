@@ -13,8 +13,13 @@ func (m *Monitor) Findings(ctx context.Context, each func(fleet.NodeID, *events.
 	v := m.Store().Snapshot().View
 	return m.standings(ctx, v, false, func(s *Standing) error {
 		for i := range s.Hosts {
+			h := &s.Hosts[i]
+			if v.Node(h.ID) == nil {
+				continue
+			}
+
 			// As in compare, a host has no finding before its first report.
-			if h := &s.Hosts[i]; v.Node(h.ID) != nil && (m.Reports.Reported(h.ID) != 0 || h.Reason == "") {
+			if m.Reports.Reported(h.ID) != 0 || h.Reason == "" {
 				each(h.ID, s.finding(h))
 			}
 		}
