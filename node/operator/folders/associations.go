@@ -21,13 +21,16 @@ func resolveAssociation(ctx context.Context, api *client.Client, store bind.Stor
 	if err != nil {
 		return nil, err
 	}
+
 	x := &resolved{owner: f.Owner, paused: f.Paused, attributes: definitions.OwnerAttributes(old, f.Owner)}
-	if x.notes, err = associations.Resolve(ctx, api, store, &f.Association, time.Now()); err != nil {
+	x.notes, err = associations.Resolve(ctx, api, store, &f.Association, time.Now())
+	if err != nil {
 		return nil, f.Locate(err)
 	}
 	if err := associations.ChooseShell(ctx, api, &f.Association, old.Bytes()); err != nil {
 		return nil, err
 	}
+
 	x.window = association.Rollout(&f.Association)
 	x.content, err = association.Encode(&f.Association)
 	return x, err
@@ -53,17 +56,25 @@ func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	if d.item == nil {
 		return file.Format(), nil
 	}
-	if f, err := folder.ParseAssociationFile(d.item.Content); err == nil {
-		if f.Name = ""; f.Owner == string(d.state.Owner) { // the service account may own it as the signer, without an owner attribute
-			file.Owner = f.Owner
-		}
-		association.Normalize(&f.Association)
-		if !bytes.Equal(f.Format(), file.Format()) { // resolve the file and compare again: it may name a saved target that was stored as labels
-			_, err = associations.Resolve(ctx, d.api, definitions.Store(ctx, d.api), &f.Association, time.Now())
-		}
-		if err == nil && bytes.Equal(f.Format(), file.Format()) {
-			return d.item.Content, nil
-		}
+	existing, err := folder.ParseAssociationFile(d.item.Content)
+	if err != nil {
+		return file.Format(), nil
+	}
+
+	// The service account may own it as the signer, without an owner attribute.
+	if existing.Owner == string(d.state.Owner) {
+		file.Owner = existing.Owner
+	}
+	existing.Name = ""
+	association.Normalize(&existing.Association)
+	if bytes.Equal(existing.Format(), file.Format()) {
+		return d.item.Content, nil
+	}
+
+	// Resolve the file and compare again: it may name a saved target that was stored as labels.
+	_, err = associations.Resolve(ctx, d.api, definitions.Store(ctx, d.api), &existing.Association, time.Now())
+	if err == nil && bytes.Equal(existing.Format(), file.Format()) {
+		return d.item.Content, nil
 	}
 	return file.Format(), nil
 }

@@ -49,6 +49,7 @@ func definer(ctx context.Context, api *client.Client, typ string) (func(name str
 		may, err := providers.MayDefine(ctx, api)
 		return func(string) bool { return may }, err
 	}
+
 	operation := "Define" + typ
 	if isOwned(typ) && api.Limited() { // a role can limit the permission to some names
 		caller, err := targets.AccessOf(ctx, api)
@@ -70,21 +71,24 @@ func permissionFor(typ string) string {
 
 // Texts returns the contents before and after an update, in a form for comparing lines.
 func (f *Change) Texts() (before, after string) {
-	a, b := f.Have.Bytes(), f.Item.Content
+	old, updated := f.Have.Bytes(), f.Item.Content
 	text := forms[f.Type].text
-	if f.Type == fleet.RoleType {
+	switch {
+	case f.Type == fleet.RoleType:
 		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
-	} else if f.Type == folder.Document {
-		return document.Readable(string(a)), document.Readable(string(b))
-	} else if text == nil {
-		return string(a), string(b)
+	case f.Type == folder.Document:
+		return document.Readable(string(old)), document.Readable(string(updated))
+	case text == nil:
+		return string(old), string(updated)
 	}
-	x, errX := text(a)
-	y, errY := text(b)
-	if errX == nil && errY == nil {
-		a, b = x, y
+
+	// Both sides must have the same format, so convert both or neither.
+	oldText, oldErr := text(old)
+	updatedText, updatedErr := text(updated)
+	if oldErr != nil || updatedErr != nil {
+		return string(old), string(updated)
 	}
-	return string(a), string(b)
+	return string(oldText), string(updatedText)
 }
 
 // AttributeLines returns the attributes that an update removes and adds, as lines of a diff.
@@ -115,22 +119,27 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	if err != nil {
 		return err
 	}
+
 	pinner := access.NewPinner(definitions.Store(ctx, api))
 	var omitted []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		v, item := all[name], &folder.Item{Type: typ, Name: name}
 		old := find(x.Folder.Items, typ, name)
 		if old == nil && !mayDefine(name) {
 			omitted = append(omitted, name)
 			continue
 		}
-		if item.Content, err = forms[typ].export(ctx, x, pair{api: api, item: old, stored: &v, state: states[name], pinner: pinner}); err != nil {
+
+		v := all[name]
+		content, err := forms[typ].export(ctx, x, pair{api: api, item: old, stored: &v, state: states[name], pinner: pinner})
+		if err != nil {
 			return fmt.Errorf("%s %s: %w", definitions.TypeName(typ), name, err)
 		}
-		x.Items = append(x.Items, item)
+		x.Items = append(x.Items, &folder.Item{Type: typ, Name: name, Content: content})
 	}
+
 	if len(omitted) > 0 {
-		x.Notes = append(x.Notes, fmt.Sprintf("%s are exported only with %s; omitted: %s", definitions.Plural(typ), permissionFor(typ), folder.Sample(omitted)))
+		x.Notes = append(x.Notes, fmt.Sprintf("%s are exported only with %s; omitted: %s",
+			definitions.Plural(typ), permissionFor(typ), folder.Sample(omitted)))
 	}
 	return nil
 }

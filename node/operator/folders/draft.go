@@ -69,6 +69,7 @@ func OpenDraft(ctx context.Context, api *client.Client, typ, name string) (*Draf
 	if !isConverted(typ) || typ == fleet.RunbookType {
 		return d, nil
 	}
+
 	states, err := statusesOf(ctx, api, typ)
 	if err != nil {
 		return nil, err
@@ -81,7 +82,8 @@ func OpenDraft(ctx context.Context, api *client.Client, typ, name string) (*Draf
 	if err != nil {
 		return nil, err
 	}
-	d.Text, d.Fields = string(text), string(tree.JSON())
+	d.Text = string(text)
+	d.Fields = string(tree.JSON())
 	return d, nil
 }
 
@@ -99,7 +101,12 @@ func (d *Draft) unfiled(text string) string {
 	if d.Fields != "" { // a form has no lines
 		text = regexp.MustCompile(regexp.QuoteMeta(file)+`(:\d+)+: `).ReplaceAllString(text, "")
 	}
-	return strings.NewReplacer(file+": ", "", file+":", "line ", file, "the YAML", ", which is not in the folder", "").Replace(text)
+	return strings.NewReplacer(
+		file+": ", "",
+		file+":", "line ",
+		file, "the YAML",
+		", which is not in the folder", "",
+	).Replace(text)
 }
 
 // mayDefine fails for a definition that Compare would skip.
@@ -117,16 +124,24 @@ func mayDefine(ctx context.Context, api *client.Client, typ, name string) error 
 func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 	d.Name = strings.TrimSpace(d.Name)
 	text, err := d.File()
-	if err := cmp.Or(err, checkReference(d.Type, d.Name)); err != nil {
+	if err != nil {
 		return nil, err
 	}
+	if err := checkReference(d.Type, d.Name); err != nil {
+		return nil, err
+	}
+
 	item := &folder.Item{Type: d.Type, Name: d.Name, File: d.Name + ".yaml"}
-	if item.Content, err = savedtext.Decode([]byte(text)); err != nil {
+	item.Content, err = savedtext.Decode([]byte(text))
+	if err != nil {
 		return nil, operator.Usagef("%s", err)
 	}
-	if err := cmp.Or(check(item), mayDefine(ctx, api, d.Type, d.Name)); err != nil {
+	invalid := check(item)
+	denied := mayDefine(ctx, api, d.Type, d.Name)
+	if err := cmp.Or(invalid, denied); err != nil {
 		return nil, err
 	}
+
 	r, err := Compare(ctx, api, "", []*folder.Item{item}, Scope{}, true)
 	if err != nil {
 		if text := d.unfiled(err.Error()); text != err.Error() {
@@ -139,13 +154,17 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 		return nil, r.Skipped[0].Err()
 	}
 
-	switch what := definitions.TypeName(d.Type) + " " + d.Name; {
-	case len(r.Changes) == 0 && d.Version > 0, len(r.Changes) > 0 && r.Changes[0].From == d.Version:
+	what := definitions.TypeName(d.Type) + " " + d.Name
+	unchanged := len(r.Changes) == 0 && d.Version > 0
+	replacesOpenedVersion := len(r.Changes) > 0 && r.Changes[0].From == d.Version
+	switch {
+	case unchanged, replacesOpenedVersion:
 		return r, nil
 	case d.Version == 0:
 		return nil, fleet.Errorf(fleet.Conflict, "%s already exists", what).WithHint("choose another name, or edit that one")
 	default:
-		return nil, fleet.Errorf(fleet.Conflict, "%s was changed or deleted after you opened it", what).WithHint("copy your YAML, discard your changes, and edit it again")
+		return nil, fleet.Errorf(fleet.Conflict, "%s was changed or deleted after you opened it", what).
+			WithHint("copy your YAML, discard your changes, and edit it again")
 	}
 }
 
@@ -170,6 +189,7 @@ func (d *Draft) Preview(ctx context.Context, api *client.Client, now time.Time) 
 		return nil, err
 	}
 	o := &Outlook{Unchanged: len(r.Changes) == 0, Warnings: slices.Concat(consequences, r.Warnings(), r.Mistakes)}
+
 	var content []byte
 	if o.Unchanged {
 		v, err := definitions.Find(ctx, api, d.Type, d.Name+":"+fleet.SelectNewest)
@@ -177,21 +197,34 @@ func (d *Draft) Preview(ctx context.Context, api *client.Client, now time.Time) 
 			return nil, err
 		}
 		content = v.Bytes()
-	} else if content = r.Changes[0].Item.Content; r.Changes[0].Change == Update {
-		o.Diff = append(textdiff.Unified(r.Changes[0].Texts()), r.Changes[0].AttributeLines()...)
+	} else {
+		change := &r.Changes[0]
+		content = change.Item.Content
+		if change.Change == Update {
+			o.Diff = append(textdiff.Unified(change.Texts()), change.AttributeLines()...)
+		}
+		if change.Pause {
+			o.warnf("it is stored paused")
+		}
 	}
-	if !o.Unchanged && r.Changes[0].Pause {
-		o.warnf("it is stored paused")
-	}
+
 	err = o.foresee(ctx, api, d, content, now)
-	seen := map[string]bool{}
-	o.Warnings = slices.DeleteFunc(operator.Map(o.Warnings, func(w fleet.Warning) fleet.Warning {
-		return fleet.Warning{Message: d.unfiled(w.Message), Remedy: d.unfiled(w.Remedy)}
-	}), func(w fleet.Warning) bool {
-		defer func() { seen[w.Message] = true }()
-		return seen[w.Message]
-	})
+	o.Warnings = d.editorWarnings(o.Warnings)
 	return o, err
+}
+
+// editorWarnings returns warnings without the name of the draft's file, and without duplicates.
+func (d *Draft) editorWarnings(warnings []fleet.Warning) []fleet.Warning {
+	warnings = operator.Map(warnings, func(w fleet.Warning) fleet.Warning {
+		return fleet.Warning{Message: d.unfiled(w.Message), Remedy: d.unfiled(w.Remedy)}
+	})
+
+	seen := map[string]bool{}
+	return slices.DeleteFunc(warnings, func(w fleet.Warning) bool {
+		duplicate := seen[w.Message]
+		seen[w.Message] = true
+		return duplicate
+	})
 }
 
 func (o *Outlook) warnf(format string, args ...any) {
@@ -206,14 +239,18 @@ func (o *Outlook) foresee(ctx context.Context, api *client.Client, d *Draft, con
 		if err != nil {
 			return err
 		}
-		o.Tasks, o.Runs, o.Warnings = detail.Content, detail.Upcoming, append(o.Warnings, detail.Warnings...)
+		o.Tasks = detail.Content
+		o.Runs = detail.Upcoming
+		o.Warnings = append(o.Warnings, detail.Warnings...)
 	case fleet.AssociationType:
 		a, err := association.Parse(content)
 		if err != nil {
 			return err
 		}
 		o.foreseeAssociation(associations.ImpactOf(ctx, api, d.Name, a, ""), a)
-		o.Runs = operator.Map(associations.NextTimes(a, now), func(at time.Time) windows.Occurrence { return windows.Occurrence{Window: d.Name, Start: at} })
+		o.Runs = operator.Map(associations.NextTimes(a, now), func(at time.Time) windows.Occurrence {
+			return windows.Occurrence{Window: d.Name, Start: at}
+		})
 	case fleet.RoleType:
 		return o.foreseeRole(ctx, api, roleOf(content).Rules)
 	case fleet.FreezeType:
@@ -257,6 +294,7 @@ func (o *Outlook) foreseeRole(ctx context.Context, api *client.Client, rules []f
 		if !access.ActsOnHosts(&rules[i]) {
 			continue
 		}
+
 		note := fmt.Sprintf("rule %d covers %s", i+1, operator.Count(reach.Hosts, "host"))
 		if len(rules[i].Tunnels) == 0 && policy.OfRules(rules[i:i+1]).Has(policy.StartSession) {
 			note += ", and allows shells as " + cmp.Or(strings.Join(rules[i].Accounts, " or "), "any account, including root")
@@ -291,6 +329,7 @@ func (d *Draft) Save(ctx context.Context, api *client.Client) (warnings []fleet.
 	if err != nil {
 		return nil, err
 	}
+
 	suspended := func() []fleet.Warning { return nil }
 	if d.Type == fleet.ProviderType {
 		suspended = providers.WatchLogins(ctx, api)
@@ -298,6 +337,7 @@ func (d *Draft) Save(ctx context.Context, api *client.Client) (warnings []fleet.
 	if err := r.Apply(ctx, api); err != nil {
 		return nil, err
 	}
+
 	if d.Type == folder.Document {
 		warnings = access.StaleRoles(ctx, api, []string{d.Name}, nil)
 	}
@@ -309,10 +349,13 @@ func RemoveOne(ctx context.Context, api *client.Client, typ, name string) error 
 	if err := checkReference(typ, name); err != nil {
 		return err
 	}
-	remove := func() ([]error, error) { return definitions.Remove(ctx, api, typ, []string{name}) }
+
+	var gone []error
+	var err error
 	if typ == fleet.RunbookType {
-		remove = func() ([]error, error) { return runbooks.Remove(ctx, api, name) }
+		gone, err = runbooks.Remove(ctx, api, name)
+	} else {
+		gone, err = definitions.Remove(ctx, api, typ, []string{name})
 	}
-	gone, err := remove()
 	return cmp.Or(err, errors.Join(gone...))
 }

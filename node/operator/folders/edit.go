@@ -98,7 +98,7 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 		switch hidden, err := mayBeHidden(ctx, api, item); {
 		case err != nil:
 			return nil, err
-		case hidden:
+		case hidden: // keep the file, because the definition may still exist
 		case prune.covers(item.Name):
 			x.remove(item)
 		default:
@@ -127,16 +127,20 @@ func mayBeHidden(ctx context.Context, api *client.Client, item *folder.Item) (bo
 // the imported secrets from dir. If dir is empty, the edit is empty and only im.Secrets are
 // imported.
 func PlanImport(im *folder.Import, dir string) (*Edit, error) {
-	x, err := &Edit{}, errors.Join(im.Failed...)
-	if err != nil {
+	if err := errors.Join(im.Failed...); err != nil {
 		return nil, err
 	}
+
+	x := &Edit{}
 	if dir != "" {
-		if x.Folder, err = folder.Open(dir); err != nil {
+		f, err := folder.Open(dir)
+		if err != nil {
 			return nil, err
 		}
-		im.Existing = x.Folder.Items
+		x.Folder = f
+		im.Existing = f.Items
 	}
+
 	items := im.Items()
 	if err := errors.Join(im.Failed...); err != nil {
 		return nil, err
@@ -147,11 +151,19 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 		}
 		items = nil
 	}
-	x.Items, im.Secrets = storable(im, items, entry.MaxDocument), storable(im, im.Secrets, secrets.MaxValue)
+
+	x.Items = storable(im, items, entry.MaxDocument)
+	im.Secrets = storable(im, im.Secrets, secrets.MaxValue)
 	if err := x.checkReplacedFiles(); err != nil {
 		return nil, err
 	}
 	im.WarnOfCredentials(x.Items)
+	x.removePlaintextSecrets(im)
+	return x, nil
+}
+
+// removePlaintextSecrets plans to remove the folder's copies of the imported secrets.
+func (x *Edit) removePlaintextSecrets(im *folder.Import) {
 	secret := map[string]bool{}
 	for _, item := range im.Secrets {
 		secret[item.Key()] = true
@@ -161,13 +173,13 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 			x.remove(item)
 		}
 	}
+
 	for _, item := range x.Remove {
 		x.Warnings = append(x.Warnings, fleet.Warning{
 			Message: fmt.Sprintf("removing the plaintext of %s from %s", item.Name, x.Folder.Path(item.File)),
 			Remedy:  "if that file was ever committed, change the secret: git keeps the old contents",
 		})
 	}
-	return x, nil
 }
 
 // storable leaves out the items that the fleet would refuse: a single one would keep
@@ -186,6 +198,7 @@ func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.It
 		if err == nil {
 			return false
 		}
+
 		next := "correct it in the input and import again"
 		switch {
 		case item.Type == folder.Document && definition.BuiltIn(item.Name):

@@ -112,6 +112,7 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 	for _, item := range items {
 		byType[item.Type] = append(byType[item.Type], item)
 	}
+
 	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}, counts: map[string]int{}}
 	for _, t := range definition.InFolders() {
 		managed := len(byType[t.Name]) > 0
@@ -131,9 +132,11 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		case unsupported(t.Name, err) && !managed:
 			continue
 		case unsupported(t.Name, err):
-			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).WithHint("upgrade them: fleet upgrade --help")
+			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
+				WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
-		case t.Name == fleet.RoleType: // definition.Types is in dependency order, so referenced definitions are already planned
+		case t.Name == fleet.RoleType:
+			// definition.Types is in dependency order, so referenced definitions are already planned.
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
 		case isConverted(t.Name):
 			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
@@ -141,39 +144,66 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		if err != nil {
 			return nil, err
 		}
+
 		r.counts[t.Name] = len(have.inUse)
-		for _, item := range byType[t.Name] {
-			v, exists := have.newest[item.Name]
-			delete(have.newest, item.Name)
-			item = keepLineEnds(keepOwner(item, &v), &v)
-			r.Pinned = append(r.Pinned, have.pinOf(item)...)
-			switch pause := r.pauses[item.Key()]; {
-			case !exists:
-				r.Changes = append(r.Changes, Change{Change: Create, Type: item.Type, Name: item.Name, Pause: pause, Item: item})
-			case definitions.IsSecret(v.Attributes):
-				return nil, fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
-					WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
-			case pause || !definitions.Matches(&v, item.Content, item.Attributes):
-				r.Changes = append(r.Changes, Change{Change: Update, Type: item.Type, Name: item.Name, From: v.Version, Pause: pause, Item: item, Have: &v})
-			}
+		if err := r.planItems(byType[t.Name], have); err != nil {
+			return nil, err
 		}
-		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
-			switch v, covered := have.newest[name], prune.covers(name); {
-			case definitions.IsSecret(v.Attributes), t.HasFiles: // never pruned, because a folder cannot bring them back
-			case covered && managed:
-				r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
-			case covered:
-				r.spared[t.Name] = append(r.spared[t.Name], name)
-			case managed:
-				r.Extra++
-			}
-		}
+		r.planRemovals(t, have, prune, managed)
 	}
 
 	r.keepInputsOfSkippedWork()
 	slices.SortStableFunc(r.Changes, compareChanges)
 	r.lint(ctx, api, dir, items, byType)
 	return r, r.checkPrunedChildren(byType[fleet.RunbookType])
+}
+
+// planItems plans to create or update the items of one type. It deletes them from have.newest,
+// which leaves the definitions that exist only in the fleet.
+func (r *Plan) planItems(items []*folder.Item, have *stored) error {
+	for _, item := range items {
+		v, exists := have.newest[item.Name]
+		delete(have.newest, item.Name)
+
+		item = keepLineEnds(keepOwner(item, &v), &v)
+		r.Pinned = append(r.Pinned, have.pinOf(item)...)
+
+		change := Change{Type: item.Type, Name: item.Name, Pause: r.pauses[item.Key()], Item: item}
+		switch {
+		case !exists:
+			change.Change = Create
+		case definitions.IsSecret(v.Attributes):
+			return fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
+				WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
+		case change.Pause || !definitions.Matches(&v, item.Content, item.Attributes):
+			change.Change = Update
+			change.From = v.Version
+			change.Have = &v
+		default:
+			continue
+		}
+		r.Changes = append(r.Changes, change)
+	}
+	return nil
+}
+
+// planRemovals handles the definitions that planItems left in have.newest. managed is whether
+// the folder has any definition of their type.
+func (r *Plan) planRemovals(t definition.Type, have *stored, prune Scope, managed bool) {
+	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
+		v := have.newest[name]
+		covered := prune.covers(name)
+		switch {
+		case definitions.IsSecret(v.Attributes), t.HasFiles:
+		// Never pruned, because a folder cannot bring them back.
+		case covered && managed:
+			r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
+		case covered:
+			r.spared[t.Name] = append(r.spared[t.Name], name)
+		case managed:
+			r.Extra++
+		}
+	}
 }
 
 // keepOwner returns an item with the stored version's owner, unless it names its own.
@@ -205,7 +235,8 @@ func keepLineEnds(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 // documents, documents before roles and runbooks, and freezes before the windows that they hold back.
 // Removals come last, starting with associations and windows.
 func compareChanges(a, b Change) int {
-	if a.Type == fleet.RunbookType && b.Type == a.Type && a.Change != Remove && b.Change != Remove {
+	bothRunbooks := a.Type == fleet.RunbookType && b.Type == fleet.RunbookType
+	if bothRunbooks && a.Change != Remove && b.Change != Remove {
 		return 0 // child runbooks already come first
 	}
 	rank := func(f Change) int {
@@ -224,7 +255,8 @@ func compareChanges(a, b Change) int {
 func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 	for rest := r.Changes; len(rest) > 0; {
 		// One request takes changes of one type: new versions, or removals.
-		typ, remove := rest[0].Type, rest[0].Change == Remove
+		typ := rest[0].Type
+		remove := rest[0].Change == Remove
 		var batch []client.Change
 		for _, f := range rest {
 			if f.Type != typ || (f.Change == Remove) != remove {
@@ -236,6 +268,7 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 				batch = append(batch, definitions.NewVersion(f.Name, f.Item.Content, f.Item.Attributes))
 			}
 		}
+
 		var done []definitions.PutResult
 		switch {
 		case remove:
@@ -248,6 +281,7 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 		if err != nil {
 			return err
 		}
+
 		for i := range done {
 			rest[i].To = done[i].Version
 		}
@@ -258,7 +292,10 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
 
 // Rehearsal returns a function for client.Client.Review, which leaves the plan as it is.
 func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
-	return func(ctx context.Context) error { return (&Plan{Changes: slices.Clone(r.Changes)}).Apply(ctx, api) }
+	return func(ctx context.Context) error {
+		trial := Plan{Changes: slices.Clone(r.Changes)}
+		return trial.Apply(ctx, api)
+	}
 }
 
 // Warnings returns the plan's warnings. They include pinned versions, and definitions that are
@@ -267,11 +304,13 @@ func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
 func (r *Plan) Warnings() []fleet.Warning {
 	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
-		names, noun := r.spared[typ], definitions.TypeName(typ)
+		names := r.spared[typ]
+		noun := definitions.TypeName(typ)
 		remain := definitions.Plural(typ) + " remain in the fleet"
 		if definition.Of(typ).GrantsAccess {
 			remain += " and still grant access"
 		}
+
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
 		if typ == fleet.SnapshotLabelType {
 			remedy = "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
@@ -279,7 +318,8 @@ func (r *Plan) Warnings() []fleet.Warning {
 			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
 		}
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, folder.Sample(names)), Remedy: remedy,
+			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, folder.Sample(names)),
+			Remedy:  remedy,
 		})
 	}
 	return warnings
@@ -296,7 +336,8 @@ func NewScope(all bool, paths []string) (Scope, error) {
 	p := Scope{on: all || len(paths) > 0}
 	for _, path := range paths {
 		if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, "*, ") {
-			return p, operator.Usagef("--prune-path %q is not a parameter path", path).WithHint("for example --prune-path /app --prune-path /db")
+			return p, operator.Usagef("--prune-path %q is not a parameter path", path).
+				WithHint("for example --prune-path /app --prune-path /db")
 		}
 		p.paths = append(p.paths, strings.TrimRight(path, "/"))
 	}
@@ -306,7 +347,10 @@ func NewScope(all bool, paths []string) (Scope, error) {
 // covers reports whether a definition is in the scope. Only the names of parameters
 // and grants start with a slash.
 func (p Scope) covers(name string) bool {
-	return p.on && (len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) }))
+	if !p.on {
+		return false
+	}
+	return len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) })
 }
 
 // stored holds the fleet's definitions of one type, by name.
@@ -324,6 +368,7 @@ func storedOf(ctx context.Context, api *client.Client, typ string, contents bool
 	for _, v := range all.Definitions {
 		s.inUse[v.Name] = v
 	}
+
 	s.newest, err = definitions.Newest(ctx, api, typ, contents, definitions.Names(all.Definitions)...)
 	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
 	s.setAsideUnreadable(typ)
@@ -332,7 +377,9 @@ func storedOf(ctx context.Context, api *client.Client, typ string, contents bool
 
 // pinOf returns the pin that overrides an item, if there is one.
 func (s *stored) pinOf(item *folder.Item) []definitions.Pin {
-	if v := s.inUse[item.Name]; slices.Contains(v.Labels, fleet.DefaultLabel) && !definitions.Matches(&v, item.Content, item.Attributes) {
+	v := s.inUse[item.Name]
+	pinned := slices.Contains(v.Labels, fleet.DefaultLabel)
+	if pinned && !definitions.Matches(&v, item.Content, item.Attributes) {
 		return []definitions.Pin{{Type: item.Type, Name: item.Name, Version: v.Version}}
 	}
 	return nil

@@ -19,11 +19,20 @@ import (
 
 // A form converts between the files of a type and what the fleet stores.
 type form struct {
-	check    func(*folder.Item) error                                 // validates offline; if nil, the file is validated as stored content
-	convert  func(context.Context, *Plan, pair) (*folder.Item, error) // the item as it would be stored
-	export   func(context.Context, *Edit, pair) ([]byte, error)       // returns the file content; keeps the existing file if it is equivalent
-	text     func(stored []byte) ([]byte, error)                      // for a diff; nil compares the stored content
-	statuses func(context.Context, *client.Client) (statuses, error)  // only for an owned type
+	// check validates a file offline. If it is nil, the file is validated as stored content.
+	check func(*folder.Item) error
+
+	// convert returns the item as it would be stored.
+	convert func(context.Context, *Plan, pair) (*folder.Item, error)
+
+	// export returns the file content. It keeps the existing file if that is equivalent.
+	export func(context.Context, *Edit, pair) ([]byte, error)
+
+	// text formats stored content for a diff. If it is nil, the stored content is compared.
+	text func(stored []byte) ([]byte, error)
+
+	// statuses is set only for an owned type.
+	statuses func(context.Context, *client.Client) (statuses, error)
 }
 
 // A pair is one definition in the folder and in the fleet.
@@ -42,34 +51,57 @@ type statuses map[string]definitions.Status
 // forms has no entry for a type whose files are stored as they are.
 var forms = map[string]form{
 	fleet.RoleType:            {check: checkRole, export: exportRole}, // pinRoles converts them together
-	fleet.FreezeType:          {checkFreeze, convertFreeze, exportFreeze, freezeFile, nil},
+	fleet.FreezeType:          {check: checkFreeze, convert: convertFreeze, export: exportFreeze, text: freezeFile},
 	fleet.RecordingPolicyType: plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
 	fleet.SnapshotType:        plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
 	fleet.SnapshotLabelType:   plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
 	fleet.BundleSignerType:    plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
 	fleet.RiskAcceptanceType:  plainForm(folder.ParseAcceptedRisk, folder.FormatAcceptedRisk),
-	fleet.ProviderType:        {checkProvider, convertProvider, exportProvider, providerText, nil},
-	fleet.RunbookType: {nil, convertRunbook, exportRunbook, nil,
-		listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name })},
-	fleet.WindowType: {parsedBy(folder.ParseWindowFile), convertOwned, exportWindow, windowText,
-		listedBy((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name })},
-	fleet.AssociationType: {parsedBy(folder.ParseAssociationFile), convertOwned, exportAssociation, associationText,
-		listedBy((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name })},
-	fleet.NotificationType: {parsedBy(folder.ParseNotificationFile), convertNotification, exportNotification, notificationText,
-		listedBy((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name })},
+	fleet.ProviderType:        {check: checkProvider, convert: convertProvider, export: exportProvider, text: providerText},
+	fleet.RunbookType: {
+		convert:  convertRunbook,
+		export:   exportRunbook,
+		statuses: listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name }),
+	},
+	fleet.WindowType: {
+		check:    parsedBy(folder.ParseWindowFile),
+		convert:  convertOwned,
+		export:   exportWindow,
+		text:     windowText,
+		statuses: listedBy((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name }),
+	},
+	fleet.AssociationType: {
+		check:    parsedBy(folder.ParseAssociationFile),
+		convert:  convertOwned,
+		export:   exportAssociation,
+		text:     associationText,
+		statuses: listedBy((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name }),
+	},
+	fleet.NotificationType: {
+		check:    parsedBy(folder.ParseNotificationFile),
+		convert:  convertNotification,
+		export:   exportNotification,
+		text:     notificationText,
+		statuses: listedBy((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name }),
+	},
 }
 
 // plainForm is the form of a type whose conversion does not depend on the fleet.
 func plainForm(parse, format func([]byte) ([]byte, error)) form {
 	convert := func(item folder.Item) (_ *folder.Item, err error) {
-		if item.Content, err = parse(item.Content); err != nil {
+		item.Content, err = parse(item.Content)
+		if err != nil {
 			return nil, err
 		}
 		return &item, definitions.Check(item.Type, item.Name, item.Content, nil)
 	}
+
 	return form{
-		text:    format,
-		check:   func(item *folder.Item) error { _, err := convert(*item); return err },
+		text: format,
+		check: func(item *folder.Item) error {
+			_, err := convert(*item)
+			return err
+		},
 		convert: func(_ context.Context, _ *Plan, d pair) (*folder.Item, error) { return convert(*d.item) },
 		export: func(_ context.Context, _ *Edit, d pair) ([]byte, error) {
 			if d.item != nil {
@@ -82,6 +114,7 @@ func plainForm(parse, format func([]byte) ([]byte, error)) form {
 	}
 }
 
+// parsedBy returns a form's check function for a file parser.
 func parsedBy[File any](parse func([]byte) (File, error)) func(*folder.Item) error {
 	return func(item *folder.Item) error {
 		_, err := parse(item.Content)
@@ -89,6 +122,7 @@ func parsedBy[File any](parse func([]byte) (File, error)) func(*folder.Item) err
 	}
 }
 
+// listedBy returns a form's statuses function for an API call that lists definitions.
 func listedBy[View any](list func(*client.Client, context.Context, string) ([]View, error), status func(*View) definitions.Status,
 	name func(*View) string) func(context.Context, *client.Client) (statuses, error) {
 	return func(ctx context.Context, api *client.Client) (statuses, error) {

@@ -20,8 +20,10 @@ func storedFreeze(item *folder.Item, old *fleet.DefinitionView) (*folder.Item, e
 	if text, err := freezeFile(old.Bytes()); err == nil && bytes.Equal(text, folder.FormatFreeze(f)) {
 		return asStored(item, old), nil
 	}
+
 	converted := *item
-	if converted.Content, err = window.Encode(f); err != nil {
+	converted.Content, err = window.Encode(f)
+	if err != nil {
 		return nil, err
 	}
 	return &converted, definitions.Check(item.Type, item.Name, converted.Content, nil)

@@ -19,10 +19,12 @@ func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
 	}
 	for _, t := range definition.InFolders() { // counted here, because older voters have no preview
 		if n := added[t.Name]; n > 0 && t.Max > 0 && r.counts[t.Name]+n > t.Max {
-			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d", t.Max, t.Plural(), r.counts[t.Name], n).
+			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d",
+				t.Max, t.Plural(), r.counts[t.Name], n).
 				WithHint("combine some, or remove some first: apply prunes only after it has stored everything")
 		}
 	}
+
 	_, err := api.Review(client.WithReviewer(ctx, rejection), r.Rehearsal(api))
 	if kind := fleet.KindOf(err); err != nil && (kind == fleet.TooLarge || kind == fleet.Invalid) {
 		return err

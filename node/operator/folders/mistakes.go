@@ -20,50 +20,59 @@ import (
 // lint sets r.Mistakes, and pauses each changed check that could change hosts. items are the
 // files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
-	l, files := associations.NewLinter(ctx, api, r.store(ctx, api)), map[string]definitions.File{}
+	linter := associations.NewLinter(ctx, api, r.store(ctx, api))
+	files := map[string]definitions.File{}
 	for _, item := range items {
 		f := definitions.File{Path: filepath.Join(dir, item.File), Content: item.Content}
-		if files[item.Key()] = f; item.Type == folder.Document {
-			l.Documents = append(l.Documents, f)
+		files[item.Key()] = f
+		if item.Type == folder.Document {
+			linter.Documents = append(linter.Documents, f)
 			r.Mistakes = append(r.Mistakes, definitions.DocumentMistakes(f.Path, f.Content)...)
 		}
 	}
+
 	for _, item := range converted[fleet.WindowType] {
 		if w, err := window.Parse(item.Content); err == nil {
-			r.Mistakes = slices.Concat(r.Mistakes, l.Labels("window "+item.Name, w, files[item.Key()]), l.UnsafeTasks(w))
+			r.Mistakes = slices.Concat(r.Mistakes, linter.Labels("window "+item.Name, w, files[item.Key()]), linter.UnsafeTasks(w))
 		}
 	}
 	r.warnOfOpenRuns(ctx, api)
+
 	drafts := map[string]*associations.Draft{}
 	for _, item := range converted[fleet.AssociationType] {
 		if a, err := association.Parse(item.Content); err == nil {
-			drafts[item.Name] = l.Add(item.Name, a, files[item.Key()])
+			drafts[item.Name] = linter.Add(item.Name, a, files[item.Key()])
 		}
 	}
 	if len(drafts) == 0 {
 		return
 	}
+
 	changed := map[string]bool{}
 	for i, f := range r.Changes {
 		if f.Type != fleet.AssociationType {
 			continue
 		}
-		if changed[f.Name] = true; f.Change == Remove {
-			l.Remove(f.Name)
+		changed[f.Name] = true
+		if f.Change == Remove {
+			linter.Remove(f.Name)
 		} else if d := drafts[f.Name]; d != nil && len(d.UnsafeCheck()) > 0 {
 			r.Changes[i].Pause = true
 		}
 	}
+
 	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
 	r.Associations = slices.Sorted(maps.Keys(drafts))
 	for _, name := range r.Associations {
-		if r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...); !grantsChange {
+		r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...)
+		if !grantsChange { // otherwise the plan may add the missing grants
 			r.Mistakes = append(r.Mistakes, drafts[name].MissingGrants()...)
 		}
 	}
+
 	r.States, _ = api.Associations(ctx, "") // convert has just read them
 	for _, v := range r.States {
-		if drafts[v.Name] == nil || changed[v.Name] || v.Paused || associations.Busy(&v) || v.Rollout == nil || v.Rollout.Activated || v.Rollout.Version != v.Version {
+		if drafts[v.Name] == nil || changed[v.Name] || !rolloutFailed(&v) {
 			continue
 		}
 		w := fleet.Warning{
@@ -73,6 +82,15 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 		r.Failed = append(r.Failed, w)
 	}
+}
+
+// rolloutFailed reports whether the rollout of an association's newest version ended without
+// activating it. It is false while the association is paused or busy.
+func rolloutFailed(v *fleet.AssociationView) bool {
+	if v.Paused || associations.Busy(v) {
+		return false
+	}
+	return v.Rollout != nil && !v.Rollout.Activated && v.Rollout.Version == v.Version
 }
 
 // warnOfOpenRuns names the runs that pruning their runbook would end.

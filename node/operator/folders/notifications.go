@@ -18,25 +18,34 @@ func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, er
 	if err != nil {
 		return nil, err
 	}
-	if matchesNotification(f, d.stored) && (f.Owner == "" || f.Owner == string(d.state.Owner)) {
+
+	keepsOwner := f.Owner == "" || f.Owner == string(d.state.Owner)
+	if matchesNotification(f, d.stored) && keepsOwner {
 		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet notify show "+d.item.Name, "notification %s cannot send: %s", d.item.Name, d.state.Problem)
 		}
 		return asStored(d.item, d.stored), nil
 	}
+
 	converted := *d.item
 	converted.Attributes = definitions.OwnerAttributes(d.stored, f.Owner)
 	owner := definitions.SettleOwner(d.api, converted.Attributes)
-	if converted.Content, err = notification.Encode(&f.Notification); err != nil {
+	converted.Content, err = notification.Encode(&f.Notification)
+	if err != nil {
 		return nil, err
 	}
+
 	if f.Owner == "" && d.state.Owner != "" && d.state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File, "notification %s: with this change it sends as %s instead of %s", d.item.Name, owner, d.state.Owner)
+		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
+			"notification %s: with this change it sends as %s instead of %s", d.item.Name, owner, d.state.Owner)
 	}
 	for _, note := range notification.Notes(&f.Notification) {
 		r.warnf("", "notification %s: %s", d.item.Name, note)
 	}
-	return &converted, cmp.Or(definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes), notifications.CheckSecrets(ctx, d.api, &f.Notification, owner))
+
+	contentErr := definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes)
+	secretsErr := notifications.CheckSecrets(ctx, d.api, &f.Notification, owner)
+	return &converted, cmp.Or(contentErr, secretsErr)
 }
 
 // matchesNotification reports whether a file has the content of a stored version.
@@ -60,10 +69,13 @@ func notificationText(content []byte) ([]byte, error) {
 func exportNotification(_ context.Context, _ *Edit, d pair) ([]byte, error) {
 	owner := d.stored.Attributes[fleet.OwnerAttribute]
 	if d.item != nil {
-		if f, err := folder.ParseNotificationFile(d.item.Content); err == nil && matchesNotification(f, d.stored) && (f.Owner == owner || f.Owner == string(d.state.Owner)) {
+		f, err := folder.ParseNotificationFile(d.item.Content)
+		sameContent := err == nil && matchesNotification(f, d.stored)
+		if sameContent && (f.Owner == owner || f.Owner == string(d.state.Owner)) {
 			return d.item.Content, nil
 		}
 	}
+
 	n, err := notification.Parse(d.stored.Bytes())
 	if err != nil {
 		return nil, err

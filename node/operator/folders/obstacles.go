@@ -26,13 +26,15 @@ func (r *Plan) Obstacles(ctx context.Context, api *client.Client) (warnings []fl
 	if err != nil {
 		warnings = append(warnings, fleet.Warning{Message: "cannot check whether apply would succeed: " + err.Error()})
 	}
+
 	for _, f := range r.Changes {
 		fails := fmt.Sprintf("apply would fail on %s %s: ", definitions.TypeName(f.Type), f.Name)
 		if err := caller.Check(policy.Request{Operation: "Define" + f.Type, Name: f.Name}, nil); err != nil {
 			warnings = append(warnings, fleet.Warning{Message: fails + err.Error(), Remedy: "see what your roles allow with: fleet whoami"})
 		} else if held := holders[f.Name]; removesRole(f) && len(held) > 0 {
 			warnings = append(warnings, fleet.Warning{
-				Message: fails + "it is held by " + folder.Sample(held), Remedy: "keep it in the folder, or first remove it from its holders",
+				Message: fails + "it is held by " + folder.Sample(held),
+				Remedy:  "keep it in the folder, or first remove it from its holders",
 			})
 		}
 	}

@@ -17,31 +17,48 @@ func (r *Plan) store(ctx context.Context, api *client.Client) bind.Store {
 	return bind.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
 		name, selector := fleet.CutSelector(reference)
 		v, err := definitions.Find(ctx, api, typ, reference)
+		if err != nil && fleet.KindOf(err) != fleet.NotFound {
+			return v, err
+		}
+		found := err == nil
+
 		planned := func(name string) int {
 			return slices.IndexFunc(r.Changes, func(c Change) bool { return c.Type == typ && c.Name == name })
 		}
 		i := planned(name)
-		if i < 0 && typ == definition.Parameter && (err != nil || v.Name != name) {
+		exactMatch := found && v.Name == name
+		if i < 0 && typ == definition.Parameter && !exactMatch {
 			i = planned(definition.OtherSpelling(name))
 		}
-		if i < 0 || err != nil && fleet.KindOf(err) != fleet.NotFound {
+		if i < 0 {
 			return v, err
 		}
 		change := &r.Changes[i]
 		if change.Change == Remove {
 			return nil, fleet.Errorf(fleet.NotFound, "%s %s is not in the folder, and would be pruned", definitions.TypeName(typ), name)
 		}
+
 		// Version numbers continue after a removal.
 		newest, newestErr := definitions.Newest(ctx, api, typ, false, change.Name)
 		if newestErr != nil {
 			return nil, newestErr
 		}
 		next := newest[change.Name].Version + 1
-		isDefault := (selector == "" || selector == fleet.SelectDefault) && (err != nil || !slices.Contains(v.Labels, fleet.DefaultLabel))
-		if !isDefault && selector != fleet.SelectNewest && (err == nil || selector != fmt.Sprint(next)) {
+
+		// Use the planned version only if the reference will select it.
+		pinned := found && slices.Contains(v.Labels, fleet.DefaultLabel)
+		asDefault := (selector == "" || selector == fleet.SelectDefault) && !pinned
+		byNumber := !found && selector == fmt.Sprint(next)
+		if !asDefault && !byNumber && selector != fleet.SelectNewest {
 			return v, err
 		}
-		v = &fleet.DefinitionView{Name: change.Name, Version: next, SHA256: fleet.Sum(change.Item.Content).String(), Attributes: change.Item.Attributes}
+
+		v = &fleet.DefinitionView{
+			Name:       change.Name,
+			Version:    next,
+			SHA256:     fleet.Sum(change.Item.Content).String(),
+			Attributes: change.Item.Attributes,
+		}
 		v.SetBytes(change.Item.Content)
 		return v, nil
 	})

@@ -30,6 +30,7 @@ func pinRole(pinner *access.Pinner, item *folder.Item) (*folder.Item, []fleet.Wa
 	if err != nil {
 		return nil, nil, err
 	}
+
 	pinned := *item
 	pinned.Content = policy.Encode(role)
 	_, err = policy.Parse(item.Name, pinned.Content)
@@ -56,6 +57,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 	if err != nil {
 		return nil, err
 	}
+
 	pinner := access.NewPinner(r.store(ctx, api))
 	var skipped []string
 	r.RoleFiles = map[string]string{}
@@ -63,8 +65,10 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		r.RoleFiles[item.Name] = item.File
 		old, visible := have.newest[item.Name]
 		role, warnings, err := pinRole(pinner, item)
+		hidden := !visible && api.Limited()
+		denied := fleet.KindOf(err) == fleet.Denied
 		switch {
-		case !mayDefine && (!visible && api.Limited() || fleet.KindOf(err) == fleet.Denied):
+		case !mayDefine && (hidden || denied):
 			skipped = append(skipped, item.Name)
 			continue
 		case fleet.NewerObject.In(err):
@@ -74,11 +78,17 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 			return nil, fmt.Errorf("%s: %w", item.File, err)
 		case !definitions.Matches(&old, role.Content, nil):
 			before, after := roleOf(old.Bytes()), roleOf(role.Content)
-			r.warnings = slices.Concat(r.warnings, warnings, outsideEdits(&old, role, documents),
-				access.ReviewRoleApprovers(ctx, api, item.Name, before.Approvers, after.Approvers), access.DroppedLimits(item.Name, before, after))
+			r.warnings = slices.Concat(
+				r.warnings,
+				warnings,
+				outsideEdits(&old, role, documents),
+				access.ReviewRoleApprovers(ctx, api, item.Name, before.Approvers, after.Approvers),
+				access.DroppedLimits(item.Name, before, after),
+			)
 		}
 		pinned = append(pinned, role)
 	}
+
 	if !mayDefine {
 		maps.DeleteFunc(have.newest, func(name string, _ fleet.DefinitionView) bool {
 			return !slices.ContainsFunc(pinned, func(item *folder.Item) bool { return item.Name == name })
@@ -99,7 +109,8 @@ func outsideEdits(old *fleet.DefinitionView, role *folder.Item, documents []*fol
 	before, after := digestsOf(old.Bytes()), digestsOf(role.Content)
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		added := slices.ContainsFunc(after[name], func(digest string) bool { return !slices.Contains(before[name], digest) })
-		if added && before[name] != nil && !slices.ContainsFunc(documents, func(d *folder.Item) bool { return d.Name == name }) {
+		inFolder := slices.ContainsFunc(documents, func(d *folder.Item) bool { return d.Name == name })
+		if added && before[name] != nil && !inFolder {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("role %s: this change allows another version of %s, which is not in the folder", role.Name, name),
 				Remedy:  "review it with: fleet document diff " + name,
@@ -124,6 +135,7 @@ func digestsOf(content []byte) map[string][]string {
 	if err != nil { // there is no earlier version
 		return nil
 	}
+
 	digests := map[string][]string{}
 	for _, r := range role.Rules {
 		for _, d := range r.Documents {

@@ -26,7 +26,8 @@ func childrenOf(item *folder.Item) (names []string) {
 		return nil
 	}
 	for _, ref := range rb.References() {
-		if name, _ := fleet.CutSelector(document.NameOf(ref.Name)); ref.Type == fleet.RunbookType {
+		if ref.Type == fleet.RunbookType {
+			name, _ := fleet.CutSelector(document.NameOf(ref.Name))
 			names = append(names, name)
 		}
 	}
@@ -35,7 +36,7 @@ func childrenOf(item *folder.Item) (names []string) {
 
 // childrenFirst orders runbooks so that each follows those that it pins.
 func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
-	seen := map[*folder.Item]bool{nil: true}
+	seen := map[*folder.Item]bool{nil: true} // find returns nil for a child outside the folder
 	var visit func(item *folder.Item)
 	visit = func(item *folder.Item) {
 		if seen[item] {
@@ -47,6 +48,7 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 		}
 		ordered = append(ordered, item)
 	}
+
 	for _, item := range items {
 		visit(item)
 	}
@@ -58,16 +60,19 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 // those entries.
 func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
 	converted := *keepLineEnds(d.item, d.stored)
-	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, r.store(ctx, d.api), runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}, d.stored)
+	draft := runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}
+	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, r.store(ctx, d.api), draft, d.stored)
 	if err != nil {
 		return nil, err
 	}
 	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
 		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
-			r.warnf("for details: fleet runbook show "+d.item.Name, "runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
+			r.warnf("for details: fleet runbook show "+d.item.Name,
+				"runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
 		}
 		return &converted, nil
 	}
+
 	rb, warnings, err := runbooks.Check(d.item.File, d.item.Content)
 	if err != nil {
 		return nil, err
@@ -76,8 +81,12 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 	for _, text := range warnings {
 		r.warnf("", "%s", text)
 	}
-	if owner := definitions.SettleOwner(d.api, converted.Attributes); len(rb.Triggers) > 0 && d.state.Owner != "" && d.state.Owner != owner {
-		r.warnf("to keep one owner: fleet runbook put "+d.item.Name+" --owner SERVICE", "runbook %s: with this change its triggers run as %s instead of %s", d.item.Name, owner, d.state.Owner)
+
+	newOwner := definitions.SettleOwner(d.api, converted.Attributes)
+	ownerChanges := d.state.Owner != "" && d.state.Owner != newOwner
+	if len(rb.Triggers) > 0 && ownerChanges {
+		r.warnf("to keep one owner: fleet runbook put "+d.item.Name+" --owner SERVICE",
+			"runbook %s: with this change its triggers run as %s instead of %s", d.item.Name, newOwner, d.state.Owner)
 	}
 	if owner := converted.Attributes[fleet.OwnerAttribute]; owner != "" {
 		for _, w := range runbooks.Unrestricted(d.item.Name, fleet.OperatorName(owner), rb) {
@@ -85,6 +94,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 		}
 	}
 	r.warnOfOutsidePins(d.stored, &converted, d.items)
+
 	r.Changes = append(r.Changes, Change{Change: Update, Type: d.item.Type, Name: d.item.Name, Item: &converted})
 	return &converted, nil
 }
@@ -98,7 +108,8 @@ func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, i
 		typ, reference, _ := strings.Cut(key, "/")
 		name, _ := fleet.CutSelector(document.NameOf(reference))
 		if pin, kept := after[key]; kept && pin != before[key] && find(items, typ, name) == nil {
-			r.warnf("review it with: "+definitions.Command(typ)+" diff "+name, "runbook %s: this change runs another version of %s, which is not in the folder", item.Name, name)
+			r.warnf("review it with: "+definitions.Command(typ)+" diff "+name,
+				"runbook %s: this change runs another version of %s, which is not in the folder", item.Name, name)
 		}
 	}
 }
@@ -107,7 +118,8 @@ func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, i
 func (r *Plan) checkPrunedChildren(items []*folder.Item) error {
 	for _, item := range items {
 		for _, name := range childrenOf(item) {
-			if slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Change == Remove && c.Type == fleet.RunbookType && c.Name == name }) {
+			removesChild := func(c Change) bool { return c.Change == Remove && c.Type == fleet.RunbookType && c.Name == name }
+			if slices.ContainsFunc(r.Changes, removesChild) {
 				return fleet.Errorf(fleet.NotFound, "%s: runbook %s is not in the folder, and would be pruned", item.File, name)
 			}
 		}
@@ -121,7 +133,9 @@ func exportRunbook(_ context.Context, x *Edit, d pair) ([]byte, error) {
 	if d.item != nil && keepLineEnds(d.item, d.stored) != d.item {
 		return d.item.Content, nil
 	}
-	if d.item == nil && d.stored.Attributes[fleet.OwnerAttribute]+d.stored.Attributes[runbook.HostAttribute] != "" {
+
+	hasOwnerOrHost := d.stored.Attributes[fleet.OwnerAttribute] != "" || d.stored.Attributes[runbook.HostAttribute] != ""
+	if d.item == nil && hasOwnerOrHost {
 		x.Notes = append(x.Notes, fmt.Sprintf(`the file of runbook %s has neither its owner nor its host; in another fleet, set them with "fleet runbook put"`, d.stored.Name))
 	}
 	return d.stored.Bytes(), nil

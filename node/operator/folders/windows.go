@@ -29,11 +29,13 @@ import (
 // convert returns the folder's freezes or owned definitions as they would be stored.
 // Definitions that the caller may not change are never pruned, and are skipped if they cannot
 // be compared.
-func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item, have *stored) (converted []*folder.Item, _ error) {
+func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
+	have *stored) (converted []*folder.Item, _ error) {
 	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
 	if len(own)+len(have.newest) == 0 {
 		return nil, nil
 	}
+
 	mayDefine, err := definer(ctx, api, typ)
 	if err != nil {
 		return nil, err
@@ -44,17 +46,24 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 			return nil, err
 		}
 	}
+
 	if typ == fleet.RunbookType {
 		own = childrenFirst(own)
-		defer func(planned []Change) { r.Changes = planned }(r.Changes) // discard the temporary entries that convertRunbook adds
+
+		// Discard the temporary entries that convertRunbook adds.
+		planned := r.Changes
+		defer func() { r.Changes = planned }()
 	}
+
 	var skipped []string
 	var problems []error
 	for _, item := range own {
 		old, visible := have.newest[item.Name]
 		result, err := forms[typ].convert(ctx, r, pair{api: api, item: item, stored: &old, state: states[item.Name], items: items})
+		hidden := api.Limited() && (!visible || err != nil)
+		denied := fleet.KindOf(err) == fleet.Denied
 		switch {
-		case !mayDefine(item.Name) && (api.Limited() && (!visible || err != nil) || fleet.KindOf(err) == fleet.Denied):
+		case !mayDefine(item.Name) && (hidden || denied):
 			skipped = append(skipped, item.Name)
 		case fleet.NewerObject.In(err):
 			r.skipDependent(item, have, err)
@@ -64,6 +73,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 			converted = append(converted, result)
 		}
 	}
+
 	maps.DeleteFunc(have.newest, func(name string, _ fleet.DefinitionView) bool {
 		return !mayDefine(name) && find(converted, typ, name) == nil
 	})
@@ -101,13 +111,17 @@ func resolveWindow(ctx context.Context, api *client.Client, store bind.Store, te
 	if err != nil {
 		return nil, err
 	}
-	x, now := &resolved{owner: f.Owner, paused: f.Paused, window: &f.Window}, time.Now()
-	if x.notes, err = windows.ResolveWith(ctx, api, store, x.window); err != nil {
+
+	now := time.Now()
+	x := &resolved{owner: f.Owner, paused: f.Paused, window: &f.Window}
+	x.notes, err = windows.ResolveWith(ctx, api, store, x.window)
+	if err != nil {
 		return nil, err
 	}
 	if err := windows.ChooseShells(ctx, api, x.window, old.Bytes()); err != nil {
 		return nil, err
 	}
+
 	x.attributes = windows.Attributes(old, x.window, f.Owner, now)
 	_, x.badSchedule = window.CalendarOf(x.window, window.Since(x.attributes, now.UnixNano()))
 	x.content, err = window.Encode(x.window)
@@ -126,10 +140,30 @@ func storedWindow(typ string, content []byte) (*fleet.Window, error) {
 	return association.Rollout(a), nil
 }
 
+// checkBaselinesExist fails if a task of a window or association names a baseline that is not in store.
+func checkBaselinesExist(store bind.Store, typ string, tasks []fleet.WindowTask) error {
+	for i := range tasks {
+		t := &tasks[i]
+		if t.Baseline == "" {
+			continue
+		}
+		_, err := bind.Task(store, t, nil)
+		if fleet.KindOf(err) != fleet.NotFound {
+			continue
+		}
+		if typ == fleet.WindowType {
+			return window.In("task "+t.Name, err)
+		}
+		return err
+	}
+	return nil
+}
+
 // convertOwned returns the item of a window or association as it would be stored after the
 // planned changes.
 func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
-	resolve, store := resolveWindow, r.store(ctx, d.api)
+	store := r.store(ctx, d.api)
+	resolve := resolveWindow
 	if d.item.Type == fleet.AssociationType {
 		resolve = resolveAssociation
 	}
@@ -137,37 +171,42 @@ func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range f.window.Tasks {
-		if t := &f.window.Tasks[i]; t.Baseline != "" {
-			if _, err := bind.Task(store, t, nil); fleet.KindOf(err) == fleet.NotFound && d.item.Type == fleet.WindowType {
-				return nil, window.In("task "+t.Name, err)
-			} else if fleet.KindOf(err) == fleet.NotFound {
-				return nil, err
-			}
-		}
+	if err := checkBaselinesExist(store, d.item.Type, f.window.Tasks); err != nil {
+		return nil, err
 	}
-	what, command := definitions.TypeName(d.item.Type)+" "+d.item.Name, definitions.Command(d.item.Type)
+
+	what := definitions.TypeName(d.item.Type) + " " + d.item.Name
+	command := definitions.Command(d.item.Type)
 	r.warnings = append(r.warnings, bashism.Warnings(what, f.window.Tasks)...)
-	if r.pauses[d.item.Key()] = f.paused && !d.state.Paused; d.state.Paused && !f.paused {
+	r.pauses[d.item.Key()] = f.paused && !d.state.Paused
+	if d.state.Paused && !f.paused {
 		r.warnf("to resume it: "+command+" resume "+d.item.Name, "%s is paused, and apply does not resume it", what)
 	}
-	if bytes.Equal(f.content, d.stored.Bytes()) && (f.owner == "" || f.owner == string(d.state.Owner)) {
+
+	keepsOwner := f.owner == "" || f.owner == string(d.state.Owner)
+	if bytes.Equal(f.content, d.stored.Bytes()) && keepsOwner {
 		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
 			r.warnf("for details: "+command+" show "+d.item.Name, "%s cannot run: %s", what, d.state.Problem)
 		}
 		return asStored(d.item, d.stored), nil
 	}
+
 	converted := *d.item
 	converted.Content, converted.Attributes = f.content, f.attributes
 	owner := definitions.SettleOwner(d.api, converted.Attributes)
-	if err := cmp.Or(f.badSchedule, definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes)); err != nil {
+	if f.badSchedule != nil {
+		return nil, f.badSchedule
+	}
+	if err := definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes); err != nil {
 		return nil, err
 	}
+
 	for _, note := range f.notes {
 		r.warnf("", "%s: %s", what, note)
 	}
 	if f.owner == "" && d.state.Owner != "" && d.state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File, "%s: with this change it runs as %s instead of %s", what, owner, d.state.Owner)
+		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
+			"%s: with this change it runs as %s instead of %s", what, owner, d.state.Owner)
 	}
 	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
 		r.warnOfOutsideChanges(what, was, f.window, d.items)
@@ -182,14 +221,22 @@ const (
 	hostNames    = "hosts"
 )
 
-// resolutions maps each kind and name in a window to the values that it resolves to.
-func resolutions(w *fleet.Window) map[[2]string][]string {
-	all := map[[2]string][]string{}
+// A resolvedName is a name in a window, with its kind.
+type resolvedName struct{ kind, name string }
+
+// resolutions maps each name in a window to the values that it resolves to.
+func resolutions(w *fleet.Window) map[resolvedName][]string {
+	all := map[resolvedName][]string{}
 	add := func(kind, name string, values ...string) {
-		if key := [2]string{kind, name}; name != "" {
-			all[key] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(all[key], values))))
+		if name == "" {
+			return
 		}
+		key := resolvedName{kind, name}
+		merged := slices.Concat(all[key], values)
+		slices.Sort(merged)
+		all[key] = slices.Compact(merged)
 	}
+
 	targets := slices.Clone(w.Targets)
 	for _, t := range w.Tasks {
 		targets = append(targets, t.Targets...)
@@ -204,6 +251,7 @@ func resolutions(w *fleet.Window) map[[2]string][]string {
 			add(kind, reference, fmt.Sprintf("version %d, SHA256 %.12s", pin.Version, pin.SHA256))
 		}
 	}
+
 	text := func(id fleet.NodeID) string { return string(id) }
 	for _, t := range targets {
 		add(hostNames, strings.Join(t.Nodes, ","), operator.Map(t.InstanceIds, text)...)
@@ -212,19 +260,28 @@ func resolutions(w *fleet.Window) map[[2]string][]string {
 	return all
 }
 
-func compareKeys(a, b [2]string) int { return slices.Compare(a[:], b[:]) }
+func compareKeys(a, b resolvedName) int {
+	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
+}
 
 // warnOfOutsideChanges warns if a window's names resolve differently because of changes
 // outside the folder, which were not reviewed with it.
 func (r *Plan) warnOfOutsideChanges(what string, was, w *fleet.Window, items []*folder.Item) {
 	before, after := resolutions(was), resolutions(w)
 	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
-		switch document, _ := fleet.CutSelector(key[1]); {
-		case before[key] == nil || slices.Equal(before[key], after[key]):
-		case key[0] == hostNames:
-			r.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key[1])
-		case key[0] == documentName && find(items, folder.Document, document) == nil, key[0] == runbookName && find(items, fleet.RunbookType, document) == nil:
-			r.warnf("review it with: fleet "+key[0]+" diff "+document, "%s: this change runs another version of %s, which is not in the folder", what, document)
+		if before[key] == nil || slices.Equal(before[key], after[key]) {
+			continue
+		}
+
+		name, _ := fleet.CutSelector(key.name)
+		outsideDocument := key.kind == documentName && find(items, folder.Document, name) == nil
+		outsideRunbook := key.kind == runbookName && find(items, fleet.RunbookType, name) == nil
+		switch {
+		case key.kind == hostNames:
+			r.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key.name)
+		case outsideDocument, outsideRunbook:
+			r.warnf("review it with: fleet "+key.kind+" diff "+name,
+				"%s: this change runs another version of %s, which is not in the folder", what, name)
 		}
 	}
 }
@@ -243,7 +300,7 @@ func withResolutions(text []byte, w *fleet.Window) []byte {
 	all := resolutions(w)
 	for _, key := range slices.SortedFunc(maps.Keys(all), compareKeys) {
 		for _, value := range all[key] {
-			text = fmt.Appendf(text, "# %s %s: %s\n", key[0], key[1], value)
+			text = fmt.Appendf(text, "# %s %s: %s\n", key.kind, key.name, value)
 		}
 	}
 	return text
@@ -256,15 +313,17 @@ func putOwned(ctx context.Context, api *client.Client, typ string, changes []Cha
 	if err != nil {
 		return err
 	}
+
 	var batch []client.Change
 	for i := range changes {
 		f := &changes[i]
 		c := client.Change{DefineItem: fleet.DefineItem{Name: f.Name, Expect: f.From}}
 		if v := newest[f.Name]; f.Change == Create && v.Removed {
-			c.Expect = v.Version
+			c.Expect = v.Version // version numbers continue after a removal
 		}
 		if f.Have == nil || !definitions.Matches(f.Have, f.Item.Content, f.Item.Attributes) {
-			c.Content, c.Attributes, f.To = f.Item.Content, f.Item.Attributes, c.Expect+1
+			c.Content, c.Attributes = f.Item.Content, f.Item.Attributes
+			f.To = c.Expect + 1
 		}
 		if f.Pause {
 			c.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(f.To, f.From)}}
@@ -284,6 +343,7 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	if d.item == nil {
 		return file.Format(), nil
 	}
+
 	if f, err := folder.ParseWindowFile(d.item.Content); err == nil {
 		if f.Owner == string(d.state.Owner) { // the service account may own it as the signer, without an owner attribute
 			file.Owner = f.Owner
@@ -292,6 +352,7 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 		if bytes.Equal(f.Format(), file.Format()) {
 			return d.item.Content, nil
 		}
+
 		// Resolve the file and compare again: it may name a saved target that was stored as labels.
 		if _, err := windows.Resolve(ctx, d.api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
 			return d.item.Content, nil
