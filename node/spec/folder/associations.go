@@ -48,17 +48,22 @@ func ParseAssociationFile(content []byte) (*AssociationFile, error) {
 
 func (f *AssociationFile) read(tree *value) error {
 	a := &f.Association
+
+	// Collect the keys that an association shares with a task. readTask reads them below.
 	var t fleet.WindowTask
 	task := &value{Kind: datafile.Map}
-	forTask := func(key string, v *value) error { // readTask reads these below
+	forTask := func(key string, v *value) error {
 		task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
 		return nil
 	}
-	shared := append(new(taskReader).fields(&t).pick(
+	shared := new(taskReader).fields(&t).pick(
 		"Document", "Script", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs",
 		"MaxConcurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env", "Workdir",
-	), targetFields(&t.Targets)...).wrap(func(keyReader) keyReader { return forTask })
-	err := append(shared, fieldTable{
+	)
+	shared = append(shared, targetFields(&t.Targets)...)
+	shared = shared.wrap(func(keyReader) keyReader { return forTask })
+
+	own := fieldTable{
 		{"kind", ignored},
 		{"Name", into(&f.Name, stringOf)},
 		{"Description", into(&a.Description, stringOf)},
@@ -69,17 +74,25 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ScheduleOffset|Offset", into(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},
 		{"ComplianceSeverity|Severity", into(&a.ComplianceSeverity, stringOf)},
-	}...).wrap(func(read keyReader) keyReader {
+	}
+	recordLine := func(read keyReader) keyReader {
 		return func(key string, v *value) error {
 			f.lines[key] = int(v.Line)
 			return read(key, v)
 		}
-	}).read(tree)
-	if err := errors.Join(err, readTask(&t, task)); err != nil {
+	}
+	fields := append(shared, own...).wrap(recordLine)
+
+	fieldsErr := fields.read(tree)
+	taskErr := readTask(&t, task)
+	if err := errors.Join(fieldsErr, taskErr); err != nil {
 		return err
 	}
-	canary := get(task, "Canary")
-	association.SetTask(a, &t, canary != nil && (t.CanaryHosts == nil || get(task, "CanaryHosts") != nil)) // if Canary named hosts instead of a count, keep the default count
+
+	// If Canary named hosts instead of a count, keep the default count.
+	canaryNamesHosts := t.CanaryHosts != nil && get(task, "CanaryHosts") == nil
+	countStated := get(task, "Canary") != nil && !canaryNamesHosts
+	association.SetTask(a, &t, countStated)
 	return nil
 }
 
@@ -105,6 +118,7 @@ func (f *AssociationFile) Format() []byte {
 	task := writtenTasks(association.Rollout(&a).Tasks)[0]
 	a.Script = task.Script
 	a.Pinned = nil
+
 	return toYAML(struct {
 		Kind   string `json:"kind"`
 		Name   string `json:"Name,omitempty"`
@@ -115,5 +129,15 @@ func (f *AssociationFile) Format() []byte {
 		Parameters  map[string]any  `json:"Parameters,omitempty"`
 		Targets     []writtenTarget `json:"Targets,omitempty"`
 		CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
-	}{kindAssociation, f.Name, f.Owner, f.Paused, a, a.Schedule, task.Parameters, writtenTargets(a.Targets...), task.CanaryHosts})
+	}{
+		Kind:        kindAssociation,
+		Name:        f.Name,
+		Owner:       f.Owner,
+		Paused:      f.Paused,
+		Association: a,
+		Schedule:    a.Schedule,
+		Parameters:  task.Parameters,
+		Targets:     writtenTargets(a.Targets...),
+		CanaryHosts: task.CanaryHosts,
+	})
 }

@@ -34,13 +34,15 @@ type taskReader struct {
 
 // fields returns the keys of a task, except for targetFields.
 func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
-	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) } // an empty value would default to root, or to no limit
+	// An empty value would default to root, or to no limit.
+	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) }
 	option := func(parameter, requires string, read func(string, *value) ([]string, error)) keyReader {
 		return func(key string, v *value) error {
 			r.options = append(r.options, func() error { return taskOption{parameter, requires, read}.set(t, key, v) })
 			return nil
 		}
 	}
+
 	return fieldTable{
 		{"Script|Command|Commands", into(&t.Script, scriptOf)},
 		{"Document", text(&t.Document)},
@@ -83,15 +85,19 @@ func tasksOf(_ string, v *value) (tasks []fleet.WindowTask, err error) {
 	if len(items) > window.MaxTasks {
 		return nil, v.Errorf("%d tasks exceed the limit of %d", len(items), window.MaxTasks)
 	}
+
 	prioritized := slices.ContainsFunc(items, func(item *value) bool { return get(item, "Priority") != nil })
 	err = each(items, func(item *value) error {
 		t := fleet.WindowTask{Priority: len(tasks) + 1}
 		err := readTask(&t, item)
-		if tasks = append(tasks, t); err == nil && prioritized && get(item, "Priority") == nil {
+		tasks = append(tasks, t)
+		if err == nil && prioritized && get(item, "Priority") == nil {
 			return item.Errorf("the task has no Priority: give one to every task, or to none to run them in order")
 		}
 		return err
 	})
+
+	// Generate names last, so that they cannot collide with the name of a later task.
 	for i := range tasks {
 		if t := &tasks[i]; t.Name == "" {
 			t.Name = unusedName(tasks, t)
@@ -107,8 +113,12 @@ func unusedName(tasks []fleet.WindowTask, t *fleet.WindowTask) string {
 		base = "patch-" + strings.ToLower(t.Patch)
 	}
 	base = cmp.Or(base, "script")
+
+	taken := func(name string) bool {
+		return slices.ContainsFunc(tasks, func(other fleet.WindowTask) bool { return other.Name == name })
+	}
 	name := base
-	for n := 2; slices.ContainsFunc(tasks, func(other fleet.WindowTask) bool { return other.Name == name }); n++ {
+	for n := 2; taken(name); n++ {
 		name = fmt.Sprintf("%s-%d", base, n)
 	}
 	return name
@@ -116,27 +126,44 @@ func unusedName(tasks []fleet.WindowTask, t *fleet.WindowTask) string {
 
 func readTask(t *fleet.WindowTask, v *value) error {
 	var r taskReader
-	err := append(r.fields(t), targetFields(&t.Targets)...).read(v)
+	fields := append(r.fields(t), targetFields(&t.Targets)...)
+	err := fields.read(v)
 	if !r.canaryStated && installs(t) {
 		t.Canary = 1
 	}
-	if err != nil && t.Script+t.Patch+t.Document+t.Runbook == "" { // the options cannot be validated without the task's kind
+
+	// The options cannot be validated without the task's kind.
+	hasKind := t.Script != "" || t.Patch != "" || t.Document != "" || t.Runbook != ""
+	if err != nil && !hasKind {
 		return err
 	}
-	return errors.Join(err, each(r.options, func(set func() error) error { return set() }))
+	optionsErr := each(r.options, func(set func() error) error { return set() })
+	return errors.Join(err, optionsErr)
 }
 
 // installs reports whether a task is a patch installation, which has a canary by default.
 func installs(t *fleet.WindowTask) bool {
+	if t.Patch == fleet.PatchInstall {
+		return true
+	}
 	name, _ := fleet.CutSelector(document.NameOf(t.Document))
-	return t.Patch == fleet.PatchInstall || name == definition.PatchDocument && slices.Contains(t.Parameters["Operation"], fleet.PatchInstall)
+	return name == definition.PatchDocument && slices.Contains(t.Parameters["Operation"], fleet.PatchInstall)
+}
+
+// meantAsCount reports whether a value looks like a number of hosts. It includes invalid counts,
+// such as 10% or true, so that they are not taken for host names.
+func meantAsCount(v *value) bool {
+	if !isText(v) {
+		return false
+	}
+	return v.Kind == datafile.Bool || strings.Trim(v.Text, "-0123456789.% ") == ""
 }
 
 // readCanary reads a number of hosts, a node set or a target.
 func (r *taskReader) readCanary(t *fleet.WindowTask, key string, v *value) (err error) {
 	r.canaryStated = true
 	switch {
-	case key == "Canary" && isText(v) && (v.Kind == datafile.Bool || strings.Trim(v.Text, "-0123456789.% ") == ""):
+	case key == "Canary" && meantAsCount(v):
 		t.Canary, err = countOf(key, v)
 		return err
 	case t.CanaryHosts != nil:
@@ -161,7 +188,9 @@ func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
 }
 
 func (o taskOption) set(t *fleet.WindowTask, key string, v *value) error {
-	if (t.Script == "" || !strings.Contains(o.requires, "Script")) && (t.Patch == "" || !strings.Contains(o.requires, "Patch")) {
+	fitsScript := t.Script != "" && strings.Contains(o.requires, "Script")
+	fitsPatch := t.Patch != "" && strings.Contains(o.requires, "Patch")
+	if !fitsScript && !fitsPatch {
 		return v.Errorf("%s requires %s; a document takes its values under Parameters", key, o.requires)
 	}
 	if _, set := t.Parameters[o.parameter]; set {
@@ -170,6 +199,7 @@ func (o taskOption) set(t *fleet.WindowTask, key string, v *value) error {
 	if isEmpty(v) { // an empty Only would install everything
 		return emptySelector(key, v)
 	}
+
 	if t.Parameters == nil {
 		t.Parameters = map[string][]string{}
 	}
@@ -249,24 +279,36 @@ func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
 	for i := range tasks {
 		inOrder = inOrder && tasks[i].Priority == i+1
 	}
+
 	written := make([]writtenTask, len(tasks))
 	for i := range tasks {
-		t, w := new(bashism.TypedTask(tasks[i])), &written[i]
+		t := new(bashism.TypedTask(tasks[i]))
+		w := &written[i]
 		*w = writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
-		if w.Pinned = nil; !inOrder {
+		w.Pinned = nil
+		if !inOrder {
 			w.Priority = &t.Priority
 		}
+
 		others := map[string]*writtenTarget{}
 		for field, hosts := range window.OtherHosts(t) {
 			others[field] = &writtenTargets(*hosts)[0]
 		}
-		w.CanaryHosts, w.Like, w.Via = others["CanaryHosts"], others["Like"], others["Via"]
-		if t.Canary != 0 || installs(t) && t.CanaryHosts == nil {
+		w.CanaryHosts = others["CanaryHosts"]
+		w.Like = others["Like"]
+		w.Via = others["Via"]
+
+		// Write even a zero if readTask would otherwise default to one canary.
+		canaryByDefault := installs(t) && t.CanaryHosts == nil
+		if t.Canary != 0 || canaryByDefault {
 			w.Canary = &t.Canary
 		}
+
 		for name, values := range t.Parameters {
-			if w.Parameters[name] = append([]string{}, values...); len(values) == 1 {
+			if len(values) == 1 {
 				w.Parameters[name] = values[0]
+			} else {
+				w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
 			}
 		}
 	}
