@@ -25,16 +25,22 @@ import (
 func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.WindowTask) error {
 	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
 	snapshot := strings.Join(t.Parameters["Snapshot"], "")
-	if t.Patch == "" || t.Like == nil && t.Via == nil && len(only) == 0 && t.Parameters["Health"] == nil && snapshot == "" {
+	usesOtherHosts := t.Like != nil || t.Via != nil
+	checksHealth := t.Parameters["Health"] != nil
+	hasOptions := usesOtherHosts || checksHealth || len(only) > 0 || snapshot != ""
+	if t.Patch == "" || !hasOptions {
 		return nil
 	}
-	if snapshot != "" && t.Via != nil {
-		return fleet.Errorf(fleet.Invalid, "Via cannot be used with the parameter Snapshot")
-	} else if snapshot != "" {
+
+	if snapshot != "" {
+		if t.Via != nil {
+			return fleet.Errorf(fleet.Invalid, "Via cannot be used with the parameter Snapshot")
+		}
 		if err := definitions.CheckSnapshot(ctx, r.api, snapshot); err != nil {
 			r.notef("warning: task %s fails until this is fixed: %v", t.Name, err)
 		}
 	}
+
 	nodes, err := targets.Describe(ctx, r.api, fleet.DescribeNodesRequest{})
 	if err != nil {
 		return err
@@ -45,41 +51,54 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	hosts := among(window.TargetsOf(w, t)...)
 	for _, n := range hosts {
 		switch {
-		case n.Platform != "" && (t.Like != nil || t.Via != nil):
+		case n.Platform != "" && usesOtherHosts:
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
 		case snapshot != "" && (n.Platform != "" || targets.Before040(n)):
 			return fleet.Errorf(fleet.Conflict, "%s cannot use a snapshot: that requires Linux and release 0.4.0", n.Name)
-		case t.Parameters["Health"] != nil && targets.Before040(n):
+		case checksHealth && targets.Before040(n):
 			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
 		}
 	}
+
 	r.noteUnmatched(ctx, t, only)
 	if t.Via != nil && t.Patch == fleet.PatchInstall && len(hosts) > 1 {
 		if peers := among(*t.Via); len(peers) == 1 && targets.NamesByID(hosts)[peers[0].InstanceId] != "" {
 			r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peers[0].Name)
 		}
 	}
-	if t.Like == nil || len(among(*t.Like)) == 0 { // the voters reject a Like that matches no host
+
+	if t.Like == nil {
 		return nil
 	}
-	return window.In("Like", r.checkReferences(ctx, t, hosts, among(*t.Like)))
+	references := among(*t.Like)
+	if len(references) == 0 { // the voters reject a Like that matches no host
+		return nil
+	}
+	return window.In("Like", r.checkReferences(ctx, t, hosts, references))
 }
 
+// checkReferences fails if a host runs a system that no reference host runs.
 func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hosts, references []fleet.NodeView) error {
 	systems := map[fleet.NodeID]string{}
-	_, err := query.EachRow(ctx, r.api, "SELECT node_id, PlatformId, PlatformVersion, Architecture FROM instance ORDER BY 1", "", func(row patch.Row) {
+	const sql = "SELECT node_id, PlatformId, PlatformVersion, Architecture FROM instance ORDER BY 1"
+	_, err := query.EachRow(ctx, r.api, sql, "", func(row patch.Row) {
 		major, _, _ := strings.Cut(row["PlatformVersion"], ".")
 		systems[fleet.NodeID(row["node_id"])] = row["PlatformId"] + " " + major + " on " + row["Architecture"]
 	})
 	if err != nil {
 		return err
 	}
+
 	for _, n := range hosts {
 		system := systems[n.InstanceId]
-		if system != "" && !slices.ContainsFunc(references, func(other fleet.NodeView) bool { return cmp.Or(systems[other.InstanceId], system) == system }) {
-			return fleet.Errorf(fleet.Invalid, "%s runs %s, but no reference host does", n.Name, system).WithHint("add one, or patch that host in another task")
+		// A reference host without inventory could run any system.
+		mayMatch := func(other fleet.NodeView) bool { return cmp.Or(systems[other.InstanceId], system) == system }
+		if system != "" && !slices.ContainsFunc(references, mayMatch) {
+			return fleet.Errorf(fleet.Invalid, "%s runs %s, but no reference host does", n.Name, system).
+				WithHint("add one, or patch that host in another task")
 		}
 	}
+
 	if _, err := patching.NewSet(references, time.Now()).Versions(ctx, r.api); err != nil {
 		r.notef("warning: task %s would fail if it started now: %v", t.Name, err)
 	}
@@ -93,7 +112,8 @@ func (r *resolver) noteUnmatched(ctx context.Context, t *fleet.WindowTask, only 
 		if !plainPackage.MatchString(name) || definition.NamesAdvisory(name) {
 			continue
 		}
-		a, err := query.Ask(ctx, r.api, fleet.QueryInventoryRequest{Query: "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " LIMIT 1"})
+		sql := "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " LIMIT 1"
+		a, err := query.Ask(ctx, r.api, fleet.QueryInventoryRequest{Query: sql})
 		if err == nil && len(a.Rows) == 0 { // ignore query errors: the run itself reports an unmatched package
 			r.notef("warning: no host has a package %s; task %s fails if nothing matches it", name, t.Name)
 		}

@@ -34,19 +34,25 @@ func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *f
 		t := &w.Tasks[i]
 		err := window.In("Targets", r.resolveAll(ctx, t.Targets))
 		for field, hosts := range window.OtherHosts(t) {
-			err = cmp.Or(err, window.In(field, r.resolve(ctx, hosts)))
+			hostsErr := r.resolve(ctx, hosts)
+			err = cmp.Or(err, window.In(field, hostsErr))
 		}
 		if err != nil {
 			return nil, window.In("task "+t.Name, err)
 		}
 		t.Pinned = nil
 	}
+
 	if err := window.Check(w); err != nil {
 		return nil, err
 	}
+
 	for i := range w.Tasks {
-		if err := cmp.Or(bind.Pin(store, &w.Tasks[i]), r.checkPatching(ctx, w, &w.Tasks[i])); err != nil {
-			return nil, window.In("task "+w.Tasks[i].Name, err)
+		t := &w.Tasks[i]
+		pinErr := bind.Pin(store, t)
+		patchErr := r.checkPatching(ctx, w, t)
+		if err := cmp.Or(pinErr, patchErr); err != nil {
+			return nil, window.In("task "+t.Name, err)
 		}
 	}
 	return r.notes, nil
@@ -88,11 +94,13 @@ func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err erro
 	for _, note := range notes {
 		r.notef("%s", note)
 	}
+
 	if err := r.useLabels(ctx, t); err != nil {
 		return window.In("Nodes", err)
 	}
 	if len(t.Nodes) > 0 {
-		if t.InstanceIds, err = r.expand(ctx, t.Nodes); err != nil {
+		t.InstanceIds, err = r.expand(ctx, t.Nodes)
+		if err != nil {
 			return window.In("Nodes", err)
 		}
 	}
@@ -110,18 +118,21 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 	}
 	name, isGroup := strings.CutPrefix(strings.TrimSpace(t.Nodes[0]), "@")
 	if isGroup && name == "*" {
-		t.All, t.Nodes, t.InstanceIds = len(t.Labels)+len(t.Without) == 0, nil, nil
+		t.All = len(t.Labels)+len(t.Without) == 0
+		t.Nodes, t.InstanceIds = nil, nil
 	}
 	if _, invalid := fleet.ParseTargetName(name); !isGroup || invalid != nil {
 		return nil //nolint:nilerr // it is another kind of node set
 	}
+
 	saved, err := targets.FindSaved(ctx, r.api, name)
 	if err != nil {
 		return err
 	}
 	labels, _, ok := targets.FromTargets(operator.Map(saved.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) }))
 	if ok && saved.NodeSet == "" && len(labels) > 0 {
-		t.Labels, t.Nodes, t.InstanceIds = slices.Concat(t.Labels, labels), nil, nil
+		t.Labels = slices.Concat(t.Labels, labels)
+		t.Nodes, t.InstanceIds = nil, nil
 		r.notef("the labels of @%s are copied; later changes to the saved target do not apply", name)
 	}
 	return nil
@@ -129,17 +140,21 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 
 func (r *resolver) expand(ctx context.Context, sets []string) (ids []fleet.NodeID, err error) {
 	if r.hosts == nil {
-		if r.hosts, err = targets.NewDirectory(ctx, r.api); err != nil {
+		r.hosts, err = targets.NewDirectory(ctx, r.api)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	nodes, err := r.hosts.Expand("", sets)
 	if err != nil {
 		return nil, err
 	}
 	if text := strings.Join(sets, ","); strings.ContainsAny(text, "*?@") {
-		r.notef("%s is fixed to the %s that it matches now; to follow changes, select hosts by label", text, operator.Count(len(nodes), "host"))
+		r.notef("%s is fixed to the %s that it matches now; to follow changes, select hosts by label",
+			text, operator.Count(len(nodes), "host"))
 	}
+
 	ids = operator.Map(nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	slices.Sort(ids)
 	return ids, nil

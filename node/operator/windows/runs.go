@@ -42,12 +42,21 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 	if len(runs) == 0 {
 		return nil, err
 	}
-	return &runs[max(0, slices.IndexFunc(runs, func(r fleet.ExecutionView) bool { return !r.Status.Final() }))], nil
+
+	if open := slices.IndexFunc(runs, func(r fleet.ExecutionView) bool { return !r.Status.Final() }); open >= 0 {
+		return &runs[open], nil
+	}
+	return &runs[0], nil
 }
 
 // Start starts a window now, even if it is paused, and returns the ID of the run.
 func Start(ctx context.Context, api *client.Client, name string, ignoreFreeze bool) (string, error) {
-	id, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: name, IgnoreFreeze: ignoreFreeze})
+	id, err := api.SignalExecution(ctx, fleet.SignalExecutionRequest{
+		Action:       fleet.SignalStart,
+		Type:         fleet.WindowType,
+		Name:         name,
+		IgnoreFreeze: ignoreFreeze,
+	})
 	if fleet.KindOf(err) == fleet.NotFound {
 		if _, missing := State(ctx, api, name); fleet.KindOf(missing) == fleet.NotFound {
 			err = missing // this error suggests a similar name

@@ -51,12 +51,15 @@ type scheduled struct {
 
 // parse reads a version that was stored at a time, in Unix nanoseconds.
 func (s *scheduled) parse(content []byte, attributes map[string]string, stored int64) (err error) {
-	if s.content, err = window.Parse(content); err == nil {
-		s.calendar, err = window.CalendarOf(s.content, window.Since(attributes, stored))
+	s.content, err = window.Parse(content)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		s.duration, err = time.ParseDuration(s.content.Duration)
+	s.calendar, err = window.CalendarOf(s.content, window.Since(attributes, stored))
+	if err != nil {
+		return err
 	}
+	s.duration, err = time.ParseDuration(s.content.Duration)
 	return err
 }
 
@@ -107,6 +110,7 @@ func readTimetable(ctx context.Context, api *client.Client, name string) (*timet
 			return nil, fleet.Errorf(fleet.Invalid, "cannot read window %s: %w", name, err).WithHint("upgrade the client")
 		}
 	}
+
 	if name != "" && t.find(name) == nil {
 		return nil, definitions.NotFound(ctx, api, fleet.WindowType, name)
 	}
@@ -123,11 +127,20 @@ func (t *timetable) find(name string) *scheduled {
 func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrence {
 	all := []Occurrence{}
 	for at := s.calendar.Next(now); !at.IsZero() && len(all) < limit; at = s.calendar.Next(at) {
-		all = append(all, Occurrence{Window: s.Name, Start: at, Cutoff: at.Add(window.StartWithin(s.content)), End: at.Add(s.duration), Paused: s.Paused, Problem: s.Problem})
-		if s.OwnerUntil != 0 && at.UnixNano() >= s.OwnerUntil.Nanos() {
-			all[len(all)-1].Problem = "its owner " + string(s.Owner) + " has expired by then"
+		o := Occurrence{
+			Window:  s.Name,
+			Start:   at,
+			Cutoff:  at.Add(window.StartWithin(s.content)),
+			End:     at.Add(s.duration),
+			Paused:  s.Paused,
+			Problem: s.Problem,
 		}
+		if s.OwnerUntil != 0 && at.UnixNano() >= s.OwnerUntil.Nanos() {
+			o.Problem = "its owner " + string(s.Owner) + " has expired by then"
+		}
+		all = append(all, o)
 	}
+
 	for _, v := range t.freezes {
 		f, unreadable := window.ParseFreeze(v.Bytes())
 		for i := range all {
@@ -148,6 +161,7 @@ func Next(ctx context.Context, api *client.Client, name string, now time.Time, l
 	if err != nil {
 		return nil, err
 	}
+
 	all := []Occurrence{}
 	for i := range t.windows {
 		if s := &t.windows[i]; name == "" || s.Name == name {
@@ -179,15 +193,21 @@ func Daily(ctx context.Context, api *client.Client, from time.Time, days int, no
 	if err != nil {
 		return nil, err
 	}
+
 	all := make([][]Occurrence, days)
 	for day := range all {
-		after, end := from.AddDate(0, 0, day).Add(-time.Nanosecond), from.AddDate(0, 0, day+1)
+		// Step back, so that a run at the very start of the day is included.
+		after := from.AddDate(0, 0, day).Add(-time.Nanosecond)
+		end := from.AddDate(0, 0, day+1)
 		if after.Before(now) {
 			after = now
 		}
+
 		for i := range t.windows {
 			if next := t.windows[i].calendar.Next(after); !next.IsZero() && next.Before(end) {
-				all[day] = append(all[day], slices.DeleteFunc(t.upcoming(&t.windows[i], after, limit), func(o Occurrence) bool { return !o.Start.Before(end) })...)
+				runs := t.upcoming(&t.windows[i], after, limit)
+				runs = slices.DeleteFunc(runs, func(o Occurrence) bool { return !o.Start.Before(end) })
+				all[day] = append(all[day], runs...)
 			}
 		}
 		slices.SortStableFunc(all[day], func(a, b Occurrence) int { return a.Start.Compare(b.Start) })
@@ -205,6 +225,7 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	}
 	s := t.find(name)
 	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(s, now, upcomingRuns)}
+
 	counted, err := api.Windows(ctx, name)
 	if err != nil {
 		return nil, err
@@ -221,17 +242,21 @@ func DescribeDraft(ctx context.Context, api *client.Client, name string, content
 	if err != nil {
 		return nil, err
 	}
+
 	s := scheduled{WindowView: fleet.WindowView{Name: name}}
 	if err := s.parse(content, nil, now.UnixNano()); err != nil {
 		return nil, err
 	}
 	if old := t.find(name); old != nil {
-		if s.Paused = old.Paused; old.content.Schedule == s.content.Schedule && strings.HasPrefix(old.Schedule, "rate") &&
-			old.content.StartDate == s.content.StartDate && old.content.EndDate == s.content.EndDate {
+		s.Paused = old.Paused
+		sameRate := old.content.Schedule == s.content.Schedule && strings.HasPrefix(old.Schedule, "rate")
+		sameDates := old.content.StartDate == s.content.StartDate && old.content.EndDate == s.content.EndDate
+		if sameRate && sameDates {
 			s.calendar = old.calendar // a rate keeps counting from when it was set
 		}
 	}
 	s.Schedule = s.content.Schedule
+
 	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(&s, now, upcomingRuns)}
 	return d, d.check(ctx, api, t)
 }
@@ -248,6 +273,7 @@ func (d *Detail) check(ctx context.Context, api *client.Client, t *timetable) er
 	if err != nil {
 		return err
 	}
+
 	nodes = Matching(nodes, d.Content)
 	d.checkOverlaps(t, nodes)
 	for _, task := range d.Content.Tasks {
@@ -274,10 +300,13 @@ func (d *Detail) checkState() {
 		}
 	}
 	if len(unmatched) > 0 {
-		d.warnf("list hosts and their labels with: fleet node ls", "no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
+		d.warnf("list hosts and their labels with: fleet node ls",
+			"no hosts match now, so these tasks would fail: %s", strings.Join(unmatched, ", "))
 	}
+
 	if d.Problem != "" {
-		d.warnf("fix the cause, or update the window; to change only its owner: fleet window put "+d.Name+" --owner NAME", "the window cannot run: %s", d.Problem)
+		d.warnf("fix the cause, or update the window; to change only its owner: fleet window put "+d.Name+" --owner NAME",
+			"the window cannot run: %s", d.Problem)
 	}
 	if d.Paused {
 		d.warnf("resume it with: fleet window resume "+d.Name, "the window is paused: its scheduled runs are skipped")
@@ -294,6 +323,7 @@ func (d *Detail) checkState() {
 func (d *Detail) checkOverlaps(t *timetable, hosts []fleet.NodeView) {
 	for _, other := range t.windows {
 		i := slices.IndexFunc(d.Upcoming, func(o Occurrence) bool {
+			// Look back by the other window's duration, to find a run that is still open at o.Start.
 			start := other.calendar.Next(o.Start.Add(-other.duration))
 			return !start.IsZero() && start.Before(o.End)
 		})
@@ -316,10 +346,18 @@ func Matching(nodes []fleet.NodeView, w *fleet.Window) []fleet.NodeView {
 			all = append(all, window.TargetsOf(w, &w.Tasks[i])...)
 		}
 	}
+
 	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
-		return !slices.ContainsFunc(all, func(t fleet.WindowTarget) bool {
-			return fleet.HasLabels(n.Labels, t.Labels) && !targets.HasAny(n, t.Without) && !slices.Contains(t.ExcludeIds, n.InstanceId) &&
-				(len(t.InstanceIds) == 0 || slices.Contains(t.InstanceIds, n.InstanceId))
-		})
+		return !slices.ContainsFunc(all, func(t fleet.WindowTarget) bool { return targetSelects(t, n) })
 	})
+}
+
+func targetSelects(t fleet.WindowTarget, n fleet.NodeView) bool {
+	if !fleet.HasLabels(n.Labels, t.Labels) {
+		return false
+	}
+	if targets.HasAny(n, t.Without) || slices.Contains(t.ExcludeIds, n.InstanceId) {
+		return false
+	}
+	return len(t.InstanceIds) == 0 || slices.Contains(t.InstanceIds, n.InstanceId)
 }

@@ -42,7 +42,8 @@ func HostSummary(r *fleet.ExecutionView) string {
 	n := r.Hosts
 	var parts []string
 	add := func(count int, outcome string, names []string) {
-		if list := Abbreviate(nodeset.Fold(names)); len(names) == count && count > 0 {
+		list := Abbreviate(nodeset.Fold(names))
+		if len(names) == count && count > 0 {
 			outcome += " (" + list + ")"
 		} else if len(names) > 0 {
 			outcome += " (including " + list + ")"
@@ -51,6 +52,7 @@ func HostSummary(r *fleet.ExecutionView) string {
 			parts = append(parts, fmt.Sprintf("%d %s", count, outcome))
 		}
 	}
+
 	add(n.Succeeded, "succeeded", nil)
 	add(n.Failed, "failed", r.Failed)
 	add(n.Offline, "offline", r.Offline)
@@ -92,6 +94,7 @@ func TargetText(t fleet.WindowTarget) string {
 	for _, l := range t.Without {
 		parts = append(parts, l.Key+"!="+cmp.Or(strings.Join(l.Values, ","), "*"))
 	}
+
 	text := cmp.Or(strings.Join(parts, " "), "all")
 	if len(t.ExcludeIds) > 0 {
 		text += " except " + cmp.Or(strings.Join(t.Exclude, ","), operator.Count(len(t.ExcludeIds), "host"))
@@ -107,9 +110,11 @@ func TaskLimits(t *fleet.WindowTask) string {
 	} else if t.Canary > 0 {
 		parts = append(parts, fmt.Sprint("canary ", t.Canary))
 	}
+
 	concurrency, maxErrors := t.MaxConcurrency, t.MaxErrors
 	if t.Patch == fleet.PatchInstall {
-		concurrency, maxErrors = cmp.Or(concurrency, "10%"), cmp.Or(maxErrors, "0")
+		concurrency = cmp.Or(concurrency, "10%")
+		maxErrors = cmp.Or(maxErrors, "0")
 	}
 	if concurrency != "" {
 		parts = append(parts, concurrency+" at a time")
@@ -146,6 +151,7 @@ func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string 
 	default:
 		text = oneLine(script)
 	}
+
 	if t.Baseline != "" {
 		text += ", baseline " + t.Baseline
 	}

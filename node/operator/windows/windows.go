@@ -16,7 +16,10 @@ import (
 // is empty, a service account that owns the window remains its owner; otherwise the signer
 // becomes the owner.
 func Attributes(old *fleet.DefinitionView, w *fleet.Window, owner string, now time.Time) map[string]string {
-	attributes, since := definitions.OwnerAttributes(old, owner), now.UTC().Format(time.RFC3339)
+	attributes := definitions.OwnerAttributes(old, owner)
+
+	// An unchanged schedule keeps counting from when it was set.
+	since := now.UTC().Format(time.RFC3339)
 	if old != nil && old.Version > 0 && !old.Removed {
 		if was, err := window.Parse(old.Bytes()); err == nil && scheduleOf(was) == scheduleOf(w) {
 			since = old.Attributes[window.SinceAttribute]
@@ -35,22 +38,29 @@ func scheduleOf(w *fleet.Window) [5]any {
 // Put stores a window that Resolve has accepted. owner is as for Attributes, or the caller's
 // own name to take the window over. Put creates no version if the content and the owner are
 // unchanged, unless the window cannot run: its owner may have been removed and added again.
-func Put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time) (definitions.PutResult, error) {
+func Put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName,
+	now time.Time) (definitions.PutResult, error) {
 	return put(ctx, api, name, w, owner, now, false)
 }
 
 // PutPaused is Put that also pauses the window, before the new version can run.
-func PutPaused(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time) (definitions.PutResult, error) {
+func PutPaused(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName,
+	now time.Time) (definitions.PutResult, error) {
 	return put(ctx, api, name, w, owner, now, true)
 }
 
-func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName, now time.Time, pause bool) (none definitions.PutResult, _ error) {
+func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, owner fleet.OperatorName,
+	now time.Time, pause bool) (definitions.PutResult, error) {
 	content, err := window.Encode(w)
 	if err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
+
 	return definitions.Owned{
-		Type: fleet.WindowType, Name: name, Content: content, Pause: pause,
+		Type:    fleet.WindowType,
+		Name:    name,
+		Content: content,
+		Pause:   pause,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Windows(ctx, name)
 			if len(found) == 0 {
@@ -60,7 +70,8 @@ func put(ctx context.Context, api *client.Client, name string, w *fleet.Window, 
 		},
 		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
 			attributes := Attributes(old, w, string(owner), now)
-			_, err := window.CalendarOf(w, window.Since(attributes, now.UnixNano())) // an unchanged schedule stays valid even if it has no future runs
+			// An unchanged schedule stays valid even if it has no future runs.
+			_, err := window.CalendarOf(w, window.Since(attributes, now.UnixNano()))
 			return attributes, err
 		},
 	}.Put(ctx, api)
