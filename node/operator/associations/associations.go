@@ -29,6 +29,7 @@ func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet
 	if len(a.Targets) == 0 { // invalid: fail here, because the errors from ResolveWith are worded for windows
 		return nil, association.Check(a)
 	}
+
 	w := association.Rollout(a) // w shares its targets with a
 	if notes, err = windows.ResolveWith(ctx, api, store, w); err != nil {
 		return nil, association.WithoutTask(err)
@@ -38,13 +39,18 @@ func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet
 }
 
 // Put stores an association that Resolve has accepted. owner is as for windows.Put.
-func Put(ctx context.Context, api *client.Client, name string, a *fleet.Association, owner fleet.OperatorName, pause bool) (definitions.PutResult, error) {
+func Put(ctx context.Context, api *client.Client, name string, a *fleet.Association, owner fleet.OperatorName,
+	pause bool) (definitions.PutResult, error) {
 	content, err := association.Encode(a)
 	if err != nil {
 		return definitions.PutResult{}, err
 	}
+
 	return definitions.Owned{
-		Type: fleet.AssociationType, Name: name, Content: content, Pause: pause,
+		Type:    fleet.AssociationType,
+		Name:    name,
+		Content: content,
+		Pause:   pause,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Associations(ctx, name)
 			if len(found) == 0 {

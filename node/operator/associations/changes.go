@@ -33,6 +33,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 	if err != nil {
 		return impact
 	}
+
 	matching := map[fleet.NodeID]bool{}
 	rollout := association.Rollout(a)
 	nodes = windows.Matching(nodes, rollout)
@@ -41,6 +42,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 		matching[n.InstanceId] = true
 	}
 	impact.Hosts = len(matching)
+
 	found, _ := api.Associations(ctx, name)
 	if len(found) == 0 || found[0].ActiveVersion == 0 {
 		return impact
@@ -51,8 +53,13 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 			impact.Dropped = append(impact.Dropped, h.Host)
 		}
 	}
-	impact.Repeats = len(hosts) > len(impact.Dropped) && !found[0].Paused &&
-		(!association.ScheduleOf(a).Recurs() || association.Installs(a) && !a.ApplyOnlyAtCronInterval) && differs(ctx, api, &found[0], a, owner)
+
+	keepsHosts := len(hosts) > len(impact.Dropped)
+	if keepsHosts && !found[0].Paused {
+		runsOnce := !association.ScheduleOf(a).Recurs()
+		installsNow := association.Installs(a) && !a.ApplyOnlyAtCronInterval
+		impact.Repeats = (runsOnce || installsNow) && differs(ctx, api, &found[0], a, owner)
+	}
 	return impact
 }
 
@@ -66,9 +73,11 @@ func differs(ctx context.Context, api *client.Client, v *fleet.AssociationView, 
 	if err != nil {
 		return false
 	}
+
 	old := newest[v.Name]
 	attributes := definitions.OwnerAttributes(&old, string(owner))
-	return definitions.SettleOwner(api, attributes) != v.Owner || StatusOf(v).Problem != "" || !definitions.Matches(&old, content, attributes)
+	newOwner := definitions.SettleOwner(api, attributes)
+	return newOwner != v.Owner || StatusOf(v).Problem != "" || !definitions.Matches(&old, content, attributes)
 }
 
 // Problems names the associations that cannot run.

@@ -19,12 +19,14 @@ func (d *Draft) Conflicts() (warnings []fleet.Warning) {
 	if len(d.steps.Claims) == 0 {
 		return nil
 	}
+
 	d.linter.load()
 	for _, name := range slices.Sorted(maps.Keys(d.linter.all)) {
 		other := d.linter.all[name]
 		if other == nil || other == d || len(warnings) == maxConflicts {
 			continue
 		}
+
 		var shared []string
 		for _, c := range d.steps.Claims {
 			if slices.ContainsFunc(other.steps.Claims, c.Conflicts) && !slices.Contains(shared, c.Resource) {
@@ -34,8 +36,10 @@ func (d *Draft) Conflicts() (warnings []fleet.Warning) {
 		if len(shared) == 0 {
 			continue
 		}
+
 		if hosts := windows.Matching(d.hosts(), association.Rollout(other.a)); len(hosts) > 0 {
-			warnings = append(warnings, d.warning("Document", "they can undo each other's changes: keep each resource in one association, or select different hosts",
+			const remedy = "they can undo each other's changes: keep each resource in one association, or select different hosts"
+			warnings = append(warnings, d.warning("Document", remedy,
 				"association %s also manages %s on %s", name, operator.Some(shared), fleet.FewOf(targets.Names(hosts))))
 		}
 	}
@@ -48,6 +52,7 @@ func (l *Linter) load() {
 		return
 	}
 	l.loaded = true
+
 	found, err := l.api.Definitions(l.ctx, fleet.DescribeDefinitionsRequest{Type: fleet.AssociationType, Contents: true})
 	if err != nil {
 		return

@@ -33,14 +33,18 @@ func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all
 		if err != nil {
 			return all, "", err
 		}
+
+		// Truncated output takes a download, so fetch each distinct one once, and only a few.
 		texts := map[string]string{} // by the digest of the output
 		for _, host := range answers.Sorted() {
 			text, known := texts[host.Stderr.Digest]
-			if !host.Stderr.Truncated {
+			switch {
+			case !host.Stderr.Truncated:
 				text = run.Text(host.Stderr)
-			} else if !known && len(texts) > maxDiffs {
+			case known:
+			case len(texts) > maxDiffs:
 				return all, step.CommandId, nil
-			} else if !known {
+			default:
 				whole, err := run.Whole(ctx, api, step.CommandId, host, func(string, error) { more = step.CommandId })
 				if err != nil {
 					return all, "", err
@@ -48,6 +52,7 @@ func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all
 				text = run.Text(whole.Stderr)
 				texts[host.Stderr.Digest] = text
 			}
+
 			text = strings.Join(fileDiff.FindAllString(text, -1), "")
 			switch i := slices.IndexFunc(all, func(d Diff) bool { return d.Text == text }); {
 			case text == "":

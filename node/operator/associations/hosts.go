@@ -25,7 +25,8 @@ func Describe(ctx context.Context, api *client.Client, name string) (*Detail, er
 		return nil, err
 	}
 	d := &Detail{AssociationView: *v}
-	if d.Content, err = contentOf(ctx, api, name, fmt.Sprint(v.Version)); err != nil {
+	d.Content, err = contentOf(ctx, api, name, fmt.Sprint(v.Version))
+	if err != nil {
 		return nil, err
 	}
 	d.HostStatus, err = api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: name})
@@ -69,15 +70,21 @@ func CurrentChanges(h *fleet.AssociationHost) string {
 
 // Groups groups hosts, the worst status first.
 func Groups(hosts []fleet.AssociationHost) (groups []Group) {
-	index := map[[3]string]int{}
+	type groupKey struct {
+		status          fleet.SyncStatus
+		reason, changes string
+	}
+	index := map[groupKey]int{}
 	for _, h := range hosts {
-		key := [3]string{string(h.Status), h.Reason, CurrentChanges(&h)}
+		key := groupKey{h.Status, h.Reason, CurrentChanges(&h)}
 		if _, known := index[key]; !known {
-			index[key], groups = len(groups), append(groups, Group{Status: h.Status, Reason: key[1], Changes: key[2]})
+			index[key] = len(groups)
+			groups = append(groups, Group{Status: key.status, Reason: key.reason, Changes: key.changes})
 		}
 		g := &groups[index[key]]
 		g.Hosts = append(g.Hosts, cmp.Or(h.Host, string(h.InstanceId)))
 	}
+
 	slices.SortStableFunc(groups, func(a, b Group) int {
 		return cmp.Or(slices.Index(worstFirst, a.Status)-slices.Index(worstFirst, b.Status), len(b.Hosts)-len(a.Hosts))
 	})
@@ -91,5 +98,7 @@ func Compliant(h *fleet.AssociationHost) bool {
 
 // Healthy reports whether all hosts are known to be in the desired state, and no change is stuck.
 func Healthy(v *fleet.AssociationView) bool {
-	return v.Hosts.Failed+v.Hosts.Drifted+v.Hosts.Unknown == 0 && v.Problem == "" && (v.Paused || Busy(v) || Passed(v))
+	allCompliant := v.Hosts.Failed+v.Hosts.Drifted+v.Hosts.Unknown == 0
+	stuck := !v.Paused && !Busy(v) && !Passed(v)
+	return allCompliant && v.Problem == "" && !stuck
 }

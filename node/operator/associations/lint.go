@@ -43,8 +43,12 @@ type Linter struct {
 func NewLinter(ctx context.Context, api *client.Client, store bind.Store) *Linter {
 	found := map[[2]string]*fleet.DefinitionView{}
 	return &Linter{
-		ctx: ctx, api: api, all: map[string]*Draft{},
-		nodes: sync.OnceValues(func() ([]fleet.NodeView, error) { return targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) }),
+		ctx: ctx,
+		api: api,
+		all: map[string]*Draft{},
+		nodes: sync.OnceValues(func() ([]fleet.NodeView, error) {
+			return targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+		}),
 		grants: sync.OnceValues(func() ([]params.Access, error) {
 			_, grants, err := params.Grants(ctx, api, time.Now())
 			return grants, err
@@ -75,11 +79,14 @@ type Draft struct {
 
 // Add adds a resolved association, in place of the stored one of that name.
 func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *Draft {
-	d := &Draft{linter: l, name: name, file: file, a: a, hosts: sync.OnceValue(func() []fleet.NodeView {
+	d := &Draft{linter: l, name: name, file: file, a: a}
+	d.hosts = sync.OnceValue(func() []fleet.NodeView {
 		nodes, _ := l.nodes()
 		return windows.Matching(nodes, association.Rollout(a))
-	})}
-	if l.all[name] = d; a.Document != "" {
+	})
+
+	l.all[name] = d
+	if a.Document != "" {
 		d.err = d.inspect()
 	}
 	return d
@@ -93,6 +100,7 @@ func (d *Draft) inspect() error {
 	if err != nil {
 		return err
 	}
+
 	content, _, builtIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
 	if !builtIn {
 		v, err := d.linter.store.Find(folder.Document, req.DocumentName+":"+req.DocumentVersion)
@@ -105,11 +113,13 @@ func (d *Draft) inspect() error {
 	if err != nil {
 		return err
 	}
+
 	d.documents = map[string][]byte{d.a.Document: content}
 	for _, carried := range req.Parameters[document.Documents] {
 		name, text, _ := strings.Cut(carried, "\n")
 		d.documents[name] = []byte(text)
 	}
+
 	d.steps = document.Inspect(parsed, req.Parameters)
 	d.secrets, err = document.SecretsOf(parsed, req.Parameters)
 	return err
@@ -159,13 +169,15 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 	if !document.AsksForCheck(d.a.Parameters) {
 		return nil
 	}
+
 	reasons := d.report(d.steps.Unchecked)
 	if d.err != nil {
 		reasons = append(reasons, d.warning("Document", "", "cannot inspect its steps: %v", d.err))
 	}
-	if _, err := d.linter.nodes(); err != nil || slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || targets.Before040(n) }) {
+	if d.mayHaveOldHosts() {
 		reasons = append(reasons, d.report(d.steps.Implied)...)
 	}
+
 	if len(reasons) == 0 {
 		return nil
 	}
@@ -173,11 +185,22 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 		"this check can change hosts unless it is paused; each new version is stored paused"))
 }
 
+// mayHaveOldHosts reports whether a matching host runs a release before 0.4.0, or an unknown one.
+func (d *Draft) mayHaveOldHosts() bool {
+	if _, err := d.linter.nodes(); err != nil {
+		return true
+	}
+	return slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || targets.Before040(n) })
+}
+
 // UnsafeTasks warns about the tasks of a resolved window that can change hosts despite Check=True.
 func (l *Linter) UnsafeTasks(w *fleet.Window) (warnings []fleet.Warning) {
 	for _, t := range w.Tasks {
+		if t.Document == "" || !document.AsksForCheck(t.Parameters) {
+			continue
+		}
 		d := &Draft{linter: l, a: &fleet.Association{Document: t.Document, Parameters: t.Parameters, Pinned: t.Pinned}}
-		if t.Document != "" && document.AsksForCheck(t.Parameters) && d.inspect() == nil { // storing the window reports an error
+		if err := d.inspect(); err == nil { // storing the window reports an error
 			warnings = append(warnings, d.report(d.steps.Unchecked)...)
 		}
 	}
@@ -193,19 +216,22 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 	unmatched := func(filters ...fleet.LabelFilter) bool {
 		return !slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })
 	}
+
 	all := slices.Clone(w.Targets)
 	for _, t := range w.Tasks {
-		if all = append(all, t.Targets...); t.CanaryHosts != nil {
+		all = append(all, t.Targets...)
+		if t.CanaryHosts != nil {
 			all = append(all, *t.CanaryHosts)
 		}
 	}
+
 	const list = "list hosts and their labels with: fleet node ls"
 	for _, t := range all {
 		before := len(warnings)
 		for _, f := range t.Labels {
-			for i := range max(1, len(f.Values)) { // one mistyped value of several leaves hosts out too
-				one := fleet.LabelFilter{Key: f.Key, Values: f.Values[i:min(i+1, len(f.Values))]}
-				if words := append([]string{f.Key}, one.Values...); unmatched(one) {
+			for _, one := range filterPerValue(f) { // one mistyped value of several leaves hosts out too
+				if unmatched(one) {
+					words := append([]string{f.Key}, one.Values...)
 					warnings = append(warnings, fleet.Warning{
 						Message: fmt.Sprintf("%s%s: no host has the label %s", file.At(words...), what, strings.Join(words, "=")),
 						Remedy:  cmp.Or(targets.SuggestLabelAmong(nodes, one), list),
@@ -214,8 +240,22 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 			}
 		}
 		if len(warnings) == before && len(t.Labels) > 1 && unmatched(t.Labels...) {
-			warnings = append(warnings, fleet.Warning{Message: file.At(t.Labels[0].Key) + what + ": no host has all of these labels", Remedy: list})
+			warnings = append(warnings, fleet.Warning{
+				Message: file.At(t.Labels[0].Key) + what + ": no host has all of these labels",
+				Remedy:  list,
+			})
 		}
 	}
 	return warnings
+}
+
+// filterPerValue splits a filter into one for each value. A filter without values stays as it is.
+func filterPerValue(f fleet.LabelFilter) (filters []fleet.LabelFilter) {
+	if len(f.Values) == 0 {
+		return []fleet.LabelFilter{f}
+	}
+	for _, value := range f.Values {
+		filters = append(filters, fleet.LabelFilter{Key: f.Key, Values: []string{value}})
+	}
+	return filters
 }

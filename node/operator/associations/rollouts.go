@@ -20,7 +20,8 @@ const (
 	poll = 200 * time.Millisecond
 
 	// These limit the wait for a rollout to start.
-	maxBlocked, maxPending = 10 * time.Second, 2 * time.Minute
+	maxBlocked = 10 * time.Second // if the association has a problem
+	maxPending = 2 * time.Minute
 
 	maxReportDelay = 10 * time.Second
 	sampledHosts   = 3
@@ -57,7 +58,9 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 			return nil, err
 		}
 	}
-	for since := time.Now(); ; {
+
+	since := time.Now()
+	for {
 		v, err := State(ctx, api, name)
 		switch waited := time.Since(since); {
 		case err != nil && (!executions.Transient(err) || waited > maxPending):
@@ -77,6 +80,7 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 		case v.Problem != "" || waited > time.Second:
 			p.Pending(v)
 		}
+
 		if !sleep.For(ctx, poll) {
 			return nil, context.Cause(ctx)
 		}
@@ -103,16 +107,22 @@ func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) b
 	if err != nil {
 		return true
 	}
+
 	expected := min(len(hosts), r.Hosts.Succeeded+r.Hosts.Failed)
 	hosts = slices.DeleteFunc(hosts, func(h fleet.AssociationHost) bool { return h.Version != r.Version || h.Status == fleet.SyncUnknown })
 	if len(hosts) < expected {
 		return false
 	}
+
 	// A report does not identify its run, so it may be left over from an earlier rollout of this
 	// version. Ask a sample of the hosts whether their latest run has the reported status.
 	return !slices.ContainsFunc(hosts[:min(len(hosts), sampledHosts)], func(h fleet.AssociationHost) bool {
 		own, err := api.AssociationRuns(ctx, fleet.DescribeAssociationRunsRequest{Name: r.Name, InstanceId: h.InstanceId})
-		return err == nil && len(own.Runs) > 0 && own.Runs[0].Ended != 0 && own.Runs[0].Status != h.Status
+		if err != nil || len(own.Runs) == 0 {
+			return false
+		}
+		latest := own.Runs[0]
+		return latest.Ended != 0 && latest.Status != h.Status
 	})
 }
 
@@ -139,6 +149,7 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 		if err != nil {
 			return all, err
 		}
+
 		for _, host := range answers.Sorted() {
 			var reason string
 			switch {
@@ -149,9 +160,11 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 			default:
 				continue
 			}
+
 			i := slices.IndexFunc(all, func(f Failure) bool { return f.Reason == reason })
 			if i < 0 {
-				i, all = len(all), append(all, Failure{Reason: reason, CommandId: step.CommandId})
+				i = len(all)
+				all = append(all, Failure{Reason: reason, CommandId: step.CommandId})
 			}
 			all[i].Hosts = append(all[i].Hosts, host.Name)
 		}
@@ -169,22 +182,31 @@ func failed(host *fleet.InvocationEvent) bool {
 	case "Cancelled":
 		return host.Started != 0
 	case "DeliveryTimedOut":
-		return !fleet.HostNotReached.In(host.Reason) && (host.Started != 0 || fleet.HostSilent.In(host.Reason) || fleet.HostDeclined.In(host.Reason))
+		if fleet.HostNotReached.In(host.Reason) {
+			return false
+		}
+		return host.Started != 0 || fleet.HostSilent.In(host.Reason) || fleet.HostDeclined.In(host.Reason)
 	}
 	return true
 }
 
+// reasonOf returns why a host failed, with the last line of its stderr if that adds anything.
 func reasonOf(host *fleet.InvocationEvent) string {
 	outcome := host.StatusDetails
 	if outcome == "Failed" {
 		outcome = fmt.Sprint("exit code ", host.ResponseCode)
 	}
-	reason, text := cmp.Or(host.Reason, outcome), strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
+	reason := cmp.Or(host.Reason, outcome)
+
+	text := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
 	last := text[strings.LastIndexByte(text, '\n')+1:]
 	if host.Stderr.Truncated || strings.Contains(reason, last) {
 		return reason
 	}
-	if before, _, cut := strings.Cut(reason, last[:min(len(last), 100)]); cut { // the reason has only the start of that line
+
+	// The reason may have only the start of that line.
+	start := last[:min(len(last), 100)]
+	if before, _, found := strings.Cut(reason, start); found {
 		return before + last
 	}
 	return reason + ": " + last

@@ -60,8 +60,16 @@ func Notes(v *fleet.AssociationView, unapplied []string) string {
 
 // RolloutEnding describes how a rollout that did not pass has ended.
 func RolloutEnding(r *fleet.ExecutionView) string {
-	endings := map[fleet.ExecutionStatus]string{fleet.ExecutionCancelled: "was cancelled", fleet.ExecutionSkipped: "was skipped", fleet.ExecutionMissed: "was missed"}
-	return cmp.Or(endings[r.Status], "failed")
+	switch r.Status {
+	case fleet.ExecutionCancelled:
+		return "was cancelled"
+	case fleet.ExecutionSkipped:
+		return "was skipped"
+	case fleet.ExecutionMissed:
+		return "was missed"
+	default:
+		return "failed"
+	}
 }
 
 // ProblemWarnings explains why an association cannot run or is waiting.
@@ -72,7 +80,10 @@ func ProblemWarnings(v *fleet.AssociationView) []fleet.Warning {
 	case v.AutomationPaused:
 		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem)}}
 	case WaitsForCanaries(v):
-		return []fleet.Warning{{Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem), Remedy: "the rollout starts when a canary is available; see: fleet node ls"}}
+		return []fleet.Warning{{
+			Message: fmt.Sprintf("association %s is waiting: %s", v.Name, v.Problem),
+			Remedy:  "the rollout starts when a canary is available; see: fleet node ls",
+		}}
 	}
 	return []fleet.Warning{{
 		Message: fmt.Sprintf("association %s cannot run: %s", v.Name, v.Problem),
@@ -97,11 +108,14 @@ func ScheduleText(a *fleet.Association) string {
 
 // NextTimes returns the next times of a cron() schedule. Hosts spread their runs after each.
 func NextTimes(a *fleet.Association, now time.Time) (times []time.Time) {
-	calendar, err := window.CalendarOf(&fleet.Window{Schedule: a.Schedule, ScheduleTimezone: a.ScheduleTimezone, ScheduleOffset: a.ScheduleOffset}, now)
+	schedule := &fleet.Window{Schedule: a.Schedule, ScheduleTimezone: a.ScheduleTimezone, ScheduleOffset: a.ScheduleOffset}
+	calendar, err := window.CalendarOf(schedule, now)
 	if err != nil || !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
 		return nil
 	}
-	for at := calendar.Next(now); !at.IsZero() && len(times) < 5; at = calendar.Next(at) {
+
+	const count = 5
+	for at := calendar.Next(now); !at.IsZero() && len(times) < count; at = calendar.Next(at) {
 		times = append(times, at)
 	}
 	return times

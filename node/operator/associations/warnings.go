@@ -14,13 +14,16 @@ import (
 
 func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	if strings.Contains(d.a.Script, "{{ssm") {
-		warnings = append(warnings, d.warning("Script", "use a document instead: fleet document put --help", "a script does not resolve {{ssm:NAME}}"))
+		warnings = append(warnings, d.warning("Script", "use a document instead: fleet document put --help",
+			"a script does not resolve {{ssm:NAME}}"))
 	}
 	if d.a.ScheduleTimezone == "" && strings.HasPrefix(strings.ToLower(d.a.Schedule), "cron") {
-		warnings = append(warnings, d.warning("cron", "set one with --timezone, or ScheduleTimezone in a file", "the schedule has no time zone, so it is in UTC"))
+		warnings = append(warnings, d.warning("cron", "set one with --timezone, or ScheduleTimezone in a file",
+			"the schedule has no time zone, so it is in UTC"))
 	}
 	if len(d.steps.Recent) > 0 {
-		if old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before040(n) }); len(old) > 0 {
+		old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before040(n) })
+		if len(old) > 0 {
 			warnings = append(warnings, d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
 				"step %s needs release 0.4.0, and will fail on %s", d.steps.Recent[0], fleet.FewOf(targets.Names(old))))
 		}
@@ -42,6 +45,7 @@ func (d *Draft) MissingGrants() (warnings []fleet.Warning) {
 	if err != nil {
 		return nil
 	}
+
 	for _, secret := range d.secrets {
 		denied := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool {
 			return slices.ContainsFunc(grants, func(g params.Access) bool {
