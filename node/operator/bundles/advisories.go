@@ -23,14 +23,25 @@ func (f *Folder) Advisories() (paths []string, _ error) {
 	return paths, nil
 }
 
+// looksLikeBundle reports whether a path is a bundle's folder, even an incomplete one, or its manifest.
+func looksLikeBundle(path string) bool {
+	if _, err := os.Stat(manifestPath(path, KindBundle)); err == nil {
+		return true
+	}
+	if _, err := os.Stat(filepath.Join(path, filesDir)); err == nil {
+		return true
+	}
+	return filepath.Base(path) == manifestPath("", KindBundle)
+}
+
 // AdvisorySources replaces each bundle in a list with its advisory files. The fleet must trust its signer.
 func AdvisorySources(ctx context.Context, api *client.Client, sources []string) (all []string, _ error) {
 	for _, source := range sources {
-		_, noManifest := os.Stat(manifestPath(source, KindBundle))
-		if _, noFiles := os.Stat(filepath.Join(source, filesDir)); noManifest != nil && noFiles != nil && filepath.Base(source) != manifestPath("", KindBundle) {
+		if !looksLikeBundle(source) {
 			all = append(all, source)
 			continue
 		}
+
 		f, err := OpenTrusted(ctx, api, source)
 		if err != nil {
 			return nil, err
@@ -38,8 +49,10 @@ func AdvisorySources(ctx context.Context, api *client.Client, sources []string) 
 		paths, err := f.Advisories()
 		if err != nil {
 			return nil, err
-		} else if len(paths) == 0 {
-			return nil, fleet.Errorf(fleet.NotFound, "the bundle in %s has no advisories", f.Dir).WithHint("add them with: fleet bundle create --advisories FILE")
+		}
+		if len(paths) == 0 {
+			return nil, fleet.Errorf(fleet.NotFound, "the bundle in %s has no advisories", f.Dir).
+				WithHint("add them with: fleet bundle create --advisories FILE")
 		}
 		all = append(all, paths...)
 	}

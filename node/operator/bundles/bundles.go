@@ -41,7 +41,9 @@ const (
 	filesDir        = "fleet-files"
 
 	// Prefixes of the files that are not part of the snapshot.
-	folderPrefix, binaryPrefix, advisoryPrefix = "definitions/", "binaries/", "advisories/"
+	folderPrefix   = "definitions/"
+	binaryPrefix   = "binaries/"
+	advisoryPrefix = "advisories/"
 )
 
 // Manifest is the signed list of a folder's files.
@@ -92,16 +94,22 @@ func (f *Folder) path(e *filestore.Entry) string {
 
 // sign completes the folder.
 func (f *Folder) sign(key identity.PrivateKey) error {
-	f.Version, f.Signer, f.Created = manifestVersion, key.Public(), f.Created.UTC().Truncate(time.Second)
+	f.Version = manifestVersion
+	f.Signer = key.Public()
+	f.Created = f.Created.UTC().Truncate(time.Second)
+
 	payload, err := json.Marshal(&f.Manifest)
 	if err != nil {
 		return err
 	}
-	b, err := json.MarshalIndent(signedManifest{f.Signer.Text(), key.Sign(identity.UseBundle, payload), payload}, "", " ")
-	if err == nil {
-		_, err = parse(b)
-	}
+	signed := signedManifest{Signer: f.Signer.Text(), Signature: key.Sign(identity.UseBundle, payload), Manifest: payload}
+	b, err := json.MarshalIndent(signed, "", " ")
 	if err != nil {
+		return err
+	}
+
+	// Do not write a manifest that its reader would reject.
+	if _, err := parse(b); err != nil {
 		return err
 	}
 	return saveFile(manifestPath(f.Dir, f.Kind), b)
@@ -109,29 +117,56 @@ func (f *Folder) sign(key identity.PrivateKey) error {
 
 // saveFile writes atomically, without the change of mode that FAT32 can refuse.
 func saveFile(path string, b []byte) error {
-	if err := (filestore.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}).Save(bytes.NewReader(b), path); err != nil {
+	file := filestore.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
+	if err := file.Save(bytes.NewReader(b), path); err != nil {
 		return err
 	}
 	return private.SyncDir(filepath.Dir(path))
 }
 
-func parse(b []byte) (*Folder, error) {
-	var signed signedManifest
-	var payload bytes.Buffer
-	f := new(Folder)
+// verifiedPayload returns the signed bytes of a manifest file and their signer. ok is false if
+// the file is malformed or its signature is invalid.
+func verifiedPayload(b []byte) (_ []byte, signer fleet.PublicKey, ok bool) {
 	text, err := savedtext.UTF8(b)
-	if err == nil && len(b) <= maxManifest && json.Unmarshal(text, &signed) == nil && json.Compact(&payload, signed.Manifest) == nil {
-		f.Signer, _ = fleet.ParsePublicKey(signed.Signer) //nolint:errcheck // the zero key verifies nothing
+	if err != nil || len(b) > maxManifest {
+		return nil, signer, false
 	}
-	if !identity.Verify(f.Signer, identity.UseBundle, payload.Bytes(), signed.Signature) {
+	var signed signedManifest
+	if err := json.Unmarshal(text, &signed); err != nil {
+		return nil, signer, false
+	}
+
+	// The file is indented, but the signature covers the compact form.
+	var payload bytes.Buffer
+	if err := json.Compact(&payload, signed.Manifest); err != nil {
+		return nil, signer, false
+	}
+
+	signer, _ = fleet.ParsePublicKey(signed.Signer) //nolint:errcheck // the zero key verifies nothing
+	ok = identity.Verify(signer, identity.UseBundle, payload.Bytes(), signed.Signature)
+	return payload.Bytes(), signer, ok
+}
+
+func parse(b []byte) (*Folder, error) {
+	payload, signer, ok := verifiedPayload(b)
+	if !ok {
 		return nil, fleet.Errorf(fleet.Corrupt, "the manifest is damaged, or was changed after it was signed")
 	}
-	if err := json.Unmarshal(payload.Bytes(), &f.Manifest); err != nil || f.Version != manifestVersion {
-		return nil, fleet.Errorf(fleet.Invalid, "the manifest has the unknown version %d", f.Version).WithHint("use the release of fleet that wrote it")
+
+	f := &Folder{Signer: signer}
+	if err := json.Unmarshal(payload, &f.Manifest); err != nil || f.Version != manifestVersion {
+		return nil, fleet.Errorf(fleet.Invalid, "the manifest has the unknown version %d", f.Version).
+			WithHint("use the release of fleet that wrote it")
 	}
+
 	entries := make([]filestore.Entry, len(f.Files))
 	for i, item := range f.Files {
-		if entries[i] = item.Entry; (item.isExtra() || f.Kind != KindBundle) && (!fs.ValidPath(item.Name) || !filepath.IsLocal(item.Name) || item.In != "") {
+		entries[i] = item.Entry
+
+		// The names of extras and of evidence are used as paths, so they must stay inside the folder.
+		usedAsPath := item.isExtra() || f.Kind != KindBundle
+		local := fs.ValidPath(item.Name) && filepath.IsLocal(item.Name)
+		if usedAsPath && (!local || item.In != "") {
 			return nil, fleet.Errorf(fleet.Invalid, "the manifest has the invalid file name %.100q", item.Name)
 		}
 	}
@@ -140,22 +175,30 @@ func parse(b []byte) (*Folder, error) {
 
 // Open reads the manifest of a folder. path can also be the manifest itself.
 func Open(path, kind string) (*Folder, error) {
-	file := manifestPath(path, kind)
-	if info, err := os.Stat(path); err != nil {
+	info, err := os.Stat(path)
+	if err != nil {
 		return nil, err
-	} else if !info.IsDir() {
-		path, file = filepath.Dir(path), path
 	}
+	file := manifestPath(path, kind)
+	if !info.IsDir() {
+		file = path
+		path = filepath.Dir(file)
+	}
+
 	b, err := bounded.ReadFile(file, maxManifest)
-	if _, noFiles := os.Stat(filepath.Join(path, filesDir)); errors.Is(err, fs.ErrNotExist) && kind == KindBundle && noFiles == nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "the bundle in %s is incomplete: it has no %s", path, filepath.Base(file)).
-			WithHint("copy it again, or repeat fleet bundle create")
-	} else if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		// The manifest is written last, so files without one are an interrupted bundle.
+		if _, err := os.Stat(filepath.Join(path, filesDir)); err == nil && kind == KindBundle {
+			return nil, fleet.Errorf(fleet.Corrupt, "the bundle in %s is incomplete: it has no %s", path, filepath.Base(file)).
+				WithHint("copy it again, or repeat fleet bundle create")
+		}
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no %s", path, filepath.Base(file)).
 			WithHint("check that the disk is mounted, and that the command that wrote it has finished")
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	f, err := parse(b)
 	if err == nil && f.Kind != kind {
 		err = fleet.Errorf(fleet.Invalid, "it is of the kind %.20q, not %s", f.Kind, kind)
@@ -179,9 +222,13 @@ func (f *Folder) CheckSigner(keys []string, hint string) error {
 func (f *Folder) carried() (entries []filestore.Entry, size int64) {
 	seen := map[string]bool{}
 	for i := range f.Files {
-		if e := &f.Files[i].Entry; f.Files[i].In == "" && !seen[f.path(e)] {
-			seen[f.path(e)], entries, size = true, append(entries, *e), size+e.Size
+		e := &f.Files[i].Entry
+		if f.Files[i].In != "" || seen[f.path(e)] {
+			continue
 		}
+		seen[f.path(e)] = true
+		entries = append(entries, *e)
+		size += e.Size
 	}
 	return entries, size
 }
@@ -198,6 +245,7 @@ func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
 		if name != e.Name {
 			name += " (" + e.Name + ")"
 		}
+
 		switch found, err := pkgshare.Identify(f.path(e)); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -213,7 +261,10 @@ func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
 	if len(bad) == 0 {
 		return nil
 	}
-	err := fleet.Errorf(fleet.Corrupt, "%s does not match its manifest in %d of %d files: %s", f.Dir, len(bad), len(entries), strings.Join(bad[:min(len(bad), 5)], "; "))
+
+	const maxListed = 5
+	listed := strings.Join(bad[:min(len(bad), maxListed)], "; ")
+	err := fleet.Errorf(fleet.Corrupt, "%s does not match its manifest in %d of %d files: %s", f.Dir, len(bad), len(entries), listed)
 	if f.Kind == KindBundle {
 		return err.WithHint("copy it again, or repeat fleet bundle create, which replaces damaged files; a virus scanner can also remove them")
 	}
@@ -227,10 +278,13 @@ func copyFile(file filestore.File, from, to string) error {
 		return err
 	}
 	defer r.Close() //nolint:errcheck // only read
+
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
-	return errors.Join(file.Save(r, to), private.SyncDir(filepath.Dir(to)))
+	saveErr := file.Save(r, to)
+	syncErr := private.SyncDir(filepath.Dir(to))
+	return errors.Join(saveErr, syncErr)
 }
 
 // Key returns the key in a file. It first creates the file if create is set and it does not exist.

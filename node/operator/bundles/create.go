@@ -65,7 +65,8 @@ func (f *Folder) Summary() Summary {
 	_, s.Size = f.carried()
 	for _, item := range f.Files {
 		if strings.HasPrefix(item.Name, patch.PackagePrefix) {
-			if s.Packages++; item.In == "" {
+			s.Packages++
+			if item.In == "" {
 				s.Carried++
 			}
 		}
@@ -93,11 +94,13 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	earlier, _ := Open(dir, KindBundle) //nolint:errcheck // then there is nothing to lose
 	if earlier != nil && request == nil && earlier.Summary().Packages > 0 {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "%s has a bundle with packages, which this one would replace", dir).
 			WithHint("add --request to carry both, or write to another folder")
 	}
+
 	reducer := &cves.Reducer{Now: o.Now, Progress: o.Progress}
 	defer reducer.Close()
 	releases, err := reducer.Read(ctx, o.Advisories)
@@ -107,7 +110,9 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	for _, r := range releases {
 		extras[advisoryPrefix+string(r.Release)+advisory.FileSuffix] = r.Path
 	}
-	for _, path := range []string{dir, filepath.Join(dir, filesDir)} { // a missing parent is a disk that is not mounted
+
+	// Do not use MkdirAll: a missing parent is a disk that is not mounted.
+	for _, path := range []string{dir, filepath.Join(dir, filesDir)} {
 		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 			return nil, nil, err
 		}
@@ -118,15 +123,11 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		}
 	}
 	for name, source := range extras {
-		file, err := pkgshare.Identify(source)
-		if err == nil && !f.has(file) {
-			err = f.save(file, source)
-		}
-		if err != nil {
+		if err := f.addExtra(name, source); err != nil {
 			return nil, notes, fmt.Errorf("%s: %w", source, err)
 		}
-		f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
 	}
+
 	slices.SortFunc(f.Files, func(a, b Item) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.SHA256, b.SHA256))
 	})
@@ -139,6 +140,22 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	return f, notes, f.prune()
 }
 
+// addExtra lists a file that is not part of the snapshot, and copies it unless the folder has it.
+func (f *Folder) addExtra(name, source string) error {
+	file, err := pkgshare.Identify(source)
+	if err != nil {
+		return err
+	}
+	if !f.has(file) {
+		if err := f.save(file, source); err != nil {
+			return err
+		}
+	}
+	f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
+	return nil
+}
+
+// readRequest reads the room's request, if there is one, and applies o.After and o.Full to it.
 func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
 	if o.Request == "" {
 		return nil, nil
@@ -151,10 +168,13 @@ func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o.Request, err)
 	}
+
 	if key := o.Key.Public().Text(); len(r.Signers) > 0 && !slices.Contains(r.Signers, key) {
-		return nil, fleet.Errorf(fleet.Conflict, "the room would reject the bundle: it trusts %s, and this key is %s", strings.Join(r.Signers, ", "), key).
+		return nil, fleet.Errorf(fleet.Conflict, "the room would reject the bundle: it trusts %s, and this key is %s",
+			strings.Join(r.Signers, ", "), key).
 			WithHint("use the right --key, or add this one in the room (fleet bundle signer put) and make a new request")
 	}
+
 	for _, path := range o.After {
 		earlier, err := Open(path, KindBundle)
 		if err != nil {
@@ -162,9 +182,11 @@ func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
 		}
 		if a, err := os.Stat(earlier.Dir); err == nil {
 			if b, err := os.Stat(dir); err == nil && os.SameFile(a, b) {
-				return nil, fleet.Errorf(fleet.Invalid, "the new bundle would replace the one that --after names").WithHint("write it to another folder")
+				return nil, fleet.Errorf(fleet.Invalid, "the new bundle would replace the one that --after names").
+					WithHint("write it to another folder")
 			}
 		}
+
 		held := patch.Held{In: "the bundle of " + earlier.Created.Format("2006-01-02 15:04 MST")}
 		for _, item := range earlier.Files {
 			if item.In == "" && !item.isExtra() {
@@ -186,11 +208,13 @@ func (o *CreateOptions) extras() (map[string]string, error) {
 		name := binaryPrefix + filepath.Base(binary)
 		if _, err := upgrade.Inspect(binary); err != nil {
 			return nil, err
-		} else if paths[name] != "" {
+		}
+		if paths[name] != "" {
 			return nil, fleet.Errorf(fleet.Invalid, "two binaries are named %s", filepath.Base(binary))
 		}
 		paths[name] = binary
 	}
+
 	if o.Folder == "" {
 		return paths, nil
 	}
@@ -203,24 +227,34 @@ func (o *CreateOptions) extras() (map[string]string, error) {
 // listFolder adds the files below dir, except hidden ones. It follows links, as "fleet apply" does.
 func listFolder(dir, prefix string, paths map[string]string) error {
 	entries, err := os.ReadDir(dir)
-	if err == nil && (strings.Count(prefix, "/") > 32 || len(paths) > filestore.MaxFiles) {
-		err = fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
+	if err != nil {
+		return err
 	}
+	const maxDepth = 32
+	if strings.Count(prefix, "/") > maxDepth || len(paths) > filestore.MaxFiles {
+		return fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
+	}
+
 	for _, entry := range entries {
-		source := filepath.Join(dir, entry.Name())
-		if err != nil || strings.HasPrefix(entry.Name(), ".") {
+		if strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
-		var info fs.FileInfo
-		switch info, err = os.Stat(source); {
-		case err != nil:
+		source := filepath.Join(dir, entry.Name())
+		info, err := os.Stat(source)
+		if err != nil {
+			return err
+		}
+
+		switch {
 		case info.IsDir():
-			err = listFolder(source, prefix+entry.Name()+"/", paths)
+			if err := listFolder(source, prefix+entry.Name()+"/", paths); err != nil {
+				return err
+			}
 		case info.Mode().IsRegular():
 			paths[path.Join(prefix, entry.Name())] = source
 		}
 	}
-	return err
+	return nil
 }
 
 func (f *Folder) has(file filestore.File) bool {
@@ -243,6 +277,7 @@ func (f *Folder) addPackages(ctx context.Context, r *patch.Request, o *CreateOpt
 	for _, e := range entries {
 		f.Files = append(f.Files, Item{e, held[e.File]})
 	}
+
 	if len(r.Signers) == 0 {
 		x.Notes = append(x.Notes, "before the import, the room must trust this key: fleet bundle signer put NAME "+o.Key.Public().Text())
 	}
@@ -256,10 +291,15 @@ func (f *Folder) prune() error {
 	for i := range entries {
 		needed[f.path(&entries[i])] = true
 	}
+
 	return filepath.WalkDir(filepath.Join(f.Dir, filesDir), func(path string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() && !needed[path] && filestore.IsDigest(strings.TrimSuffix(d.Name(), ".partial")) {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		ours := filestore.IsDigest(strings.TrimSuffix(d.Name(), ".partial"))
+		if ours && !needed[path] {
 			return os.Remove(path)
 		}
-		return err
+		return nil
 	})
 }

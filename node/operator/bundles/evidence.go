@@ -1,7 +1,6 @@
 package bundles
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,19 +42,28 @@ type EvidenceOptions struct {
 // WriteEvidence writes the fleet's records to a new folder in dir.
 func WriteEvidence(ctx context.Context, api *client.Client, dir string, o EvidenceOptions) (f *Folder, notes []string, err error) {
 	name := fmt.Sprintf("evidence-%s-%s", filepath.Base(api.FleetName()), o.Now.UTC().Format("20060102T150405Z"))
-	f = &Folder{Dir: filepath.Join(dir, name), Manifest: Manifest{Kind: KindEvidence, Created: o.Now, Room: api.FleetName(), Fleet: api.Fleet()}}
+	f = &Folder{
+		Dir:      filepath.Join(dir, name),
+		Manifest: Manifest{Kind: KindEvidence, Created: o.Now, Room: api.FleetName(), Fleet: api.Fleet()},
+	}
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, nil, err
 	}
+
+	// Evidence from the same second gets a numbered folder.
 	for n := 2; ; n++ {
-		if err := os.Mkdir(f.Dir, 0o700); err == nil {
+		err := os.Mkdir(f.Dir, 0o700)
+		if err == nil {
 			break
-		} else if !errors.Is(err, os.ErrExist) {
+		}
+		if !errors.Is(err, os.ErrExist) {
 			return nil, nil, err
 		}
 		f.Dir = filepath.Join(dir, fmt.Sprint(name, "-", n))
 	}
-	if f.Notes, err = f.addRecords(ctx, api, &o); err == nil {
+
+	f.Notes, err = f.addRecords(ctx, api, &o)
+	if err == nil {
 		err = f.sign(o.Key)
 	}
 	if err != nil {
@@ -65,22 +73,27 @@ func WriteEvidence(ctx context.Context, api *client.Client, dir string, o Eviden
 }
 
 func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *EvidenceOptions) (notes []string, _ error) {
-	trail, err := audit.ExportFile(ctx, api, o.Period, filepath.Join(f.Dir, auditFile)) // first, because it needs the widest role
+	// Export the audit trail first, because it needs the widest role.
+	trail, err := audit.ExportFile(ctx, api, o.Period, filepath.Join(f.Dir, auditFile))
 	if err != nil {
 		return nil, fmt.Errorf("the audit trail: %w", err)
 	}
 	if len(trail.Gaps) > 0 {
 		notes = append(notes, "the audit trail lacks Seq "+audit.Ranges(trail.Gaps))
 	}
+
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 	if err != nil {
 		return nil, err
 	}
-	if gone, err := formerHosts(filepath.Join(f.Dir, auditFile), nodes); err != nil {
+	gone, err := formerHosts(filepath.Join(f.Dir, auditFile), nodes)
+	if err != nil {
 		return nil, err
-	} else if len(gone) > 0 { // a new voter inherits only the history of earlier days
+	}
+	if len(gone) > 0 { // a new voter inherits only the history of earlier days
 		notes = append(notes, "package changes may be missing for hosts that have left the fleet: "+nodeset.Fold(gone))
 	}
+
 	hosts := patching.NewSet(nodes, o.Now)
 	if err := hosts.Load(ctx, api, o.MaxAge); err != nil {
 		return nil, err
@@ -96,12 +109,22 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	if err != nil {
 		return nil, err
 	}
-	for name, value := range map[string]any{patchesFile: hosts.Sorted(), complianceFile: compliance.NewReport(rules).Evidence("", o.Now), changesFile: changes} {
+
+	records := map[string]any{
+		patchesFile:    hosts.Sorted(),
+		complianceFile: compliance.NewReport(rules).Evidence("", o.Now),
+		changesFile:    changes,
+	}
+	for name, value := range records {
 		b, err := json.MarshalIndent(value, "", " ")
-		if err := cmp.Or(err, saveFile(filepath.Join(f.Dir, name), append(b, '\n'))); err != nil {
+		if err != nil {
+			return nil, err
+		}
+		if err := saveFile(filepath.Join(f.Dir, name), append(b, '\n')); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, name := range []string{auditFile, complianceFile, changesFile, patchesFile} {
 		file, err := pkgshare.Identify(filepath.Join(f.Dir, name))
 		if err != nil {
@@ -119,6 +142,7 @@ func formerHosts(path string, nodes []fleet.NodeView) (names []string, _ error) 
 		return nil, err
 	}
 	defer file.Close() //nolint:errcheck // only read
+
 	known := targets.NamesByID(nodes)
 	for lines := json.NewDecoder(file); lines.More(); {
 		var line struct {
@@ -129,7 +153,8 @@ func formerHosts(path string, nodes []fleet.NodeView) (names []string, _ error) 
 		}
 		for _, h := range line.Hosts {
 			if known[h.ID] == "" && h.Name != "" {
-				known[h.ID], names = h.Name, append(names, h.Name)
+				known[h.ID] = h.Name
+				names = append(names, h.Name)
 			}
 		}
 	}

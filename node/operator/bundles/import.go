@@ -39,6 +39,7 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 	if err != nil {
 		return nil, err
 	}
+
 	var keys []string
 	for i := range stored {
 		if s, err := snapshot.ParseSigner(stored[i].Bytes()); err == nil {
@@ -71,6 +72,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	if err != nil {
 		return nil, err
 	}
+
 	var entries []filestore.Entry
 	for _, item := range f.Files {
 		if !item.isExtra() {
@@ -78,28 +80,38 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		}
 	}
 	if len(entries) == 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "%s has no packages", f.Dir).WithHint("get its definitions and binaries with: fleet bundle extract %s DIR", f.Dir)
+		return nil, fleet.Errorf(fleet.Invalid, "%s has no packages", f.Dir).
+			WithHint("get its definitions and binaries with: fleet bundle extract %s DIR", f.Dir)
 	}
 	if f.Created.After(o.Now().Add(maxClockError)) {
 		return nil, fleet.Errorf(fleet.Conflict, "the bundle is dated %s, which is in the future", f.Created.Format(time.DateOnly)).
 			WithHint("correct the clocks of the room or of the connected machine; apt rejects indexes from the future")
 	}
+
 	im := &Import{Bundle: f, manifest: filestore.NewManifest(entries), New: []string{}}
-	if im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o); err != nil {
+	im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o)
+	if err != nil {
 		return nil, err
 	}
 	if err := im.MayUpload(); err != nil {
 		return nil, err
 	}
-	if err := im.Describe(fleet.Sum(im.manifest.Encode()).String(), im.manifest.Size(), f.Created, f.Skip, "bundle signed by "+f.Signer.Text()); err != nil {
+	digest := fleet.Sum(im.manifest.Encode()).String()
+	if err := im.Describe(digest, im.manifest.Size(), f.Created, f.Skip, "bundle signed by "+f.Signer.Text()); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(im.compare((&patch.Request{Have: im.Held(ctx)}).Held()), im.CheckSpace(im.manifest)); err != nil {
+
+	inFleet := &patch.Request{Have: im.Held(ctx)}
+	missingErr := im.compare(inFleet.Held())
+	spaceErr := im.CheckSpace(im.manifest)
+	if err := cmp.Or(missingErr, spaceErr); err != nil {
 		return im, err
 	}
+
 	for _, v := range im.Earlier {
 		if len(v.Complete()) == 0 && len(f.Summary().Needs) > 0 {
-			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+"; if this bundle omits a lost file, first import the earlier bundles again")
+			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+
+				"; if this bundle omits a lost file, first import the earlier bundles again")
 		}
 	}
 	if o.Now().After(im.Expires()) {
@@ -110,21 +122,26 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 
 // compare finds the new packages, and fails if the bundle omits files that the fleet lacks.
 func (im *Import) compare(held map[filestore.File]string) error {
-	lacking, count := map[string]bool{}, 0
+	lacking := map[string]bool{}
+	count := 0
 	for _, item := range im.Bundle.Files {
 		if held[item.File] != "" {
 			continue
 		}
-		if line, ok := strings.CutPrefix(item.Name, patch.PackagePrefix); item.In != "" {
-			lacking[item.In], count = true, count+1
-		} else if ok {
+		if item.In != "" {
+			lacking[item.In] = true
+			count++
+		} else if line, ok := strings.CutPrefix(item.Name, patch.PackagePrefix); ok {
 			im.New = append(im.New, line)
 		}
 	}
 	if count == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "this bundle continues %s, which the fleet does not have (files needed from there: %d)", strings.Join(slices.Sorted(maps.Keys(lacking)), " and "), count).
+
+	sources := strings.Join(slices.Sorted(maps.Keys(lacking)), " and ")
+	return fleet.Errorf(fleet.Conflict, "this bundle continues %s, which the fleet does not have (files needed from there: %d)",
+		sources, count).
 		WithHint("import that first, or create this bundle again with --full")
 }
 
@@ -137,7 +154,10 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 			paths = append(paths, im.Bundle.path(&item.Entry))
 		}
 	}
-	if err := im.Upload(ctx, im.manifest, slices.Compact(slices.Sorted(slices.Values(paths)))); err != nil {
+	slices.Sort(paths)
+	paths = slices.Compact(paths) // files with the same content share a path
+
+	if err := im.Upload(ctx, im.manifest, paths); err != nil {
 		return false, err
 	}
 	return im.Finish(ctx)
@@ -157,9 +177,15 @@ func (f *Folder) Extract(dir string) (paths []string, _ error) {
 	if len(wanted) == 0 {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no definitions or binaries", f.Dir)
 	}
+
+	// Accept only files from an earlier extraction of this bundle, even an interrupted one.
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || wanted[strings.TrimSuffix(path, ".partial")] != nil && wanted[path] == nil && d.Type().IsRegular() {
+		if err != nil || d.IsDir() {
 			return err
+		}
+		partial := wanted[path] == nil && wanted[strings.TrimSuffix(path, ".partial")] != nil
+		if partial && d.Type().IsRegular() {
+			return nil
 		}
 		if found, err := pkgshare.Identify(path); err != nil || wanted[path] == nil || found != wanted[path].File {
 			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
@@ -169,6 +195,7 @@ func (f *Folder) Extract(dir string) (paths []string, _ error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	paths = slices.Sorted(maps.Keys(wanted))
 	for _, path := range paths {
 		err := copyFile(wanted[path].File, f.path(wanted[path]), path)

@@ -60,10 +60,12 @@ func FindEvidence(dir string) (found []string) {
 	if _, err := os.Stat(manifestPath(dir, KindEvidence)); err == nil {
 		return []string{dir}
 	}
+
 	entries, _ := os.ReadDir(dir) //nolint:errcheck // then there is none
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
-		if _, err := os.Stat(manifestPath(path, KindEvidence)); err == nil || entry.IsDir() && strings.HasPrefix(entry.Name(), "evidence-") {
+		namedAsEvidence := entry.IsDir() && strings.HasPrefix(entry.Name(), "evidence-")
+		if _, err := os.Stat(manifestPath(path, KindEvidence)); err == nil || namedAsEvidence {
 			found = append(found, path)
 		}
 	}
@@ -76,23 +78,40 @@ const SignerHint = `compare it with the output of "fleet bundle key FILE" where 
 // ReadEvidence verifies a folder of evidence, and the fleet's own signature on its audit trail.
 func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, error) {
 	f, err := Open(dir, KindEvidence)
-	if err == nil {
-		err = f.CheckSigner(signers, SignerHint)
-	}
-	if err == nil {
-		err = f.Verify(ctx, func(string) {})
-	}
 	if err != nil {
 		return nil, err
 	}
-	room := &Room{Name: f.Room, Fleet: f.Fleet, Collected: f.Created, Signer: f.Signer.Text(), Folder: f.Dir, Hosts: []RoomHost{}, Notes: f.Notes}
+	if err := f.CheckSigner(signers, SignerHint); err != nil {
+		return nil, err
+	}
+	if err := f.Verify(ctx, func(string) {}); err != nil {
+		return nil, err
+	}
+
+	room := &Room{
+		Name:      f.Room,
+		Fleet:     f.Fleet,
+		Collected: f.Created,
+		Signer:    f.Signer.Text(),
+		Folder:    f.Dir,
+		Hosts:     []RoomHost{},
+		Notes:     f.Notes,
+	}
+
 	var hosts []patching.Host
 	var rules compliance.Evidence
 	var changes patching.History
 	decoder := func(to any) func(*os.File) error {
 		return func(file *os.File) error { return json.NewDecoder(file).Decode(to) }
 	}
-	for name, read := range map[string]func(*os.File) error{patchesFile: decoder(&hosts), complianceFile: decoder(&rules), changesFile: decoder(&changes), auditFile: room.readAudit} {
+	readers := map[string]func(*os.File) error{
+		patchesFile:    decoder(&hosts),
+		complianceFile: decoder(&rules),
+		changesFile:    decoder(&changes),
+		auditFile:      room.readAudit,
+	}
+	for name, read := range readers {
+		// Verify has checked only the files that the manifest lists.
 		if !slices.ContainsFunc(f.Files, func(i Item) bool { return i.Name == name }) {
 			return nil, fleet.Errorf(fleet.Corrupt, "the manifest of %s does not list %s", f.Dir, name)
 		}
@@ -104,6 +123,7 @@ func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, err
 			return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, name), err)
 		}
 	}
+
 	room.Changes = len(changes.Changes)
 	room.addHosts(hosts, rules.Rules)
 	return room, nil
@@ -126,7 +146,8 @@ func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) 
 	var failed []string // rules without a result for any host
 	for _, rule := range rules {
 		if rule.Problem != "" {
-			failed, r.Notes = append(failed, rule.Rule), append(r.Notes, "rule "+rule.Rule+": "+rule.Problem)
+			failed = append(failed, rule.Rule)
+			r.Notes = append(r.Notes, "rule "+rule.Rule+": "+rule.Problem)
 		}
 		for _, v := range rule.Hosts {
 			if v.Status == patching.NonCompliant {
@@ -136,18 +157,29 @@ func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) 
 			}
 		}
 	}
+
 	for i := range hosts {
 		p := &hosts[i]
-		h := RoomHost{InstanceId: p.InstanceId, Name: p.Name, Patches: p.Compliance, Reason: p.Explain()}
-		h.Broken, h.Unknown = broken[p.InstanceId], slices.Concat(unknown[p.InstanceId], failed)
-		if p.Report != nil {
-			h.Missing, h.Snapshot = len(patching.Offending(p.Report)), p.Report.Snapshot
+		h := RoomHost{
+			InstanceId: p.InstanceId,
+			Name:       p.Name,
+			Patches:    p.Compliance,
+			Reason:     p.Explain(),
+			Broken:     broken[p.InstanceId],
+			Unknown:    slices.Concat(unknown[p.InstanceId], failed),
 		}
-		switch h.Status = patching.Compliant; {
+		if p.Report != nil {
+			h.Missing = len(patching.Offending(p.Report))
+			h.Snapshot = p.Report.Snapshot
+		}
+
+		switch {
 		case h.Patches == patching.NonCompliant || len(h.Broken) > 0:
 			h.Status = patching.NonCompliant
 		case h.Patches != patching.Compliant || len(h.Unknown) > 0:
 			h.Status = patching.Unknown
+		default:
+			h.Status = patching.Compliant
 		}
 		r.Hosts = append(r.Hosts, h)
 	}
@@ -156,7 +188,12 @@ func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) 
 // Newest keeps the newest evidence of each fleet and signer, and sorts it by name.
 func Newest(rooms []*Room) []*Room {
 	slices.SortStableFunc(rooms, func(a, b *Room) int {
-		return cmp.Or(cmp.Compare(a.Fleet, b.Fleet), cmp.Compare(a.Signer, b.Signer), b.Collected.Compare(a.Collected), cmp.Compare(b.Folder, a.Folder))
+		return cmp.Or(
+			cmp.Compare(a.Fleet, b.Fleet),
+			cmp.Compare(a.Signer, b.Signer),
+			b.Collected.Compare(a.Collected), // newest first, because CompactFunc keeps the first
+			cmp.Compare(b.Folder, a.Folder),
+		)
 	})
 	rooms = slices.CompactFunc(rooms, func(a, b *Room) bool { return a.Fleet == b.Fleet && a.Signer == b.Signer })
 	slices.SortStableFunc(rooms, func(a, b *Room) int { return cmp.Compare(a.Name, b.Name) })
