@@ -32,7 +32,7 @@ const (
 	// warnAfterFailures is the number of consecutive failed evaluations that raises a warning.
 	warnAfterFailures = 3
 
-	// noDigest matches the digest of no finding.
+	// noDigest differs from the digest of every finding.
 	noDigest = "-"
 )
 
