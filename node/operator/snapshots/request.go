@@ -48,22 +48,28 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 	if err != nil {
 		return nil, err
 	}
-	if len(nodes) > 0 {
-		_, c.LeftOut, err = run.Each(ctx, api, nodes, document.DescribePackages, nil, run.Options{Comment: "describe packages"}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
-			text, err := stdout(ctx, api, id, i)
-			if err != nil {
-				return err
-			}
-			d, err := patch.ReadDescription(text)
-			if err == nil {
-				c.Add(d)
-				c.Hosts++
-			}
+
+	addDescription := func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+		text, err := stdout(ctx, api, id, i)
+		if err != nil {
 			return err
-		})
+		}
+		d, err := patch.ReadDescription(text)
+		if err != nil {
+			return err
+		}
+		c.Add(d)
+		c.Hosts++
+		return nil
 	}
+	if len(nodes) > 0 {
+		options := run.Options{Comment: "describe packages"}
+		_, c.LeftOut, err = run.Each(ctx, api, nodes, document.DescribePackages, nil, options, addDescription)
+	}
+
 	c.LeftOut = append(c.LeftOut, skipped...)
-	if slices.Sort(c.LeftOut); err == nil && c.Hosts == 0 {
+	slices.Sort(c.LeftOut)
+	if err == nil && c.Hosts == 0 {
 		err = fleet.Errorf(fleet.Conflict, "no host described its packages; %s", strings.Join(c.LeftOut, "; "))
 	}
 	return c, err
@@ -95,24 +101,29 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 			c.Signers = append(c.Signers, s.Key)
 		}
 	}
+
 	baselines, err := Stored(ctx, api, "Baseline")
 	if err != nil {
 		return err
 	}
 	for i := range baselines {
 		if b, err := definition.ParseBaseline(baselines[i].Bytes()); err == nil {
-			b.Description, b.PatchGroups = "", nil
+			b.Description = ""
+			b.PatchGroups = nil
 			c.Baselines = append(c.Baselines, b.JSON())
 		}
 	}
+
 	all, _, err := WithCopies(ctx, api)
-	all = slices.DeleteFunc(all, func(v *View) bool {
+	var complete []*View
+	for _, v := range all {
 		if len(v.Complete()) == 0 {
 			c.Warnings = append(c.Warnings, "no host is known to have a complete copy of snapshot "+v.Name+", so its files are requested again")
+			continue
 		}
-		return len(v.Complete()) == 0
-	})
-	c.Have, _, c.Warnings = heldBy(ctx, api, all, c.Warnings)
+		complete = append(complete, v)
+	}
+	c.Have, _, c.Warnings = heldBy(ctx, api, complete, c.Warnings)
 	return err
 }
 
@@ -122,19 +133,23 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patc
 	if err != nil {
 		return err
 	}
-	peers, began := []fleet.NodeView{peer}, s.Now()
+	peers := []fleet.NodeView{peer}
+	began := s.Now()
 	if err := s.Transfer.Upload(ctx, s.api, peers, "snapshot "+s.Name, [][]byte{order}, nil); err != nil {
 		return err
 	}
+
 	s.Progress("downloading on " + peer.Name + "; to watch it, run: fleet command attach last")
 	var created patch.SnapshotCreated
-	err = stores.Run(ctx, s.api, peers, "snapshot "+s.Name, document.CreateSnapshot, map[string][]string{"order": {fleet.Sum(order).String()}}, func(id fleet.CommandID, i *fleet.InvocationEvent) error {
+	readResult := func(id fleet.CommandID, i *fleet.InvocationEvent) error {
 		text, err := stdout(ctx, s.api, id, i)
 		if err != nil {
 			return err
 		}
 		return json.NewDecoder(text).Decode(&created)
-	})
+	}
+	parameters := map[string][]string{"order": {fleet.Sum(order).String()}}
+	err = stores.Run(ctx, s.api, peers, "snapshot "+s.Name, document.CreateSnapshot, parameters, readResult)
 	s.Notes = append(s.Notes, created.Notes...)
 	if err != nil {
 		return err

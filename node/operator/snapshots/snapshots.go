@@ -65,6 +65,7 @@ func List(ctx context.Context, api *client.Client) ([]*View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := []*View{}
 	for i := range stored {
 		s, err := snapshot.Parse(stored[i].Bytes())
@@ -79,6 +80,7 @@ func List(ctx context.Context, api *client.Client) ([]*View, error) {
 		}
 		all = append(all, v)
 	}
+
 	slices.SortStableFunc(all, func(a, b *View) int { return b.Time().Compare(a.Time()) })
 	return all, nil
 }
@@ -92,6 +94,7 @@ func WithCopies(ctx context.Context, api *client.Client, more ...fleet.NodeID) (
 		err = ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: fleet.SnapshotType, Hosts: more}, &found)
 	}
 	slices.SortFunc(found.Stores, func(a, b fleet.StoreView) int { return nodeset.Compare(a.Name, b.Name) })
+
 	for _, v := range all {
 		for _, store := range found.Stores {
 			c := Copy{store.InstanceId, store.Name, store.Error}
@@ -116,7 +119,8 @@ func Find(all []*View, name string) (*View, error) {
 		if v.Name == name || slices.Contains(v.Labels, name) {
 			return v, nil
 		}
-		names = append(append(names, v.Name), v.Labels...)
+		names = append(names, v.Name)
+		names = append(names, v.Labels...)
 	}
 	return nil, definitions.NoSnapshot(name, names)
 }
@@ -131,6 +135,7 @@ func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*filestore
 	if err = errors.Join(err, r.Close()); err != nil {
 		return nil, err
 	}
+
 	if fleet.Sum(b).String() != v.Manifest {
 		return nil, fleet.Errorf(fleet.Corrupt, "the list of files of snapshot %s does not match its definition", v.Name)
 	}
@@ -138,7 +143,8 @@ func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*filestore
 }
 
 // Label moves labels to a snapshot, or removes them from it. It returns a line for each change.
-func Label(ctx context.Context, api *client.Client, name string, labels []string, remove bool, now time.Time) (lines, warnings []string, err error) {
+func Label(ctx context.Context, api *client.Client, name string, labels []string, remove bool,
+	now time.Time) (lines, warnings []string, err error) {
 	all, _, err := WithCopies(ctx, api)
 	if err != nil {
 		return nil, nil, err
@@ -147,19 +153,23 @@ func Label(ctx context.Context, api *client.Client, name string, labels []string
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var changed []string
 	var items []client.Change
 	for _, label := range slices.Compact(slices.Sorted(slices.Values(labels))) {
-		from, _ := Find(all, label) //nolint:errcheck // nil for a new label
-		switch err := snapshot.CheckName(label); {
-		case err != nil:
+		if err := snapshot.CheckName(label); err != nil {
 			return nil, nil, err
+		}
+
+		from, _ := Find(all, label) //nolint:errcheck // nil for a new label
+		switch {
 		case from != nil && from.Name == label:
-			return nil, nil, fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", label).WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
+			return nil, nil, fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", label).
+				WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
 		case remove && from != nil && from != to:
 			return nil, nil, fleet.Errorf(fleet.Conflict, "the label %s is on snapshot %s, not %s", label, from.Name, to.Name)
-		case remove != (from == to):
-			continue
+		case remove && from == nil, !remove && from == to:
+			continue // already as requested
 		case remove:
 			lines = append(lines, label+": removed from "+to.Name)
 		case from == nil:
@@ -170,15 +180,19 @@ func Label(ctx context.Context, api *client.Client, name string, labels []string
 				warnings = append(warnings, to.Name+" is older than "+from.Name+"; installed packages are not downgraded (see fleet patch undo)")
 			}
 		}
-		changed, items = append(changed, label), append(items, definitions.NewVersion(label, snapshot.Encode(&snapshot.Label{Snapshot: to.Name}), nil))
+
+		changed = append(changed, label)
+		items = append(items, definitions.NewVersion(label, snapshot.Encode(&snapshot.Label{Snapshot: to.Name}), nil))
 	}
+
 	switch {
 	case len(changed) == 0:
 	case remove:
 		_, err = definitions.Remove(ctx, api, fleet.SnapshotLabelType, changed)
 	default:
 		if now.After(to.Expires()) {
-			warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown", to.Name, to.MaxAgeDays))
+			warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown",
+				to.Name, to.MaxAgeDays))
 		}
 		if len(to.Complete()) == 0 {
 			warnings = append(warnings, "no host is known to have a complete copy; see: fleet snapshot show "+to.Name)

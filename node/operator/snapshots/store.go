@@ -58,25 +58,43 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 	if err != nil {
 		return nil, err
 	}
-	if s.existing, _ = Find(all, name); s.existing != nil && s.existing.Name != name {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is a label of snapshot %s", name, s.existing.Name).WithHint("use the name of a snapshot")
-	} else if s.existing != nil {
+
+	s.existing, _ = Find(all, name) //nolint:errcheck // nil for a new snapshot
+	switch {
+	case s.existing != nil && s.existing.Name != name:
+		return nil, fleet.Errorf(fleet.Invalid, "%s is a label of snapshot %s", name, s.existing.Name).
+			WithHint("use the name of a snapshot")
+	case s.existing != nil:
 		s.View = *s.existing
-	} else if len(all) >= snapshot.Max {
-		return nil, fleet.Errorf(fleet.TooLarge, "a fleet can have %d snapshots", snapshot.Max).WithHint("remove old ones: fleet snapshot rm NAME")
-	} else if s.View.Labels = []string{}; len(all) > 0 {
-		s.View.Stores, s.View.MaxAgeDays = all[0].Stores, all[0].MaxAgeDays
+	case len(all) >= snapshot.Max:
+		return nil, fleet.Errorf(fleet.TooLarge, "a fleet can have %d snapshots", snapshot.Max).
+			WithHint("remove old ones: fleet snapshot rm NAME")
+	default:
+		s.View.Labels = []string{}
+		if len(all) > 0 { // inherit the settings of the newest snapshot
+			s.View.Stores = all[0].Stores
+			s.View.MaxAgeDays = all[0].MaxAgeDays
+		}
 	}
-	s.Name, s.Earlier, s.View.MaxAgeDays = name, all, cmp.Or(o.MaxAgeDays, s.View.MaxAgeDays, snapshot.DefaultMaxAgeDays)
+
+	s.Name = name
+	s.Earlier = all
+	s.View.MaxAgeDays = cmp.Or(o.MaxAgeDays, s.View.MaxAgeDays, snapshot.DefaultMaxAgeDays)
 	if len(o.Stores) > 0 {
 		s.View.Stores = named
 	}
-	return s, cmp.Or(s.mayDefine(ctx), s.chooseStores(states))
+
+	permissionErr := s.mayDefine(ctx)
+	storesErr := s.chooseStores(states)
+	return s, cmp.Or(permissionErr, storesErr)
 }
 
 func (s *Storing) mayDefine(ctx context.Context) (err error) {
 	s.may, err = stores.Permissions(ctx, s.api)
-	return cmp.Or(err, s.may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()}))
+	if err != nil {
+		return err
+	}
+	return s.may.Check(policy.Request{Operation: definition.Of(fleet.SnapshotType).Operation()})
 }
 
 // MayUpload fails if the caller cannot store files on any host.
@@ -86,6 +104,7 @@ func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	if len(s.Options.Stores) == 0 || slices.Equal(s.Options.Stores, []string{Voters}) {
 		return nil, nil
 	}
+
 	hosts, err := targets.Resolve(ctx, s.api, targets.Selector{Sets: s.Options.Stores})
 	if err == nil {
 		err = hosts.Require()
@@ -93,6 +112,7 @@ func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--store: %w", err)
 	}
+
 	for _, n := range hosts.Nodes {
 		if n.Platform != "" {
 			return nil, fleet.Errorf(fleet.Invalid, "--store: %s runs %s, and a store requires Linux", n.Name, n.Platform)
@@ -101,24 +121,34 @@ func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	if len(hosts.Nodes) > snapshot.MaxStores {
 		return nil, fleet.Errorf(fleet.Invalid, "--store selects %d hosts; the limit is %d", len(hosts.Nodes), snapshot.MaxStores)
 	}
-	return slices.Sorted(slices.Values(operator.Map(hosts.Nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }))), nil
+
+	ids := operator.Map(hosts.Nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
+	slices.Sort(ids)
+	return ids, nil
 }
 
 func (s *Storing) chooseStores(states []fleet.StoreView) error {
 	var absent []string
 	for _, store := range states {
+		selected := store.Voter
+		if len(s.View.Stores) > 0 {
+			selected = slices.Contains(s.View.Stores, store.InstanceId)
+		}
 		switch {
-		case len(s.View.Stores) == 0 && !store.Voter, len(s.View.Stores) > 0 && !slices.Contains(s.View.Stores, store.InstanceId):
+		case !selected:
 		case store.Error != "":
 			absent = append(absent, store.Name+": "+store.Error)
 		default:
 			s.stores = append(s.stores, store)
 		}
 	}
+
+	changesOnlyMaxAge := s.existing != nil && len(s.Options.Stores) == 0 && s.Options.MaxAgeDays != 0
 	switch {
-	case s.existing != nil && len(s.Options.Stores) == 0 && s.Options.MaxAgeDays != 0: // the limit can change while stores are off
+	case changesOnlyMaxAge: // the limit can change while stores are offline
 	case len(absent) > 0 && len(s.stores) < 2:
-		return fleet.Errorf(fleet.Conflict, "fewer than two store hosts are available; %s", strings.Join(absent, "; ")).WithHint("repair them, or name others with --store")
+		return fleet.Errorf(fleet.Conflict, "fewer than two store hosts are available; %s", strings.Join(absent, "; ")).
+			WithHint("repair them, or name others with --store")
 	case len(absent) > 0:
 		s.Notes = append(s.Notes, "these stores get their copy later: "+strings.Join(absent, "; "))
 	case len(s.stores) == 1:
@@ -132,9 +162,15 @@ func (s *Storing) Exists() bool { return s.existing != nil }
 
 // Describe sets what a new snapshot consists of, and fails if its name is taken.
 func (s *Storing) Describe(manifest string, size int64, created time.Time, skip []string, origin string) error {
-	s.Manifest, s.Size, s.Created, s.Skip, s.Origin = manifest, size, created.UTC().Format(time.RFC3339), skip, origin
+	s.Manifest = manifest
+	s.Size = size
+	s.Created = created.UTC().Format(time.RFC3339)
+	s.Skip = skip
+	s.Origin = origin
+
 	if s.existing != nil && !s.existing.SameFiles(&s.Snapshot) {
-		return fleet.Errorf(fleet.Conflict, "snapshot %s exists with other files, and they cannot change", s.Name).WithHint("choose another name")
+		return fleet.Errorf(fleet.Conflict, "snapshot %s exists with other files, and they cannot change", s.Name).
+			WithHint("choose another name")
 	}
 	_, err := snapshot.Parse(snapshot.Encode(&s.Snapshot))
 	return err
@@ -146,8 +182,12 @@ func (s *Storing) Held(ctx context.Context) (held []patch.Held) {
 	return held
 }
 
-func heldBy(ctx context.Context, api *client.Client, all []*View, notes []string) (held []patch.Held, _ map[*View]*filestore.Manifest, _ []string) {
-	manifests, seen := map[*View]*filestore.Manifest{}, map[filestore.File]bool{}
+// heldBy lists each file under the first snapshot that has it. It also returns the manifests,
+// and notes with an added entry for each manifest that it cannot read.
+func heldBy(ctx context.Context, api *client.Client, all []*View,
+	notes []string) (held []patch.Held, _ map[*View]*filestore.Manifest, _ []string) {
+	manifests := map[*View]*filestore.Manifest{}
+	seen := map[filestore.File]bool{}
 	for _, v := range all {
 		m, err := v.ReadManifest(ctx, api)
 		if err != nil {
@@ -155,10 +195,12 @@ func heldBy(ctx context.Context, api *client.Client, all []*View, notes []string
 			continue
 		}
 		manifests[v] = m
+
 		h := patch.Held{In: "snapshot " + v.Name}
 		for _, e := range m.Files {
 			if !seen[e.File] {
-				seen[e.File], h.Files = true, append(h.Files, e)
+				seen[e.File] = true
+				h.Files = append(h.Files, e)
 			}
 		}
 		if h.Files != nil {
@@ -171,7 +213,7 @@ func heldBy(ctx context.Context, api *client.Client, all []*View, notes []string
 // CheckSpace fails if a store cannot take the files that it lacks. Call Held first.
 func (s *Storing) CheckSpace(m *filestore.Manifest) error {
 	for _, store := range s.stores {
-		has, needed := map[filestore.File]bool{}, int64(0)
+		has := map[filestore.File]bool{}
 		for v, earlier := range s.manifests {
 			if _, stores := store.Missing[v.Name]; stores {
 				for _, e := range earlier.Files {
@@ -179,13 +221,16 @@ func (s *Storing) CheckSpace(m *filestore.Manifest) error {
 				}
 			}
 		}
+
+		var needed int64
 		for _, f := range m.Distinct() {
 			if !has[f] {
 				needed += f.Size
 			}
 		}
 		if needed > store.Spare {
-			return fleet.Errorf(fleet.TooLarge, "not enough disk space on %s: the snapshot needs %s, and it can spare %s", store.Name, operator.Size(uint64(needed)), operator.Size(uint64(store.Spare))).
+			return fleet.Errorf(fleet.TooLarge, "not enough disk space on %s: the snapshot needs %s, and it can spare %s",
+				store.Name, operator.Size(uint64(needed)), operator.Size(uint64(store.Spare))).
 				WithHint("remove old snapshots (fleet snapshot rm), free some space, or name other hosts with --store")
 		}
 	}
@@ -193,7 +238,8 @@ func (s *Storing) CheckSpace(m *filestore.Manifest) error {
 }
 
 func (s *Storing) storeHosts(ctx context.Context) ([]fleet.NodeView, error) {
-	return targets.Describe(ctx, s.api, fleet.DescribeNodesRequest{Nodes: operator.Map(s.stores, func(v fleet.StoreView) string { return string(v.InstanceId) })})
+	ids := operator.Map(s.stores, func(v fleet.StoreView) string { return string(v.InstanceId) })
+	return targets.Describe(ctx, s.api, fleet.DescribeNodesRequest{Nodes: ids})
 }
 
 // Upload sends a manifest, and files that are named by their digest, to the stores.
@@ -215,7 +261,9 @@ func (s *Storing) Finish(ctx context.Context, more ...fleet.NodeID) (changed boo
 	if err != nil {
 		return false, err
 	}
-	s.Progress("verifying the copies on " + strings.Join(operator.Map(s.stores, func(v fleet.StoreView) string { return v.Name }), ", "))
+
+	names := operator.Map(s.stores, func(v fleet.StoreView) string { return v.Name })
+	s.Progress("verifying the copies on " + strings.Join(names, ", "))
 	if err := stores.Keep(ctx, s.api, hosts, "snapshot "+s.Name, s.Manifest, more...); err != nil {
 		return false, err
 	}
@@ -239,14 +287,17 @@ func Set(ctx context.Context, api *client.Client, name string, o Options) (s *St
 		return nil, false, err
 	}
 	v, err := Find(all, name)
-	if err == nil {
-		s, err = Begin(ctx, api, v.Name, o)
+	if err != nil {
+		return nil, false, err
 	}
-	switch {
-	case err != nil:
-	case len(o.Stores) == 0:
+	s, err = Begin(ctx, api, v.Name, o)
+	if err != nil {
+		return s, false, err
+	}
+
+	if len(o.Stores) == 0 {
 		changed, err = s.define(ctx)
-	default:
+	} else {
 		changed, err = s.Finish(ctx)
 	}
 	return s, changed, err
