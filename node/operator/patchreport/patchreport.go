@@ -60,7 +60,9 @@ type Change struct {
 
 // Problem reports whether the host needs attention.
 func (h *Host) Problem() bool {
-	return h.Drained || h.Warning != "" || slices.Index(patchrun.Outcomes, h.Outcome) <= slices.Index(patchrun.Outcomes, fleet.PatchIncomplete)
+	// Outcomes lists the worst first.
+	badOutcome := slices.Index(patchrun.Outcomes, h.Outcome) <= slices.Index(patchrun.Outcomes, fleet.PatchIncomplete)
+	return h.Drained || h.Warning != "" || badOutcome
 }
 
 // Problem reports whether the run needs attention.
@@ -80,14 +82,18 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 			nodes = append(nodes, fleet.NodeView{InstanceId: h.InstanceId, Name: h.Name})
 		}
 	}
-	report, present := &Report{Made: now.UTC().Truncate(time.Second), Runs: []Run{}}, patching.NewSet(nodes, now)
-	if err = present.HostsOfTheDay(ctx, api, false); err == nil && len(present.Hosts) > 0 {
+
+	report := &Report{Made: now.UTC().Truncate(time.Second), Runs: []Run{}}
+	present := patching.NewSet(nodes, now)
+	err = present.HostsOfTheDay(ctx, api, false) // drops the hosts that have left the fleet
+	if err == nil && len(present.Hosts) > 0 {
 		err = present.Load(ctx, api, patching.MaxAge{})
 	}
 	if err != nil { // the outcomes are still worth having
 		report.Notes = append(report.Notes, "the hosts' patch state cannot be read: "+err.Error())
 		clear(present.Hosts)
 	}
+
 	for _, run := range runs {
 		changes, err := changesOf(ctx, api, run.Commands)
 		if err != nil {
@@ -98,34 +104,50 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	if err := report.addExposure(ctx, api, slices.Collect(maps.Keys(present.Hosts))); err != nil {
 		report.Notes = append(report.Notes, "the hosts' vulnerabilities cannot be read: "+err.Error())
 	}
+
 	slices.SortStableFunc(report.Runs, func(a, b Run) int { return trueFirst(a.Problem(), b.Problem()) })
 	return report, nil
 }
 
 func (r *Report) addExposure(ctx context.Context, api *client.Client, hosts []fleet.NodeID) error {
-	if sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType); len(sets) == 0 || len(hosts) == 0 { //nolint:errcheck // older voters have none
+	sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType) //nolint:errcheck // older voters have none
+	if len(sets) == 0 || len(hosts) == 0 {
 		return nil
 	}
 	found, err := api.Exposure(ctx, fleet.DescribeExposureRequest{Only: hosts, ByHost: true})
 	if err != nil {
 		return err
 	}
-	exposure, unknown := map[fleet.NodeID]*fleet.HostExposure{}, map[fleet.NodeID]string{}
+
+	exposure := map[fleet.NodeID]*fleet.HostExposure{}
 	for i, h := range found.ByHost {
 		exposure[h.InstanceId] = &found.ByHost[i]
 	}
+	unknown := map[fleet.NodeID]string{}
 	for _, u := range found.Unknown {
 		unknown[u.InstanceId] = query.UnknownCause(u)
 	}
+
 	for _, run := range r.Runs {
 		for i, h := range run.Hosts {
-			run.Hosts[i].Exposure, run.Hosts[i].ExposureUnknown = exposure[h.InstanceId], unknown[h.InstanceId]
+			run.Hosts[i].Exposure = exposure[h.InstanceId]
+			run.Hosts[i].ExposureUnknown = unknown[h.InstanceId]
 		}
 	}
 	return nil
 }
 
-func trueFirst(a, b bool) int { return slices.Index([]bool{a && !b, a == b, true}, true) - 1 }
+// trueFirst orders true before false.
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	default:
+		return 1
+	}
+}
 
 // changesOf returns the package history of some commands, by command and host ID.
 func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (map[[2]string][]patch.Row, error) {
@@ -133,10 +155,12 @@ func changesOf(ctx context.Context, api *client.Client, commands []fleet.Command
 	if len(commands) == 0 {
 		return changes, nil
 	}
-	history, err := patching.Changes(ctx, api, nil, time.Time{}, 0, operator.Map(commands, func(id fleet.CommandID) string { return string(id) })...)
+	ids := operator.Map(commands, func(id fleet.CommandID) string { return string(id) })
+	history, err := patching.Changes(ctx, api, nil, time.Time{}, 0, ids...)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, row := range history.Changes {
 		key := [2]string{row["CommandId"], row["InstanceId"]}
 		changes[key] = append(changes[key], row)
@@ -145,24 +169,39 @@ func changesOf(ctx context.Context, api *client.Client, commands []fleet.Command
 }
 
 func newRun(run fleet.PatchRun, changes map[[2]string][]patch.Row, present *patching.Set) Run {
-	r, counts := Run{PatchRun: run, Hosts: []Host{}}, map[string]int{}
+	r := Run{PatchRun: run, Hosts: []Host{}}
+	counts := map[string]int{}
 	for _, outcome := range run.Hosts {
 		h := Host{PatchRunHost: outcome, Changes: []Change{}, Missing: []string{}, Unknown: "it is not in the inventory"}
 		for _, row := range changes[[2]string{string(h.CommandId), string(h.InstanceId)}] {
-			h.Changes = append(h.Changes, Change{row["Package"], row["Action"], row["OldVersion"], row["NewVersion"], row["Result"]})
+			h.Changes = append(h.Changes, Change{
+				Package:    row["Package"],
+				Action:     row["Action"],
+				OldVersion: row["OldVersion"],
+				NewVersion: row["NewVersion"],
+				Result:     row["Result"],
+			})
 			h.Rebooted = h.Rebooted || row["Reboot"] == "rebooted"
 		}
-		slices.SortStableFunc(h.Changes, func(a, b Change) int { return trueFirst(a.Result == fleet.PatchFailed, b.Result == fleet.PatchFailed) })
+		slices.SortStableFunc(h.Changes, func(a, b Change) int {
+			return trueFirst(a.Result == fleet.PatchFailed, b.Result == fleet.PatchFailed)
+		})
+
 		if state := present.Hosts[h.InstanceId]; state != nil {
 			h.addState(state)
 		}
 		counts[h.Outcome]++
 		r.Hosts = append(r.Hosts, h)
 	}
+
 	r.Summary = cmp.Or(patchrun.Tally(func(outcome string) int { return counts[outcome] }), "no hosts")
 	slices.SortStableFunc(r.Hosts, func(a, b Host) int {
-		return cmp.Or(trueFirst(a.Drained, b.Drained), trueFirst(a.Problem(), b.Problem()),
-			slices.Index(patchrun.Outcomes, a.Outcome)-slices.Index(patchrun.Outcomes, b.Outcome), nodeset.Compare(a.Name, b.Name))
+		return cmp.Or(
+			trueFirst(a.Drained, b.Drained),
+			trueFirst(a.Problem(), b.Problem()),
+			slices.Index(patchrun.Outcomes, a.Outcome)-slices.Index(patchrun.Outcomes, b.Outcome),
+			nodeset.Compare(a.Name, b.Name),
+		)
 	})
 	return r
 }
@@ -173,6 +212,8 @@ func (h *Host) addState(state *patching.Host) {
 		for _, p := range r.Of(patch.Missing, patch.Failed) {
 			h.Missing = append(h.Missing, p.Name)
 		}
-		h.NeedsReboot, h.ToMerge, h.Drained = len(r.Reboot) > 0, r.Merge, h.Drained || r.Drained != ""
+		h.NeedsReboot = len(r.Reboot) > 0
+		h.ToMerge = r.Merge
+		h.Drained = h.Drained || r.Drained != ""
 	}
 }

@@ -32,6 +32,7 @@ func (r *Run) Title() string {
 	return join("; ", what+", started "+started+": "+r.Summary, r.Reason)
 }
 
+// join joins the parts that are not empty.
 func join(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), separator)
 }
@@ -45,23 +46,40 @@ func when(condition bool, text string) string {
 
 // counted returns a text such as "3 upgraded (a, b, ...)" that names at most limit items.
 func counted(what string, items []string, limit int) string {
-	return when(len(items) > 0, fmt.Sprintf("%d %s (%s%s)", len(items), what, strings.Join(items[:min(len(items), limit)], ", "), when(len(items) > limit, ", ...")))
+	if len(items) == 0 {
+		return ""
+	}
+	listed := strings.Join(items[:min(len(items), limit)], ", ")
+	if len(items) > limit {
+		listed += ", ..."
+	}
+	return fmt.Sprintf("%d %s (%s)", len(items), what, listed)
 }
 
 func (c Change) String() string { return c.Package + " " + join(" -> ", c.OldVersion, c.NewVersion) }
 
-var participles = map[string]string{patch.Upgrade: "upgraded", patch.Downgrade: "downgraded", patch.Add: "installed", patch.Remove: "removed", patch.Repair: "repaired"}
+var participles = map[string]string{
+	patch.Upgrade:   "upgraded",
+	patch.Downgrade: "downgraded",
+	patch.Add:       "installed",
+	patch.Remove:    "removed",
+	patch.Repair:    "repaired",
+}
 
 func (h *Host) changeText(limit int) string {
 	var order, parts []string
 	groups := map[string][]string{}
 	for _, c := range h.Changes {
-		what := cmp.Or(when(c.Result == fleet.PatchFailed, "failed"), participles[c.Action], c.Action)
+		what := cmp.Or(participles[c.Action], c.Action)
+		if c.Result == fleet.PatchFailed {
+			what = "failed"
+		}
 		if groups[what] == nil {
 			order = append(order, what)
 		}
 		groups[what] = append(groups[what], c.String())
 	}
+
 	for _, what := range order {
 		parts = append(parts, counted(what, groups[what], limit))
 	}
@@ -73,19 +91,41 @@ var Columns = []string{"Host", "Outcome", "Cause", "Changes", "Left to do"}
 
 // Cells describes a host. Each list names at most limit items.
 func (h *Host) Cells(limit int) []string {
-	unknown := "state unknown" + when(h.Cause == "" || !strings.HasSuffix(h.Unknown, h.Cause), " ("+h.Unknown+")")
-	return []string{
-		h.Name,
-		join(", ", h.Outcome, when(h.Drained, when(h.Outcome != fleet.PatchRunning, "still ")+"drained"), when(h.Rebooted, "rebooted"), when(h.Canary, "canary")),
-		join("; ", h.Cause, when(h.Warning != "", "warning: "+h.Warning)),
-		h.changeText(limit),
-		join("; ", counted("missing", h.Missing, limit), when(h.NeedsReboot, "reboot"), counted("to merge", h.ToMerge, limit), when(h.Unknown != "", unknown), h.exposureText(limit)),
+	cause := join("; ", h.Cause, when(h.Warning != "", "warning: "+h.Warning))
+	return []string{h.Name, h.outcomeText(), cause, h.changeText(limit), h.leftToDoText(limit)}
+}
+
+func (h *Host) outcomeText() string {
+	drained := "still drained"
+	if h.Outcome == fleet.PatchRunning {
+		drained = "drained"
 	}
+	return join(", ", h.Outcome, when(h.Drained, drained), when(h.Rebooted, "rebooted"), when(h.Canary, "canary"))
+}
+
+func (h *Host) leftToDoText(limit int) string {
+	unknown := "state unknown"
+	repeatsCause := h.Cause != "" && strings.HasSuffix(h.Unknown, h.Cause)
+	if !repeatsCause {
+		unknown += " (" + h.Unknown + ")"
+	}
+
+	return join("; ",
+		counted("missing", h.Missing, limit),
+		when(h.NeedsReboot, "reboot"),
+		counted("to merge", h.ToMerge, limit),
+		when(h.Unknown != "", unknown),
+		h.exposureText(limit),
+	)
 }
 
 func (h *Host) exposureText(limit int) string {
 	e := cmp.Or(h.Exposure, new(fleet.HostExposure))
-	text := join(", ", counted("known exploited", e.Exploited, limit), fleet.ExposureCounts(e.ByStatus), when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"))
+	text := join(", ",
+		counted("known exploited", e.Exploited, limit),
+		fleet.ExposureCounts(e.ByStatus),
+		when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"),
+	)
 	return when(text != "", "CVEs: "+text)
 }
 
@@ -100,11 +140,14 @@ func (r *Report) Text() string {
 	for _, note := range r.Notes {
 		fmt.Fprintf(&b, "Note: %s\n", operator.Escape(oneLine(note)))
 	}
+
 	for _, run := range r.Runs {
 		fmt.Fprintln(&b, operator.Escape(oneLine(run.Title())))
+
 		var order []string
 		hosts := map[string][]string{}
 		for _, h := range run.Hosts {
+			// Leave out the name in cells[0], so that equal results have equal texts.
 			cells := operator.Map(h.Cells(maxTextItems), oneLine)
 			text := cells[1] + "\n"
 			for i := 2; i < len(cells); i++ {
@@ -115,6 +158,7 @@ func (r *Report) Text() string {
 			}
 			hosts[text] = append(hosts[text], h.Name)
 		}
+
 		for _, text := range order {
 			if b.Len() > maxText {
 				b.WriteString("\nThe other hosts do not fit into this message.\n")
@@ -139,9 +183,24 @@ func (r *Report) Records() [][]string {
 		}
 		for _, h := range hosts {
 			rows = append(rows, []string{
-				run.RunId, run.Window, time.Unix(0, run.Started.Nanos()).UTC().Format(time.RFC3339), h.Name, h.Outcome, h.Cause, h.Warning,
-				strconv.FormatBool(h.Canary), strconv.FormatBool(h.Rebooted), strconv.FormatBool(h.Drained), h.changeText(math.MaxInt), strings.Join(h.Missing, ", "),
-				strconv.FormatBool(h.NeedsReboot), strings.Join(h.ToMerge, ", "), h.Unknown, string(h.CommandId), string(h.InstanceId), run.Reason,
+				run.RunId,
+				run.Window,
+				time.Unix(0, run.Started.Nanos()).UTC().Format(time.RFC3339),
+				h.Name,
+				h.Outcome,
+				h.Cause,
+				h.Warning,
+				strconv.FormatBool(h.Canary),
+				strconv.FormatBool(h.Rebooted),
+				strconv.FormatBool(h.Drained),
+				h.changeText(math.MaxInt),
+				strings.Join(h.Missing, ", "),
+				strconv.FormatBool(h.NeedsReboot),
+				strings.Join(h.ToMerge, ", "),
+				h.Unknown,
+				string(h.CommandId),
+				string(h.InstanceId),
+				run.Reason,
 				strings.TrimPrefix(h.exposureText(math.MaxInt), "CVEs: "),
 			})
 		}
@@ -173,9 +232,12 @@ func (r *Report) HTML() string {
 			fmt.Fprintf(&b, "<%s>%s</%[1]s>\n", tag, html.EscapeString(operator.Escape(text)))
 		}
 	}
+
 	b.WriteString(htmlHead)
-	element("p", fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), r.Made.Format("2006-01-02 15:04 UTC")))
+	made := r.Made.Format("2006-01-02 15:04 UTC")
+	element("p", fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), made))
 	element("p", r.Notes...)
+
 	for _, run := range r.Runs {
 		element("h2", run.Title())
 		b.WriteString("<table>\n<tr>\n")
