@@ -42,6 +42,7 @@ func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.
 	if err != nil {
 		return nil, err
 	}
+
 	const absent = "not imported"
 	all := map[advisory.Release]*Data{advisory.KEV: {Release: advisory.KEV, Problem: absent}}
 	for i := range stored {
@@ -51,23 +52,36 @@ func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.
 		}
 		release := advisory.Release(stored[i].Name)
 		all[release] = &Data{Release: release}
-		if all[release].describe(set, now); lost[stored[i].Name] {
+		all[release].describe(set, now)
+		if lost[stored[i].Name] {
 			all[release].Problem = "no voter has confirmed its copy"
 		}
 	}
-	systems, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT PlatformId, PlatformVersion, count(*) FROM instance GROUP BY 1, 2"})
+
+	const sql = "SELECT PlatformId, PlatformVersion, count(*) FROM instance GROUP BY 1, 2"
+	systems, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql})
 	for _, row := range query.Texts(systems) {
-		if release, hosts := advisory.ReleaseOf(row[0], row[1]), 0; release != "" {
-			_, _ = fmt.Sscan(row[2], &hosts) //nolint:errcheck // it is a count
-			all[release] = cmp.Or(all[release], &Data{Release: release, Problem: absent})
-			all[release].Hosts += hosts
+		release := advisory.ReleaseOf(row[0], row[1])
+		if release == "" {
+			continue
 		}
+		if all[release] == nil {
+			all[release] = &Data{Release: release, Problem: absent}
+		}
+
+		var hosts int
+		_, _ = fmt.Sscan(row[2], &hosts) //nolint:errcheck // it is a count
+		all[release].Hosts += hosts
 	}
 	return all, err
 }
 
 func (d *Data) describe(set *advisory.Set, now time.Time) {
-	if d.Records, d.Newest, d.MaxAgeDays, d.Problem = set.Records, set.Time(), set.MaxAgeDays, ""; set.TooOld(d.Release, now) != "" {
+	d.Records = set.Records
+	d.Newest = set.Time()
+	d.MaxAgeDays = set.MaxAgeDays
+	d.Problem = ""
+	if set.TooOld(d.Release, now) != "" {
 		d.Problem = "too old"
 	}
 }
@@ -103,56 +117,87 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		return nil, err
 	}
 	for _, name := range im.Releases {
-		all[advisory.Release(name)] = cmp.Or(all[advisory.Release(name)], &Data{Release: advisory.Release(name)})
+		if release := advisory.Release(name); all[release] == nil {
+			all[release] = &Data{Release: release}
+		}
 	}
+
 	r := &Reducer{Now: im.Now(), Progress: im.Progress, Keep: func(r advisory.Release) bool { return all[r] != nil }}
 	defer r.Close()
 	reduced, err := r.Read(ctx, sources)
 	if err != nil {
 		return nil, err
-	} else if len(reduced) == 0 {
-		skipped := operator.Map(slices.Sorted(maps.Keys(r.Skipped)), func(r advisory.Release) string { return string(r) })
-		return nil, fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(skipped, ", ")).WithHint("to import one anyway, add --release %s", skipped[0])
 	}
+	if len(reduced) == 0 {
+		skipped := operator.Map(slices.Sorted(maps.Keys(r.Skipped)), func(r advisory.Release) string { return string(r) })
+		return nil, fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(skipped, ", ")).
+			WithHint("to import one anyway, add --release %s", skipped[0])
+	}
+
 	var items []stores.Item
 	var rejected error
 	for _, one := range reduced {
 		d := all[one.Release]
 		if err := im.check(d, one); err != nil {
-			if rejected == nil || errors.Is(rejected, ErrOlder) { // callers may tolerate that cause
-				rejected, err = err, rejected
-			}
-			if err != nil {
-				im.Notes = append(im.Notes, err.Error())
-			}
+			rejected = im.chooseRejection(rejected, err)
 			continue
 		}
-		set := &advisory.Set{Newest: one.Newest.Format(time.RFC3339), Records: one.Records, MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays)}
-		items = append(items, stores.Item{Name: string(one.Release), Path: one.Path, Content: func(files fleet.FileSet, _ filestore.File) []byte {
+
+		set := &advisory.Set{
+			Newest:     one.Newest.Format(time.RFC3339),
+			Records:    one.Records,
+			MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays),
+		}
+		content := func(files fleet.FileSet, _ filestore.File) []byte {
 			set.FileSet = files
 			return advisory.Encode(set)
-		}})
-		if d.describe(set, im.Now()); d.Problem != "" {
+		}
+		items = append(items, stores.Item{Name: string(one.Release), Path: one.Path, Content: content})
+
+		d.describe(set, im.Now())
+		if d.Problem != "" {
 			im.Notes = append(im.Notes, set.TooOld(d.Release, im.Now())+", so hosts are unknown: import newer data, or raise --max-age")
 		}
-		d.Result, imported = "checked", append(imported, d)
+		d.Result = "checked"
+		imported = append(imported, d)
 	}
+
 	for _, d := range Sorted(all) {
 		if d.Records == 0 {
 			im.Notes = append(im.Notes, "the fleet has no data for "+string(d.Release))
 		}
 	}
-	if im.Notes = append(im.Notes, voters.Notes...); im.DryRun || len(items) == 0 {
+	im.Notes = append(im.Notes, voters.Notes...)
+	if im.DryRun || len(items) == 0 {
 		return imported, rejected
 	}
+
 	done, err := voters.Put(ctx, items)
 	if err != nil {
 		return nil, err
 	}
-	for i := range done {
-		imported[i].Result = map[bool]string{true: "imported", false: "unchanged"}[done[i]]
+	for i, changed := range done {
+		imported[i].Result = "unchanged"
+		if changed {
+			imported[i].Result = "imported"
+		}
 	}
 	return imported, rejected
+}
+
+// chooseRejection returns the error that Run reports, and turns the other into a note.
+// Callers may tolerate ErrOlder, so it must not hide another cause.
+func (im *Import) chooseRejection(earlier, next error) error {
+	switch {
+	case earlier == nil:
+		return next
+	case errors.Is(earlier, ErrOlder):
+		im.Notes = append(im.Notes, earlier.Error())
+		return next
+	default:
+		im.Notes = append(im.Notes, next.Error())
+		return earlier
+	}
 }
 
 // check protects against an old disk or a partial download, after which hosts would look clean.
@@ -164,16 +209,20 @@ func (im *Import) check(have *Data, next *Reduced) error {
 		return fleet.Errorf(fleet.Conflict, "the new data for %s ends on %s, and the fleet's on %s: %w", have.Release,
 			next.Newest.Format(time.DateTime), have.Newest.UTC().Format(time.DateTime), ErrOlder).WithHint(hint)
 	case next.Records < have.Records-have.Records/10:
-		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d", have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
+		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d",
+			have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
 	}
 	return nil
 }
 
 // ParseID accepts an ID as people type and paste it.
 func ParseID(text string) (string, error) {
+	// Pasted text can have typographic hyphens.
 	text = strings.NewReplacer("\u2010", "-", "\u2011", "-", "\u2013", "-").Replace(strings.TrimSpace(text))
 	upper := strings.ToUpper(text)
-	for _, id := range []string{upper, "CVE-" + upper, upper[strings.IndexByte(upper, '-')+1:]} { // the last is for DEBIAN-CVE-...
+
+	withoutVendor := upper[strings.IndexByte(upper, '-')+1:] // for DEBIAN-CVE-...
+	for _, id := range []string{upper, "CVE-" + upper, withoutVendor} {
 		if advisory.IsCVE(id) {
 			return id, nil
 		}
@@ -191,10 +240,13 @@ func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposur
 		if _, old := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(old, definitions.ErrOldVoters) {
 			return nil, old
 		}
-	} else if req.CVE != "" && !req.ByHost && len(result.Vulnerabilities) != 1 {
+		return result, err
+	}
+
+	if req.CVE != "" && !req.ByHost && len(result.Vulnerabilities) != 1 {
 		return nil, fleet.Errorf(fleet.Corrupt, "the voter described %d vulnerabilities instead of one", len(result.Vulnerabilities))
 	}
-	return result, err
+	return result, nil
 }
 
 // Accept stores an acceptance, and reports whether it has changed.
