@@ -37,7 +37,9 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 	if err != nil {
 		return nil, err
 	}
-	effect, periods := &Effect{Unmatched: slices.Clone(f.Windows)}, Remaining(f, now)
+
+	effect := &Effect{Unmatched: slices.Clone(f.Windows)}
+	periods := Remaining(f, now)
 	add := func(name string, calendar *window.Calendar) {
 		effect.Unmatched = slices.DeleteFunc(effect.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, name) })
 		if calendar == nil {
@@ -47,6 +49,7 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 			effect.Skipped = append(effect.Skipped, Skipped{name, runs})
 		}
 	}
+
 	for i := range found.Definitions {
 		v := &found.Definitions[i]
 		if !window.Covers(f.Windows, v.Name) {
@@ -83,6 +86,7 @@ func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, 
 	} else if err != nil {
 		return err
 	}
+
 	for _, v := range found.Definitions {
 		if !window.Covers(f.Windows, v.Name) {
 			continue
@@ -98,7 +102,8 @@ func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, 
 		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, 1)
 		if err != nil {
 			return err
-		} else if len(runs) > 0 && runs[0].Version == v.Version {
+		}
+		if len(runs) > 0 && runs[0].Version == v.Version {
 			last = runs[0].Due
 		}
 		add(v.Name, association.InstallCalendar(a, time.Unix(0, last.Nanos())))
@@ -111,10 +116,12 @@ func runsIn(calendar *window.Calendar, periods []fleet.FreezePeriod, now time.Ti
 	due := calendar.Next(now)
 	for _, p := range periods {
 		if !due.IsZero() && due.Before(p.From) {
+			// Step back, so that a run at the very start of the period is included.
 			due = calendar.Next(p.From.Add(-time.Nanosecond))
 		}
 		for ; !due.IsZero() && due.Before(p.Until); due = calendar.Next(due) {
-			if runs = append(runs, due); len(runs) == MaxSkipped {
+			runs = append(runs, due)
+			if len(runs) == MaxSkipped {
 				return runs
 			}
 		}

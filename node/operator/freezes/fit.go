@@ -24,6 +24,8 @@ func Fit(f *fleet.Freeze, horizon time.Time) (notes []string) {
 	if fits(f.Periods) {
 		return nil
 	}
+
+	// Try ever shorter summaries: first with all periods, then with only the near ones.
 	all := merge(f.Periods)
 	near := slices.DeleteFunc(slices.Clone(all), func(p fleet.FreezePeriod) bool { return !p.From.Before(horizon) })
 	for _, periods := range [][]fleet.FreezePeriod{all, near} {
@@ -35,6 +37,7 @@ func Fit(f *fleet.Freeze, horizon time.Time) (notes []string) {
 			if len(short) == 0 || !fits(short) {
 				continue
 			}
+
 			const why = "to fit the size limit, "
 			if len(all) < len(f.Periods) {
 				notes = append(notes, why+"periods that overlap or adjoin are merged")
@@ -43,7 +46,8 @@ func Fit(f *fleet.Freeze, horizon time.Time) (notes []string) {
 				notes = append(notes, why+"summaries are shortened or omitted")
 			}
 			if len(periods) < len(all) {
-				notes = append(notes, why+"periods from "+all[len(periods)].From.Format(time.DateOnly)+" on are not imported; run this command again before then")
+				firstDropped := all[len(periods)].From.Format(time.DateOnly)
+				notes = append(notes, why+"periods from "+firstDropped+" on are not imported; run this command again before then")
 			}
 			f.Periods = short
 			return notes

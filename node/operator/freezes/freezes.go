@@ -54,7 +54,8 @@ func List(ctx context.Context, api *client.Client) ([]*Freeze, error) {
 
 	all := make([]*Freeze, len(readable))
 	for i := range all {
-		if all[i], err = fromView(&readable[i]); err != nil {
+		all[i], err = fromView(&readable[i])
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -84,6 +85,7 @@ func Put(ctx context.Context, api *client.Client, name string, f *fleet.Freeze, 
 	if err != nil {
 		return none, err
 	}
+
 	newest, err := definitions.Newest(ctx, api, fleet.FreezeType, true, name)
 	if err != nil {
 		return none, err
@@ -95,6 +97,7 @@ func Put(ctx context.Context, api *client.Client, name string, f *fleet.Freeze, 
 			return definitions.PutResult{Name: name, Version: old.Version, Unchanged: true}, nil
 		}
 	}
+
 	done, err := definitions.Put(ctx, api, fleet.FreezeType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
 	if err != nil {
 		return none, err
