@@ -59,11 +59,14 @@ func ReadContent(path string) (*Content, error) {
 		return nil, err
 	}
 	ids, err := scap.Profiles(f)
-	if err := cmp.Or(err, f.Close(), scap.CheckName(c.Name)); err != nil {
+	closeErr := f.Close()
+	if err := cmp.Or(err, closeErr, scap.CheckName(c.Name)); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	file, err := pkgshare.Identify(path)
-	c.SHA256, c.Profiles = file.SHA256, operator.Map(ids, scap.ShortID)
+	c.SHA256 = file.SHA256
+	c.Profiles = operator.Map(ids, scap.ShortID)
 	return c, err
 }
 
@@ -73,20 +76,29 @@ func (c *Content) Put(ctx context.Context, api *client.Client, path string, t st
 	if err != nil {
 		return false, nil, err
 	}
+
+	// Upload a copy, because voters.Put renames the file.
 	dir, err := os.MkdirTemp("", "fleet-content-")
 	if err != nil {
 		return false, nil, err
 	}
 	defer rmtree.All(dir) //nolint:errcheck // it is temporary
-	item := stores.Item{Name: c.Name, Path: filepath.Join(dir, "content"), Content: func(set fleet.FileSet, file filestore.File) []byte {
-		c.FileSet, c.SHA256 = set, file.SHA256
-		return c.Encode()
-	}}
+
 	b, err := bounded.ReadFile(path, scap.MaxFile)
-	if err := cmp.Or(err, os.WriteFile(item.Path, b, 0o600)); err != nil {
+	if err != nil {
 		return false, nil, err
 	}
-	done, err := voters.Put(ctx, []stores.Item{item})
+	copyPath := filepath.Join(dir, "content")
+	if err := os.WriteFile(copyPath, b, 0o600); err != nil {
+		return false, nil, err
+	}
+
+	encode := func(set fleet.FileSet, file filestore.File) []byte {
+		c.FileSet = set
+		c.SHA256 = file.SHA256
+		return c.Encode()
+	}
+	done, err := voters.Put(ctx, []stores.Item{{Name: c.Name, Path: copyPath, Content: encode}})
 	return err == nil && done[0], voters.Notes, err
 }
 
@@ -108,25 +120,38 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 	if err != nil {
 		return err
 	}
-	var c *Content
-	i := slices.IndexFunc(all, func(c Content) bool { return c.Name == filepath.Base(s.Content) })
-	if _, absent := os.Stat(s.Content); absent == nil || s.Content != filepath.Base(s.Content) {
+	name := filepath.Base(s.Content)
+	var stored *Content
+	if i := slices.IndexFunc(all, func(c Content) bool { return c.Name == name }); i >= 0 {
+		stored = &all[i]
+	}
+
+	// A bare name refers to stored content, unless a local file has that name.
+	_, statErr := os.Stat(s.Content)
+	local := statErr == nil || s.Content != name
+	c := stored
+	if local {
 		c, err = ReadContent(s.Content)
-	} else if i >= 0 {
-		c = &all[i]
-	} else {
-		err = fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).WithHint("list the stored content with: fleet hardening content ls")
+	} else if stored == nil {
+		err = fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).
+			WithHint("list the stored content with: fleet hardening content ls")
 	}
 	if err != nil {
 		return err
 	}
-	if s.Profile, err = scap.FindProfile(c.Profiles, s.Profile); err != nil {
+
+	s.Profile, err = scap.FindProfile(c.Profiles, s.Profile)
+	if err != nil {
 		return err
 	}
-	if i >= 0 && all[i].SHA256 != c.SHA256 { // scheduled scans use the stored one
+	if stored != nil && stored.SHA256 != c.SHA256 { // scheduled scans use the stored one
 		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", c.Name).
 			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", s.Content)
-	} else if lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType); i < 0 || lost[c.Name] && c != &all[i] { //nolint:errcheck // hosts report a lost file too
+	}
+
+	lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType) //nolint:errcheck // hosts report a lost file too
+	restoresLostFile := local && lost[c.Name]
+	if stored == nil || restoresLostFile {
 		_, s.Notes, err = c.Put(ctx, api, s.Content, t)
 	}
 	s.Content, s.sha256 = c.Name, c.SHA256
@@ -135,12 +160,24 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 
 func (s *Scan) parameters() map[string][]string {
 	parameters := map[string][]string{"profile": {s.Profile}}
-	for name, value := range map[string]string{
-		"content": s.Content, "sha256": s.sha256, "operation": map[bool]string{true: "Remove"}[s.Remove],
-		"memoryMiB": strconv.Itoa(s.MemoryMiB), "maxAgeDays": strconv.Itoa(s.MaxAgeDays), "executionTimeout": strconv.Itoa(int(s.Timeout.Seconds())),
-	} {
-		if value != "" && (value != "0" || name == "content") {
-			parameters[name] = []string{value}
+	if s.Content != "" {
+		parameters["content"] = []string{s.Content}
+	}
+	if s.sha256 != "" {
+		parameters["sha256"] = []string{s.sha256}
+	}
+	if s.Remove {
+		parameters["operation"] = []string{"Remove"}
+	}
+
+	limits := map[string]int{
+		"memoryMiB":        s.MemoryMiB,
+		"maxAgeDays":       s.MaxAgeDays,
+		"executionTimeout": int(s.Timeout.Seconds()),
+	}
+	for name, limit := range limits {
+		if limit != 0 {
+			parameters[name] = []string{strconv.Itoa(limit)}
 		}
 	}
 	return parameters
@@ -164,33 +201,49 @@ func (s *Scan) Run(ctx context.Context, api *client.Client, hosts []fleet.NodeVi
 	if err != nil || len(able) == 0 {
 		return []Summary{}, failures, err
 	}
+
 	succeeded := map[fleet.NodeID]bool{}
-	options := run.Options{Comment: "hardening profile " + s.Profile, Concurrency: s.Concurrency, MaxErrors: fleet.Unlimited}
-	id, failed, err := run.Each(ctx, api, able, document.HardeningScan, s.parameters(), options, func(_ fleet.CommandID, i *fleet.InvocationEvent) error {
+	recordSuccess := func(_ fleet.CommandID, i *fleet.InvocationEvent) error {
 		succeeded[i.InstanceId] = true
 		return nil
-	})
-	if failures = append(failures, failed...); err != nil {
+	}
+	options := run.Options{Comment: "hardening profile " + s.Profile, Concurrency: s.Concurrency, MaxErrors: fleet.Unlimited}
+	id, failed, err := run.Each(ctx, api, able, document.HardeningScan, s.parameters(), options, recordSuccess)
+	failures = append(failures, failed...)
+	if err != nil {
 		return nil, failures, err
 	}
+
 	if len(failed) > 0 { // their reasons usually arrive within this time, but a host may have none
 		sleep.For(ctx, time.Second)
 	}
-	for deadline := time.Now().Add(indexTime); ; {
+	deadline := time.Now().Add(indexTime)
+	for {
 		results, err := Summaries(ctx, api, s.Profile, operator.Map(able, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }))
 		var late []string
 		for _, r := range results {
-			if succeeded[r.InstanceId] && (s.Remove && r.Profile != "" || !s.Remove && r.command != id) {
+			if succeeded[r.InstanceId] && !s.indexed(r, id) {
 				late = append(late, r.Name)
 			}
 		}
-		if err == nil && len(late) > 0 && time.Now().Before(deadline) && sleep.For(ctx, 200*time.Millisecond) {
+		retry := err == nil && len(late) > 0 && time.Now().Before(deadline)
+		if retry && sleep.For(ctx, 200*time.Millisecond) {
 			continue
-		} else if len(late) > 0 {
+		}
+
+		if len(late) > 0 {
 			failures = append(failures, fleet.FewOf(late)+": the result has not reached the inventory yet")
 		}
 		return slices.DeleteFunc(results, func(r Summary) bool { return r.command != id }), failures, err
 	}
+}
+
+// indexed reports whether a host's summary shows the effect of the scan's command.
+func (s *Scan) indexed(summary Summary, command fleet.CommandID) bool {
+	if s.Remove {
+		return summary.Profile == ""
+	}
+	return summary.command == command
 }
 
 // Summary is a host's last scan of a profile, or a host without scans.
@@ -223,27 +276,52 @@ func where(profile string) string {
 	return "Profile = " + query.Literal(scap.ShortID(profile))
 }
 
+// summaryOf converts a row of the query in Summaries. It does not set Status.
+func summaryOf(row patch.Row) Summary {
+	number := func(name string) int {
+		n, _ := strconv.ParseFloat(row[name], 64) //nolint:errcheck // empty is 0
+		return int(n)
+	}
+
+	s := Summary{
+		InstanceId:    fleet.NodeID(row["node_id"]),
+		Name:          row["node"],
+		Profile:       row["Profile"],
+		Reason:        cmp.Or(row["Unknown"], row["Stale"]),
+		Passed:        number("PassedCount"),
+		Failed:        number("FailedCount"),
+		Manual:        number("ManualCount"),
+		NotApplicable: number("NotApplicableCount"),
+		Content:       row["Content"],
+		ContentSHA256: row["ContentSHA256"],
+		ResultFile:    row["ResultFile"],
+		ResultSHA256:  row["ResultSHA256"],
+		command:       fleet.CommandID(row["ExecutionId"]),
+	}
+	if row["ended"] != "" {
+		s.Scanned = time.Unix(int64(number("ended")), 0).UTC()
+	}
+	return s
+}
+
 // Summaries returns the scans of some hosts, or of all.
 func Summaries(ctx context.Context, api *client.Client, profile string, hosts []fleet.NodeID) ([]Summary, error) {
 	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
 		return nil, err
 	}
-	all, scanned := []Summary{}, map[fleet.NodeID]bool{}
-	last, err := query.EachRow(ctx, api, "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE "+where(profile)+" ORDER BY node_id, Profile", "", func(row patch.Row) {
-		number := func(name string) int { n, _ := strconv.ParseFloat(row[name], 64); return int(n) } //nolint:errcheck // empty is 0
-		s := Summary{
-			InstanceId: fleet.NodeID(row["node_id"]), Name: row["node"], Profile: row["Profile"], Reason: cmp.Or(row["Unknown"], row["Stale"]),
-			Passed: number("PassedCount"), Failed: number("FailedCount"), Manual: number("ManualCount"), NotApplicable: number("NotApplicableCount"),
-			Content: row["Content"], ContentSHA256: row["ContentSHA256"], ResultFile: row["ResultFile"], ResultSHA256: row["ResultSHA256"], command: fleet.CommandID(row["ExecutionId"]),
-		}
-		if row["ended"] != "" {
-			s.Scanned = time.Unix(int64(number("ended")), 0).UTC()
-		}
-		all, scanned[s.InstanceId] = append(all, s), true
+
+	all := []Summary{}
+	scanned := map[fleet.NodeID]bool{}
+	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + where(profile) + " ORDER BY node_id, Profile"
+	last, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) {
+		s := summaryOf(row)
+		all = append(all, s)
+		scanned[s.InstanceId] = true
 	}, hosts...)
 	if err != nil {
 		return nil, err
 	}
+
 	outdated := map[fleet.NodeID]string{}
 	for _, u := range last.Unknown {
 		if !scanned[u.InstanceId] {
@@ -252,12 +330,17 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 			outdated[u.InstanceId] = query.UnknownCause(u)
 		}
 	}
+
 	for i := range all {
 		s := &all[i]
-		if s.Reason, s.Status = cmp.Or(outdated[s.InstanceId], s.Reason), patching.Compliant; s.Failed > 0 {
+		s.Reason = cmp.Or(outdated[s.InstanceId], s.Reason)
+		switch {
+		case s.Failed > 0: // a failure counts even if the data is stale
 			s.Status = patching.NonCompliant
-		} else if s.Reason != "" {
+		case s.Reason != "":
 			s.Status = patching.Unknown
+		default:
+			s.Status = patching.Compliant
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Summary) int { return nodeset.Compare(a.Name, b.Name) })
@@ -269,10 +352,12 @@ func Rules(ctx context.Context, api *client.Client, profile string, all bool, ho
 	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
 		return nil, err
 	}
+
 	condition := where(profile)
 	if !all {
 		condition += " AND Result NOT IN ('pass', 'notapplicable')"
 	}
-	return query.Ask(ctx, api, fleet.QueryInventoryRequest{Only: hosts, Query: `SELECT Rule, Result, Severity, count(*) AS Hosts, Profile, Title FROM scap_result WHERE ` + condition + `
-GROUP BY Profile, Rule, Result ORDER BY Profile, instr('fail error unknown manual pass notapplicable', Result), instr('high medium low info unknown', Severity), Hosts DESC, Rule`})
+	sql := `SELECT Rule, Result, Severity, count(*) AS Hosts, Profile, Title FROM scap_result WHERE ` + condition + `
+GROUP BY Profile, Rule, Result ORDER BY Profile, instr('fail error unknown manual pass notapplicable', Result), instr('high medium low info unknown', Severity), Hosts DESC, Rule`
+	return query.Ask(ctx, api, fleet.QueryInventoryRequest{Only: hosts, Query: sql})
 }
