@@ -44,50 +44,74 @@ func Permissions(ctx context.Context, api *client.Client) (*policy.Permissions, 
 }
 
 // MayUpload fails if the caller cannot store files on any host.
-func MayUpload(may *policy.Permissions) (err error) {
+func MayUpload(may *policy.Permissions) error {
 	for _, name := range []string{document.StoreFiles, document.KeepFiles} {
-		err = cmp.Or(err, may.Check(policy.Request{Operation: policy.SendCommand, Account: "root", Document: name, Partial: true}))
+		request := policy.Request{Operation: policy.SendCommand, Account: "root", Document: name, Partial: true}
+		if err := may.Check(request); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // Upload sends some contents, and files that are named by their digest. what names them in messages.
-func (t Transfer) Upload(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what string, contents [][]byte, paths []string) error {
+func (t Transfer) Upload(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what string,
+	contents [][]byte, paths []string) error {
 	dir, err := os.MkdirTemp("", "fleet-store-")
 	if err != nil {
 		return err
 	}
 	defer rmtree.All(dir) //nolint:errcheck // it is temporary
+
 	for _, content := range contents {
-		paths = append(paths, filepath.Join(dir, fleet.Sum(content).String()))
-		if err := os.WriteFile(paths[len(paths)-1], content, 0o600); err != nil {
+		path := filepath.Join(dir, fleet.Sum(content).String())
+		if err := os.WriteFile(path, content, 0o600); err != nil {
 			return err
 		}
+		paths = append(paths, path)
 	}
+
 	job := &copying.Copy{Options: copying.Options{Store: true, Sources: paths, Comment: "store " + what, Dial: t.Dial, Now: t.Now}}
 	watching, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
-		for sleep.For(watching, time.Second) {
-			if p := job.Progress(); p.Total > 0 {
-				t.Progress(fmt.Sprintf("%s %d%% of %s", map[bool]string{true: "reading", false: "storing"}[p.Reading], p.Present*100/p.Total, operator.Size(uint64(p.Total))))
-			}
-		}
+		t.reportProgress(watching, job)
 	}()
 	result, err := job.Run(ctx, api, hosts)
 	stop()
 	<-stopped
+	if err != nil {
+		return err
+	}
+
 	for _, h := range result.Hosts {
-		if err == nil && h.Status == copying.Failed {
-			err = fleet.Errorf(fleet.Conflict, "cannot store the files on %s: %s", h.Name, h.Reason).WithHint("the fleet has not changed; repeat the command to resume")
+		if h.Status == copying.Failed {
+			return fleet.Errorf(fleet.Conflict, "cannot store the files on %s: %s", h.Name, h.Reason).
+				WithHint("the fleet has not changed; repeat the command to resume")
 		}
 	}
-	return err
+	return nil
+}
+
+// reportProgress calls t.Progress every second, until ctx is done.
+func (t Transfer) reportProgress(ctx context.Context, job *copying.Copy) {
+	for sleep.For(ctx, time.Second) {
+		p := job.Progress()
+		if p.Total <= 0 {
+			continue
+		}
+		activity := "storing"
+		if p.Reading {
+			activity = "reading"
+		}
+		t.Progress(fmt.Sprintf("%s %d%% of %s", activity, p.Present*100/p.Total, operator.Size(uint64(p.Total))))
+	}
 }
 
 // Run runs a built-in document for an upload, and fails unless it succeeds on all hosts.
-func Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, name string, parameters map[string][]string, each func(fleet.CommandID, *fleet.InvocationEvent) error) error {
+func Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, name string, parameters map[string][]string,
+	each func(fleet.CommandID, *fleet.InvocationEvent) error) error {
 	_, failures, err := run.Each(ctx, api, hosts, name, parameters, run.Options{Comment: "store " + what}, each)
 	if err == nil && len(failures) > 0 {
 		err = fleet.Errorf(fleet.Conflict, "cannot store %s; %s", what, strings.Join(failures, "; ")).WithHint("the fleet has not changed")
@@ -98,7 +122,11 @@ func Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, 
 // Keep has each host verify its copy of a set, and get what it lacks from the others or from more hosts.
 func Keep(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, manifest string, more ...fleet.NodeID) error {
 	from := append(targets.IDs(hosts), operator.Map(more, func(id fleet.NodeID) string { return string(id) })...)
-	return Run(ctx, api, hosts, what, document.KeepFiles, map[string][]string{"manifest": {manifest}, "from": slices.Compact(slices.Sorted(slices.Values(from)))}, nil)
+	parameters := map[string][]string{
+		"manifest": {manifest},
+		"from":     slices.Compact(slices.Sorted(slices.Values(from))),
+	}
+	return Run(ctx, api, hosts, what, document.KeepFiles, parameters, nil)
 }
 
 // OnVoters stores the files of definitions on the voters.
@@ -125,8 +153,9 @@ func lostOf(stores []fleet.StoreView) map[string]bool {
 	lost := map[string]bool{}
 	for _, v := range stores {
 		for name, missing := range v.Missing {
-			earlier, seen := lost[name]
-			lost[name] = missing != 0 && (earlier || !seen)
+			lostSoFar, seen := lost[name]
+			completeElsewhere := seen && !lostSoFar
+			lost[name] = missing != 0 && !completeElsewhere
 		}
 	}
 	return lost
@@ -139,9 +168,16 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 		return nil, err
 	}
 	may, err := Permissions(ctx, api)
-	if err := cmp.Or(err, may.Check(policy.Request{Operation: definition.Of(typ).Operation()}), MayUpload(may)); err != nil {
+	if err != nil {
 		return nil, err
 	}
+	if err := may.Check(policy.Request{Operation: definition.Of(typ).Operation()}); err != nil {
+		return nil, err
+	}
+	if err := MayUpload(may); err != nil {
+		return nil, err
+	}
+
 	var found fleet.DescribeStoresResult
 	if err := ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: typ}, &found); err != nil {
 		return nil, err
@@ -150,6 +186,7 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 	for i := range stored {
 		s.versions[stored[i].Name] = stored[i].Version
 	}
+
 	var ids, absent []string
 	for _, v := range found.Stores {
 		if v.Error == "" && v.Spare > 0 {
@@ -160,9 +197,11 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 	}
 	if len(absent) > 0 && len(ids) < 2 {
 		return nil, fleet.Errorf(fleet.Conflict, "too few voters can store the files; %s", strings.Join(absent, "; "))
-	} else if len(absent) > 0 {
+	}
+	if len(absent) > 0 {
 		s.Notes = []string{"these voters get their copy later: " + strings.Join(absent, "; ")}
 	}
+
 	s.voters, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: ids})
 	return s, err
 }
@@ -199,16 +238,27 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 		if err != nil {
 			return nil, err
 		}
-		path, manifest := filepath.Join(filepath.Dir(item.Path), file.SHA256), filestore.NewManifest([]filestore.Entry{{Name: item.Name, File: file}}).Encode()
+		manifest := filestore.NewManifest([]filestore.Entry{{Name: item.Name, File: file}}).Encode()
 		content := item.Content(fleet.FileSet{Manifest: fleet.Sum(manifest).String()}, file)
-		if err := cmp.Or(definitions.Check(s.typ, item.Name, content, nil), os.Rename(item.Path, path)); err != nil {
+		if err := definitions.Check(s.typ, item.Name, content, nil); err != nil {
 			return nil, err
 		}
-		manifests, paths, changes = append(manifests, manifest), append(paths, path), append(changes, definitions.NewVersion(item.Name, content, nil))
+
+		// Store requires files that are named by their digest.
+		path := filepath.Join(filepath.Dir(item.Path), file.SHA256)
+		if err := os.Rename(item.Path, path); err != nil {
+			return nil, err
+		}
+
+		manifests = append(manifests, manifest)
+		paths = append(paths, path)
+		changes = append(changes, definitions.NewVersion(item.Name, content, nil))
 	}
+
 	if err := s.Store(ctx, manifests, paths); err != nil {
 		return nil, err
 	}
+
 	for _, change := range changes {
 		now, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)
 		if err != nil {
