@@ -67,15 +67,22 @@ func SetDefault(ctx context.Context, api *client.Client, name, version string) (
 	if err != nil {
 		return false, err
 	}
+
+	// Without the default label, the newest version is the default.
+	removeLabel := version == distributor.Latest
 	for _, v := range slices.Backward(all) {
-		if version == distributor.Latest || v.Version == version && v.Status != Expired {
-			return definitions.Label(ctx, api, fleet.PackageType, fmt.Sprint(name, ":", v.Number), []string{fleet.DefaultLabel}, version == distributor.Latest)
+		selected := v.Version == version && v.Status != Expired
+		if removeLabel || selected {
+			reference := fmt.Sprint(name, ":", v.Number)
+			return definitions.Label(ctx, api, fleet.PackageType, reference, []string{fleet.DefaultLabel}, removeLabel)
 		}
 	}
-	return false, fleet.Errorf(fleet.NotFound, "%s has no version %.140q", name, version).WithHint("list them with: fleet package show %s", name)
+	return false, fleet.Errorf(fleet.NotFound, "%s has no version %.140q", name, version).
+		WithHint("list them with: fleet package show %s", name)
 }
 
-func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionView, isDefault func(*fleet.DefinitionView) bool) ([]Version, error) {
+func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionView,
+	isDefault func(*fleet.DefinitionView) bool) ([]Version, error) {
 	lost, err := stores.Lost(ctx, api, fleet.PackageType)
 	if err != nil {
 		return nil, err
@@ -93,9 +100,17 @@ func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionV
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", d.Name, err)
 		}
+
 		v := Version{
-			Name: d.Name, Version: p.Spec.Version, Number: d.Version, Default: isDefault(d), Status: Available,
-			Operator: d.Operator, Modified: d.Modified, Manifest: p.Spec, Stored: p,
+			Name:     d.Name,
+			Version:  p.Spec.Version,
+			Number:   d.Version,
+			Default:  isDefault(d),
+			Status:   Available,
+			Operator: d.Operator,
+			Modified: d.Modified,
+			Manifest: p.Spec,
+			Stored:   p,
 		}
 		for _, size := range p.Sizes {
 			v.Size += size

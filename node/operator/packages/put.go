@@ -41,7 +41,8 @@ type Source struct {
 func Folder(dir string) (Source, error) {
 	manifest, err := bounded.ReadFile(filepath.Join(dir, distributor.ManifestName), distributor.MaxManifest)
 	if err != nil {
-		return Source{}, fleet.Errorf(fleet.Invalid, "%v", err).WithHint("specify a folder with %s and the zip archives that it lists", distributor.ManifestName)
+		return Source{}, fleet.Errorf(fleet.Invalid, "%v", err).
+			WithHint("specify a folder with %s and the zip archives that it lists", distributor.ManifestName)
 	}
 	dir, err = filepath.Abs(dir)
 	open := func(_ context.Context, file string) (io.ReadCloser, error) { return os.Open(filepath.Join(dir, file)) }
@@ -62,10 +63,14 @@ type Uploaded struct {
 // Upload verifies the archives, and sends those that the voters lack. It changes no definition.
 // Like any copy, it needs a client with Options.KeepTrust.
 func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer) (*Uploaded, error) {
-	m, err := distributor.ParseManifest(s.Manifest)
-	if err := cmp.Or(definition.CheckPackageName(s.Name), err); err != nil {
+	if err := definition.CheckPackageName(s.Name); err != nil {
 		return nil, err
 	}
+	m, err := distributor.ParseManifest(s.Manifest)
+	if err != nil {
+		return nil, err
+	}
+
 	voters, err := stores.Begin(ctx, api, fleet.PackageType, t)
 	if err != nil {
 		return nil, err
@@ -74,34 +79,33 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	if err != nil {
 		return nil, err
 	}
-	earlier, err := Versions(ctx, api, s.Name)
-	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+	earlier, err := s.reusableVersions(ctx, api)
+	if err != nil {
 		return nil, err
 	}
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(s.Reuse))) {
-		others, err := Versions(ctx, api, name)
-		if err != nil {
-			return nil, err
-		}
-		earlier = append(earlier, others...)
-	}
-	u, sizes := &Uploaded{Version: m.Version, Notes: voters.Notes, Newest: newest[s.Name].Version}, map[string]int64{}
-	for _, v := range slices.DeleteFunc(earlier, func(v Version) bool { return v.Status == Expired }) {
+
+	u := &Uploaded{Version: m.Version, Notes: voters.Notes, Newest: newest[s.Name].Version}
+	sizes := map[string]int64{} // of the stored archives, by checksum
+	for _, v := range earlier {
 		if v.Name == s.Name && bytes.Equal(v.Stored.Source, s.Manifest) {
-			u.Existing, u.Restored = v.Number, v.Status == Unconfirmed
+			u.Existing = v.Number
+			u.Restored = v.Status == Unconfirmed
 		} else if v.Name == s.Name && v.Version == m.Version {
-			return nil, fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName", "%s already has a version %s, with a different manifest", s.Name, m.Version).
+			return nil, fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName",
+				"%s already has a version %s, with a different manifest", s.Name, m.Version).
 				WithHint("change the version in %s", distributor.ManifestName)
 		}
 		for name, size := range v.Stored.Sizes {
 			sizes[v.Manifest.Files[name].Checksums.SHA256] = size
 		}
 	}
+
 	dir, err := os.MkdirTemp("", "fleet-package-")
 	if err != nil {
 		return nil, err
 	}
 	defer rmtree.All(dir) //nolint:errcheck // it is temporary
+
 	p := &distributor.Package{Source: s.Manifest, Sizes: map[string]int64{}}
 	var entries []filestore.Entry
 	var paths []string
@@ -111,21 +115,41 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 		size, err := s.save(ctx, name, path)
 		switch stored, ok := sizes[digest]; {
 		case ok && errors.Is(err, fs.ErrNotExist):
-			size = stored
+			size = stored // reuse the voters' copy
 		case err != nil:
 			return nil, err
 		default:
 			paths = append(paths, path)
-			if err := checkArchive(path); err != nil { // SSM stores it too
+			// Only warn, because SSM stores such an archive too.
+			if err := checkArchive(path); err != nil {
 				u.Notes = append(u.Notes, fmt.Sprintf("hosts cannot install %s: %v", name, err))
 			}
 		}
-		p.Sizes[name], entries = size, append(entries, filestore.Entry{Name: name, File: filestore.File{SHA256: digest, Size: size}})
+		p.Sizes[name] = size
+		entries = append(entries, filestore.Entry{Name: name, File: filestore.File{SHA256: digest, Size: size}})
 	}
+
 	list := filestore.NewManifest(entries).Encode()
 	p.Manifest = fleet.Sum(list).String()
 	u.Content = p.Encode()
 	return u, voters.Store(ctx, [][]byte{list}, slices.Compact(slices.Sorted(slices.Values(paths))))
+}
+
+// reusableVersions returns the unexpired versions of the package and of those in s.Reuse.
+func (s Source) reusableVersions(ctx context.Context, api *client.Client) ([]Version, error) {
+	all, err := Versions(ctx, api, s.Name)
+	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+		return nil, err
+	}
+
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(s.Reuse))) {
+		others, err := Versions(ctx, api, name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, others...)
+	}
+	return slices.DeleteFunc(all, func(v Version) bool { return v.Status == Expired }), nil
 }
 
 // save copies an archive to a path that ends in its checksum, and verifies it.
@@ -135,17 +159,21 @@ func (s Source) save(ctx context.Context, name, path string) (size int64, _ erro
 		return 0, fmt.Errorf("cannot read %s, which the manifest lists: %w", name, err)
 	}
 	defer r.Close() //nolint:errcheck // only read
+
 	w, err := os.Create(path)
 	if err != nil {
 		return 0, err
 	}
 	_, err = io.Copy(w, bounded.Reader(r, distributor.MaxArchive))
-	if err := cmp.Or(err, w.Close()); err != nil {
+	closeErr := w.Close()
+	if err := cmp.Or(err, closeErr); err != nil {
 		return 0, fmt.Errorf("cannot copy %s: %w", name, err)
 	}
+
 	file, err := pkgshare.Identify(path)
 	if err == nil && file.SHA256 != filepath.Base(path) {
-		err = fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s has the SHA-256 %s, but the manifest specifies %s", name, file.SHA256, filepath.Base(path)).
+		err = fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent",
+			"%s has the SHA-256 %s, but the manifest specifies %s", name, file.SHA256, filepath.Base(path)).
 			WithHint("if you changed the archive, update its checksum and the version in %s", distributor.ManifestName)
 	}
 	return file.Size, err
@@ -167,9 +195,11 @@ func Put(ctx context.Context, api *client.Client, s Source, t stores.Transfer) (
 	u, err := Upload(client.WithReviewer(ctx, nil), api, s, t)
 	if err != nil {
 		return nil, definitions.PutResult{}, err
-	} else if u.Existing != 0 {
+	}
+	if u.Existing != 0 {
 		return u, definitions.PutResult{Name: s.Name, Version: u.Existing, Unchanged: true}, nil
 	}
+
 	done, err := definitions.Put(ctx, api, fleet.PackageType, []client.Change{definitions.NewVersion(s.Name, u.Content, nil)}, &u.Newest)
 	if err != nil {
 		return nil, definitions.PutResult{}, err
