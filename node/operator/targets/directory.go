@@ -276,7 +276,9 @@ func (d *Directory) named(word string) []*fleet.NodeView {
 		d.byLower = make(map[string][]*fleet.NodeView, len(d.all))
 		for i := range d.all {
 			name := strings.ToLower(d.all[i].Name)
-			d.byLower[name] = append(d.byLower[name], &d.all[i])
+			if !isID(name) { // see index
+				d.byLower[name] = append(d.byLower[name], &d.all[i])
+			}
 		}
 	}
 	return d.byLower[strings.ToLower(word)]

@@ -135,3 +135,16 @@ func TestNamedAsAnothersID(t *testing.T) {
 		t.Errorf("the other by its own ID: %v, %v", nodes, err)
 	}
 }
+
+func TestNamedAsAnAbsentID(t *testing.T) {
+	const absent = "mi-00000000000000009"
+	for _, name := range []string{absent, strings.ToUpper(absent)} {
+		d := someDirectory(name)
+		if nodes, err := d.Expand("node", []string{absent}); fleet.KindOf(err) != fleet.NotFound {
+			t.Errorf("%s: got %v, %v; want NotFound", name, nodes, err)
+		}
+		if isListed(d.all[0], map[string]bool{absent: true}) {
+			t.Errorf("%s passes a query that returned another host's ID", name)
+		}
+	}
+}

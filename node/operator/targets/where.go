@@ -61,6 +61,13 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 	result.Unknown = slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return !selected[u.Name] })
 	result.Hosts = len(s.Nodes)
 
-	err := s.Keep(func(n fleet.NodeView) bool { return found[string(n.InstanceId)] || found[n.Name] })
+	err := s.Keep(func(n fleet.NodeView) bool { return isListed(n, found) })
 	return &result, err
+}
+
+// isListed reports whether a set of names or IDs has a host. A name that looks like an ID does not
+// count, because a host can name itself after another host's ID.
+func isListed(n fleet.NodeView, listed map[string]bool) bool {
+	byName := listed[n.Name] && !isID(n.Name)
+	return byName || listed[string(n.InstanceId)]
 }
