@@ -157,14 +157,26 @@ func (e *CLI) run(c *cli.Context) error {
 	if err := e.bindCommand(c, api, command, selector); err != nil {
 		return err
 	}
-	if !sending.Opt.Stdin.Get(c) && kit.HasPendingInput(e.In) {
-		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
-	}
+	e.noteUnsentInput(c)
 
 	if role != "" && !kit.Opt.DryRun.Get(c) {
 		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
 	}
 	return sending.On(e.Env).Launch(c, api, command)
+}
+
+// noteUnsentInput tells the user if the hosts do not get the input.
+func (e *CLI) noteUnsentInput(c *cli.Context) {
+	requested := sending.Opt.Stdin.Get(c)
+	unread := !requested && kit.HasPendingInput(e.In)
+	isDocument := sending.Opt.Document.Get(c) != ""
+
+	switch {
+	case isDocument && (requested || unread):
+		e.Notes([]string{"stdin was not sent to the hosts; a document gets only its parameters"})
+	case unread:
+		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
+	}
 }
 
 // bindCommand resolves a command's document and its hosts, and prints the notes about them.
