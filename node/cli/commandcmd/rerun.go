@@ -5,8 +5,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
+	"fleet/node/identity"
 	"fleet/node/operator/run"
 )
 
@@ -57,12 +59,17 @@ func (e *CLI) rerun(c *cli.Context) error {
 		return err
 	}
 
-	api, id, end, err := e.resolveCommand(c)
+	// --timeout limits the command on each host, not the wait for all of them.
+	api, err := e.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer api.Close()
 
+	id, err := e.findCommand(c, api, c.Args().First())
+	if err != nil {
+		return err
+	}
 	d, err := run.Describe(c.Context, api, id)
 	if err != nil {
 		return err
