@@ -34,7 +34,7 @@ func TestCommandCancel(t *testing.T) {
 		{[]string{"--node", ""}, 64, ``, `--node is empty`},
 		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, `^$`},
 		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, `^$`},
-		{[]string{"--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
+		{[]string{"--node", "node01", "--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
 		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, `^$`},
 		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, `^nothing to cancel: .*\n$`},
 	} {
