@@ -17,6 +17,8 @@ import (
 
 // line is a parsed command line: the command, its flags and its arguments.
 type line struct {
+	warnings []string // see checkSeparateValue
+
 	path  []*cli.Command
 	flags []string
 	rest  []string
@@ -160,6 +162,9 @@ func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err 
 	} else if !isBool {
 		if len(args) == 1 {
 			return false, kit.Usagef("%s requires a value", arg)
+		}
+		if err := l.checkSeparateValue(below, given, args[1]); err != nil {
+			return false, err
 		}
 		given += "=" + args[1]
 		tookNext = true

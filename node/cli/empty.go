@@ -72,6 +72,10 @@ func ruleFor[T any](rules map[string]T, command, flag string) T {
 // checkEmptyValues reports the empty values of a line. On a terminal, it asks before the command
 // continues without an account, directory, file or context that the user meant to give.
 func (e *env) checkEmptyValues(l *line) error {
+	for _, warning := range l.warnings {
+		e.Say("warning: " + warning)
+	}
+
 	mustAsk := false
 	for _, flag := range l.emptyFlags() {
 		name := flag.Names()[0]
@@ -100,6 +104,26 @@ func (e *env) checkEmptyValues(l *line) error {
 		return e.Confirm("Continue?")
 	}
 	return nil
+}
+
+// harmlessToLose are the flags without which a command does no more than the user asked for.
+var harmlessToLose = []string{"yes", "quiet", "detach", "live", "no-fold", "output"}
+
+// checkSeparateValue checks the word after a flag. If it is another flag of the command, an unquoted
+// variable was empty: "--comment $TEXT --dry-run" must not run the command.
+func (l *line) checkSeparateValue(below []*cli.Command, flag, value string) error {
+	typed, _, _ := strings.Cut(value, "=")
+	name, isLong := strings.CutPrefix(typed, "--")
+	if !isLong || kit.FindFlag(l.path, below, name) == nil {
+		return nil
+	}
+
+	if slices.Contains(harmlessToLose, name) {
+		l.warnings = append(l.warnings, fmt.Sprintf("%s takes %s as its value; check for an unset shell variable", flag, typed))
+		return nil
+	}
+	return kit.Usagef("%s requires a value, but is followed by the flag %s", flag, typed).
+		WithHint("check for an unset shell variable; if that is the value, write %s=%s", flag, typed)
 }
 
 // emptyFlags returns the flags that have an empty or blank value.

@@ -69,6 +69,7 @@ func TestEmptyValueMessages(t *testing.T) {
 		`patch install web1 --before ""`:       "warning: --before is empty, so no file is used",
 		`run web1 --user " " -- a`:             "warning: --user has an empty value; check for an unset shell variable",
 		`node ls --connect voter --connect ""`: "warning: --connect has an empty value; check for an unset shell variable",
+		`reboot web1 --comment --yes`:          "warning: --comment takes --yes as its value; check for an unset shell variable",
 		`param tree ""`:                        "warning: argument 1 has an empty value; check for an unset shell variable",
 
 		`run web1 -u "" -u bob -- a`:      "",
@@ -112,6 +113,22 @@ func TestEmptyAccountAsksOnTerminal(t *testing.T) {
 		w.run(t, strings.Fields("run web1 "+test.flags+" -- true")...)
 		if !strings.Contains(w.stderr.String(), test.want) {
 			t.Errorf("%+v: got %q", test, &w.stderr)
+		}
+	}
+}
+
+func TestMissingValueDoesNotSwallowAFlag(t *testing.T) {
+	tree := newWorld(t).commands()
+	for typed, refused := range map[string]bool{
+		"reboot web1 -y --comment --dry-run":         true,
+		"reboot --label a=b --comment --exclude db1": true,
+		"run --all --comment --canary=1 -- a":        true,
+		"reboot web1 --comment=--dry-run":            false,
+		"reboot web1 --comment --not-a-flag":         false,
+		"run web1 -- a --comment --dry-run":          false,
+	} {
+		if _, err := arrange(tree, typedWords(typed)); (err != nil) != refused {
+			t.Errorf("%s: got %v", typed, err)
 		}
 	}
 }
