@@ -157,7 +157,10 @@ func (e *CLI) run(c *cli.Context) error {
 	if err := e.bindCommand(c, api, command, selector); err != nil {
 		return err
 	}
-	e.noteUnsentInput(c)
+	if noted := e.noteUnsentInput(c); !noted {
+		// A slow producer may write later. Waiting for it would hang on a pipe that stays idle.
+		defer e.noteUnsentInput(c)
+	}
 
 	if role != "" && !kit.Opt.DryRun.Get(c) {
 		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
@@ -165,8 +168,8 @@ func (e *CLI) run(c *cli.Context) error {
 	return sending.On(e.Env).Launch(c, api, command)
 }
 
-// noteUnsentInput tells the user if the hosts do not get the input.
-func (e *CLI) noteUnsentInput(c *cli.Context) {
+// noteUnsentInput tells the user if the hosts do not get the input, and reports whether it did.
+func (e *CLI) noteUnsentInput(c *cli.Context) bool {
 	requested := sending.Opt.Stdin.Get(c)
 	unread := !requested && kit.HasPendingInput(e.In)
 	isDocument := sending.Opt.Document.Get(c) != ""
@@ -176,7 +179,10 @@ func (e *CLI) noteUnsentInput(c *cli.Context) {
 		e.Notes([]string{"stdin was not sent to the hosts; a document gets only its parameters"})
 	case unread:
 		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
+	default:
+		return false
 	}
+	return true
 }
 
 // bindCommand resolves a command's document and its hosts, and prints the notes about them.

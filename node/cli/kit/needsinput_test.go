@@ -39,6 +39,78 @@ func TestInputConsumer(t *testing.T) {
 	}
 }
 
+func TestInputThatIsStoredOrRun(t *testing.T) {
+	for _, script := range []string{
+		`base64 -d >/srv/f`,
+		`sed s/a/b/ >f`,
+		`sed -e 's/a/b/' -e "s/$a/b/" >f`,
+		`sort -k 2 -t: >f`,
+		`sort -o f`,
+		`awk -F : -v a=b '{print $1}' 1>f`,
+		`tr a b >f`,
+		`grep -v '^#' >f`,
+		`gzip -9 >f`,
+		`jq --arg a b . >f`,
+		`envsubst >f`,
+		`openssl enc -d -out f`,
+		`cat header - >f`,
+		`head -n 5 | sort | tee f`,
+		`base64 -d | sh`,
+		`echo "$(cat)" >f`,
+		`a=$(cat); echo "$a" >f`,
+		`{ date; cat; } >f`,
+		`if true; then cat >f; fi`,
+		`install -m644 /dev/stdin f`,
+		`dd if=/dev/fd/0 of=f`,
+		`cat </dev/stdin >f`,
+		`su -c 'cat >f'`,
+		`su - app -c "cat >$f"`,
+		`sudo -H -u app env A=b sh -ec 'sort' >f`,
+		`timeout 5 tee f`,
+		`tar xzf - -C /srv`,
+	} {
+		if InputConsumer(script) == "" {
+			t.Errorf("%s: found no consumer", script)
+		}
+	}
+}
+
+func TestInputThatIsNotNeeded(t *testing.T) {
+	for _, script := range []string{
+		`sort /a >/b`,
+		`sort -k 2 "$a" >b`,
+		`sort -n /a >/b`,
+		`sed -i s/a/b/ f >log`,
+		`sed -ne p f >g`,
+		`sed --expression=p f >g`,
+		`sed $args >f`,
+		`awk 'BEGIN { print 1 }' >f`,
+		`grep -rn a >f`,
+		`grep -c a f >g`,
+		`jq -n 1 >f`,
+		`jq --version >f`,
+		`openssl rand -hex 8 >f`,
+		`openssl x509 -in a >f`,
+		`sort | head`,
+		`cat >/dev/null`,
+		`ps | sh -c 'sort >f'`,
+		`date | install /dev/stdin f`,
+		`echo "$(sort a)" >f`,
+		`date > >(tee f)`,
+		`f() { sort >f; }; ps | f`,
+		`exec <a; sort >b`,
+		`while read a; do cat >f; done <g`,
+		`su -c 'sort a >b'`,
+		`grep -c 'cat >f' g`,
+		`command -v bash`,
+		`tar czf - /etc >f`,
+	} {
+		if got := InputConsumer(script); got != "" {
+			t.Errorf("%s: found %q", script, got)
+		}
+	}
+}
+
 func FuzzInputConsumer(f *testing.F) {
 	f.Add("sudo tee f")
 	f.Fuzz(func(t *testing.T, script string) {

@@ -14,3 +14,13 @@ func IsRedirected(stdin io.Reader) bool {
 	info, err := file.Stat()
 	return err == nil && info.Mode()&os.ModeCharDevice == 0
 }
+
+// IsEmptyFile reports whether stdin is a regular file without data.
+func IsEmptyFile(stdin io.Reader) bool {
+	file, ok := stdin.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := file.Stat()
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
+}

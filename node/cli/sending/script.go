@@ -75,7 +75,8 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 // harm or nothing without it. Other commands ignore stdin, which may feed the caller's own loop.
 func (e *CLI) checkUnsentInput(c *cli.Context, line string) error {
 	offersStdin := kit.FlagOf(c.Command, "stdin") != nil // stored work has no input
-	if !offersStdin || Opt.Stdin.Get(c) || !kit.IsRedirected(e.In) {
+	mayHaveInput := kit.IsRedirected(e.In) && !kit.IsEmptyFile(e.In)
+	if !offersStdin || Opt.Stdin.Get(c) || !mayHaveInput {
 		return nil
 	}
 
