@@ -25,6 +25,14 @@ var bashScripts = []string{
 	`[ a == b ]`, `test ! -v a`, `set -euo pipefail`, `set -eE`, `read`, `read -p a -t 1 b`, `read -ra b`,
 	`printf %q a`, `printf '\x41'`, `printf -v a b`, `kill -SIGHUP 1`, `kill %1`, `trap a ERR`, `type -p a`, `ulimit -u`,
 	`eval 'a &>f'`, `trap 'rm {a,b}' EXIT`, "echo `a &>f`", "cat <<E; a\n$HOSTNAME\nE", "a &>f\nexit\n)(",
+
+	`HOSTNAME=${HOSTNAME%%.*}; echo $HOSTNAME`, `echo $UID; UID=5`, `a && HOSTNAME=b; echo $HOSTNAME`, `(UID=5); echo $UID`,
+	`if a; then UID=5; fi; echo $UID`, `UID=5 a; echo $UID`, `a | read UID; echo $UID`, `UID=5 & echo $UID`,
+	`f() { UID=5; }; echo $UID`, `for UID in $a; do :; done; echo $UID`, `RANDOM=1; echo $RANDOM`, `read _ a; cd $_`,
+	`echo .*`, `echo "$d"/.?`, `echo "a/."*`, `echo .*/b`, `echo .[!a]*`, `for f in .*; do :; done`,
+	`cd rel*`, `cd a b`, `command cd -P -- r?`, `d="a b"; cd $d`, `d=r*; e=$d/a; cd $e`, `cd $(ls -d r*)`, `d=$(find .); cd $d`, `cd "$@"`,
+	`GLOBIGNORE=c; echo *`, `export TMOUT=1`, `p="[^c]*"; echo $p`, `p='.*'; q=$p; echo $q`, `for p in '[^c]'; do echo $p; done`,
+	`echo ${p:-[^c]*}`, `echo "${a#[^b]}"`, `p='[^c]'; case a in $p) ;; esac`, `set -- '[^c]'; echo $1`,
 }
 
 var otherScripts = []string{
@@ -35,6 +43,11 @@ var otherScripts = []string{
 	`export A=~/b`, `f() { local a=-r; }`, `set -eu -- -E`, `. /etc/os-release`, `trap 'rm f' EXIT INT`, `kill -HUP 1`,
 	`time -v a | b`, `exec ls -l`, `bash -c 'a &>f'`, `echo "a`,
 	"#!/bin/sh\na &>f", "# c\nusing namespace System\npushd a", "param()\npushd a",
+
+	`export HOSTNAME=$(a) && echo $HOSTNAME`, `a && UID=5 && echo $UID`, `a | while read UID; do echo $UID; done`,
+	`if a; then UID=5; else UID=6; fi; echo $UID`, `for UID in 1; do echo $UID; done`, `UID=5; eval 'echo $UID'`,
+	`echo . .. .[!.]* .??* a.* "$a".* '.*' .\* ./*`, `case a in .*) ;; esac`, `echo ${a%.*}`, `p='[^c].*'; grep "$p"`,
+	`cd $dir`, `cd -P -- "a b"`, `cd a\ b`, `d="a b"; cd "$d"`, `cd $(dirname $0)`, `for d in *; do cd $d; done`,
 }
 
 func TestSwitch(t *testing.T) {

@@ -44,6 +44,7 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 	}
 	if len(args) > 0 && args[0] == "command" {
 		args = args[1:]
+		words = words[1:]
 	}
 	if len(args) == 0 || f.functions[args[0]] {
 		return false
@@ -58,6 +59,8 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 	}
 
 	switch name {
+	case "cd":
+		return f.hasSeveralOperands(words[1:])
 	case "echo":
 		if args[0] == "-n" { // the only option that dash has
 			args = args[1:]

@@ -17,41 +17,55 @@ var powerShellHeader = lazyregexp.New(`(?i)^(\s|#.*\n|<#(?s:.*?)#>)*(using\s|par
 // Find returns the start of the first construct that /bin/sh may read differently from bash. It
 // returns "" if there is none, or if the script selects its own interpreter.
 func Find(script string) string {
-	selectsInterpreter := strings.HasPrefix(script, "#!") || strings.HasPrefix(script, preamble)
+	selectsInterpreter := strings.HasPrefix(script, "#!") || Typed(script) != script
 	if selectsInterpreter || powerShellHeader.MatchString(script) {
 		return ""
 	}
 
-	f := finder{variables: map[string]bool{}, functions: map[string]bool{}}
+	f := finder{values: map[string]traits{}, functions: map[string]bool{}}
 	firstLine, _, _ := strings.Cut(f.search(script), "\n")
 	return fmt.Sprintf("%.40s", firstLine)
 }
 
 // A finder searches one script.
 type finder struct {
-	// A POSIX script may define names that are special to bash, such as UID.
-	variables, functions map[string]bool
+	// A POSIX script may define names that are special to bash, such as source and UID.
+	functions map[string]bool
+	assigned  names // at the current node
 
-	inString bool // the search is in the argument of eval or trap
+	values   map[string]traits // of everything that the script stores in each variable
+	inString bool              // the search is in the argument of eval or trap
 }
 
-// search returns the text of the first bash construct in script.
+// search returns the text of the first bash construct, or "".
 func (f finder) search(script string) string {
-	nodes := parse(script)
+	statements := parse(script)
+	assignedAt := assignments{}
+	assignedAt.followAll(statements, f.assigned)
+
+	var nodes []syntax.Node
+	for _, statement := range statements {
+		nodes = slices.AppendSeq(nodes, syntax.Preorder(statement))
+	}
 	for _, node := range nodes {
 		f.noteDefinition(node)
 	}
 
 	for _, node := range nodes {
+		f.assigned = assignedAt[node]
 		if f.needsBash(node) {
-			start, end := int(node.Pos().Offset()), int(node.End().Offset())
-			if start >= end || end > len(script) { // positions are inexact inside backquotes
-				return strings.TrimSpace(script)
-			}
-			return script[start:end]
+			return sourceOf(node, script)
 		}
 	}
 	return ""
+}
+
+func sourceOf(node syntax.Node, script string) string {
+	start, end := int(node.Pos().Offset()), int(node.End().Offset())
+	if start >= end || end > len(script) { // positions are inexact inside backquotes
+		return strings.TrimSpace(script)
+	}
+	return script[start:end]
 }
 
 func (f finder) noteDefinition(node syntax.Node) {
@@ -61,29 +75,23 @@ func (f finder) noteDefinition(node syntax.Node) {
 			f.functions[n.Name.Value] = true
 		}
 	case *syntax.Assign:
-		if n.Name != nil && !n.Naked && !reliesOnBash(n) {
-			f.variables[n.Name.Value] = true
+		if n.Name != nil && n.Value != nil {
+			f.values[n.Name.Value] |= f.valueTraits(n.Value.Parts)
 		}
 	case *syntax.WordIter:
-		f.variables[n.Name.Value] = true
+		f.noteItems(n.Name.Value, n.Items)
 	case *syntax.CallExpr:
-		if len(n.Args) > 0 && n.Args[0].Lit() == "read" {
-			for _, name := range n.Args[1:] {
-				f.variables[name.Lit()] = true
-			}
+		if name := commandName(n); name == "set" || f.functions[name] {
+			f.noteItems("@", n.Args[1:])
 		}
 	}
 }
 
-// reliesOnBash recognizes the assignments that do not make a variable the script's own:
-// SECONDS=0 resets bash's timer, and UID=$UID passes bash's value on.
-func reliesOnBash(a *syntax.Assign) bool {
-	if a.Value == nil {
-		return false
+func commandName(call *syntax.CallExpr) string {
+	if len(call.Args) == 0 {
+		return ""
 	}
-	value := textOf(a.Value.Parts)
-	resetsTimer := a.Name.Value == "SECONDS" && value == "0"
-	return resetsTimer || value == "$"+a.Name.Value
+	return call.Args[0].Lit()
 }
 
 // needsBash judges one node, without the nodes below it.
@@ -92,7 +100,7 @@ func (f finder) needsBash(node syntax.Node) bool {
 	case *syntax.TestClause, *syntax.ArithmCmd, *syntax.ProcSubst, *syntax.CStyleLoop, *syntax.LetClause, *syntax.CoprocClause:
 		return true
 	case *syntax.CallExpr:
-		return slices.ContainsFunc(n.Args, expandsInBash) || f.isBashCommand(n.Args)
+		return slices.ContainsFunc(n.Args, f.expandsInBash) || f.isBashCommand(n.Args)
 	case *syntax.DeclClause:
 		return isBashDeclaration(n)
 	case *syntax.TimeClause:
@@ -106,11 +114,12 @@ func (f finder) needsBash(node syntax.Node) bool {
 	case *syntax.ForClause:
 		return n.Select || n.Braces
 	case *syntax.WordIter:
-		return slices.ContainsFunc(n.Items, expandsInBash)
+		return slices.ContainsFunc(n.Items, f.expandsInBash)
 	case *syntax.CaseItem:
-		return n.Op != syntax.Break || slices.ContainsFunc(n.Patterns, hasCaretRange)
+		return n.Op != syntax.Break || slices.ContainsFunc(n.Patterns, f.hasCaretRange)
 	case *syntax.Assign:
-		return n.Append || n.Index != nil || n.Array != nil
+		configuresBash := n.Name != nil && bashSetting.MatchString(n.Name.Value)
+		return configuresBash || n.Append || n.Index != nil || n.Array != nil
 
 	case *syntax.SglQuoted:
 		return n.Dollar
@@ -158,8 +167,11 @@ func isBashRedirect(r *syntax.Redirect) bool {
 var bashVariable = lazyregexp.New(`^(BASH(_[A-Z0-9_]+|OPTS|PID)?|DIRSTACK|EPOCH(REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HOSTNAME|` +
 	`(HOST|MACH|OS)TYPE|PIPESTATUS|S?RANDOM|SECONDS|SHELLOPTS|SHLVL|_)$`)
 
+// bashSetting matches the variables that change how bash runs a script.
+var bashSetting = lazyregexp.New(`^(BASH_(ARGV0|COMPAT|XTRACEFD)|EXECIGNORE|FUNCNEST|GLOB(IGNORE|SORT)|TIMEFORMAT|TMOUT)$`)
+
 func (f finder) isBashVariable(name string) bool {
-	return bashVariable.MatchString(name) && !f.variables[name]
+	return bashVariable.MatchString(name) && !slices.Contains(f.assigned, name)
 }
 
 func (f finder) isBashExpansion(p *syntax.ParamExp) bool {
@@ -170,6 +182,10 @@ func (f finder) isBashExpansion(p *syntax.ParamExp) bool {
 		switch p.Exp.Op {
 		case syntax.UpperFirst, syntax.UpperAll, syntax.LowerFirst, syntax.LowerAll, syntax.OtherParamOps:
 			return true
+		case syntax.RemSmallPrefix, syntax.RemLargePrefix, syntax.RemSmallSuffix, syntax.RemLargeSuffix:
+			if p.Exp.Word != nil && f.hasCaretRange(p.Exp.Word) {
+				return true
+			}
 		}
 	}
 	return p.Param != nil && f.isBashVariable(p.Param.Value)
@@ -188,13 +204,15 @@ var (
 	escaped    = lazyregexp.New(`(?s)\\.`)
 )
 
-func expandsInBash(word *syntax.Word) bool {
+func (f finder) expandsInBash(word *syntax.Word) bool {
 	text := unquotedText(word)
-	return braces.MatchString(text) || bashTilde.MatchString(text) || hasCaretRange(word)
+	return braces.MatchString(text) || bashTilde.MatchString(text) || f.wordTraits(word)&(matchesDots|negatesWithCaret) != 0
 }
 
 // hasCaretRange recognizes [^a], which dash can read as "^ or a": the opposite of what bash does.
-func hasCaretRange(word *syntax.Word) bool { return caretRange.MatchString(unquotedText(word)) }
+func (f finder) hasCaretRange(word *syntax.Word) bool {
+	return f.wordTraits(word)&negatesWithCaret != 0
+}
 
 // unquotedText returns a word with a space in place of everything that is quoted or substituted.
 func unquotedText(word *syntax.Word) string {

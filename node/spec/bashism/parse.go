@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"runtime"
-	"slices"
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -29,8 +28,8 @@ func (r shallowReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// parse returns all nodes of the statements before the first syntax error, since a shell runs those.
-func parse(script string) (nodes []syntax.Node) {
+// parse returns the statements before the first syntax error, since a shell runs those.
+func parse(script string) []*syntax.Stmt {
 	if len(script) > maxParsed { // the caller rejects it for its size
 		return nil
 	}
@@ -47,10 +46,5 @@ func parse(script string) (nodes []syntax.Node) {
 			statements = append(statements, statement)
 		}
 	}
-
-	// A statement's here-document is only complete once the parser has passed it.
-	for _, statement := range statements {
-		nodes = slices.AppendSeq(nodes, syntax.Preorder(statement))
-	}
-	return nodes
+	return statements
 }

@@ -1,0 +1,161 @@
+package bashism
+
+// This file works out where a variable such as HOSTNAME certainly has the script's own value.
+
+import (
+	"slices"
+	"strconv"
+
+	"mvdan.cc/sh/v3/syntax"
+)
+
+// names is an immutable set of variables that bash sets.
+type names []string
+
+// maxNames keeps the search linear. Further variables count as unassigned.
+const maxNames = 32
+
+func (s names) with(name string) names {
+	assignable := bashVariable.MatchString(name) && name != "_" // every command sets $_ again
+	if !assignable || slices.Contains(s, name) || len(s) == maxNames {
+		return s
+	}
+	return append(slices.Clip(s), name)
+}
+
+func (s names) intersect(other names) names {
+	return slices.DeleteFunc(slices.Clone(s), func(name string) bool { return !slices.Contains(other, name) })
+}
+
+// assignments holds the variables that are certainly assigned when the shell reaches each node.
+type assignments map[syntax.Node]names
+
+func (a assignments) followAll(statements []*syntax.Stmt, assigned names) names {
+	for _, statement := range statements {
+		assigned, _ = a.follow(statement, assigned)
+	}
+	return assigned
+}
+
+// follow records a node and those below it. It returns what is assigned afterward.
+func (a assignments) follow(node syntax.Node, before names) (always, onSuccess names) {
+	a[node] = before
+	after := before
+
+	switch n := node.(type) {
+	case *syntax.Stmt:
+		for _, redirect := range n.Redirs {
+			a.follow(redirect, before)
+		}
+		if n.Cmd == nil {
+			break
+		}
+		always, onSuccess = a.follow(n.Cmd, before)
+		if !n.Background && !n.Negated {
+			return always, onSuccess
+		}
+
+	case *syntax.BinaryCmd:
+		return a.followBinary(n, before)
+	case *syntax.Block:
+		after = a.followAll(n.Stmts, before)
+	case *syntax.Subshell:
+		a.followAll(n.Stmts, before)
+	case *syntax.CmdSubst:
+		a.followAll(n.Stmts, before)
+	case *syntax.IfClause:
+		after = a.followIf(n, before)
+	case *syntax.CaseItem:
+		for _, pattern := range n.Patterns {
+			a.follow(pattern, before)
+		}
+		a.followAll(n.Stmts, before)
+
+	case *syntax.WhileClause:
+		after = a.followAll(n.Cond, before)
+		a.followAll(n.Do, after)
+	case *syntax.ForClause:
+		inLoop, _ := a.follow(n.Loop, before)
+		a.followAll(n.Do, inLoop)
+
+	default:
+		syntax.Walk(node, func(child syntax.Node) bool {
+			if child != node && child != nil {
+				a.follow(child, before)
+			}
+			return child == node
+		})
+		for _, name := range assignedBy(node) {
+			after = after.with(name)
+		}
+	}
+	return after, after
+}
+
+func (a assignments) followBinary(n *syntax.BinaryCmd, before names) (always, onSuccess names) {
+	always, onSuccess = a.follow(n.X, before)
+	switch n.Op {
+	case syntax.AndStmt:
+		_, onSuccess = a.follow(n.Y, onSuccess)
+		return always, onSuccess
+	case syntax.OrStmt:
+		a.follow(n.Y, always)
+		return always, always
+	}
+
+	// Each side of a pipe is a subshell.
+	a.follow(n.Y, before)
+	return before, before
+}
+
+func (a assignments) followIf(n *syntax.IfClause, before names) names {
+	tested := a.followAll(n.Cond, before)
+	taken := a.followAll(n.Then, tested)
+	switch {
+	case len(n.Cond) == 0: // n is an else branch
+		return taken
+	case n.Else == nil:
+		return tested
+	}
+	return taken.intersect(a.followIf(n.Else, tested))
+}
+
+// assignedBy lists the variables that a simple command or the head of a loop assigns.
+func assignedBy(node syntax.Node) (variables []string) {
+	var assigns []*syntax.Assign
+	switch n := node.(type) {
+	case *syntax.WordIter:
+		return []string{n.Name.Value}
+	case *syntax.DeclClause:
+		assigns = n.Args
+	case *syntax.CallExpr:
+		if len(n.Args) == 0 { // otherwise they apply only to that command
+			assigns = n.Assigns
+		}
+		if commandName(n) == "read" {
+			for _, word := range n.Args[1:] {
+				variables = append(variables, word.Lit())
+			}
+		}
+	}
+
+	for _, assign := range assigns {
+		if assign.Name != nil && !assign.Naked && !reliesOnBash(assign) {
+			variables = append(variables, assign.Name.Value)
+		}
+	}
+	return variables
+}
+
+// reliesOnBash recognizes the assignments that do not make a variable the script's own.
+func reliesOnBash(a *syntax.Assign) bool {
+	if a.Value == nil {
+		return false
+	}
+	value := textOf(a.Value.Parts)
+	_, err := strconv.Atoi(value)
+
+	resetsTimer := a.Name.Value == "SECONDS" && value == "0"
+	seeds := a.Name.Value == "RANDOM" && (err == nil || value == "$$")
+	return resetsTimer || seeds
+}
