@@ -283,7 +283,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 		details = c.details(ctx, kept)
 	}
 	for i, r := range kept {
-		view := invocationView(store, r)
+		view := c.invocationView(store, r)
 		if details != nil {
 			c.addPlugins(ctx, &view, r, details[i])
 		}
@@ -394,11 +394,17 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 	}, nil
 }
 
-func invocationView(store *state.Store, r row) ssm.CommandInvocation {
+func (c *call) invocationView(store *state.Store, r row) ssm.CommandInvocation {
 	v := ssmview.Invocation(r.cmd, r.inv, nameOf(store, r.node()))
 	if r.archiveErr != nil {
 		v.Status, v.StatusDetails = "", ""
 		v.TraceOutput = outputError(r.archiveErr)
+		return v
+	}
+
+	// Only the leader's record explains a host that was held back.
+	if reason := c.scope.reason(store, r); reason != r.inv.Reason {
+		v.TraceOutput = reason
 	}
 	return v
 }

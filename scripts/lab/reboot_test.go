@@ -58,3 +58,19 @@ func TestReboot(t *testing.T) {
 		t.Errorf("the advice is to reboot again:\n%s", r.Stderr)
 	}
 }
+
+// TestRebootHeldBack checks the explanations for a voter that must wait for another.
+func TestRebootHeldBack(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 3, Names: []string{"v1", "v2", "v3"}})
+	l.Found(3)
+	v1, v3 := l.Host("v1"), l.Host("v3")
+	v3.PowerOff()
+	l.WaitLeader(v1, v3, 2*time.Minute)
+
+	const reason = `waiting for v3: that voter is down`
+	v1.RunIn(lab.Input{Limit: 4 * time.Minute}, "fleet", "reboot", "v2", "--yes", "--deliver-within", "10s").Want(2).
+		Has(`(?s)v2: ` + reason + `.*DeliveryTimedOut.*` + reason)
+	v1.Fleet("command", "show", "last").Has(`DeliveryTimedOut.*` + reason)
+	v1.Fleet("reboot", "--all", "--dry-run").OK().Has(`v3: offline; a voter reboots only`)
+}

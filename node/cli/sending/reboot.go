@@ -90,9 +90,9 @@ func (v *viewer) notice(text string) {
 const reasonInterval = 10 * time.Second
 
 // explainReboot reports why hosts wait, until ctx ends. It polls, because a watch has no event for
-// a new reason.
+// a new reason, and none for a pending host.
 func (v *viewer) explainReboot(ctx context.Context) {
-	reported := map[fleet.NodeID]string{}
+	reported := map[string]string{} // by host ID
 	for sleep.For(ctx, reasonInterval) {
 		v.screen.Lock()
 		idle := v.Now().Sub(v.lastEvent) >= explainAfter
@@ -101,17 +101,19 @@ func (v *viewer) explainReboot(ctx context.Context) {
 			continue
 		}
 
-		now, err := run.Present(ctx, v.api, v.a.Command)
+		now, err := run.Describe(ctx, v.api, v.a.Command)
 		if err != nil {
 			continue // the watch reports a lasting failure
 		}
 
 		hosts := map[string][]string{} // by new reason
-		for id, i := range now.Open {
-			if i.Reason != "" && i.Reason != reported[id] {
-				reported[id] = i.Reason
-				hosts[i.Reason] = append(hosts[i.Reason], nameOf(i))
+		for _, i := range now.CommandInvocations {
+			reason := i.TraceOutput
+			if run.IsFinal(i.Status) || reason == "" || reason == reported[i.InstanceId] {
+				continue
 			}
+			reported[i.InstanceId] = reason
+			hosts[reason] = append(hosts[reason], kit.FirstOf(i.InstanceName, i.InstanceId))
 		}
 		for _, reason := range slices.Sorted(maps.Keys(hosts)) {
 			v.notice(nodeset.Fold(hosts[reason]) + ": " + reason)
