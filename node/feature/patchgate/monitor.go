@@ -96,6 +96,10 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 	for _, c := range v.OpenCommands() {
 		if reboots(c) {
 			for t, obstacle := range m.rebootObstacles(ctx, v, c) {
+				// The gate is not asked after the deadline, so a new leader keeps its predecessor's reason.
+				if waits[t] == "" && m.missedDelivery(v, t) {
+					continue
+				}
 				notes = append(notes, delayNote(t, obstacle, waits[t]))
 			}
 			continue

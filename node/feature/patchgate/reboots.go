@@ -37,3 +37,8 @@ func (g *Gate) rebootObstacles(ctx context.Context, v state.View, c *fleet.Comma
 	}
 	return obstacles
 }
+
+// missedDelivery reports whether a target of an open command is pending after its delivery deadline.
+func (g *Gate) missedDelivery(v state.View, t target) bool {
+	return t.row(v).State == fleet.Pending && g.host.Stamp().UnixNano() >= v.Command(t.command).ReachBy()
+}

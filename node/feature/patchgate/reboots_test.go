@@ -13,6 +13,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
+func (*leader) Stamp() time.Time { return time.Now() }
+
 // reboot adds a command that reboots the hosts a and b, which are in the given states.
 func (l *leader) reboot(a, b fleet.InvocationState) *fleet.Command {
 	c := &fleet.Command{ID: "reboot", DocumentName: document.Reboot, Targets: []fleet.NodeID{"a", "b"}, MaxConcurrency: "2", MaxErrors: "0", Created: 3}
@@ -90,5 +92,36 @@ func TestRebootObstacleIsReported(t *testing.T) {
 
 	if reason := l.firstReason(t, New(l), l.reboot(fleet.InProgress, fleet.Staged)); reason != obstacle {
 		t.Errorf("got the reason %q", reason)
+	}
+}
+
+// rebootOne adds a command, named after its only host, whose delivery deadline has passed.
+func (l *leader) rebootOne(id fleet.NodeID, s fleet.InvocationState) *fleet.Command {
+	c := &fleet.Command{ID: "reboot-" + fleet.CommandID(id), DocumentName: document.Reboot, Targets: []fleet.NodeID{id}, Created: 3}
+	tx := l.store.Write()
+	tx.PutCommand(c)
+	tx.PutShard(&state.Shard{Command: c.ID, Rows: []fleet.Invocation{{State: s}}})
+	tx.Commit()
+	return c
+}
+
+func TestSingleRebootNamesTheOtherCommand(t *testing.T) {
+	for other, want := range map[fleet.InvocationState]string{
+		fleet.Pending:          "waiting for a: command reboot-a is pending there",
+		fleet.InProgress:       "waiting for a: command reboot-a is rebooting it",
+		fleet.CancelInProgress: "waiting for a: it has not confirmed the cancellation of command reboot-a",
+	} {
+		l := newLeader(map[string]string{fleet.ClusterLabel: "db"})
+		l.rebootOne("a", other)
+		command := l.rebootOne("b", fleet.Pending)
+
+		g := New(l)
+		held := g.Apart(t.Context(), command)("b")
+		if reason := l.firstReason(t, g, command); !held || reason != want {
+			t.Errorf("held %v, reason %q, want %q", held, reason, want)
+		}
+		if reason := l.firstReason(t, New(l), command); reason != want {
+			t.Errorf("under a new leader: reason %q, want %q", reason, want)
+		}
 	}
 }

@@ -79,7 +79,7 @@ type decision struct {
 
 	installing map[fleet.NodeID]fleet.CommandID
 	busy       map[string]fleet.NodeID // the member of each cluster that has started
-	first      map[string]fleet.NodeID // the first member of each cluster that needs no turn, and so may have started
+	first      map[string]target       // the first member of each cluster that needs no turn, and so may have started
 
 	// Counts of this command's unfinished voters and other targets, except those that wait for a
 	// broken cluster.
@@ -124,7 +124,7 @@ func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
 		survey:     g.survey(v, c),
 		installing: map[fleet.NodeID]fleet.CommandID{},
 		busy:       map[string]fleet.NodeID{},
-		first:      map[string]fleet.NodeID{},
+		first:      map[string]target{},
 	}
 	if trust := v.Trust(); trust != nil {
 		d.voters = trust.VoterIDs()
@@ -171,7 +171,7 @@ func (d *decision) addTargets(open *fleet.Command) {
 			}
 		case precedes:
 			for _, cluster := range d.clusters(id) {
-				d.first[cluster] = cmp.Or(d.first[cluster], id)
+				d.first[cluster] = cmp.Or(d.first[cluster], target{open.ID, id})
 			}
 		}
 	}
@@ -238,15 +238,21 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 // behindMember is the part of holds for a host that waits for another member of its cluster.
 func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
-		member := cmp.Or(d.busy[cluster], d.first[cluster])
+		first := d.first[cluster]
+		member := cmp.Or(d.busy[cluster], first.node)
 		if member == "" || member == id {
 			continue
 		}
 
-		command := d.installing[member]
+		command := cmp.Or(d.installing[member], first.command)
+		row := target{command, member}.row(d.v)
 		switch {
-		case command == "" || command == d.c.ID:
+		case command == d.c.ID:
 			return true, ""
+		case row != nil && row.State.Cancelling():
+			return true, fmt.Sprintf("%s: it has not confirmed the cancellation of command %s", member, command)
+		case d.installing[member] == "":
+			return true, fmt.Sprintf("%s: command %s is pending there", member, command)
 		case reboots(d.v.Command(command)):
 			return true, fmt.Sprintf("%s: command %s is rebooting it", member, command)
 		default:
