@@ -51,14 +51,15 @@ func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *tar
 		return notes, err
 	}
 
+	asked := api.Time()
 	all, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 	if err != nil {
 		return append(notes, "cannot check whether other cluster members are online: "+err.Error()), nil
 	}
-	return append(notes, rebootWarnings(targets.NamesByID(hosts.Nodes), all)...), nil
+	return append(notes, rebootWarnings(targets.NamesByID(hosts.Nodes), all, asked)...), nil
 }
 
-func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView) []string {
+func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, asked time.Time) []string {
 	rebootsVoter := false
 	affected := map[string]bool{} // clusters with a selected member
 	limited := map[string]bool{}  // clusters with fleet.MaxDownLabel
@@ -79,7 +80,7 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView) []st
 		if _, ok := selected[n.InstanceId]; ok && n.Platform != "" {
 			warn(n, "rebooting has never been tested on "+n.Platform+"; try a spare host first")
 		}
-		if n.PingStatus == fleet.PingOnline {
+		if n.PingStatus == fleet.PingOnline && !targets.MissedHeartbeat(n, asked) {
 			continue
 		}
 
@@ -91,7 +92,8 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView) []st
 		case limited[cluster]:
 			warn(n, "offline; the rest of cluster "+cluster+" waits while "+fleet.MaxDownLabel+" is reached")
 		default:
-			warn(n, "offline; the rest of cluster "+cluster+" reboots anyway, unless it has the label "+fleet.MaxDownLabel+"=1")
+			warn(n, "offline; the rest of cluster "+cluster+" reboots anyway, unless a reboot or patch run holds it back; "+
+				"to make it wait, set the label "+fleet.MaxDownLabel+"=1")
 		}
 	}
 	return byReason(hosts)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/ssm"
@@ -39,23 +40,26 @@ func TestAdviceAfterScriptedReboot(t *testing.T) {
 func TestRebootWarnings(t *testing.T) {
 	db := map[string]string{fleet.ClusterLabel: "db"}
 	web := map[string]string{fleet.ClusterLabel: "web", fleet.MaxDownLabel: "1"}
+	now := time.Now()
+	fresh := fleet.InstantOf(now.UnixNano())
+	overdue := fleet.InstantOf(now.Add(-24 * time.Second).UnixNano())
 	all := []fleet.NodeView{
-		{InstanceId: "db1", Labels: db, PingStatus: fleet.PingOnline},
-		{InstanceId: "web1", Labels: web, PingStatus: fleet.PingOnline},
-		{InstanceId: "voter1", Role: fleet.RoleNameVoter, PingStatus: fleet.PingOnline},
-		{InstanceId: "alone", PingStatus: fleet.PingOnline},
-		{Name: "db2", Labels: db},
+		{InstanceId: "db1", Labels: db, PingStatus: fleet.PingOnline, LastPing: fresh},
+		{InstanceId: "web1", Labels: web, PingStatus: fleet.PingOnline, LastPing: fresh},
+		{InstanceId: "voter1", Role: fleet.RoleNameVoter, PingStatus: fleet.PingOnline, LastPing: fresh},
+		{InstanceId: "alone", PingStatus: fleet.PingOnline, LastPing: fresh},
+		{Name: "db2", Labels: db, PingStatus: fleet.PingOnline, LastPing: overdue},
 		{Name: "web2", Labels: web},
 		{Name: "voter2", Role: fleet.RoleNameVoter},
 	}
 
 	for host, want := range map[fleet.NodeID][]string{
 		"alone":  nil,
-		"db1":    {"db2: offline; the rest of cluster db reboots anyway, unless it has the label cluster-max-down=1"},
+		"db1":    {"db2: offline; the rest of cluster db reboots anyway, unless a reboot or patch run holds it back; to make it wait, set the label cluster-max-down=1"},
 		"web1":   {"web2: offline; the rest of cluster web waits while cluster-max-down is reached"},
 		"voter1": {"voter2: offline; a voter reboots only while all other voters are online"},
 	} {
-		if got := rebootWarnings(map[fleet.NodeID]string{host: ""}, all); !slices.Equal(got, want) {
+		if got := rebootWarnings(map[fleet.NodeID]string{host: ""}, all, now); !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", host, got, want)
 		}
 	}

@@ -194,6 +194,11 @@ func HasAny(n fleet.NodeView, filters []fleet.LabelFilter) bool {
 // heartbeatGrace is how late a heartbeat may be before a strict check counts it as missed.
 const heartbeatGrace = 5 * time.Second
 
+// MissedHeartbeat reports whether a host's heartbeat was overdue at the time its view was requested.
+func MissedHeartbeat(n fleet.NodeView, asked time.Time) bool {
+	return asked.Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
+}
+
 // maxLookups is how many hosts one request can name. Each request makes the voters exchange all
 // heartbeats, so it is cheaper to list the fleet than to name more hosts.
 const maxLookups = 1000
@@ -222,8 +227,7 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 		if _, wanted := hosts[n.InstanceId]; !wanted {
 			continue
 		}
-		missedHeartbeat := asked.Sub(time.Unix(0, n.LastPing.Nanos())) > presence.DefaultInterval+heartbeatGrace
-		if n.PingStatus != fleet.PingOnline || (strict && missedHeartbeat) {
+		if n.PingStatus != fleet.PingOnline || (strict && MissedHeartbeat(n, asked)) {
 			found[n.InstanceId] = n
 		}
 	}
