@@ -28,6 +28,9 @@ var (
 	shellMode        = OnFirstUse(`^-[elux]+$`)
 	shellStdinOption = OnFirstUse(`^-[elux]*s[elux]*$`)
 
+	// lineLoopOption matches the options with which perl and ruby apply their code to each line.
+	lineLoopOption = OnFirstUse(`^-[alw]*[np][alw]*[eE]$`)
+
 	// connectionOption matches the options of a database client that give it nothing to run.
 	connectionOption = OnFirstUse(`^(-[dDhpPuU]|--(database|dbname|host|password|port|user))`)
 )
@@ -211,6 +214,10 @@ func consumesInput(program string, args []string, kept bool) bool {
 		return (kept || hasPrefix("of=")) && !hasPrefix("if=") && !hasPrefix("count=0")
 	case "crontab":
 		return len(args) == 0 || args[len(args)-1] == "-"
+	case "perl", "ruby":
+		if len(args) == 2 && lineLoopOption().MatchString(args[0]) {
+			return kept
+		}
 	case "chpasswd", "iptables-restore":
 		return len(args) == 0
 	case "mysql", "mariadb", "psql":

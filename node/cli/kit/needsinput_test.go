@@ -15,6 +15,7 @@ func TestInputConsumer(t *testing.T) {
 		`sudo -u postgres psql -d shop`:               "psql",
 		`(cd /srv; /bin/bash -es -- a) | tail`:        "/bin/bash",
 		`sh -x`:                                       "sh",
+		`perl -pe s/a/b/ >f`:                          "perl",
 		`python3 - a`:                                 "python3",
 
 		`cat`:                   "",
@@ -30,6 +31,7 @@ func TestInputConsumer(t *testing.T) {
 		`bash --version`:        "",
 		`sh </srv/script`:       "",
 		`perl -e 'print 1'`:     "",
+		`perl -pe s/a/b/ e >f`:  "",
 		`python3 -s job.py`:     "",
 		`a=b`:                   "",
 	} {
