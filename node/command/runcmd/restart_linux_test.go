@@ -95,6 +95,8 @@ func TestRestart(t *testing.T) {
 					h = begin()
 				}
 			}
+			total += len(asked) // a refused request may have its result before the loop sees the request
+
 			results, details := h.reports(t, 1)
 			var printed strings.Builder
 			for _, s := range details[0].Steps {
