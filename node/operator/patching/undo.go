@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/ssm"
 )
 
 // Undo reverts the package changes of a run.
@@ -101,18 +102,28 @@ func (u *Undo) CheckStopped() error {
 // inherit copies the original run's hooks, health check, peers, reboot option and timeout to
 // u.Inherited, so that the undo has the same safeguards.
 func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet.CommandID) error {
-	for i, id := range commands {
+	var tasks []*ssm.Command
+	for _, id := range commands {
 		c, err := run.Get(ctx, api, id)
 		if err != nil {
 			return err
 		}
+		tasks = append(tasks, c)
+	}
+	return u.inheritFrom(tasks)
+}
+
+// inheritFrom fails if the patch tasks differ in a safeguard.
+func (u *Undo) inheritFrom(tasks []*ssm.Command) error {
+	hasInherited := false
+	for _, c := range tasks {
 		if c.DocumentName != patch.Document {
 			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
 			continue
 		}
 
 		for _, name := range []string{"Before", "After", "Health", "Via", "Snapshot", "RebootOption", "executionTimeout"} {
-			if i > 0 && !slices.Equal(u.Inherited[name], c.Parameters[name]) {
+			if hasInherited && !slices.Equal(u.Inherited[name], c.Parameters[name]) {
 				return fleet.Errorf(fleet.Conflict, "the tasks of run %.8s differ in %s", u.Run.RunId, name).
 					WithHint("undo the hosts of one task at a time")
 			}
@@ -120,6 +131,7 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 				u.Inherited[name] = c.Parameters[name]
 			}
 		}
+		hasInherited = true
 	}
 	return nil
 }
