@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet/node/fleet"
@@ -182,7 +183,7 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	switch {
 	case asking.Err() != nil && ctx.Err() == nil:
 		return bad("it did not print its version within %s", versionTimeout)
-	case err != nil && strings.Contains(err.Error(), "permission denied"):
+	case failedWith(err, syscall.EACCES):
 		return bad("it cannot be executed from %s, which may be mounted noexec: %w", filepath.Dir(p.program), err)
 	case err != nil:
 		return bad("it does not start: %w", err)
@@ -211,7 +212,7 @@ func versionOutput(ctx context.Context, mgr service.UpgradeManager, binary strin
 		out, err := mgr.Output(ctx, binary, "version", "-o", "json")
 
 		// A child that was forked while the file was being written holds it open until its exec.
-		busy := err != nil && strings.Contains(err.Error(), "text file busy")
+		busy := failedWith(err, syscall.ETXTBSY)
 		if !busy || retries == maxRetries {
 			return out, err
 		}
@@ -219,6 +220,12 @@ func versionOutput(ctx context.Context, mgr service.UpgradeManager, binary strin
 			return out, err
 		}
 	}
+}
+
+// failedWith reports whether a program could not start because of errno. Programs start through a
+// shell, which reports the cause only as capitalized text, in a fixed locale.
+func failedWith(err error, errno syscall.Errno) bool {
+	return err != nil && strings.Contains(strings.ToLower(err.Error()), errno.Error())
 }
 
 // exchange installs the new binary. The order matters: first the guard must be running, and
