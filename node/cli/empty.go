@@ -106,7 +106,7 @@ func (e *env) checkEmptyValues(l *line) error {
 	return nil
 }
 
-// harmlessToLose are the flags without which a command does no more than the user asked for.
+// harmlessToLose are the flags whose absence cannot widen the effect of a command.
 var harmlessToLose = []string{"yes", "quiet", "detach", "live", "no-fold", "output"}
 
 // checkSeparateValue checks the word after a flag. If it is another flag of the command, an unquoted

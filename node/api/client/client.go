@@ -338,7 +338,7 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult
 			}
 
 			if r.conn != nil || ctx.Err() != nil {
-				started = len(addresses) // start no more attempts
+				started = len(addresses) // skip the remaining addresses
 			}
 			next.Reset(0) // after a failure, the next address need not wait
 		}

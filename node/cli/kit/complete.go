@@ -141,7 +141,7 @@ type cursor struct {
 	path          []*cli.Command // the commands named so far
 	below         []*cli.Command // the subcommands that can follow
 	waiting       cli.Flag       // the flag whose value comes next
-	onlyArguments bool           // no more flags can follow
+	onlyArguments bool           // the remaining words cannot be flags
 }
 
 // inRun reports whether the command is "fleet run".

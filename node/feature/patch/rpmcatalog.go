@@ -182,7 +182,7 @@ func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
 				continue
 			}
 
-			// The native build stands in if the successor has none for p's architecture.
+			// Use the native build if the successor has none for p's architecture.
 			sameArch := func(other *build) bool { return other.arch == p.arch }
 			standsIn := b.arch == c.native && !slices.ContainsFunc(c.byName[b.name], sameArch)
 			if standsIn || c.succeeds(p.arch, b.arch) {

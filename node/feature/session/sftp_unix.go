@@ -173,6 +173,8 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 	case sftpInit:
 		return replyOf(sftpVersion, extRename, "1", extStatvfs, "2", extFstatvfs, "2", extHardlink, "1", extFsync, "1",
 			extLsetstat, "1", extLimits, "1", extExpand, "1", extCopy, "1", extHome, "1", extNames, "1"), nil
+
+	// Requests that work with handles.
 	case sftpOpen:
 		return s.open(r)
 	case sftpOpendir:
@@ -183,6 +185,8 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 		return s.onFile(r, data)
 	case sftpReaddir:
 		return s.readDir(r.name)
+
+	// Requests that work with paths.
 	case sftpStat:
 		err := unix.Stat(r.name, &st)
 		return replyOf(sftpAttrs, &st), err

@@ -240,6 +240,7 @@ func (c *conn) bind(who, password string) (reason string, _ error) {
 	controls := []ldap.Control{ldap.NewControlBeheraPasswordPolicy()}
 	result, err := c.client.SimpleBind(ldap.NewSimpleBindRequest(who, password, controls))
 	if result == nil {
+		// The LDAP client has no code for this error.
 		if strings.Contains(err.Error(), "decode") {
 			// Do not retry: the LDAP client discarded the result, which may have been a rejection.
 			return "", fleet.Errorf(fleet.Unavailable, "the directory answered a bind with a malformed control")
