@@ -103,6 +103,15 @@ func (b *Beats) Run(ctx context.Context) error {
 // does not fail the round.
 const answerTimeout = 3 * time.Second
 
+// outcome is what became of one heartbeat.
+type outcome int
+
+const (
+	answered     outcome = iota
+	unanswered           // it failed, or answerTimeout has passed
+	answeredLate         // follows unanswered for the same voter
+)
+
 // round sends heartbeats to two voters, falling back to others on failure or timeout. If clock
 // skew keeps the responses from establishing fleet time, it tries the remaining voters, since
 // any k that agree are enough. It reports whether enough voters responded and agreed.
@@ -118,16 +127,22 @@ func (b *Beats) round(ctx context.Context) bool {
 	defer wg.Wait()
 	defer cancel()
 
-	answered := make(chan bool, 2*len(order)) // each voter can produce a timeout and then a late response
+	outcomes := make(chan outcome, 2*len(order)) // each voter can produce a timeout and then a late response
 	next := 0
 	start := func() {
 		voter := order[next]
 		next++
 		wg.Go(func() {
-			late := time.AfterFunc(answerTimeout, func() { answered <- false })
+			timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
 			good := b.ask(ctx, voter)
-			if late.Stop() || good {
-				answered <- good
+			inTime := timeout.Stop()
+			switch {
+			case good && inTime:
+				outcomes <- answered
+			case good:
+				outcomes <- answeredLate
+			case inTime:
+				outcomes <- unanswered
 			}
 		})
 	}
@@ -138,19 +153,25 @@ func (b *Beats) round(ctx context.Context) bool {
 		open++
 	}
 	for open > 0 && good < wanted {
-		if <-answered {
+		switch <-outcomes {
+		case answered:
 			good++
-		} else if next < len(order) {
-			start()
-			open++
+			open--
+		case answeredLate:
+			good++
+		case unanswered:
+			open--
+			if next < len(order) {
+				start()
+				open++
+			}
 		}
-		open--
 	}
 
 	// If the voters' times do not agree yet, ask the remaining voters one at a time.
 	for !b.cfg.Clock.lasting() && next < len(order) {
 		start()
-		if <-answered {
+		if <-outcomes != unanswered {
 			good++
 		}
 	}
