@@ -66,7 +66,11 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 		s.lintInputs(func(at spot, format string, args ...any) {
 			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
 		})
-		if s.isRecent() || s.Action == ActionConfigurePackage {
+
+		// These two are not part of isRecent, which also decides how a document resolves.
+		installsSoftware := s.Action == ActionConfigurePackage
+		usesSnapshot := s.Action == ActionPackage && s.Inputs["snapshot"] != nil && s.Inputs["snapshot"] != ""
+		if s.isRecent() || installsSoftware || usesSnapshot {
 			x.Recent = append(x.Recent, s.Name)
 		}
 
