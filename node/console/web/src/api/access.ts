@@ -21,7 +21,9 @@ export const access = new Store<StatusAccess | undefined>(undefined);
  * read, everything is shown.
  */
 export function useMay(): (...abilities: string[]) => boolean {
-  const [known, status] = [useStore(access), useStore(fleetStatus)];
-  return (...abilities) =>
-    known ? abilities.some((a) => (a === "Request" ? !!known.Requestable : known.May?.includes(a))) : !!status;
+  const known = useStore(access);
+  const status = useStore(fleetStatus);
+
+  const has = (ability: string) => (ability === "Request" ? known?.Requestable : known?.May?.includes(ability));
+  return (...abilities) => (known ? abilities.some(has) : !!status);
 }

@@ -19,16 +19,19 @@ function noteOmissions(name: Call, path: string, response: Response): void {
 /** Calls a route. It throws only Problem. */
 export async function call<N extends Call>(name: N, request: Request<N>, signal?: AbortSignal): Promise<Result<N>> {
   try {
-    const path = location.pathname;
+    const path = location.pathname; // the user may be on another page when the response arrives
     const response = await post(name, token(), request, { signal });
-    if (response.status === 413)
+    if (response.status === 413) {
       throw Problem.of({
         Kind: "too large",
         Message: "The request is too large for the console or its proxy.",
         Hint: "Shorten the script or value.",
       });
+    }
+
     const body = await response.json();
     if (!response.ok) throw Problem.of(body);
+
     noteOmissions(name, path, response);
     return body;
   } catch (e) {

@@ -13,6 +13,9 @@ export interface Query<T> {
 
 export const isRejection = (kind?: string) => kind === "denied" || kind === "unauthenticated";
 
+/** After these kinds of problem, the data of earlier calls is no longer shown. */
+const kindsThatDropData = ["denied", "not found", "unauthenticated", "expired"];
+
 export interface QueryOptions {
   /** Seconds between calls while the tab is visible. */
   every?: number;
@@ -25,6 +28,8 @@ export interface QueryOptions {
 /** Calls a route whenever the request changes. A null request calls nothing. */
 export function useQuery<N extends Call>(name: N, request: Request<N> | null, options: QueryOptions = {}): Query<Result<N>> {
   const { every, delay = 0, keep } = options;
+
+  // Callers pass a new object on every render, so requests are compared as text.
   const key = request && JSON.stringify([name, request]);
   const [state, setState] = useState<{ key?: string; data?: Result<N>; problem?: Problem }>({});
   const reload = useRef(() => {});
@@ -32,40 +37,55 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
   // A layout effect starts the call without waiting for the next frame.
   useLayoutEffect(() => {
     if (key === null) return;
+
     let abort = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let paused = false;
+
     const stop = () => {
       abort.abort();
       clearTimeout(timer);
       paused = false;
     };
+
+    const fail = (problem: Problem) =>
+      setState((old) => {
+        const relevant = keep || old.key === key;
+        const keepData = relevant && !kindsThatDropData.includes(problem.kind);
+        return { key, problem, data: keepData ? old.data : undefined };
+      });
+
     const load = async () => {
       stop();
       abort = new AbortController();
       const { signal } = abort;
+
       try {
         const [route, body] = JSON.parse(key);
         const data = await call<N>(route, body, signal);
         if (!signal.aborted) setState({ key, data });
       } catch (e) {
         const problem = Problem.from(e);
-        const gone = ["denied", "not found", "unauthenticated", "expired"].includes(problem.kind);
-        if (!signal.aborted)
-          setState((old) => ({ key, problem, data: !gone && (keep || old.key === key) ? old.data : undefined }));
+        if (!signal.aborted) fail(problem);
         if (isRejection(problem.kind)) return; // every repetition would add a denial to the audit trail
       }
+
       if (!every || signal.aborted) return;
       timer = setTimeout(() => {
         paused = document.hidden;
         if (!paused) void load();
       }, every * 1000);
     };
-    const resume = () => paused && void load();
+
+    const resume = () => {
+      if (paused) void load();
+    };
+
     reload.current = load;
     if (delay) timer = setTimeout(load, delay);
     else void load();
     document.addEventListener("visibilitychange", resume);
+
     return () => {
       stop();
       reload.current = () => {};
@@ -74,8 +94,9 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
   }, [key, every, delay, keep]);
 
   const current = state.key === key;
+  const keepsPrevious = keep && key !== null;
   return {
-    data: current || (keep && key) ? state.data : undefined,
+    data: current || keepsPrevious ? state.data : undefined,
     problem: current ? state.problem : undefined,
     loading: key !== null && !current,
     reload: () => reload.current(),
@@ -92,9 +113,11 @@ export interface Action<N extends Call> {
 /** Calls a route on request. A double click calls it once. */
 export function useAction<N extends Call>(name: N): Action<N> {
   const [state, setState] = useState<{ busy: boolean; problem?: Problem }>({ busy: false });
-  const running = useRef(false);
+  const running = useRef(false); // unlike the state, it changes before the next render
+
   const run = async (request: Request<N>) => {
     if (running.current) return undefined;
+
     running.current = true;
     setState({ busy: true });
     try {
@@ -108,6 +131,7 @@ export function useAction<N extends Call>(name: N): Action<N> {
       running.current = false;
     }
   };
+
   return { ...state, run };
 }
 

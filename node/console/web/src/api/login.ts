@@ -43,6 +43,9 @@ const consoleOf = (token: string) => token.replace(/\..*/, ".");
 /** How often a request may reach another console behind the same load balancer. */
 export const maxMisses = 40;
 
+/** The HTTP status with which a console rejects a token that another console issued. */
+export const wrongConsole = 409;
+
 /** Sends a request, and follows what the response says about the session. */
 export async function post(
   route: string,
@@ -51,20 +54,32 @@ export async function post(
   options: RequestInit = {},
   tries = maxMisses,
 ): Promise<Response> {
-  const headers = { Authorization: `Bearer ${bearer}`, "Fleet-Zone": zone.value, "Fleet-Lease": usedLease.value?.Name ?? "" };
-  const response = await fetch(`/api/${route}`, { ...options, method: "POST", headers, body: JSON.stringify(body) }).catch(
-    (e) => {
-      if (!options.signal?.aborted && Date.now() > expiry.value) rejected(bearer); // an idle console stops
-      throw e;
-    },
-  );
-  if (response.status === 409 && tries > 1) {
+  const headers = {
+    Authorization: `Bearer ${bearer}`,
+    "Fleet-Zone": zone.value,
+    "Fleet-Lease": usedLease.value?.Name ?? "",
+  };
+  const request = { ...options, method: "POST", headers, body: JSON.stringify(body) };
+  const response = await fetch(`/api/${route}`, request).catch((e) => {
+    // An idle console stops, so it cannot report that the session has expired.
+    const expired = Date.now() > expiry.value;
+    if (expired && !options.signal?.aborted) rejected(bearer);
+    throw e;
+  });
+
+  if (response.status === wrongConsole && tries > 1) {
     await response.body?.cancel();
     await new Promise((resolve) => setTimeout(resolve, Math.random() * 20)); // breaks a lockstep with other requests
     return post(route, bearer, body, options, tries - 1);
   }
-  if (response.status === 409) rejected(bearer, "The console that had your session was restarted, or cannot be reached.");
-  if (response.status === 401) rejected(bearer, (await response.clone().json()).Message);
+
+  if (response.status === wrongConsole) {
+    rejected(bearer, "The console that had your session was restarted, or cannot be reached.");
+  } else if (response.status === 401) {
+    const { Message } = await response.clone().json(); // the caller reads the body too
+    rejected(bearer, Message);
+  }
+
   const idle = response.headers.get("Fleet-Idle");
   if (idle) expiry.set(Date.now() + Number(idle) * 1000);
   return response;
@@ -76,7 +91,10 @@ export async function logIn(): Promise<void> {
   if (link !== null && !shared) {
     history.replaceState(null, "", location.pathname + location.search);
     const response = await post("login", link.trim()).catch(() => undefined);
-    if (response?.ok) localStorage.setItem(key, (await response.json()).Token);
+    if (response?.ok) {
+      const { Token } = await response.json();
+      localStorage.setItem(key, Token);
+    }
   }
 
   applyLogout();
@@ -163,23 +181,35 @@ export async function logOut(): Promise<void> {
   for (const bearer of used) await post("logout", bearer).catch(() => undefined);
 }
 
-addEventListener("hashchange", () => location.hash.startsWith("#login=") && void logIn());
-addEventListener("storage", (e) => (e.key === key || e.key === null) && followOtherTabs()); // null: all keys were cleared
-addEventListener("pageshow", (e) => e.persisted && followOtherTabs()); // a page in the back/forward cache gets no events
+addEventListener("hashchange", () => {
+  if (location.hash.startsWith("#login=")) void logIn();
+});
 
-// Only input counts as activity, because pages poll. It is reported at once, and then at most
-// every two seconds.
-let reported = 0;
+addEventListener("storage", (e) => {
+  const allCleared = e.key === null;
+  if (allCleared || e.key === key) followOtherTabs();
+});
+
+// A page in the back/forward cache gets no events.
+addEventListener("pageshow", (e) => {
+  if (e.persisted) followOtherTabs();
+});
+
+const activityIntervalMs = 2000;
+let activityReportedAt = 0;
+
+/** Reports activity at once, and then at most once per interval. */
+function reportActivity(): void {
+  if (login.value !== "in") return;
+  if (Math.abs(Date.now() - activityReportedAt) < activityIntervalMs) return;
+
+  activityReportedAt = Date.now();
+  post("activity", token()).catch(() => undefined); // the next poll reports a lost console
+}
+
+// Only input counts as activity, because pages poll.
 for (const type of ["keydown", "pointerdown", "wheel", "input"]) {
-  addEventListener(
-    type,
-    () => {
-      if (login.value !== "in" || Math.abs(Date.now() - reported) < 2000) return;
-      reported = Date.now();
-      post("activity", token()).catch(() => undefined); // the next poll reports a lost console
-    },
-    { capture: true, passive: true },
-  );
+  addEventListener(type, reportActivity, { capture: true, passive: true });
 }
 
 login.subscribe((state) => {

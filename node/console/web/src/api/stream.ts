@@ -22,15 +22,30 @@ export interface Stream {
 
 type Frame = string | Uint8Array<ArrayBuffer>;
 
+/** A frame as a poll carries it. Bytes are in base64. */
+interface EncodedFrame {
+  Text?: string;
+  Bytes?: string;
+}
+
+/** The response to a poll. */
 interface Batch {
   First: number;
-  Frames: { Text?: string; Bytes?: string }[] | null;
+  Frames: EncodedFrame[] | null;
   Received: number;
 }
 
+// Timeouts, in milliseconds.
 const resumeWithin = 120_000;
-const [connectWithin, silenceLimit] = [10_000, 35_000];
-const [closeResuming, closeElsewhere] = [4000, 4001];
+const connectWithin = 10_000;
+const silenceLimit = 35_000;
+
+/** The WebSocket close code with which the page leaves a connection, but keeps its stream. */
+const closeResuming = 4000;
+/** The close code of a console that does not have the session. */
+const closeElsewhere = 4001;
+
+const maxFramesPerPush = 16;
 
 /** Browsers allow six requests at once, so only a few polls may wait for news. */
 const maxWaitingPolls = 3;
@@ -38,14 +53,24 @@ let waitingPolls = 0;
 let hasWebSockets = false;
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
-const encode = (f: Frame) => (typeof f === "string" ? { Text: f } : { Bytes: btoa(String.fromCharCode(...f)) });
 
+function encode(frame: Frame): EncodedFrame {
+  if (typeof frame === "string") return { Text: frame };
+  return { Bytes: btoa(String.fromCharCode(...frame)) };
+}
+
+function decode({ Text, Bytes = "" }: EncodedFrame): Frame {
+  return Text ?? Uint8Array.from(atob(Bytes), (c) => c.charCodeAt(0));
+}
+
+/** A stream that outlives the WebSockets and polls that carry it. */
 class Link<Event> {
   readonly #id = crypto.randomUUID();
   /** The frames that the console has not confirmed, and the number of the first. */
   #outbox: Frame[] = [];
   #first = 0;
   #received = 0;
+  /** When the console last responded. It is undefined until the stream has started. */
   #heard?: number;
   #interrupted = false;
   #closed = false;
@@ -65,8 +90,10 @@ class Link<Event> {
 
   send = (message: Uint8Array<ArrayBuffer> | object): void => {
     if (this.#closed) return;
+
     const frame = message instanceof Uint8Array ? (message as Uint8Array<ArrayBuffer>) : JSON.stringify(message);
     this.#outbox.push(frame);
+
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(frame);
     else if (this.#polling) void this.#push();
   };
@@ -75,9 +102,14 @@ class Link<Event> {
     if (this.#closed) return;
     this.#closed = true;
     removeEventListener("pagehide", this.close);
-    const body = { ID: this.#id, Close: true };
-    if (this.#socket?.readyState !== WebSocket.OPEN && (this.#heard || this.#polling))
+
+    // Without an open socket to close, the console needs a request to learn that the stream has ended.
+    const connected = this.#socket?.readyState === WebSocket.OPEN;
+    const mayHaveStarted = this.#heard || this.#polling;
+    if (mayHaveStarted && !connected) {
+      const body = { ID: this.#id, Close: true };
       post("poll", token(), body, { keepalive: true }).catch(() => undefined); // otherwise the console gives up later
+    }
     this.#socket?.close();
   };
 
@@ -87,13 +119,18 @@ class Link<Event> {
     this.on.end(problem);
   }
 
+  /** Returns the message that starts or resumes the stream. */
   #hello() {
-    const start = !this.#heard && { Request: this.request, Zone: zone.value, Lease: this.lease };
-    return { ID: this.#id, First: this.#first, Received: this.#received, ...start };
+    const position = { ID: this.#id, First: this.#first, Received: this.#received };
+    if (this.#heard) return position;
+    return { ...position, Request: this.request, Zone: zone.value, Lease: this.lease };
   }
 
+  /** Records that the console has responded, and has received count frames in all. */
   #confirm(count: number): void {
-    this.#first += this.#outbox.splice(0, count - this.#first).length;
+    const confirmed = this.#outbox.splice(0, count - this.#first);
+    this.#first += confirmed.length;
+
     this.#heard = Date.now();
     this.#interrupt(false);
   }
@@ -106,23 +143,44 @@ class Link<Event> {
   #handle(frame: Frame): void {
     this.#received++;
     this.#confirm(0);
+
     if (this.#closed) return;
-    const m = typeof frame === "string" ? JSON.parse(frame) : undefined;
-    if (!m) this.on.bytes?.(frame as Uint8Array);
-    else if (m.Error || m.Done) this.#end(m.Error && Problem.of(m.Error));
-    else this.on.event?.(m.Event);
+    const message = typeof frame === "string" ? JSON.parse(frame) : undefined;
+    if (!message) {
+      this.on.bytes?.(frame as Uint8Array);
+    } else if (message.Error) {
+      this.#end(Problem.of(message.Error));
+    } else if (message.Done) {
+      this.#end();
+    } else {
+      this.on.event?.(message.Event);
+    }
   }
 
+  /** Connects, and reconnects until the stream ends. */
   async #run(): Promise<void> {
-    for (let misses = 0; !this.#closed; ) {
+    let misses = 0;
+    while (!this.#closed) {
       const { opened, code } = await this.#connect();
       if (this.#closed) return;
-      if (code === closeElsewhere && ++misses < maxMisses) continue;
+
+      // A load balancer may choose the right console next time.
+      if (code === closeElsewhere) {
+        misses++;
+        if (misses < maxMisses) continue;
+      }
       const missed = misses >= maxMisses;
       misses = 0;
+
       // Unlike a failed WebSocket, a request shows why. It also gets through any proxy.
-      if ((!opened || missed) && (await this.#poll())) continue;
-      if (Date.now() - (this.#heard ?? 0) > resumeWithin) return this.#end(disconnected());
+      if (!opened || missed) {
+        const reached = await this.#poll();
+        if (reached) continue;
+      }
+
+      const silentFor = Date.now() - (this.#heard ?? 0);
+      if (silentFor > resumeWithin) return this.#end(disconnected());
+
       this.#interrupt(true);
       await pause(opened ? 200 : 1000);
     }
@@ -130,28 +188,44 @@ class Link<Event> {
 
   /** Carries the stream on a WebSocket until that fails. */
   #connect(): Promise<{ opened: boolean; code?: number }> {
-    const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}/api/${this.route}`, ["fleet", token() || "none"]);
+    // A page cannot set headers on a WebSocket, so the token is sent as a subprotocol.
+    const origin = location.origin.replace(/^http/, "ws");
+    const socket = new WebSocket(`${origin}/api/${this.route}`, ["fleet", token() || "none"]);
     socket.binaryType = "arraybuffer";
     this.#socket = socket;
+
     return new Promise((resolve) => {
       let opened = false;
       const leave = (e?: CloseEvent) => {
         clearTimeout(watchdog);
-        socket.onopen = socket.onmessage = socket.onclose = null;
+        socket.onopen = null;
+        socket.onmessage = null;
+        socket.onclose = null;
         socket.close(closeResuming);
         resolve({ opened, code: e?.code });
       };
       let watchdog = setTimeout(leave, connectWithin);
       socket.onclose = leave;
+
       socket.onopen = () => {
-        opened = hasWebSockets = true;
-        for (const frame of [JSON.stringify(this.#hello()), ...this.#outbox]) socket.send(frame);
+        opened = true;
+        hasWebSockets = true;
+        socket.send(JSON.stringify(this.#hello()));
+        for (const frame of this.#outbox) socket.send(frame);
       };
+
       socket.onmessage = ({ data }) => {
         clearTimeout(watchdog);
         watchdog = setTimeout(leave, silenceLimit);
-        if (typeof data === "string" && /^\d+$/.test(data)) this.#confirm(Number(data));
-        else this.#handle(typeof data === "string" ? data : new Uint8Array(data));
+
+        // In both directions, a bare number confirms that many frames.
+        if (typeof data !== "string") {
+          this.#handle(new Uint8Array(data));
+        } else if (/^\d+$/.test(data)) {
+          this.#confirm(Number(data));
+        } else {
+          this.#handle(data);
+        }
         if (socket.readyState === WebSocket.OPEN) socket.send(String(this.#received));
       };
     });
@@ -163,25 +237,34 @@ class Link<Event> {
     let ok = await this.#exchange(false, []);
     while (ok && !this.#closed && !hasWebSockets) {
       void this.#push();
-      const wait = waitingPolls < maxWaitingPolls;
-      if (wait) waitingPolls++;
-      else await pause(300);
-      ok = await this.#exchange(wait, []);
-      if (wait) waitingPolls--;
+      if (waitingPolls < maxWaitingPolls) {
+        waitingPolls++;
+        ok = await this.#exchange(true, []);
+        waitingPolls--;
+      } else {
+        await pause(300);
+        ok = await this.#exchange(false, []);
+      }
     }
+
     this.#polling = false;
     if (ok && !this.#closed) await pause(200);
     return ok;
   }
 
+  /** Sends the outbox in requests of its own, since the current poll may be waiting. */
   async #push(): Promise<void> {
     if (this.#pushing || !this.#heard) return;
+
     this.#pushing = true;
-    while (this.#polling && !this.#closed && this.#outbox.length)
-      if (!(await this.#exchange(false, this.#outbox.slice(0, 16)))) await pause(1000);
+    while (this.#polling && !this.#closed && this.#outbox.length) {
+      const sent = await this.#exchange(false, this.#outbox.slice(0, maxFramesPerPush));
+      if (!sent) await pause(1000);
+    }
     this.#pushing = false;
   }
 
+  /** Sends and receives frames in one request. It returns false after a failure. */
   async #exchange(Wait: boolean, frames: Frame[]): Promise<boolean> {
     const body = { ...this.#hello(), Route: this.route, Wait, Frames: frames.map(encode) };
     const response = await post("poll", token(), body, { signal: AbortSignal.timeout(silenceLimit) }).catch(() => undefined);
@@ -191,10 +274,14 @@ class Link<Event> {
       this.#end(Problem.of(result));
       return false;
     }
+
     const { First, Frames, Received } = result as Batch;
     this.#confirm(Received);
-    for (const [i, { Text, Bytes = "" }] of (Frames ?? []).entries())
-      if (First + i === this.#received) this.#handle(Text ?? Uint8Array.from(atob(Bytes), (c) => c.charCodeAt(0)));
+    for (const [i, frame] of (Frames ?? []).entries()) {
+      // A poll and a push overlap, so a frame can arrive twice.
+      const isNext = First + i === this.#received;
+      if (isNext) this.#handle(decode(frame));
+    }
     return true;
   }
 }

@@ -16,17 +16,31 @@ export function chooseZone(name: string): void {
   zone.set(name);
 }
 
-addEventListener("storage", (e) => e.key === key && e.newValue && zone.set(e.newValue));
+// Follow a choice that was made in another tab.
+addEventListener("storage", (e) => {
+  if (e.key === key && e.newValue) zone.set(e.newValue);
+});
 
 /** Formats milliseconds since the epoch as the value of a datetime-local input. */
-export const wallTime = (ms: number) =>
-  new Date(ms).toLocaleString("sv", { timeZone: zone.value }).replace(" ", "T").slice(0, 16);
+export function wallTime(ms: number): string {
+  // The Swedish locale writes "2006-01-02 15:04:05".
+  const text = new Date(ms).toLocaleString("sv", { timeZone: zone.value });
+  return text.replace(" ", "T").slice(0, "2006-01-02T15:04".length);
+}
 
 /** Reverses wallTime, and returns the time in RFC 3339 format. */
 export function instantOf(wall: string): string {
-  const utc = (text: string) => Date.parse(`${text}Z`);
-  let ms = utc(wall);
-  if (Number.isNaN(ms)) return "";
-  for (let i = 0; i < 2; i++) ms += utc(wall) - utc(wallTime(ms)); // the offset can differ at the first guess
+  const parseAsUTC = (text: string) => Date.parse(`${text}Z`);
+  const wanted = parseAsUTC(wall);
+  if (Number.isNaN(wanted)) return "";
+
+  // Guess that the zone is UTC, and correct the guess by what the zone's clock shows then.
+  // This takes two rounds, because the zone's offset can differ at the first guess.
+  let ms = wanted;
+  for (let round = 0; round < 2; round++) {
+    const shown = parseAsUTC(wallTime(ms));
+    ms += wanted - shown;
+  }
+
   return new Date(ms).toJSON()?.replace(".000", "") ?? "";
 }

@@ -17,13 +17,21 @@ import { SignOn } from "./SignOn";
 import { useStatus } from "./status";
 import { AreaView } from "./views";
 
+/** The router handles all links except those to static files. */
+const routedPaths = /^\/(?!static\/)/;
+
 export function App() {
-  const state = useStore(login);
   return (
-    <LocationProvider scope={/^\/(?!static\/)/}>
-      {state === "in" ? <Frame /> : shared ? <SignOn state={state} /> : <LoggedOut reason={state} />}
+    <LocationProvider scope={routedPaths}>
+      <FrameOrLogin />
     </LocationProvider>
   );
+}
+
+function FrameOrLogin() {
+  const state = useStore(login);
+  if (state === "in") return <Frame />;
+  return shared ? <SignOn state={state} /> : <LoggedOut reason={state} />;
 }
 
 function Frame() {
@@ -47,10 +55,14 @@ function Frame() {
   useLayoutEffect(() => {
     if (last.current === path) return;
     last.current = path;
+
     setMenu(false);
     if (!main.current?.contains(document.activeElement)) main.current?.focus({ preventScroll: true });
     if (wasPush) scrollTo(0, 0);
   }, [path, wasPush]);
+
+  // A new key discards the view's state, and loads its data again.
+  const viewKey = `${path} ${lease} ${timeZone}`;
 
   return (
     <div class="frame" data-menu={menu}>
@@ -66,7 +78,7 @@ function Frame() {
       <Sidebar status={status} />
       <main ref={main} tabIndex={-1}>
         <Banners status={status} />
-        <View key={`${path} ${lease} ${timeZone}`} path={path} />
+        <View key={viewKey} path={path} />
         <Terminals />
       </main>
       <Shortcuts />

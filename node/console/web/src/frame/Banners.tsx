@@ -12,13 +12,24 @@ import { Failure, Notice, Warnings } from "../ui/states";
 import { date } from "../ui/text";
 import { href } from "../ui/url";
 
+/** The pages whose totals depend on which hosts the user may see. */
 const countsHosts = ["/", "/hosts", "/patching", "/compliance", "/query", "/cves", "/hardening"];
+
+const expiryWarningMs = 300_000;
+const idleWarningMs = 60_000;
+
+/** Returns the problem that a status reports, unless it is a denial or has a banner of its own. */
+function problemIn(status?: Status): Problem | undefined {
+  if (!status?.Problem) return undefined;
+  if (status.NoQuorum || status.Problem.Kind === "denied") return undefined;
+  return Problem.of(status.Problem);
+}
 
 /** Shows what affects every view. */
 export function Banners({ status: { data, problem, reload } }: { status: Query<Status> }) {
   const { path } = useLocation();
-  const failure =
-    problem ?? (data?.Problem && !data.NoQuorum && data.Problem.Kind !== "denied" ? Problem.of(data.Problem) : undefined);
+  const failure = problem ?? problemIn(data);
+
   return (
     <div class="banners">
       <Failure problem={failure} retry={reload} />
@@ -43,12 +54,15 @@ export function Banners({ status: { data, problem, reload } }: { status: Query<S
 }
 
 function UsedLease() {
-  const [lease, held] = [useStore(usedLease), useStore(access)?.Leases];
+  const lease = useStore(usedLease);
+  const held = useStore(access)?.Leases;
   const now = useNow(5);
   if (!lease) return null;
+
   const until = held?.find((l) => l.Role === lease.Role)?.Until ?? lease.Until; // a renewal takes over
+  const endsSoon = until * 1000 - now < expiryWarningMs;
   return (
-    <Notice tone={until * 1000 - now < 300_000 ? "warn" : "info"}>
+    <Notice tone={endsSoon ? "warn" : "info"}>
       <p>
         This tab uses only role <b>{lease.Role}</b>, until {date(until)}.{" "}
         <a href={href(["access"], { role: lease.Role })}>Renew</a>{" "}
@@ -61,7 +75,8 @@ function UsedLease() {
 }
 
 function Omissions() {
-  const onPage = Object.values(useStore(omissions)).filter((o) => o.names && o.path === location.pathname);
+  const byRoute = useStore(omissions);
+  const onPage = Object.values(byRoute).filter((o) => o.names && o.path === location.pathname);
   const names = [...new Set(onPage.map((o) => o.names))];
   if (names.length === 0) return null;
   return (
@@ -75,10 +90,12 @@ function Announcement({ path }: { path: string }) {
     if (announcement.value?.path !== path) announcement.set(undefined);
   }, [path]);
   if (last?.path !== path) return null;
+
+  const paragraphs = [last.text, ...(last.outcome?.Notes ?? [])];
   return (
     <>
       <Notice tone="info">
-        {[last.text, ...(last.outcome?.Notes ?? [])].map((text) => (
+        {paragraphs.map((text) => (
           <p key={text}>{text}</p>
         ))}
       </Notice>
@@ -88,12 +105,14 @@ function Announcement({ path }: { path: string }) {
 }
 
 function ExpiryWarning({ until }: { until: number }) {
-  if (until * 1000 - useNow(5) > 300_000) return null;
+  const now = useNow(5);
+  if (until * 1000 - now > expiryWarningMs) return null;
   return <Notice>Your login expires at {date(until)}, which closes your terminals. You can then log in again.</Notice>;
 }
 
 function IdleWarning() {
-  const left = useStore(expiry) - useNow(1);
-  if (left > 60_000) return null;
+  const expiresAt = useStore(expiry);
+  const now = useNow(1);
+  if (expiresAt - now > idleWarningMs) return null;
   return <Notice>You will be logged out within a minute, which closes your terminals. Press a key or click to stay.</Notice>;
 }

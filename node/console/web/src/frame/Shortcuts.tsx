@@ -7,46 +7,69 @@ import { useAreas } from "./views";
 export const showShortcuts = new Store(false);
 
 const general = [
-  ["/", "Search"],
-  ["↓ ↑", "Move between rows"],
-  ["?", "Show this list"],
+  { keys: "/", what: "Search" },
+  { keys: "↓ ↑", what: "Move between rows" },
+  { keys: "?", what: "Show this list" },
 ];
+
+const searchBox = () => document.querySelector<HTMLElement>("main input[type=search]");
+
+/** Focuses the page's search box. If it has none, it opens the search for hosts. */
+function focusSearch(route: (url: string) => void): void {
+  const box = searchBox();
+  if (box) {
+    box.focus();
+    return;
+  }
+
+  route("/hosts");
+  setTimeout(() => searchBox()?.focus()); // after that page has rendered
+}
 
 /** Handles the keyboard shortcuts, and lists them on request. */
 export function Shortcuts() {
   const { route } = useLocation();
   const areas = useAreas();
+  const areaIDs = areas.map((area) => area.id).join(); // the array is new on every render
+
   useEffect(() => {
     let previous = "";
     const onKey = (e: KeyboardEvent) => {
       const afterG = previous === "g";
       previous = "";
-      if (e.ctrlKey || e.metaKey || e.altKey || (e.target as HTMLElement).closest("input, textarea, select, dialog")) return;
+
+      if (e.ctrlKey || e.metaKey || e.altKey) return;
+      if ((e.target as HTMLElement).closest("input, textarea, select, dialog")) return;
       previous = e.key;
+
       const area = afterG && areas.find((a) => a.key === e.key);
-      const search = () => document.querySelector<HTMLElement>("main input[type=search]");
-      if (area) route(`/${area.id}`);
-      else if (e.key === "?") showShortcuts.set(true);
-      else if (e.key !== "/") return;
-      else if (search()) search()?.focus();
-      else {
-        route("/hosts");
-        setTimeout(() => search()?.focus());
+      if (area) {
+        route(`/${area.id}`);
+      } else if (e.key === "?") {
+        showShortcuts.set(true);
+      } else if (e.key === "/") {
+        focusSearch(route);
+      } else {
+        return;
       }
       e.preventDefault();
     };
+
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
-  }, [route, areas.map((a) => a.id).join()]);
+  }, [route, areaIDs]);
 
-  if (!useStore(showShortcuts)) return null;
+  const shown = useStore(showShortcuts);
+  if (!shown) return null;
+
+  const toAreas = areas.map((area) => ({ keys: `g ${area.key}`, what: area.title }));
   return (
     <Dialog title="Keyboard shortcuts" onClose={() => showShortcuts.set(false)}>
       <dl class="shortcuts">
-        {[...general, ...areas.map((a) => [`g ${a.key}`, a.title])].map(([keys, what]) => (
+        {[...general, ...toAreas].map(({ keys, what }) => (
           <div key={keys}>
             <dt>
-              {keys?.split(" ").map((k) => (
+              {keys.split(" ").map((k) => (
                 <kbd key={k}>{k}</kbd>
               ))}
             </dt>

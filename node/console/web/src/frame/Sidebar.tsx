@@ -18,6 +18,7 @@ export function Sidebar({ status }: { status: Query<FleetStatus> }) {
   const current = areaOf(useLocation().path);
   const areas = useAreas();
   const waiting = useApprovalCount();
+
   return (
     <aside class="sidebar">
       <a class="brand" href="/">
@@ -25,17 +26,20 @@ export function Sidebar({ status }: { status: Query<FleetStatus> }) {
         <strong>{status.data?.Fleet ?? "fleet"}</strong>
       </a>
       <nav aria-label="Main">
-        {areas.map((a, i) => (
-          <Fragment key={a.id}>
-            {a.group && a.group !== areas[i - 1]?.group && <span class="group">{a.group}</span>}
-            <a href={`/${a.id}`} aria-current={a === current ? "page" : undefined}>
-              <a.icon />
-              {a.title}
-              {a.id === "terminals" && <TerminalCount />}
-              {a.id === "approvals" && <ApprovalCount waiting={waiting} />}
-            </a>
-          </Fragment>
-        ))}
+        {areas.map((area, i) => {
+          const startsGroup = area.group && area.group !== areas[i - 1]?.group;
+          return (
+            <Fragment key={area.id}>
+              {startsGroup && <span class="group">{area.group}</span>}
+              <a href={`/${area.id}`} aria-current={area === current ? "page" : undefined}>
+                <area.icon />
+                {area.title}
+                {area.id === "terminals" && <TerminalCount />}
+                {area.id === "approvals" && <ApprovalCount waiting={waiting} />}
+              </a>
+            </Fragment>
+          );
+        })}
       </nav>
       <div class="account">
         <Quorum status={status} />
@@ -56,30 +60,39 @@ export function Sidebar({ status }: { status: Query<FleetStatus> }) {
   );
 }
 
+const withoutSeconds = (time: string) => time.replace(/:\d\d /, " ");
+
 const Person = ({ name, until }: { name: string; until: number }) => (
   <p class="person">
     <b>{name}</b>
-    <small class="muted">until {date(until).replace(/:\d\d /, " ")}</small>
+    <small class="muted">until {withoutSeconds(date(until))}</small>
   </p>
 );
 
 function Quorum({ status: { data, problem } }: { status: Query<FleetStatus> }) {
   if (data?.NoQuorum && !problem) return <Status value="No quorum" tone="bad" />;
   if (!data?.Status || problem) return <Status value="Quorum unknown" />;
+
   const { Reachable, Voters } = data.Status;
   return <Status value={`${Reachable} of ${Voters} voters online`} tone={Reachable === Voters ? "good" : "warn"} />;
 }
 
-const themes = { system: [Monitor, "light"], light: [Sun, "dark"], dark: [Moon, "system"] } as const;
+const themes = {
+  system: { Icon: Monitor, next: "light" },
+  light: { Icon: Sun, next: "dark" },
+  dark: { Icon: Moon, next: "system" },
+} as const;
 
 function ThemeButton() {
   const saved = localStorage.getItem("fleet.theme");
   const [theme, setTheme] = useState<keyof typeof themes>(saved === "light" || saved === "dark" ? saved : "system");
+
   useLayoutEffect(() => {
     document.documentElement.dataset.theme = theme;
     localStorage.setItem("fleet.theme", theme);
   }, [theme]);
-  const [Icon, next] = themes[theme];
+
+  const { Icon, next } = themes[theme];
   return (
     <button type="button" class="icon" title={`Theme: ${theme}`} onClick={() => setTheme(next)}>
       <Icon />

@@ -7,42 +7,60 @@ import { verbatim } from "../ui/forms";
 import { Empty, Failure, Loading, Notice } from "../ui/states";
 import logo from "./logo.svg";
 
+const retryMs = 5000;
+
+interface ProviderList {
+  providers?: Provider[];
+  problem?: Problem;
+}
+
+async function loadProviders(): Promise<ProviderList> {
+  try {
+    return { providers: await listProviders() };
+  } catch (e) {
+    return { problem: Problem.from(e) };
+  }
+}
+
 /** The login view of a shared console. */
 export function SignOn({ state }: { state: Exclude<Login, "in"> }) {
-  const [{ providers, problem }, setList] = useState<{ providers?: Provider[]; problem?: Problem }>({});
+  const [{ providers, problem }, setList] = useState<ProviderList>({});
   const root = useRef<HTMLElement>(null);
+
   useEffect(() => {
     document.title = "Log in · fleet";
+
     let timer: ReturnType<typeof setTimeout>;
     const load = async () => {
-      const list = await listProviders().then(
-        (providers) => ({ providers, problem: undefined }),
-        (e) => ({ providers: undefined, problem: Problem.from(e) }),
-      );
+      const list = await loadProviders();
       setList(list);
-      if (!list.providers?.length && root.current) timer = setTimeout(load, 5000);
+
+      const mounted = root.current !== null;
+      if (mounted && !list.providers?.length) timer = setTimeout(load, retryMs);
     };
     void load();
     return () => clearTimeout(timer);
   }, []);
+
   // After a session has ended, keys that were meant for a terminal must not start a login.
   useEffect(() => {
     if (state !== "expired") root.current?.querySelector<HTMLElement>("input, button")?.focus();
   }, [providers]);
 
   const reason = endReason()?.replace(/^the console session has ended$/, "Your session has ended.");
+  const loading = !providers && !problem;
   return (
     <main class="logged-out sign-on" ref={root}>
       <img src={logo} alt="" width={44} height={44} />
       <h1>Log in to the fleet console</h1>
-      <div class="stack" aria-busy={!providers && !problem}>
+      <div class="stack" aria-busy={loading}>
         {state === "expired" && <Notice tone="info">{reason} Log in again to continue.</Notice>}
         {state === "logged out" && (
           <Notice tone="info">You are logged out. Your identity provider may still remember you.</Notice>
         )}
         {state === "none" && <Rejection problem={redirectProblem} />}
         <Failure problem={problem} />
-        {!providers && !problem && <Loading />}
+        {loading && <Loading />}
         {providers?.length === 0 && (
           <Empty title="This fleet has no identity provider">
             An administrator can add one with <code>fleet sso put</code>
@@ -75,7 +93,8 @@ function useAttempt() {
   const run = async (attempt: () => Promise<void>) => {
     if (state.busy) return;
     setState({ busy: true });
-    setState({ busy: false, problem: await attempt().then(() => undefined, Problem.from) });
+    const problem = await attempt().then(() => undefined, Problem.from);
+    setState({ busy: false, problem });
   };
   return { ...state, run };
 }
@@ -94,18 +113,28 @@ function Redirect({ provider: { Name, Description } }: { provider: Provider }) {
 
 function Directory({ provider: { Name, Description, Elsewhere } }: { provider: Provider }) {
   const { busy, problem, run } = useAttempt();
-  const [user, password, id] = [useRef<HTMLInputElement>(null), useRef<HTMLInputElement>(null), useId()];
+  const user = useRef<HTMLInputElement>(null);
+  const password = useRef<HTMLInputElement>(null);
+  const id = useId();
+
+  const logIn = async () => {
+    try {
+      await sendPassword(Name, user.current?.value.trim() ?? "", password.current?.value ?? "");
+    } catch (e) {
+      if (password.current) {
+        password.current.value = "";
+        password.current.focus();
+      }
+      throw e;
+    }
+  };
+
   const submit = (e: Event) => {
     e.preventDefault();
-    void run(() =>
-      sendPassword(Name, user.current?.value.trim() ?? "", password.current?.value ?? "").catch((e) => {
-        if (password.current) password.current.value = "";
-        password.current?.focus();
-        throw e;
-      }),
-    );
+    void run(logIn);
   };
-  if (Elsewhere)
+
+  if (Elsewhere) {
     return (
       <p class="card">
         This console cannot check passwords for {Description || Name}.{" "}
@@ -116,6 +145,8 @@ function Directory({ provider: { Name, Description, Elsewhere } }: { provider: P
         )}
       </p>
     );
+  }
+
   return (
     <form class="card" method="post" aria-labelledby={id} onSubmit={submit}>
       <h2 id={id}>{Description || Name}</h2>

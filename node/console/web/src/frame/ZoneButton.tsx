@@ -7,11 +7,13 @@ import { Confirm, Field } from "../ui/forms";
 export function ZoneButton() {
   const current = useStore(zone);
   const [choice, setChoice] = useState<string>();
+
   const close = () => setChoice(undefined);
   const confirm = () => {
     chooseZone(choice ?? current);
     close();
   };
+
   return (
     <>
       <button type="button" class="icon" title={`Time zone: ${current}`} onClick={() => setChoice(current)}>

@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import type { Status } from "../../api.gen";
+import type { Status, StatusAccess } from "../../api.gen";
 import { access, actWith, usedLease } from "../api/access";
 import { type Query, useQuery } from "../api/hooks";
 import { fleetStatus, onRefreshStatus } from "../api/status";
@@ -11,16 +11,30 @@ export function useStatus(Lease: string): Query<Status> {
   const status = useQuery("status", { Lease }, { every: rejected ? 0 : 5, keep: true });
   const { data } = status;
   onRefreshStatus(status.reload);
+
   useEffect(() => {
     fleetStatus.set(data);
     setRejected(data?.Problem?.Kind === "unauthenticated");
     if (!data?.Access) return;
-    if (JSON.stringify(data.Access) !== JSON.stringify(access.value)) access.set(data.Access);
-    const used = usedLease.value;
-    const longest = data.Access.Leases?.find((l) => l.Role === used?.Role);
-    if (!used || data.Access.Leases?.some((l) => l.Name === used.Name)) return;
-    if (!longest) announce(`Your access to role ${used.Role} has ended. You are using your own permissions again.`);
-    actWith(longest ?? null);
+
+    // Every poll returns a new object, which would render all subscribers again.
+    const changed = JSON.stringify(data.Access) !== JSON.stringify(access.value);
+    if (changed) access.set(data.Access);
+    replaceEndedLease(data.Access);
   }, [data]);
+
   return status;
+}
+
+/** If this tab's lease has ended, switches to another for the same role, or else to the user's own permissions. */
+function replaceEndedLease({ Leases }: StatusAccess): void {
+  const used = usedLease.value;
+  if (!used) return;
+
+  const stillHeld = Leases?.some((lease) => lease.Name === used.Name);
+  if (stillHeld) return;
+
+  const renewal = Leases?.find((lease) => lease.Role === used.Role);
+  if (!renewal) announce(`Your access to role ${used.Role} has ended. You are using your own permissions again.`);
+  actWith(renewal ?? null);
 }

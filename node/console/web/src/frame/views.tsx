@@ -61,58 +61,114 @@ interface Area {
   /** Pressed after g, it opens the area. */
   key: string;
   /** It is in the menu of those who have one of these abilities. The default is everyone. */
-  needs?: string;
+  needs?: string[];
   /** Receives the remaining segments. */
   view: ComponentType<{ path: string[] }>;
 }
 
-type Row = [id: string, title: string, icon: ComponentType, key: string, view: Area["view"], needs?: string];
-
-const groups: Record<string, Row[]> = {
+const groups: Record<string, Omit<Area, "group">[]> = {
   "": [
-    ["", "Overview", LayoutDashboard, "o", Overview],
-    ["hosts", "Hosts", Server, "h", Hosts, "ReadHosts"],
+    { id: "", title: "Overview", icon: LayoutDashboard, key: "o", view: Overview },
+    { id: "hosts", title: "Hosts", icon: Server, key: "h", view: Hosts, needs: ["ReadHosts"] },
     // The frame renders the terminals, so that they stay open on other pages.
-    ["terminals", "Terminals", SquareTerminal, "t", () => null, "StartSession Request"],
+    { id: "terminals", title: "Terminals", icon: SquareTerminal, key: "t", view: () => null, needs: ["StartSession", "Request"] },
   ],
   Operate: [
-    ["run", "Run", Play, "r", Run, "SendCommand"],
-    ["commands", "Commands", History, "c", Commands, "SendCommand ReadCommands Request"],
-    ["patching", "Patching", PackageCheck, "p", Patching, "Patch ReadFleet"],
-    ["windows", "Maintenance", CalendarClock, "w", Windows, "ReadFleet DefineWindow DefineFreeze SignalExecution"],
-    ["associations", "Desired state", Repeat, "d", Associations, "ReadFleet DefineAssociation SignalExecution"],
-    ["runbooks", "Runbooks", BookOpenCheck, "b", Runbooks, "ReadFleet DefineRunbook SignalExecution"],
+    { id: "run", title: "Run", icon: Play, key: "r", view: Run, needs: ["SendCommand"] },
+    {
+      id: "commands",
+      title: "Commands",
+      icon: History,
+      key: "c",
+      view: Commands,
+      needs: ["SendCommand", "ReadCommands", "Request"],
+    },
+    { id: "patching", title: "Patching", icon: PackageCheck, key: "p", view: Patching, needs: ["Patch", "ReadFleet"] },
+    {
+      id: "windows",
+      title: "Maintenance",
+      icon: CalendarClock,
+      key: "w",
+      view: Windows,
+      needs: ["ReadFleet", "DefineWindow", "DefineFreeze", "SignalExecution"],
+    },
+    {
+      id: "associations",
+      title: "Desired state",
+      icon: Repeat,
+      key: "d",
+      view: Associations,
+      needs: ["ReadFleet", "DefineAssociation", "SignalExecution"],
+    },
+    {
+      id: "runbooks",
+      title: "Runbooks",
+      icon: BookOpenCheck,
+      key: "b",
+      view: Runbooks,
+      needs: ["ReadFleet", "DefineRunbook", "SignalExecution"],
+    },
   ],
   Configure: [
-    ["documents", "Documents", FileCode, "f", Documents, "ReadFleet DefineDocument"],
-    ["parameters", "Parameters", KeyRound, "v", Parameters, "ReadParameters"],
-    ["packages", "Packages", Box, "k", Packages, "ReadFleet DefinePackage InstallPackages"],
-    ["notifications", "Notifications", Bell, "n", Notifications, "ReadFleet DefineNotification"],
+    { id: "documents", title: "Documents", icon: FileCode, key: "f", view: Documents, needs: ["ReadFleet", "DefineDocument"] },
+    { id: "parameters", title: "Parameters", icon: KeyRound, key: "v", view: Parameters, needs: ["ReadParameters"] },
+    {
+      id: "packages",
+      title: "Packages",
+      icon: Box,
+      key: "k",
+      view: Packages,
+      needs: ["ReadFleet", "DefinePackage", "InstallPackages"],
+    },
+    {
+      id: "notifications",
+      title: "Notifications",
+      icon: Bell,
+      key: "n",
+      view: Notifications,
+      needs: ["ReadFleet", "DefineNotification"],
+    },
   ],
   Inspect: [
-    ["cves", "Vulnerabilities", Bug, "u", Vulnerabilities, "ReadHosts"],
-    ["compliance", "Compliance", ShieldCheck, "m", Compliance, "ReadHosts"],
-    ["hardening", "Hardening", ShieldHalf, "i", Hardening, "ReadHosts"],
-    ["query", "Query", Database, "q", Query, "ReadHosts"],
+    { id: "cves", title: "Vulnerabilities", icon: Bug, key: "u", view: Vulnerabilities, needs: ["ReadHosts"] },
+    { id: "compliance", title: "Compliance", icon: ShieldCheck, key: "m", view: Compliance, needs: ["ReadHosts"] },
+    { id: "hardening", title: "Hardening", icon: ShieldHalf, key: "i", view: Hardening, needs: ["ReadHosts"] },
+    { id: "query", title: "Query", icon: Database, key: "q", view: Query, needs: ["ReadHosts"] },
   ],
   Access: [
-    ["access", "My access", LockKeyhole, "x", Access, "Request"],
-    ["approvals", "Approvals", UserCheck, "y", Approvals, "ReadFleet Request Approve"],
-    ["people", "People", Users, "e", People, "ReadFleet PutOperator DefineRole"],
-    ["sessions", "Sessions", Clapperboard, "s", Sessions, "StartSession ReplaySession ReadFleet"],
-    ["audit", "Audit", ScrollText, "a", Audit, "ReadFleet"],
+    { id: "access", title: "My access", icon: LockKeyhole, key: "x", view: Access, needs: ["Request"] },
+    {
+      id: "approvals",
+      title: "Approvals",
+      icon: UserCheck,
+      key: "y",
+      view: Approvals,
+      needs: ["ReadFleet", "Request", "Approve"],
+    },
+    { id: "people", title: "People", icon: Users, key: "e", view: People, needs: ["ReadFleet", "PutOperator", "DefineRole"] },
+    {
+      id: "sessions",
+      title: "Sessions",
+      icon: Clapperboard,
+      key: "s",
+      view: Sessions,
+      needs: ["StartSession", "ReplaySession", "ReadFleet"],
+    },
+    { id: "audit", title: "Audit", icon: ScrollText, key: "a", view: Audit, needs: ["ReadFleet"] },
   ],
 };
 
-const areas: readonly Area[] = Object.entries(groups).flatMap(([group, rows]) =>
-  rows.map(([id, title, icon, key, view, needs]) => ({ id, title, group, icon, key, view, needs })),
-);
+const areas: readonly Area[] = Object.entries(groups).flatMap(([group, members]) => members.map((area) => ({ ...area, group })));
 
 /** Returns the areas that the user's roles allow. */
 export function useAreas(): Area[] {
   const may = useMay();
   const approver = useStore(isApprover);
-  return areas.filter(({ needs }) => !needs || may(...needs.split(" ")) || (approver && needs.includes("Approve")));
+
+  return areas.filter(({ needs }) => {
+    if (!needs || may(...needs)) return true;
+    return approver && needs.includes("Approve");
+  });
 }
 
 /** The views that are not in the menu. */
@@ -124,8 +180,10 @@ const others = new Map([
 export const areaOf = (path: string) => areas.find((a) => a.id === path.split("/")[1]);
 
 export function AreaView({ path }: { path: string }) {
-  const View = areaOf(path)?.view ?? others.get(path.split("/")[1] ?? "");
-  return View ? <View path={path.split("/").slice(2).map(decodeURIComponent)} /> : <NotFound />;
+  const [id = "", ...segments] = path.split("/").slice(1);
+  const View = areaOf(path)?.view ?? others.get(id);
+  if (!View) return <NotFound />;
+  return <View path={segments.map(decodeURIComponent)} />;
 }
 
 const NotFound = () => (

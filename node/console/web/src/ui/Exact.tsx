@@ -15,11 +15,16 @@ const maxMarks = 500;
  * Escape sequences are marked, so that they differ from text that spells one.
  */
 export function Exact({ text }: { text: string }) {
-  const parts = text.split(unseen).map((part, i) => (i % 2 ? escapeSequence(part) : part));
+  // The pattern has one group, so split puts its matches at the odd indexes.
+  const isMatch = (index: number) => index % 2 === 1;
+  const parts = text.split(unseen).map((part, i) => (isMatch(i) ? escapeSequence(part) : part));
+  const marked = parts.slice(0, 2 * maxMarks);
+  const rest = parts.slice(2 * maxMarks).join("");
+
   return (
     <code class={text ? "exact" : "exact blank"}>
-      {parts.slice(0, 2 * maxMarks).map((part, i) => (i % 2 ? <mark key={i}>{part}</mark> : part))}
-      {parts.slice(2 * maxMarks).join("")}
+      {marked.map((part, i) => (isMatch(i) ? <mark key={i}>{part}</mark> : part))}
+      {rest}
     </code>
   );
 }
@@ -28,6 +33,7 @@ export function Exact({ text }: { text: string }) {
 export function Values({ values }: { values?: Record<string, string[] | null> | null }) {
   const all = Object.entries(values ?? {});
   if (!all.length) return null;
+
   return (
     <dl class="values">
       {all.map(([name, list]) => (

@@ -5,29 +5,40 @@ import { Notes } from "./states";
 import { commaList, count, flag, type Word } from "./text";
 import { useParamField, useParams } from "./url";
 
+const spacedOperator = /\s*(!?=)\s*/g;
+// Quoted text is matched first, so that the commas in it are skipped.
+const quotedOrSeparator = /("[^"]*")|,\s*(?=[^\s,="]+=)/g;
+const wordWithQuotes = /(?:[^\s"]|"[^"]*"?)+/g;
+
 /** Splits labels at spaces outside quotes, and at a comma that another label follows. */
-export const splitLabels = (typed: string): string[] =>
-  (
-    typed
-      .replace(/\s*(!?=)\s*/g, "$1")
-      .replace(/("[^"]*")|,\s*(?=[^\s,="]+=)/g, (_, quoted) => quoted ?? " ")
-      .match(/(?:[^\s"]|"[^"]*"?)+/g) ?? []
-  ).map((word) => word.replaceAll('"', ""));
+export function splitLabels(typed: string): string[] {
+  const compact = typed.replace(spacedOperator, "$1");
+  const spaceSeparated = compact.replace(quotedOrSeparator, (_, quoted) => quoted ?? " ");
+  const words = spaceSeparated.match(wordWithQuotes) ?? [];
+  return words.map((word) => word.replaceAll('"', ""));
+}
+
+const quoteValueWithSpaces = (label: string) => label.replace(/=(.* .*)/, '="$1"');
 
 /** Returns the selection in the URL's parameters node, label and exclude; null if there is none. */
 export function useSelection(): Selection | null {
   const [params] = useParams();
   const text = (name: string) => params.get(name)?.trim() ?? "";
-  const set = (name: string) => commaList(text(name));
+
+  const hosts = commaList(text("node"));
   const labels = splitLabels(text("label"));
-  return set("node") || labels.length ? { Node: set("node"), Labels: labels, Exclude: set("exclude") } : null;
+  if (!hosts && !labels.length) return null;
+  return { Node: hosts, Labels: labels, Exclude: commaList(text("exclude")) };
 }
 
 /** Returns the CLI's flags for a selection. */
-export function selectionFlags(s: Selection | null): Word {
-  if (!s) return ["--node", "HOSTS"];
-  const hosts = s.Node !== "@*" ? flag("--node", s.Node) : !s.Labels?.length && "--all";
-  return [hosts, flag("--label", s.Labels), flag("--exclude", s.Exclude)];
+export function selectionFlags(selection: Selection | null): Word {
+  if (!selection) return ["--node", "HOSTS"];
+
+  const filters = [flag("--label", selection.Labels), flag("--exclude", selection.Exclude)];
+  if (selection.Node !== "@*") return [flag("--node", selection.Node), filters];
+  if (selection.Labels?.length) return filters;
+  return ["--all", filters];
 }
 
 /** Edits the selection in the URL. */
@@ -35,7 +46,8 @@ export function HostPicker() {
   const [, setParams] = useParams();
   const choices = useQuery("selection.choices", {}).data;
   const field = useParamField();
-  const labels = choices?.Labels?.map((label) => label.replace(/=(.* .*)/, '="$1"'));
+  const labels = choices?.Labels?.map(quoteValueWithSpaces);
+
   return (
     <div class="fields">
       <Field
@@ -60,12 +72,15 @@ export function HostPicker() {
 
 /** Shows the hosts that an action would reach. */
 export function Targets({ preview }: { preview: TargetPreview }) {
+  const notes = [...(preview.Notes ?? [])];
+  if (preview.Offline) notes.unshift(`Offline: ${preview.Offline}`);
+
   return (
     <div class="stack">
       <p class="targets" role="status">
         <strong>{count(preview.Count, "host")}</strong> <code tabIndex={0}>{preview.Set}</code>
       </p>
-      <Notes notes={[...(preview.Offline ? [`Offline: ${preview.Offline}`] : []), ...(preview.Notes ?? [])]} />
+      <Notes notes={notes} />
     </div>
   );
 }

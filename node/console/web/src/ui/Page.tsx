@@ -22,6 +22,7 @@ export function Page({ title, command, parent, status, actions, children }: Page
   useEffect(() => {
     document.title = visible([title, fleet, "fleet"].filter(Boolean).join(" · "));
   }, [title, fleet]);
+
   const [cli, setCli] = useState(false);
   return (
     <div class="page">
@@ -61,6 +62,13 @@ export function Command({ words }: { words: Word }) {
   );
 }
 
+/** Wraps each flag in an element, so that a line is never broken at its hyphens. */
+function wrapFlags(line: string): ComponentChildren {
+  // The pattern has one group, so split puts its matches at the odd indexes.
+  const parts = line.split(/(--[a-z-]{0,24})/);
+  return parts.map((part, i) => (i % 2 === 1 ? <span key={i}>{part}</span> : part));
+}
+
 /** Shows a command line with a button that copies it. */
 export function CommandLine({ line, label, hidden }: { line: string; label?: string; hidden?: boolean }) {
   return (
@@ -70,8 +78,7 @@ export function CommandLine({ line, label, hidden }: { line: string; label?: str
       title={shared && !label ? "To run it, first log in with: fleet login --sso" : undefined}
       hidden={hidden}
     >
-      {/* A flag is never broken at its hyphens. */}
-      <code tabIndex={0}>{line.split(/(--[a-z-]{0,24})/).map((part, i) => (i % 2 ? <span key={i}>{part}</span> : part))}</code>
+      <code tabIndex={0}>{wrapFlags(line)}</code>
       <CopyButton text={line} label="Copy the command" />
     </figure>
   );
@@ -79,6 +86,7 @@ export function CommandLine({ line, label, hidden }: { line: string; label?: str
 
 export function CopyButton({ text, label }: { text: string; label: string }) {
   const [result, setResult] = useState<"Copied" | "The browser denied copying">();
+
   const copy = async () => {
     try {
       await navigator.clipboard.writeText(text);
@@ -88,6 +96,7 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
     }
     setTimeout(() => setResult(undefined), 2000);
   };
+
   return (
     <button type="button" class="icon" title={label} aria-label={label} onClick={copy}>
       {result === "Copied" ? <Check /> : <Copy />}
@@ -125,16 +134,15 @@ export function Tabs(p: { label: string; current: string; tabs: readonly { id: s
 
 /** Lists names and values, without the empty ones. */
 export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
+  const shown = Object.entries(facts).filter(([, value]) => value || value === 0);
   return (
     <dl class="facts">
-      {Object.entries(facts)
-        .filter(([, value]) => value || value === 0)
-        .map(([name, value]) => (
-          <div key={name}>
-            <dt>{name}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
+      {shown.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
     </dl>
   );
 }
@@ -143,12 +151,16 @@ export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
 export function Output({ text, follow }: { text: string; follow?: boolean }) {
   const ref = useRef<HTMLPreElement>(null);
   const atEnd = useRef(true);
+
   useLayoutEffect(() => {
     if (follow && atEnd.current) ref.current?.scrollTo({ top: ref.current.scrollHeight });
   }, [text, follow]);
+
   const onScroll = ({ currentTarget: pre }: { currentTarget: HTMLElement }) => {
-    atEnd.current = pre.scrollHeight - pre.scrollTop - pre.clientHeight < 20;
+    const pixelsBelow = pre.scrollHeight - pre.scrollTop - pre.clientHeight;
+    atEnd.current = pixelsBelow < 20;
   };
+
   return (
     <pre class="output" tabIndex={0} ref={ref} onScroll={onScroll}>
       {text}

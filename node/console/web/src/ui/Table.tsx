@@ -28,8 +28,12 @@ interface TableProps<Row> {
 export function Table<Row>({ label, rows, columns, rowKey, empty, paging, pageSize = paging?.Size ?? 50 }: TableProps<Row>) {
   const [wanted, setPage] = useState(0);
   if (!rows?.length) return <>{empty}</>;
-  const page = Math.min(wanted, Math.ceil(rows.length / pageSize) - 1);
+
+  // The list may have become shorter since the user chose the page.
+  const lastPage = Math.ceil(rows.length / pageSize) - 1;
+  const page = Math.min(wanted, lastPage);
   const first = page * pageSize;
+
   return (
     <>
       <section class="table" aria-label={label} tabIndex={0}>
@@ -65,14 +69,24 @@ export function Table<Row>({ label, rows, columns, rowKey, empty, paging, pageSi
   );
 }
 
+const rowSteps: Record<string, number> = { ArrowDown: 1, j: 1, ArrowUp: -1, k: -1 };
+const focusable = "a, button";
+
 /** The arrow keys, j and k move the focus to the same cell of another row. */
 function moveBetweenRows(e: KeyboardEvent) {
-  const step = { ArrowDown: 1, j: 1, ArrowUp: -1, k: -1 }[e.key];
-  const cell = (e.target as HTMLElement).closest("a, button")?.closest("td");
-  if (!step || !cell || e.ctrlKey || e.metaKey || e.altKey) return;
-  const row = cell.parentElement?.[step > 0 ? "nextElementSibling" : "previousElementSibling"];
-  const next = row?.children[cell.cellIndex]?.querySelector("a, button") ?? row?.querySelector("a, button");
+  const step = rowSteps[e.key];
+  const hasModifier = e.ctrlKey || e.metaKey || e.altKey;
+  if (!step || hasModifier) return;
+
+  const cell = (e.target as HTMLElement).closest(focusable)?.closest("td");
+  if (!cell) return;
+
+  const row = cell.parentElement;
+  const nextRow = step > 0 ? row?.nextElementSibling : row?.previousElementSibling;
+  const sameColumn = nextRow?.children[cell.cellIndex];
+  const next = sameColumn?.querySelector(focusable) ?? nextRow?.querySelector(focusable);
   if (!next) return;
+
   e.preventDefault();
   (next as HTMLElement).focus();
 }
@@ -80,11 +94,15 @@ function moveBetweenRows(e: KeyboardEvent) {
 /** Turns the pages of a list by changing the URL. */
 export function ServerPager({ paging }: { paging: Paging }) {
   const [, setParams] = useParams();
-  return <Pager paging={paging} onPage={(n) => setParams({ page: n && n + 1 })} />;
+
+  // The URL counts pages from 1, and omits the first.
+  const turnTo = (page: number) => setParams({ page: page === 0 ? "" : page + 1 });
+  return <Pager paging={paging} onPage={turnTo} />;
 }
 
 function Pager({ paging: { Page: page, Size: size, Total: total }, onPage }: { paging: Paging; onPage(page: number): void }) {
   if (total <= size) return null;
+
   const last = Math.min(total, (page + 1) * size);
   return (
     <div class="pager">

@@ -9,6 +9,8 @@ import { usePage, useParams } from "./url";
 /** Keeps browsers from changing, storing or uploading what is typed. */
 export const verbatim = { spellcheck: false, autocomplete: "off", autocapitalize: "off" } as const;
 
+type TitledOption = readonly [value: string, title: string];
+
 interface FieldProps {
   label: string;
   value: string;
@@ -20,10 +22,25 @@ interface FieldProps {
   /** Makes it a text area. */
   rows?: number;
   /** Makes it a list of values, or of values and their titles. */
-  options?: readonly (string | readonly [value: string, title: string])[];
+  options?: readonly (string | TitledOption)[];
   suggestions?: readonly string[] | null;
 }
 
+function optionElements(options: readonly (string | TitledOption)[], selected: string) {
+  const titled = options.map((option): TitledOption => (typeof option === "string" ? [option, option] : option));
+
+  // A link can supply any value, and the field must not look empty while it has one.
+  const listed = titled.some(([value]) => value === selected);
+  if (selected !== "" && !listed) titled.push([selected, selected]);
+
+  return titled.map(([value, title]) => (
+    <option key={value} value={value}>
+      {title}
+    </option>
+  ));
+}
+
+/** A labeled input, text area or list. */
 export function Field({ label, value, onChange, help, placeholder, required, type, rows, options, suggestions }: FieldProps) {
   const id = useId();
   const control = {
@@ -34,29 +51,20 @@ export function Field({ label, value, onChange, help, placeholder, required, typ
     onInput: (e: Event) => onChange((e.currentTarget as HTMLInputElement).value),
   };
 
-  // A link can supply any value, and the field must not look empty while it has one.
-  const unlisted = value !== "" && !options?.some((o) => (typeof o === "string" ? o : o[0]) === value);
-  const disguised = !rows && hidesInInput(value);
+  let input: ComponentChildren;
+  if (options) {
+    input = <select {...control}>{optionElements(options, value)}</select>;
+  } else if (rows) {
+    input = <textarea {...control} {...verbatim} rows={rows} placeholder={placeholder} />;
+  } else {
+    input = <input {...control} {...verbatim} type={type ?? "text"} placeholder={placeholder} list={`${id}-list`} />;
+  }
 
+  const disguised = !rows && hidesInInput(value);
   return (
     <div class="field">
       <label for={id}>{label}</label>
-      {options ? (
-        <select {...control}>
-          {(unlisted ? [...options, value] : options).map((o) => {
-            const [option, title] = typeof o === "string" ? [o, o] : o;
-            return (
-              <option key={option} value={option}>
-                {title}
-              </option>
-            );
-          })}
-        </select>
-      ) : rows ? (
-        <textarea {...control} {...verbatim} rows={rows} placeholder={placeholder} />
-      ) : (
-        <input {...control} {...verbatim} type={type ?? "text"} placeholder={placeholder} list={`${id}-list`} />
-      )}
+      {input}
       {disguised && <Exact text={value} />}
       {suggestions && (
         <datalist id={`${id}-list`}>
@@ -77,6 +85,7 @@ export function SearchBox(p: { label: string; placeholder?: string; value: strin
     e.preventDefault();
     document.querySelector<HTMLElement>("main tbody :is(a, button)")?.focus();
   };
+
   return (
     <label class="search">
       <Search />
@@ -114,13 +123,17 @@ export const Check = (p: { label: string; checked: boolean; onChange(checked: bo
 export function Checks(p: {
   label: string;
   values: readonly string[];
-  options: readonly (readonly [value: string, title: string])[];
+  options: readonly TitledOption[];
   onChange(values: string[]): void;
 }) {
-  const toggle = (value: string, on: boolean) =>
-    p.onChange(
-      [...new Set([...p.options.map(([v]) => v), ...p.values])].filter((v) => (v === value ? on : p.values.includes(v))),
-    );
+  const toggle = (toggled: string, on: boolean) => {
+    // Values that are not among the options are kept, at the end.
+    const offered = p.options.map(([value]) => value);
+    const ordered = [...new Set([...offered, ...p.values])];
+    const isChosen = (value: string) => (value === toggled ? on : p.values.includes(value));
+    p.onChange(ordered.filter(isChosen));
+  };
+
   return (
     <fieldset class="checks">
       <legend>{p.label}</legend>
@@ -153,8 +166,10 @@ export function Choice<T extends string>(p: {
 export function Dialog({ title, onClose, children }: { title: string; onClose(): void; children: ComponentChildren }) {
   const ref = useRef<HTMLDialogElement>(null);
   const id = useId();
+
   useLayoutEffect(() => {
-    const [dialog, opener] = [ref.current, document.activeElement as HTMLElement | null];
+    const dialog = ref.current;
+    const opener = document.activeElement as HTMLElement | null;
     dialog?.showModal();
     dialog?.querySelector<HTMLElement>("input, textarea, select")?.focus();
     return () => {
@@ -162,16 +177,18 @@ export function Dialog({ title, onClose, children }: { title: string; onClose():
       opener?.focus();
     };
   }, []);
+
   // Escape is easily pressed by accident, and would discard what was typed.
   const edited = useRef(false);
   const onInput = (e: Event) => {
-    edited.current ||= e.target instanceof HTMLTextAreaElement;
+    if (e.target instanceof HTMLTextAreaElement) edited.current = true;
   };
   const onKeyDown = (e: KeyboardEvent) => {
     if (e.key !== "Escape" || !edited.current) return;
     e.preventDefault();
     if (confirm("Discard your changes?")) onClose();
   };
+
   return (
     <dialog ref={ref} aria-labelledby={id} onCancel={onClose} onInput={onInput} onKeyDown={onKeyDown}>
       <header>
@@ -202,6 +219,7 @@ export function Confirm({ title, verb, danger, action, onConfirm, onClose, child
     e.preventDefault();
     onConfirm();
   };
+
   return (
     <Dialog title={title} onClose={onClose}>
       <form class="stack" onSubmit={submit}>

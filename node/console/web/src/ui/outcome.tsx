@@ -7,14 +7,21 @@ import { Load, Warnings } from "./states";
 /** The result of the last change, which is shown until the user leaves the path. */
 export const announcement = new Store<{ text: string; outcome?: Outcome; path: string } | undefined>(undefined);
 
-export const announce = (text: string, outcome?: Outcome, url = location.pathname) =>
-  announcement.set({ text, outcome, path: new URL(url, location.origin).pathname });
+/** Shows the result of a change on the page at url. */
+export function announce(text: string, outcome?: Outcome, url = location.pathname): void {
+  const path = new URL(url, location.origin).pathname;
+  announcement.set({ text, outcome, path });
+}
 
 /** The routes whose side effects can be previewed. */
 export type Previewed = { [N in Call]: `${N}.preview` extends Call ? N : never }[Call];
 
-export const useConsequences = <N extends Call>(route: N, request: Request<N> | null) =>
-  useQuery(`${route}.preview` as "people.remove.preview", request as object | null, { delay: 100 });
+/** Previews the side effects of a call. */
+export function useConsequences<N extends Call>(route: N, request: Request<N> | null) {
+  // A computed name has no route type, so one preview route stands in for all.
+  const previewRoute = `${route}.preview` as "people.remove.preview";
+  return useQuery(previewRoute, request as object | null, { delay: 100 });
+}
 
 export const Consequences = ({ query }: { query: Query<Outcome> }) => (
   <Load query={query}>

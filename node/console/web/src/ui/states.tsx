@@ -43,11 +43,19 @@ const titles: Record<string, string> = {
   "unknown outcome": "The outcome is unknown",
 };
 
+/** Finds the role in a hint that suggests requesting one. */
+const suggestedRole = /(?:access request|--request) ([\w.-]+)/;
+
+/** Shows a problem, if there is one, and what the user can do about it. */
 export function Failure({ problem, retry, outdated }: { problem?: Problem; retry?: () => void; outdated?: boolean }) {
   if (!problem) return null;
+
   const denied = problem.kind === "denied";
   const lease = usedLease.value;
-  const role = denied && problem.hint?.match(/(?:access request|--request) ([\w.-]+)/)?.[1];
+  const role = denied && problem.hint?.match(suggestedRole)?.[1];
+  const needsOtherCredential = /lease cannot|requires a key/.test(problem.message);
+  const adminCanHelp = denied && !lease && !problem.hint && !needsOtherCredential;
+
   return (
     <div class={`notice ${denied ? "warn" : "bad"}`} role="alert">
       {denied ? <Lock /> : <CircleAlert />}
@@ -62,9 +70,7 @@ export function Failure({ problem, retry, outdated }: { problem?: Problem; retry
           problem.hint && <p>{plain(problem.hint)}</p>
         )}
         {denied && lease && <p>This tab uses only role {lease.Role}. Your own permissions may allow this.</p>}
-        {denied && !lease && !problem.hint && !/lease cannot|requires a key/.test(problem.message) && (
-          <p>An administrator can add this to your roles.</p>
-        )}
+        {adminCanHelp && <p>An administrator can add this to your roles.</p>}
         {outdated && <p>The data below is from an earlier request.</p>}
       </div>
       {retry && problem.kind !== "invalid" && (

@@ -7,8 +7,11 @@ const hostile = /[^\P{Cc}\n\t]|[\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u20
 /** Writes a character as Go and the CLI escape it. */
 export function escapeSequence(character: string): string {
   const code = character.codePointAt(0) ?? 0;
-  const [letter, digits] = code < 0x80 ? ["x", 2] : code < 0x10000 ? ["u", 4] : ["U", 8];
-  return `\\${letter}${code.toString(16).padStart(digits, "0")}`;
+  const hex = code.toString(16);
+
+  if (code < 0x80) return `\\x${hex.padStart(2, "0")}`;
+  if (code < 0x10000) return `\\u${hex.padStart(4, "0")}`;
+  return `\\U${hex.padStart(8, "0")}`;
 }
 
 /** Shows characters that could disguise text as escape sequences. */
@@ -39,25 +42,43 @@ export const counts = (all: Record<string, number | undefined>) =>
 /** Separates the items of a pasted list with commas. */
 export const commaList = (text: string) => text.trim().replace(/\s*,\s*|\s+/g, ",");
 
+const minute = 60;
+const hour = 60 * minute;
+const day = 24 * hour;
+
 /** Formats a duration in one unit, such as "1.5s" or "3h". */
 export function duration(seconds: number): string {
   if (seconds < 10) return `${Number(seconds.toFixed(1))}s`;
-  if (seconds < 120) return `${Math.round(seconds)}s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)}m`;
-  return seconds < 172800 ? `${Math.round(seconds / 3600)}h` : `${Math.round(seconds / 86400)}d`;
+  if (seconds < 2 * minute) return `${Math.round(seconds)}s`;
+  if (seconds < 2 * hour) return `${Math.round(seconds / minute)}m`;
+  if (seconds < 2 * day) return `${Math.round(seconds / hour)}h`;
+  return `${Math.round(seconds / day)}d`;
 }
 
-/** Formats seconds since the epoch in the user's time zone. A day starts with the weekday, and has no seconds. */
-export function date(instant: number, day = false): string {
-  const [at, timeZone] = [new Date(instant * 1000), zone.value];
-  const parts = new Intl.DateTimeFormat("en", { timeZone, timeZoneName: "shortOffset", weekday: "short" }).formatToParts(at);
+/** Formats seconds since the epoch in the user's time zone. With the weekday, it omits the seconds. */
+export function date(instant: number, withWeekday = false): string {
+  const at = new Date(instant * 1000);
+  const timeZone = zone.value;
+
+  const format = new Intl.DateTimeFormat("en", { timeZone, timeZoneName: "shortOffset", weekday: "short" });
+  const parts = format.formatToParts(at);
+  const weekday = parts[0]?.value;
+  const offset = parts.at(-1)?.value.replace(/^GMT(\+0)?$/, "UTC");
+
+  // The Swedish locale writes "2006-01-02 15:04:05".
   const time = at.toLocaleString("sv", { timeZone });
-  return `${day ? `${parts[0]?.value} ${time.slice(0, -3)}` : time} ${parts.at(-1)?.value.replace(/^GMT(\+0)?$/, "UTC")}`;
+  if (withWeekday) return `${weekday} ${time.slice(0, -3)} ${offset}`;
+  return `${time} ${offset}`;
 }
 
+const sizeUnits = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+/** Formats a number of bytes, such as "1.5 MiB". */
 export function size(bytes: number): string {
-  const power = Math.min(5, Math.floor(Math.log2(bytes || 1) / 10));
-  return `${Number((bytes / 1024 ** power).toFixed(1))} ${["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
+  const magnitude = Math.floor(Math.log2(bytes || 1) / 10);
+  const power = Math.min(sizeUnits.length - 1, magnitude);
+  const scaled = bytes / 1024 ** power;
+  return `${Number(scaled.toFixed(1))} ${sizeUnits[power]}`;
 }
 
 /** A word of a command line. Words that are false or undefined are left out. */
@@ -71,15 +92,27 @@ interface Operand {
 export const operand = (text: string): Operand => ({ operand: text });
 
 /** Returns the flag and its value for each value that is not empty. */
-export const flag = (name: string, values: string | undefined | null | readonly string[]): Word =>
-  [values ?? []].flat().map((v) => v !== "" && [name, v]);
+export function flag(name: string, values: string | undefined | null | readonly string[]): Word {
+  const list = [values ?? []].flat();
+  return list.filter((value) => value !== "").map((value) => [name, value]);
+}
 
-const flatten = (words: Word): (string | Operand)[] =>
-  typeof words === "string" ? [words] : !words ? [] : "operand" in words ? [words] : words.flatMap(flatten);
+function flatten(words: Word): (string | Operand)[] {
+  if (typeof words === "string") return [words];
+  if (!words) return [];
+  if ("operand" in words) return [words];
+  return words.flatMap(flatten);
+}
+
+const needsNoQuotes = /^[\w@%+:,./-][\w@%+=:,./-]*$/;
+const specialInDoubleQuotes = /["$`\\!]/;
 
 function quote(word: string): string {
-  if (/^[\w@%+:,./-][\w@%+=:,./-]*$/.test(word)) return word;
-  return word.includes("'") && !/["$`\\!]/.test(word) ? `"${word}"` : `'${word.replaceAll("'", `'\\''`)}'`;
+  if (needsNoQuotes.test(word)) return word;
+  if (word.includes("'") && !specialInDoubleQuotes.test(word)) return `"${word}"`;
+
+  const escaped = word.replaceAll("'", `'\\''`);
+  return `'${escaped}'`;
 }
 
 /**
@@ -88,11 +121,15 @@ function quote(word: string): string {
  */
 export function commandLine(words: Word): string {
   const all = flatten(words);
-  const operands = all.flatMap((w) => (typeof w === "string" ? [] : w.operand));
-  const ordered = operands.some((w) => w.startsWith("-"))
-    ? [...all.filter((w) => typeof w === "string"), "--", ...operands]
-    : all.map((w) => (typeof w === "string" ? w : w.operand));
-  return ordered.map((w) => quote(visible(w))).join(" ");
+  const operands = all.filter((word) => typeof word !== "string");
+  const others = all.filter((word) => typeof word === "string");
+
+  // An operand that looks like a flag must follow "--".
+  const needsSeparator = operands.some((word) => word.operand.startsWith("-"));
+  const ordered = needsSeparator ? [...others, "--", ...operands] : all;
+
+  const texts = ordered.map((word) => (typeof word === "string" ? word : word.operand));
+  return texts.map((text) => quote(visible(text))).join(" ");
 }
 
 /** Names an operator, followed by the person behind it if that is someone else. */

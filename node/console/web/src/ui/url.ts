@@ -6,14 +6,17 @@ export type Params = Record<string, string | number | readonly string[] | undefi
 function withParams(path: string, search: URLSearchParams, params: Params): string {
   for (const [name, value] of Object.entries(params)) {
     search.delete(name);
-    for (const v of [value].flat()) if (v) search.append(name, String(v));
+    for (const item of [value].flat()) {
+      if (item) search.append(name, String(item));
+    }
   }
   return search.size ? `${path}?${search}` : path;
 }
 
 /** Builds a URL from path segments, which it escapes, and a query without its empty values. */
 export function href(segments: readonly string[], params: Params = {}): string {
-  return withParams(`/${segments.map(encodeURIComponent).join("/")}`, new URLSearchParams(), params);
+  const path = `/${segments.map(encodeURIComponent).join("/")}`;
+  return withParams(path, new URLSearchParams(), params);
 }
 
 /**
@@ -22,25 +25,33 @@ export function href(segments: readonly string[], params: Params = {}): string {
  */
 export function useParams(): [URLSearchParams, (changes: Params) => void] {
   const { url, route } = useLocation();
-  const change = (changes: Params) => route(withParams(location.pathname, new URLSearchParams(location.search), changes), true);
+  const change = (changes: Params) => {
+    const current = new URLSearchParams(location.search);
+    route(withParams(location.pathname, current, changes), true);
+  };
   return [new URL(url, location.origin).searchParams, change];
 }
 
 /** Returns a function that binds a Field to a parameter of the URL. */
 export function useParamField() {
   const [params, setParams] = useParams();
-  return (name: string) => ({ value: params.get(name) ?? "", onChange: (text: string) => setParams({ [name]: text }) });
+  return (name: string) => ({
+    value: params.get(name) ?? "",
+    onChange: (text: string) => setParams({ [name]: text }),
+  });
 }
 
 /**
- * Is useParamField for filters that apply only when their form is submitted. Looking up
+ * Like useParamField, for filters that apply only when their form is submitted. Looking up
  * part of a host's name could add a denial to the audit trail.
  */
 export function useFilters() {
   const [params, setParams] = useParams();
   const [draft, setDraft] = useState<Record<string, string>>({});
+
   const applied = params.toString();
   useLayoutEffect(() => setDraft({}), [applied]);
+
   const apply = (more?: Params) => setParams({ ...draft, ...more });
   return {
     apply,
@@ -56,7 +67,14 @@ export function useFilters() {
 }
 
 /** Returns the page in the URL, from 0. */
-export const usePage = () => (Number.parseInt(useParams()[0].get("page") ?? "", 10) || 1) - 1;
+export function usePage(): number {
+  const [params] = useParams();
+  const fromOne = Number.parseInt(params.get("page") ?? "", 10) || 1;
+  return fromOne - 1;
+}
 
 /** Returns the search for exactly the hosts of a node set. A single name would also match longer ones. */
-export const searchFor = (set: string) => (/^[^,[]+$/.test(set) ? `${set},` : set);
+export function searchFor(set: string): string {
+  const isSingleName = /^[^,[]+$/.test(set);
+  return isSingleName ? `${set},` : set;
+}

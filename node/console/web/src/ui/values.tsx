@@ -5,6 +5,7 @@ import { href } from "./url";
 
 export type Tone = "good" | "warn" | "bad" | "info" | "none";
 
+/** The statuses of each tone, reduced to lowercase letters. */
 const words: Record<Exclude<Tone, "none">, string> = {
   good: "online success succeeded compliant installed insync active ok",
   warn: "delayed cancelling cancelled canceled incomplete skipped corrected pendingreboot installedpendingreboot medium",
@@ -12,10 +13,17 @@ const words: Record<Exclude<Tone, "none">, string> = {
     accessdenied denied missed missing drifted critical high`,
   info: "pending inprogress running open waiting",
 };
-const tones = new Map(Object.entries(words).flatMap(([tone, list]) => list.split(/\s+/).map((w) => [w, tone as Tone])));
+
+const tones = new Map<string, Tone>();
+for (const [tone, list] of Object.entries(words)) {
+  for (const word of list.split(/\s+/)) tones.set(word, tone as Tone);
+}
 
 /** Returns the tone of a status. One that is not known is never good. */
-export const toneOf = (status: string): Tone => tones.get(status.toLowerCase().replace(/[^a-z]/g, "")) ?? "none";
+export function toneOf(status: string): Tone {
+  const letters = status.toLowerCase().replace(/[^a-z]/g, "");
+  return tones.get(letters) ?? "none";
+}
 
 /** Writes ConnectionLost or NON_COMPLIANT as "Connection lost" or "Non compliant". */
 export function sentence(status: string): string {
@@ -38,28 +46,39 @@ export const Meter = ({ shares }: { shares: readonly (readonly [Tone, number])[]
   </span>
 );
 
+function relativeTime(secondsAgo: number): string {
+  if (Math.abs(secondsAgo) < 10) return "just now";
+  return secondsAgo > 0 ? `${duration(secondsAgo)} ago` : `in ${duration(-secondsAgo)}`;
+}
+
 /** Shows seconds since the epoch relative to now, or as a date. */
 export function Time({ at, absolute }: { at?: number; absolute?: boolean }) {
-  const ago = useNow(15) / 1000 - (at ?? 0);
+  const now = useNow(15) / 1000;
   if (!at) return <span class="muted">–</span>;
-  const relative = Math.abs(ago) < 10 ? "just now" : ago > 0 ? `${duration(ago)} ago` : `in ${duration(-ago)}`;
-  const title = (e: Event) => {
-    (e.currentTarget as HTMLElement).title = absolute ? relative : date(at); // formatting a date is slow
+
+  const relative = relativeTime(now - at);
+
+  // Formatting a date is slow, so the title is set only when it is needed.
+  const setTitle = (e: Event) => {
+    (e.currentTarget as HTMLElement).title = absolute ? relative : date(at);
   };
+
   return (
-    <time dateTime={new Date(at * 1000).toJSON()} onPointerEnter={title}>
+    <time dateTime={new Date(at * 1000).toJSON()} onPointerEnter={setTitle}>
       {absolute ? date(at) : relative}
     </time>
   );
 }
+
+const quoteIfSpaced = (value: string) => (value.includes(" ") ? `"${value}"` : value);
 
 /** Links each label to the hosts that have it. */
 export function Labels({ labels }: { labels?: Record<string, string> }) {
   return (
     <span class="labels">
       {Object.entries(labels ?? {}).map(([key, value]) => (
-        <a key={key} href={href(["hosts"], { q: value.includes(" ") ? `${key}="${value}"` : `${key}=${value}` })}>
-          {key}=<b>{value.includes(" ") ? `"${value}"` : value}</b>
+        <a key={key} href={href(["hosts"], { q: `${key}=${quoteIfSpaced(value)}` })}>
+          {key}=<b>{quoteIfSpaced(value)}</b>
         </a>
       ))}
     </span>
@@ -72,5 +91,7 @@ export function HostLink({ name, id }: { name: string; id?: string }) {
 }
 
 /** Says how a host takes part in the quorum. It is empty for most. */
-export const quorumRole = ({ Leader, Role = "agent" }: { Leader?: boolean; Role?: string }) =>
-  Leader ? "Leader" : Role === "agent" ? "" : sentence(Role);
+export function quorumRole({ Leader, Role = "agent" }: { Leader?: boolean; Role?: string }): string {
+  if (Leader) return "Leader";
+  return Role === "agent" ? "" : sentence(Role);
+}

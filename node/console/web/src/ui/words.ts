@@ -34,10 +34,17 @@ const phrases: Record<string, string> = {
   DefineHardeningContent: "change hardening content",
 };
 
+/** Derives a phrase from an operation's name: DefineWindow becomes "change windows". */
+function defaultPhrase(operation: string): string {
+  const words = sentence(operation).toLowerCase();
+  if (!words.startsWith("define ")) return words;
+  return `${words.replace("define", "change")}s`;
+}
+
+/** Describes a permission: "StartSession:root" becomes "open sessions as root". */
 export function permissionWords(name: string): string {
   const [operation = "", account] = name.split(":");
-  const words = sentence(operation).toLowerCase();
-  const phrase = phrases[operation] ?? (words.startsWith("define ") ? `${words.replace("define", "change")}s` : words);
+  const phrase = phrases[operation] ?? defaultPhrase(operation);
   return account ? `${phrase} as ${account}` : phrase;
 }
 
@@ -56,10 +63,18 @@ const actions: Record<string, string> = {
   Login: "Log in",
 };
 
-export const actionWords = (action: string) =>
-  actions[action] ?? capitalized(permissionWords(action).replace(/^(describe|get|list) /, "read "));
+export function actionWords(action: string): string {
+  const special = actions[action];
+  if (special) return special;
 
-const operation = `(${Object.keys(phrases).slice(1).join("|")}|Define[A-Z][A-Za-z]+)`;
+  const phrase = permissionWords(action).replace(/^(describe|get|list) /, "read ");
+  return capitalized(phrase);
+}
+
+const operationNames = Object.keys(phrases).filter((name) => name !== "*");
+const operation = `(${operationNames.join("|")}|Define[A-Z][A-Za-z]+)`;
+const mayOperation = new RegExp(`\\b(may not|may only|may) ${operation}\\b`, "g");
+const verbAndOperation = new RegExp(`\\b(requires|allows?|lacks|needs) (?:the permission )?${operation}\\b`, "g");
 
 /** Replaces the names of permissions in a message from the fleet. */
 export const plain = (message: string) =>
@@ -68,8 +83,8 @@ export const plain = (message: string) =>
       "name a service account with --owner",
       "choose a service account as Owner. An administrator adds one under People, and lets your role act as it",
     )
-    .replace(new RegExp(`\\b(may not|may only|may) ${operation}\\b`, "g"), (_, may, name) => `${may} ${permissionWords(name)}`)
-    .replace(
-      new RegExp(`\\b(requires|allows?|lacks|needs) (?:the permission )?${operation}\\b`, "g"),
-      (_, verb, name) => `${verb} ${verb.startsWith("allow") ? "you" : "permission"} to ${permissionWords(name)}`,
-    );
+    .replace(mayOperation, (_, may, name) => `${may} ${permissionWords(name)}`)
+    .replace(verbAndOperation, (_, verb, name) => {
+      const object = verb.startsWith("allow") ? "you" : "permission";
+      return `${verb} ${object} to ${permissionWords(name)}`;
+    });
