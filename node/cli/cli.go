@@ -84,7 +84,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		e.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
 
-	code := e.main(ctx, args)
+	code := e.execute(ctx, args)
 	if prompted && code != kit.ExitDone {
 		kit.DiscardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
 	}
@@ -104,9 +104,9 @@ func homeDir() string {
 	return ""
 }
 
-func (e *env) main(ctx context.Context, args []string) int {
+func (e *env) execute(ctx context.Context, args []string) int {
 	if len(args) > 1 && args[1] == kit.CompleteCommand {
-		e.Complete(ctx, e.commands(), args[2:])
+		e.Complete(ctx, e.commandTree(), args[2:])
 		return kit.ExitDone
 	}
 

@@ -86,7 +86,7 @@ func (w *world) run(t *testing.T, args ...string) int {
 	t.Helper()
 	w.stdout.Reset()
 	w.stderr.Reset()
-	return w.main(t.Context(), append([]string{"fleet"}, args...))
+	return w.execute(t.Context(), append([]string{"fleet"}, args...))
 }
 
 // leaves calls f for each command without subcommands.
@@ -102,7 +102,7 @@ func leaves(tree []*cli.Command, path []*cli.Command, f func(path []*cli.Command
 }
 
 func TestEveryCommandHasHelp(t *testing.T) {
-	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) {
+	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
 		name := (&line{path: path}).name()
 		for _, want := range []string{"Example", "Exit codes: 0", "  " + name} {
@@ -153,14 +153,14 @@ func TestHelp(t *testing.T) {
 			walk(c.Subcommands, words)
 		}
 	}
-	walk(w.commands(), nil)
+	walk(w.commandTree(), nil)
 	if w.run(t); !strings.HasPrefix(w.stdout.String(), "fleet: manage your hosts") {
 		t.Error("no arguments: no help")
 	}
 }
 
 func TestArrange(t *testing.T) {
-	tree := newWorld(t).commands()
+	tree := newWorld(t).commandTree()
 	tests := []struct {
 		line string
 		want string // the rearranged command line that is passed to urfave/cli
@@ -344,7 +344,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 	}
-	leaves(newWorld(t).commands(), nil, func(path []*cli.Command) {
+	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
 		for _, f := range path[len(path)-1].Flags {
 			for _, n := range f.Names() {
 				if n == "token" || strings.Contains(n, "passphrase-") || n == "password" {

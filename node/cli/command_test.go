@@ -248,7 +248,7 @@ func (w *world) follow(ctx context.Context, t *testing.T, script string) (exit c
 	out := &signalingWriter{Writer: &w.stdout, wrote: make(chan struct{}, 1)}
 	w.Out, exit = out, make(chan int, 1)
 	go func() {
-		exit <- w.main(ctx, []string{"fleet", "run", "--all", "--live", "--", "echo began; " + script})
+		exit <- w.execute(ctx, []string{"fleet", "run", "--all", "--live", "--", "echo began; " + script})
 	}()
 	select {
 	case <-out.wrote:

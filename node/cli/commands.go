@@ -116,8 +116,8 @@ func interruptible(build func() *cli.Command) func() *cli.Command {
 	return func() *cli.Command { return kit.Interruptible(build()) }
 }
 
-// commands returns the whole command tree.
-func (e *env) commands() []*cli.Command {
+// commandTree returns the whole command tree.
+func (e *env) commandTree() []*cli.Command {
 	return e.buildTree(e.topCommands())
 }
 

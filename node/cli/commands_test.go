@@ -18,7 +18,7 @@ func TestTopCommandsHaveTheirNames(t *testing.T) {
 }
 
 func TestPreviewedCommandsExist(t *testing.T) {
-	tree := newWorld(t).commands()
+	tree := newWorld(t).commandTree()
 	for noun, verbs := range previewed {
 		below := tree
 		for word := range strings.FieldsSeq(noun) {

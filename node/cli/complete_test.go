@@ -293,7 +293,7 @@ func FuzzComplete(f *testing.F) {
 			t.Fatal("no word at the cursor")
 		}
 		e := &env{&kit.Env{Getenv: func(string) string { return "" }, Now: time.Now}}
-		r := e.NewCompleter(t.Context()).Completions(e.commands(), words)
+		r := e.NewCompleter(t.Context()).Completions(e.commandTree(), words)
 		for _, v := range r.Values {
 			if strings.ContainsAny(v.Value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.Value, "-") {
 				t.Errorf("%q offers %q", line, v.Value)
@@ -315,7 +315,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 		t.Errorf("%s, %s: nothing completes %s: offer values for it beside the command, or add it to notCompleted",
 			(&line{path: path}).name(), where, kind)
 	}
-	leaves(w.commands(), nil, func(path []*cli.Command) {
+	leaves(w.commandTree(), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
 		e := w.env.NewCompleter(t.Context())
 		for _, f := range c.Flags {

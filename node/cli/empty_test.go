@@ -16,7 +16,7 @@ import (
 func TestNoEmptyFlagIsSilent(t *testing.T) {
 	w := newWorld(t)
 	w.InTTY, w.ErrTTY = true, true
-	tree := w.commands()
+	tree := w.commandTree()
 	exists := map[string]bool{}
 
 	leaves(tree, nil, func(path []*cli.Command) {
@@ -55,7 +55,7 @@ func TestNoEmptyFlagIsSilent(t *testing.T) {
 func TestEmptyValueMessages(t *testing.T) {
 	w := newWorld(t)
 	saveCredential(t, w, "acme")
-	tree := w.commands()
+	tree := w.commandTree()
 
 	for typed, want := range map[string]string{
 		`run web1 --script "" -- a`:            "error: --script is empty",
@@ -118,7 +118,7 @@ func TestEmptyAccountAsksOnTerminal(t *testing.T) {
 }
 
 func TestMissingValueDoesNotSwallowAFlag(t *testing.T) {
-	tree := newWorld(t).commands()
+	tree := newWorld(t).commandTree()
 	for typed, refused := range map[string]bool{
 		"reboot web1 -y --comment --dry-run":         true,
 		"reboot --label a=b --comment --exclude db1": true,

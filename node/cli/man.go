@@ -37,7 +37,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
 		}
 
-		pages := manPages(e.commands(), e.Version)
+		pages := manPages(e.commandTree(), e.Version)
 		var failures []error
 		for name, page := range pages {
 			err := os.WriteFile(filepath.Join(dir, name), page, 0o644)

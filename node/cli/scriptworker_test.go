@@ -151,7 +151,7 @@ type workerPool struct {
 type workerPoolKey struct{}
 
 func newWorkerPool(t *testing.T) *workerPool {
-	p := &workerPool{commands: newWorld(t).commands()}
+	p := &workerPool{commands: newWorld(t).commandTree()}
 	t.Cleanup(func() {
 		for _, w := range p.idle {
 			w.stop()

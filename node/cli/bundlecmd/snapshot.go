@@ -111,7 +111,7 @@ func listNamesAndLabels(ctx context.Context, api *client.Client) (values []strin
 	return values, err
 }
 
-func (e *CLI) age(v *snapshots.View) string {
+func (e *CLI) snapshotAge(v *snapshots.View) string {
 	days := int(e.Now().Sub(v.Time()).Hours() / 24)
 	text := kit.Count(max(0, days), "day")
 	if e.Now().After(v.Expires()) {
@@ -131,7 +131,7 @@ func (e *CLI) snapshotLs(c *cli.Context, api *client.Client) error {
 		t := kit.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
 		for _, v := range all {
 			copies := fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies))
-			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), e.age(v), size(v.Size), copies)
+			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), e.snapshotAge(v), size(v.Size), copies)
 		}
 		t.Write(w)
 	}})
@@ -155,7 +155,7 @@ func (e *CLI) snapshotShow(c *cli.Context, api *client.Client) error {
 			"name", v.Name,
 			"labels", strings.Join(v.Labels, " "),
 			"created", v.Created,
-			"age", e.age(v),
+			"age", e.snapshotAge(v),
 			"max age", kit.Count(v.MaxAgeDays, "day"),
 			"size", size(v.Size),
 			"origin", v.Origin,

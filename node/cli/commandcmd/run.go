@@ -101,7 +101,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			kit.OutputFlag(),
 			kit.ClientFlags(),
 		),
-	}, 0, -1, e.run)
+	}, 0, -1, e.runOnHosts)
 }
 
 // sendFlags returns the flags that control how a command is sent.
@@ -114,7 +114,7 @@ func sendFlags() []cli.Flag {
 	}
 }
 
-func (e *CLI) run(c *cli.Context) error {
+func (e *CLI) runOnHosts(c *cli.Context) error {
 	role, reason, err := sending.RequestedRole(c, "canary", "pause", "comment", "notify")
 	if err != nil {
 		return err

@@ -35,13 +35,13 @@ func (e *CLI) paramExec(c *cli.Context) error {
 		return err
 	}
 
-	env := os.Environ()
+	environ := os.Environ()
 	for _, v := range vars {
 		prefix := v.Name + "="
-		env = slices.DeleteFunc(env, func(old string) bool { return strings.HasPrefix(old, prefix) })
-		env = append(env, prefix+v.Value)
+		environ = slices.DeleteFunc(environ, func(old string) bool { return strings.HasPrefix(old, prefix) })
+		environ = append(environ, prefix+v.Value)
 	}
-	return process.Exec(c.Args().Tail(), env)
+	return process.Exec(c.Args().Tail(), environ)
 }
 
 func (e *CLI) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {

@@ -136,7 +136,7 @@ type auditAnchor struct {
 	credential identity.TrustFloor
 }
 
-func (e *CLI) auditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
+func (e *CLI) readAuditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
 	if anchor.required, err = kit.TrustFloor(c); err != nil {
 		return anchor, err
 	}
@@ -164,7 +164,7 @@ func (e *CLI) auditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
 }
 
 func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
-	anchor, err := e.auditAnchor(c)
+	anchor, err := e.readAuditAnchor(c)
 	if err != nil {
 		return err
 	}

@@ -25,9 +25,9 @@ import (
 // stopTimeout bounds the agent's graceful shutdown.
 const stopTimeout = 20 * time.Second
 
-// logger returns the agent's logger and its levels. It logs to events if that is non-nil, and
+// newLogger returns the agent's logger and its levels. It logs to events if that is non-nil, and
 // otherwise to stderr.
-func (e *CLI) logger(cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
+func (e *CLI) newLogger(cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
 		level = slog.LevelInfo // already validated by config
@@ -116,7 +116,7 @@ func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.
 			return reason
 		}
 
-		log, _ := e.logger(cfg, notify.Events())
+		log, _ := e.newLogger(cfg, notify.Events())
 		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
 		logIfFailed := logNotifyError(log)
 		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
@@ -145,8 +145,8 @@ func logNotifyError(log *slog.Logger) func(error) {
 	}
 }
 
-// nodeConfig translates the host configuration into the node's, and opens the cgroups.
-func (e *CLI) nodeConfig(cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
+// newNodeConfig translates the host configuration into the node's, and opens the cgroups.
+func (e *CLI) newNodeConfig(cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
 	limits, err := cfg.Limits(process.TotalMemory())
 	if err != nil {
 		return node.Config{}, err
@@ -196,12 +196,12 @@ func (e *CLI) nodeConfig(cfg *config.Config, log *slog.Logger, levels *logging.L
 // runHost starts the node, and reports its state to the service manager until it stops.
 func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
 	e.Sent = true
-	log, levels := e.logger(cfg, notify.Events())
+	log, levels := e.newLogger(cfg, notify.Events())
 	logIfFailed := logNotifyError(log)
 	started := sync.OnceFunc(notify.Starting(logIfFailed))
 	defer started()
 
-	nodeConfig, err := e.nodeConfig(cfg, log, levels)
+	nodeConfig, err := e.newNodeConfig(cfg, log, levels)
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		return fmt.Errorf("--dir: %w", err)
 	}
 
-	log, _ := e.logger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
+	log, _ := e.newLogger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
@@ -110,7 +110,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		err = errors.Join(err, f.Stop(within))
 	}()
 
-	env, err := f.WriteEnv()
+	envFile, err := f.WriteEnv()
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
   fleet run --all -- uname -sr
 
 Ctrl-C here stops it.
-`, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), env)
+`, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), envFile)
 
 	<-c.Context.Done()
 	fmt.Fprintln(e.Err, "stopping")

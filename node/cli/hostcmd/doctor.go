@@ -42,10 +42,10 @@ Examples:
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), hostFlags(), kit.ContextFlags()),
-	}, 0, -1, kit.FormChecked(e.doctor))
+	}, 0, -1, kit.FormChecked(e.runDoctor))
 }
 
-func (e *CLI) doctor(c *cli.Context) error {
+func (e *CLI) runDoctor(c *cli.Context) error {
 	cfg, err := e.HostConfig(c)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (e *CLI) doctor(c *cli.Context) error {
 	err = e.Print(c, kit.Result{
 		Value: struct{ Findings []doctor.Finding }{findings},
 		Names: names,
-		Table: func(w io.Writer) { e.findings(w, findings) },
+		Table: func(w io.Writer) { e.writeFindings(w, findings) },
 	})
 	if err == nil && len(names) > 0 {
 		return kit.ExitError(kit.ExitFailed)
@@ -147,8 +147,8 @@ func (e *CLI) examine(ctx context.Context, cfg *config.Config, addresses []strin
 	return doctor.Examine(ctx, o)
 }
 
-// findings writes the findings, starting with those for this host.
-func (e *CLI) findings(w io.Writer, findings []doctor.Finding) {
+// writeFindings writes the findings, starting with those for this host.
+func (e *CLI) writeFindings(w io.Writer, findings []doctor.Finding) {
 	at := ""
 	problems, warnings := 0, 0
 	fmt.Fprintln(w, "this host")
@@ -192,5 +192,5 @@ func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.Joi
 			problems = append(problems, f)
 		}
 	}
-	e.findings(e.Err, problems)
+	e.writeFindings(e.Err, problems)
 }

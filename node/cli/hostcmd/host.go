@@ -107,8 +107,8 @@ func (e *CLI) serviceReady(ctx context.Context, cfg *config.Config, id fleet.Nod
 	return unit.Running && agent.InstanceId == id && agent.QuorumReachable
 }
 
-// locations prints where the host keeps its files.
-func (e *CLI) locations(cfg *config.Config, p *setup.Plan) {
+// printLocations prints where the host keeps its files.
+func (e *CLI) printLocations(cfg *config.Config, p *setup.Plan) {
 	if p == nil {
 		fmt.Fprintf(e.Out, "data        %s\n", cfg.DataDir)
 		return

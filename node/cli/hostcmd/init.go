@@ -42,10 +42,10 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
 			kit.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
 		}, enrolFlags(), hostFlags()),
-	}, 0, 0, e.init)
+	}, 0, 0, e.initFleet)
 }
 
-func (e *CLI) init(c *cli.Context) error {
+func (e *CLI) initFleet(c *cli.Context) error {
 	opts, err := e.initOptions(c)
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitO
 		"            root on this host can use it; to prevent that, import it on your own machine (fleet login --key-file FILE), then run here: rm %s\n"),
 		e.Tilde(r.CredentialPath))
 
-	e.locations(cfg, p)
+	e.printLocations(cfg, p)
 	e.startHint(c, cfg)
 	if p == nil {
 		e.warnOneVoter(r.NodeName)

@@ -219,7 +219,7 @@ func (e *CLI) joinAsNew(c *cli.Context, cfg *config.Config, readToken tokenReade
 		}
 	}
 
-	e.locations(cfg, plan)
+	e.printLocations(cfg, plan)
 	for _, warning := range r.Warnings {
 		e.WarningLines([]fleet.Warning{{Message: warning}})
 	}

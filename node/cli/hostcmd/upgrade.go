@@ -72,13 +72,13 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 		case "ls", "list", "status":
 			return e.Connected(e.upgradeLs)(c)
 		case "":
-			return e.upgrade(c)
+			return e.upgradeHosts(c)
 		}
 		return kit.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	})
 }
 
-func (e *CLI) upgrade(c *cli.Context) error {
+func (e *CLI) upgradeHosts(c *cli.Context) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}

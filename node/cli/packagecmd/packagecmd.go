@@ -115,7 +115,7 @@ func (e *CLI) put(c *cli.Context, api *client.Client) error {
 	}
 
 	all = slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != done.Version })
-	err = e.print(c, all)
+	err = e.printVersions(c, all)
 	return stored.On(e.Env).IfUnchanged(!done.Unchanged || u.Restored, err)
 }
 
@@ -124,10 +124,10 @@ func (e *CLI) ls(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return e.print(c, all)
+	return e.printVersions(c, all)
 }
 
-func (e *CLI) print(c *cli.Context, all []packages.Version) error {
+func (e *CLI) printVersions(c *cli.Context, all []packages.Version) error {
 	t := kit.NewTable("NAME", "VERSION", "SIZE", "STATUS", "CHANGED", "BY")
 	for _, v := range all {
 		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, kit.Date(v.Modified), string(v.Operator))

@@ -140,11 +140,11 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 		if err != nil {
 			return err
 		}
-		return e.Connected(func(c *cli.Context, api *client.Client) error { return e.compliance(c, api, account) })(c)
+		return e.Connected(func(c *cli.Context, api *client.Client) error { return e.showCompliance(c, api, account) })(c)
 	})
 }
 
-func (e *CLI) compliance(c *cli.Context, api *client.Client, account events.Account) error {
+func (e *CLI) showCompliance(c *cli.Context, api *client.Client, account events.Account) error {
 	if err := compliance.RequireHosts(c.Context, api); err != nil {
 		return err
 	}

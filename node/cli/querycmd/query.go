@@ -36,7 +36,7 @@ Examples:
 			e.AtFlag(),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
 		}, RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, -1, kit.FormChecked(e.query))
+	}, 0, -1, kit.FormChecked(e.runQuery))
 }
 
 // AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
@@ -54,7 +54,7 @@ func (e *CLI) AtFlag() cli.Flag {
 	}
 }
 
-func (e *CLI) query(c *cli.Context) error {
+func (e *CLI) runQuery(c *cli.Context) error {
 	if opt.Schema.Get(c) {
 		return e.schema(c)
 	}

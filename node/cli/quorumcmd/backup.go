@@ -195,7 +195,7 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 	if opt.WithKeys.Get(c) && opt.RecipientsFile.Get(c) == "" && len(opt.Recipient.Get(c)) == 0 {
 		return kit.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
-	recipients, err := e.recipients(c)
+	recipients, err := e.backupRecipients(c)
 	if err != nil {
 		return err
 	}
@@ -263,8 +263,8 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 	return all, err
 }
 
-// recipients returns the recipients given by flags, or else one derived from a passphrase.
-func (e *CLI) recipients(c *cli.Context) ([]age.Recipient, error) {
+// backupRecipients returns the recipients given by flags, or else one derived from a passphrase.
+func (e *CLI) backupRecipients(c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
 		return all, err
 	}

@@ -59,7 +59,7 @@ Example:
 var ratings = advisory.Severities[:4]
 
 func (e *CLI) exposure(c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
-	if req.Only, err = e.selected(c, api); err != nil {
+	if req.Only, err = e.selectedHosts(c, api); err != nil {
 		return nil, err
 	}
 	if r, err = cves.Exposure(c.Context, api, req); err != nil {
@@ -163,7 +163,7 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
-	err = e.print(c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	err = e.printWithCSV(c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
 			row[packagesColumn] = kit.Cut(row[packagesColumn], 30)
@@ -214,7 +214,7 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 	}
 
 	slices.SortFunc(affected, nodeset.Compare)
-	err = e.print(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
+	err = e.printWithCSV(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
 		kit.Properties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,

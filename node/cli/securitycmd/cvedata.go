@@ -61,7 +61,7 @@ func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
 	}
 
 	var done func()
-	im.Transfer, done = e.transfer()
+	im.Transfer, done = e.newTransfer()
 	imported, err := im.Run(c.Context, api, sources)
 	done()
 	e.QueryWarnings(im.Notes...)
@@ -74,7 +74,7 @@ func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
 	return cmp.Or(printErr, err)
 }
 
-func (e *CLI) transfer() (t stores.Transfer, done func()) {
+func (e *CLI) newTransfer() (t stores.Transfer, done func()) {
 	t = stores.Transfer{Dial: e.Dial, Now: e.Now}
 	t.Progress, done = e.Progress()
 	return t, done

@@ -113,7 +113,7 @@ func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) err
 	}
 
 	if !s.Remove {
-		t, done := e.transfer()
+		t, done := e.newTransfer()
 		err := s.Prepare(c.Context, api, t)
 		done()
 		if err != nil {
@@ -126,7 +126,7 @@ func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) err
 	if err != nil {
 		return err
 	}
-	hosts, err := e.resolve(c, api, permission)
+	hosts, err := e.resolveHosts(c, api, permission)
 	if err != nil {
 		return err
 	}
@@ -163,11 +163,11 @@ func (e *CLI) printSummaries(c *cli.Context, all []hardening.Summary) error {
 
 	names := operator.Map(all, func(s hardening.Summary) string { return s.Name })
 	names = slices.Compact(names) // a host has one summary for each profile
-	return e.print(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
+	return e.printWithCSV(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
 }
 
 func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
-	hosts, err := e.selected(c, api)
+	hosts, err := e.selectedHosts(c, api)
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
 }
 
 func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
-	hosts, err := e.selected(c, api)
+	hosts, err := e.selectedHosts(c, api)
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
 	t := newTable(operator.Map(r.Columns, strings.ToUpper)...)
 	t = append(t, rows...)
 	names := operator.Map(rows, func(row []string) string { return row[0] })
-	err = e.print(c, t, kit.Result{Value: r, Names: names, Table: t.write})
+	err = e.printWithCSV(c, t, kit.Result{Value: r, Names: names, Table: t.write})
 
 	e.noteUnknown(r.Unknown)
 	if r.More {
@@ -245,7 +245,7 @@ func (e *CLI) contentPut(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t, done := e.transfer()
+	t, done := e.newTransfer()
 	changed, notes, err := content.Put(c.Context, api, c.Args().First(), t)
 	done()
 	if err != nil {

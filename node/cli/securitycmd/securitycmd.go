@@ -40,8 +40,8 @@ const strictExits = `
 Exit codes: 0 success, 1 request failed, 2 with --strict, some hosts are affected or
 unknown, 3 no quorum, 4 permission denied, 64 usage error`
 
-// resolve returns the selected hosts.
-func (e *CLI) resolve(c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
+// resolveHosts returns the selected hosts.
+func (e *CLI) resolveHosts(c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
 	selector, err := kit.ReadSelection(c)
 	if err != nil {
 		return nil, err
@@ -55,15 +55,15 @@ func (e *CLI) resolve(c *cli.Context, api *client.Client, permission policy.Requ
 	return hosts.Nodes, hosts.Require()
 }
 
-// selected returns the hosts that the flags of a read select, or nil for all.
-func (e *CLI) selected(c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
+// selectedHosts returns the hosts that the flags of a read select, or nil for all.
+func (e *CLI) selectedHosts(c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
 	if !kit.SelectsHosts(c) {
 		if api.Limited() {
 			e.NoteHidden(c, api)
 		}
 		return nil, compliance.RequireHosts(c.Context, api)
 	}
-	hosts, err := e.resolve(c, api, policy.Request{})
+	hosts, err := e.resolveHosts(c, api, policy.Request{})
 	return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
 }
 
@@ -101,8 +101,8 @@ func (t table) write(w io.Writer) {
 	escaped.Write(w)
 }
 
-// print adds CSV, with the cells of a table, to the forms of a result.
-func (e *CLI) print(c *cli.Context, t table, r kit.Result) error {
+// printWithCSV adds CSV, with the cells of a table, to the forms of a result.
+func (e *CLI) printWithCSV(c *cli.Context, t table, r kit.Result) error {
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.WriteRows(e.Out, t)
 	}

@@ -131,7 +131,7 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
 
-	variables, err := e.variables(c)
+	variables, err := e.readVariables(c)
 	if err != nil {
 		return nil, err
 	}
@@ -146,9 +146,9 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 	return run.Shell(s, options)
 }
 
-// variables reads --env and validates it as the hosts will. A bare NAME passes the local
+// readVariables reads --env and validates it as the hosts will. A bare NAME passes the local
 // value, which keeps it out of "ps".
-func (e *CLI) variables(c *cli.Context) ([]string, error) {
+func (e *CLI) readVariables(c *cli.Context) ([]string, error) {
 	values := Opt.Env.Get(c)
 	all := slices.Clone(values)
 	for i, v := range all {

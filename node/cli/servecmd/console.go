@@ -54,10 +54,10 @@ Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
 			opt.IdleTimeout.Define("log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"),
 			kit.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
 		}, sharedConsoleFlags(), kit.SocketFlag(), kit.ClientFlags()),
-	}, 0, 0, e.console)
+	}, 0, 0, e.serveConsole)
 }
 
-func (e *CLI) console(c *cli.Context) error {
+func (e *CLI) serveConsole(c *cli.Context) error {
 	if opt.Uninstall.Get(c) {
 		return e.uninstallConsole(c)
 	}

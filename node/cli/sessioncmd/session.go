@@ -109,7 +109,7 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	all, err := e.sessions(api).List(c.Context, q, filters, opt.Limit.Get(c))
+	all, err := e.sessionReader(api).List(c.Context, q, filters, opt.Limit.Get(c))
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (e *CLI) sessionArgument(c *cli.Context, api *client.Client) (string, error
 		return text, nil
 	}
 
-	s, err := e.sessions(api).Find(c.Context, text, false)
+	s, err := e.sessionReader(api).Find(c.Context, text, false)
 	if err != nil {
 		return "", err
 	}
@@ -163,7 +163,7 @@ func (e *CLI) sessionShow(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	s, err := e.sessions(api).Describe(c.Context, name)
+	s, err := e.sessionReader(api).Describe(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (e *CLI) sessionKill(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	id, ended, err := e.sessions(api).Kill(c.Context, name)
+	id, ended, err := e.sessionReader(api).Kill(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	id, err := e.sessions(api).FindID(c.Context, name)
+	id, err := e.sessionReader(api).FindID(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	return e.play(c, recordings.Open(encrypted, keys...), pause)
 }
 
-func (e *CLI) sessions(api *client.Client) sessions.Reader {
+func (e *CLI) sessionReader(api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: e.Now, Incomplete: func(voters []string) {
 		fmt.Fprintf(e.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
 			kit.EscapeCell(strings.Join(voters, ", ")))
